@@ -1,8 +1,6 @@
-//! What `kubectl druid` shows and writes: objects of the API server in, text, rows for programs and
-//! patches out.
+//! The logic of `kubectl druid`: turns Kubernetes objects into text, JSON rows and patches.
 //!
-//! What others have written is shown without its control characters: no object can move the cursor
-//! of whoever looks at it.
+//! Control characters are removed from the output, so that no object can manipulate the user's terminal.
 
 pub(crate) mod age;
 mod change;

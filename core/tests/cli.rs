@@ -1,4 +1,4 @@
-//! Everything that `kubectl druid` shows, word for word. `UPDATE_GOLDEN=1` rewrites the files.
+//! Golden tests for the output of `kubectl druid`. `UPDATE_GOLDEN=1` rewrites the files.
 #![allow(
     clippy::panic,
     clippy::unwrap_used,
@@ -60,7 +60,7 @@ fn condition(kind: &str, status: &str, reason: &str, message: &str) -> Value {
     })
 }
 
-fn well() -> Value {
+fn healthy() -> Value {
     let member = |at: usize, role| {
         json!({
             "name": format!("main-{at}"), "role": role, "status": "Ready",
@@ -80,7 +80,7 @@ fn well() -> Value {
     })
 }
 
-/// The words are the member's: `done`, `now` or `old`, or `back`.
+/// Builds an upgrade status. Each member is `done`, `now` (restarting), `old` or `back` (reverted).
 fn upgrade(phase: &str, reason: Option<&str>, message: &str, members: [&str; 3]) -> Value {
     let members: Vec<_> = members
         .iter()
@@ -108,14 +108,14 @@ fn upgrade(phase: &str, reason: Option<&str>, message: &str, members: [&str; 3])
 }
 
 fn with(name: &str, upgrade: Value) -> Value {
-    let mut status = well();
+    let mut status = healthy();
     status["upgrade"] = upgrade;
     etcd(name, &status)
 }
 
-const ROLLING: &str = "main-1 is being replaced, 3.4.34 by 3.5.27";
-const REFUSED: &str = "main-2 does not answer: connection refused: start it";
-const HALTED: &str = "three snapshots failed: see to the store";
+const ROLLING: &str = "updating main-1 from 3.4.34 to 3.5.27";
+const REFUSED: &str = "main-2 does not respond: connection refused: start it";
+const HALTED: &str = "three snapshots failed: check the backup store";
 
 fn fleet() -> Vec<EtcdObject> {
     let mut paused = with(
@@ -145,7 +145,7 @@ fn fleet() -> Vec<EtcdObject> {
     let mut roll = upgrade(
         "Rolling",
         None,
-        "2 of 3 members run what the spec asks for",
+        "2 of 3 members are up to date",
         ["done", "done", "old"],
     );
     roll["direction"] = json!("Roll");
@@ -161,7 +161,7 @@ fn fleet() -> Vec<EtcdObject> {
     let mut asleep = etcd("asleep", &json!({ "ready": true }));
     asleep["spec"]["replicas"] = json!(0);
     asleep["spec"]["backup"] = json!({});
-    let mut bad = well();
+    let mut bad = healthy();
     bad["ready"] = json!(false);
     bad["members"][2]["status"] = json!("NotReady");
     bad["conditions"][1] = condition(
@@ -274,7 +274,7 @@ fn a_list_is_a_line_for_each_etcd() {
 }
 
 #[test]
-fn an_upgrade_is_a_bar_and_what_it_waits_for() {
+fn upgrade_status_shows_progress_and_blockers() {
     let all = Progress::all(&fleet());
     let plain = bars(&all, now(), Colours::Off);
     golden("kubectl-upgrade.txt", &plain);
@@ -291,7 +291,7 @@ fn an_upgrade_is_a_bar_and_what_it_waits_for() {
 }
 
 #[test]
-fn lines_say_what_is_new_and_nothing_twice() {
+fn watch_prints_each_change_once() {
     let found = |upgrade: Value| [EtcdObject::from(with("main", upgrade))];
     let mut changes = Changes::default();
     let mut message = Vec::new();
@@ -313,16 +313,16 @@ fn lines_say_what_is_new_and_nothing_twice() {
 }
 
 #[test]
-fn a_preflight_names_what_stands_against_an_upgrade() {
+fn preflight_lists_upgrade_blockers() {
     let mut text = String::new();
     let mut say = |what: &str, deep_reads: &PreflightInputs| {
         let judged = judge(deep_reads);
         write!(text, "# {what}\n{}\n", judged.text(Colours::Off)).unwrap();
         judged
     };
-    assert!(say("well", &observed(etcd("main", &well()))).is_clear());
+    assert!(say("healthy", &observed(etcd("main", &healthy()))).is_clear());
 
-    let mut bad = etcd("main", &well());
+    let mut bad = etcd("main", &healthy());
     bad["status"]["conditions"][0] = condition(
         "AllMembersReady",
         "False",
@@ -364,28 +364,28 @@ fn a_preflight_names_what_stands_against_an_upgrade() {
     );
     assert!(!say("halted", &observed(with("main", halted))).is_clear());
     let rolling = upgrade("Rolling", None, ROLLING, ["done", "now", "old"]);
-    assert!(say("under way", &observed(with("main", rolling))).is_clear());
+    assert!(say("in progress", &observed(with("main", rolling))).is_clear());
     let differ = upgrade("Succeeded", None, "all", ["done", "old", "done"]);
     assert!(!say("members differ", &observed(with("main", differ))).is_clear());
 
-    let mut commands = etcd("main", &well());
+    let mut commands = etcd("main", &healthy());
     commands["metadata"]["deletionTimestamp"] = json!("2026-11-24T10:00:00Z");
     commands["metadata"]["annotations"] =
         json!({ "druid.gardener.cloud/suspend-etcd-spec-reconcile": "" });
     commands["spec"]["upgrade"] = json!({ "enabled": false, "paused": true });
     commands["spec"]["backup"] = json!({ "store": { "prefix": "p", "provider": "Floppy" } });
-    say("what people want", &observed(commands));
+    say("user settings", &observed(commands));
 
     let mut nothing = observed(etcd("main", &Value::Null));
     nothing.stateful_set = Lookup::Missing;
     nothing.pods = Lookup::Unknown("forbidden".to_owned());
     say("nothing is known", &nothing);
-    let mut asleep = etcd("main", &well());
+    let mut asleep = etcd("main", &healthy());
     asleep["spec"]["replicas"] = json!(0);
     asleep["spec"]["backup"] = json!({});
     let mut asleep = observed(asleep);
     asleep.pods = Lookup::Found(Vec::new());
-    assert!(say("asleep", &asleep).is_clear());
+    assert!(say("hibernated", &asleep).is_clear());
     let odd = json!({ "metadata": { "name": "main", "namespace": "shoot" }, "spec": 1 });
     let odd = say("unreadable", &observed(odd));
     assert!(matches!(odd.blockers(), [UpgradeBlocker::Unreadable(_)]));
@@ -401,7 +401,7 @@ fn task(status: &Value) -> EtcdOpsTask {
 }
 
 #[test]
-fn a_task_is_told_from_its_status() {
+fn task_summary_reflects_the_status() {
     let operation = |what: &str| {
         json!({
             "type": "Execution", "state": "InProgress", "description": what, "runID": "r",
@@ -440,7 +440,7 @@ fn a_task_is_told_from_its_status() {
 }
 
 #[test]
-fn a_task_asks_for_one_snapshot_and_leaves_its_name_to_the_api_server() {
+fn snapshot_task_has_a_generated_name() {
     let of = |kind| serde_json::to_value(snapshot_task("main", kind)).unwrap();
     let full = of(SnapshotKind::Full);
     assert_eq!(
@@ -459,7 +459,7 @@ fn a_task_asks_for_one_snapshot_and_leaves_its_name_to_the_api_server() {
 }
 
 #[test]
-fn a_task_compacts_as_far_as_was_said_and_defragments_if_that_was_wanted() {
+fn maintenance_task_reflects_the_flags() {
     let of = |compact, defragment| {
         let task = serde_json::to_value(maintenance_task("main", compact, defragment, 60)).unwrap();
         let name = task["metadata"]["generateName"]
@@ -502,7 +502,7 @@ fn a_task_compacts_as_far_as_was_said_and_defragments_if_that_was_wanted() {
     }
 }
 
-/// A task with a name, made so many minutes ago.
+/// Returns a named task that was created `minutes` ago.
 fn listed(name: &str, minutes: i64, mut task: EtcdOpsTask, status: Value) -> EtcdOpsTask {
     task.metadata.generate_name = None;
     task.metadata.name = Some(name.to_owned());
@@ -515,7 +515,7 @@ fn listed(name: &str, minutes: i64, mut task: EtcdOpsTask, status: Value) -> Etc
 }
 
 #[test]
-fn tasks_are_listed_in_the_order_in_which_they_were_made() {
+fn tasks_are_sorted_by_creation_time() {
     let says = |state: &str, text: &str| {
         json!({ "state": state, "lastOperation": {
             "type": "Execution", "state": "InProgress", "description": text, "runID": "r",
@@ -533,7 +533,7 @@ fn tasks_are_listed_in_the_order_in_which_they_were_made() {
     let all = [
         listed("c", 1, snapshot.clone(), Value::Null),
         listed("a", 30, defrag(), done),
-        running("Defragments member main-1"),
+        running("Defragmenting member main-1"),
         listed("d", 3, snapshot, says("Rejected", "No\u{1b}[2J store")),
     ];
     let rows = TaskRow::all(&all);
@@ -542,7 +542,7 @@ fn tasks_are_listed_in_the_order_in_which_they_were_made() {
     let mut changes = TaskChanges::default();
     assert_eq!(changes.next(TaskRow::all(&all)).len(), 4);
     assert!(changes.next(TaskRow::all(&all)).is_empty());
-    let later = running("Defragments member main-2");
+    let later = running("Defragmenting member main-2");
     let news = changes.next(TaskRow::all([&all[1], &later]));
     text += &Lines::from_iter(news);
     assert_eq!(
@@ -576,7 +576,7 @@ fn is_already(request: ChangeRequest, object: &Value) -> bool {
 }
 
 #[test]
-fn only_the_halt_that_is_seen_is_acknowledged() {
+fn only_the_current_halt_is_acknowledged() {
     let of = |object: &Value| decided(ChangeRequest::Acknowledge, object);
     let phase = |phase: &str| with("main", upgrade(phase, None, HALTED, ["back", "old", "old"]));
     let patch = json!({ "metadata": { "annotations": {
@@ -594,7 +594,7 @@ fn only_the_halt_that_is_seen_is_acknowledged() {
         of(&phase("Waiting")),
         not(NotHalted::Phase("Waiting".to_owned()))
     );
-    assert_eq!(of(&etcd("main", &well())), not(NotHalted::Never));
+    assert_eq!(of(&etcd("main", &healthy())), not(NotHalted::Never));
     let mut before = phase("Blocked");
     before["metadata"]["annotations"] = patch["metadata"]["annotations"].clone();
     assert!(is_already(ChangeRequest::Acknowledge, &before));
@@ -603,8 +603,8 @@ fn only_the_halt_that_is_seen_is_acknowledged() {
 }
 
 #[test]
-fn what_is_so_already_is_not_written_and_what_was_dropped_is_seen() {
-    let mut object = etcd("main", &well());
+fn pause_is_idempotent_and_detects_pruning() {
+    let mut object = etcd("main", &healthy());
     assert!(is_already(ChangeRequest::Resume, &object));
     let paused = patch(ChangeRequest::Pause, &object);
     assert_eq!(paused, json!({ "spec": { "upgrade": { "paused": true } } }));
@@ -624,7 +624,7 @@ fn pause_and_resume_keep_the_other_settings_of_the_upgrade_annotation() {
     let annotations = |value: &str| json!({ "druid.gardener.cloud/upgrade": value });
     let annotated = |value: &str| json!({ "metadata": { "annotations": annotations(value) } });
     let (pinned, paused) = (r#"{"version":"3.5"}"#, r#"{"paused":true,"version":"3.5"}"#);
-    let mut object = etcd("main", &well());
+    let mut object = etcd("main", &healthy());
     object["metadata"]["annotations"] = annotations(pinned);
     let fallback = ChangeRequest::Pause.fallback(&read(&object)).unwrap();
     let text = fallback["metadata"]["annotations"]["druid.gardener.cloud/upgrade"].as_str();
@@ -647,10 +647,10 @@ fn pause_and_resume_keep_the_other_settings_of_the_upgrade_annotation() {
 }
 
 #[test]
-fn annotations_are_put_on_and_taken_off_once() {
+fn annotation_changes_are_idempotent() {
     let suspend = "druid.gardener.cloud/suspend-etcd-spec-reconcile";
     let disable = "druid.gardener.cloud/disable-etcd-component-protection";
-    let bare = etcd("main", &well());
+    let bare = etcd("main", &healthy());
     for (name, on, off) in [
         (suspend, ChangeRequest::Suspend, ChangeRequest::Follow),
         (disable, ChangeRequest::Unprotect, ChangeRequest::Protect),
@@ -682,9 +682,9 @@ fn annotations_are_put_on_and_taken_off_once() {
     );
 }
 
-/// An Etcd whose pods are made from its second spec, as far as the status says.
-fn followed() -> Value {
-    let mut object = etcd("main", &well());
+/// Returns an Etcd whose status reports generation 2 as rolled out.
+fn reconciled() -> Value {
+    let mut object = etcd("main", &healthy());
     let updated = condition("AllMembersUpdated", "True", "AllMembersUpdated", "so it is");
     let conditions = object["status"]["conditions"].as_array_mut().unwrap();
     conditions.push(updated);
@@ -694,21 +694,21 @@ fn followed() -> Value {
 }
 
 #[test]
-fn a_condition_counts_only_if_it_is_about_the_spec_that_was_asked_for() {
+fn conditions_of_an_older_spec_are_ignored() {
     let of = |object: &Value| ReconciliationState::of(&read(object));
-    assert_eq!(of(&followed()), ReconciliationState::Done);
+    assert_eq!(of(&reconciled()), ReconciliationState::Done);
     for name in ["druid.gardener.cloud/operation", "gardener.cloud/operation"] {
-        let mut asked = followed();
+        let mut asked = reconciled();
         asked["metadata"]["annotations"] = json!({ name: "reconcile" });
         assert_eq!(of(&asked), ReconciliationState::Asked, "{name}");
     }
-    let mut behind = followed();
+    let mut behind = reconciled();
     behind["status"]["observedGeneration"] = json!(1);
     assert_eq!(of(&behind), ReconciliationState::Behind);
     behind["status"] = Value::Null;
     assert_eq!(of(&behind), ReconciliationState::Behind);
 
-    let mut old = followed();
+    let mut old = reconciled();
     old["status"]["conditions"][5] = condition("AllMembersUpdated", "False", "R", "one is old");
     assert_eq!(
         of(&old),
@@ -721,7 +721,7 @@ fn a_condition_counts_only_if_it_is_about_the_spec_that_was_asked_for() {
         ReconciliationState::Done,
         "there are no pods to wait for"
     );
-    let mut starts = followed();
+    let mut starts = reconciled();
     starts["status"]["conditions"][0] = condition("AllMembersReady", "False", "R", "one is not");
     assert_eq!(
         of(&starts),
@@ -732,7 +732,7 @@ fn a_condition_counts_only_if_it_is_about_the_spec_that_was_asked_for() {
 }
 
 #[test]
-fn a_reconciliation_is_over_when_all_is_as_it_is_wanted_or_nothing_more_can_come_of_it() {
+fn reconciliation_ends_on_success_or_permanent_error() {
     let key = |name: &str| ("shoot".to_owned(), name.to_owned());
     let triggered = || Reconciliation::triggered(&key("main"));
     let asked = triggered();
@@ -744,9 +744,9 @@ fn a_reconciliation_is_over_when_all_is_as_it_is_wanted_or_nothing_more_can_come
     done.observed(&ReconciliationState::Done, 12);
     assert!(done.is_over() && !done.is_failed());
     let mut gone = triggered();
-    gone.unseen("it is gone".to_owned(), false, 3);
+    gone.record_error("it is gone".to_owned(), false, 3);
     let mut silent = triggered();
-    silent.unseen("no answer".to_owned(), true, 3);
+    silent.record_error("no answer".to_owned(), true, 3);
     assert!(gone.is_over() && gone.is_failed() && !silent.is_over());
     let failed = Reconciliation::failed(&key("other"), "forbidden".to_owned());
     assert!(failed.is_over() && failed.is_failed());
@@ -761,7 +761,7 @@ fn a_reconciliation_is_over_when_all_is_as_it_is_wanted_or_nothing_more_can_come
 }
 
 #[test]
-fn what_belongs_to_an_etcd_is_a_table_and_what_could_not_be_listed_is_said() {
+fn resource_table_reports_unlisted_kinds() {
     let mut main = OwnedObjects::new(&("shoot".to_owned(), "main".to_owned()));
     let at = |text: &str| Some(text.parse().unwrap());
     main.add(
@@ -775,7 +775,7 @@ fn what_belongs_to_an_etcd_is_a_table_and_what_could_not_be_listed_is_said() {
         Resource::Leases,
         vec![("main-0".to_owned(), at("2026-11-22T10:20:30Z"))],
     );
-    main.lack(Resource::Secrets, "forbidden\u{1b}[2J".to_owned());
+    main.add_unlisted(Resource::Secrets, "forbidden\u{1b}[2J".to_owned());
     let bare = OwnedObjects::new(&("shoot".to_owned(), "other".to_owned()));
     let all = [main, bare];
     let mut text = owned_objects(&all, now(), Colours::Off).to_string();
@@ -785,7 +785,7 @@ fn what_belongs_to_an_etcd_is_a_table_and_what_could_not_be_listed_is_said() {
 }
 
 #[test]
-fn a_version_says_what_it_is_for() {
+fn version_shows_platform_and_etcd_versions() {
     let build = Build::new("1.2.3", "linux/x86_64".to_owned());
     assert_eq!(&*build.text(true), "1.2.3\n");
     assert!(build.text(false).contains("3.4.34, 3.5.27"));
@@ -797,7 +797,7 @@ fn a_version_says_what_it_is_for() {
 }
 
 #[test]
-fn tasks_are_those_of_the_etcds_that_were_named() {
+fn tasks_are_filtered_by_etcd() {
     let of = |name: &str, etcd: &str| {
         let task = snapshot_task(etcd, SnapshotKind::Full);
         listed(name, 1, task, Value::Null)

@@ -1,5 +1,4 @@
-//! What `kubectl druid doctor` says of clusters in each state, word for word. `UPDATE_GOLDEN=1` rewrites
-//! the files.
+//! Tests the report of `kubectl druid doctor` for each cluster state. `UPDATE_GOLDEN=1` rewrites the golden files.
 #![allow(clippy::unwrap_used, reason = "a test that cannot read fails")]
 
 use std::collections::BTreeMap;
@@ -174,7 +173,7 @@ fn certificate(secret: &str, key: &str, expires: Timestamp) -> Certificate {
     }
 }
 
-fn well() -> DoctorInputs {
+fn healthy() -> DoctorInputs {
     DoctorInputs {
         etcd: EtcdObject::from(etcd()),
         pods: found(json!([pod(0), pod(1), pod(2)])),
@@ -233,7 +232,7 @@ fn live() -> ClusterState {
     }
 }
 
-/// A member that knows of no leader.
+/// Returns the status of a member without a leader.
 fn alone() -> Status {
     Status {
         leader: MemberId::NOBODY,
@@ -247,7 +246,7 @@ fn codes(report: &Report) -> Vec<&str> {
 }
 
 fn halted() -> DoctorInputs {
-    let mut seen = well();
+    let mut seen = healthy();
     let mut object = etcd();
     let member = |at: usize, version, phase| {
         json!({
@@ -257,7 +256,7 @@ fn halted() -> DoctorInputs {
     object["status"]["upgrade"] = json!({
         "from": "3.4.34", "to": "3.5.27", "direction": "Upgrade", "phase": "RolledBack",
         "reason": "PutBack",
-        "message": "main-1 did not come up on 3.5.27 within 5m0s and was put back on 3.4.34",
+        "message": "main-1 did not start on 3.5.27 within 5m0s and was reverted to 3.4.34",
         "members": [
             member(0, "3.4.34", "Pending"), member(1, "3.4.34", "PutBack"),
             member(2, "3.5.27", "Replaced"),
@@ -276,20 +275,20 @@ fn halted() -> DoctorInputs {
             "main-defrag-x7k",
             1500,
             &defrag(),
-            &state("Failed", "Member main-1 does not answer")
+            &state("Failed", "Member main-1 does not respond")
         ),
         task(
             "main-snapshot-full-p2",
             60,
             &snapshot(),
-            &state("InProgress", "Takes a full snapshot")
+            &state("InProgress", "Taking a full snapshot")
         ),
     ]));
     seen
 }
 
 fn quorumless() -> DoctorInputs {
-    let mut seen = well();
+    let mut seen = healthy();
     let mut object = etcd();
     let conditions = &mut object["status"]["conditions"];
     conditions[0] = condition(
@@ -336,8 +335,8 @@ fn quorumless() -> DoctorInputs {
 }
 
 #[test]
-fn a_healthy_cluster_says_so_in_its_first_line() {
-    let mut seen = well();
+fn healthy_cluster_has_no_findings() {
+    let mut seen = healthy();
     seen.live = Some(live());
     let report = diagnose(&seen, now());
     assert_eq!(
@@ -348,7 +347,7 @@ fn a_healthy_cluster_says_so_in_its_first_line() {
 }
 
 #[test]
-fn a_halted_upgrade_says_how_to_go_on() {
+fn halted_upgrade_has_a_remedy() {
     let mut seen = halted();
     let mut live = live();
     for at in 0..3 {
@@ -370,7 +369,7 @@ fn a_halted_upgrade_says_how_to_go_on() {
 }
 
 #[test]
-fn a_lost_quorum_comes_first_and_names_the_way_back() {
+fn quorum_loss_is_the_first_finding() {
     let refused =
         "Status on http://main-local:2379: cannot connect: Connection refused (os error 111)";
     let mut seen = quorumless();
@@ -380,8 +379,8 @@ fn a_lost_quorum_comes_first_and_names_the_way_back() {
             (name(1), Answer::Silent(refused.to_owned())),
         ]
         .into(),
-        membership: Answered::Unknown("no answer within 2s".to_owned()),
-        alarms: Answered::Unknown("no answer within 2s".to_owned()),
+        membership: Answered::Unknown("no response within 2s".to_owned()),
+        alarms: Answered::Unknown("no response within 2s".to_owned()),
     });
     let nowhere = "address not allowed".to_owned();
     seen.unasked = [(name(2), nowhere)].into();
@@ -391,14 +390,14 @@ fn a_lost_quorum_comes_first_and_names_the_way_back() {
 }
 
 #[test]
-fn what_the_members_answer_counts_more_than_what_is_written() {
+fn live_responses_override_the_status() {
     let mut seen = quorumless();
     seen.live = Some(live());
     let report = diagnose(&seen, now());
     assert_eq!(report.cluster.quorum, Answered::Known(true));
     assert!(!codes(&report).contains(&"QuorumLost"), "{report:#?}");
 
-    let mut seen = well();
+    let mut seen = healthy();
     let mut silent = live();
     for at in [1, 2] {
         let why = Answer::Silent("connection refused".to_owned());
@@ -413,15 +412,15 @@ fn what_the_members_answer_counts_more_than_what_is_written() {
         matches!(&lost.finding, Finding::QuorumLost { .. }),
         "{report:#?}"
     );
-    assert_eq!(lost.known_from, "what the members answered just now");
+    assert_eq!(lost.known_from, "live responses of the members");
     assert!(lost.what.contains("1 of 3 members up"), "{}", lost.what);
     assert!(lost.what.ends_with("down: main-1, main-2"), "{}", lost.what);
 }
 
 #[test]
-fn a_member_that_could_not_be_asked_may_make_a_quorum() {
+fn unqueried_member_may_complete_the_quorum() {
     let silent = |why: &str| Answer::Silent(why.to_owned());
-    let mut seen = well();
+    let mut seen = healthy();
     seen.live = Some(ClusterState {
         members: [
             (name(0), Answer::Status(alone())),
@@ -435,11 +434,11 @@ fn a_member_that_could_not_be_asked_may_make_a_quorum() {
     let report = diagnose(&seen, now());
     assert!(!codes(&report).contains(&"QuorumLost"), "{report:#?}");
     let of = |what: &str| report.unknown.iter().find(|it| it.what.contains(what));
-    assert!(of("whether there is a quorum").is_some(), "{report:#?}");
-    let unasked = of("the member main-2").unwrap();
+    assert!(of("quorum").is_some(), "{report:#?}");
+    let unasked = of("status of member main-2").unwrap();
     assert_eq!(unasked.why, "its sidecar is another one");
 
-    // It is the second one that is gone.
+    // A second member stops responding.
     if let Some(live) = &mut seen.live {
         live.members.insert(name(2), silent("refused"));
     }
@@ -449,8 +448,8 @@ fn a_member_that_could_not_be_asked_may_make_a_quorum() {
 }
 
 #[test]
-fn where_nobody_could_be_asked_the_reason_is_told_once_and_it_is_not_called_healthy() {
-    let mut seen = well();
+fn unqueried_members_share_one_gap() {
+    let mut seen = healthy();
     let forbidden = "pods is forbidden".to_owned();
     seen.unasked = (0..3).map(|at| (name(at), forbidden.clone())).collect();
     let report = diagnose(&seen, now());
@@ -467,12 +466,12 @@ fn where_nobody_could_be_asked_the_reason_is_told_once_and_it_is_not_called_heal
     seen.unasked.retain(|it, _| *it == name(1));
     let report = diagnose(&seen, now());
     assert_eq!(report.verdict, OverallHealth::Unknown);
-    assert_eq!(report.unknown[0].what, "what the member main-1 says");
+    assert_eq!(report.unknown[0].what, "status of member main-1");
 }
 
 #[test]
-fn that_no_member_answers_us_is_unknown_and_no_loss() {
-    let mut seen = well();
+fn no_responses_do_not_imply_quorum_loss() {
+    let mut seen = healthy();
     let silent = |at| (name(at), Answer::Silent("timed out".to_owned()));
     seen.live = Some(ClusterState {
         members: (0..3).map(silent).collect(),
@@ -490,7 +489,7 @@ fn that_no_member_answers_us_is_unknown_and_no_loss() {
 }
 
 #[test]
-fn what_is_forbidden_is_unknown_and_never_healthy() {
+fn forbidden_inputs_are_unknown_and_never_healthy() {
     let forbidden = || "forbidden".to_owned();
     let hide: [fn(&mut DoctorInputs, String); 5] = [
         |seen, why| seen.pods = Lookup::Unknown(why),
@@ -500,7 +499,7 @@ fn what_is_forbidden_is_unknown_and_never_healthy() {
         |seen, why| seen.events = Lookup::Unknown(why),
     ];
     for hide in hide {
-        let mut seen = well();
+        let mut seen = healthy();
         hide(&mut seen, forbidden());
         let report = diagnose(&seen, now());
         assert_eq!(
@@ -513,7 +512,7 @@ fn what_is_forbidden_is_unknown_and_never_healthy() {
         );
         assert!(report.text(now(), Colours::Off).contains("forbidden"));
     }
-    let mut seen = well();
+    let mut seen = healthy();
     seen.etcd = EtcdObject::from(json!({
         "metadata": { "name": "main", "namespace": "shoot" }, "spec": 1,
     }));
@@ -521,8 +520,8 @@ fn what_is_forbidden_is_unknown_and_never_healthy() {
 }
 
 #[test]
-fn what_an_operator_said_before_it_was_gone_is_not_believed() {
-    let mut seen = well();
+fn stale_status_is_not_trusted() {
+    let mut seen = healthy();
     seen.leases = found(leases([600, 600, 3], 41));
     let report = diagnose(&seen, now());
     assert_eq!(report.verdict, OverallHealth::Unknown);
@@ -536,9 +535,9 @@ fn what_an_operator_said_before_it_was_gone_is_not_believed() {
     assert_eq!(diagnose(&seen, now()).verdict, OverallHealth::Healthy);
 }
 
-/// A cluster whose second member is changed, and alarms.
+/// Diagnoses a cluster with these alarms, after applying `change` to its second member.
 fn with(change: impl Fn(&mut Status), alarms: &[AlarmKind]) -> Report {
-    let mut seen = well();
+    let mut seen = healthy();
     let mut live = live();
     let mut changed = status(2);
     change(&mut changed);
@@ -558,7 +557,7 @@ fn commands(report: &Report) -> Vec<&str> {
 }
 
 #[test]
-fn alarms_and_databases_come_with_the_command_that_mends_them() {
+fn alarm_and_database_findings_have_commands() {
     let nothing = |_: &mut Status| {};
     let report = with(nothing, &[AlarmKind::NoSpace]);
     assert_eq!(codes(&report), ["AlarmNoSpace"]);
@@ -590,7 +589,7 @@ fn alarms_and_databases_come_with_the_command_that_mends_them() {
             "defrag main -n shoot --wait",
         ),
         (3000, 1500, None, ""),
-        // So small a file is nobody's trouble.
+        // Fragmentation of a small database is not reported.
         (2000, 100, None, ""),
     ] {
         let report = with(sized(size, in_use), &[]);
@@ -603,12 +602,12 @@ fn alarms_and_databases_come_with_the_command_that_mends_them() {
 }
 
 #[test]
-fn a_member_that_does_not_serve_is_named_while_the_others_do() {
+fn member_down_is_reported_with_quorum() {
     let report = with(|it| it.ready = Err("no leader".to_owned()), &[]);
     assert_eq!(codes(&report), ["MemberDown"]);
     let what = &report.findings[0].what;
     assert!(
-        what.contains("main-1") && what.contains("no further one may fail"),
+        what.contains("main-1") && what.contains("cannot tolerate another failure"),
         "{what}"
     );
     let report = with(|it| it.learner = true, &[]);
@@ -618,7 +617,7 @@ fn a_member_that_does_not_serve_is_named_while_the_others_do() {
         "{text}"
     );
 
-    let mut seen = well();
+    let mut seen = healthy();
     seen.pods = found(json!([pod(0), crashing(1), pod(2)]));
     let report = diagnose(&seen, now());
     assert_eq!(codes(&report), ["PodNotReady"]);
@@ -626,9 +625,9 @@ fn a_member_that_does_not_serve_is_named_while_the_others_do() {
 }
 
 #[test]
-fn releases_that_hurt_are_named() {
+fn bad_versions_are_reported() {
     let of = |version: &str| {
-        let mut seen = well();
+        let mut seen = healthy();
         let mut live = live();
         for at in 0..3 {
             let mut old = status(at + 1);
@@ -656,7 +655,7 @@ fn releases_that_hurt_are_named() {
 }
 
 #[test]
-fn certificates_are_told_of_in_time() {
+fn certificate_severity_rises_toward_expiry() {
     let day = 86_400;
     for (left, code, severity) in [
         (31 * day, None, Severity::Note),
@@ -665,7 +664,7 @@ fn certificates_are_told_of_in_time() {
         (2 * day, Some("CertificateExpires"), Severity::Critical),
         (-5, Some("CertificateExpired"), Severity::Critical),
     ] {
-        let mut seen = well();
+        let mut seen = healthy();
         seen.certificates[1] = certificate("main-server", "tls.crt", ago(-left));
         let report = diagnose(&seen, now());
         assert_eq!(codes(&report), Vec::from_iter(code), "{left}");
@@ -681,7 +680,7 @@ fn certificates_are_told_of_in_time() {
         "QuorumLost",
         "BackupOld",
     ];
-    assert_eq!(codes(&report), order, "what is mended in place comes first");
+    assert_eq!(codes(&report), order, "in-place fixes come first");
     seen.certificates[1].expires = Lookup::Found(None);
     assert!(codes(&diagnose(&seen, now())).contains(&"NoCertificate"));
 }
@@ -689,7 +688,7 @@ fn certificates_are_told_of_in_time() {
 #[test]
 fn a_task_that_failed_counts_until_the_same_succeeds() {
     let of = |tasks: Value| {
-        let mut seen = well();
+        let mut seen = healthy();
         seen.tasks = found(tasks);
         let report = diagnose(&seen, now());
         codes(&report)
@@ -722,9 +721,9 @@ fn a_task_that_failed_counts_until_the_same_succeeds() {
     assert_eq!(of(json!([other])), [""; 0]);
 }
 
-/// The report on a well Etcd whose second member is told something in its Lease.
+/// Diagnoses a healthy Etcd whose second member has a recovery instruction in its Lease.
 fn ordered(text: &str, tasks: Lookup<Vec<druid_core::api::EtcdOpsTask>>) -> Report {
-    let mut seen = well();
+    let mut seen = healthy();
     let mut all = leases([3, 5, 8], 41);
     all[1]["metadata"]["annotations"] = json!({ "druid.gardener.cloud/recovery": text });
     seen.leases = found(all);
@@ -740,7 +739,7 @@ fn recovery(state_word: &str) -> Lookup<Vec<druid_core::api::EtcdOpsTask>> {
 }
 
 #[test]
-fn an_order_that_nobody_will_take_back_is_found_with_its_remedy() {
+fn leftover_recovery_instruction_has_a_remedy() {
     let take_away = "kubectl annotate lease main-1 druid.gardener.cloud/recovery- \
                      druid.gardener.cloud/recovery-report- -n shoot";
     let delete = "kubectl delete eot main-recover-x -n shoot";
@@ -758,28 +757,28 @@ fn an_order_that_nobody_will_take_back_is_found_with_its_remedy() {
             "Alone",
             gone(),
             left,
-            "a cluster of its own",
+            "a separate cluster",
             vec![take_away, recover],
         ),
         (
             "Restore",
             over(),
             left,
-            "a cluster of its own",
+            "a separate cluster",
             vec![take_away, recover],
         ),
         (
             "Hold",
             recovery("InProgress"),
             "RecoveryUnderWay",
-            "by itself",
+            "continues automatically",
             vec![follow],
         ),
         (
             "Join",
             recovery("Pending"),
             "RecoveryUnderWay",
-            "by itself",
+            "continues automatically",
             vec![follow],
         ),
     ] {
@@ -811,8 +810,8 @@ fn an_order_that_nobody_will_take_back_is_found_with_its_remedy() {
     );
 }
 
-/// A well Etcd in which one field is another.
-fn but(path: &str, value: Value) -> Report {
+/// Diagnoses a healthy Etcd with one field changed.
+fn diagnose_with_field(path: &str, value: Value) -> Report {
     let mut object = etcd();
     let mut at = &mut object;
     for part in path.split('/') {
@@ -822,13 +821,13 @@ fn but(path: &str, value: Value) -> Report {
         };
     }
     *at = value;
-    let mut seen = well();
+    let mut seen = healthy();
     seen.etcd = EtcdObject::from(object);
     diagnose(&seen, now())
 }
 
 #[test]
-fn what_the_operator_says_is_told() {
+fn operator_problems_require_action() {
     let volumes = condition("DataVolumesReady", "False", "R", "full");
     let failed = json!({
         "type": "Reconcile", "state": "Error", "description": "failed", "runID": "r",
@@ -847,7 +846,7 @@ fn what_the_operator_says_is_told() {
         ("VolumeWarnings", "status/conditions/0", volumes),
         ("UpgradeRefused", "status/upgrade", refused),
     ] {
-        let report = but(path, value);
+        let report = diagnose_with_field(path, value);
         assert!(
             codes(&report).contains(&code),
             "{code}: {:?}",
@@ -858,7 +857,7 @@ fn what_the_operator_says_is_told() {
 }
 
 #[test]
-fn what_people_have_asked_for_is_good_to_know_and_makes_nobody_ill() {
+fn notes_do_not_affect_the_verdict() {
     let suspended = json!({ "druid.gardener.cloud/suspend-etcd-spec-reconcile": "" });
     let waiting = json!({
         "phase": "Waiting", "reason": "NoLeader", "message": "no leader",
@@ -866,7 +865,7 @@ fn what_people_have_asked_for_is_good_to_know_and_makes_nobody_ill() {
     });
     let turn = json!({
         "type": "Reconcile", "state": "Requeue", "runID": "r",
-        "description": "5 upgrades are under way. Operation will be retried.",
+        "description": "5 upgrades are in progress. Operation will be retried.",
         "lastUpdateTime": "2026-11-24T02:50:00Z",
     });
     for (code, path, value) in [
@@ -884,7 +883,7 @@ fn what_people_have_asked_for_is_good_to_know_and_makes_nobody_ill() {
         ("NoTLS", "spec/etcd", json!({ "peerUrlTls": tls("peer") })),
         ("NoTLS", "spec/backup/tls", Value::Null),
     ] {
-        let report = but(path, value);
+        let report = diagnose_with_field(path, value);
         assert_eq!(codes(&report), [code]);
         assert_eq!(report.verdict, OverallHealth::Healthy, "{code}");
     }
@@ -892,21 +891,21 @@ fn what_people_have_asked_for_is_good_to_know_and_makes_nobody_ill() {
         (
             "status/upgrade",
             waiting,
-            "the upgrade waits since 2026-11-24T02:58:00Z (NoLeader): no leader; that may take until \
-             2026-11-24T02:58:30Z",
+            "the upgrade has been waiting since 2026-11-24T02:58:00Z (NoLeader): no leader; investigate if it is \
+             still waiting after 2026-11-24T02:58:30Z",
         ),
         (
             "status/lastOperation",
             turn,
-            "the operator waits since 2026-11-24T02:50:00Z: 5 upgrades are under way",
+            "the operator has been waiting since 2026-11-24T02:50:00Z: 5 upgrades are in progress",
         ),
     ] {
-        assert_eq!(but(path, value).findings[0].what, says);
+        assert_eq!(diagnose_with_field(path, value).findings[0].what, says);
     }
-    let behind = but("metadata/generation", json!(4));
+    let behind = diagnose_with_field("metadata/generation", json!(4));
     let trigger = "kubectl druid reconciliation trigger main -n shoot";
     assert_eq!(commands(&behind), [trigger]);
-    let asleep = but("spec/replicas", json!(0));
+    let asleep = diagnose_with_field("spec/replicas", json!(0));
     assert_eq!(
         (asleep.verdict, codes(&asleep)),
         (OverallHealth::Healthy, vec![])
@@ -932,15 +931,21 @@ fn what_people_have_asked_for_is_good_to_know_and_makes_nobody_ill() {
 }
 
 #[test]
-fn a_store_that_is_open_to_others_is_told_and_one_that_does_not_tell_is_not() {
+fn excess_store_access_is_reported_only_if_known() {
     let with = |anybody_reads, sees_other_buckets| {
         let access = Access {
             anybody_reads,
             sees_other_buckets,
         };
-        diagnose(&DoctorInputs { access, ..well() }, now())
+        diagnose(
+            &DoctorInputs {
+                access,
+                ..healthy()
+            },
+            now(),
+        )
     };
-    assert_eq!(with(None, None), diagnose(&well(), now()));
+    assert_eq!(with(None, None), diagnose(&healthy(), now()));
     assert_eq!(with(Some(false), Some(false)), with(None, None));
     let public = with(Some(true), None);
     assert_eq!(codes(&public).first(), Some(&"StorePublic"));
@@ -951,12 +956,12 @@ fn a_store_that_is_open_to_others_is_told_and_one_that_does_not_tell_is_not() {
 }
 
 #[test]
-fn a_member_that_an_upgrade_has_in_hand_is_no_finding() {
+fn member_being_upgraded_is_not_a_finding() {
     let mut object = etcd();
     object["status"]["members"][1]["status"] = json!("NotReady");
     let replacing = json!({ "name": "main-1", "version": "3.5.27", "phase": "Replacing" });
     object["status"]["upgrade"] = json!({ "phase": "Rolling", "members": [replacing] });
-    let mut seen = well();
+    let mut seen = healthy();
     seen.etcd = EtcdObject::from(object.clone());
     assert_eq!(codes(&diagnose(&seen, now())), [""; 0]);
     object["status"]["upgrade"]["members"][0]["phase"] = json!("Replaced");
@@ -965,7 +970,7 @@ fn a_member_that_an_upgrade_has_in_hand_is_no_finding() {
 }
 
 #[test]
-fn what_others_have_written_does_nothing_to_a_terminal() {
+fn control_characters_are_removed() {
     let mut seen = quorumless();
     seen.events = found(json!([{
         "metadata": {}, "type": "Warning", "reason": "\u{1b}[2J", "message": "a\nb\u{7}",

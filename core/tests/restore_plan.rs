@@ -1,4 +1,4 @@
-//! What `kubectl druid restore-plan` says, word for word. `UPDATE_GOLDEN=1` rewrites the files.
+//! Tests the output of `kubectl druid restore-plan`. `UPDATE_GOLDEN=1` rewrites the golden files.
 #![allow(clippy::unwrap_used, reason = "a test that cannot read fails")]
 
 use std::fmt::Write as _;
@@ -47,7 +47,7 @@ fn snapshot(kind: &str, first: i64, last: i64, at: &str, size: Option<u64>) -> V
     })
 }
 
-/// What a sidecar answers.
+/// Builds a sidecar's store listing.
 fn reported(deltas: &[(i64, i64)], size: Option<u64>) -> Value {
     let full = snapshot("Full", 0, 104_000, "2026-11-23T21:00:30Z", size);
     let delta = |(first, last): &(i64, i64)| {
@@ -112,7 +112,7 @@ fn seen(sidecar: StoreReport) -> RestorePlanInputs {
 const DELTAS: [(i64, i64); 3] = [(104_001, 104_500), (104_501, 104_501), (104_502, 104_988)];
 const SIZE: Option<u64> = Some(912_000_000);
 
-/// Farther than the Leases know.
+/// Returns a test restore that reaches a later revision than the Leases.
 fn tried() -> StoreReport {
     StoreReport::Tried {
         pod: "main-1".to_owned(),
@@ -120,7 +120,7 @@ fn tried() -> StoreReport {
             revision: 104_990,
             at: "2026-11-24T02:59:50Z".parse().unwrap(),
         },
-        why: "no member's sidecar says that it leads: main-0: refused".to_owned(),
+        why: "no sidecar reports being the leader: main-0: refused".to_owned(),
     }
 }
 
@@ -130,7 +130,7 @@ fn reported_whole(what: &str, plan: &Plan) -> String {
 }
 
 #[test]
-fn a_plan_tells_what_is_read_how_long_it_takes_and_what_is_lost() {
+fn plan_shows_size_duration_and_data_loss() {
     let mut text = String::new();
     let mut whole = seen(StoreReport::Listed(read(&reported(&DELTAS, SIZE))));
     whole.live = Some(live(105_000));
@@ -142,23 +142,23 @@ fn a_plan_tells_what_is_read_how_long_it_takes_and_what_is_lost() {
     assert_eq!(created.revision, Answered::Known(Some(104_988)));
     assert_eq!(created.revisions_lost, Answered::Known(12));
     assert_eq!(created.size, Answered::Known(912_900_000));
-    text += &reported_whole("the sidecar tells, and so do the members", &created);
+    text += &reported_whole("store listing and member responses", &created);
 
-    let silent = "no member's sidecar says that it leads: main-0: refused".to_owned();
+    let silent = "no sidecar reports being the leader: main-0: refused".to_owned();
     let created = plan(&seen(StoreReport::Silent(silent)), now());
     assert_eq!(
         (created.verdict, created.source),
         (Restorability::Unknown, Source::Leases)
     );
     assert_eq!(created.revision, Answered::Known(Some(104_988)));
-    text += &reported_whole("no sidecar was heard", &created);
+    text += &reported_whole("no sidecar responds", &created);
 
     let created = plan(&seen(tried()), now());
     assert_eq!(
         (created.verdict, created.source),
         (Restorability::Restorable, Source::Trial)
     );
-    text += &reported_whole("no leader, and another sidecar has tried", &created);
+    text += &reported_whole("no leader, test restore by another sidecar", &created);
     golden("restore-plan.txt", &text);
 }
 
@@ -191,7 +191,7 @@ fn the_estimate_is_the_rate_that_was_measured() {
     );
     assert!(
         matches!(created.estimate, Answered::Unknown(_)),
-        "etcd-backup-restore tells no sizes"
+        "etcd-backup-restore reports no sizes"
     );
     assert_eq!(created.verdict, Restorability::Restorable);
 }
@@ -209,7 +209,7 @@ fn deltas_after_a_hole_are_not_counted() {
     assert_eq!((hole.from, hole.to), (104_501, 104_600));
     let text = created.text(now());
     assert!(
-        text.contains("revisions 104501 to 104600 are in no object"),
+        text.contains("revisions 104501 to 104600 are missing"),
         "{text}"
     );
     // Deltas may overlap.
@@ -225,7 +225,7 @@ fn deltas_after_a_hole_are_not_counted() {
 }
 
 #[test]
-fn what_was_restored_on_trial_counts_more_than_what_the_leases_say() {
+fn test_restore_overrides_the_leases() {
     let mut seen = seen(tried());
     seen.live = Some(live(105_000));
     let created = plan(&seen, now());
@@ -290,7 +290,7 @@ fn the_commands_fit_the_cluster_and_its_store() {
 }
 
 #[test]
-fn what_is_no_answer_of_a_sidecar_is_not_read_as_one() {
+fn invalid_sidecar_responses_are_rejected() {
     for (status, body) in [
         (500, "{}"),
         (200, "nonsense"),

@@ -1,5 +1,4 @@
-//! `kubectl druid`: looks at Etcds and asks for things, by the API server alone. What is shown is
-//! made in `druid_core::kubectl`.
+//! `kubectl druid`: inspects and changes Etcds through the API server. `druid_core::kubectl` builds the output.
 
 mod api;
 mod args;
@@ -43,11 +42,10 @@ use connect::Connection;
 use druid_core::kubectl::{ChangeRequest, Scope, Targets};
 use error::KubectlError;
 
-/// As kubectl looks for the program behind `kubectl druid`.
+/// The binary name that kubectl runs for `kubectl druid`.
 const PLUGIN: &str = "kubectl-druid";
-/// Whoever completes a word does not wait longer for the API server.
-const COMPLETED: Duration = Duration::from_secs(3);
-/// As kubectl looks for the program that completes its command line.
+const COMPLETION_TIMEOUT: Duration = Duration::from_secs(3);
+/// The binary name that kubectl runs for shell completion.
 const COMPLETION: &str = "kubectl_complete-druid";
 
 #[derive(Debug, Parser)]
@@ -62,27 +60,28 @@ struct Plugin {
     args: Args,
 }
 
-/// Whether this program was started under the name of the plugin.
+/// Returns whether the binary was started under the plugin's name.
 pub(crate) fn is_plugin(line: &[OsString]) -> bool {
     let program = line.first().map(Path::new);
     let name = program.and_then(Path::file_stem);
     name.is_some_and(|it| it == PLUGIN)
 }
 
-/// Whether kubectl wants to know what may come next on the command line of the plugin.
 pub(crate) fn is_completion(line: &[OsString]) -> bool {
     let program = line.first().map(Path::new);
     let name = program.and_then(Path::file_stem);
     name.is_some_and(|it| it == COMPLETION)
 }
 
-/// Tells it. Nobody reads why the API server does not say which Etcds there are.
+/// Prints the completion candidates. API errors are ignored, because the shell would not show them.
 pub(crate) async fn complete(line: &[OsString]) -> ExitCode {
     let words = line.get(1..).unwrap_or_default();
     let lines = match complete::choices(Plugin::command(), words) {
         Choices::These(lines) => lines,
         Choices::Etcds { begins, connection } => {
-            let named = tokio::time::timeout(COMPLETED, named(&connection, &begins)).await;
+            let named =
+                tokio::time::timeout(COMPLETION_TIMEOUT, matching_etcds(&connection, &begins))
+                    .await;
             complete::etcds(named.ok().and_then(Result::ok).unwrap_or_default())
         }
     };
@@ -90,8 +89,11 @@ pub(crate) async fn complete(line: &[OsString]) -> ExitCode {
     ExitCode::SUCCESS
 }
 
-/// The Etcds whose names begin so, in the namespace that is written, or else in that of the connection.
-async fn named(connection: &Connection, begins: &str) -> Result<Vec<String>, KubectlError> {
+/// Lists the Etcds whose names start with `begins`, which may include a namespace.
+async fn matching_etcds(
+    connection: &Connection,
+    begins: &str,
+) -> Result<Vec<String>, KubectlError> {
     let cluster = connection.open().await?;
     let (prefix, namespace) = match begins.split_once('/') {
         Some((namespace, _)) => (format!("{namespace}/"), namespace),
@@ -106,14 +108,12 @@ async fn named(connection: &Connection, begins: &str) -> Result<Vec<String>, Kub
     Ok(called.filter(|it| it.starts_with(begins)).collect())
 }
 
-/// Reads the command line of the plugin.
 pub(crate) fn parse(line: Vec<OsString>) -> Result<Args, clap::Error> {
     Ok(Plugin::try_parse_from(line)?.args)
 }
 
-/// Does it.
 pub(crate) async fn run(args: Args) -> ExitCode {
-    match Box::pin(done(args)).await {
+    match Box::pin(dispatch(args)).await {
         Ok(code) => code,
         Err(error) => {
             output::eprint_line(format_args!("error: {error}"));
@@ -122,7 +122,7 @@ pub(crate) async fn run(args: Args) -> ExitCode {
     }
 }
 
-async fn done(args: Args) -> Result<ExitCode, KubectlError> {
+async fn dispatch(args: Args) -> Result<ExitCode, KubectlError> {
     if let Command::Version(version) = &args.command {
         version::run(version);
         return Ok(ExitCode::SUCCESS);
@@ -180,7 +180,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_is_the_name_that_makes_the_plugin() {
+    fn binary_name_selects_the_plugin() {
         for (program, is) in [
             ("kubectl-druid", true),
             ("/usr/local/bin/kubectl-druid", true),
@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn what_makes_no_sense_is_not_read() {
+    fn invalid_arguments_are_rejected() {
         for line in [
             "kubectl-druid snapshot main",
             "kubectl-druid snapshot main --full --delta",

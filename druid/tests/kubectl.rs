@@ -1,5 +1,4 @@
-//! `kubectl druid` against a real API server: what it shows, what it writes, and what it says when it
-//! cannot.
+//! Tests the output, writes and errors of `kubectl druid` against a real API server.
 
 mod etcd_druid_crds;
 
@@ -19,10 +18,10 @@ use test_support::cluster::Cluster;
 use test_support::kube_api::{client, define, resources};
 
 const AT: &str = "2026-11-24T10:20:30Z";
-/// Nothing that is waited for takes longer.
-const LONG: Duration = Duration::from_secs(30);
+/// The timeout of every wait.
+const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The program with the rights of the administrator, in a namespace.
+/// Runs the binary as cluster administrator, in a namespace.
 fn druid(cluster: &Cluster, namespace: &str, args: &[&str]) -> Command {
     let mut druid = bare();
     druid.args(["kubectl", "-n", namespace, "--kubeconfig"]);
@@ -30,7 +29,7 @@ fn druid(cluster: &Cluster, namespace: &str, args: &[&str]) -> Command {
     druid
 }
 
-/// The program, and nothing that says where an API server is.
+/// Runs the binary without any kubeconfig.
 fn bare() -> Command {
     let mut druid = Command::new(cargo_bin("druid"));
     druid.stdin(Stdio::null());
@@ -41,7 +40,7 @@ fn bare() -> Command {
     druid
 }
 
-fn said(output: &Output) -> (String, String) {
+fn output_text(output: &Output) -> (String, String) {
     let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).unwrap();
     (text(&output.stdout), text(&output.stderr))
 }
@@ -50,10 +49,10 @@ fn succeeds(mut command: Command) -> String {
     succeeds_of(&mut command)
 }
 
-/// What it says on standard error; it ends with 1.
+/// Expects exit code 1 and returns stderr.
 fn fails(mut command: Command) -> String {
     let output = command.output().unwrap();
-    let (out, error) = said(&output);
+    let (out, error) = output_text(&output);
     assert_eq!(output.status.code(), Some(1), "{out}{error}");
     assert!(error.starts_with("error: "), "{error}");
     error
@@ -72,7 +71,7 @@ fn etcd(name: &str) -> Value {
     })
 }
 
-fn well() -> Value {
+fn healthy() -> Value {
     let condition = |kind: &str, status: &str| {
         json!({
             "type": kind, "status": status, "reason": "R", "message": "M",
@@ -133,7 +132,7 @@ async fn set(client: &Client, namespace: &str, kind: &str, name: &str, status: &
         .unwrap();
 }
 
-async fn made(client: &Client, namespace: &str, name: &str, status: &Value) {
+async fn create_etcd(client: &Client, namespace: &str, name: &str, status: &Value) {
     create(client, namespace, &etcd(name)).await;
     set(client, namespace, "Etcd", name, status).await;
 }
@@ -144,12 +143,12 @@ async fn stored(client: &Client, namespace: &str, name: &str) -> Value {
 }
 
 fn with(upgrade: Value) -> Value {
-    let mut status = well();
+    let mut status = healthy();
     status["upgrade"] = upgrade;
     status
 }
 
-/// A StatefulSet and its pods, as far as they are looked at.
+/// Creates a minimal StatefulSet and its pods.
 fn pods_of(cluster: &Cluster, namespace: &str, ready: usize) {
     let labels = json!({
         "app.kubernetes.io/managed-by": "etcd-druid", "app.kubernetes.io/part-of": "main",
@@ -185,17 +184,17 @@ fn pods_of(cluster: &Cluster, namespace: &str, ready: usize) {
 }
 
 #[tokio::test]
-async fn etcds_are_listed_with_what_they_run() {
+async fn etcds_are_listed_with_their_versions() {
     let cluster = Cluster::shared();
     let client = client(&cluster).await;
     define(&client).await;
     for namespace in ["list-a", "list-b"] {
         cluster.kubectl(&["create", "namespace", namespace]);
     }
-    made(&client, "list-a", "main", &well()).await;
+    create_etcd(&client, "list-a", "main", &healthy()).await;
     pods_of(&cluster, "list-a", 3);
     let rolling = upgrade("Rolling", &Value::Null, "going on", 1);
-    made(&client, "list-b", "other", &with(rolling)).await;
+    create_etcd(&client, "list-b", "other", &with(rolling)).await;
 
     let of_one = succeeds(druid(&cluster, "list-a", &["list"]));
     let lines: Vec<Vec<&str>> = of_one
@@ -223,7 +222,11 @@ async fn etcds_are_listed_with_what_they_run() {
 
     let output = druid(&cluster, "list-none", &["list"]).output().unwrap();
     assert!(output.status.success());
-    assert!(said(&output).1.contains("no Etcds in namespace list-none"));
+    assert!(
+        output_text(&output)
+            .1
+            .contains("no Etcds in namespace list-none")
+    );
 }
 
 #[tokio::test]
@@ -233,7 +236,7 @@ async fn namespace_and_context_come_from_the_kubeconfig_as_for_kubectl() {
     define(&client).await;
     for namespace in ["context-a", "context-b"] {
         cluster.kubectl(&["create", "namespace", namespace]);
-        made(&client, namespace, namespace, &well()).await;
+        create_etcd(&client, namespace, namespace, &healthy()).await;
     }
     let dir = tempfile::tempdir().unwrap();
     let config = dir.path().join("config");
@@ -267,7 +270,7 @@ async fn namespace_and_context_come_from_the_kubeconfig_as_for_kubectl() {
     assert_eq!(names(&[], file), "context-a");
     assert_eq!(names(&["--context", "other"], file), "context-b");
     assert_eq!(names(&["-n", "context-b"], file), "context-b");
-    // kubectl passes over files that are not there.
+    // kubectl skips missing files.
     let listed = format!("/nonexistent/config:{file}");
     assert_eq!(names(&[], &listed), "context-a");
     // The file that is named wins.
@@ -296,7 +299,7 @@ async fn namespace_and_context_come_from_the_kubeconfig_as_for_kubectl() {
 }
 
 #[test]
-fn without_an_api_server_it_says_what_is_missing() {
+fn connection_errors_name_the_cause() {
     let mut nothing = bare();
     nothing.args(["kubectl", "list"]);
     let error = fails(nothing);
@@ -329,7 +332,7 @@ fn without_an_api_server_it_says_what_is_missing() {
     };
     assert!(written("clusters: 3").contains("correct it"));
     assert!(written("apiVersion: v1\nkind: Config\n").contains("no current context"));
-    // Nobody listens on the discard port.
+    // Nothing listens on the discard port.
     let away = "\
 apiVersion: v1
 kind: Config
@@ -340,14 +343,14 @@ users: [{ name: u, user: {} }]
 ";
     let error = written(away);
     assert!(
-        error.contains("http://127.0.0.1:9 was not reached"),
+        error.contains("http://127.0.0.1:9 is unreachable"),
         "{error}"
     );
     assert!(error.contains("refused"), "{error}");
 }
 
 #[tokio::test]
-async fn what_is_not_there_or_not_allowed_is_named() {
+async fn missing_objects_and_permissions_are_reported() {
     let cluster = Cluster::start();
     let none = fails(druid(&cluster, "default", &["list"]));
     assert!(none.contains("druid crds"), "{none}");
@@ -372,7 +375,7 @@ async fn what_is_not_there_or_not_allowed_is_named() {
     ] {
         let error = fails(druid(&cluster, "default", args));
         assert!(
-            error.contains("no Etcd main in namespace default"),
+            error.contains("Etcd main does not exist in namespace default"),
             "{error}"
         );
     }
@@ -396,11 +399,11 @@ async fn what_is_not_there_or_not_allowed_is_named() {
     };
     let error = ask(&config);
     assert!(
-        error.contains("default:nobody") && error.contains("ask for that right"),
+        error.contains("default:nobody") && error.contains("request this RBAC permission"),
         "{error}"
     );
     config["users"][0]["user"]["token"] = json!("wrong");
-    assert!(ask(&config).contains("does not know who you are"));
+    assert!(ask(&config).contains("authentication to the API server"));
 }
 
 #[tokio::test]
@@ -410,7 +413,7 @@ async fn an_upgrade_is_shown_paused_resumed_and_acknowledged() {
     define(&client).await;
     cluster.kubectl(&["create", "namespace", "upgrade"]);
     let blocked = upgrade("Blocked", &json!("SnapshotFailed"), "three failed", 1);
-    made(&client, "upgrade", "main", &with(blocked)).await;
+    create_etcd(&client, "upgrade", "main", &with(blocked)).await;
     let ask = |args: &[&str]| succeeds(druid(&cluster, "upgrade", &[&["upgrade"], args].concat()));
 
     let shown = ask(&["status", "main"]);
@@ -442,7 +445,7 @@ async fn an_upgrade_is_shown_paused_resumed_and_acknowledged() {
     let args = ["upgrade", "acknowledge", "main"];
     let error = fails(druid(&cluster, "upgrade", &args));
     assert!(
-        error.contains("Etcd upgrade/main: its upgrade is in phase Rolling"),
+        error.contains("Etcd upgrade/main: the upgrade is in phase Rolling"),
         "{error}"
     );
 
@@ -486,7 +489,7 @@ impl Running {
     }
 
     fn line(&self) -> String {
-        self.lines.recv_timeout(LONG).unwrap()
+        self.lines.recv_timeout(TIMEOUT).unwrap()
     }
 }
 
@@ -504,8 +507,8 @@ async fn a_watch_prints_a_line_for_each_change_of_one_or_all() {
     define(&client).await;
     cluster.kubectl(&["create", "namespace", "watch"]);
     let rolling = |done| with(upgrade("Rolling", &Value::Null, "going on", done));
-    made(&client, "watch", "main", &rolling(0)).await;
-    made(&client, "watch", "other", &well()).await;
+    create_etcd(&client, "watch", "main", &rolling(0)).await;
+    create_etcd(&client, "watch", "other", &healthy()).await;
     let one = Running::start(druid(
         &cluster,
         "watch",
@@ -537,18 +540,18 @@ async fn a_watch_prints_a_line_for_each_change_of_one_or_all() {
 }
 
 #[tokio::test]
-async fn a_preflight_tells_by_its_exit_code_whether_something_stands_against_it() {
+async fn preflight_exit_code_reflects_blockers() {
     let cluster = Cluster::shared();
     let client = client(&cluster).await;
     define(&client).await;
     cluster.kubectl(&["create", "namespace", "preflight"]);
-    made(&client, "preflight", "main", &well()).await;
+    create_etcd(&client, "preflight", "main", &healthy()).await;
     pods_of(&cluster, "preflight", 2);
     let ask = || druid(&cluster, "preflight", &["preflight", "main"]);
     let refused = ask().output().unwrap();
     assert_eq!(refused.status.code(), Some(1));
-    let text = said(&refused).0;
-    assert!(text.contains("1 reason stands against"), "{text}");
+    let text = output_text(&refused).0;
+    assert!(text.contains("1 upgrade blocker"), "{text}");
     assert!(
         text.contains("PodNotReady: pod main-2 is not ready"),
         "{text}"
@@ -564,10 +567,7 @@ async fn a_preflight_tells_by_its_exit_code_whether_something_stands_against_it(
     let pod = ["-n", "preflight", "patch", "pod", "main-2"];
     cluster.kubectl(&[&pod[..], &patch[..]].concat());
     let clear = succeeds(ask());
-    assert!(
-        clear.contains("nothing stands against an upgrade"),
-        "{clear}"
-    );
+    assert!(clear.contains("no upgrade blockers"), "{clear}");
     assert_eq!(clear.matches("3.4.34").count(), 3, "{clear}");
 
     let refused = upgrade("Refused", &json!("MemberUnreachable"), "main-2 is away", 0);
@@ -575,7 +575,7 @@ async fn a_preflight_tells_by_its_exit_code_whether_something_stands_against_it(
     let output = ask().output().unwrap();
     assert_eq!(output.status.code(), Some(1));
     assert!(
-        said(&output)
+        output_text(&output)
             .0
             .contains("(MemberUnreachable): main-2 is away")
     );
@@ -607,7 +607,7 @@ fn ended(state: &str, more: &Value) -> Value {
     status
 }
 
-/// Takes a snapshot in a namespace of its own, and ends the task; what was printed.
+/// Requests a snapshot in a new namespace, finishes the task, and returns the output.
 async fn followed(
     cluster: &Cluster,
     client: &Client,
@@ -615,7 +615,7 @@ async fn followed(
     end: &Value,
 ) -> Output {
     cluster.kubectl(&["create", "namespace", namespace]);
-    made(client, namespace, "main", &well()).await;
+    create_etcd(client, namespace, "main", &healthy()).await;
     let args = [&["snapshot", "main", "--wait"], flags].concat();
     let mut command = druid(cluster, namespace, &args);
     let piped = command.stdout(Stdio::piped()).stderr(Stdio::piped());
@@ -640,7 +640,7 @@ async fn followed(
 }
 
 #[tokio::test]
-async fn a_snapshot_is_followed_to_its_end_and_only_success_is_0() {
+async fn snapshot_wait_exits_with_0_only_on_success() {
     let cluster = Cluster::shared();
     let client = client(&cluster).await;
     define(&client).await;
@@ -679,7 +679,7 @@ async fn a_snapshot_is_followed_to_its_end_and_only_success_is_0() {
         ),
     ] {
         let output = followed(&cluster, &client, asked, &ended(state, more)).await;
-        let (out, error) = said(&output);
+        let (out, error) = output_text(&output);
         assert_eq!(output.status.code(), Some(code), "{out}{error}");
         let all = out + &error;
         for word in [says, &["InProgress: so it was"]].concat() {
@@ -689,18 +689,18 @@ async fn a_snapshot_is_followed_to_its_end_and_only_success_is_0() {
 }
 
 #[tokio::test]
-async fn a_snapshot_that_nobody_takes_is_not_waited_for_for_ever() {
+async fn snapshot_wait_ends_on_timeout_or_deletion() {
     let cluster = Cluster::shared();
     let client = client(&cluster).await;
     define(&client).await;
     cluster.kubectl(&["create", "namespace", "snapshot-late"]);
-    made(&client, "snapshot-late", "main", &well()).await;
+    create_etcd(&client, "snapshot-late", "main", &healthy()).await;
     let args = ["snapshot", "main", "--full", "--wait", "--timeout", "2s"];
     let output = druid(&cluster, "snapshot-late", &args).output().unwrap();
     assert_eq!(output.status.code(), Some(1));
-    let error = said(&output).1;
+    let error = output_text(&output).1;
     assert!(
-        error.contains("not over after 2 s") && error.contains("kubectl get eot"),
+        error.contains("did not finish within 2 s") && error.contains("kubectl get eot"),
         "{error}"
     );
     let left = task(&client, "snapshot-late").await;
@@ -719,24 +719,24 @@ async fn a_snapshot_that_nobody_takes_is_not_waited_for_for_ever() {
     let mut waits = druid(&cluster, "snapshot-late", &args);
     let waits = waits.stderr(Stdio::piped()).spawn().unwrap();
     assert!(deleted.await);
-    let error = said(&waits.wait_with_output().unwrap()).1;
-    assert!(error.contains("deleted before it was over"), "{error}");
+    let error = output_text(&waits.wait_with_output().unwrap()).1;
+    assert!(error.contains("deleted before it finished"), "{error}");
     let without = succeeds(druid(
         &cluster,
         "snapshot-late",
         &["snapshot", "main", "--delta"],
     ));
-    assert!(without.contains("is created"), "{without}");
+    assert!(without.contains("created; to see the result"), "{without}");
 }
 
 #[tokio::test]
-async fn maintenance_is_asked_for_as_its_definition_takes_it_and_is_listed() {
+async fn maintenance_tasks_are_accepted_and_listed() {
     let cluster = Cluster::shared();
     let client = client(&cluster).await;
     define(&client).await;
     let space = "maintenance";
     cluster.kubectl(&["create", "namespace", space]);
-    made(&client, space, "main", &well()).await;
+    create_etcd(&client, space, "main", &healthy()).await;
     let asked = [
         &["defrag", "main"][..],
         &["compact", "main"],
@@ -747,7 +747,10 @@ async fn maintenance_is_asked_for_as_its_definition_takes_it_and_is_listed() {
     ];
     for args in asked {
         let output = succeeds(druid(&cluster, space, args));
-        assert!(output.contains("is created"), "{args:?}: {output}");
+        assert!(
+            output.contains("created; to see the result"),
+            "{args:?}: {output}"
+        );
     }
     let error = fails(druid(&cluster, space, &["defrag", "absent"]));
     assert!(error.contains("absent"), "{error}");
@@ -761,10 +764,10 @@ async fn maintenance_is_asked_for_as_its_definition_takes_it_and_is_listed() {
     assert_eq!(rows.as_array().unwrap().len(), asked.len(), "{rows:#}");
 }
 
-/// What it says; it ends with this code.
+/// Expects the exit code and returns stdout.
 fn ends(mut command: Command, code: i32) -> String {
     let output = command.output().unwrap();
-    let (out, error) = said(&output);
+    let (out, error) = output_text(&output);
     assert_eq!(output.status.code(), Some(code), "{out}{error}");
     out
 }
@@ -826,31 +829,27 @@ fn secured() -> Value {
 }
 
 #[tokio::test]
-async fn a_doctor_says_what_to_do_first_and_its_exit_code_says_whether_there_is_anything() {
+async fn doctor_exit_code_reflects_findings() {
     let cluster = Cluster::shared();
     let client = client(&cluster).await;
     define(&client).await;
     cluster.kubectl(&["create", "namespace", "doctor"]);
     create(&client, "doctor", &secured()).await;
-    set(&client, "doctor", "Etcd", "main", &well()).await;
+    set(&client, "doctor", "Etcd", "main", &healthy()).await;
     pods_of(&cluster, "doctor", 3);
     leases_of(&cluster, "doctor");
     let (valid, _) = Authority::new().issue(&["a".to_owned()]);
     secrets_of(&cluster, "doctor", &valid);
     let ask = |more: &[&str]| druid(&cluster, "doctor", &[&["doctor", "main"], more].concat());
 
-    // Here are no sidecars that could be asked.
+    // No sidecars run in this test.
     let page = ends(ask(&[]), 1);
     let first = page.lines().next().unwrap();
     assert!(
-        first.contains("not everything could be looked at")
-            && first.contains("no member could be asked"),
+        first.contains("some checks could not run") && first.contains("no member could be queried"),
         "{page}"
     );
-    assert!(
-        page.contains("what the members say: alarms, databases"),
-        "{page}"
-    );
+    assert!(page.contains("member status (alarms, databases"), "{page}");
     assert!(page.contains("revision 120"), "{page}");
     let report: Value = serde_json::from_str(&ends(ask(&["-o", "json"]), 1)).unwrap();
     assert_eq!(report["verdict"], "unknown");
@@ -858,7 +857,7 @@ async fn a_doctor_says_what_to_do_first_and_its_exit_code_says_whether_there_is_
     assert_eq!(report["cluster"]["quorum"], json!({ "known": true }));
     assert_eq!(
         report["cluster"]["alarms"],
-        json!({ "unknown": "no member could be asked" })
+        json!({ "unknown": "no member could be queried" })
     );
     assert_eq!(
         report["members"][2]["version"],
@@ -879,7 +878,7 @@ async fn a_doctor_says_what_to_do_first_and_its_exit_code_says_whether_there_is_
     let yaml: Value = serde_saphyr::from_str(&ends(ask(&["-o", "yaml"]), 1)).unwrap();
     assert_eq!(yaml["backups"]["coveredRevision"], json!({ "known": 120 }));
 
-    // Nobody listens on the discard port.
+    // Nothing listens on the discard port.
     let silent = ends(ask(&["--endpoints", "http://127.0.0.1:9"]), 1);
     assert!(
         silent.contains("http://127.0.0.1:9") && silent.contains("refused"),
@@ -899,16 +898,16 @@ async fn a_doctor_says_what_to_do_first_and_its_exit_code_says_whether_there_is_
 }
 
 #[tokio::test]
-async fn a_doctor_puts_a_lost_quorum_first_and_names_the_way_back() {
+async fn doctor_reports_quorum_loss_first() {
     let cluster = Cluster::shared();
     let client = client(&cluster).await;
     define(&client).await;
     cluster.kubectl(&["create", "namespace", "lost"]);
-    let mut lost = well();
+    let mut lost = healthy();
     lost["conditions"][2]["status"] = json!("False");
     lost["members"][1]["status"] = json!("NotReady");
     lost["members"][2]["status"] = json!("NotReady");
-    made(&client, "lost", "main", &lost).await;
+    create_etcd(&client, "lost", "main", &lost).await;
     pods_of(&cluster, "lost", 1);
     leases_of(&cluster, "lost");
     let ask = druid(&cluster, "lost", &["doctor", "main", "-o", "json"]);
@@ -926,13 +925,13 @@ async fn a_doctor_puts_a_lost_quorum_first_and_names_the_way_back() {
 }
 
 #[tokio::test]
-async fn what_a_doctor_may_not_read_is_not_known_and_is_not_taken_for_good() {
+async fn doctor_reports_forbidden_objects_as_unknown() {
     let cluster = Cluster::shared();
     let client = client(&cluster).await;
     define(&client).await;
     cluster.kubectl(&["create", "namespace", "viewer"]);
     create(&client, "viewer", &secured()).await;
-    set(&client, "viewer", "Etcd", "main", &well()).await;
+    set(&client, "viewer", "Etcd", "main", &healthy()).await;
     pods_of(&cluster, "viewer", 3);
     leases_of(&cluster, "viewer");
     let rule = |group: &str, kinds: &[&str]| json!({ "apiGroups": [group], "resources": kinds, "verbs": ["get", "list"] });
@@ -963,20 +962,20 @@ async fn what_a_doctor_may_not_read_is_not_known_and_is_not_taken_for_good() {
     druid.arg(&file);
 
     let page = ends(druid, 1);
-    assert!(page.contains("not everything could be looked at"), "{page}");
-    let unknown = page.find("Could not be found out").unwrap();
+    assert!(page.contains("some checks could not run"), "{page}");
+    let unknown = page.find("Could not be checked").unwrap();
     let secrets = page.find("secrets \"server\" is forbidden").unwrap();
     assert!(unknown < secrets, "{page}");
-    assert!(!page.contains("What to do first"), "{page}");
+    assert!(!page.contains("Problems"), "{page}");
 }
 
 #[tokio::test]
-async fn without_a_sidecar_a_restore_plan_says_so_and_tells_what_the_leases_do() {
+async fn restore_plan_falls_back_to_leases() {
     let cluster = Cluster::shared();
     let client = client(&cluster).await;
     define(&client).await;
     cluster.kubectl(&["create", "namespace", "restorable"]);
-    made(&client, "restorable", "main", &well()).await;
+    create_etcd(&client, "restorable", "main", &healthy()).await;
     pods_of(&cluster, "restorable", 3);
     let ask = |more: &[&str]| {
         druid(
@@ -1014,7 +1013,7 @@ async fn annotation(client: &Client, namespace: &str, etcd: &str, name: &str) ->
 const SUSPEND: &str = "suspend-etcd-spec-reconcile";
 
 #[tokio::test]
-async fn what_is_done_to_many_takes_a_yes_and_one_that_fails_stops_no_other() {
+async fn bulk_changes_require_confirmation_and_continue_after_a_failure() {
     let cluster = Cluster::start();
     let client = client(&cluster).await;
     define(&client).await;
@@ -1022,7 +1021,7 @@ async fn what_is_done_to_many_takes_a_yes_and_one_that_fails_stops_no_other() {
         if name == "main" {
             cluster.kubectl(&["create", "namespace", namespace]);
         }
-        made(&client, namespace, name, &well()).await;
+        create_etcd(&client, namespace, name, &healthy()).await;
     }
     let labelled = ["label", "etcd", "other", "team=a"];
     cluster.kubectl(&[&["-n", "many-a"], &labelled[..]].concat());
@@ -1040,7 +1039,7 @@ async fn what_is_done_to_many_takes_a_yes_and_one_that_fails_stops_no_other() {
     ] {
         let error = fails(ask(command));
         assert!(
-            error.contains("say which Etcds") && error.contains("-A"),
+            error.contains("no Etcd specified") && error.contains("-A"),
             "{error}"
         );
     }
@@ -1058,10 +1057,10 @@ async fn what_is_done_to_many_takes_a_yes_and_one_that_fails_stops_no_other() {
 
     let names = ["many-b/main", "absent", "other", "main", "-o", "json"];
     let output = ask(&[&suspend[..], &names].concat()).output().unwrap();
-    let (out, error) = said(&output);
+    let (out, error) = output_text(&output);
     assert_eq!(output.status.code(), Some(1));
     assert!(
-        error.contains("no Etcd absent in namespace many-a"),
+        error.contains("Etcd absent does not exist in namespace many-a"),
         "{error}"
     );
     let rows: Value = serde_json::from_str(&out).unwrap();
@@ -1081,7 +1080,7 @@ async fn what_is_done_to_many_takes_a_yes_and_one_that_fails_stops_no_other() {
 
     let resumed = succeeds(ask(&["reconciliation", "resume", "-A", "--yes"]));
     assert_eq!(
-        resumed.matches("is reconciled again").count(),
+        resumed.matches("is no longer suspended").count(),
         3,
         "{resumed}"
     );
@@ -1099,7 +1098,7 @@ async fn several_are_listed_by_name_or_by_label() {
     ] {
         cluster.kubectl(&["create", "namespace", namespace]);
         for name in names {
-            made(&client, namespace, name, &well()).await;
+            create_etcd(&client, namespace, name, &healthy()).await;
         }
     }
     cluster.kubectl(&["-n", "several-a", "label", "etcd", "other", "team=a"]);
@@ -1111,17 +1110,20 @@ async fn several_are_listed_by_name_or_by_label() {
     assert!(one.contains("other") && !one.contains("main"), "{one}");
     let output = ask(&["list", "main", "absent"]).output().unwrap();
     assert_eq!(output.status.code(), Some(1));
-    assert!(said(&output).0.contains("main"), "the others are listed");
+    assert!(
+        output_text(&output).0.contains("main"),
+        "the others are listed"
+    );
 }
 
 #[tokio::test]
-async fn on_a_terminal_a_person_is_asked() {
+async fn terminal_prompts_for_confirmation() {
     let cluster = Cluster::shared();
     let client = client(&cluster).await;
     define(&client).await;
     let space = "asked";
     cluster.kubectl(&["create", "namespace", space]);
-    made(&client, space, "main", &well()).await;
+    create_etcd(&client, space, "main", &healthy()).await;
     cluster.kubectl(&["-n", space, "label", "etcd", "main", "asked=yes"]);
     let answered = |answer: &str| {
         let (program, config) = (cargo_bin("druid"), cluster.kubeconfig());
@@ -1130,7 +1132,7 @@ async fn on_a_terminal_a_person_is_asked() {
             program.display(),
             config.display()
         );
-        // It gives the program a terminal.
+        // `script` provides a terminal.
         let mut script = Command::new("script");
         script.args(["-qec", &line, "/dev/null"]);
         let mut child = script
@@ -1141,7 +1143,7 @@ async fn on_a_terminal_a_person_is_asked() {
         let mut to = child.stdin.take().unwrap();
         to.write_all(answer.as_bytes()).unwrap();
         let output = child.wait_with_output().unwrap();
-        (output.status.code(), said(&output).0)
+        (output.status.code(), output_text(&output).0)
     };
     let (code, text) = answered("n\n");
     assert_eq!(code, Some(1), "{text}");
@@ -1159,19 +1161,19 @@ async fn on_a_terminal_a_person_is_asked() {
 }
 
 #[tokio::test]
-async fn components_are_protected_and_not_by_one_annotation() {
+async fn component_protection_toggles_the_annotation() {
     let cluster = Cluster::shared();
     let client = client(&cluster).await;
     define(&client).await;
     cluster.kubectl(&["create", "namespace", "protected"]);
-    made(&client, "protected", "main", &well()).await;
+    create_etcd(&client, "protected", "main", &healthy()).await;
     let ask = |verb: &str| {
         let args = ["component-protection", verb, "main"];
         succeeds(druid(&cluster, "protected", &args))
     };
     let name = "disable-etcd-component-protection";
     assert!(ask("add").contains("already"));
-    assert!(ask("remove").contains("is not protected any more"));
+    assert!(ask("remove").contains("is no longer protected"));
     assert_eq!(annotation(&client, "protected", "main", name).await, "");
     assert!(ask("remove").contains("already"));
     assert!(ask("add").contains("is protected: "));
@@ -1181,9 +1183,9 @@ async fn components_are_protected_and_not_by_one_annotation() {
     );
 }
 
-/// The status of an Etcd whose pods are made from this generation of its spec.
+/// Returns the status of an Etcd whose pods are up to date with this generation.
 fn updated(generation: i64, ready: &str) -> Value {
-    let mut status = well();
+    let mut status = healthy();
     status["observedGeneration"] = json!(generation);
     status["conditions"][0]["status"] = json!(ready);
     let mut updated = status["conditions"][0].clone();
@@ -1194,13 +1196,13 @@ fn updated(generation: i64, ready: &str) -> Value {
 }
 
 #[tokio::test]
-async fn a_reconciliation_is_waited_for_until_it_is_done_and_old_conditions_are_not_believed() {
+async fn trigger_waits_for_the_current_generation() {
     let cluster = Cluster::shared();
     let client = client(&cluster).await;
     define(&client).await;
     let space = "reconciled";
     cluster.kubectl(&["create", "namespace", space]);
-    made(&client, space, "main", &updated(1, "True")).await;
+    create_etcd(&client, space, "main", &updated(1, "True")).await;
     let trigger = |more: &[&str]| {
         druid(
             &cluster,
@@ -1216,16 +1218,16 @@ async fn a_reconciliation_is_waited_for_until_it_is_done_and_old_conditions_are_
         "reconcile"
     );
 
-    // All conditions say yes, and nobody has looked.
+    // All conditions are true, but no operator has processed the request.
     let late = trigger(&["-w", "-t", "2s"]).output().unwrap();
     assert_eq!(late.status.code(), Some(1));
-    let (table, error) = said(&late);
+    let (table, error) = output_text(&late);
     assert!(table.contains("false"), "{table}");
-    assert!(error.contains("has not taken it up"), "{error}");
+    assert!(error.contains("waiting for the operator"), "{error}");
 
     let watch = Running::start(trigger(&["-W", "-o", "json"]));
     let next = || serde_json::from_str::<Value>(&watch.line()).unwrap();
-    assert_eq!(next()["says"], "the operator has not taken it up");
+    assert_eq!(next()["says"], "waiting for the operator");
     let etcds = resources(&client, space, "Etcd");
     let patched = async |patch: Value| {
         let params = PatchParams::default();
@@ -1237,7 +1239,7 @@ async fn a_reconciliation_is_waited_for_until_it_is_done_and_old_conditions_are_
     patched(json!({ "spec": { "etcd": { "quota": "4Gi" } } })).await;
     let nothing = json!({ "druid.gardener.cloud/operation": null });
     patched(json!({ "metadata": { "annotations": nothing } })).await;
-    assert_eq!(next()["says"], "the status is about an older spec");
+    assert_eq!(next()["says"], "the status reflects an older spec");
     set(&client, space, "Etcd", "main", &updated(2, "False")).await;
     let starts = next();
     assert_eq!(
@@ -1256,21 +1258,21 @@ async fn a_reconciliation_is_waited_for_until_it_is_done_and_old_conditions_are_
     assert!(fails_of(trigger(&[])).contains("suspended"));
 }
 
-/// What it says on standard error; it ends with 1, whatever it prints besides.
+/// Expects exit code 1 and returns stderr, which need not start with the error.
 fn fails_of(mut command: Command) -> String {
     let output = command.output().unwrap();
     assert_eq!(output.status.code(), Some(1), "{output:?}");
-    said(&output).1
+    output_text(&output).1
 }
 
 #[tokio::test]
-async fn what_belongs_to_an_etcd_is_listed_and_no_secret_is_told() {
+async fn resources_are_listed_without_secret_values() {
     let cluster = Cluster::shared();
     let client = client(&cluster).await;
     define(&client).await;
     let space = "belongings";
     cluster.kubectl(&["create", "namespace", space]);
-    made(&client, space, "main", &well()).await;
+    create_etcd(&client, space, "main", &healthy()).await;
     pods_of(&cluster, space, 3);
     leases_of(&cluster, space);
     let labels = json!({ "app.kubernetes.io/part-of": "main" });
@@ -1330,14 +1332,14 @@ async fn what_belongs_to_an_etcd_is_listed_and_no_secret_is_told() {
 }
 
 #[tokio::test]
-async fn every_command_speaks_to_programs() {
+async fn every_command_supports_json_and_yaml() {
     let cluster = Cluster::shared();
     let client = client(&cluster).await;
     define(&client).await;
     let space = "programs";
     cluster.kubectl(&["create", "namespace", space]);
     let rolling = |done| with(upgrade("Rolling", &Value::Null, "going on", done));
-    made(&client, space, "main", &rolling(0)).await;
+    create_etcd(&client, space, "main", &rolling(0)).await;
     let tasks = Running::start(druid(&cluster, space, &["tasks", "-w", "-o", "json"]));
     let status = ["upgrade", "status", "main", "-w", "-o", "json"];
     let status = Running::start(druid(&cluster, space, &status));
@@ -1405,9 +1407,9 @@ async fn a_watch_of_several_by_name_follows_each() {
     define(&client).await;
     for namespace in ["watch-a", "watch-b"] {
         cluster.kubectl(&["create", "namespace", namespace]);
-        made(&client, namespace, "main", &well()).await;
+        create_etcd(&client, namespace, "main", &healthy()).await;
     }
-    made(&client, "watch-a", "foreign", &well()).await;
+    create_etcd(&client, "watch-a", "foreign", &healthy()).await;
     let args = ["upgrade", "status", "main", "watch-b/main", "-w"];
     let both = Running::start(druid(&cluster, "watch-a", &args));
     assert!(both.line().ends_with("watch-a/main  no upgrade"));
@@ -1428,9 +1430,9 @@ async fn a_watch_of_several_by_name_follows_each() {
     assert!(both.line().ends_with("watch-a/main  deleted"));
 }
 
-/// Sidecars of members without a leader, at one address: each restores a backup on trial. The port.
+/// Starts a fake sidecar without a leader that supports test restores, and returns its address.
 fn leaderless() -> (IpAddr, u16) {
-    // Nothing is sent: this tells by which address others are reached. An API server asks no loopback.
+    // Finds a non-loopback address without sending a packet. The API server does not proxy to loopback.
     let out = UdpSocket::bind("0.0.0.0:0").unwrap();
     out.connect("192.0.2.1:9").unwrap();
     let at = out.local_addr().unwrap().ip();
@@ -1468,7 +1470,7 @@ fn sidecar(mut stream: TcpStream) {
 }
 
 #[tokio::test]
-async fn without_a_leader_another_sidecar_tells_how_far_a_restore_goes() {
+async fn restore_plan_uses_a_test_restore_without_a_leader() {
     let cluster = Cluster::shared();
     let client = client(&cluster).await;
     define(&client).await;
@@ -1480,14 +1482,17 @@ async fn without_a_leader_another_sidecar_tells_how_far_a_restore_goes() {
     create(&client, space, &object).await;
     pods_of(&cluster, space, 0);
     leases_of(&cluster, space);
-    // Of the other two nobody knows where they are.
+    // The other two pods have no address.
     let patch =
         json!({ "status": { "podIP": address, "podIPs": [{ "ip": address }] } }).to_string();
     let how = ["--subresource=status", "--type=merge", "-p", &patch];
     cluster.kubectl(&[&["-n", space, "patch", "pod", "main-1"], &how[..]].concat());
     let output = druid(&cluster, space, &["restore-plan", "main", "-o", "json"]).output();
-    let (out, error) = said(&output.unwrap());
-    assert!(error.contains("that of main-1 restores"), "{out}{error}");
+    let (out, error) = output_text(&output.unwrap());
+    assert!(
+        error.contains("test restore of the latest backup on main-1"),
+        "{out}{error}"
+    );
     let plan: Value = serde_json::from_str(&out).unwrap();
     assert_eq!(
         (&plan["source"], &plan["triedBy"], &plan["verdict"]),
@@ -1506,8 +1511,8 @@ async fn kubectl_completes_the_plugin() {
     let client = client(&cluster).await;
     define(&client).await;
     cluster.kubectl(&["create", "namespace", "completed"]);
-    made(&client, "completed", "main", &well()).await;
-    made(&client, "completed", "events", &well()).await;
+    create_etcd(&client, "completed", "main", &healthy()).await;
+    create_etcd(&client, "completed", "events", &healthy()).await;
     let dir = tempfile::tempdir().unwrap();
     for name in ["kubectl-druid", "kubectl_complete-druid"] {
         symlink(cargo_bin("druid"), dir.path().join(name)).unwrap();
@@ -1517,7 +1522,7 @@ async fn kubectl_completes_the_plugin() {
         kubectl.env("PATH", dir.path());
         succeeds_of(kubectl.arg("__complete").arg("druid").args(words))
     };
-    assert!(complete(&["do"]).starts_with("doctor\tLook at one Etcd"));
+    assert!(complete(&["do"]).starts_with("doctor\tDiagnose an Etcd"));
     assert!(complete(&["upgrade", "ack"]).starts_with("acknowledge\t"));
     assert!(complete(&["list", "-o", "js"]).starts_with("json\t"));
     assert!(complete(&["doctor", "-n", "completed", "m"]).starts_with("main\n:"));
@@ -1538,7 +1543,7 @@ async fn kubectl_completes_the_plugin() {
 
 fn succeeds_of(command: &mut Command) -> String {
     let output = command.output().unwrap();
-    let (out, error) = said(&output);
+    let (out, error) = output_text(&output);
     assert!(output.status.success(), "{out}{error}");
     out
 }
@@ -1565,7 +1570,7 @@ fn kubeconfig_named(cluster: &Cluster, name: &str) -> String {
 }
 
 #[tokio::test]
-async fn a_move_into_another_kubernetes_makes_the_target_there() {
+async fn move_creates_the_target_in_another_cluster() {
     let (here, there) = (Cluster::shared(), Cluster::start());
     let directory = tempfile::tempdir().unwrap();
     let write =
@@ -1581,7 +1586,7 @@ async fn a_move_into_another_kubernetes_makes_the_target_there() {
     });
     let client = client(&here).await;
     create(&client, "shoot", &source).await;
-    set(&client, "shoot", "Etcd", "main", &well()).await;
+    set(&client, "shoot", "Etcd", "main", &healthy()).await;
     let plugin = [("kubectl druid", "KUBECONFIG=this:other druid kubectl")];
     let command = test_support::docs::example("move.md", "--to-context", &plugin);
     // No operator runs there, so no member ever joins.
@@ -1597,7 +1602,7 @@ async fn a_move_into_another_kubernetes_makes_the_target_there() {
     patch["spec"]["etcd"] = exposed("new-main-0", "new.example");
     write("target.yaml", patch.to_string());
     let progress = run();
-    assert!(progress.contains("the target is made"), "{progress}");
+    assert!(progress.contains("created the target"), "{progress}");
     let target = stored(
         &test_support::kube_api::client(&there).await,
         "shoot",

@@ -1,10 +1,10 @@
-//! How long ago something was.
+//! Short ages for table columns.
 
 use jiff::{SignedDuration, Timestamp};
 
 use crate::api::Time;
 
-/// `42s`, `5m10s`, `3h5m`, `2d4h`, `40d`: short, for a column. `-` if nobody knows.
+/// Formats an age as `42s`, `5m10s`, `3h5m`, `2d4h` or `40d`, and as `-` if it is unknown.
 pub(crate) fn age(since: Option<Timestamp>, now: Timestamp) -> String {
     match since {
         Some(since) => length(now.duration_since(since)),
@@ -12,12 +12,11 @@ pub(crate) fn age(since: Option<Timestamp>, now: Timestamp) -> String {
     }
 }
 
-/// The same of a moment of an object.
 pub(crate) fn age_of(since: Option<&Time>, now: Timestamp) -> String {
     age(since.and_then(Time::at), now)
 }
 
-/// Clocks differ: what is yet to come is now.
+/// Formats a duration. A negative duration, which clock skew can cause, becomes `0s`.
 pub(crate) fn length(length: SignedDuration) -> String {
     let seconds = length.as_secs().max(0);
     let two = |large, unit, small, other| match small {

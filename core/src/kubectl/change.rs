@@ -1,4 +1,4 @@
-//! What people want of an Etcd with one word: merge patches.
+//! Merge patches for the commands that change an Etcd, such as `upgrade pause`.
 
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -10,7 +10,6 @@ use crate::api::upgrade_settings::{UPGRADE_ANNOTATION, upgrade_annotation_error}
 use crate::api::{Etcd, Upgrade, names};
 use crate::upgrade::ShownPhase;
 
-/// What a person wants of an Etcd.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ChangeRequest {
     /// `upgrade pause`
@@ -34,58 +33,45 @@ pub enum ChangeRequest {
 /// Why there is no halt to acknowledge.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum NotHalted {
-    /// Nothing was ever upgraded.
-    #[error("no upgrade of it was ever begun, so there is no halt to acknowledge")]
+    #[error("no upgrade has started, so there is no halt to acknowledge")]
     Never,
-    /// It goes on, or waits for something else.
-    #[error(
-        "its upgrade is in phase {0} and not halted; `kubectl druid upgrade status` says what it waits for"
-    )]
+    #[error("the upgrade is in phase {0} and not halted; see `kubectl druid upgrade status`")]
     Phase(String),
-    /// The number of the attempt is not there.
     #[error(
         "the upgrade record is missing, so the number of the attempt is unknown; check the operator's log"
     )]
     NoRecord,
 }
 
-/// Why a wish makes no sense.
+/// Why a request does not apply to an Etcd.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum InvalidChange {
-    /// There is no halt to acknowledge.
     #[error(transparent)]
     NotHalted(#[from] NotHalted),
-    /// Nobody would reconcile it.
-    #[error(
-        "its reconciliation is suspended, so nothing would come of it; let it go on first: kubectl druid \
-         reconciliation resume"
-    )]
+    #[error("reconciliation is suspended; resume it first: kubectl druid reconciliation resume")]
     Suspended,
-    /// It goes.
-    #[error("it is being deleted, so nothing is reconciled any more")]
+    #[error("it is being deleted and is no longer reconciled")]
     Deleting,
     /// An invalid annotation pauses upgrades, and overwriting it would discard its other settings.
     #[error("annotation {UPGRADE_ANNOTATION} is invalid ({0}); correct it with kubectl edit etcd")]
     UpgradeAnnotation(String),
 }
 
-/// What is to be done.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PlannedChange {
-    /// Write this.
     Write {
-        /// The merge patch.
+        /// A JSON merge patch.
         patch: Value,
-        /// What is so then.
+        /// The message to print after the patch is applied.
         says: String,
     },
-    /// Nothing: it is so already; in words.
+    /// The Etcd is already in the requested state.
     Already(String),
 }
 
 impl ChangeRequest {
-    /// What it is, in a question that goes on with `of 3 Etcds`.
-    pub fn asks(self) -> &'static str {
+    /// Returns the start of the confirmation prompt, which continues with `of 3 Etcds`.
+    pub fn prompt(self) -> &'static str {
         match self {
             Self::Pause => "Pause the upgrade",
             Self::Resume => "Resume the upgrade",
@@ -93,25 +79,24 @@ impl ChangeRequest {
             Self::Trigger => "Trigger the reconciliation",
             Self::Suspend => "Suspend the reconciliation",
             Self::Follow => "Resume the reconciliation",
-            Self::Protect => "Protect the components",
-            Self::Unprotect => "Lift the protection of the components",
+            Self::Protect => "Enable the component protection",
+            Self::Unprotect => "Disable the component protection",
         }
     }
 
-    /// What comes of it.
-    ///
-    /// # Errors
-    /// If it makes no sense for this Etcd.
+    /// Plans the change, or fails if the request does not apply to this Etcd.
     pub fn decide(self, etcd: &Etcd) -> Result<PlannedChange, InvalidChange> {
         Ok(match self {
             Self::Pause => pause(etcd),
             Self::Resume => resume(etcd)?,
             Self::Acknowledge => acknowledge(etcd)?,
             Self::Trigger => trigger(etcd)?,
-            Self::Suspend => mark(etcd, names::SUSPEND_RECONCILE, true, SUSPENDED),
-            Self::Follow => mark(etcd, names::SUSPEND_RECONCILE, false, SUSPENDED),
-            Self::Protect => mark(etcd, names::DISABLE_PROTECTION, false, UNPROTECTED),
-            Self::Unprotect => mark(etcd, names::DISABLE_PROTECTION, true, UNPROTECTED),
+            Self::Suspend => toggle_annotation(etcd, names::SUSPEND_RECONCILE, true, SUSPENDED),
+            Self::Follow => toggle_annotation(etcd, names::SUSPEND_RECONCILE, false, SUSPENDED),
+            Self::Protect => toggle_annotation(etcd, names::DISABLE_PROTECTION, false, UNPROTECTED),
+            Self::Unprotect => {
+                toggle_annotation(etcd, names::DISABLE_PROTECTION, true, UNPROTECTED)
+            }
         })
     }
 
@@ -130,7 +115,7 @@ impl ChangeRequest {
         (self == Self::Pause).then(|| annotate_settings(&settings))
     }
 
-    /// Whether the API server has kept it: etcd-druid's definition knows no `spec.upgrade`, and drops it.
+    /// Returns whether the API server stored the change. etcd-druid's CRD prunes `spec.upgrade`.
     pub fn is_kept(self, answer: &Etcd) -> bool {
         match self {
             Self::Pause => is_paused(answer),
@@ -145,40 +130,41 @@ impl ChangeRequest {
     }
 }
 
-/// What is said of an annotation.
+/// The messages for adding (`on`) and removing (`off`) an annotation. `was_*` applies if nothing changes.
 #[derive(Clone, Copy)]
 struct AnnotationMessages {
-    /// It was put on.
     on: &'static str,
-    /// It was there.
     was_on: &'static str,
-    /// It was taken off.
     off: &'static str,
-    /// It was not there.
     was_off: &'static str,
 }
 
 const SUSPENDED: AnnotationMessages = AnnotationMessages {
-    on: "is suspended: what its spec asks for is not done until its reconciliation is resumed",
-    was_on: "is suspended already",
-    off: "is reconciled again",
+    on: "is suspended: spec changes are not applied until reconciliation is resumed",
+    was_on: "is already suspended",
+    off: "is no longer suspended",
     was_off: "is not suspended",
 };
 const UNPROTECTED: AnnotationMessages = AnnotationMessages {
-    on: "is not protected any more: everybody who has the right may change what belongs to it",
-    was_on: "is not protected already",
-    off: "is protected: the webhook lets only the operator change what belongs to it",
-    was_off: "is protected already",
+    on: "is no longer protected: any user with RBAC permissions can change its resources",
+    was_on: "is already unprotected",
+    off: "is protected: the webhook allows only the operator to change its resources",
+    was_off: "is already protected",
 };
 
-fn mark(etcd: &Etcd, name: &str, on: bool, words: AnnotationMessages) -> PlannedChange {
+fn toggle_annotation(
+    etcd: &Etcd,
+    name: &str,
+    on: bool,
+    messages: AnnotationMessages,
+) -> PlannedChange {
     let value = match (annotation(etcd, name), on) {
-        (Some(_), true) => return PlannedChange::Already(words.was_on.to_owned()),
-        (None, false) => return PlannedChange::Already(words.was_off.to_owned()),
+        (Some(_), true) => return PlannedChange::Already(messages.was_on.to_owned()),
+        (None, false) => return PlannedChange::Already(messages.was_off.to_owned()),
         (None, true) => json!(""),
         (Some(_), false) => Value::Null,
     };
-    let says = if on { words.on } else { words.off };
+    let says = if on { messages.on } else { messages.off };
     PlannedChange::Write {
         patch: annotate(name, &value),
         says: says.to_owned(),
@@ -189,7 +175,6 @@ fn annotate(name: &str, value: &Value) -> Value {
     json!({ "metadata": { "annotations": { name: value } } })
 }
 
-/// Asks for one reconciliation.
 fn trigger(etcd: &Etcd) -> Result<PlannedChange, InvalidChange> {
     if etcd.metadata.deletion_timestamp.is_some() {
         return Err(InvalidChange::Deleting);
@@ -198,16 +183,16 @@ fn trigger(etcd: &Etcd) -> Result<PlannedChange, InvalidChange> {
         return Err(InvalidChange::Suspended);
     }
     if annotation(etcd, names::OPERATION) == Some(names::OPERATION_RECONCILE) {
-        let already = "is to be reconciled already; the operator has yet to take it up";
+        let already = "is already marked for reconciliation; waiting for the operator";
         return Ok(PlannedChange::Already(already.to_owned()));
     }
     Ok(PlannedChange::Write {
         patch: annotate(names::OPERATION, &json!(names::OPERATION_RECONCILE)),
-        says: "is to be reconciled".to_owned(),
+        says: "is marked for reconciliation".to_owned(),
     })
 }
 
-/// Acknowledges the halt that is in the status, and no later one.
+/// Acknowledges the halt in the status. The attempt number keeps this from applying to a later halt.
 fn acknowledge(etcd: &Etcd) -> Result<PlannedChange, NotHalted> {
     let upgrade = etcd.status.as_ref().and_then(|it| it.upgrade.as_ref());
     let upgrade = upgrade.ok_or(NotHalted::Never)?;
@@ -217,7 +202,7 @@ fn acknowledge(etcd: &Etcd) -> Result<PlannedChange, NotHalted> {
     }
     let record = upgrade.record.as_ref().ok_or(NotHalted::NoRecord)?;
     if is_acknowledged(etcd, record.attempt) {
-        let already = "has its halt acknowledged already; the operator has yet to take it up";
+        let already = "already has its halt acknowledged; waiting for the operator";
         return Ok(PlannedChange::Already(already.to_owned()));
     }
     let attempt = record.attempt.to_string();
@@ -231,11 +216,12 @@ fn acknowledge(etcd: &Etcd) -> Result<PlannedChange, NotHalted> {
 
 fn pause(etcd: &Etcd) -> PlannedChange {
     if is_paused(etcd) {
-        return PlannedChange::Already("is paused already".to_owned());
+        return PlannedChange::Already("is already paused".to_owned());
     }
     PlannedChange::Write {
         patch: json!({ "spec": { "upgrade": { "paused": true } } }),
-        says: "is paused: a member in hand is finished, no further one is touched".to_owned(),
+        says: "is paused: a member restart in progress completes, and no other member is restarted"
+            .to_owned(),
     }
 }
 
@@ -272,34 +258,25 @@ fn annotate_settings(settings: &Upgrade) -> Value {
     annotate(UPGRADE_ANNOTATION, &json!(settings).to_string().into())
 }
 
-/// What came of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub enum ChangeResult {
-    /// It was written.
     Changed,
-    /// It was so already.
     Unchanged,
-    /// It was not done.
     Failed,
 }
 
-/// What came of a wish for one Etcd.
+/// The result of a request for one Etcd.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Outcome {
-    /// The namespace of the Etcd.
     pub namespace: String,
-    /// Its name.
     pub name: String,
-    /// What came of it.
     pub outcome: ChangeResult,
-    /// In words.
     pub says: String,
 }
 
 impl Outcome {
-    /// Of a wish that was decided on and done.
     pub fn done(key: &Key, decided: PlannedChange) -> Self {
         let (outcome, says) = match decided {
             PlannedChange::Write { says, .. } => (ChangeResult::Changed, says),
@@ -308,7 +285,6 @@ impl Outcome {
         Self::of(key, outcome, format!("Etcd {} {says}", qualified_name(key)))
     }
 
-    /// Of one that came to nothing.
     pub fn failed(key: &Key, why: String) -> Self {
         Self::of(key, ChangeResult::Failed, why)
     }

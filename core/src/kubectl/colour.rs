@@ -1,34 +1,29 @@
-//! Colours.
+//! Terminal colors.
 
 use crate::lines::Line;
 use crate::upgrade::ShownPhase;
 
-/// Whether there are colours.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Colours {
-    /// There are.
     On,
-    /// Plain text.
     Off,
 }
 
-/// What a word means to whoever reads it.
+/// The meaning of a text, which selects its color.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Tone {
-    /// A fact.
     Plain,
-    /// As it should be.
     Good,
-    /// Being worked on.
+    /// In progress.
     Busy,
-    /// Something or somebody is waited for.
+    /// Waiting or paused.
     Held,
-    /// A person has to look.
+    /// Needs manual intervention.
     Bad,
 }
 
 impl Tone {
-    /// How a phase reads. One that this release does not know is a fact.
+    /// Returns the tone of an upgrade phase. An unknown phase is plain.
     pub(crate) fn of(phase: Option<&str>) -> Self {
         match phase.and_then(ShownPhase::read) {
             None => Self::Plain,
@@ -49,7 +44,6 @@ impl Tone {
         }
     }
 
-    /// The text in its colour.
     pub(crate) fn paint(self, line: Line, colours: Colours) -> Line {
         let code = match self {
             Self::Plain => None,

@@ -1,8 +1,7 @@
-//! `kubectl druid doctor`: everything about one Etcd, and what to do first.
+//! `kubectl druid doctor`: diagnoses one Etcd and recommends actions.
 //!
-//! [`diagnose`] makes a [`Report`] of [`DoctorInputs`]. What is wrong is a [`Finding`], with how it
-//! is known and what mends it; what could not be found out is a [`Gap`], and is never taken for
-//! good.
+//! [`diagnose`] builds a [`Report`] from [`DoctorInputs`]. Each problem is a [`Finding`] with evidence and a remedy. A
+//! check that could not run is a [`Gap`], and never counts as passed.
 
 pub(crate) mod backups;
 mod certificates;
@@ -43,115 +42,92 @@ use crate::kubectl::{EtcdObject, Progress, TaskRow};
 use crate::operator::status::Lookup;
 use crate::problem::Severity;
 
-/// The objects and answers that it is judged by.
 #[derive(Clone, Debug)]
 pub struct DoctorInputs {
-    /// The Etcd.
     pub etcd: EtcdObject,
-    /// Its pods. `Missing` is as good as none, here and below.
+    /// `Missing` is treated as an empty list, here and in the other lookups.
     pub pods: Lookup<Vec<Pod>>,
-    /// Its Leases: those of members, and those of snapshots.
+    /// The member Leases and the snapshot Leases.
     pub leases: Lookup<Vec<Lease>>,
-    /// The certificates that its pods are given.
+    /// The certificates that the pods mount.
     pub certificates: Vec<Certificate>,
-    /// The tasks of its namespace.
+    /// All tasks in the namespace.
     pub tasks: Lookup<Vec<EtcdOpsTask>>,
-    /// The warnings of its namespace.
+    /// All Warning Events in the namespace.
     pub events: Lookup<Vec<Event>>,
-    /// What the members answered, those of them that could be asked.
+    /// The responses of the members that could be queried.
     pub live: Option<ClusterState>,
-    /// The others, and why not.
+    /// The members that could not be queried, each with the error.
     pub unasked: BTreeMap<MemberName, String>,
-    /// Who may do more with the store than is needed, as a sidecar found out.
+    /// Excess access to the backup store, as detected by a sidecar.
     pub access: Access,
 }
 
-/// The result in a word.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub enum OverallHealth {
-    /// All that was looked at is well.
     Healthy,
-    /// There is something to do.
+    /// At least one finding is critical or a warning.
     Action,
-    /// Nothing to do was found, and not everything could be looked at.
+    /// No problem was found, but some checks could not run.
     Unknown,
 }
 
-/// Something that was asked for and could not be found out.
+/// A check that could not run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Gap {
-    /// What.
     pub what: String,
-    /// Why not.
     pub why: String,
 }
 
-/// A finding, as people and programs read it.
+/// A finding as it appears in the output.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Diagnosis {
-    /// The finding itself.
     #[serde(skip)]
     pub finding: Finding,
-    /// A stable name of it.
     pub code: &'static str,
-    /// How urgent it is.
     pub severity: Severity,
-    /// What is wrong.
     pub what: String,
-    /// How it is known.
     pub known_from: String,
-    /// What to do, one after the other.
+    /// The steps to take, in order.
     pub remedy: Vec<Act>,
 }
 
-/// Everything about one Etcd.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Report {
-    /// Its namespace.
     pub namespace: String,
-    /// Its name.
     pub name: String,
-    /// When it was looked at.
     pub at: Time,
-    /// What it adds up to.
     pub verdict: OverallHealth,
-    /// What to do, the most urgent first.
+    /// Sorted by urgency.
     pub findings: Vec<Diagnosis>,
-    /// What could not be found out.
     pub unknown: Vec<Gap>,
-    /// Whether the members themselves were asked.
+    /// Whether any member could be queried.
     pub members_asked: bool,
-    /// How many members there are to be; 0 while it is hibernated.
+    /// The desired number of members; 0 while hibernated.
     pub replicas: i64,
-    /// The members.
     pub members: Vec<Member>,
-    /// What they are together.
     pub cluster: Cluster,
     /// Bugs and vulnerabilities of the members' etcd versions. They do not affect the verdict.
     pub known_issues: BTreeSet<KnownIssue>,
-    /// The backups; nothing without a store.
+    /// `None` without a backup store.
     pub backups: Option<Backups>,
-    /// The databases, member by member.
     pub databases: Answered<Vec<Database>>,
-    /// When certificates expire.
     pub certificates: Vec<Expiry>,
-    /// The upgrade that is under way or was the last.
+    /// The current or most recent upgrade.
     pub upgrade: Option<Progress>,
-    /// The tasks of this Etcd that are kept.
     pub tasks: Answered<Vec<TaskRow>>,
-    /// The newest warnings about this Etcd and its pods.
+    /// The latest Warning Events of this Etcd and its pods.
     pub events: Answered<Vec<WarningEvent>>,
 }
 
-/// Judges everything that was looked at.
 pub fn diagnose(observed: &DoctorInputs, now: Timestamp) -> Report {
     judge::report(observed, now)
 }
 
-/// What was looked for; what is not there is empty.
+/// Converts a lookup, and treats a missing object as empty.
 fn answered<T: Clone + Default>(sought: &Lookup<T>) -> Answered<T> {
     match sought {
         Lookup::Found(it) => Answered::Known(it.clone()),

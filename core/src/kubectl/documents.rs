@@ -1,4 +1,4 @@
-//! What a watch tells programs: one document for each change.
+//! Machine-readable watch output: one document per change.
 
 use std::collections::BTreeMap;
 
@@ -9,12 +9,10 @@ use super::reconciliation::Reconciliation;
 use super::target::Key;
 use super::tasks::TaskRow;
 
-/// A row about an object of this name.
 pub trait NamedRow: PartialEq {
-    /// Its namespace and name.
     fn key(&self) -> Key;
 
-    /// Whether it says the same as before.
+    /// Returns whether the row has no change worth printing.
     fn is_same(&self, before: &Self) -> bool {
         self == before
     }
@@ -37,7 +35,7 @@ impl NamedRow for Reconciliation {
         (self.namespace.clone(), self.name.clone())
     }
 
-    /// That time has passed is no news.
+    /// Ignores the elapsed time.
     fn is_same(&self, before: &Self) -> bool {
         let mut then = self.clone();
         then.seconds = before.seconds;
@@ -45,24 +43,19 @@ impl NamedRow for Reconciliation {
     }
 }
 
-/// A change.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(untagged)]
 pub enum Document<T> {
-    /// It is so now.
     Now(T),
-    /// It is there no more.
     Gone {
-        /// Its namespace.
         namespace: String,
-        /// Its name.
         name: String,
-        /// Always so.
+        /// Always true.
         deleted: bool,
     },
 }
 
-/// Turns what is seen, one time after the other, into what is new.
+/// Turns successive observations into changes.
 #[derive(Clone, Debug)]
 pub struct Documents<T> {
     known: BTreeMap<Key, T>,
@@ -76,7 +69,7 @@ impl<T> Default for Documents<T> {
 }
 
 impl<T: NamedRow + Clone> Documents<T> {
-    /// What is new since the last time, in the order of the rows; then what is gone.
+    /// Returns the changed rows in order, followed by the deleted rows.
     pub fn next(&mut self, rows: &[T]) -> Vec<Document<T>> {
         let is_new = |it: &&T| {
             let before = self.known.get(&it.key());

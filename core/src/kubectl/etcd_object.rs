@@ -1,4 +1,4 @@
-//! An Etcd as the API server has it, readable or not.
+//! An Etcd from the API server that may have failed to parse.
 
 use jiff::Timestamp;
 use kube_core::{DeserializeGuard, Resource as _};
@@ -7,22 +7,17 @@ use serde_json::Value;
 use crate::api::upgrade_settings::upgrade_settings;
 use crate::api::{Etcd, EtcdStatus, names};
 
-/// An Etcd as the API server has it. One that a later release has written may not be readable, and
-/// hides no other.
+/// An Etcd that a newer version wrote may not parse. That must not hide the other Etcds in a list.
 #[derive(Clone, Debug)]
 pub struct EtcdObject {
-    /// Its namespace.
     pub namespace: String,
-    /// Its name.
     pub name: String,
-    /// When it was made.
     pub created: Option<Timestamp>,
     /// The object, or why it cannot be read.
     pub etcd: Result<Box<Etcd>, String>,
 }
 
 impl EtcdObject {
-    /// Takes what came.
     pub fn of(object: DeserializeGuard<Etcd>) -> Self {
         let metadata = object.meta();
         Self {
@@ -33,7 +28,6 @@ impl EtcdObject {
         }
     }
 
-    /// What is needed to speak of the same Etcd again.
     pub fn key(&self) -> (String, String) {
         (self.namespace.clone(), self.name.clone())
     }
@@ -48,7 +42,7 @@ impl EtcdObject {
 }
 
 impl From<Value> for EtcdObject {
-    /// For JSON that has at least metadata; anything else is an Etcd without a name.
+    /// Converts JSON. Without valid metadata, the result is an unreadable Etcd with an empty name.
     fn from(object: Value) -> Self {
         match serde_json::from_value::<DeserializeGuard<Etcd>>(object) {
             Ok(object) => Self::of(object),
@@ -72,7 +66,6 @@ pub(crate) fn is_acknowledged(etcd: &Etcd, attempt: i64) -> bool {
     annotation(etcd, names::ACKNOWLEDGE_HALT) == Some(attempt.to_string().as_str())
 }
 
-/// Whether a person wants no further member to be touched.
 pub(crate) fn is_paused(etcd: &Etcd) -> bool {
     upgrade_settings(etcd).paused == Some(true)
 }

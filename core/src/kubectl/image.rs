@@ -1,4 +1,4 @@
-//! What runs in a pod, as far as its image tells.
+//! Derives the etcd version of a pod from its image.
 
 use k8s_openapi::api::core::v1::PodSpec;
 
@@ -8,17 +8,17 @@ use crate::operator::render::Release;
 
 const CONTAINER: &str = "etcd";
 
-/// The release of etcd in the pod, if its image is one of the image vector that is built in,
-/// whatever registry it comes from; otherwise the tag of the image, which may be a release or not.
+/// Returns the etcd version if the image is in the built-in image vector, regardless of the registry. Otherwise returns
+/// the image tag, which may not be a version.
 pub(crate) fn version(pod: &PodSpec) -> Option<String> {
     let etcd = pod.containers.iter().find(|it| it.name == CONTAINER)?;
-    // A password would be taken for the tag.
+    // A password in the reference would be mistaken for the tag.
     let image = without_passwords(etcd.image.clone()?);
-    let image = last(&image);
+    let image = base_name(&image);
     let vector = ImageVector::default();
     let known = [Release::Base, Release::Next].into_iter().find_map(|it| {
         let images = vector.images(it).ok()?;
-        (last(&images.etcd) == image).then(|| vector.etcd_version(it))?
+        (base_name(&images.etcd) == image).then(|| vector.etcd_version(it))?
     });
     if let Some(version) = known {
         return Some(version.to_string());
@@ -27,13 +27,13 @@ pub(crate) fn version(pod: &PodSpec) -> Option<String> {
         .split_once('@')
         .map_or((image, None), |(tag, digest)| (tag, Some(digest)));
     let tag = tag.split_once(':').map(|(_, tag)| tag);
-    // Sixteen digits tell one from the other.
+    // Sixteen hex digits are enough to distinguish digests.
     let digest = digest.map(|it| it.get(..23).unwrap_or(it));
     Some(tag.or(digest).unwrap_or("latest").to_owned())
 }
 
-/// Without registry and folders.
-fn last(image: &str) -> &str {
+/// Strips the registry and the repository path.
+fn base_name(image: &str) -> &str {
     image.rsplit('/').next().unwrap_or(image)
 }
 

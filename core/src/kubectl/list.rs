@@ -15,27 +15,22 @@ use crate::api::conditions::{self, Kind};
 use crate::api::{Etcd, EtcdStatus, Time};
 use crate::lines::Lines;
 
-/// An Etcd in a list.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Row {
-    /// Its namespace.
     pub namespace: String,
-    /// Its name.
     pub name: String,
-    /// Whether all pods are ready and as they are wanted.
+    /// Whether all pods are ready and up to date.
     pub ready: Option<bool>,
-    /// How many members are ready.
     pub members_ready: i64,
-    /// How many there are to be.
+    /// The desired number of members.
     pub members: i64,
-    /// The releases that members run, or the tag of their image.
+    /// The etcd versions of the members, or their image tag.
     pub versions: BTreeSet<String>,
     /// `none` without a store; otherwise `ready`, `failing`, or `unknown`.
     pub backup: &'static str,
-    /// The phase of the upgrade that is under way or was the last.
+    /// The phase of the current or most recent upgrade.
     pub upgrade: Option<String>,
-    /// When it was made.
     pub created: Option<Time>,
     /// Why the object cannot be read, if it cannot.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -43,8 +38,8 @@ pub struct Row {
 }
 
 impl Row {
-    /// One for each, by namespace and name. The sets tell what those Etcds run that were
-    /// never upgraded; nobody need have any.
+    /// Returns the rows, sorted by namespace and name. `stateful_sets` provides the version of Etcds that were never
+    /// upgraded, and may be empty.
     pub fn all(found: &[EtcdObject], stateful_sets: &[StatefulSet]) -> Vec<Self> {
         let mut images = BTreeMap::new();
         for set in stateful_sets {
@@ -137,7 +132,6 @@ impl Row {
     }
 }
 
-/// The table.
 pub fn list(rows: &[Row], now: Timestamp, colours: Colours) -> Lines {
     let header = [
         "NAMESPACE",
@@ -159,7 +153,7 @@ fn versions(status: &EtcdStatus) -> BTreeSet<String> {
     members.filter_map(|it| it.version.clone()).collect()
 }
 
-/// By what members say; by pods, if nobody knows a member.
+/// Counts the ready members, or the ready pods if the status has no member list.
 fn members_ready(status: &EtcdStatus) -> i64 {
     match &status.members {
         Some(members) => {

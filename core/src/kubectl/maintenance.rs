@@ -4,18 +4,16 @@ use super::task::task;
 use crate::api::{EtcdOpsTask, EtcdOpsTaskConfig, Int32, OnDemandMaintenance};
 use crate::duration::GoDuration;
 
-/// How far to compact.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CompactTo {
-    /// As far as the backups cover.
+    /// Up to the last revision that is backed up.
     Covered,
-    /// Up to this revision.
     Revision(i64),
-    /// Up to what was backed up at least so long ago.
+    /// Up to the last revision that was backed up at least this long ago.
     Age(GoDuration),
 }
 
-/// The task that compacts, defragments, or both. `seconds`: how long it may take.
+/// Builds a task that compacts, defragments, or both. `seconds` is its timeout.
 pub fn maintenance_task(
     etcd: &str,
     compact: Option<CompactTo>,

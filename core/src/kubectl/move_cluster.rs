@@ -1,5 +1,5 @@
-//! `kubectl druid move`: a running cluster goes from one Etcd to another. The operator does the joining and the
-//! removing; [`next`] says what to write for that, by the two objects alone, so a move goes on wherever it was left.
+//! `kubectl druid move`: migrates a running cluster from one Etcd to another. The operator adds and removes the
+//! members. [`next`] derives each step from the two objects alone, so an interrupted move can resume.
 
 use serde_json::{Value, json};
 use thiserror::Error;
@@ -11,83 +11,76 @@ use crate::api::{Etcd, ExistingCluster, ExistingMember, names};
 use crate::operator::render::{Source, Spec, client_urls, peer_urls};
 use crate::problem::Diagnostic as _;
 
-/// How far it is to go.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Goal {
-    /// Both Etcds serve the one cluster.
+    /// The members of both Etcds form one cluster.
     Joined,
-    /// The target alone does.
+    /// Only the target's members remain.
     Finished,
-    /// The source alone does.
+    /// Only the source's members remain.
     Back,
 }
 
-/// The one thing to do now.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Step {
-    /// Create the target.
     Create,
     /// Patch the target so that the members of the source are removed.
     DropSource(Value),
-    /// Patch the source so that its pods go. Its volumes stay.
+    /// Patch the source to hibernate it. Its PVCs remain.
     StopSource(Value),
     /// Delete the target: its members leave first.
     DeleteTarget,
-    /// The operator is at it, and says this.
+    /// Wait for the operator, with a progress message.
     Wait(String),
-    /// Nothing.
     Done,
 }
 
-/// Why nothing is changed.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum Refusal {
-    /// The source is not well, or something is under way.
-    #[error("SourceBusy: {0}; `kubectl druid doctor` says what to do about the source")]
+    #[error("SourceBusy: {0}; run `kubectl druid doctor` on the source")]
     SourceBusy(String),
-    /// A spec cannot be.
     #[error("InvalidSpec: {0}")]
     InvalidSpec(String),
-    /// Members of both sides have one name.
     #[error(
-        "SameName: both sides would have a member {0}; choose another name, or set spec.memberNamePrefix with --patch"
+        "SameName: source and target would both have a member {0}; choose another name, or set \
+         spec.memberNamePrefix with --patch"
     )]
     SameName(String),
-    /// A member of the source would restore what the target has stored, and run beside it.
+    /// A source member could restore the target's backup and run as a second cluster.
     #[error(
-        "SameStore: both sides would write to one store; set another spec.backup.store.prefix with --patch"
+        "SameStore: source and target would write to the same backup store; set another spec.backup.store.prefix \
+         with --patch"
     )]
     SameStore,
-    /// The names of pods lead nowhere in another Kubernetes.
+    /// Pod DNS names do not resolve in another Kubernetes cluster.
     #[error(
-        "NotExposed: {0} cannot be reached from the other Kubernetes; give each member of both sides peerURLs and \
-         clientURLs in spec.etcd.additionalAdvertisedURLs, with overrideDefaultURL"
+        "NotExposed: {0} is unreachable from the other Kubernetes cluster; set peerURLs and clientURLs with \
+         overrideDefaultURL for every source and target member in spec.etcd.additionalAdvertisedURLs"
     )]
     NotExposed(String),
-    /// The target has the certificates of the source.
+    /// The target inherits the source's certificates.
     #[error(
-        "NameNotCertified: the certificate in Secret {secret} is not for {host}; add the names of the target to it, or name another Secret with --patch"
+        "NameNotCertified: the certificate in Secret {secret} is not valid for {host}; add the target's host names \
+         to it, or specify another Secret with --patch"
     )]
     NameNotCertified { secret: String, host: String },
-    /// The target is somebody else's.
     #[error(
-        "TargetExists: the target is there, and was not made by a move of this source; choose another name"
+        "TargetExists: the target already exists and was not created by a move of this source; choose another name"
     )]
     TargetExists,
-    /// Too late.
     #[error(
-        "NoWayBack: the members of the source are removed, or being removed; move the cluster once more instead"
+        "NoWayBack: cannot roll back, because removal of the source members has started; move the cluster again \
+         instead"
     )]
     NoWayBack,
 }
 
-/// Decides.
 pub fn next(goal: Goal, source: &Etcd, target: Option<&Etcd>) -> Result<Step, Refusal> {
     let Some(target) = target else {
         return if goal == Goal::Back {
             Ok(Step::Done)
         } else {
-            at_rest(source).map(|()| Step::Create)
+            require_idle_source(source).map(|()| Step::Create)
         };
     };
     let from = target
@@ -99,10 +92,10 @@ pub fn next(goal: Goal, source: &Etcd, target: Option<&Etcd>) -> Result<Step, Re
         return Err(Refusal::TargetExists);
     }
     let Source { kept, dropped, .. } = Source::of(target);
-    let joins = not_so(target, Kind::BootstrappedWithExistingCluster);
+    let joins = unmet_condition(target, Kind::BootstrappedWithExistingCluster);
     let leaving = || {
-        not_so(target, Kind::ScaleOperationComplete)
-            .unwrap_or_else(|| "members are about to leave".to_owned())
+        unmet_condition(target, Kind::ScaleOperationComplete)
+            .unwrap_or_else(|| "waiting for members to be removed".to_owned())
     };
     let joined = target
         .status
@@ -119,7 +112,7 @@ pub fn next(goal: Goal, source: &Etcd, target: Option<&Etcd>) -> Result<Step, Re
                 .flat_map(|it| it.members.iter().flatten());
             let ready = members.filter(|it| it.status == "Ready").count();
             Step::Wait(format!(
-                "{ready} of {} members vote. {}",
+                "{ready} of {} members are voting. {}",
                 target.spec.replicas.0,
                 joins.unwrap_or_default()
             ))
@@ -130,7 +123,7 @@ pub fn next(goal: Goal, source: &Etcd, target: Option<&Etcd>) -> Result<Step, Re
             &json!({ "etcd": { "bootstrapWithExistingCluster": null } }),
         )),
         Goal::Finished if !dropped.is_empty() => Step::Wait(format!(
-            "members of the source: {}. {}",
+            "source members remaining: {}. {}",
             dropped.len(),
             leaving()
         )),
@@ -143,22 +136,22 @@ pub fn next(goal: Goal, source: &Etcd, target: Option<&Etcd>) -> Result<Step, Re
     })
 }
 
-/// Of the Etcd as it was seen, and approved.
+/// Builds a patch that has the reconcile annotation and applies only to the observed resource version.
 fn patch(etcd: &Etcd, spec: &Value) -> Value {
     let approved = json!({ names::OPERATION: names::OPERATION_RECONCILE });
     json!({ "metadata": { "resourceVersion": etcd.metadata.resource_version, "annotations": approved }, "spec": spec })
 }
 
-/// What a condition says that is there, and not true.
-fn not_so(etcd: &Etcd, kind: Kind) -> Option<String> {
+/// Returns the message of a condition that exists and is not `True`.
+fn unmet_condition(etcd: &Etcd, kind: Kind) -> Option<String> {
     let condition = find(etcd.status.as_ref()?, kind)?;
     (condition.status != "True").then(|| condition.message.clone())
 }
 
-/// What is under way, or wrong.
+/// Describes an operation in progress or a health problem, if any.
 pub(super) fn busy(etcd: &Etcd) -> Option<String> {
     if etcd.status.as_ref().and_then(|it| it.observed_generation) != etcd.metadata.generation {
-        return Some("the last change of its spec is not reconciled".to_owned());
+        return Some("the latest spec change is not reconciled".to_owned());
     }
     let kinds = [
         Kind::ScaleOperationComplete,
@@ -168,18 +161,18 @@ pub(super) fn busy(etcd: &Etcd) -> Option<String> {
     ];
     kinds
         .into_iter()
-        .find_map(|it| not_so(etcd, it))
+        .find_map(|it| unmet_condition(etcd, it))
         .filter(|_| etcd.spec.replicas.0 > 0)
 }
 
-fn at_rest(source: &Etcd) -> Result<(), Refusal> {
+fn require_idle_source(source: &Etcd) -> Result<(), Refusal> {
     let spec = parse(source)?;
     let why = if spec.running() == 0 {
-        Some("it runs no members".to_owned())
+        Some("the source runs no members".to_owned())
     } else if spec.source.is_empty() {
         busy(source)
     } else {
-        Some("it has joined another cluster itself".to_owned())
+        Some("the source has itself joined another cluster".to_owned())
     };
     why.map_or(Ok(()), |it| Err(Refusal::SourceBusy(it)))
 }
@@ -196,7 +189,7 @@ fn parse(etcd: &Etcd) -> Result<Spec, Refusal> {
     Ok(spec)
 }
 
-/// The target: like the source, but with addresses and backups of its own.
+/// Builds the target: a copy of the source with its own addresses and backup prefix.
 pub fn target(source: &Etcd, namespace: &str, name: &str) -> Result<Etcd, Refusal> {
     let of_source = parse(source)?;
     let mut spec = source.spec.clone();
@@ -230,8 +223,8 @@ pub fn target(source: &Etcd, namespace: &str, name: &str) -> Result<Etcd, Refusa
     Ok(target)
 }
 
-/// Whether the two can be one cluster. `apart`: they are in different clusters of Kubernetes. Returns the Secrets
-/// with the certificates of the target's servers, each with a host that it has to be for.
+/// Checks that both Etcds can form one cluster. `apart` means that they are in different Kubernetes clusters. Returns
+/// the target's server certificate Secrets, each with a host that the certificate must be valid for.
 pub fn check(source: &Etcd, target: &Etcd, apart: bool) -> Result<Vec<(String, String)>, Refusal> {
     let mut stored = target.clone();
     stored.metadata.uid = Some("not yet".to_owned());
@@ -305,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_one_cluster_is_refused_before_anything_is_made() {
+    fn incompatible_target_is_refused_before_creation() {
         let source = source();
         let to = |namespace, name| target(&source, namespace, name).unwrap();
         assert_eq!(check(&source, &to("b", "next"), false), Ok(Vec::new()));

@@ -1,4 +1,4 @@
-//! `kubectl druid preflight`: what the Kubernetes API says against an upgrade.
+//! `kubectl druid preflight`: finds upgrade blockers through the Kubernetes API.
 
 mod blocker;
 mod members;
@@ -21,18 +21,14 @@ use crate::operator::status::Lookup;
 use crate::problem::Diagnostic as _;
 use crate::upgrade::ShownPhase;
 
-/// The objects that it is judged by.
 #[derive(Clone, Debug)]
 pub struct PreflightInputs {
-    /// The Etcd.
     pub etcd: EtcdObject,
-    /// Its StatefulSet.
     pub stateful_set: Lookup<StatefulSet>,
-    /// The pods of the Etcd. `Missing` is as good as none.
+    /// `Missing` is treated as an empty list.
     pub pods: Lookup<Vec<Pod>>,
 }
 
-/// What was found.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct PreflightReport {
@@ -46,7 +42,6 @@ pub struct PreflightReport {
     warnings: Vec<String>,
 }
 
-/// Looks at everything that the API server has.
 pub fn judge(inputs: &PreflightInputs) -> PreflightReport {
     let EtcdObject {
         namespace,
@@ -54,7 +49,7 @@ pub fn judge(inputs: &PreflightInputs) -> PreflightReport {
         created: _,
         etcd,
     } = &inputs.etcd;
-    let mut judged = PreflightReport {
+    let mut report = PreflightReport {
         namespace: namespace.clone(),
         name: name.clone(),
         hibernated: false,
@@ -64,21 +59,19 @@ pub fn judge(inputs: &PreflightInputs) -> PreflightReport {
         warnings: Vec::new(),
     };
     match etcd {
-        Ok(etcd) => judged.check_all(etcd, inputs),
-        Err(why) => judged
+        Ok(etcd) => report.check_all(etcd, inputs),
+        Err(why) => report
             .blockers
             .push(UpgradeBlocker::Unreadable(why.clone())),
     }
-    judged
+    report
 }
 
 impl PreflightReport {
-    /// Whether nothing stands against it.
     pub fn is_clear(&self) -> bool {
         self.blockers.is_empty()
     }
 
-    /// What stands against it.
     pub fn blockers(&self) -> &[UpgradeBlocker] {
         &self.blockers
     }
@@ -88,7 +81,7 @@ impl PreflightReport {
         let status = etcd.status.as_ref().unwrap_or(&nothing);
         self.hibernated = etcd.spec.replicas.0 == 0;
         self.check_requests(etcd);
-        self.specification(etcd);
+        self.check_spec(etcd);
         if let Some(upgrade) = &status.upgrade {
             self.upgrade(etcd, upgrade);
         }
@@ -102,10 +95,10 @@ impl PreflightReport {
             let found = members::blockers(etcd, inputs, &self.members);
             self.blockers.extend(found);
         }
-        self.doubts(etcd, status);
+        self.collect_warnings(etcd, status);
     }
 
-    /// What a person has said.
+    /// Checks for a deletion, a suspension, an opt-out and a pause.
     fn check_requests(&mut self, etcd: &Etcd) {
         let upgrade = upgrade_settings(etcd);
         let found = [
@@ -127,13 +120,13 @@ impl PreflightReport {
         self.blockers.extend(found.map(|(_, blockers)| blockers));
     }
 
-    fn specification(&mut self, etcd: &Etcd) {
+    fn check_spec(&mut self, etcd: &Etcd) {
         let problems = Spec::problems(etcd);
         self.blockers
             .extend(problems.into_iter().map(UpgradeBlocker::Spec));
     }
 
-    /// What the operator has said.
+    /// Checks the upgrade status that the operator reported.
     fn upgrade(&mut self, etcd: &Etcd, upgrade: &UpgradeStatus) {
         let Some(word) = upgrade.phase.clone() else {
             return;
@@ -172,7 +165,6 @@ impl PreflightReport {
         self.blockers.push(blockers);
     }
 
-    /// What must be so, and is not.
     fn conditions(&mut self, status: &EtcdStatus) {
         for (kind, wanted) in [
             (Kind::Ready, "True"),
@@ -182,19 +174,18 @@ impl PreflightReport {
             match conditions::find(status, kind) {
                 Some(it) if it.status == wanted => {}
                 Some(it) => self.blockers.push(UpgradeBlocker::condition(it)),
-                // etcd-druid makes it only where there are several members.
+                // etcd-druid sets this condition only for clusters with several members.
                 None if kind == Kind::ClusterIdMismatch => {}
                 None => self.blockers.push(UpgradeBlocker::NoCondition(kind.word())),
             }
         }
     }
 
-    /// What stands against nothing, and should be known.
-    fn doubts(&mut self, etcd: &Etcd, status: &EtcdStatus) {
+    fn collect_warnings(&mut self, etcd: &Etcd, status: &EtcdStatus) {
         let store = etcd.spec.backup.store.as_ref();
         if store.and_then(|it| it.provider.as_ref()).is_none() {
             self.warnings.push(
-                "there is no backup store (spec.backup.store), so no snapshot is taken before"
+                "no backup store is configured (spec.backup.store), so no snapshot is taken before the upgrade"
                     .to_owned(),
             );
         }
@@ -202,7 +193,7 @@ impl PreflightReport {
         let generation = etcd.metadata.generation;
         if etcd.status.is_some() && seen.unwrap_or(0) < generation.unwrap_or(0) {
             self.warnings.push(format!(
-                "the operator has not reconciled the last change of the spec (annotate the Etcd with {}={})",
+                "the operator has not reconciled the latest spec change (annotate the Etcd with {}={})",
                 names::OPERATION,
                 names::OPERATION_RECONCILE
             ));
@@ -213,20 +204,21 @@ impl PreflightReport {
         }
     }
 
-    /// For people.
     pub fn text(&self, colours: Colours) -> Lines {
         let (namespace, name) = (&self.namespace, &self.name);
         let mut text = Lines::default();
         text.add(match self.blockers.len() {
-            0 => format!("{namespace}/{name}: nothing stands against an upgrade"),
-            1 => format!("{namespace}/{name}: 1 reason stands against an upgrade"),
-            all => format!("{namespace}/{name}: {all} reasons stand against an upgrade"),
+            0 => format!("{namespace}/{name}: no upgrade blockers"),
+            1 => format!("{namespace}/{name}: 1 upgrade blocker"),
+            all => format!("{namespace}/{name}: {all} upgrade blockers"),
         });
         if self.hibernated {
-            text.add("It is hibernated (spec.replicas is 0): no member is there to be restarted.");
+            text.add(
+                "The Etcd is hibernated (spec.replicas is 0): there are no members to restart.",
+            );
         }
         if let Some(under_way) = &self.under_way {
-            text.add(format_args!("An upgrade is under way: {under_way}"));
+            text.add(format_args!("An upgrade is in progress: {under_way}"));
         }
         if !self.members.is_empty() {
             let header = ["MEMBER", "POD", "VERSION", "ROLE", "STATUS", "UPGRADE"];
@@ -247,7 +239,7 @@ impl PreflightReport {
             text.add(format_args!("warning: {warning}"));
         }
         text.add("");
-        text.add("No member was asked. Before it begins, the operator also looks at members, alarms and data,");
+        text.add("No member was queried. Before an upgrade, the operator also checks members, alarms and data,");
         text.add("as `druid preflight --endpoints` does.");
         text
     }

@@ -14,55 +14,39 @@ use crate::api::{Time, UpgradeMember, UpgradeSnapshot, UpgradeStatus};
 use crate::lines::{Line, Lines};
 use crate::upgrade::ShownPhase;
 
-/// The length of a bar.
-const BAR: usize = 20;
+const BAR_WIDTH: usize = 20;
 
-/// How far the upgrade of an Etcd is.
+/// The upgrade progress of an Etcd.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Progress {
-    /// The namespace of the Etcd.
     pub namespace: String,
-    /// Its name.
     pub name: String,
     /// `Upgrade`, `Rollback` or `Roll`.
     pub direction: Option<String>,
-    /// The release that it set out from.
     pub from: Option<String>,
-    /// The release that it goes to.
     pub to: Option<String>,
-    /// How far it is, as a word.
     pub phase: Option<String>,
-    /// Why it is not further, as a word.
     pub reason: Option<String>,
-    /// What is done, or why it is not further.
     pub message: Option<String>,
-    /// Since when it waits, if it does.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub waiting_since: Option<Time>,
-    /// Until when that is no wonder.
+    /// The end of the expected waiting time.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub waiting_until: Option<Time>,
-    /// Whether it goes on only when a person acknowledges it.
+    /// Whether the upgrade requires an acknowledgment to continue.
     pub halted: bool,
-    /// Whether that was done for this halt.
+    /// Whether the current halt is acknowledged.
     pub acknowledged: bool,
-    /// Whether a person wants no further member to be touched.
     pub paused: bool,
-    /// The number of the attempt.
     pub attempt: Option<i64>,
-    /// How many members are where they should be.
     pub members_done: usize,
-    /// All members.
     pub members: Vec<UpgradeMember>,
-    /// The snapshot that makes it safe.
+    /// The snapshot taken before the upgrade.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub snapshot: Option<UpgradeSnapshot>,
-    /// When it began.
     pub started_at: Option<Time>,
-    /// When it was done.
     pub finished_at: Option<Time>,
-    /// When the phase last changed.
     pub last_transition_time: Option<Time>,
     /// Why the object cannot be read, if it cannot.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -70,7 +54,7 @@ pub struct Progress {
 }
 
 impl Progress {
-    /// One for each, by namespace and name.
+    /// Returns the progress of each Etcd, sorted by namespace and name.
     pub fn all<'a>(found: impl IntoIterator<Item = &'a EtcdObject>) -> Vec<Self> {
         let mut all: Vec<_> = found.into_iter().map(Self::of).collect();
         all.sort_by(|a, b| (&a.namespace, &a.name).cmp(&(&b.namespace, &b.name)));
@@ -89,7 +73,7 @@ impl Progress {
         };
         let paused = is_paused(etcd);
         let upgrade = found.status().and_then(|it| it.upgrade.as_ref());
-        // One that was never upgraded may have other things in there.
+        // An Etcd that was never upgraded can have a `status.upgrade` without a phase.
         let upgrade = upgrade.filter(|it| it.phase.is_some());
         let Some(upgrade) = upgrade else {
             return Self { paused, ..bare };
@@ -146,8 +130,8 @@ impl Progress {
         self.phase.as_deref() == Some(phase.word())
     }
 
-    /// What is done, and from which release to which.
-    pub(crate) fn way(&self) -> String {
+    /// Describes the direction and the versions.
+    pub(crate) fn operation(&self) -> String {
         let text = |it: &Option<String>| it.clone().unwrap_or_else(|| "?".to_owned());
         let (from, to) = (text(&self.from), text(&self.to));
         match self.direction.as_deref() {
@@ -157,7 +141,7 @@ impl Progress {
         }
     }
 
-    /// What is done now, or why it is not further, and what a person can do.
+    /// Returns the current step or blocker, and the commands that continue the upgrade.
     pub(crate) fn notes(&self) -> Vec<String> {
         let (namespace, name) = (&self.namespace, &self.name);
         let mut notes = Vec::new();
@@ -175,10 +159,10 @@ impl Progress {
             });
         }
         if self.halted && self.acknowledged {
-            notes.push("acknowledged; the operator has yet to take it up".to_owned());
+            notes.push("acknowledged; waiting for the operator".to_owned());
         } else if self.halted {
             notes.push(format!(
-                "to go on: kubectl druid upgrade acknowledge {name} -n {namespace}"
+                "to continue: kubectl druid upgrade acknowledge {name} -n {namespace}"
             ));
         }
         if self.paused {
@@ -202,12 +186,11 @@ impl Progress {
             Cell::plain(&self.name),
             Cell::toned(&self.bar(), tone),
             Cell::toned(phase, tone),
-            Cell::plain(&self.way()),
+            Cell::plain(&self.operation()),
             Cell::plain(&age_of(since, now)),
         ]
     }
 
-    /// Members that are done, one that is being replaced, and the others.
     pub fn bar(&self) -> String {
         bar(
             self.members_done,
@@ -221,7 +204,7 @@ impl Progress {
         match &self.phase {
             Some(phase) => {
                 let (done, all) = (self.members_done, self.members.len());
-                let _ = write!(line, "  {}  {phase}  {done}/{all}", self.way());
+                let _ = write!(line, "  {}  {phase}  {done}/{all}", self.operation());
             }
             None => line.push_str("  no upgrade"),
         }
@@ -232,15 +215,15 @@ impl Progress {
     }
 }
 
-/// Those that are done, those that are under way, and the others.
+/// Draws a progress bar with three segments: done, in progress and pending.
 pub(super) fn bar(done: usize, under_way: usize, all: usize) -> String {
     if all == 0 {
         return String::new();
     }
-    let (full, half) = (BAR * done / all, BAR * (done + under_way) / all);
+    let (full, half) = (BAR_WIDTH * done / all, BAR_WIDTH * (done + under_way) / all);
     let mut bar = "\u{2588}".repeat(full);
     bar.push_str(&"\u{2592}".repeat(half - full));
-    bar.push_str(&"\u{2591}".repeat(BAR - half));
+    bar.push_str(&"\u{2591}".repeat(BAR_WIDTH - half));
     let _ = write!(bar, " {done}/{all}");
     bar
 }
@@ -250,9 +233,16 @@ fn count(members: &[UpgradeMember], phase: &str) -> usize {
     members.iter().filter(in_phase).count()
 }
 
-/// A bar for each Etcd, and below it what is done now or why it is not further.
+/// Renders a progress bar for each Etcd, followed by its notes.
 pub fn bars(all: &[Progress], now: Timestamp, colours: Colours) -> Lines {
-    let header = ["NAMESPACE", "NAME", "MEMBERS", "PHASE", "WHAT", "SINCE"];
+    let header = [
+        "NAMESPACE",
+        "NAME",
+        "MEMBERS",
+        "PHASE",
+        "OPERATION",
+        "SINCE",
+    ];
     let cells: Vec<_> = all.iter().map(|it| it.cells(now)).collect();
     let mut lines = lines(header, &cells, colours).into_iter();
     let mut text = Lines::from_iter(lines.next());
@@ -265,14 +255,14 @@ pub fn bars(all: &[Progress], now: Timestamp, colours: Colours) -> Lines {
     text
 }
 
-/// Turns what is seen, one time after the other, into lines that say what is new.
+/// Turns successive observations into one line per change.
 #[derive(Clone, Debug, Default)]
 pub struct Changes {
     printed: BTreeMap<(String, String), Line>,
 }
 
 impl Changes {
-    /// What is new since the last time, with the time.
+    /// Returns a timestamped line for each change since the last call.
     pub fn next(&mut self, all: &[Progress], now: Timestamp) -> Vec<Line> {
         let now = Time::seconds(now);
         let current: BTreeMap<_, _> = all

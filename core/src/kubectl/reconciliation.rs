@@ -1,4 +1,4 @@
-//! `kubectl druid reconciliation trigger`: how far a reconciliation that was asked for is.
+//! `kubectl druid reconciliation trigger`: the progress of a requested reconcile.
 
 use std::fmt;
 
@@ -12,27 +12,21 @@ use crate::api::conditions::{self, Kind};
 use crate::api::{Etcd, names};
 use crate::lines::{Line, Lines};
 
-/// How far it is. A condition says nothing of a spec that was not looked at yet, so it counts only after
-/// the first two.
+/// Conditions may describe an older spec, so they count only after `Asked` and `Behind`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ReconciliationState {
-    /// The operator has not taken it up.
     Asked,
-    /// The status is about an older spec.
     Behind,
-    /// Pods are not as they are wanted; why.
     Updating(String),
-    /// Pods are as they are wanted, and members are not ready; why.
     Starting(String),
-    /// All is as it is wanted.
     Done,
 }
 
 impl fmt::Display for ReconciliationState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Asked => f.write_str("the operator has not taken it up"),
-            Self::Behind => f.write_str("the status is about an older spec"),
+            Self::Asked => f.write_str("waiting for the operator"),
+            Self::Behind => f.write_str("the status reflects an older spec"),
             Self::Updating(why) => write!(f, "pods are not up to date: {why}"),
             Self::Starting(why) => write!(f, "members are not ready: {why}"),
             Self::Done => f.write_str("all members are up to date and ready"),
@@ -41,7 +35,6 @@ impl fmt::Display for ReconciliationState {
 }
 
 impl ReconciliationState {
-    /// What an Etcd says.
     pub fn of(etcd: &Etcd) -> Self {
         let asked = [names::OPERATION, names::LEGACY_OPERATION];
         let is_asked = |it| annotation(etcd, it) == Some(names::OPERATION_RECONCILE);
@@ -52,7 +45,7 @@ impl ReconciliationState {
         if status.and_then(|it| it.observed_generation) < etcd.metadata.generation {
             return Self::Behind;
         }
-        // Then there are no pods to wait for.
+        // The operator creates no pods in this case.
         if annotation(etcd, names::DISABLE_RUNTIME_COMPONENTS).is_some() {
             return Self::Done;
         }
@@ -74,36 +67,29 @@ impl ReconciliationState {
     }
 }
 
-/// One that was asked for.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Reconciliation {
-    /// The namespace of the Etcd.
     pub namespace: String,
-    /// Its name.
     pub name: String,
-    /// Whether it was asked for.
     pub triggered: bool,
-    /// Whether all pods are as they are wanted; nothing if nobody has waited.
+    /// `None` if the command did not wait.
     pub pods_up_to_date: Option<bool>,
-    /// How long it took, or was waited for, seconds.
+    /// The time spent waiting.
     pub seconds: Option<u64>,
-    /// Whether all members are ready besides; nothing if nobody has waited.
+    /// Whether all members are up to date and ready; `None` if the command did not wait.
     pub completed: Option<bool>,
-    /// In words.
     pub says: String,
-    /// Whether nothing more can come of it.
+    /// Whether a permanent error occurred.
     #[serde(skip)]
     ended: bool,
 }
 
 impl Reconciliation {
-    /// One that was asked for just now.
     pub fn triggered(key: &Key) -> Self {
         Self::of(key, true, "triggered".to_owned())
     }
 
-    /// One that could not be asked for.
     pub fn failed(key: &Key, why: String) -> Self {
         Self::of(key, false, why)
     }
@@ -121,25 +107,24 @@ impl Reconciliation {
         }
     }
 
-    /// The Etcd was looked at after so many seconds.
-    pub fn observed(&mut self, standing: &ReconciliationState, seconds: u64) {
+    pub fn observed(&mut self, state: &ReconciliationState, seconds: u64) {
         self.seconds = Some(seconds);
-        self.completed = Some(*standing == ReconciliationState::Done);
-        self.pods_up_to_date = Some(match standing {
+        self.completed = Some(*state == ReconciliationState::Done);
+        self.pods_up_to_date = Some(match state {
             ReconciliationState::Asked
             | ReconciliationState::Behind
             | ReconciliationState::Updating(_) => false,
             ReconciliationState::Starting(_) | ReconciliationState::Done => true,
         });
-        self.says = standing.to_string();
+        self.says = state.to_string();
     }
 
-    /// The Etcd could not be looked at after so many seconds. `passes`: whether it may be in a moment.
-    pub fn unseen(&mut self, why: String, passes: bool, seconds: u64) {
+    /// Records a failure to read the Etcd.
+    pub fn record_error(&mut self, why: String, is_transient: bool, seconds: u64) {
         self.seconds = Some(seconds);
         self.completed = Some(false);
         self.says = why;
-        self.ended = !passes;
+        self.ended = !is_transient;
     }
 
     /// Whether there is nothing left to wait for.
@@ -147,12 +132,10 @@ impl Reconciliation {
         self.ended || self.completed == Some(true)
     }
 
-    /// Whether it has come to nothing, as far as is known.
     pub fn is_failed(&self) -> bool {
         !self.triggered || self.completed == Some(false)
     }
 
-    /// All in one line.
     pub fn line(&self) -> Line {
         let seconds = self.seconds.map(|it| format!(" after {it} s"));
         Line::new(format_args!(
@@ -184,9 +167,14 @@ impl Reconciliation {
     }
 }
 
-/// The table.
 pub fn reconciliations(all: &[Reconciliation], colours: Colours) -> Lines {
-    let header = ["ETCD", "TRIGGERED", "PODS UP TO DATE", "TOOK", "COMPLETED"];
+    let header = [
+        "ETCD",
+        "TRIGGERED",
+        "PODS UP TO DATE",
+        "DURATION",
+        "COMPLETED",
+    ];
     let cells: Vec<_> = all.iter().map(Reconciliation::cells).collect();
     lines(header, &cells, colours).into_iter().collect()
 }

@@ -6,22 +6,22 @@ use super::task::task;
 use crate::api::{EtcdOpsTask, EtcdOpsTaskConfig, RecoverFromQuorumLoss, names};
 use crate::duration::GoDuration;
 
-/// What somebody wants of a recovery.
+/// The options of a quorum-loss recovery.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Recover {
-    /// Whether to go on although something may be lost that a backup or a member could have had.
+    /// Whether to continue even if data in a backup or on a member may be lost.
     pub allow_data_loss: bool,
-    /// Whether members that join again get new volumes.
+    /// Whether rejoining members get new volumes.
     pub remove_volumes: bool,
-    /// How long the members may take to stop.
+    /// The timeout for stopping the members.
     pub stop: GoDuration,
-    /// How long a pod may take to come up.
+    /// The timeout for starting a pod.
     pub pod: GoDuration,
-    /// How long the cluster may take to be whole after that.
+    /// The timeout for all members to become ready afterwards.
     pub whole: GoDuration,
 }
 
-/// The task that recovers a cluster, confirmed.
+/// Builds a recovery task with the confirmation annotation.
 pub fn recovery_task(etcd: &str, wanted: &Recover) -> EtcdOpsTask {
     let config = EtcdOpsTaskConfig {
         recover_from_quorum_loss: Some(RecoverFromQuorumLoss {

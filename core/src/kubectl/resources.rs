@@ -1,4 +1,4 @@
-//! `kubectl druid list-resources`: what belongs to an Etcd.
+//! `kubectl druid list-resources`: the resources of an Etcd.
 
 use std::collections::BTreeSet;
 use std::str::FromStr;
@@ -18,33 +18,20 @@ use crate::lines::Lines;
 /// A kind of object that belongs to Etcds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Resource {
-    /// Of members, and of Jobs.
     Pods,
-    /// Of the members.
     StatefulSets,
-    /// For clients and for peers.
     Services,
-    /// The configuration.
     ConfigMaps,
-    /// Those with the label.
     Secrets,
-    /// The data.
     PersistentVolumeClaims,
-    /// Of members and of snapshots.
     Leases,
-    /// The budget.
     PodDisruptionBudgets,
-    /// What members may do.
     Roles,
-    /// That they may.
     RoleBindings,
-    /// Who they are.
     ServiceAccounts,
-    /// Compactions and copies.
     Jobs,
 }
 
-/// What a kind is called.
 struct Names {
     group: &'static str,
     kind: &'static str,
@@ -53,7 +40,7 @@ struct Names {
 }
 
 impl Resource {
-    /// All of them, in the order in which they are shown.
+    /// All kinds, in display order.
     pub const ALL: [Self; 12] = [
         Self::Pods,
         Self::StatefulSets,
@@ -98,7 +85,7 @@ impl Resource {
         }
     }
 
-    /// The API group; empty for the core.
+    /// Returns the API group, which is empty for the core group.
     pub fn group(self) -> &'static str {
         self.names().group
     }
@@ -123,14 +110,12 @@ impl Resource {
 
 const RBAC: &str = "rbac.authorization.k8s.io";
 
-/// Which kinds.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Filter(pub BTreeSet<Resource>);
 
-/// Why a filter is none.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error(
-    "{0:?} is no kind of what belongs to an Etcd; there are: all, {kinds}",
+    "unknown resource kind {0:?}; use one of: all, {kinds}",
     kinds = kinds()
 )]
 pub struct NoFilter(String);
@@ -142,7 +127,7 @@ fn kinds() -> String {
 impl FromStr for Filter {
     type Err = NoFilter;
 
-    /// `all`, or kinds with commas between them, as kubectl knows them.
+    /// Parses `all` or a comma-separated list of kubectl resource names.
     fn from_str(text: &str) -> Result<Self, NoFilter> {
         let mut chosen = BTreeSet::new();
         for word in text.split(',') {
@@ -163,51 +148,38 @@ impl FromStr for Filter {
     }
 }
 
-/// The label of all that belongs to an Etcd.
+/// Returns the label selector for the resources of an Etcd.
 pub fn part_of(etcd: &str) -> String {
     format!("{}={etcd}", names::PART_OF)
 }
 
-/// An object.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct OwnedObject {
-    /// Its kind.
     pub kind: &'static str,
-    /// Its namespace.
     pub namespace: String,
-    /// Its name.
     pub name: String,
-    /// When it was made.
     pub created: Option<Time>,
 }
 
 /// Objects that could not be listed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Unlisted {
-    /// Which.
     pub kind: &'static str,
-    /// Why not.
     pub why: String,
 }
 
-/// All that belongs to one Etcd.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct OwnedObjects {
-    /// The namespace of the Etcd.
     pub namespace: String,
-    /// Its name.
     pub name: String,
-    /// What was found.
     pub resources: Vec<OwnedObject>,
-    /// What could not be listed.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unknown: Vec<Unlisted>,
 }
 
 impl OwnedObjects {
-    /// None so far.
     pub fn new((namespace, name): &Key) -> Self {
         Self {
             namespace: namespace.clone(),
@@ -217,7 +189,7 @@ impl OwnedObjects {
         }
     }
 
-    /// Objects of a kind: their names, and when each was made.
+    /// Adds objects of one kind, given as names and creation times.
     pub fn add(&mut self, of: Resource, found: Vec<(String, Option<Timestamp>)>) {
         let start = self.resources.len();
         for (name, created) in found {
@@ -231,8 +203,8 @@ impl OwnedObjects {
         self.resources[start..].sort_by(|a, b| a.name.cmp(&b.name));
     }
 
-    /// A kind could not be listed.
-    pub fn lack(&mut self, of: Resource, why: String) {
+    /// Records that a kind could not be listed.
+    pub fn add_unlisted(&mut self, of: Resource, why: String) {
         self.unknown.push(Unlisted {
             kind: of.kind(),
             why,
@@ -240,7 +212,7 @@ impl OwnedObjects {
     }
 }
 
-/// A table for each Etcd.
+/// Renders a table for each Etcd.
 pub fn owned_objects(all: &[OwnedObjects], now: Timestamp, colours: Colours) -> Lines {
     let mut text = Lines::default();
     for one in all {
@@ -268,8 +240,7 @@ pub fn owned_objects(all: &[OwnedObjects], now: Timestamp, colours: Colours) -> 
     text
 }
 
-/// Objects as the API server has them, as kubectl shows several: without what it keeps for itself
-/// (`managedFields`), and without what a Secret holds.
+/// Returns the objects as a `List`, as kubectl does, without `managedFields` and Secret values.
 pub fn raw(objects: Vec<(Resource, Value)>) -> Value {
     let items: Vec<_> = objects
         .into_iter()
@@ -294,13 +265,13 @@ fn shown(of: Resource, mut object: Value) -> Value {
     if of == Resource::Secrets
         && let Some(fields) = object.as_object_mut()
     {
-        hide(fields);
+        redact(fields);
     }
     object
 }
 
-/// The keys stay: they tell whether something is there.
-fn hide(secret: &mut Map<String, Value>) {
+/// Blanks the values of a Secret. The keys remain, to show which entries exist.
+fn redact(secret: &mut Map<String, Value>) {
     secret.remove("stringData");
     let data = secret.get_mut("data").and_then(Value::as_object_mut);
     for value in data.into_iter().flat_map(Map::values_mut) {

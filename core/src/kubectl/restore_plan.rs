@@ -1,8 +1,8 @@
-//! `kubectl druid restore-plan`: what would be restored if a cluster had to be restored from its backup now.
+//! `kubectl druid restore-plan`: shows what a restore from the current backup would recover.
 //!
-//! The sidecar beside the leading member tells of the store, object by object. Where none leads, as when the
-//! quorum is lost, any other restores the newest backup on trial, and tells how far that goes. Where none can
-//! be asked, the Leases of snapshots tell how far the backups reach, and nothing more.
+//! The leader's sidecar lists the backup store. Without a leader, as after quorum loss, another sidecar runs a test
+//! restore of the latest backup. If no sidecar can be queried, the snapshot Leases provide only the last revision that
+//! was backed up.
 
 mod page;
 
@@ -15,157 +15,122 @@ use crate::backup::Hole;
 use crate::etcd::cluster::{Answered, ClusterState};
 use crate::kubectl::EtcdObject;
 use crate::kubectl::doctor::Act;
-use crate::kubectl::doctor::backups::{both, identity, lease, store};
+use crate::kubectl::doctor::backups::{covered_revision, identity, lease, store};
 use crate::kubectl::doctor::remedy::{only, run};
 use crate::operator::ops_task::{Covered, Latest, Link};
 use crate::operator::render::{Cloud, Provider, Spec};
 use crate::operator::status::Lookup;
 
-/// What a restore gets through in a second, packed bytes: 226 MB in 1.20 s on two cores, as measured in
-/// `BENCHMARKS.md`.
-const PER_SECOND: u64 = 188_000_000;
-/// Where that is from.
-const BASIS: &str = "an estimate: 188 MB of packed snapshots per second on two cores, as measured \
-                     (BENCHMARKS.md); the time that the store takes to send them comes on top";
+/// Restore throughput in compressed bytes: 226 MB in 1.20 s on two cores, as measured in `BENCHMARKS.md`.
+const RESTORE_BYTES_PER_SECOND: u64 = 188_000_000;
+const ESTIMATE_BASIS: &str = "estimated at 188 MB of compressed snapshots per second on two cores, see BENCHMARKS.md; excludes the download time";
 
-/// What the plan is made from.
 #[derive(Clone, Debug)]
 pub struct RestorePlanInputs {
-    /// The Etcd.
     pub etcd: EtcdObject,
-    /// Its Leases.
     pub leases: Lookup<Vec<Lease>>,
-    /// What sidecars say of the store.
     pub sidecar: StoreReport,
-    /// What the members answered, those of them that could be asked.
+    /// The responses of the members that could be queried.
     pub live: Option<ClusterState>,
 }
 
-/// What sidecars say of a store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StoreReport {
-    /// The one that leads has listed it.
+    /// The leader's sidecar listed the store.
     Listed(Latest),
-    /// None leads, and another one has restored the newest backup on trial.
+    /// A sidecar ran a test restore of the latest backup instead.
     Tried {
-        /// Its pod.
         pod: String,
-        /// How far that goes.
         covered: Covered,
-        /// Why none that leads was asked.
+        /// Why the leader's sidecar did not list the store.
         why: String,
     },
-    /// Nothing; why.
+    /// No sidecar could report on the store.
     Silent(String),
 }
 
-/// Where a plan is from.
+/// The source of a plan's data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Source {
-    /// The leading sidecar has listed the store.
     Sidecar,
-    /// A sidecar has restored the newest backup on trial.
+    /// A sidecar's test restore.
     Trial,
-    /// The Leases of snapshots.
     Leases,
-    /// Nobody knows.
     Nothing,
 }
 
-/// Whether it can be restored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Restorability {
-    /// It can, up to the newest backup.
+    /// The backup is restorable up to its latest snapshot.
     Restorable,
-    /// There is no backup, or not all of it could be used.
+    /// The backup is missing or only partly usable.
     Action,
-    /// The store could not be looked at.
+    /// The store could not be checked.
     Unknown,
 }
 
-/// A snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Snapshot {
-    /// Its name in the store, if that is known.
     pub name: Option<String>,
-    /// The last revision in it.
+    /// The last revision in the snapshot.
     pub revision: i64,
-    /// When it was taken.
     pub taken_at: Option<Time>,
-    /// Its size in the store, bytes.
+    /// The stored size in bytes.
     pub size: Option<u64>,
 }
 
-/// The deltas that are put on top of it.
+/// The delta snapshots that are applied after the full snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Deltas {
-    /// How many.
     pub count: usize,
-    /// Their size in the store, bytes; `null` if not all tell theirs.
+    /// The total stored size in bytes; `null` if any size is unknown.
     pub size: Option<u64>,
-    /// The last of them.
     pub last: Option<Snapshot>,
 }
 
-/// How long it takes.
+/// The estimated duration of a restore.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Estimate {
-    /// Seconds.
     pub seconds: u64,
-    /// Where that is from.
     pub basis: &'static str,
 }
 
-/// What would be restored.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Plan {
-    /// The namespace of the Etcd.
     pub namespace: String,
-    /// Its name.
     pub name: String,
-    /// When it was looked at.
     pub at: Time,
-    /// Whether it can be restored.
     pub verdict: Restorability,
-    /// Where it is; `null` without a store.
+    /// `null` without a backup store.
     pub store: Option<String>,
-    /// Who tells.
     pub source: Source,
-    /// The pod whose sidecar has restored on trial.
+    /// The pod whose sidecar ran the test restore.
     pub tried_by: Option<String>,
-    /// Why it is not the sidecar that leads.
+    /// Why the leader's sidecar did not list the store.
     pub no_sidecar: Option<String>,
-    /// The full snapshot that it begins with.
     pub full: Answered<Option<Snapshot>>,
-    /// The deltas after it.
     pub deltas: Answered<Deltas>,
-    /// What stands in the way of later deltas.
+    /// Missing revisions that make later delta snapshots unusable.
     pub hole: Option<Hole>,
-    /// The revision that the cluster would be at.
+    /// The cluster's revision after the restore.
     pub revision: Answered<Option<i64>>,
-    /// When that was backed up.
     pub backed_up_at: Option<Time>,
-    /// All that is read, bytes.
+    /// The total number of bytes to read.
     pub size: Answered<u64>,
-    /// How long it takes.
     pub estimate: Answered<Estimate>,
-    /// The present revision of the cluster.
     pub present_revision: Answered<i64>,
-    /// How many revisions would be lost.
     pub revisions_lost: Answered<i64>,
-    /// What would do it.
     pub commands: Vec<Act>,
 }
 
-/// Makes the plan.
 pub fn plan(observed: &RestorePlanInputs, now: Timestamp) -> Plan {
     let etcd = observed.etcd.etcd.as_deref().ok();
-    let mut plan = bare(&observed.etcd, now);
+    let mut plan = empty_plan(&observed.etcd, now);
     plan.store = etcd.and_then(store);
     plan.present_revision = present(observed.live.as_ref());
     let Some(etcd) = etcd else {
@@ -176,7 +141,7 @@ pub fn plan(observed: &RestorePlanInputs, now: Timestamp) -> Plan {
     if plan.store.is_none() {
         plan.verdict = Restorability::Action;
         plan.full = Answered::Known(None);
-        plan.no_sidecar = Some("there is no store".to_owned());
+        plan.no_sidecar = Some("no backup store is configured".to_owned());
         return plan;
     }
     match &observed.sidecar {
@@ -192,7 +157,7 @@ pub fn plan(observed: &RestorePlanInputs, now: Timestamp) -> Plan {
     plan
 }
 
-fn bare(found: &EtcdObject, now: Timestamp) -> Plan {
+fn empty_plan(found: &EtcdObject, now: Timestamp) -> Plan {
     Plan {
         namespace: found.namespace.clone(),
         name: found.name.clone(),
@@ -202,28 +167,28 @@ fn bare(found: &EtcdObject, now: Timestamp) -> Plan {
         source: Source::Nothing,
         tried_by: None,
         no_sidecar: None,
-        full: nobody(),
-        deltas: nobody(),
+        full: unknown(),
+        deltas: unknown(),
         hole: None,
-        revision: nobody(),
+        revision: unknown(),
         backed_up_at: None,
-        size: nobody(),
-        estimate: nobody(),
-        present_revision: nobody(),
-        revisions_lost: nobody(),
+        size: unknown(),
+        estimate: unknown(),
+        present_revision: unknown(),
+        revisions_lost: unknown(),
         commands: Vec::new(),
     }
 }
 
-fn nobody<T>() -> Answered<T> {
-    Answered::Unknown("nobody tells".to_owned())
+fn unknown<T>() -> Answered<T> {
+    Answered::Unknown("no data available".to_owned())
 }
 
 fn present(live: Option<&ClusterState>) -> Answered<i64> {
     match live {
-        None => Answered::Unknown("no member could be asked".to_owned()),
+        None => Answered::Unknown("no member could be queried".to_owned()),
         Some(live) if live.answers().next().is_some() => Answered::Known(live.revision()),
-        Some(_) => Answered::Unknown("no member answers".to_owned()),
+        Some(_) => Answered::Unknown("no member responded".to_owned()),
     }
 }
 
@@ -248,7 +213,7 @@ impl From<&Link> for Snapshot {
 }
 
 impl Plan {
-    /// Delta upon delta, as far as no revision is missing.
+    /// Follows the delta snapshots up to the first missing revision.
     fn by_sidecar(&mut self, latest: &Latest) {
         self.source = Source::Sidecar;
         self.full = Answered::Known(latest.full.as_ref().map(Snapshot::from));
@@ -263,12 +228,12 @@ impl Plan {
         let size: Option<u64> = used.iter().map(|it| it.size).sum();
         self.size = match (full.size, size) {
             (Some(full), Some(deltas)) => Answered::Known(full + deltas),
-            _ => Answered::Unknown("this sidecar tells no sizes".to_owned()),
+            _ => Answered::Unknown("the sidecar does not report sizes".to_owned()),
         };
         self.estimate = match &self.size {
             Answered::Known(size) => Answered::Known(Estimate {
-                seconds: size.div_ceil(PER_SECOND).max(1),
-                basis: BASIS,
+                seconds: size.div_ceil(RESTORE_BYTES_PER_SECOND).max(1),
+                basis: ESTIMATE_BASIS,
             }),
             Answered::Unknown(why) => Answered::Unknown(why.clone()),
         };
@@ -286,13 +251,13 @@ impl Plan {
         };
     }
 
-    /// How far the backups reach. What they are made of, nobody knows.
+    /// Uses the snapshot Leases, which hold revisions and times but no names or sizes.
     fn by_leases(&mut self, etcd: &Etcd, leases: &Lookup<Vec<Lease>>, why: &str) {
         self.no_sidecar = Some(why.to_owned());
         let identity = identity(etcd);
         let full = lease(leases, &identity.full_snapshot_lease());
         let delta = lease(leases, &identity.delta_snapshot_lease());
-        self.revision = both(&full, &delta);
+        self.revision = covered_revision(&full, &delta);
         if let Answered::Known(_) = self.revision {
             self.source = Source::Leases;
         }
@@ -316,7 +281,7 @@ impl Plan {
 }
 
 impl Plan {
-    /// It was done on trial: that counts more than what the Leases say.
+    /// Uses the result of a test restore, which overrides the Leases.
     fn by_trial(&mut self, pod: &str, covered: Covered) {
         self.source = Source::Trial;
         self.tried_by = Some(pod.to_owned());
@@ -326,7 +291,6 @@ impl Plan {
     }
 }
 
-/// What would do it.
 fn commands(etcd: &Etcd) -> Vec<Act> {
     let metadata = &etcd.metadata;
     let name = metadata.name.as_deref().unwrap_or_default();
@@ -334,29 +298,28 @@ fn commands(etcd: &Etcd) -> Vec<Act> {
     let mut acts = Vec::new();
     if etcd.spec.replicas.0 > 1 {
         acts.push(run(
-            "if the quorum is lost for good: start again from the member that knows most, or from this if it \
-             knows more",
+            "after permanent quorum loss, recover from the most up-to-date member, or from this backup if it is newer",
             format!("kubectl druid recover {name} -n {namespace} --confirm --wait"),
         ));
     } else {
         acts.push(only(
-            "nothing: the only member restores this by itself when it starts without usable data",
+            "no command needed: a single member restores this backup automatically when it starts without usable data",
         ));
     }
     if let Some(store) = address(etcd) {
         acts.push(run(
-            "to see that every byte of it is good",
+            "to verify the integrity of the backup",
             format!("druid verify {store}"),
         ));
         acts.push(run(
-            "to restore it beside the cluster, and look at it",
+            "to restore the backup into a local directory for inspection",
             format!("druid restore {store} --data-dir restored.etcd"),
         ));
     }
     acts
 }
 
-/// The store as commands take it; not a directory of a node.
+/// Returns the store URL for druid commands, or `None` for a directory on a node.
 fn address(etcd: &Etcd) -> Option<String> {
     let store = Spec::parse(etcd).ok()?.pods.ok()?.store?;
     let scheme = match store.provider {

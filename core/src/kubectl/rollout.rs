@@ -1,4 +1,4 @@
-//! `kubectl druid upgrade plan`: who would go when, who is refused and why, and how long it will take.
+//! `kubectl druid upgrade plan`: forecasts the order, refusals and duration of a fleet rollout.
 
 mod page;
 mod plan;

@@ -5,20 +5,17 @@ use crate::api::{
     EtcdOpsTask, EtcdOpsTaskConfig, Int32, OnDemandSnapshot, OnDemandSnapshotCompaction,
 };
 
-/// Which snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SnapshotKind {
-    /// Everything.
     Full,
-    /// Everything, and marked as the last one of its cluster.
+    /// A full snapshot that is marked as the cluster's last.
     Final,
-    /// What is new since the last one.
     Delta,
-    /// Everything, made in the store of the last full one and its deltas.
+    /// A full snapshot built from the latest full snapshot and its delta snapshots.
     Compacted,
 }
 
-/// The task that takes a snapshot; the API server gives it a name.
+/// Builds a snapshot task. The API server generates its name.
 pub fn snapshot_task(etcd: &str, kind: SnapshotKind) -> EtcdOpsTask {
     let (word, is_final) = match kind {
         SnapshotKind::Full => ("full", None),

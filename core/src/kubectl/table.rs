@@ -1,9 +1,9 @@
-//! Columns.
+//! Aligned text tables.
 
 use super::colour::{Colours, Tone};
 use crate::lines::Line;
 
-/// Between two columns, as kubectl has it.
+/// The same column spacing as kubectl.
 const GAP: &str = "   ";
 
 #[derive(Clone, Debug)]
@@ -13,24 +13,22 @@ pub(crate) struct Cell {
 }
 
 impl Cell {
-    /// A fact.
     pub(crate) fn plain(text: &str) -> Self {
         Self::toned(text, Tone::Plain)
     }
 
-    /// A fact that may not be known.
+    /// Shows `-` for an unknown value.
     pub(crate) fn known(text: Option<&str>) -> Self {
         Self::plain(text.unwrap_or("-"))
     }
 
-    /// A word that says more than itself.
     pub(crate) fn toned(text: &str, tone: Tone) -> Self {
         let text = Line::new(if text.is_empty() { "-" } else { text });
         Self { text, tone }
     }
 }
 
-/// The header and a line for each row.
+/// Renders the header and a line for each row.
 pub(crate) fn lines<const N: usize>(
     header: [&str; N],
     rows: &[[Cell; N]],

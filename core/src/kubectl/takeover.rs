@@ -1,5 +1,4 @@
-//! `kubectl druid takeover`: what changes for an Etcd when druid takes the place of etcd-druid, and what stands
-//! against that.
+//! `kubectl druid takeover`: the changes and blockers for each Etcd when druid replaces etcd-druid.
 
 use k8s_openapi::api::apps::v1::StatefulSet;
 use serde::Serialize;
@@ -10,20 +9,18 @@ use crate::lines::Lines;
 use crate::operator::render::{Spec, deviations};
 use crate::problem::Diagnostic;
 
-/// What is found of one Etcd.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Takeover {
     namespace: String,
     name: String,
     changes: Vec<&'static str>,
     warnings: Vec<String>,
-    /// What has to be put right first.
     #[serde(rename = "against")]
     pub blockers: Vec<String>,
 }
 
 impl Takeover {
-    /// `sets`: the `StatefulSet`s of all Etcds.
+    /// Checks one Etcd. `sets` holds the StatefulSets of all Etcds.
     pub fn of(found: &EtcdObject, sets: &[StatefulSet]) -> Self {
         let (namespace, name) = found.key();
         let is_its = |it: &&StatefulSet| {
@@ -39,7 +36,7 @@ impl Takeover {
             blockers: Vec::new(),
         };
         match &found.etcd {
-            Err(why) => it.blockers.push(format!("it cannot be read: {why}")),
+            Err(why) => it.blockers.push(format!("the Etcd cannot be read: {why}")),
             Ok(etcd) if etcd.metadata.deletion_timestamp.is_some() => return it,
             Ok(etcd) => {
                 it.blockers
@@ -49,7 +46,8 @@ impl Takeover {
                 {
                     it.warnings.extend(busy(etcd));
                 } else {
-                    it.blockers.push("the last change of its spec is not reconciled, and would restart its members: let etcd-druid do that first".to_owned());
+                    it.blockers.push("the latest spec change is not reconciled and would restart the members: let etcd-druid \
+                     reconcile it first".to_owned());
                 }
             }
         }
@@ -61,7 +59,7 @@ impl Takeover {
                 .is_some_and(|it| it.replicas > it.updated_replicas.unwrap_or_default())
             {
                 it.blockers
-                    .push("its members are being restarted: wait until all are".to_owned());
+                    .push("a rolling update is in progress: wait for it to finish".to_owned());
             }
         }
         it
@@ -69,9 +67,9 @@ impl Takeover {
 }
 
 const CHANGES: [&str; 3] = [
-    "the StatefulSet is updated OnDelete: the operator chooses the member, and restarts none now",
-    "the PodDisruptionBudget counts members alone, and the Role lets them use their own Leases alone",
-    "pods get druid's template, and the images of its image vector, with their next restart",
+    "the StatefulSet's update strategy becomes OnDelete: the operator controls restarts, and restarts no member now",
+    "the PodDisruptionBudget selects only member pods, and the Role grants access only to the Etcd's own Leases",
+    "pods get druid's pod template and the images of its image vector at their next restart",
 ];
 
 fn is_taken_over(set: &StatefulSet) -> bool {
@@ -82,16 +80,15 @@ fn is_taken_over(set: &StatefulSet) -> bool {
     strategy == Some(deviations::UPDATE_STRATEGY)
 }
 
-/// For people.
 pub fn text(all: &[Takeover]) -> Lines {
     let mut text = Lines::default();
     let changing = all.iter().filter(|it| !it.changes.is_empty()).count();
     text.add(format_args!(
-        "Etcds: {}. Yet to be taken over: {changing}.",
+        "Etcds: {}. Not yet taken over: {changing}.",
         all.len()
     ));
     if changing > 0 {
-        text.add("Each keeps its pods, and its release of etcd unless druid's configuration names UpgradeEtcdVersion.");
+        text.add("Each Etcd keeps its pods, and its etcd version unless druid's configuration sets UpgradeEtcdVersion.");
         for change in CHANGES {
             text.add(format_args!("  changes: {change}"));
         }
@@ -105,7 +102,7 @@ pub fn text(all: &[Takeover]) -> Lines {
     } in all
     {
         for why in blockers {
-            text.add(format_args!("{namespace}/{name}: against: {why}"));
+            text.add(format_args!("{namespace}/{name}: blocker: {why}"));
         }
         for why in warnings {
             text.add(format_args!("{namespace}/{name}: warning: {why}"));

@@ -1,24 +1,20 @@
-//! Which Etcds a command is about, and whether somebody has to say yes first.
+//! Selects the Etcds of a command, and decides whether it requires confirmation.
 
 use std::str::FromStr;
 
 use thiserror::Error;
 
-/// So many Etcds are named in a question.
-const NAMED: usize = 10;
+const MAX_NAMES_IN_PROMPT: usize = 10;
 
-/// An Etcd as people write it: `NAME`, or `NAMESPACE/NAME`.
+/// An Etcd on the command line: `NAME` or `NAMESPACE/NAME`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Name {
-    /// Its namespace, if it was written.
     pub namespace: Option<String>,
-    /// Its name.
     pub name: String,
 }
 
-/// Why something is no name of an Etcd.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[error("an Etcd is named NAME or NAMESPACE/NAME, of small letters, digits, `-` and `.`")]
+#[error("expected NAME or NAMESPACE/NAME, consisting of lowercase letters, digits, `-` and `.`")]
 pub struct NoName;
 
 impl FromStr for Name {
@@ -44,48 +40,39 @@ impl FromStr for Name {
     }
 }
 
-/// A namespace, and the name of an Etcd in it.
+/// The namespace and name of an Etcd.
 pub type Key = (String, String);
 
-/// What was written on a command line.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TargetArgs {
-    /// Names.
     pub names: Vec<Name>,
-    /// `--all-namespaces`.
     pub all_namespaces: bool,
-    /// `--selector`.
     pub selector: Option<String>,
 }
 
-/// Which Etcds.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Targets {
-    /// These, in order, each once.
+    /// Explicit names, sorted and deduplicated.
     Named(Vec<Key>),
-    /// Those that are found.
+    /// All Etcds in a scope.
     Found(Scope),
 }
 
-/// Where Etcds are looked for.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Scope {
-    /// The namespace; all of them without one.
+    /// `None` means all namespaces.
     pub namespace: Option<String>,
-    /// The labels that they have.
     pub selector: Option<String>,
 }
 
-/// Nothing says which Etcds are meant.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error(
-    "say which Etcds: NAME or NAMESPACE/NAME, several of them, -l SELECTOR for those with these labels, or -A \
-     for those of all namespaces"
+    "no Etcd specified: pass one or more NAME or NAMESPACE/NAME arguments, -l SELECTOR, or -A for all namespaces"
 )]
 pub struct NotChosen;
 
 impl TargetArgs {
-    /// Of a command that only looks: nothing means the namespace.
+    /// Returns the targets of a read-only command. The default is every Etcd in the namespace.
     pub fn to_read(self, namespace: &str) -> Targets {
         if !self.names.is_empty() {
             let key = |it: Name| {
@@ -103,10 +90,7 @@ impl TargetArgs {
         })
     }
 
-    /// Of a command that does something to each.
-    ///
-    /// # Errors
-    /// If nothing was given.
+    /// Returns the targets of a command that requires an explicit selection.
     pub fn chosen(self, namespace: &str) -> Result<Targets, NotChosen> {
         if self == Self::default() {
             return Err(NotChosen);
@@ -116,7 +100,7 @@ impl TargetArgs {
 }
 
 impl Targets {
-    /// The namespaces in question; one that is nothing is all of them.
+    /// Returns the namespaces to query. `None` means all namespaces.
     pub fn namespaces(&self) -> Vec<Option<String>> {
         match self {
             Self::Named(keys) => {
@@ -128,8 +112,8 @@ impl Targets {
         }
     }
 
-    /// That there are none of them.
-    pub fn nothing(&self) -> String {
+    /// Returns the message for an empty result.
+    pub fn empty_message(&self) -> String {
         let scope = match self {
             Self::Named(_) => return "no Etcds".to_owned(),
             Self::Found(scope) => scope,
@@ -139,31 +123,26 @@ impl Targets {
         match &scope.namespace {
             None => format!("no Etcds{labels} in any namespace"),
             Some(namespace) => {
-                format!("no Etcds{labels} in namespace {namespace}; -A is those of all")
+                format!("no Etcds{labels} in namespace {namespace}; use -A for all namespaces")
             }
         }
     }
 }
 
-/// Whether somebody has to say yes first.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Consent {
-    /// Nobody has to: they were named, or `--yes` says it.
+    /// The Etcds were named explicitly, or `--yes` was passed.
     Given,
-    /// A person has to be asked this.
+    /// The user must confirm this prompt.
     Ask(String),
 }
 
-/// Nobody can be asked.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[error("{0} No terminal is there to answer: --yes does")]
+#[error("{0} No terminal is available for confirmation; pass --yes")]
 pub struct Unanswered(pub String);
 
-/// Whether what was found rather than named may be changed. `request`: what is to be done to them. `yes`:
-/// whether `--yes` was given. `terminal`: whether a person can answer.
-///
-/// # Errors
-/// If nobody can be asked.
+/// Requires confirmation for Etcds that `-A` or a selector matched, unless `yes` is set. Fails if confirmation is
+/// required and there is no terminal.
 pub fn consent(
     request: &str,
     targets: &Targets,
@@ -178,9 +157,13 @@ pub fn consent(
     if yes || !found {
         return Ok(Consent::Given);
     }
-    let mut names: Vec<_> = keys.iter().take(NAMED).map(qualified_name).collect();
-    if keys.len() > NAMED {
-        names.push(format!("and {} more", keys.len() - NAMED));
+    let mut names: Vec<_> = keys
+        .iter()
+        .take(MAX_NAMES_IN_PROMPT)
+        .map(qualified_name)
+        .collect();
+    if keys.len() > MAX_NAMES_IN_PROMPT {
+        names.push(format!("and {} more", keys.len() - MAX_NAMES_IN_PROMPT));
     }
     let names = names.join(", ");
     let question = match keys.len() {
@@ -194,12 +177,10 @@ pub fn consent(
     }
 }
 
-/// Whether an answer is a yes.
 pub fn is_yes(answer: &str) -> bool {
     ["y", "yes"].contains(&answer.trim().to_ascii_lowercase().as_str())
 }
 
-/// `NAMESPACE/NAME`.
 pub(crate) fn qualified_name((namespace, name): &Key) -> String {
     format!("{namespace}/{name}")
 }
@@ -234,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_the_namespace_for_whoever_looks_and_no_choice_for_whoever_acts() {
+    fn only_read_commands_default_to_the_namespace() {
         let here = Scope {
             namespace: Some("here".to_owned()),
             selector: None,
@@ -257,11 +238,14 @@ mod tests {
         };
         let all = all.chosen("here").unwrap();
         assert_eq!(all.namespaces(), [None]);
-        assert_eq!(all.nothing(), "no Etcds with labels a=b in any namespace");
+        assert_eq!(
+            all.empty_message(),
+            "no Etcds with labels a=b in any namespace"
+        );
     }
 
     #[test]
-    fn what_was_named_is_wanted_and_what_was_found_takes_a_yes() {
+    fn selectors_require_confirmation_and_names_do_not() {
         let (request, keys) = ("Pause the upgrade", [key("a", "x"), key("b", "y")]);
         let named = Targets::Named(keys.to_vec());
         let found = Targets::Found(Scope {
@@ -286,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_yes_is_one() {
+    fn only_y_and_yes_confirm() {
         let answers = ["y\n", "Yes", " y ", "n", "", "\n", "yep", "no"];
         let is = [true, true, true, false, false, false, false, false];
         assert_eq!(answers.map(is_yes), is);

@@ -1,4 +1,4 @@
-//! A task, from what is asked for to what came of it.
+//! Builds an `EtcdOpsTask` and summarizes its status.
 
 use std::fmt::Write as _;
 
@@ -10,7 +10,7 @@ use crate::api::{
 use crate::lines::{Line, Lines};
 use crate::operator::ops_task::State;
 
-/// A task for an Etcd; the API server gives it a name that begins so.
+/// Builds a task whose generated name starts with `etcd` and `about`.
 pub(super) fn task(etcd: &str, about: &str, config: EtcdOpsTaskConfig) -> EtcdOpsTask {
     let spec = EtcdOpsTaskSpec {
         config,
@@ -23,21 +23,18 @@ pub(super) fn task(etcd: &str, about: &str, config: EtcdOpsTaskConfig) -> EtcdOp
     task
 }
 
-/// How far a task is, for people.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TaskSummary {
-    /// No operator has looked at it yet.
+    /// No operator has processed the task yet.
     Unseen,
-    /// It waits or is being done: what is said of it.
+    /// Pending or in progress.
     Going(Line),
-    /// It is done: what came of it, in lines.
     Succeeded(Lines),
-    /// It came to nothing: why.
+    /// Failed or rejected.
     Ended(Line),
 }
 
 impl TaskSummary {
-    /// What a task says of itself.
     pub fn of(task: &EtcdOpsTask) -> Self {
         let Some(status) = &task.status else {
             return Self::Unseen;
@@ -83,7 +80,7 @@ fn taken(snapshot: &TaskSnapshot) -> Lines {
         ("sha256", snapshot.sha256.as_deref()),
     ];
     let line = |(name, it): (_, Option<&str>)| {
-        Line::new(format_args!("{name:<11}{}", it.unwrap_or("not known")))
+        Line::new(format_args!("{name:<11}{}", it.unwrap_or("unknown")))
     };
     all.into_iter().map(line).collect()
 }

@@ -13,35 +13,27 @@ use crate::api::{EtcdOpsTask, LastError, TaskResult, Time};
 use crate::lines::{Line, Lines};
 use crate::operator::ops_task::{State, Task};
 
-/// A task in a list.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct TaskRow {
-    /// Its namespace.
     pub namespace: String,
-    /// Its name.
     pub name: String,
-    /// The Etcd.
     pub etcd: Option<String>,
-    /// The member of `spec.config` that is set.
+    /// The field of `spec.config` that is set.
     pub kind: &'static str,
-    /// `Pending`, `InProgress`, `Succeeded`, `Failed` or `Rejected`; nothing before an operator has
-    /// looked at it.
+    /// `Pending`, `InProgress`, `Succeeded`, `Failed` or `Rejected`; `None` until an operator processes the task.
     pub state: Option<String>,
-    /// What is done, or came of it.
+    /// The description of the last operation.
     pub says: String,
-    /// When it was made.
     pub created: Option<Time>,
-    /// What went wrong, if something did.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub errors: Vec<LastError>,
-    /// What came of it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub result: Option<TaskResult>,
 }
 
 impl TaskRow {
-    /// One for each, by namespace, in the order in which they were made.
+    /// Returns the rows, sorted by namespace and creation time.
     pub fn all<'a>(tasks: impl IntoIterator<Item = &'a EtcdOpsTask>) -> Vec<Self> {
         let mut tasks: Vec<_> = tasks.into_iter().collect();
         tasks.sort_by_cached_key(|it| {
@@ -55,7 +47,7 @@ impl TaskRow {
         tasks.into_iter().map(Self::of).collect()
     }
 
-    /// Those of some Etcds.
+    /// Keeps the rows of the given Etcds.
     pub fn about(rows: Vec<Self>, etcds: &BTreeSet<Key>) -> Vec<Self> {
         let ours = |row: &Self| {
             let etcd = row.etcd.clone().unwrap_or_default();
@@ -64,7 +56,6 @@ impl TaskRow {
         rows.into_iter().filter(ours).collect()
     }
 
-    /// What a task says of itself.
     pub fn of(object: &EtcdOpsTask) -> Self {
         let task = Task::of(object);
         let status = object.status.as_ref();
@@ -105,24 +96,30 @@ impl TaskRow {
     }
 }
 
-/// A table.
 pub fn tasks(rows: &[TaskRow], now: Timestamp, colours: Colours) -> Lines {
     if rows.is_empty() {
         return Lines::default();
     }
-    let header = ["NAMESPACE", "NAME", "ETCD", "KIND", "STATE", "AGE", "SAYS"];
+    let header = [
+        "NAMESPACE",
+        "NAME",
+        "ETCD",
+        "KIND",
+        "STATE",
+        "AGE",
+        "MESSAGE",
+    ];
     let cells: Vec<_> = rows.iter().map(|row| row.cells(now)).collect();
     lines(header, &cells, colours).into_iter().collect()
 }
 
-/// What has changed since the last look: a line for each task that says something else.
 #[derive(Clone, Debug, Default)]
 pub struct TaskChanges {
     known: Vec<TaskRow>,
 }
 
 impl TaskChanges {
-    /// The lines for what is new.
+    /// Returns a line for each task whose state or message changed since the last call.
     pub fn next(&mut self, rows: Vec<TaskRow>) -> Vec<Line> {
         let message = |row: &TaskRow| (row.state.clone(), row.says.clone());
         let news = rows.iter().filter(|row| {

@@ -6,20 +6,17 @@ use crate::lines::{Line, Lines};
 use crate::operator::images::ImageVector;
 use crate::operator::render::Release;
 
-/// What this program is.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Build {
-    /// The version of druid.
     pub version: String,
-    /// What it was built for, as `linux/x86_64`.
+    /// For example `linux/x86_64`.
     pub platform: String,
-    /// The releases of etcd in the image vector that is built in: before and after an upgrade.
+    /// The etcd versions in the built-in image vector, before and after an upgrade.
     pub etcd: Vec<String>,
 }
 
 impl Build {
-    /// Of a program of this version, for this platform.
     pub fn new(version: &str, platform: String) -> Self {
         let vector = ImageVector::default();
         let releases = [Release::Base, Release::Next].into_iter();
@@ -31,7 +28,7 @@ impl Build {
         }
     }
 
-    /// For people. `short`: nothing but the version.
+    /// Renders the text output. `short` prints only the version.
     pub fn text(&self, short: bool) -> Lines {
         let Self {
             version,

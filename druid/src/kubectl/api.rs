@@ -1,4 +1,4 @@
-//! The API server, as far as the commands need it. Each request has a deadline.
+//! The plugin's requests to the API server. Each request has a timeout.
 
 use druid_core::api::{Etcd, EtcdOpsTask, names};
 use druid_core::kubectl::{EtcdObject, Resource as Kind, Targets, part_of};
@@ -22,33 +22,27 @@ use super::connect::{Cluster, DEADLINE};
 use super::error::KubectlError;
 use super::output::eprint_line;
 
-/// How many objects one answer has.
-const PAGE: u32 = 500;
-/// Who we are in `metadata.managedFields`.
+const PAGE_SIZE: u32 = 500;
+/// The field manager in `metadata.managedFields`.
 const MANAGER: &str = "kubectl-druid";
 
-/// So many requests are under way at once.
-pub(super) const AT_ONCE: usize = 8;
+pub(super) const MAX_CONCURRENT_REQUESTS: usize = 8;
 
-/// An Etcd, readable or not.
+/// An Etcd that may have failed to parse.
 pub(super) type Object = DeserializeGuard<Etcd>;
 
-/// Etcds that were looked for.
 #[derive(Debug, Default)]
 pub(super) struct FoundEtcds {
-    /// Those that are there.
     pub(super) found: Vec<EtcdObject>,
-    /// Why some are not.
     pub(super) failed: Vec<KubectlError>,
 }
 
 impl Cluster {
-    /// The Etcds of a namespace, or of all.
     pub(super) fn etcds(&self, namespace: Option<&str>) -> Api<Object> {
         self.of(namespace)
     }
 
-    /// The objects of a kind in a namespace, or in all.
+    /// Returns the API for one namespace, or for all namespaces.
     pub(super) fn of<K>(&self, namespace: Option<&str>) -> Api<K>
     where
         K: Resource<Scope = NamespaceResourceScope, DynamicType = ()>,
@@ -59,21 +53,21 @@ impl Cluster {
         }
     }
 
-    /// One that has to be there.
+    /// Gets an Etcd, and fails if it does not exist.
     pub(super) async fn etcd(&self, name: &str) -> Result<EtcdObject, KubectlError> {
         let api = self.etcds(Some(&self.namespace));
-        let found = self.within("get the Etcd", api.get(name)).await;
+        let found = self.request("get the Etcd", api.get(name)).await;
         found
             .map(EtcdObject::of)
             .map_err(|error| self.missing(name, error))
     }
 
-    /// One that has to be there, and readable.
+    /// Gets an Etcd, and fails if it does not exist or does not parse.
     pub(super) async fn readable(&self, name: &str) -> Result<Box<Etcd>, KubectlError> {
         parsed(self.etcd(name).await?)
     }
 
-    /// Those that are there, and why others are not.
+    /// Gets the targets. An error for one named Etcd does not fail the others.
     pub(super) async fn found(&self, targets: &Targets) -> Result<FoundEtcds, KubectlError> {
         let scope = match targets {
             Targets::Named(keys) => {
@@ -81,7 +75,10 @@ impl Cluster {
                     .iter()
                     .map(async |key| self.at(&key.0).etcd(&key.1).await);
                 let mut seen = FoundEtcds::default();
-                let all: Vec<_> = stream::iter(each).buffered(AT_ONCE).collect().await;
+                let all: Vec<_> = stream::iter(each)
+                    .buffered(MAX_CONCURRENT_REQUESTS)
+                    .collect()
+                    .await;
                 for one in all {
                     match one {
                         Ok(found) => seen.found.push(found),
@@ -104,7 +101,7 @@ impl Cluster {
         })
     }
 
-    /// The sets of all Etcds in a namespace, or in all.
+    /// Lists the StatefulSets of all Etcds in one namespace, or in all namespaces.
     pub(super) async fn stateful_sets(
         &self,
         namespace: Option<&str>,
@@ -115,7 +112,6 @@ impl Cluster {
         self.listed("list StatefulSets", &api, labelled).await
     }
 
-    /// The pods of all Etcds.
     pub(super) async fn all_pods(&self) -> Result<Vec<Pod>, KubectlError> {
         let labels = format!("{}={}", names::MANAGED_BY, names::MANAGER);
         self.listed(
@@ -126,28 +122,24 @@ impl Cluster {
         .await
     }
 
-    /// The StatefulSet of an Etcd.
     pub(super) async fn stateful_set(&self, etcd: &str) -> Lookup<StatefulSet> {
         let api: Api<StatefulSet> = Api::namespaced(self.client.clone(), &self.namespace);
         let what = "get the StatefulSet";
-        match self.within(what, api.get_opt(etcd)).await {
+        match self.request(what, api.get_opt(etcd)).await {
             Ok(Some(set)) => Lookup::Found(set),
             Ok(None) => Lookup::Missing,
             Err(error) => Lookup::Unknown(error.to_string()),
         }
     }
 
-    /// All pods of an Etcd.
     pub(super) async fn pods(&self, etcd: &str) -> Lookup<Vec<Pod>> {
         self.owned("list pods", etcd).await
     }
 
-    /// All Leases of an Etcd.
     pub(super) async fn leases(&self, etcd: &str) -> Lookup<Vec<Lease>> {
         self.owned("list Leases", etcd).await
     }
 
-    /// The objects of a kind that belong to an Etcd.
     async fn owned<K>(&self, what: &'static str, etcd: &str) -> Lookup<Vec<K>>
     where
         K: Resource<Scope = NamespaceResourceScope, DynamicType = ()>,
@@ -162,28 +154,26 @@ impl Cluster {
         lookup(self.listed(what, &api, labelled).await)
     }
 
-    /// The warnings of the namespace.
     pub(super) async fn warnings(&self) -> Lookup<Vec<Event>> {
         let api: Api<Event> = Api::namespaced(self.client.clone(), &self.namespace);
         let warnings = ListParams::default().fields("type=Warning");
         lookup(self.listed("list events", &api, warnings).await)
     }
 
-    /// The tasks of the namespace.
-    pub(super) async fn tasks_there(&self) -> Lookup<Vec<EtcdOpsTask>> {
+    pub(super) async fn namespace_tasks(&self) -> Lookup<Vec<EtcdOpsTask>> {
         lookup(self.all_tasks(Some(&self.namespace)).await)
     }
 
     pub(super) async fn secret(&self, name: &str) -> Lookup<Secret> {
         let api: Api<Secret> = Api::namespaced(self.client.clone(), &self.namespace);
-        match self.within("get the Secret", api.get_opt(name)).await {
+        match self.request("get the Secret", api.get_opt(name)).await {
             Ok(Some(secret)) => Lookup::Found(secret),
             Ok(None) => Lookup::Missing,
             Err(error) => Lookup::Unknown(error.to_string()),
         }
     }
 
-    /// Changes an Etcd; what is stored now.
+    /// Applies a merge patch and returns the stored Etcd.
     pub(super) async fn patch(
         &self,
         name: &str,
@@ -196,7 +186,7 @@ impl Cluster {
         };
         let patch = Patch::Merge(patch);
         let patched = api.patch(name, &params, &patch);
-        let patched = self.within("change the Etcd", patched).await;
+        let patched = self.request("patch the Etcd", patched).await;
         patched
             .map(EtcdObject::of)
             .map_err(|error| self.missing(name, error))
@@ -206,7 +196,7 @@ impl Cluster {
         Api::namespaced(self.client.clone(), &self.namespace)
     }
 
-    /// The tasks that are there; what cannot be read as one is told of.
+    /// Lists the tasks, and prints a warning for each task that does not parse.
     pub(super) async fn all_tasks(
         &self,
         namespace: Option<&str>,
@@ -241,7 +231,7 @@ impl Cluster {
                 created => created,
             }
         };
-        let created = self.within("create an EtcdOpsTask", create).await;
+        let created = self.request("create an EtcdOpsTask", create).await;
         created.map(EtcdOpsTask::restored).map_err(|error| {
             if error.is_missing() {
                 KubectlError::NoNamespace(self.namespace.clone())
@@ -251,16 +241,14 @@ impl Cluster {
         })
     }
 
-    /// A task as it is now, unless it is gone.
     pub(super) async fn task(&self, name: &str) -> Result<Option<EtcdOpsTask>, KubectlError> {
         let api = self.tasks();
-        let found = self.within("get the EtcdOpsTask", api.get_opt(name)).await;
+        let found = self.request("get the EtcdOpsTask", api.get_opt(name)).await;
         Ok(found?.map(EtcdOpsTask::restored))
     }
 
-    /// What belongs to an Etcd, of one kind: the names, and when each was made. What is in the objects is
-    /// not asked for.
-    pub(super) async fn belonging(
+    /// Lists the names and creation times of an Etcd's resources of one kind. Requests only metadata.
+    pub(super) async fn owned_metadata(
         &self,
         of: Kind,
         etcd: &str,
@@ -268,7 +256,8 @@ impl Cluster {
         let (api, params) = self.owned_objects(of, etcd);
         let all = self
             .pages(params, async |params| {
-                self.within("list it", api.list_metadata(params)).await
+                self.request("list the resources", api.list_metadata(params))
+                    .await
             })
             .await?;
         let named = all.into_iter().map(|it| {
@@ -278,14 +267,14 @@ impl Cluster {
         Ok(named.collect())
     }
 
-    /// The same, whole.
-    pub(super) async fn belonging_raw(
+    /// Lists an Etcd's resources of one kind as complete objects.
+    pub(super) async fn owned_raw(
         &self,
         of: Kind,
         etcd: &str,
     ) -> Result<Vec<DynamicObject>, KubectlError> {
         let (api, params) = self.owned_objects(of, etcd);
-        self.listed("list it", &api, params).await
+        self.listed("list the resources", &api, params).await
     }
 
     fn owned_objects(&self, of: Kind, etcd: &str) -> (Api<DynamicObject>, ListParams) {
@@ -295,7 +284,7 @@ impl Cluster {
         (api, ListParams::default().labels(&part_of(etcd)))
     }
 
-    /// All pages.
+    /// Lists all pages.
     pub(super) async fn listed<K>(
         &self,
         what: &'static str,
@@ -306,7 +295,7 @@ impl Cluster {
         K: Resource + Clone + DeserializeOwned + std::fmt::Debug,
     {
         self.pages(which, async |params| {
-            self.within(what, api.list(params)).await
+            self.request(what, api.list(params)).await
         })
         .await
     }
@@ -316,7 +305,7 @@ impl Cluster {
         which: ListParams,
         page: impl AsyncFn(&ListParams) -> Result<ObjectList<K>, KubectlError>,
     ) -> Result<Vec<K>, KubectlError> {
-        let mut params = which.limit(PAGE);
+        let mut params = which.limit(PAGE_SIZE);
         let mut all = Vec::new();
         loop {
             let page = page(&params).await?;
@@ -328,7 +317,7 @@ impl Cluster {
         }
     }
 
-    pub(super) async fn within<T>(
+    pub(super) async fn request<T>(
         &self,
         what: &'static str,
         request: impl Future<Output = Result<T, Error>>,
@@ -343,7 +332,7 @@ impl Cluster {
         }
     }
 
-    /// What a failure means.
+    /// Classifies a failed request.
     pub(super) fn failed(&self, what: &'static str, error: Error) -> KubectlError {
         let server = self.server.clone();
         let Error::Api(status) = error else {
@@ -355,7 +344,7 @@ impl Cluster {
         };
         let (code, message) = (status.code, status.message);
         match code {
-            // It has no such path.
+            // The API server does not serve this resource type.
             404 if status.reason != "NotFound" => KubectlError::NoDefinition { what, server },
             401 => KubectlError::Unauthorized { what, server },
             403 => KubectlError::Forbidden { what, message },
@@ -388,13 +377,11 @@ fn is_config_pruned(error: &Error) -> bool {
     status.code == 422 && causes.any(|it| it.field == "spec.config")
 }
 
-/// The Etcd, if it is readable.
 pub(super) fn parsed(object: EtcdObject) -> Result<Box<Etcd>, KubectlError> {
     let EtcdObject { name, etcd, .. } = object;
     etcd.map_err(|why| KubectlError::Unreadable { name, why })
 }
 
-/// What could not be read is not known, and why.
 fn lookup<T>(found: Result<T, KubectlError>) -> Lookup<T> {
     match found {
         Ok(found) => Lookup::Found(found),

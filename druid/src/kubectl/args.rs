@@ -1,4 +1,4 @@
-//! The command line.
+//! The plugin's command line.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -11,15 +11,15 @@ use super::connect::Connection;
 use crate::etcd::Endpoint;
 use crate::etcd::members::ConnectionArgs;
 
-/// What stands for the name of an Etcd.
+/// The value name of Etcd arguments.
 pub(super) const ETCD: &str = "ETCD";
 
-/// Look at Etcds in a Kubernetes cluster, follow their upgrades, ask for snapshots.
+/// Inspect Etcds in a Kubernetes cluster, follow their upgrades, and request snapshots.
 ///
-/// An Etcd is named NAME, or NAMESPACE/NAME. Every command takes -o json and -o yaml.
+/// Specify an Etcd as NAME or NAMESPACE/NAME. Every command supports -o json and -o yaml.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_long_help = "\
-Named kubectl-druid and in the PATH, this program is also `kubectl druid ...`.
+Install this binary in your PATH as kubectl-druid to run it as `kubectl druid ...`.
 
 Examples:
   kubectl druid list -A
@@ -42,23 +42,22 @@ pub(crate) struct Args {
 #[derive(Clone, Debug, Subcommand)]
 pub(super) enum Command {
     List(ListArgs),
-    /// Follow upgrades of etcd, and say when they go on.
+    /// Monitor, plan, pause and resume etcd upgrades.
     Upgrade {
         #[command(subcommand)]
         command: UpgradeCommand,
     },
-    /// Say what stands against an upgrade, as far as the Kubernetes API shows.
+    /// Check for upgrade blockers through the Kubernetes API.
     ///
-    /// Looks at the Etcd (its spec, annotations, conditions, members, and what the operator says in
-    /// status.upgrade), at its StatefulSet and at its pods. No member is asked and nothing is
-    /// written: alarms, learners, authentication and equal data are judged by the operator before
-    /// it begins, and by `druid preflight --endpoints`.
+    /// Checks the Etcd (spec, annotations, conditions, members and status.upgrade), its StatefulSet and its pods. Does
+    /// not query members or change anything. Alarms, learners, authentication and data consistency are checked by the
+    /// operator before an upgrade, and by `druid preflight --endpoints`.
     #[command(after_long_help = "\
-Exit codes: 0 nothing stands against it; 1 something does, or could not be found out.")]
+Exit codes: 0 no blockers; 1 a blocker was found, or a check could not run.")]
     Preflight {
         #[command(flatten)]
         etcd: EtcdArg,
-        /// How to say it.
+        /// Output format.
         #[arg(long, short, value_enum, default_value_t)]
         output: Format,
     },
@@ -71,12 +70,12 @@ Exit codes: 0 nothing stands against it; 1 something does, or could not be found
     Compact(CompactArgs),
     Recover(RecoverArgs),
     Tasks(TasksArgs),
-    /// Have Etcds reconciled once, or not at all, or again.
+    /// Trigger, suspend or resume the reconciliation of Etcds.
     Reconciliation {
         #[command(subcommand)]
         command: ReconciliationCommand,
     },
-    /// Protect what belongs to Etcds, or let others change it.
+    /// Enable or disable webhook protection for the resources of Etcds.
     ComponentProtection {
         #[command(subcommand)]
         command: ProtectionCommand,
@@ -88,16 +87,16 @@ Exit codes: 0 nothing stands against it; 1 something does, or could not be found
 /// One Etcd.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct EtcdArg {
-    /// The name of the Etcd: NAME, or NAMESPACE/NAME.
+    /// The Etcd, as NAME or NAMESPACE/NAME.
     #[arg(value_name = ETCD)]
     pub(super) name: Name,
 }
 
-/// Move a running cluster to another Etcd, here or in another Kubernetes, while it takes writes.
+/// Migrate a running cluster to another Etcd, in this or another Kubernetes cluster, while it accepts writes.
 ///
-/// Makes the target like the source and waits until its members have joined: both then serve the
-/// same data. Point your clients at the target, and run it again with --finish. It can be
-/// interrupted at any time, and goes on where it was.
+/// Creates the target as a copy of the source and waits for its members to join. Both then serve the same data. Point
+/// your clients at the target, then run the command again with --finish. You can interrupt the command at any time and
+/// run it again to resume.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_long_help = "\
 Examples:
@@ -108,69 +107,68 @@ Examples:
 pub(super) struct MoveArgs {
     #[command(flatten)]
     pub(super) source: EtcdArg,
-    /// The Etcd to make: NAME, or NAMESPACE/NAME.
+    /// The Etcd to create, as NAME or NAMESPACE/NAME.
     pub(super) target: Name,
-    /// The context of the kubeconfig that the target is in; without it that of the source.
+    /// The kubeconfig context of the target. Default: the source's context.
     #[arg(long, value_name = "CONTEXT")]
     pub(super) to_context: Option<String>,
-    /// What is to be different in the target: a merge patch, in YAML or JSON.
+    /// A merge patch to apply to the target, in YAML or JSON.
     #[arg(long, value_name = "FILE")]
     pub(super) patch: Option<PathBuf>,
-    /// Also remove the members of the source and stop its pods. Its volumes and backups stay.
+    /// Also remove the source's members and stop its pods. Its PVCs and backups are kept.
     #[arg(long, group = "goal")]
     pub(super) finish: bool,
-    /// Take the members of the target out again and delete it. Not after --finish.
+    /// Roll back: remove the target's members and delete the target. Not possible after --finish.
     #[arg(long, group = "goal")]
     pub(super) back: bool,
-    /// Check, print the target, and change nothing.
+    /// Validate and print the target without changing anything.
     #[arg(long, group = "goal")]
     pub(super) dry_run: bool,
     /// How long to wait.
     #[arg(long, default_value = "30m", value_name = "DURATION")]
     pub(super) timeout: GoDuration,
-    /// How to say it: with json and yaml, the target as it is in the end.
+    /// Output format. json and yaml print the final state of the target.
     #[arg(long, short, value_enum, default_value_t)]
     pub(super) output: Format,
 }
 
-/// Check the Etcds of etcd-druid v0.37 to v0.39, say what changes with druid, and hand them over.
+/// Check the Etcds of etcd-druid v0.37 to v0.39, show what changes with druid, and take them over.
 ///
-/// Without --stop and --start nothing is changed. No pod of an Etcd is restarted.
+/// Changes nothing without --stop and --start. No etcd pod is restarted.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_long_help = "\
 Examples:
   kubectl druid takeover
   kubectl druid takeover --stop garden/etcd-druid --start druid-system/druid
 
-Exit codes: 0 nothing stands against it; 1 something does, and nothing was changed.")]
+Exit codes: 0 no blockers; 1 a blocker was found, and nothing was changed.")]
 pub(super) struct TakeoverArgs {
-    /// The Deployment of etcd-druid: it is scaled to 0, and its webhook `etcd-druid` is deleted.
+    /// The etcd-druid Deployment to scale to 0. Also deletes the `etcd-druid` webhook configuration.
     #[arg(long, value_name = "NAMESPACE/NAME")]
     pub(super) stop: Option<Name>,
-    /// The Deployment of druid, if it is installed and scaled to 0: it is started after that.
+    /// The druid Deployment to start afterwards, if it is installed and scaled to 0.
     #[arg(long, value_name = "NAMESPACE/NAME", requires = "stop")]
     pub(super) start: Option<Name>,
-    /// How to say it.
+    /// Output format.
     #[arg(long, short, value_enum, default_value_t)]
     pub(super) output: Format,
 }
 
-/// Which Etcds.
+/// A selection of Etcds.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct EtcdSelection {
-    /// The names of Etcds: NAME, or NAMESPACE/NAME.
+    /// The Etcds, each as NAME or NAMESPACE/NAME.
     #[arg(value_name = ETCD)]
     names: Vec<Name>,
-    /// Those of all namespaces.
+    /// Select Etcds in all namespaces.
     #[arg(long, short = 'A', conflicts_with = "names")]
     all_namespaces: bool,
-    /// Those with these labels, as kubectl selects.
+    /// Select Etcds by label, with kubectl's selector syntax.
     #[arg(long, short = 'l', conflicts_with = "names", value_name = "SELECTOR")]
     selector: Option<String>,
 }
 
 impl EtcdSelection {
-    /// What was written.
     pub(super) fn given(&self) -> TargetArgs {
         TargetArgs {
             names: self.names.clone(),
@@ -180,15 +178,15 @@ impl EtcdSelection {
     }
 }
 
-/// Which Etcds are changed.
+/// The Etcds to change.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct ChangeArgs {
     #[command(flatten)]
     pub(super) etcds: EtcdSelection,
-    /// Do it to all that -A or a selector finds, without asking.
+    /// Skip the confirmation prompt for -A and --selector.
     #[arg(long, short)]
     pub(super) yes: bool,
-    /// How to say it.
+    /// Output format.
     #[arg(long, short, value_enum, default_value_t)]
     pub(super) output: Format,
 }
@@ -196,38 +194,40 @@ pub(super) struct ChangeArgs {
 #[derive(Clone, Debug, Subcommand)]
 pub(super) enum ReconciliationCommand {
     Trigger(TriggerArgs),
-    /// Do nothing that a spec asks for, until it is resumed. The status goes on.
-    #[command(after_long_help = CHANGED)]
+    /// Stop applying the spec until reconciliation is resumed. The status is still updated.
+    #[command(after_long_help = CHANGE_HELP)]
     Suspend(ChangeArgs),
-    /// Go on with what was suspended.
-    #[command(after_long_help = CHANGED)]
+    /// Resume suspended reconciliation.
+    #[command(after_long_help = CHANGE_HELP)]
     Resume(ChangeArgs),
 }
 
-/// Of commands that change Etcds.
-const CHANGED: &str = "\
-With -A or a selector the Etcds are named, and a person is asked; where no terminal is, --yes says it.
+/// The help footer of commands that change Etcds.
+const CHANGE_HELP: &str = "\
+With -A or a selector, the command lists the Etcds and prompts for confirmation. Without a terminal,
+pass --yes.
 
-Exit codes: 0 it is so for each; 1 for one of them it is not. One that fails does not stop the others.";
+Exit codes: 0 every Etcd is in the requested state; 1 at least one is not. A failure does not stop
+the remaining Etcds.";
 
 #[derive(Clone, Debug, Subcommand)]
 pub(super) enum ProtectionCommand {
-    /// Let the webhook refuse what others change of what belongs to an Etcd.
-    #[command(after_long_help = CHANGED)]
+    /// Make the webhook reject changes to an Etcd's resources by other users.
+    #[command(after_long_help = CHANGE_HELP)]
     Add(ChangeArgs),
-    /// Let everybody who has the right change it.
-    #[command(after_long_help = CHANGED)]
+    /// Allow any user with RBAC permissions to change an Etcd's resources.
+    #[command(after_long_help = CHANGE_HELP)]
     Remove(ChangeArgs),
 }
 
-/// Have the operator reconcile Etcds once, whatever it does by itself.
+/// Request one reconcile of Etcds, even if automatic reconciliation is disabled.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_long_help = "\
-What is waited for: that the operator has taken the wish up, that the status is about the
-present spec, and then that all pods are made from it and all members are ready.
+Waiting ends when the operator has processed the request, the status reflects the current spec, all
+pods are up to date, and all members are ready.
 
-Exit codes: 0 each was triggered and, if it was waited for, is as it should be; 1 one of them is
-not. One that fails does not stop the others.
+Exit codes: 0 every Etcd was triggered and, when waiting, became ready; 1 otherwise. A failure does
+not stop the remaining Etcds.
 
 Examples:
   kubectl druid reconciliation trigger main
@@ -236,10 +236,10 @@ Examples:
 pub(super) struct TriggerArgs {
     #[command(flatten)]
     pub(super) change: ChangeArgs,
-    /// Wait until all members are made from the present spec and ready.
+    /// Wait until all members are up to date and ready.
     #[arg(long, short)]
     pub(super) wait_till_ready: bool,
-    /// The same, and say meanwhile how far each is.
+    /// Like --wait-till-ready, and print the progress of each Etcd.
     #[arg(long, short = 'W')]
     pub(super) watch: bool,
     /// How long to wait.
@@ -247,12 +247,13 @@ pub(super) struct TriggerArgs {
     pub(super) timeout: GoDuration,
 }
 
-/// List what belongs to Etcds: pods, Services, volumes and so on.
+/// List the resources of Etcds, such as pods, Services and PVCs.
 ///
-/// What belongs to an Etcd has the label app.kubernetes.io/part-of with its name.
+/// Selects resources whose app.kubernetes.io/part-of label is the Etcd's name.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_long_help = "\
-Exit codes: 0 all was listed; 1 something could not be. One that fails does not stop the others.
+Exit codes: 0 all resources were listed; 1 otherwise. A failure does not stop the remaining
+requests.
 
 Examples:
   kubectl druid list-resources main
@@ -261,21 +262,21 @@ Examples:
 pub(super) struct ListResourcesArgs {
     #[command(flatten)]
     pub(super) etcds: EtcdSelection,
-    /// Which kinds, with commas between them, as kubectl knows them.
+    /// Comma-separated resource kinds, as named in kubectl.
     #[arg(long, short, default_value = "all", value_name = "KINDS")]
     pub(super) filter: Filter,
-    /// How to say it.
+    /// Output format.
     #[arg(long, short, value_enum, default_value_t)]
     pub(super) output: RawFormat,
 }
 
-/// Say what this program is. Asks nobody.
+/// Print the plugin's version. Does not contact the cluster.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct VersionArgs {
-    /// Nothing but the version.
+    /// Print only the version number.
     #[arg(long)]
     pub(super) short: bool,
-    /// How to say it.
+    /// Output format.
     #[arg(long, short, value_enum, default_value_t, conflicts_with = "short")]
     pub(super) output: Format,
 }
@@ -283,32 +284,31 @@ pub(super) struct VersionArgs {
 /// `--output` of a list of objects.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub(super) enum RawFormat {
-    /// For people.
+    /// Human-readable text.
     #[default]
     Text,
-    /// For programs.
+    /// JSON.
     Json,
-    /// The same as YAML.
+    /// YAML.
     Yaml,
-    /// The objects themselves, without what Secrets hold.
+    /// The complete objects as JSON, without Secret values.
     JsonRaw,
 }
 
-/// Look at one Etcd: what to do first, and all that is known of it.
+/// Diagnose an Etcd and recommend actions, most urgent first.
 ///
-/// Asks the API server for the Etcd, its pods, Leases, tasks and warnings, and for the Secrets with its
-/// certificates, of which only the dates are read. What only members know (alarms, the size of databases, the
-/// present revision) their sidecars say, through the API server: that takes the right to get `pods/proxy`. Nothing
-/// is written. What may not be read is said to be not known, and is not taken for good.
+/// Reads the Etcd, its pods, Leases, tasks and Warning Events, and the certificate expiry dates in its TLS Secrets.
+/// Alarms, database sizes and the current revision come from the sidecars through the API server, which requires the
+/// RBAC permission to get `pods/proxy`. Changes nothing. Anything that cannot be read is reported as unknown, never as
+/// healthy.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_long_help = "\
-Exit codes: 0 healthy; 3 there is something to do; 1 nothing to do was found, but something could not
-be found out.
+Exit codes: 0 healthy; 3 action is needed; 1 no problems were found, but some checks could not run.
 
 Examples:
   kubectl druid doctor main -n shoot
 
-  Where the sidecars are not druid's, or do not answer, with what the members say themselves:
+  If the sidecars are not druid's or do not respond, query the members directly:
     kubectl port-forward -n shoot main-0 2379 &
     kubectl port-forward -n shoot main-1 22379:2379 &
     kubectl port-forward -n shoot main-2 32379:2379 &
@@ -317,26 +317,26 @@ Examples:
 pub(super) struct DoctorArgs {
     #[command(flatten)]
     pub(super) etcd: EtcdArg,
-    /// The client URL of every member, separated by commas: ask them, and not their sidecars.
+    /// Comma-separated client URLs of all members, to query them directly instead of through their sidecars.
     #[arg(long, value_delimiter = ',', value_name = "URL")]
     pub(super) endpoints: Vec<Endpoint>,
     #[command(flatten)]
     pub(super) reach: ConnectionArgs,
-    /// How to say it.
+    /// Output format.
     #[arg(long, short, value_enum, default_value_t)]
     pub(super) output: Format,
 }
 
-/// Say what would be restored if an Etcd had to be restored from its backup now. Changes nothing.
+/// Show what a restore from the current backup would recover. Changes nothing.
 ///
-/// Asks the sidecar beside the leading member what is in the store, through the API server: that takes the
-/// right to get `pods/proxy`. Where none leads, as when the quorum is lost, another one restores the newest
-/// backup on trial, which may take minutes, and tells how far that goes. Where none can be asked, the Leases
-/// of snapshots say how far the backups reach, and no more. How much would be lost is known if a member answers.
+/// The leader's sidecar lists the backup store. It is queried through the API server, which requires the RBAC
+/// permission to get `pods/proxy`. Without a leader, as after quorum loss, another sidecar runs a test restore of the
+/// latest backup, which can take minutes. If no sidecar can be queried, the snapshot Leases provide only the last
+/// revision that was backed up. The number of lost revisions is shown if a member responds.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_long_help = "\
-Exit codes: 0 it can be restored, up to the newest backup; 3 there is no backup, or not all of it can be
-used; 1 the store could not be looked at.
+Exit codes: 0 restorable up to the latest snapshot; 3 the backup is missing or only partly usable; 1
+the backup store could not be checked.
 
 Examples:
   kubectl druid restore-plan main -n shoot
@@ -344,24 +344,24 @@ Examples:
 pub(super) struct RestorePlanArgs {
     #[command(flatten)]
     pub(super) etcd: EtcdArg,
-    /// The client URL of every member, separated by commas: ask them, and not their sidecars.
+    /// Comma-separated client URLs of all members, to query them directly instead of through their sidecars.
     #[arg(long, value_delimiter = ',', value_name = "URL")]
     pub(super) endpoints: Vec<Endpoint>,
     #[command(flatten)]
     pub(super) reach: ConnectionArgs,
-    /// How to say it.
+    /// Output format.
     #[arg(long, short, value_enum, default_value_t)]
     pub(super) output: Format,
 }
 
-/// List Etcds: are they ready, what do they run, how are their backups and upgrades?
+/// List Etcds with their readiness, version, backup status and upgrade phase.
 ///
-/// All of the namespace, unless something else is said.
+/// Default: all Etcds in the namespace.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct ListArgs {
     #[command(flatten)]
     pub(super) etcds: EtcdSelection,
-    /// How to say it.
+    /// Output format.
     #[arg(long, short, value_enum, default_value_t)]
     pub(super) output: Format,
 }
@@ -370,31 +370,31 @@ pub(super) struct ListArgs {
 pub(super) enum UpgradeCommand {
     Status(StatusArgs),
     Plan(PlanArgs),
-    /// Let no further member be touched. A member in hand is finished first.
-    #[command(after_long_help = CHANGED)]
+    /// Pause an upgrade. A member restart in progress completes first.
+    #[command(after_long_help = CHANGE_HELP)]
     Pause(ChangeArgs),
-    /// Let a paused upgrade go on.
-    #[command(after_long_help = CHANGED)]
+    /// Resume a paused upgrade.
+    #[command(after_long_help = CHANGE_HELP)]
     Resume(ChangeArgs),
-    /// Let a halted upgrade go on, once its cause is gone.
+    /// Continue a halted upgrade after you have fixed the cause.
     ///
-    /// What is acknowledged is the halt of the attempt that the status shows, and no later one.
-    #[command(after_long_help = CHANGED)]
+    /// Acknowledges only the halt of the attempt in the current status, not a later halt.
+    #[command(after_long_help = CHANGE_HELP)]
     Acknowledge(ChangeArgs),
 }
 
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct Operator {
-    /// Where the operator is installed; its configuration is read there.
+    /// The operator's namespace, from which its configuration is read.
     #[arg(long, default_value = "druid-system", value_name = "NAMESPACE")]
     pub(super) operator_namespace: String,
 }
 
-/// Show which Etcd of all namespaces would be upgraded when, which is refused and why, and how long it
-/// will take. Nothing is changed.
+/// Show the upgrade schedule for all namespaces, with refusals and the estimated duration. Changes nothing.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_long_help = "\
-Exit codes: 0 no Etcd has failed, is refused or would be; 1 otherwise.
+Exit codes: 0 the rollout is not stopped, and no Etcd has failed, is refused or would be refused; 1
+otherwise.
 
 Examples:
   kubectl druid upgrade plan --config next.yaml
@@ -402,42 +402,41 @@ Examples:
 pub(super) struct PlanArgs {
     #[command(flatten)]
     pub(super) operator: Operator,
-    /// A configuration of the operator to try out, in place of the one that is installed.
+    /// An operator configuration to preview instead of the installed configuration.
     #[arg(long, value_name = "FILE")]
     pub(super) config: Option<PathBuf>,
-    /// How long the upgrade of one Etcd is taken to last; your first ones tell.
+    /// The assumed duration of one Etcd's upgrade. Use the duration of your first upgrades.
     #[arg(long, default_value = "30s", value_name = "DURATION")]
     pub(super) each: GoDuration,
-    /// Also write it as one page of HTML.
+    /// Also write the plan as an HTML page.
     #[arg(long, value_name = "FILE")]
     pub(super) html: Option<PathBuf>,
-    /// How to say it.
+    /// Output format.
     #[arg(long, short, value_enum, default_value_t)]
     pub(super) output: Format,
 }
 
-/// Show how far upgrades are: a bar for each Etcd, and below it what is done now, or why it waits,
-/// was refused or is halted. All Etcds of the namespace, unless something else is said.
+/// Show the upgrade progress of each Etcd, with the current step or the reason for a wait, refusal or halt.
 ///
-/// With -A alone, the waves of the operator's rollout follow, and what holds them.
+/// Default: all Etcds in the namespace. With -A alone, also shows the rollout waves and what blocks them.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct StatusArgs {
     #[command(flatten)]
     pub(super) operator: Operator,
     #[command(flatten)]
     pub(super) etcds: EtcdSelection,
-    /// Go on until interrupted: redraw on a terminal, otherwise print a line for each change, or one
-    /// JSON or YAML document.
+    /// Watch until interrupted. Redraws on a terminal; otherwise prints one line, or one JSON or YAML document, per
+    /// change.
     #[arg(long, short)]
     pub(super) watch: bool,
-    /// How to say it.
+    /// Output format.
     #[arg(long, short, value_enum, default_value_t)]
     pub(super) output: Format,
 }
 
-/// Take a snapshot of a running cluster into its backup store.
+/// Take a snapshot of a running cluster and upload it to the backup store.
 ///
-/// Creates an `EtcdOpsTask`; the operator has it taken by the sidecar of a member.
+/// Creates an `EtcdOpsTask`. The operator requests the snapshot from a member's sidecar.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_long_help = "\
 Exit codes: 0 the task was created and, with --wait, has succeeded; 1 otherwise.
@@ -451,17 +450,17 @@ Examples:
 pub(super) struct SnapshotArgs {
     #[command(flatten)]
     pub(super) etcd: EtcdArg,
-    /// Everything.
+    /// Take a full snapshot.
     #[arg(long)]
     pub(super) full: bool,
-    /// What is new since the last snapshot.
+    /// Take a delta snapshot of the changes since the last snapshot.
     #[arg(long, conflicts_with = "full")]
     pub(super) delta: bool,
-    /// Everything, made in the store of the last full snapshot and its deltas, by a Job. The members
-    /// are not asked.
+    /// Build a full snapshot from the latest full snapshot and its delta snapshots. Runs as a Job and does not contact
+    /// the members.
     #[arg(long)]
     pub(super) compacted: bool,
-    /// Mark a full snapshot as the last one of this cluster.
+    /// Mark the full snapshot as the final snapshot of this cluster.
     #[arg(long = "final", conflicts_with_all = ["delta", "compacted"])]
     pub(super) is_final: bool,
     #[command(flatten)]
@@ -471,10 +470,10 @@ pub(super) struct SnapshotArgs {
 /// Whether to wait for a task.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct Waiting {
-    /// Wait until it is over, and say what came of it.
+    /// Wait for the task to finish and print the result.
     #[arg(long)]
     pub(super) wait: bool,
-    /// How long to wait; the task goes on after that.
+    /// How long to wait. The task keeps running after this timeout.
     #[arg(
         long,
         default_value = "30m",
@@ -482,41 +481,41 @@ pub(super) struct Waiting {
         value_name = "DURATION"
     )]
     pub(super) timeout: GoDuration,
-    /// How to say it: the task as it is made, or with --wait as it ends.
+    /// Output format. Prints the task as created or, with --wait, in its final state.
     #[arg(long, short, value_enum, default_value_t)]
     pub(super) output: Format,
 }
 
-/// What compaction and defragmentation have in common.
+/// The arguments shared by compaction and defragmentation.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct MaintenanceArgs {
     #[command(flatten)]
     pub(super) etcd: EtcdArg,
-    /// How long all of it may take; then it is given up.
+    /// The timeout of the whole task.
     #[arg(long, default_value = "15m", value_name = "DURATION", value_parser = limit)]
     pub(super) limit: GoDuration,
     #[command(flatten)]
     pub(super) waiting: Waiting,
 }
 
-/// As the definition of a task has it.
+/// Parses a timeout, with the same minimum as the task CRD.
 fn limit(text: &str) -> Result<GoDuration, String> {
     let limit: GoDuration = text.parse().map_err(|it: DurationError| it.to_string())?;
     if limit.0 < Duration::from_secs(10) {
-        return Err("less than 10s is too short for anything; write a longer one".to_owned());
+        return Err("too short: the minimum is 10s".to_owned());
     }
     Ok(limit)
 }
 
-/// Bring a cluster back that has lost its quorum for good.
+/// Recover a cluster from permanent quorum loss.
 ///
-/// Creates an `EtcdOpsTask`. The operator first sees that no member answers with a quorum behind it, and
-/// lets a sidecar restore the backup on trial; otherwise nothing is changed. Then it stops all members and
-/// asks what each of them holds. The one that is the most up to date goes on alone; if none reaches the
-/// backup, the backup is restored. The others join that one, and what they held is moved aside on their
-/// volumes. The status of the task says what the cluster began again with, and what could have been lost.
+/// Creates an `EtcdOpsTask`. The operator first checks that no member has a quorum and that a sidecar's test restore of
+/// the backup succeeds; otherwise it changes nothing. It then stops all members and compares their data. The most
+/// up-to-date member restarts as a single-member cluster. If the backup is newer than every member, the backup is
+/// restored instead. The other members rejoin, and their old data is moved aside on their volumes. The task status
+/// reports the recovery source and the possible data loss.
 ///
-/// A member that is merely down comes back by itself: this is for members that do not.
+/// Members that are only temporarily down rejoin automatically and do not need this command.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_long_help = "\
 Exit codes: 0 the task was created and, with --wait, has succeeded; 1 otherwise.
@@ -527,35 +526,33 @@ Examples:
 pub(super) struct RecoverArgs {
     #[command(flatten)]
     pub(super) etcd: EtcdArg,
-    /// Do it: all members are stopped, and what only lost members had is given up.
+    /// Confirm the recovery: all members are stopped, and data that only the lost members had is discarded.
     #[arg(long)]
     pub(super) confirm: bool,
-    /// Go on even without a backup that can be restored, and without members that do not say what they
-    /// hold.
+    /// Continue even if there is no restorable backup, or if some members do not report their data.
     #[arg(long)]
     pub(super) allow_data_loss: bool,
-    /// Give new volumes to the members that join again.
+    /// Give the rejoining members new volumes.
     #[arg(long)]
     pub(super) remove_volumes: bool,
-    /// How long the members may take to stop.
+    /// The timeout for stopping the members.
     #[arg(long, default_value = "1m", value_name = "DURATION", value_parser = limit)]
     pub(super) stop_timeout: GoDuration,
-    /// How long a pod may take to come up, and then to restore the backup.
+    /// The timeout for a pod to start, and then for it to restore the backup.
     #[arg(long, default_value = "3m", value_name = "DURATION", value_parser = limit)]
     pub(super) pod_timeout: GoDuration,
-    /// How long the cluster may take to be whole after that.
+    /// The timeout for all members to become ready afterwards.
     #[arg(long, default_value = "5m", value_name = "DURATION", value_parser = limit)]
     pub(super) ready_timeout: GoDuration,
     #[command(flatten)]
     pub(super) waiting: Waiting,
 }
 
-/// Give the free space of the members' databases back to their file systems.
+/// Defragment the members' databases to release free space to the file system.
 ///
-/// Creates an `EtcdOpsTask`. The operator defragments one member after the other, only while all are
-/// well; the leader is the last, after it has handed the leadership over. A member serves nothing
-/// meanwhile. Those that have little to give back are left alone. If the alarm NOSPACE is raised and
-/// there is room again in the end, it is cleared.
+/// Creates an `EtcdOpsTask`. The operator defragments one member at a time, and only while all members are healthy. The
+/// leader is last, after it has transferred leadership. A member serves no requests during its defragmentation. Members
+/// with little free space are skipped. An active NOSPACE alarm is cleared if enough space was freed.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_long_help = "\
 Exit codes: 0 the task was created and, with --wait, has succeeded; 1 otherwise.
@@ -567,10 +564,10 @@ pub(super) struct DefragArgs {
     pub(super) common: MaintenanceArgs,
 }
 
-/// Forget the history of a cluster, up to what its backups cover.
+/// Compact the key history of a cluster, up to the last revision that is backed up.
 ///
-/// Creates an `EtcdOpsTask`. What the backups do not cover yet is never compacted: the next delta
-/// snapshot is made of it. Clients that watch from an older revision have to list again.
+/// Creates an `EtcdOpsTask`. Later revisions are never compacted, because the next delta snapshot requires them.
+/// Clients that watch from a compacted revision must list again.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_long_help = "\
 Exit codes: 0 the task was created and, with --wait, has succeeded; 1 otherwise.
@@ -581,28 +578,28 @@ Examples:
 pub(super) struct CompactArgs {
     #[command(flatten)]
     pub(super) common: MaintenanceArgs,
-    /// Up to this revision.
+    /// Compact up to this revision.
     #[arg(long, value_parser = clap::value_parser!(i64).range(1..))]
     pub(super) revision: Option<i64>,
-    /// Up to the newest revision that was backed up at least so long ago.
+    /// Compact up to the latest revision that was backed up at least this long ago.
     #[arg(long, conflicts_with = "revision", value_name = "DURATION")]
     pub(super) age: Option<GoDuration>,
-    /// Then let all members give back the space that is free.
+    /// Defragment all members afterwards.
     #[arg(long)]
     pub(super) defrag: bool,
 }
 
-/// List what the operator was asked to do: `EtcdOpsTask`s, and how far they are.
+/// List `EtcdOpsTask`s and their state.
 ///
-/// Those of all Etcds of the namespace, unless something else is said.
+/// Default: the tasks of all Etcds in the namespace.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct TasksArgs {
     #[command(flatten)]
     pub(super) etcds: EtcdSelection,
-    /// Go on until interrupted: a line for each change, or one JSON or YAML document.
+    /// Watch until interrupted. Prints one line, or one JSON or YAML document, per change.
     #[arg(long, short)]
     pub(super) watch: bool,
-    /// How to say it.
+    /// Output format.
     #[arg(long, short, value_enum, default_value_t)]
     pub(super) output: Format,
 }
@@ -610,11 +607,11 @@ pub(super) struct TasksArgs {
 /// `--output`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub(super) enum Format {
-    /// For people.
+    /// Human-readable text.
     #[default]
     Text,
-    /// For programs.
+    /// JSON.
     Json,
-    /// The same as YAML.
+    /// YAML.
     Yaml,
 }

@@ -1,4 +1,4 @@
-//! Commands that change each of several Etcds: `upgrade pause` and the like.
+//! Commands that patch one or more Etcds, such as `upgrade pause`.
 
 use std::process::ExitCode;
 
@@ -8,11 +8,11 @@ use druid_core::kubectl::{
 use druid_core::lines::{Line, Lines};
 use futures_util::{StreamExt as _, stream};
 
-use super::api::{AT_ONCE, parsed};
+use super::api::{MAX_CONCURRENT_REQUESTS, parsed};
 use super::args::{ChangeArgs, Format};
 use super::connect::Cluster;
 use super::error::KubectlError;
-use super::output::{ask, eprint_line, is_answered, say, show};
+use super::output::{ask, eprint_line, is_interactive, say, show};
 use super::several::keys;
 
 pub(super) async fn run(
@@ -28,7 +28,7 @@ pub(super) async fn run(
     match args.output {
         Format::Text => {
             for outcome in outcomes.iter().filter(|it| !failed(it)) {
-                // What was done is done, even if nobody reads it.
+                // The change is applied even if stdout is closed.
                 let _ = say(Line::new(&outcome.says));
             }
         }
@@ -41,7 +41,7 @@ pub(super) async fn run(
     })
 }
 
-/// Finds the Etcds, asks if somebody has to be asked, and does it to each; what came of it, in order.
+/// Resolves the Etcds, prompts for confirmation if required, and applies the request. Returns the outcomes in order.
 pub(super) async fn all(
     cluster: &Cluster,
     args: &ChangeArgs,
@@ -49,7 +49,13 @@ pub(super) async fn all(
 ) -> Result<Vec<Outcome>, KubectlError> {
     let targets = args.etcds.given().chosen(&cluster.namespace)?;
     let keys = keys(cluster, &targets).await?;
-    match consent(request.asks(), &targets, &keys, args.yes, is_answered())? {
+    match consent(
+        request.prompt(),
+        &targets,
+        &keys,
+        args.yes,
+        is_interactive(),
+    )? {
         Consent::Given => {}
         Consent::Ask(question) => {
             if !is_yes(&ask(question).await) {
@@ -59,14 +65,17 @@ pub(super) async fn all(
     }
     let each = keys
         .iter()
-        .map(async |key| match one(cluster, key, request).await {
+        .map(async |key| match apply(cluster, key, request).await {
             Ok(decided) => Outcome::done(key, decided),
             Err(error) => Outcome::failed(key, error.to_string()),
         });
-    Ok(stream::iter(each).buffered(AT_ONCE).collect().await)
+    Ok(stream::iter(each)
+        .buffered(MAX_CONCURRENT_REQUESTS)
+        .collect()
+        .await)
 }
 
-async fn one(
+async fn apply(
     cluster: &Cluster,
     (namespace, name): &Key,
     request: ChangeRequest,

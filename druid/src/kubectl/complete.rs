@@ -1,6 +1,5 @@
-//! Completion of `kubectl druid`: kubectl runs `kubectl_complete-druid` with the words after `druid`, the
-//! last of which is yet to be completed, and reads what Cobra's completion prints: a line for each choice,
-//! and a last one that says whether files are choices, too
+//! Shell completion. kubectl runs `kubectl_complete-druid` with the words after `druid`, the last of which is
+//! incomplete. The output follows Cobra's protocol: one line per candidate, then a directive for file completion
 //! (<https://github.com/kubernetes/kubernetes/blob/v1.34.0/staging/src/k8s.io/kubectl/pkg/cmd/plugin/plugin_completion.go>,
 //! <https://github.com/spf13/cobra/blob/v1.9.1/site/content/completions/_index.md>).
 
@@ -14,31 +13,30 @@ use druid_core::lines::Line;
 use super::args::ETCD;
 use super::connect::Connection;
 
-/// Files are choices.
+/// The directive that enables file completion.
 const FILES: &str = ":0";
 const NO_FILES: &str = ":4";
 
-/// What may stand in the place of the last word.
+/// The candidates for the last word.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Choices {
-    /// These lines.
+    /// The finished output.
     These(String),
-    /// Any Etcd, whose name begins so, where these values say.
+    /// The Etcds whose names start with `begins`, to be listed through `connection`.
     Etcds {
         begins: String,
         connection: Connection,
     },
 }
 
-/// The lines for Etcds, by how they are called: none is read as a file.
+/// Formats Etcd names as candidates, with file completion disabled.
 pub(super) fn etcds(called: impl IntoIterator<Item = String>) -> String {
     let lines = called.into_iter().map(|it| format!("{}\n", Line::new(it)));
     lines.collect::<String>() + NO_FILES + "\n"
 }
 
-/// The choices for the last word.
 pub(super) fn choices(mut command: Command, words: &[OsString]) -> Choices {
-    // Makes flags that are good everywhere known everywhere.
+    // Propagates global flags to the subcommands.
     command.build();
     let words: Vec<_> = words.iter().map(|it| it.to_string_lossy()).collect();
     let (last, before) = words
@@ -72,7 +70,7 @@ pub(super) fn choices(mut command: Command, words: &[OsString]) -> Choices {
             let help = value.get_help().map(ToString::to_string);
             choice(value.get_name(), help.unwrap_or_default());
         }
-        // What a path is read into.
+        // clap sets this hint for path arguments.
         let file = wanted.get_value_hint() == ValueHint::AnyPath;
         text += if file { FILES } else { NO_FILES };
         return Choices::These(text + "\n");
@@ -100,7 +98,7 @@ pub(super) fn choices(mut command: Command, words: &[OsString]) -> Choices {
     Choices::These(text + NO_FILES + "\n")
 }
 
-/// The flag that a word is, if the next word is its value.
+/// Returns the flag that `word` names, if that flag takes a value.
 fn flag<'a>(command: &'a Command, word: &str) -> Option<&'a Arg> {
     let (long, short) = (word.strip_prefix("--"), word.strip_prefix('-'));
     let named = |it: &&Arg| {
@@ -119,7 +117,7 @@ mod tests {
     use super::super::Plugin;
     use super::*;
 
-    /// The choices without their descriptions, and what the last line says.
+    /// The choices without their descriptions, and the directive.
     fn of(line: &str) -> (Vec<String>, String) {
         let words: Vec<OsString> = line.split(' ').map(Into::into).collect();
         let Choices::These(text) = choices(Plugin::command(), &words) else {

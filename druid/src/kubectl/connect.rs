@@ -1,5 +1,5 @@
-//! Where the API server is and who asks it, as kubectl finds out: `--kubeconfig`, else the files of
-//! `KUBECONFIG`, else `~/.kube/config`, else the service account of the pod.
+//! Connects to the API server with kubectl's precedence: `--kubeconfig`, the files in `KUBECONFIG`, `~/.kube/config`,
+//! and then the pod's service account.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -11,42 +11,39 @@ use kube::{Client, Config};
 use super::error::KubectlError;
 use crate::kubeconfig::with_valid_token;
 
-/// For one answer.
+/// The timeout of one request.
 pub(super) const DEADLINE: Duration = Duration::from_secs(15);
-/// For the kubeconfig and the program that it may name for the login: that may ask a person.
-const LOGIN: Duration = Duration::from_mins(3);
-/// When nothing at all has come for so long, the connection is dead. Watches end before that.
-pub(super) const SILENCE: Duration = Duration::from_secs(40);
+/// Covers reading the kubeconfig and running its credential plugin, which may prompt the user.
+const LOGIN_TIMEOUT: Duration = Duration::from_mins(3);
+/// A connection that is idle for this long is dead. Watches time out earlier.
+pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(40);
 
-/// The API server, and the namespace.
+/// The API server and the namespace.
 #[derive(Clone, Debug, Default, PartialEq, Eq, clap::Args)]
 #[command(next_help_heading = "Cluster")]
 pub(super) struct Connection {
-    /// The kubeconfig; without it the files in KUBECONFIG, or ~/.kube/config.
+    /// The kubeconfig file. Default: the files in KUBECONFIG, or ~/.kube/config.
     #[arg(long, value_name = "FILE", global = true)]
     kubeconfig: Option<PathBuf>,
-    /// The context of the kubeconfig; without it the current one.
+    /// The kubeconfig context. Default: the current context.
     #[arg(long, global = true)]
     pub(super) context: Option<String>,
-    /// The namespace; without it that of the context, or `default`.
+    /// The namespace. Default: the context's namespace, or `default`.
     #[arg(long, short, global = true)]
     pub(super) namespace: Option<String>,
 }
 
-/// An API server that can be asked.
+/// A connection to an API server.
 #[derive(Clone)]
 pub(super) struct Cluster {
     pub(super) client: Client,
-    /// Its address.
     pub(super) server: String,
-    /// The namespace that was chosen.
     pub(super) namespace: String,
-    /// How it is asked.
     config: Config,
 }
 
 impl Cluster {
-    /// The same in another namespace.
+    /// Returns this connection for another namespace.
     pub(super) fn at(&self, namespace: &str) -> Self {
         Self {
             namespace: namespace.to_owned(),
@@ -54,15 +51,15 @@ impl Cluster {
         }
     }
 
-    /// The same where an Etcd is, and the name of that.
-    pub(super) fn of_one(&self, etcd: &Name) -> (Self, String) {
+    /// Returns this connection for the Etcd's namespace, and the Etcd's name.
+    pub(super) fn for_etcd(&self, etcd: &Name) -> (Self, String) {
         let Name { namespace, name } = etcd;
         let namespace = namespace.as_ref().unwrap_or(&self.namespace);
         (self.at(namespace), name.clone())
     }
 
-    /// One that takes what others answer through the API server as it is: 503 is the answer of a sidecar
-    /// whose member does not lead, and nothing to try again. Whoever asks sets the deadline.
+    /// Returns a client for proxied requests. It does not retry, because 503 is the normal response of a follower's
+    /// sidecar. The caller sets the timeout.
     pub(super) async fn direct(&self) -> Result<Client, KubectlError> {
         let mut config = self.config.clone();
         config.default_retry = false;
@@ -71,21 +68,21 @@ impl Cluster {
     }
 }
 
-/// It may run a program, and blocks until that is done.
+/// Creates the client on a blocking thread, because that may run a credential plugin.
 async fn login(config: Config, server: &str) -> Result<Client, KubectlError> {
     let login = tokio::task::spawn_blocking(|| Client::try_from(with_valid_token(config)?));
-    match tokio::time::timeout(LOGIN, login).await {
+    match tokio::time::timeout(LOGIN_TIMEOUT, login).await {
         Ok(Ok(Ok(client))) => Ok(client),
         Ok(Ok(Err(source))) => Err(KubectlError::Login {
             server: server.to_owned(),
             source: Box::new(source),
         }),
-        Ok(Err(_)) | Err(_) => Err(KubectlError::LoginDeadline(LOGIN)),
+        Ok(Err(_)) | Err(_) => Err(KubectlError::LoginDeadline(LOGIN_TIMEOUT)),
     }
 }
 
 impl Connection {
-    /// Takes the value of one of its flags, by the name of that; another one is not its own.
+    /// Sets a connection flag by name, and ignores other flags.
     pub(super) fn set(&mut self, flag: &str, value: &str) {
         match flag {
             "kubeconfig" => self.kubeconfig = Some(value.into()),
@@ -97,12 +94,12 @@ impl Connection {
 
     /// Reads the kubeconfig and logs in.
     pub(super) async fn open(&self) -> Result<Cluster, KubectlError> {
-        let mut config = tokio::time::timeout(LOGIN, self.config())
+        let mut config = tokio::time::timeout(LOGIN_TIMEOUT, self.config())
             .await
-            .map_err(|_| KubectlError::LoginDeadline(LOGIN))??;
+            .map_err(|_| KubectlError::LoginDeadline(LOGIN_TIMEOUT))??;
         config.connect_timeout = Some(DEADLINE);
-        config.read_timeout = Some(SILENCE);
-        config.write_timeout = Some(SILENCE);
+        config.read_timeout = Some(IDLE_TIMEOUT);
+        config.write_timeout = Some(IDLE_TIMEOUT);
         config.reset_reader_on_write = true;
         let server = config.cluster_url.to_string();
         let server = server.trim_end_matches('/').to_owned();
@@ -120,7 +117,9 @@ impl Connection {
     async fn config(&self) -> Result<Config, KubectlError> {
         let named = self.kubeconfig.clone();
         let read = tokio::task::spawn_blocking(move || read(named.as_deref()));
-        let read = read.await.map_err(|_| KubectlError::LoginDeadline(LOGIN))?;
+        let read = read
+            .await
+            .map_err(|_| KubectlError::LoginDeadline(LOGIN_TIMEOUT))?;
         let mut kubeconfig = match read? {
             Read::Kubeconfig(kubeconfig) => *kubeconfig,
             Read::Nothing(searched) => {
@@ -152,24 +151,24 @@ impl Connection {
 
 enum Read {
     Kubeconfig(Box<Kubeconfig>),
-    /// None of these is there.
+    /// None of these files exists.
     Nothing(Vec<PathBuf>),
 }
 
-/// The file that was named has to be there; of the others, those count that are.
+/// Reads the kubeconfig. An explicit file must exist; missing default files are skipped.
 fn read(named: Option<&Path>) -> Result<Read, KubectlError> {
     let files = match named {
         Some(file) => vec![file.to_owned()],
-        None => usual(),
+        None => default_paths(),
     };
-    let there = files
+    let existing = files
         .iter()
         .filter(|it| named.is_some() || it.exists())
         .collect::<Vec<_>>();
-    if there.is_empty() {
+    if existing.is_empty() {
         return Ok(Read::Nothing(files));
     }
-    let merged = there
+    let merged = existing
         .into_iter()
         .try_fold(Kubeconfig::default(), |all, file| {
             all.merge(Kubeconfig::read_from(file)?)
@@ -178,7 +177,7 @@ fn read(named: Option<&Path>) -> Result<Read, KubectlError> {
     Ok(Read::Kubeconfig(Box::new(merged)))
 }
 
-fn usual() -> Vec<PathBuf> {
+fn default_paths() -> Vec<PathBuf> {
     let listed = std::env::var_os("KUBECONFIG").unwrap_or_default();
     let listed: Vec<_> = std::env::split_paths(&listed)
         .filter(|it| !it.as_os_str().is_empty())

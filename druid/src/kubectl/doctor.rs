@@ -17,17 +17,17 @@ use crate::clock;
 use crate::etcd::members::Members;
 use crate::operator::expiry::expiry;
 
-/// There is something to do: what `druid preflight` ends with if there is something against it.
+/// The exit code when action is needed. `druid preflight` uses the same code for blockers.
 pub(super) const ACTION: u8 = 3;
 
 pub(super) async fn run(cluster: &Cluster, args: &DoctorArgs) -> Result<ExitCode, KubectlError> {
     let members = Members::new(&args.endpoints, &args.reach)?;
-    let (cluster, name) = cluster.of_one(&args.etcd.name);
+    let (cluster, name) = cluster.for_etcd(&args.etcd.name);
     let etcd = cluster.restored_etcd(&name).await?;
     let (pods, leases, tasks, events, certificates, asked, access) = tokio::join!(
         cluster.pods(&name),
         cluster.leases(&name),
-        cluster.tasks_there(),
+        cluster.namespace_tasks(),
         cluster.warnings(),
         cluster.certificates(etcd.etcd.as_deref().ok()),
         cluster.asked(members, args.reach.timeout, &etcd),
@@ -55,7 +55,7 @@ pub(super) async fn run(cluster: &Cluster, args: &DoctorArgs) -> Result<ExitCode
 }
 
 impl Cluster {
-    /// When the certificates expire that the pods are given. Each Secret is asked for once.
+    /// Reads the expiry of the certificates that the pods mount, with one request per Secret.
     async fn certificates(&self, etcd: Option<&Etcd>) -> Vec<Certificate> {
         let pods = etcd.and_then(|it| Spec::parse(it).ok()?.pods.ok());
         let mut places: BTreeMap<&str, Vec<CertificateReference<'_>>> = BTreeMap::new();

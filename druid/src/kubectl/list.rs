@@ -13,23 +13,21 @@ use crate::clock;
 
 pub(super) async fn run(cluster: &Cluster, args: &ListArgs) -> Result<ExitCode, KubectlError> {
     let targets = args.etcds.given().to_read(&cluster.namespace);
-    let sighted = cluster.restored_etcds(&targets).await?;
+    let etcds = cluster.restored_etcds(&targets).await?;
     let mut sets = Vec::new();
     for namespace in targets.namespaces() {
         match cluster.stateful_sets(namespace.as_deref()).await {
             Ok(found) => sets.extend(found),
-            Err(error) => eprint_line(format_args!(
-                "warning: some versions are not known: {error}"
-            )),
+            Err(error) => eprint_line(format_args!("warning: some versions are unknown: {error}")),
         }
     }
-    let rows = Row::all(&sighted.found, &sets);
+    let rows = Row::all(&etcds.found, &sets);
     show(&rows, args.output, || list(&rows, clock::now(), colours()));
-    if print_errors(&sighted.failed) {
+    if print_errors(&etcds.failed) {
         return Ok(ExitCode::FAILURE);
     }
     if rows.is_empty() {
-        eprint_line(targets.nothing());
+        eprint_line(targets.empty_message());
     }
     Ok(ExitCode::SUCCESS)
 }

@@ -26,7 +26,7 @@ async fn run(
     compact: Option<CompactTo>,
     defragment: bool,
 ) -> Result<(), KubectlError> {
-    let (cluster, name) = cluster.of_one(&args.etcd.name);
+    let (cluster, name) = cluster.for_etcd(&args.etcd.name);
     let etcd = cluster.etcd(&name).await?;
     let seconds = i64::try_from(args.limit.0.as_secs()).unwrap_or(i64::MAX);
     let task = maintenance_task(&etcd.name, compact, defragment, seconds);

@@ -19,10 +19,9 @@ use super::connect::{Cluster, Connection};
 use super::error::KubectlError;
 use super::output::{eprint_line, show};
 
-/// Between two checks of both Etcds.
-const PAUSE: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// An Etcd, and where it is.
+/// The source or the target of a move.
 struct Side {
     cluster: Cluster,
     name: String,
@@ -33,7 +32,7 @@ pub(super) async fn run(
     cluster: &Cluster,
     args: &MoveArgs,
 ) -> Result<(), KubectlError> {
-    let (cluster, name) = cluster.of_one(&args.source.name);
+    let (cluster, name) = cluster.for_etcd(&args.source.name);
     let from = Side { cluster, name };
     let mut there = connection.clone();
     there.context = args.to_context.clone().or(there.context);
@@ -49,7 +48,7 @@ pub(super) async fn run(
     Box::pin(drive(&from, &to, args)).await
 }
 
-/// Does one step after the other, and tells of each.
+/// Runs the steps and prints the progress.
 async fn drive(from: &Side, to: &Side, args: &MoveArgs) -> Result<(), KubectlError> {
     let goal = match (args.finish, args.back) {
         (true, _) => Goal::Finished,
@@ -61,7 +60,7 @@ async fn drive(from: &Side, to: &Side, args: &MoveArgs) -> Result<(), KubectlErr
         let source = from.cluster.readable(&from.name).await?;
         let target = to
             .cluster
-            .within("get the Etcd", to.api().get_opt(&to.name))
+            .request("get the Etcd", to.api().get_opt(&to.name))
             .await?;
         let says = match move_cluster::next(goal, &source, target.as_ref())? {
             Step::Create => {
@@ -81,19 +80,19 @@ async fn drive(from: &Side, to: &Side, args: &MoveArgs) -> Result<(), KubectlErr
                     );
                     return Ok(());
                 }
-                "the target is made".to_owned()
+                "created the target".to_owned()
             }
             Step::DropSource(patch) => {
                 to.patch(&patch).await?;
-                "the members of the source are to leave".to_owned()
+                "removing the source members".to_owned()
             }
             Step::StopSource(patch) => {
                 from.patch(&patch).await?;
-                "the source is hibernated".to_owned()
+                "hibernating the source".to_owned()
             }
             Step::DeleteTarget => {
                 to.delete(target).await?;
-                "the members of the target are to leave".to_owned()
+                "removing the target members".to_owned()
             }
             Step::Wait(why) => why,
             Step::Done => {
@@ -107,7 +106,7 @@ async fn drive(from: &Side, to: &Side, args: &MoveArgs) -> Result<(), KubectlErr
             eprint_line(format_args!("{:4} s  {says}", began.elapsed().as_secs()));
             message = says;
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     Err(KubectlError::Unfinished(message))
 }
@@ -115,14 +114,15 @@ async fn drive(from: &Side, to: &Side, args: &MoveArgs) -> Result<(), KubectlErr
 fn done(goal: Goal, source: &str, target: &str) -> String {
     match goal {
         Goal::Joined => format!(
-            "{target} has joined. Point clients at the Service {target}-client, then run this with --finish; or with --back. \
-             Until then the cluster needs both Etcds."
+            "{target} has joined. Point clients at the Service {target}-client, then rerun with --finish, or with \
+             --back to roll back. Until then, the cluster requires both Etcds."
         ),
         Goal::Finished => format!(
-            "The cluster has moved to {target}. Delete the Etcd {source} and its volumes when you like, and never wake it."
+            "The cluster has moved to {target}. You can delete the Etcd {source} and its PVCs. Never scale it up \
+             again."
         ),
         Goal::Back => {
-            format!("The cluster is that of {source} alone. The volumes of {target} are left.")
+            format!("The cluster runs only on {source} again. The PVCs of {target} are kept.")
         }
     }
 }
@@ -132,7 +132,7 @@ impl Side {
         Api::namespaced(self.cluster.client.clone(), &self.cluster.namespace)
     }
 
-    /// Checks the target, and makes it unless it is a dry run.
+    /// Validates the target, and creates it unless this is a dry run.
     async fn create(
         &self,
         source: &Etcd,
@@ -149,14 +149,14 @@ impl Side {
         }
         for (secret, host) in move_cluster::check(source, &target, apart)? {
             if let Lookup::Found(found) = self.cluster.secret(&secret).await
-                && is_for(&found, &host) == Some(false)
+                && certificate_covers(&found, &host) == Some(false)
             {
                 return Err(Refusal::NameNotCertified { secret, host }.into());
             }
         }
         let mut there = BTreeSet::new();
         for secret in secret_references(&target) {
-            // Whoever may not read Secrets is told by the operator.
+            // If the user cannot read Secrets, the operator reports a missing Secret later.
             if self.cluster.secret(&secret.name).await != Lookup::Missing {
                 there.insert(secret.name);
             }
@@ -171,7 +171,7 @@ impl Side {
                 field_manager,
             };
             let created = api.create(&params, &target);
-            self.cluster.within("create the Etcd", created).await
+            self.cluster.request("create the Etcd", created).await
         };
         // A target without its advertised URLs would add a member that the source cannot reach.
         let spec = |etcd: &Etcd| json!({ "spec": etcd.spec });
@@ -188,9 +188,9 @@ impl Side {
     async fn patch(&self, patch: &Value) -> Result<(), KubectlError> {
         let (api, params, patch) = (self.api(), PatchParams::default(), Patch::Merge(patch));
         self.cluster
-            .within(
-                "change the Etcd",
-                unless_changed(api.patch(&self.name, &params, &patch)),
+            .request(
+                "patch the Etcd",
+                ignore_conflict(api.patch(&self.name, &params, &patch)),
             )
             .await
     }
@@ -202,16 +202,16 @@ impl Side {
             uid: None,
         });
         self.cluster
-            .within(
+            .request(
                 "delete the Etcd",
-                unless_changed(self.api().delete(&self.name, &params)),
+                ignore_conflict(self.api().delete(&self.name, &params)),
             )
             .await
     }
 }
 
-/// Whether the certificate in it names the host, if it can be read.
-fn is_for(secret: &Secret, host: &str) -> Option<bool> {
+/// Returns whether the Secret's certificate is valid for the host, or `None` if it does not parse.
+fn certificate_covers(secret: &Secret, host: &str) -> Option<bool> {
     let chain =
         crate::web::certificates::certificates(&secret.data.as_ref()?.get(TLS_CERTIFICATE)?.0)
             .ok()?;
@@ -222,19 +222,21 @@ fn is_for(secret: &Secret, host: &str) -> Option<bool> {
     )
 }
 
-/// An Etcd that has changed since it was seen is looked at again.
-async fn unless_changed<T>(request: impl Future<Output = kube::Result<T>>) -> kube::Result<()> {
+/// Ignores a conflict: the next iteration reads the Etcd again.
+async fn ignore_conflict<T>(request: impl Future<Output = kube::Result<T>>) -> kube::Result<()> {
     match request.await {
         Err(kube::Error::Api(status)) if status.code == 409 => Ok(()),
         done => done.map(drop),
     }
 }
 
-/// What is misspelt is named, not dropped.
+/// Applies the patch. An unknown field is an error, so that typos are not silently dropped.
 fn patched(target: &Etcd, patch: &Value) -> Result<Etcd, String> {
-    // serde would repeat it, and the wrong file may be a key.
+    // serde's error would quote the content, and a file passed by mistake may be a private key.
     if !patch.is_object() {
-        return Err("it is not a mapping: write one such as `spec: { ... }`".to_owned());
+        return Err(
+            "the patch is not a mapping; expected a document such as `spec: { ... }`".to_owned(),
+        );
     }
     let mut merged = json!(target);
     json_patch::merge(&mut merged, patch);

@@ -1,4 +1,4 @@
-//! Standard output for what was asked for, standard error for the rest.
+//! Output helpers. Results go to stdout, and everything else to stderr.
 
 use std::io::{self, IsTerminal as _, Write as _};
 
@@ -10,10 +10,10 @@ use super::args::Format;
 use crate::output;
 pub(super) use crate::output::{eprint_line, say};
 
-/// The exit code of a program that was interrupted.
+/// The exit code after SIGINT.
 pub(super) const INTERRUPTED: u8 = 130;
 
-/// Prints it for people or for programs. That nobody reads it changes nothing.
+/// Prints a result in the given format, and ignores a closed stdout.
 pub(super) fn show(rows: &impl Serialize, format: Format, text: impl FnOnce() -> Lines) {
     let _ = match format {
         Format::Text => say(text()),
@@ -22,7 +22,7 @@ pub(super) fn show(rows: &impl Serialize, format: Format, text: impl FnOnce() ->
     };
 }
 
-/// Prints a change for programs: a line of JSON, or a document of YAML. An error means that nobody reads on.
+/// Prints a change as a JSON line or a YAML document. An error means that stdout is closed.
 pub(super) fn document(row: &impl Serialize, format: Format) -> io::Result<()> {
     output::document(&match format {
         Format::Text | Format::Json => output::json_line(row),
@@ -30,7 +30,7 @@ pub(super) fn document(row: &impl Serialize, format: Format) -> io::Result<()> {
     })
 }
 
-/// Asks a person, and reads a line. An error and the end of what is read are no answer.
+/// Prompts the user and reads a line. Returns an empty string on an error or EOF.
 pub(super) async fn ask(question: String) -> String {
     let asked = tokio::task::spawn_blocking(move || {
         let mut answer = String::new();
@@ -43,12 +43,11 @@ pub(super) async fn ask(question: String) -> String {
     asked.await.unwrap_or_default()
 }
 
-/// Whether a person can answer.
-pub(super) fn is_answered() -> bool {
+pub(super) fn is_interactive() -> bool {
     io::stdin().is_terminal() && io::stderr().is_terminal()
 }
 
-/// Colours on a terminal, unless somebody does not want them (<https://no-color.org>).
+/// Enables colors on a terminal, unless `NO_COLOR` is set (<https://no-color.org>).
 pub(super) fn colours() -> Colours {
     let unwanted = std::env::var_os("NO_COLOR").is_some_and(|it| !it.is_empty());
     if is_live() && !unwanted {

@@ -14,7 +14,7 @@ pub(super) async fn run(
     etcd: &EtcdArg,
     output: Format,
 ) -> Result<ExitCode, KubectlError> {
-    let (cluster, name) = cluster.of_one(&etcd.name);
+    let (cluster, name) = cluster.for_etcd(&etcd.name);
     let etcd = cluster.restored_etcd(&name).await?;
     let (stateful_set, pods) = tokio::join!(cluster.stateful_set(&name), cluster.pods(&name));
     let judged = judge(&PreflightInputs {

@@ -11,14 +11,13 @@ use druid_core::kubectl::{
 use futures_util::{StreamExt as _, stream};
 use tokio::time::Instant;
 
-use super::api::AT_ONCE;
+use super::api::MAX_CONCURRENT_REQUESTS;
 use super::args::{Format, TriggerArgs};
 use super::change;
 use super::connect::Cluster;
 use super::error::KubectlError;
 use super::output::{INTERRUPTED, colours, document, eprint_line, say, show};
 
-/// How often Etcds are looked at.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) async fn trigger(
@@ -36,12 +35,12 @@ pub(super) async fn trigger(
     let mut rows: Vec<_> = outcomes.iter().map(row).collect();
     if args.wait_till_ready || args.watch {
         tokio::select! {
-            // Whoever closed the pipe does not want to know; the exit code still tells.
+            // A closed pipe ends the wait. The exit code still reports the result.
             _ = follow(cluster, args, &mut rows) => {}
             _ = tokio::signal::ctrl_c() => return Ok(INTERRUPTED.into()),
         }
     }
-    // Each change was told already.
+    // In this mode, every change has already been printed.
     let streams = args.watch && args.change.output != Format::Text;
     if !streams && !rows.is_empty() {
         show(&rows, args.change.output, || {
@@ -56,30 +55,30 @@ pub(super) async fn trigger(
     Ok(code)
 }
 
-/// Until all are over, or the time is.
+/// Polls until all reconciles have finished or the timeout expires.
 async fn follow(
     cluster: &Cluster,
     args: &TriggerArgs,
     rows: &mut [Reconciliation],
 ) -> io::Result<()> {
     let began = Instant::now();
-    let mut message = Documents::default();
+    let mut documents = Documents::default();
     loop {
         let waiting = rows.iter_mut().filter(|it| !it.is_over());
-        let looks = waiting.map(async |row| {
+        let polls = waiting.map(async |row| {
             let found = cluster.at(&row.namespace).readable(&row.name).await;
             let seconds = began.elapsed().as_secs();
             match found {
                 Ok(etcd) => row.observed(&ReconciliationState::of(&etcd), seconds),
-                Err(error) => row.unseen(error.to_string(), error.may_pass(), seconds),
+                Err(error) => row.record_error(error.to_string(), error.is_transient(), seconds),
             }
         });
-        let () = stream::iter(looks)
-            .buffer_unordered(AT_ONCE)
+        let () = stream::iter(polls)
+            .buffer_unordered(MAX_CONCURRENT_REQUESTS)
             .collect()
             .await;
         if args.watch {
-            print_changes(&mut message, rows, args.change.output)?;
+            print_changes(&mut documents, rows, args.change.output)?;
         }
         if rows.iter().all(Reconciliation::is_over) || began.elapsed() >= args.timeout.0 {
             return Ok(());
@@ -88,17 +87,16 @@ async fn follow(
     }
 }
 
-/// A line or a document for each that stands otherwise than before.
 fn print_changes(
-    message: &mut Documents<Reconciliation>,
+    documents: &mut Documents<Reconciliation>,
     rows: &[Reconciliation],
     format: Format,
 ) -> io::Result<()> {
-    for news in message.next(rows) {
-        match (format, &news) {
+    for update in documents.next(rows) {
+        match (format, &update) {
             (Format::Text, Document::Now(row)) => say(row.line())?,
             (Format::Text, Document::Gone { .. }) => {}
-            (Format::Json | Format::Yaml, _) => document(&news, format)?,
+            (Format::Json | Format::Yaml, _) => document(&update, format)?,
         }
     }
     Ok(())

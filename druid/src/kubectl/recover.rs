@@ -8,7 +8,7 @@ use super::error::KubectlError;
 use super::task;
 
 pub(super) async fn run(cluster: &Cluster, args: &RecoverArgs) -> Result<(), KubectlError> {
-    let (cluster, name) = cluster.of_one(&args.etcd.name);
+    let (cluster, name) = cluster.for_etcd(&args.etcd.name);
     let etcd = cluster.etcd(&name).await?;
     if !args.confirm {
         return Err(KubectlError::Unconfirmed(etcd.name));

@@ -6,7 +6,7 @@ use druid_core::kubectl::{Key, OwnedObjects, Resource, owned_objects, raw};
 use druid_core::lines::Lines;
 use futures_util::{StreamExt as _, stream};
 
-use super::api::AT_ONCE;
+use super::api::MAX_CONCURRENT_REQUESTS;
 use super::args::{Format, ListResourcesArgs, RawFormat};
 use super::connect::Cluster;
 use super::error::KubectlError;
@@ -20,28 +20,28 @@ pub(super) async fn run(
 ) -> Result<ExitCode, KubectlError> {
     let targets = args.etcds.given().chosen(&cluster.namespace)?;
     let keys = keys(cluster, &targets).await?;
-    let (mut there, mut failed) = (Vec::new(), Vec::new());
+    let (mut existing, mut failed) = (Vec::new(), Vec::new());
     for key in keys {
         match cluster.at(&key.0).etcd(&key.1).await {
-            Ok(_) => there.push(key),
+            Ok(_) => existing.push(key),
             Err(error) => failed.push(error),
         }
     }
-    let whole = match args.output {
-        RawFormat::Text => listed(cluster, args, &there, Format::Text).await,
-        RawFormat::Json => listed(cluster, args, &there, Format::Json).await,
-        RawFormat::Yaml => listed(cluster, args, &there, Format::Yaml).await,
-        RawFormat::JsonRaw => objects(cluster, args, &there).await,
+    let complete = match args.output {
+        RawFormat::Text => print_summary(cluster, args, &existing, Format::Text).await,
+        RawFormat::Json => print_summary(cluster, args, &existing, Format::Json).await,
+        RawFormat::Yaml => print_summary(cluster, args, &existing, Format::Yaml).await,
+        RawFormat::JsonRaw => print_raw(cluster, args, &existing).await,
     };
-    Ok(if print_errors(&failed) || !whole {
+    Ok(if print_errors(&failed) || !complete {
         ExitCode::FAILURE
     } else {
         ExitCode::SUCCESS
     })
 }
 
-/// What is asked of whom.
-fn questions<'a>(
+/// Returns every combination of an Etcd and a kind.
+fn requests<'a>(
     args: &'a ListResourcesArgs,
     keys: &'a [Key],
 ) -> impl Iterator<Item = (usize, &'a Key, Resource)> {
@@ -50,19 +50,27 @@ fn questions<'a>(
     each.flat_map(move |(at, key)| kinds().map(move |kind| (at, key, kind)))
 }
 
-/// Whether all of it could be listed.
-async fn listed(cluster: &Cluster, args: &ListResourcesArgs, keys: &[Key], format: Format) -> bool {
-    let asked = questions(args, keys).map(async |(at, key, of)| {
-        let found = cluster.at(&key.0).belonging(of, &key.1).await;
+/// Prints the resources, and returns whether all kinds could be listed.
+async fn print_summary(
+    cluster: &Cluster,
+    args: &ListResourcesArgs,
+    keys: &[Key],
+    format: Format,
+) -> bool {
+    let asked = requests(args, keys).map(async |(at, key, of)| {
+        let found = cluster.at(&key.0).owned_metadata(of, &key.1).await;
         (at, of, found)
     });
-    let answers: Vec<_> = stream::iter(asked).buffered(AT_ONCE).collect().await;
+    let answers: Vec<_> = stream::iter(asked)
+        .buffered(MAX_CONCURRENT_REQUESTS)
+        .collect()
+        .await;
     let mut all: Vec<_> = keys.iter().map(OwnedObjects::new).collect();
     for (at, of, found) in answers {
         let Some(one) = all.get_mut(at) else { continue };
         match found {
             Ok(found) => one.add(of, found),
-            Err(error) => one.lack(of, error.to_string()),
+            Err(error) => one.add_unlisted(of, error.to_string()),
         }
     }
     show(&all, format, || {
@@ -71,20 +79,23 @@ async fn listed(cluster: &Cluster, args: &ListResourcesArgs, keys: &[Key], forma
     all.iter().all(|it| it.unknown.is_empty())
 }
 
-/// Whether all of it could be listed.
-async fn objects(cluster: &Cluster, args: &ListResourcesArgs, keys: &[Key]) -> bool {
-    let asked = questions(args, keys).map(async |(_, key, of)| {
-        let found = cluster.at(&key.0).belonging_raw(of, &key.1).await;
+/// Prints the resources, and returns whether all kinds could be listed.
+async fn print_raw(cluster: &Cluster, args: &ListResourcesArgs, keys: &[Key]) -> bool {
+    let asked = requests(args, keys).map(async |(_, key, of)| {
+        let found = cluster.at(&key.0).owned_raw(of, &key.1).await;
         (of, found)
     });
-    let answers: Vec<_> = stream::iter(asked).buffered(AT_ONCE).collect().await;
-    let (mut all, mut whole) = (Vec::new(), true);
+    let answers: Vec<_> = stream::iter(asked)
+        .buffered(MAX_CONCURRENT_REQUESTS)
+        .collect()
+        .await;
+    let (mut all, mut complete) = (Vec::new(), true);
     for (of, found) in answers {
         match found {
             Ok(found) => all.extend(found.into_iter().map(|it| (of, it))),
             Err(error) => {
                 eprint_line(format_args!("error: {}: {error}", of.plural()));
-                whole = false;
+                complete = false;
             }
         }
     }
@@ -93,5 +104,5 @@ async fn objects(cluster: &Cluster, args: &ListResourcesArgs, keys: &[Key]) -> b
         Some((of, object))
     });
     show(&raw(values.collect()), Format::Json, Lines::default);
-    whole
+    complete
 }

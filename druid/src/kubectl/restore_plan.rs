@@ -18,7 +18,7 @@ pub(super) async fn run(
     args: &RestorePlanArgs,
 ) -> Result<ExitCode, KubectlError> {
     let members = Members::new(&args.endpoints, &args.reach)?;
-    let (cluster, name) = cluster.of_one(&args.etcd.name);
+    let (cluster, name) = cluster.for_etcd(&args.etcd.name);
     let etcd = cluster.etcd(&name).await?;
     let sidecar = async {
         let etcd = etcd.etcd.as_ref().map_err(Clone::clone);

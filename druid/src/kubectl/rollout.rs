@@ -16,7 +16,7 @@ use super::error::KubectlError;
 use super::output::{colours, eprint_line, show};
 use crate::{clock, text};
 
-/// As the chart and the manifests have it.
+/// The name that the Helm chart and the manifests use.
 const CONFIG_MAP: &str = "druid-config";
 
 pub(super) async fn plan(cluster: &Cluster, args: &PlanArgs) -> Result<ExitCode, KubectlError> {
@@ -51,7 +51,7 @@ pub(super) async fn plan(cluster: &Cluster, args: &PlanArgs) -> Result<ExitCode,
     })
 }
 
-/// How far the rollout is, if the operator has one and we may read that.
+/// Returns the rollout progress, if the operator's configuration is readable and defines a rollout.
 pub(super) async fn progress(
     cluster: &Cluster,
     operator: &Operator,
@@ -76,7 +76,7 @@ async fn installed(cluster: &Cluster, operator: &Operator) -> Result<Config, Kub
     let namespace = &operator.operator_namespace;
     let api = Api::<ConfigMap>::namespaced(cluster.client.clone(), namespace);
     let found = cluster
-        .within("get the operator's ConfigMap", api.get_opt(CONFIG_MAP))
+        .request("get the operator's ConfigMap", api.get_opt(CONFIG_MAP))
         .await?;
     let file = found.and_then(|it| it.data?.remove("config.yaml"));
     parse(&file.ok_or_else(|| KubectlError::NoOperatorConfig(format!("{namespace}/{CONFIG_MAP}")))?)

@@ -1,5 +1,5 @@
-//! The sidecars in the pods of an Etcd, asked through the API server (the subresource `pods/proxy`): it needs
-//! no way to the pods, and looks at no certificate of theirs
+//! Queries sidecars through the API server's `pods/proxy` subresource. This requires no network route to the pods, and
+//! does not verify their certificates
 //! (<https://kubernetes.io/docs/tasks/access-application-cluster/access-cluster-services/>).
 
 use std::collections::BTreeMap;
@@ -25,28 +25,23 @@ use super::output::eprint_line;
 use crate::body_budget;
 use crate::etcd::members::Members;
 
-/// For a sidecar to say whether it leads.
-const HEALTH: Duration = Duration::from_secs(5);
-/// For it to ask its member.
-const MEMBER: Duration = Duration::from_secs(8);
-/// For it to list the store.
-const LISTING: Duration = Duration::from_secs(15);
-/// For the largest backup to be restored on trial.
-const TRIAL: Duration = Duration::from_mins(30);
-/// The longest answer that is read: a sidecar's image is the tenant's choice.
-const LONGEST: usize = 16 << 20;
+const HEALTH_TIMEOUT: Duration = Duration::from_secs(5);
+const MEMBER_TIMEOUT: Duration = Duration::from_secs(8);
+const LIST_TIMEOUT: Duration = Duration::from_secs(15);
+/// Allows for the largest backups.
+const TEST_RESTORE_TIMEOUT: Duration = Duration::from_mins(30);
+/// Responses are untrusted, because the tenant chooses the sidecar image.
+const MAX_RESPONSE_BYTES: usize = 16 << 20;
 
-/// What members answered, asked in one way or another.
 #[derive(Debug, Default)]
 pub(super) struct MemberAnswers {
-    /// Those that could be asked.
     pub(super) live: Option<ClusterState>,
-    /// The others, and why not.
+    /// The members that could not be queried, each with the error.
     pub(super) unasked: BTreeMap<MemberName, String>,
 }
 
 impl Cluster {
-    /// What the members answer: at the addresses that were given, or else through their sidecars.
+    /// Queries the members at the given endpoints, or otherwise through their sidecars.
     pub(super) async fn asked(
         &self,
         named: Members,
@@ -60,7 +55,7 @@ impl Cluster {
             };
         }
         let etcd = etcd.etcd.as_ref().ok();
-        // What is wrong with the spec is told by itself.
+        // An invalid spec is reported separately.
         match etcd.and_then(|it| Spec::parse(it).ok()) {
             Some(spec) => self.members(&spec).await,
             None => MemberAnswers::default(),
@@ -73,7 +68,7 @@ impl Cluster {
             let request = async {
                 let client = client.as_ref().map_err(Clone::clone)?;
                 let pod = spec.pod(at);
-                let answers = self.ask(client, spec, &pod, "member", MEMBER);
+                let answers = self.ask(client, spec, &pod, "member", MEMBER_TIMEOUT);
                 answers
                     .await
                     .and_then(|(status, body)| parse_answer(status, &body))
@@ -98,7 +93,7 @@ impl Cluster {
         }
     }
 
-    /// Who may do more with the store than is needed, by the first sidecar that says it. An older one does not.
+    /// Returns the store access check of the first sidecar that provides it. Older sidecars do not.
     pub(super) async fn access(&self, etcd: &EtcdObject) -> Access {
         let spec = etcd.etcd.as_ref().ok();
         let spec = spec.and_then(|it| Spec::parse(it).ok());
@@ -111,7 +106,7 @@ impl Cluster {
         };
         for at in 0..spec.running() {
             let pod = spec.pod(at);
-            let answers = self.ask(&client, &spec, &pod, "backup/access", LISTING);
+            let answers = self.ask(&client, &spec, &pod, "backup/access", LIST_TIMEOUT);
             if let Ok((200, body)) = answers.await
                 && let Ok(access) = serde_json::from_slice(&body)
             {
@@ -121,8 +116,7 @@ impl Cluster {
         Access::default()
     }
 
-    /// What sidecars say of the store: the one beside the leading member, or else the first that restores the
-    /// newest backup on trial.
+    /// Returns the store listing of the leader's sidecar, or otherwise the first successful test restore.
     pub(super) async fn store_report(&self, spec: &Spec) -> StoreReport {
         let client = match self.direct().await {
             Ok(client) => client,
@@ -130,7 +124,10 @@ impl Cluster {
         };
         let pods = (0..spec.replicas).map(|at| spec.pod(at));
         let asked = pods.map(async |pod| {
-            let says = match self.ask(&client, spec, &pod, "healthz", HEALTH).await {
+            let says = match self
+                .ask(&client, spec, &pod, "healthz", HEALTH_TIMEOUT)
+                .await
+            {
                 Ok((status, body)) => SidecarRole::through(status, &body),
                 Err(why) => SidecarRole::Unknown(why),
             };
@@ -144,9 +141,15 @@ impl Cluster {
         let mut all = why.clone();
         for pod in answering(&answers) {
             eprint_line(format_args!(
-                "no leading sidecar has listed the store; that of {pod} restores the newest backup on trial"
+                "no store listing from the leader's sidecar; running a test restore of the latest backup on {pod}"
             ));
-            let answer = self.ask(&client, spec, pod, "backup/restorable", TRIAL);
+            let answer = self.ask(
+                &client,
+                spec,
+                pod,
+                "backup/restorable",
+                TEST_RESTORE_TIMEOUT,
+            );
             match answer
                 .await
                 .and_then(|(status, body)| restorable(status, &body).map_err(|it| it.to_string()))
@@ -155,7 +158,7 @@ impl Cluster {
                     let pod = pod.to_owned();
                     return StoreReport::Tried { pod, covered, why };
                 }
-                Err(error) => all = format!("{all}; a restore on trial: {pod}: {error}"),
+                Err(error) => all = format!("{all}; test restore on {pod} failed: {error}"),
             }
         }
         StoreReport::Silent(all)
@@ -167,7 +170,7 @@ impl Cluster {
         spec: &Spec,
         leader: Result<&str, TaskFailure>,
     ) -> Result<Latest, TaskFailure> {
-        let listed = self.ask(client, spec, leader?, "snapshot/latest", LISTING);
+        let listed = self.ask(client, spec, leader?, "snapshot/latest", LIST_TIMEOUT);
         let (status, body) = listed.await.map_err(TaskFailure::BackupsUnknown)?;
         chain(status, &body)
     }
@@ -190,11 +193,11 @@ impl Cluster {
             let response = client.send(request).await;
             let response = response.map_err(|it| it.to_string())?;
             let status = response.status().as_u16();
-            let body = body_budget::collect(response.into_body(), LONGEST).await;
+            let body = body_budget::collect(response.into_body(), MAX_RESPONSE_BYTES).await;
             Ok((status, body.map_err(|it| it.to_string())?.to_vec()))
         });
         answered
             .await
-            .map_err(|_| format!("no answer within {} s", deadline.as_secs()))?
+            .map_err(|_| format!("no response within {} s", deadline.as_secs()))?
     }
 }

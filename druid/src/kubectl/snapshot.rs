@@ -8,8 +8,8 @@ use super::error::KubectlError;
 use super::task;
 
 pub(super) async fn run(cluster: &Cluster, args: &SnapshotArgs) -> Result<(), KubectlError> {
-    let (cluster, name) = cluster.of_one(&args.etcd.name);
-    // Without it, a task would be made that is rejected at once.
+    let (cluster, name) = cluster.for_etcd(&args.etcd.name);
+    // Fail early if the Etcd does not exist, instead of creating a task that the operator rejects.
     let etcd = cluster.etcd(&name).await?;
     let kind = match (args.full, args.is_final, args.compacted) {
         (true, true, _) => SnapshotKind::Final,

@@ -16,9 +16,9 @@ use super::connect::Cluster;
 use super::error::KubectlError;
 use super::output::{eprint_line, show};
 
-/// For the pods of etcd-druid to end.
+/// How long to wait for etcd-druid's pods to terminate.
 const TIMEOUT: Duration = Duration::from_mins(2);
-/// As the chart of etcd-druid calls it. With nobody to answer, it refuses every change of an Etcd's objects.
+/// The name in etcd-druid's chart. Without a backend, this webhook rejects every change to an Etcd's resources.
 const WEBHOOK: &str = "etcd-druid";
 
 pub(super) async fn run(cluster: &Cluster, args: &TakeoverArgs) -> Result<ExitCode, KubectlError> {
@@ -43,14 +43,14 @@ pub(super) async fn run(cluster: &Cluster, args: &TakeoverArgs) -> Result<ExitCo
     if let Some(new) = &args.start {
         scale(cluster, new, 1).await?;
         eprint_line(format_args!(
-            "{} starts; `kubectl druid takeover` says how many Etcds are left",
+            "{} is starting; run `kubectl druid takeover` to see how many Etcds remain",
             new.name
         ));
     }
     Ok(ExitCode::SUCCESS)
 }
 
-/// Two operators would write against each other, so this waits until its last pod is gone.
+/// Stops etcd-druid and waits for its last pod, because two operators would overwrite each other's changes.
 async fn stop(cluster: &Cluster, deployment: &Name) -> Result<(), KubectlError> {
     let selector = scale(cluster, deployment, 0).await?;
     let namespace = deployment.namespace.as_ref().unwrap_or(&cluster.namespace);
@@ -60,7 +60,7 @@ async fn stop(cluster: &Cluster, deployment: &Name) -> Result<(), KubectlError> 
         .fields("status.phase!=Failed,status.phase!=Succeeded");
     let began = Instant::now();
     while !cluster
-        .within("list pods", pods.list(&running))
+        .request("list pods", pods.list(&running))
         .await?
         .items
         .is_empty()
@@ -75,12 +75,12 @@ async fn stop(cluster: &Cluster, deployment: &Name) -> Result<(), KubectlError> 
     }
     let webhooks = Api::<ValidatingWebhookConfiguration>::all(cluster.client.clone());
     if cluster
-        .within("get the webhook", webhooks.get_opt(WEBHOOK))
+        .request("get the webhook", webhooks.get_opt(WEBHOOK))
         .await?
         .is_some()
     {
         cluster
-            .within(
+            .request(
                 "delete the webhook",
                 webhooks.delete(WEBHOOK, &DeleteParams::default()),
             )
@@ -89,7 +89,7 @@ async fn stop(cluster: &Cluster, deployment: &Name) -> Result<(), KubectlError> 
     Ok(())
 }
 
-/// Returns the selector of its pods.
+/// Scales a Deployment and returns its pod selector.
 async fn scale(cluster: &Cluster, deployment: &Name, replicas: u8) -> Result<String, KubectlError> {
     let namespace = deployment.namespace.as_ref().unwrap_or(&cluster.namespace);
     let api = Api::<Deployment>::namespaced(cluster.client.clone(), namespace);
@@ -98,7 +98,7 @@ async fn scale(cluster: &Cluster, deployment: &Name, replicas: u8) -> Result<Str
         Patch::Merge(json!({ "spec": { "replicas": replicas } })),
     );
     let scaled = cluster
-        .within(
+        .request(
             "scale the Deployment",
             api.patch_scale(&deployment.name, &params, &patch),
         )

@@ -1,4 +1,4 @@
-//! Makes a task and follows it.
+//! Creates a task and optionally waits for it.
 
 use std::time::Duration;
 
@@ -12,17 +12,14 @@ use super::connect::Cluster;
 use super::error::KubectlError;
 use super::output::{eprint_line, say, show};
 
-/// How often the task is looked at.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// How long no operator may look at it until somebody is told.
-const UNSEEN: Duration = Duration::from_secs(10);
-/// What is said then.
-const NOBODY: &str = "no operator has looked at it yet; does druid operator run?";
+const UNPROCESSED_HINT_DELAY: Duration = Duration::from_secs(10);
+const UNPROCESSED_HINT: &str =
+    "no operator has processed the task yet; check that the operator is running";
 /// The operator ignored the config in the annotation, so its success would not be that of the requested operation.
 const PLACEHOLDER_ADMITTED: &str = "the running operator does not support this operation and takes a delta snapshot \
                                     instead; run the current version of druid as the operator";
 
-/// Makes it, and follows it if that is wanted.
 pub(super) async fn run(
     cluster: &Cluster,
     task: &EtcdOpsTask,
@@ -32,11 +29,11 @@ pub(super) async fn run(
     let name = now.metadata.name.clone().unwrap_or_default();
     let namespace = &cluster.namespace;
     let ended = if waiting.wait {
-        eprint_line(format_args!("EtcdOpsTask {name} is created"));
+        eprint_line(format_args!("EtcdOpsTask {name} created"));
         follow(cluster, &name, waiting.timeout.0, &mut now).await
     } else {
         let message = format!(
-            "EtcdOpsTask {name} is created; to see what came of it: kubectl get eot {name} -n {namespace} -o yaml"
+            "EtcdOpsTask {name} created; to see the result: kubectl get eot {name} -n {namespace} -o yaml"
         );
         Ok(Line::new(message).into())
     };
@@ -45,13 +42,13 @@ pub(super) async fn run(
     }
     let message = ended?;
     if waiting.output == Format::Text {
-        // Nobody reads it: the exit code still tells.
+        // If stdout is closed, the exit code still reports the result.
         let _ = say(message);
     }
     Ok(())
 }
 
-/// Until the task is over; what came of it. `seen`: the task as it was seen last.
+/// Polls until the task finishes, and returns its result. Keeps the last observed state in `seen`.
 async fn follow(
     cluster: &Cluster,
     task: &str,
@@ -60,7 +57,7 @@ async fn follow(
 ) -> Result<Lines, KubectlError> {
     let began = Instant::now();
     let mut last_printed = String::new();
-    let mut news = |line: String| {
+    let mut print_if_changed = |line: String| {
         if line != last_printed {
             eprint_line(&line);
             last_printed = line;
@@ -71,7 +68,8 @@ async fn follow(
             Ok(None) => {
                 return Err(KubectlError::Task {
                     task: task.to_owned(),
-                    message: "it was deleted before it was over; ask for another".to_owned(),
+                    message: "the task was deleted before it finished; run the command again"
+                        .to_owned(),
                 });
             }
             Ok(Some(now)) => {
@@ -92,19 +90,19 @@ async fn follow(
                         });
                     }
                     TaskSummary::Going(line) => {
-                        news(line.to_string());
+                        print_if_changed(line.to_string());
                         line.into()
                     }
                     TaskSummary::Unseen => {
-                        if began.elapsed() > UNSEEN {
-                            news(NOBODY.to_owned());
+                        if began.elapsed() > UNPROCESSED_HINT_DELAY {
+                            print_if_changed(UNPROCESSED_HINT.to_owned());
                         }
-                        "no operator has looked at it".to_owned()
+                        "no operator has processed it".to_owned()
                     }
                 }
             }
-            Err(error) if error.may_pass() => {
-                news(format!("{error}; trying again"));
+            Err(error) if error.is_transient() => {
+                print_if_changed(format!("{error}; retrying"));
                 error.to_string()
             }
             Err(error) => return Err(error),

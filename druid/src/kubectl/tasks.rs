@@ -12,7 +12,7 @@ use super::error::KubectlError;
 use super::output::{INTERRUPTED, colours, document, eprint_line, say, show};
 use crate::clock;
 
-/// How often tasks are looked at: they take seconds at least.
+/// Tasks take at least seconds, so polling is sufficient.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) async fn run(cluster: &Cluster, args: &TasksArgs) -> Result<ExitCode, KubectlError> {
@@ -21,7 +21,7 @@ pub(super) async fn run(cluster: &Cluster, args: &TasksArgs) -> Result<ExitCode,
         let rows = rows(cluster, &targets).await?;
         show(&rows, args.output, || tasks(&rows, clock::now(), colours()));
         if rows.is_empty() {
-            eprint_line("no EtcdOpsTasks; `kubectl druid snapshot` makes one");
+            eprint_line("no EtcdOpsTasks; commands such as `kubectl druid snapshot` create them");
         }
         return Ok(ExitCode::SUCCESS);
     }
@@ -31,7 +31,7 @@ pub(super) async fn run(cluster: &Cluster, args: &TasksArgs) -> Result<ExitCode,
     }
 }
 
-/// The tasks of those Etcds. Of a whole namespace, those of Etcds that are not there belong to it, too.
+/// Returns the targets' tasks. For a whole namespace, this includes tasks whose Etcd does not exist.
 async fn rows(cluster: &Cluster, targets: &Targets) -> Result<Vec<TaskRow>, KubectlError> {
     let mut found = Vec::new();
     for namespace in targets.namespaces() {
@@ -42,27 +42,27 @@ async fn rows(cluster: &Cluster, targets: &Targets) -> Result<Vec<TaskRow>, Kube
         Targets::Named(keys) => keys.clone(),
         Targets::Found(scope) if scope.selector.is_none() => return Ok(rows),
         Targets::Found(_) => {
-            let sighted = cluster.found(targets).await?;
-            sighted.found.iter().map(EtcdObject::key).collect()
+            let etcds = cluster.found(targets).await?;
+            etcds.found.iter().map(EtcdObject::key).collect()
         }
     };
     Ok(TaskRow::about(rows, &etcds.into_iter().collect()))
 }
 
-/// A line or a document for each change, until nobody reads on.
+/// Prints a line or a document for each change, until stdout is closed.
 async fn watch(cluster: &Cluster, targets: &Targets, format: Format) -> Result<(), KubectlError> {
-    let mut news = PrintedTasks::default();
+    let mut printed = PrintedTasks::default();
     let mut problem = String::new();
     loop {
         match rows(cluster, targets).await {
             Ok(rows) => {
                 problem.clear();
-                if news.eprint_line(rows, format).is_err() {
+                if printed.print_changes(rows, format).is_err() {
                     return Ok(());
                 }
             }
-            Err(error) if error.may_pass() => {
-                let message = format!("warning: {error}; trying again");
+            Err(error) if error.is_transient() => {
+                let message = format!("warning: {error}; retrying");
                 if message != problem {
                     eprint_line(&message);
                     problem = message;
@@ -74,7 +74,6 @@ async fn watch(cluster: &Cluster, targets: &Targets, format: Format) -> Result<(
     }
 }
 
-/// What was said so far.
 #[derive(Default)]
 struct PrintedTasks {
     lines: TaskChanges,
@@ -82,7 +81,7 @@ struct PrintedTasks {
 }
 
 impl PrintedTasks {
-    fn eprint_line(&mut self, rows: Vec<TaskRow>, format: Format) -> io::Result<()> {
+    fn print_changes(&mut self, rows: Vec<TaskRow>, format: Format) -> io::Result<()> {
         match format {
             Format::Text => self.lines.next(rows).into_iter().try_for_each(say),
             Format::Json | Format::Yaml => {

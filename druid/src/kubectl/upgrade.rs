@@ -15,15 +15,15 @@ use crate::clock;
 pub(super) async fn status(cluster: &Cluster, args: &StatusArgs) -> Result<ExitCode, KubectlError> {
     let targets = args.etcds.given().to_read(&cluster.namespace);
     if args.watch {
-        let sighted = cluster.found(&targets).await?;
-        if print_errors(&sighted.failed) {
+        let etcds = cluster.found(&targets).await?;
+        if print_errors(&etcds.failed) {
             return Ok(ExitCode::FAILURE);
         }
-        return Ok(watch::run(cluster, &targets, sighted.found, args.output).await);
+        return Ok(watch::run(cluster, &targets, etcds.found, args.output).await);
     }
-    let sighted = cluster.restored_etcds(&targets).await?;
-    let failed = print_errors(&sighted.failed);
-    let all = Progress::all(&sighted.found);
+    let etcds = cluster.restored_etcds(&targets).await?;
+    let failed = print_errors(&etcds.failed);
+    let all = Progress::all(&etcds.found);
     show(&all, args.output, || bars(&all, clock::now(), colours()));
     if let (
         Targets::Found(Scope {
@@ -32,7 +32,7 @@ pub(super) async fn status(cluster: &Cluster, args: &StatusArgs) -> Result<ExitC
         }),
         Format::Text,
     ) = (&targets, args.output)
-        && let Some(plan) = rollout::progress(cluster, &args.operator, &sighted.found).await
+        && let Some(plan) = rollout::progress(cluster, &args.operator, &etcds.found).await
     {
         let _ = say(plan.waves(colours()));
     }
@@ -40,7 +40,7 @@ pub(super) async fn status(cluster: &Cluster, args: &StatusArgs) -> Result<ExitC
         return Ok(ExitCode::FAILURE);
     }
     if all.is_empty() {
-        eprint_line(targets.nothing());
+        eprint_line(targets.empty_message());
     }
     Ok(ExitCode::SUCCESS)
 }

@@ -22,12 +22,11 @@ use super::connect::Cluster;
 use super::output::{INTERRUPTED, colours, document, eprint_line, is_live, say};
 use crate::clock;
 
-/// How long one watch lasts, seconds: less than [`super::connect::SILENCE`].
-const WATCH: u32 = 25;
-/// How often times are drawn anew.
-const TICK: Duration = Duration::from_secs(1);
+/// Must be shorter than [`super::connect::IDLE_TIMEOUT`].
+const WATCH_TIMEOUT_SECONDS: u32 = 25;
+const REDRAW_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Shows what is there, and what it becomes, until interrupted or nobody reads on.
+/// Shows the progress until the command is interrupted or stdout is closed.
 pub(super) async fn run(
     cluster: &Cluster,
     targets: &Targets,
@@ -36,12 +35,12 @@ pub(super) async fn run(
 ) -> ExitCode {
     tokio::select! {
         read = follow(cluster, targets, found, format) => match read {
-            // Whoever closed the pipe does not want to know.
+            // A closed pipe is a normal way to end a watch.
             Ok(()) | Err(_) => ExitCode::SUCCESS,
         },
         _ = tokio::signal::ctrl_c() => {
             if is_live() && format == Format::Text {
-                // What comes next does not begin behind the last line. Nobody need read that.
+                // Start the shell prompt on a new line.
                 let _ = say(Line::default());
             }
             INTERRUPTED.into()
@@ -68,21 +67,21 @@ async fn follow(
         .enumerate()
         .map(|(at, watch)| watch.map(move |event| (at, event)).boxed());
     let mut events = select_all(each);
-    let mut tick = tokio::time::interval(TICK);
+    let mut tick = tokio::time::interval(REDRAW_INTERVAL);
     loop {
         tokio::select! {
             event = events.next() => match event {
                 Some((at, Ok(event))) => if etcds.apply(at, event) {
                     screen.show(&etcds)?;
                 },
-                Some((_, Err(error))) => screen.problem(&meaning(cluster, "watch Etcds", error)),
+                Some((_, Err(error))) => screen.problem(&describe_error(cluster, "watch Etcds", error)),
                 None => return Ok(()),
             },
             Some(event) = state_events.next() => match event {
                 Ok(event) => if etcds.apply_state(event) {
                     screen.show(&etcds)?;
                 },
-                Err(error) => screen.problem(&meaning(cluster, "watch ConfigMaps", error)),
+                Err(error) => screen.problem(&describe_error(cluster, "watch ConfigMaps", error)),
             },
             _ = tick.tick() => screen.tick(&etcds),
         }
@@ -91,9 +90,9 @@ async fn follow(
 
 type Watch<K> = BoxStream<'static, watcher::Result<Event<K>>>;
 
-/// One for each Etcd that was named, or one for all that are found.
+/// Returns one watch per named Etcd, or a single watch for a scope.
 fn watches(cluster: &Cluster, targets: &Targets) -> Vec<Watch<Object>> {
-    let config = || watcher::Config::default().timeout(WATCH);
+    let config = || watcher::Config::default().timeout(WATCH_TIMEOUT_SECONDS);
     let watch = |namespace: Option<&str>, config| {
         let api = cluster.etcds(namespace);
         watcher(api, config).default_backoff().boxed()
@@ -122,7 +121,7 @@ fn watches(cluster: &Cluster, targets: &Targets) -> Vec<Watch<Object>> {
 /// One watch of the state `ConfigMaps` for each namespace, or one for all namespaces.
 fn state_watches(cluster: &Cluster, targets: &Targets) -> Vec<Watch<ConfigMap>> {
     let watch = |namespace: Option<String>| {
-        let config = watcher::Config::default().timeout(WATCH);
+        let config = watcher::Config::default().timeout(WATCH_TIMEOUT_SECONDS);
         let config = config.labels(&StoredStates::selector());
         let api = cluster.of(namespace.as_deref());
         watcher(api, config).default_backoff().boxed()
@@ -143,24 +142,22 @@ impl KnownEtcd {
     }
 }
 
-/// What is known.
 struct Etcds {
     known: BTreeMap<Key, KnownEtcd>,
     states: StoredStates,
-    /// What a listing under way has brought so far, watch by watch.
+    /// The partial result of a relist, per watch.
     listed: Vec<BTreeMap<Key, EtcdObject>>,
-    /// What each watch has told of.
+    /// The Etcds that each watch has reported.
     keys: Vec<BTreeSet<Key>>,
 }
 
 impl Etcds {
-    /// Before any of so many watches has told anything.
     fn new(watches: usize, found: Vec<EtcdObject>, states: StoredStates) -> Self {
         let entries = found.into_iter().map(|it| KnownEtcd::entry(it, &states));
         let known: BTreeMap<_, _> = entries.collect();
         let mut keys = vec![BTreeSet::new(); watches];
         for (at, key) in known.keys().enumerate() {
-            // One watch has told of all, or each of one, in the same order.
+            // Either one watch covers all Etcds, or each Etcd has its own watch, in the same order.
             if let Some(keys) = keys.get_mut(if watches == 1 { 0 } else { at }) {
                 keys.insert(key.clone());
             }
@@ -173,7 +170,7 @@ impl Etcds {
         }
     }
 
-    /// Whether what a watch tells is worth a look.
+    /// Applies a watch event, and returns whether the output may have changed.
     fn apply(&mut self, at: usize, event: Event<Object>) -> bool {
         let (Some(listed), Some(keys)) = (self.listed.get_mut(at), self.keys.get_mut(at)) else {
             return false;
@@ -286,7 +283,7 @@ impl Screen {
         Ok(())
     }
 
-    /// Time has passed.
+    /// Redraws the ages.
     fn tick(&self, etcds: &Etcds) {
         match self {
             Self::Live(bar) => draw(bar, &etcds.progress()),
@@ -294,9 +291,9 @@ impl Screen {
         }
     }
 
-    /// What is shown may be old; the watch begins anew by itself.
+    /// Warns that the output may be stale. The watch restarts automatically.
     fn problem(&mut self, error: &str) {
-        let message = format!("warning: the watch broke off and begins anew: {error}");
+        let message = format!("warning: the watch failed and is restarting: {error}");
         match self {
             Self::Live(bar) => bar.suspend(|| eprint_line(&message)),
             Self::Documents { .. } => eprint_line(&message),
@@ -309,7 +306,7 @@ impl Screen {
     }
 }
 
-fn meaning(cluster: &Cluster, what: &'static str, error: watcher::Error) -> String {
+fn describe_error(cluster: &Cluster, what: &'static str, error: watcher::Error) -> String {
     let error = match error {
         watcher::Error::InitialListFailed(error)
         | watcher::Error::WatchStartFailed(error)

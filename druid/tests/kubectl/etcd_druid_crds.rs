@@ -11,8 +11,8 @@ use kube::Client;
 use serde_json::{Value, json};
 
 use super::{
-    Running, annotation, bare, create, druid, ended, etcd, exposed, fails, made, said, set, stored,
-    succeeds, task, upgrade, well, with,
+    Running, annotation, bare, create, create_etcd, druid, ended, etcd, exposed, fails, healthy,
+    output_text, set, stored, succeeds, task, upgrade, with,
 };
 use test_support::cluster::Cluster;
 use test_support::kube_api::{client, define_like_etcd_druid, resources};
@@ -23,7 +23,7 @@ async fn start(namespace: &str) -> (Arc<Cluster>, Client) {
     let client = client(&cluster).await;
     define_like_etcd_druid(&client).await;
     cluster.kubectl(&["create", "namespace", namespace]);
-    made(&client, namespace, "main", &well()).await;
+    create_etcd(&client, namespace, "main", &healthy()).await;
     (cluster, client)
 }
 
@@ -56,7 +56,7 @@ async fn a_stored_halt_is_shown_and_acknowledged() {
         (&["doctor", "main"], "three failed"),
         (&["upgrade", "acknowledge", "main"], "three failed"),
     ] {
-        let (out, error) = said(&druid(&cluster, "halt", args).output().unwrap());
+        let (out, error) = output_text(&druid(&cluster, "halt", args).output().unwrap());
         assert!(out.contains(expected), "{args:?}: {out}{error}");
     }
     let acknowledged = annotation(&client, "halt", "main", "acknowledge-upgrade-halt").await;
@@ -110,7 +110,7 @@ async fn without_access_to_config_maps_reads_warn_and_writes_fail() {
     };
 
     let output = run("status").output().unwrap();
-    let (_, warning) = said(&output);
+    let (_, warning) = output_text(&output);
     assert!(output.status.success(), "{output:?}");
     assert_eq!(warning.lines().count(), 1, "{warning}");
     assert!(warning.contains("configmaps is forbidden"), "{warning}");
@@ -140,7 +140,7 @@ async fn recover(
     let status = operator(&created, ended("Succeeded", &json!({})));
     set(&client, namespace, "EtcdOpsTask", &name, &status).await;
     let output = child.wait_with_output().unwrap();
-    (output.status.success(), said(&output).1)
+    (output.status.success(), output_text(&output).1)
 }
 
 #[tokio::test]
@@ -169,7 +169,7 @@ async fn a_move_that_needs_a_pruned_field_creates_nothing() {
     let mut source = etcd("old");
     source["spec"] = json!({ "labels": {}, "replicas": 1, "backup": {}, "etcd": {} });
     create(&client, "move", &source).await;
-    set(&client, "move", "Etcd", "old", &well()).await;
+    set(&client, "move", "Etcd", "old", &healthy()).await;
     let file = tempfile::NamedTempFile::new().unwrap();
     let patch = json!({ "spec": { "etcd": exposed("new-0", "new.example") } });
     std::fs::write(&file, patch.to_string()).unwrap();

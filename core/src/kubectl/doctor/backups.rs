@@ -1,4 +1,4 @@
-//! How far the backups reach, by their Leases.
+//! Backup coverage according to the snapshot Leases.
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::coordination::v1::Lease;
@@ -14,37 +14,33 @@ use crate::etcd::cluster::Answered;
 use crate::operator::render::Identity;
 use crate::operator::status::Lookup;
 
-/// The sidecar's own `--delta-snapshot-period`.
-const DELTA_PERIOD: SignedDuration = SignedDuration::from_secs(20);
+/// The default of the sidecar's `--delta-snapshot-period`.
+const DEFAULT_DELTA_PERIOD: SignedDuration = SignedDuration::from_secs(20);
 
-/// A revision that the backups reach, and since when.
+/// The last revision that a snapshot covers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Covered {
-    /// The last revision in it.
     pub revision: i64,
-    /// When it was taken, or for a delta when there last was nothing new.
+    /// When the snapshot was taken. For delta snapshots, a period without changes also updates this time.
     pub at: Option<Time>,
 }
 
-/// The backups of an Etcd.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Backups {
-    /// Where they are.
     pub store: String,
-    /// The newest full snapshot; `null` if there is none yet.
+    /// The latest full snapshot; `null` if there is none yet.
     pub full: Answered<Option<Covered>>,
-    /// The newest delta.
     pub delta: Answered<Option<Covered>>,
-    /// The newest revision in either.
+    /// The highest revision in the full or the delta snapshot.
     pub covered_revision: Answered<Option<i64>>,
-    /// How many revisions are in none.
+    /// The number of revisions that are not backed up.
     pub revisions_behind: Answered<i64>,
-    /// What the operator says: `True`, `False` or `Unknown`.
+    /// The status of the `BackupReady` condition.
     pub ready: Option<String>,
 }
 
-/// The backups; `None` without a store.
+/// Returns `None` without a backup store.
 pub(super) fn backups(
     observed: &DoctorInputs,
     etcd: &Etcd,
@@ -55,7 +51,7 @@ pub(super) fn backups(
     let identity = identity(etcd);
     let full = lease(&observed.leases, &identity.full_snapshot_lease());
     let delta = lease(&observed.leases, &identity.delta_snapshot_lease());
-    let covered = both(&full, &delta);
+    let covered = covered_revision(&full, &delta);
     let behind = match (&covered, &cluster.revision) {
         (Answered::Known(Some(covered)), Answered::Known(present)) => {
             Answered::Known((present - covered).max(0))
@@ -73,7 +69,7 @@ pub(super) fn backups(
     })
 }
 
-/// Where backups are; `None` without a store.
+/// Returns `None` without a backup store.
 pub(crate) fn store(etcd: &Etcd) -> Option<String> {
     let store = etcd.spec.backup.store.as_ref()?;
     let provider = store.provider.as_deref().filter(|it| !it.is_empty())?;
@@ -90,7 +86,7 @@ pub(crate) fn identity(etcd: &Etcd) -> Identity {
     }
 }
 
-/// What a Lease of snapshots says: its holder is a revision, 0 as long as there is none.
+/// Reads a snapshot Lease. Its holder identity is the last revision, or 0 before the first snapshot.
 pub(crate) fn lease(leases: &Lookup<Vec<Lease>>, name: &str) -> Answered<Option<Covered>> {
     let all = match leases {
         Lookup::Found(all) => all.as_slice(),
@@ -113,12 +109,12 @@ pub(crate) fn lease(leases: &Lookup<Vec<Lease>>, name: &str) -> Answered<Option<
                 .map(|it| Time::seconds(it.0)),
         })),
         Err(_) => Answered::Unknown(format!(
-            "Lease {name} says {holder:?}, which is no revision"
+            "Lease {name} holds the invalid revision {holder:?}"
         )),
     }
 }
 
-pub(crate) fn both(
+pub(crate) fn covered_revision(
     full: &Answered<Option<Covered>>,
     delta: &Answered<Option<Covered>>,
 ) -> Answered<Option<i64>> {
@@ -132,7 +128,7 @@ pub(crate) fn both(
 }
 
 impl Backups {
-    /// When something was last backed up.
+    /// Returns the time of the latest snapshot.
     pub(super) fn newest(&self) -> Option<Timestamp> {
         let at = |of: &Answered<Option<Covered>>| match of {
             Answered::Known(Some(covered)) => covered.at.as_ref()?.at(),
@@ -141,8 +137,8 @@ impl Backups {
         at(&self.full).max(at(&self.delta))
     }
 
-    /// What is wrong with them. The operator may be gone, so the Lease of deltas is looked at, too: by the
-    /// rule of `BackupReady`, three periods without one are too many.
+    /// Reports outdated backups. The operator may be down, so this also checks the delta snapshot Lease, with the same
+    /// limit of three periods as `BackupReady`.
     pub(super) fn finding(
         &self,
         etcd: &Etcd,
@@ -170,10 +166,10 @@ impl Backups {
     }
 }
 
-/// How often deltas are taken; `None` if never.
+/// Returns `None` if delta snapshots are disabled.
 fn delta_period(etcd: &Etcd) -> Option<SignedDuration> {
     let Some(text) = &etcd.spec.backup.delta_snapshot_period else {
-        return Some(DELTA_PERIOD);
+        return Some(DEFAULT_DELTA_PERIOD);
     };
     let period: GoDuration = text.parse().ok()?;
     let period = SignedDuration::try_from(period.0).ok()?;

@@ -1,4 +1,4 @@
-//! When certificates expire.
+//! Certificate expiry checks.
 
 use jiff::{SignedDuration, Timestamp};
 use serde::Serialize;
@@ -9,32 +9,25 @@ use crate::api::Time;
 use crate::etcd::cluster::Answered;
 use crate::operator::status::Lookup;
 
-/// A place with certificates, as it was looked at.
+/// The certificates under one key of a Secret.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Certificate {
-    /// The Secret.
     pub secret: String,
-    /// The key in it.
     pub key: String,
-    /// When they expire: the first of one's own, the last authority. `None`: what is there is no
-    /// certificate. `Missing`: there is no such Secret.
+    /// The earliest expiry in a certificate chain, or the latest in a CA bundle. `None`: the key holds no certificate.
+    /// `Missing`: the Secret does not exist.
     pub expires: Lookup<Option<Timestamp>>,
 }
 
-/// When certificates in one place expire.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Expiry {
-    /// The Secret.
     pub secret: String,
-    /// The key in it.
     pub key: String,
-    /// When.
     pub expires: Answered<Time>,
 }
 
-/// Of a certificate that expires within this is told.
-const SOON: SignedDuration = SignedDuration::from_hours(30 * 24);
+const EXPIRY_NOTE_PERIOD: SignedDuration = SignedDuration::from_hours(30 * 24);
 
 impl Certificate {
     pub(super) fn expiry(&self) -> Expiry {
@@ -44,14 +37,13 @@ impl Certificate {
             key: self.key.clone(),
             expires: match &self.expires {
                 Lookup::Found(Some(at)) => Answered::Known(Time::seconds(*at)),
-                Lookup::Found(None) => unknown("there is no certificate in it"),
-                Lookup::Missing => unknown("there is no such Secret"),
+                Lookup::Found(None) => unknown("the key holds no certificate"),
+                Lookup::Missing => unknown("the Secret does not exist"),
                 Lookup::Unknown(why) => unknown(why),
             },
         }
     }
 
-    /// What is wrong with it.
     pub(super) fn finding(&self, now: Timestamp) -> Option<(Finding, EvidenceSource)> {
         let (secret, key) = (self.secret.clone(), self.key.clone());
         let how = EvidenceSource::Secret(secret.clone());
@@ -61,7 +53,7 @@ impl Certificate {
             Lookup::Found(None) => Finding::NoCertificate { secret, key },
             Lookup::Found(Some(at)) => {
                 let (at, left) = (*at, at.duration_since(now));
-                if left > SOON {
+                if left > EXPIRY_NOTE_PERIOD {
                     return None;
                 }
                 if left <= SignedDuration::ZERO {
@@ -84,13 +76,12 @@ impl Certificate {
         Some((finding, how))
     }
 
-    /// Why it is not known.
     pub(super) fn gap(&self) -> Option<Gap> {
         let Lookup::Unknown(why) = &self.expires else {
             return None;
         };
         Some(Gap {
-            what: format!("when {} in Secret {} expires", self.key, self.secret),
+            what: format!("expiry of {} in Secret {}", self.key, self.secret),
             why: why.clone(),
         })
     }

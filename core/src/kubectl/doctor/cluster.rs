@@ -1,4 +1,4 @@
-//! What the members are together.
+//! Cluster-wide state: quorum, cluster version, alarms and revision.
 
 use std::collections::BTreeSet;
 
@@ -12,47 +12,41 @@ use crate::api::{Condition, EtcdStatus};
 use crate::etcd::cluster::{Answer, Answered, ClusterState};
 use crate::etcd::version::lists_from_cache;
 
-/// What the members are together.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Cluster {
-    /// Whether there is a quorum.
     pub quorum: Answered<bool>,
-    /// How that is known.
+    /// The evidence for `quorum`.
     #[serde(skip)]
     pub(super) how: EvidenceSource,
-    /// The series that all members have agreed to speak.
     pub cluster_version: Answered<String>,
-    /// Every raised alarm.
     pub alarms: Answered<Vec<String>>,
-    /// The present revision.
     pub revision: Answered<i64>,
     /// Whether kube-apiserver can answer consistent lists from its cache.
     pub consistent_list_from_cache: Answered<bool>,
 }
 
-/// Something that only members know.
+/// Reads a value that only the members can report.
 pub(super) fn of_members<T>(
     observed: &DoctorInputs,
     read: impl FnOnce(&ClusterState) -> Answered<T>,
 ) -> Answered<T> {
     match (live_state(observed), &observed.live) {
         (Some(live), _) => read(live),
-        (None, Some(_)) => Answered::Unknown("no member answered".to_owned()),
-        (None, None) => Answered::Unknown("no member could be asked".to_owned()),
+        (None, Some(_)) => Answered::Unknown("no member responded".to_owned()),
+        (None, None) => Answered::Unknown("no member could be queried".to_owned()),
     }
 }
 
-/// What they are together.
 pub(super) fn cluster(observed: &DoctorInputs, status: &EtcdStatus, members: &[Member]) -> Cluster {
     let ready = conditions::find(status, Kind::Ready);
     let (quorum, how) = match live_state(observed) {
         Some(live) => (
-            by_answers(live, members.len(), ready),
+            quorum_from_responses(live, members.len(), ready),
             EvidenceSource::Answers,
         ),
         None => (
-            by_status(ready, members),
+            quorum_from_status(ready, members),
             ready.map_or(EvidenceSource::Field("status.conditions"), |it| {
                 EvidenceSource::condition(Kind::Ready, it)
             }),
@@ -74,9 +68,14 @@ pub(super) fn cluster(observed: &DoctorInputs, status: &EtcdStatus, members: &[M
     }
 }
 
-/// A member that serves has read from a quorum. That none does may be an election: it is a loss if the
-/// operator, which looks all the time, says so, or if too few can answer: one that could not be asked may.
-fn by_answers(live: &ClusterState, all: usize, ready: Option<&Condition>) -> Answered<bool> {
+/// Derives the quorum from the members' responses. A serving member has completed a quorum read. If none is serving, an
+/// election may be in progress, so the quorum counts as lost only if the operator, which monitors continuously, reports
+/// that, or if too many members do not respond. A member that could not be queried may be up.
+fn quorum_from_responses(
+    live: &ClusterState,
+    all: usize,
+    ready: Option<&Condition>,
+) -> Answered<bool> {
     let read = matches!(live.membership, Answered::Known(_));
     if read || live.answers().any(|(_, status)| status.serves()) {
         return Answered::Known(true);
@@ -87,12 +86,12 @@ fn by_answers(live: &ClusterState, all: usize, ready: Option<&Condition>) -> Ans
     if few || ready.is_some_and(|it| it.status == "False") {
         return Answered::Known(false);
     }
-    let why = "no member serves at this moment, which may be an election: look again";
+    let why = "no member is serving, possibly because of a leader election; run the command again";
     Answered::Unknown(why.to_owned())
 }
 
-/// What the operator says holds only as long as enough Leases are renewed.
-fn by_status(ready: Option<&Condition>, members: &[Member]) -> Answered<bool> {
+/// Derives the quorum from the `Ready` condition, which is trusted only while enough Leases are renewed.
+fn quorum_from_status(ready: Option<&Condition>, members: &[Member]) -> Answered<bool> {
     let Some(ready) = ready else {
         return Answered::Unknown("the status has no condition Ready".to_owned());
     };
@@ -103,7 +102,7 @@ fn by_status(ready: Option<&Condition>, members: &[Member]) -> Answered<bool> {
     match (ready.status.as_str(), serving.count()) {
         ("True", serving) if serving >= needed => Answered::Known(true),
         ("True", serving) => Answered::Unknown(format!(
-            "the operator says yes, but only {serving} of {} members are known to serve",
+            "the operator reports a quorum, but only {serving} of {} members are known to be serving",
             members.len()
         )),
         ("False", _) => Answered::Known(false),
@@ -116,13 +115,13 @@ fn cluster_version(live: &ClusterState) -> Answered<String> {
     let all: BTreeSet<_> = all.filter_map(|it| it.cluster_version).collect();
     let words: Vec<_> = all.iter().map(ToString::to_string).collect();
     match words.as_slice() {
-        [] => Answered::Unknown("the members have not agreed on one yet".to_owned()),
+        [] => Answered::Unknown("the members have not agreed on a cluster version yet".to_owned()),
         [one] => Answered::Known(one.clone()),
-        several => Answered::Unknown(format!("members say {}", several.join(" and "))),
+        several => Answered::Unknown(format!("members report {}", several.join(" and "))),
     }
 }
 
-/// One member that is too old is enough for a "no".
+/// Returns false as soon as one member's version is too old.
 fn consistent_list(members: &[Member]) -> Answered<bool> {
     let mut unknown = None;
     for member in members {
@@ -130,16 +129,13 @@ fn consistent_list(members: &[Member]) -> Answered<bool> {
             Answered::Known(version) if lists_from_cache(*version) => {}
             Answered::Known(_) => return Answered::Known(false),
             Answered::Unknown(why) => {
-                unknown = Some(format!(
-                    "the release of {} is not known: {why}",
-                    member.name
-                ));
+                unknown = Some(format!("the version of {} is unknown: {why}", member.name));
             }
         }
     }
     match unknown {
         Some(why) => Answered::Unknown(why),
-        None if members.is_empty() => Answered::Unknown("no member is to run".to_owned()),
+        None if members.is_empty() => Answered::Unknown("spec.replicas is 0".to_owned()),
         None => Answered::Known(true),
     }
 }

@@ -1,4 +1,4 @@
-//! How large the databases are, as the members answer.
+//! Database size, fragmentation and quota checks.
 
 use serde::Serialize;
 
@@ -9,29 +9,25 @@ use crate::api::Etcd;
 use crate::etcd::cluster::{Answered, Status};
 use crate::operator::render::Spec;
 
-/// The database of a member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Database {
-    /// The member.
     pub member: String,
-    /// Bytes of its file.
+    /// The file size in bytes.
     pub size: u64,
-    /// The part of them that holds data.
+    /// The bytes that hold data.
     pub in_use: u64,
-    /// How much of the file is free, percent.
     pub fragmentation_percent: u64,
-    /// The largest size that it may have; `null` if nobody says.
+    /// `null` if unknown.
     pub quota: Option<u64>,
 }
 
-/// The shares of the alerts in `deploy/monitoring`: much of the file is free and it is large, or it is
-/// nearly as large as it may be.
+/// These thresholds match the fragmentation and quota alerts in `deploy/monitoring`.
 const FREE_PERCENT: u64 = 50;
 const LARGE_PERCENT: u64 = 25;
 const FULL_PERCENT: u64 = 85;
 
-/// The databases of all members that answer.
+/// Returns the databases of the members that responded.
 pub(super) fn databases(observed: &DoctorInputs, etcd: &Etcd) -> Answered<Vec<Database>> {
     let spec = Spec::parse(etcd).ok();
     let configured = spec.and_then(|it| u64::try_from(it.config.quota).ok());
@@ -43,7 +39,7 @@ pub(super) fn databases(observed: &DoctorInputs, etcd: &Etcd) -> Answered<Vec<Da
 }
 
 impl Database {
-    /// 3.4 does not say what its quota is.
+    /// Falls back to the `configured` quota, because etcd 3.4 does not report its quota.
     fn of(member: &str, status: &Status, configured: Option<u64>) -> Self {
         let free = status.db_size.saturating_sub(status.db_size_in_use);
         Self {
@@ -55,23 +51,22 @@ impl Database {
         }
     }
 
-    /// The part of the quota that it takes.
-    fn full(&self) -> Option<u64> {
+    fn quota_percent(&self) -> Option<u64> {
         self.quota
             .filter(|it| *it > 0)
             .map(|it| percent(self.size, it))
     }
 
-    fn is_near(&self) -> bool {
-        self.full().is_some_and(|it| it > FULL_PERCENT)
+    fn is_near_quota(&self) -> bool {
+        self.quota_percent().is_some_and(|it| it > FULL_PERCENT)
     }
 
-    fn is_hollow(&self) -> bool {
+    fn is_fragmented(&self) -> bool {
         self.fragmentation_percent > FREE_PERCENT
     }
 
     fn is_large(&self) -> bool {
-        self.full().is_none_or(|it| it > LARGE_PERCENT)
+        self.quota_percent().is_none_or(|it| it > LARGE_PERCENT)
     }
 }
 
@@ -80,27 +75,27 @@ fn percent(part: u64, whole: u64) -> u64 {
     u64::try_from(percent).unwrap_or(u64::MAX)
 }
 
-/// What is wrong with them. One that is near its quota is not told of as fragmented, too.
+/// Reports databases that are near the quota, or otherwise those that are fragmented.
 pub(super) fn finding(databases: &[Database]) -> Option<(Finding, EvidenceSource)> {
-    let near: Vec<_> = databases.iter().filter(|it| it.is_near()).collect();
+    let near: Vec<_> = databases.iter().filter(|it| it.is_near_quota()).collect();
     if !near.is_empty() {
         let words = |it: &&Database| {
-            let full = it.full().unwrap_or_default();
+            let full = it.quota_percent().unwrap_or_default();
             format!(
-                "{} uses {full} %, of which {} % are free",
+                "{} uses {full} % of the quota ({} % reclaimable)",
                 it.member, it.fragmentation_percent
             )
         };
         let finding = Finding::NearQuota {
             members: near.iter().map(words).collect(),
-            hollow: near.iter().all(|it| it.is_hollow()),
+            fragmented: near.iter().all(|it| it.is_fragmented()),
         };
         return Some((finding, EvidenceSource::Answers));
     }
-    let hollow = databases
+    let fragmented = databases
         .iter()
-        .filter(|it| it.is_hollow() && it.is_large());
+        .filter(|it| it.is_fragmented() && it.is_large());
     let words = |it: &Database| format!("{} {} %", it.member, it.fragmentation_percent);
-    let members: Vec<_> = hollow.map(words).collect();
+    let members: Vec<_> = fragmented.map(words).collect();
     (!members.is_empty()).then_some((Finding::Fragmented { members }, EvidenceSource::Answers))
 }

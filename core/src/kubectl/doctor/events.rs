@@ -1,4 +1,4 @@
-//! The newest warnings.
+//! Recent Warning Events.
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Event;
@@ -8,28 +8,20 @@ use super::DoctorInputs;
 use crate::api::Time;
 use crate::etcd::cluster::Answered;
 
-/// How many are shown.
-const MOST: usize = 5;
-/// How old one may be.
-const OLD: SignedDuration = SignedDuration::from_hours(1);
+const MAX_EVENTS: usize = 5;
+const MAX_AGE: SignedDuration = SignedDuration::from_hours(1);
 
-/// A warning.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct WarningEvent {
-    /// When it was last seen.
     pub at: Time,
-    /// What it is about: kind and name.
     pub object: String,
-    /// Why, as a word.
     pub reason: String,
-    /// What happened.
     pub message: String,
-    /// How often.
     pub count: i64,
 }
 
-/// Those of the last hour about the Etcd, its pods and its claims, the newest first.
+/// Returns the last hour's warnings about the Etcd, its pods and its PVCs, newest first.
 pub(super) fn events(
     observed: &DoctorInputs,
     etcd: &str,
@@ -42,18 +34,18 @@ pub(super) fn events(
     let mut ours: Vec<_> = all
         .iter()
         .filter(|it| it.type_.as_deref() == Some("Warning") && is_about(it, etcd))
-        .filter_map(|it| Some((last(it)?, it)))
-        .filter(|(at, _)| now.duration_since(*at) <= OLD)
+        .filter_map(|it| Some((last_seen(it)?, it)))
+        .filter(|(at, _)| now.duration_since(*at) <= MAX_AGE)
         .collect();
     ours.sort_by(|(a, _), (b, _)| b.cmp(a));
     let warnings = ours
         .into_iter()
-        .take(MOST)
+        .take(MAX_EVENTS)
         .map(|(at, it)| warning_event(at, it));
     Answered::Known(warnings.collect())
 }
 
-/// The Etcd and its StatefulSet are called by its name, pods and claims end in it and a number.
+/// Matches by name: the StatefulSet has the Etcd's name, and pods and PVCs end in that name and an ordinal.
 fn is_about(event: &Event, etcd: &str) -> bool {
     let name = event.involved_object.name.as_deref().unwrap_or_default();
     let pod = name
@@ -63,7 +55,7 @@ fn is_about(event: &Event, etcd: &str) -> bool {
     name == etcd || claim.is_some_and(|it| it.is_empty() || it.ends_with('-'))
 }
 
-fn last(event: &Event) -> Option<Timestamp> {
+fn last_seen(event: &Event) -> Option<Timestamp> {
     let series = event
         .series
         .as_ref()

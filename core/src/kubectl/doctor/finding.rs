@@ -1,4 +1,4 @@
-//! Everything that can be wrong with an Etcd.
+//! The findings of `kubectl druid doctor`, with their messages, codes and severities.
 
 use jiff::{SignedDuration, Timestamp};
 use thiserror::Error;
@@ -12,13 +12,10 @@ use crate::operator::render::SpecError;
 use crate::problem::Severity;
 use crate::sidecar::recovery::Order;
 
-/// How something is known.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum EvidenceSource {
-    /// The members said so.
-    #[error("what the members answered just now")]
+    #[error("live responses of the members")]
     Answers,
-    /// The operator said so.
     #[error("condition {kind} of the Etcd: {status} ({reason}){}", since(at.as_ref()))]
     Condition {
         kind: &'static str,
@@ -30,24 +27,19 @@ pub enum EvidenceSource {
     Field(&'static str),
     #[error("pod {0}")]
     Pod(String),
-    /// The images of the pods, or `status.upgrade`.
-    #[error("the images of the pods, and status.upgrade of the Etcd")]
+    #[error("the pod images and status.upgrade of the Etcd")]
     Images,
     #[error("Lease {0}")]
     Lease(String),
-    /// A Secret.
     #[error("Secret {0}")]
     Secret(String),
-    /// The store.
-    #[error("what the store answered a sidecar")]
+    #[error("a sidecar's access check of the backup store")]
     Store,
-    /// A task.
     #[error("EtcdOpsTask {0}")]
     Task(String),
 }
 
 impl EvidenceSource {
-    /// A condition of the Etcd.
     pub(super) fn condition(kind: Kind, of: &Condition) -> Self {
         Self::Condition {
             kind: kind.word(),
@@ -63,41 +55,35 @@ fn since(at: Option<&Time>) -> String {
 }
 
 fn until(at: Option<&Time>) -> String {
-    at.map_or_else(String::new, |at| format!("; that may take until {at}"))
+    at.map_or_else(String::new, |at| {
+        format!("; investigate if it is still waiting after {at}")
+    })
 }
 
-/// Something that is wrong, or good to know.
+/// A problem or an informational note.
 #[derive(Clone, Debug, PartialEq, Error)]
 pub enum Finding {
-    /// Nothing can be read or written.
     #[error(
-        "the quorum is lost: nothing can be read or written; {up} of {wanted} members up, {} needed{}",
+        "quorum is lost: reads and writes fail; {up} of {wanted} members up, {} needed{}",
         wanted / 2 + 1,
         listed("; down: ", down)
     )]
     QuorumLost {
         up: usize,
-        /// How many there are to be.
         wanted: usize,
-        /// The pods of the others.
+        /// The pods of the members that are down.
         down: Vec<String>,
     },
-    /// Members hold different data.
-    #[error("the alarm CORRUPT is raised: members hold different data")]
+    #[error("the CORRUPT alarm is active: the members' data is inconsistent")]
     Corrupt,
-    /// Members are of several clusters.
     #[error("members belong to different clusters: {0}")]
     ClusterIdMismatch(String),
-    /// The quota is used up.
     #[error(
-        "the alarm NOSPACE is raised: the database has reached its quota, and only reads and deletes \
-         work"
+        "the NOSPACE alarm is active: the database has reached its quota and accepts only reads and deletes"
     )]
     NoSpace,
-    /// An alarm that this release does not know.
-    #[error("an alarm is raised that this release of druid does not know")]
+    #[error("an alarm is active that this version of druid does not recognize")]
     UnknownAlarm,
-    /// A certificate is not good any more.
     #[error("the certificate {key} in Secret {secret} expired {} ago", age(Some(*at), *now))]
     CertificateExpired {
         secret: String,
@@ -105,10 +91,8 @@ pub enum Finding {
         at: Timestamp,
         now: Timestamp,
     },
-    /// A certificate has to be renewed.
     #[error(
-        "the certificate {key} in Secret {secret} expires in {}; after that nobody who needs it is \
-         served",
+        "the certificate {key} in Secret {secret} expires in {}; TLS connections that depend on it will then fail",
         age(Some(*now), *at)
     )]
     CertificateExpires {
@@ -117,168 +101,126 @@ pub enum Finding {
         at: Timestamp,
         now: Timestamp,
     },
-    /// A Secret is gone.
-    #[error("Secret {0} does not exist: a pod that restarts does not come up again")]
+    #[error("Secret {0} does not exist: a restarted pod will fail to start")]
     SecretMissing(String),
-    /// There is nothing usable where a certificate should be.
     #[error("key {key} of Secret {secret} holds no certificate")]
     NoCertificate { secret: String, key: String },
-    /// Nothing was backed up for long.
     #[error(
         "backups are too old{}: {says}",
-        age.map_or_else(String::new, |age| format!(" (the newest is from {} ago)", length(age)))
+        age.map_or_else(String::new, |age| format!(" (the latest was taken {} ago)", length(age)))
     )]
     BackupOld {
-        /// How old the newest one is.
         age: Option<SignedDuration>,
-        /// What the status says, or what is missing.
         says: String,
-        /// Whether one can be taken now.
+        /// A new snapshot requires a quorum.
         quorate: bool,
     },
-    /// A member does not serve.
-    #[error("member {name} does not serve: {why}; {}", spare_words(*spare))]
+    #[error("member {name} is not serving: {why}; {}", failure_tolerance(*spare))]
     MemberDown {
         name: MemberName,
         pod: String,
         why: String,
-        /// How many more may fail.
+        /// The number of further member failures that the cluster tolerates.
         spare: usize,
     },
-    /// The upgrade waits for a person.
     #[error("the upgrade is halted ({reason}): {message}")]
-    UpgradeHalted {
-        /// Why, as a word.
-        reason: String,
-        message: String,
-    },
-    /// The upgrade was refused.
-    #[error("the operator refuses the upgrade ({reason}): {message}")]
-    UpgradeRefused {
-        /// Why, as a word.
-        reason: String,
-        /// Why, with remedies.
-        message: String,
-    },
-    /// The operator fails.
-    #[error("the operator cannot do what this Etcd asks for: {0}")]
+    UpgradeHalted { reason: String, message: String },
+    #[error("the operator refused the upgrade ({reason}): {message}")]
+    UpgradeRefused { reason: String, message: String },
+    #[error("the operator failed to reconcile this Etcd: {0}")]
     OperatorFailed(String),
-    /// No operator looks at it.
-    #[error("no operator looks at this Etcd: {0}")]
+    #[error("no operator is reconciling this Etcd: {0}")]
     OperatorSilent(String),
-    /// The spec cannot work.
     #[error("{0}")]
     Spec(SpecError),
-    /// The database is nearly full.
-    #[error("the database has nearly reached its quota, after which no write works: {}", members.join(", "))]
+    #[error("the database is close to its quota, at which writes fail: {}", members.join(", "))]
     NearQuota {
-        /// The members, and how much of it they use.
+        /// Each member with its quota usage.
         members: Vec<String>,
-        /// Whether most of it is free.
-        hollow: bool,
+        /// Whether most of the database is free space.
+        fragmented: bool,
     },
-    /// A pod is not ready, while its member serves.
-    #[error("pod {pod} is not ready: {state}; its member serves")]
+    #[error("pod {pod} is not ready: {state}; its member is serving")]
     PodNotReady { pod: String, state: String },
-    /// A member was told what to start with, by a recovery.
-    #[error("member {member} is told to {order} {}: {}", by.words(), comes(*order, by))]
+    /// A quorum-loss recovery has written an instruction to the member's Lease.
+    #[error("member {member} is instructed to {order} {}: {}", by.describe(), consequence(*order, by))]
     RecoveryOrder {
-        /// Which; its Lease is called so.
+        /// Also the name of the member's Lease.
         member: String,
         order: Order,
         by: OrderingTask,
     },
-    /// A member is told something by a recovery that nobody can read.
     #[error(
-        "member {member} is told something that is no order of a recovery; if it waits, it goes on waiting: {why}"
+        "member {member} has an invalid recovery instruction, and keeps waiting if it is on hold: {why}"
     )]
     RecoveryOrderUnreadable {
-        /// Which; its Lease is called so.
+        /// Also the name of the member's Lease.
         member: String,
         why: String,
     },
-    /// A task came to nothing.
     #[error("{kind} {state}: {says}")]
     TaskFailed {
         name: String,
-        /// What it was to do.
         kind: &'static str,
         /// `Failed` or `Rejected`.
         state: String,
         says: String,
     },
-    /// Members run different releases, and no upgrade accounts for it.
-    #[error("members run {} and no upgrade is under way", versions(found))]
+    #[error("members run {} and no upgrade is in progress", versions(found))]
     VersionsDiffer { found: Vec<Version> },
-    /// A release that loses data.
     #[error(
-        "members run {version}, a bad release: {} (etcd issue {})",
+        "members run {version}, a known bad version: {} (etcd issue {})",
         why.what,
         why.issue
     )]
     KnownBad { version: Version, why: KnownBad },
-    /// There are warnings about volumes.
-    #[error("there are warnings about volumes: {0}")]
+    #[error("the PVCs have warnings: {0}")]
     Volumes(String),
-    /// Much of the database is free.
-    #[error("most of the database is free and still counts for the quota: {}", members.join(", "))]
+    #[error("the database is fragmented, and its free space counts toward the quota: {}", members.join(", "))]
     Fragmented {
-        /// The members, and how much is free.
+        /// Each member with its share of free space.
         members: Vec<String>,
     },
-    /// kube-apiserver has to ask etcd for each list.
     #[error(
-        "kube-apiserver cannot answer consistent lists from its cache: {} lacks a reliable progress \
-         notification; from 1.35 on it also fails some watches",
+        "kube-apiserver cannot serve consistent lists from its cache: {} lacks reliable progress notifications; \
+         kube-apiserver 1.35 and later also fails some watches",
         versions(found)
     )]
     NoConsistentList { found: Vec<Version> },
-    /// It is going.
     #[error("the Etcd is being deleted")]
     Deleting,
-    /// Its spec is not reconciled.
     #[error("reconciliation of the spec is suspended by an annotation")]
     Suspended,
-    /// The last change of the spec was not taken up.
-    #[error("the last change of the spec is not reconciled yet")]
+    #[error("the latest spec change is not reconciled yet")]
     NotReconciled,
-    /// A person has paused it.
     #[error("upgrades are paused")]
     Paused,
-    /// The upgrade waits for something.
-    #[error("the upgrade waits{} ({reason}): {message}{}", since(from.as_ref()), until(to.as_ref()))]
+    #[error("the upgrade has been waiting{} ({reason}): {message}{}", since(from.as_ref()), until(to.as_ref()))]
     UpgradeWaiting {
-        /// For what, as a word.
         reason: String,
         message: String,
         from: Option<Time>,
-        /// Until when that is no wonder.
+        /// The end of the expected waiting time.
         to: Option<Time>,
     },
-    /// The operator waits for something else.
-    #[error("the operator waits{}: {says}", since(Some(from)))]
+    #[error("the operator has been waiting{}: {says}", since(Some(from)))]
     OperatorWaiting { says: String, from: Time },
-    /// A person has acknowledged the halt.
-    #[error("the halt of the upgrade is acknowledged; the operator has yet to take it up")]
+    #[error("the upgrade halt is acknowledged; waiting for the operator")]
     Acknowledged,
-    /// Nothing is backed up.
-    #[error("there is no backup store: what is lost is lost")]
+    #[error("no backup store is configured: lost data cannot be restored")]
     NoStore,
-    /// Backups can be read without credentials.
-    #[error("anybody may read the backups in {0}, and so everything that is in etcd")]
+    #[error("the backups in {0} are publicly readable, which exposes all data in etcd")]
     StorePublic(String),
-    /// Its credentials are for more than the backups.
     #[error(
-        "the credentials of the store see other buckets, too: whoever gets at them may do more than backups need"
+        "the backup store credentials can list other buckets: they grant more access than backups require"
     )]
     StoreCredentialsWide,
-    /// What is sent can be read and changed on its way.
     #[error(
-        "there is no TLS ({} not set): whoever is in the same network can read and change the data",
+        "TLS is disabled ({} not set): anyone on the same network can read and change the data",
         fields.join(", ")
     )]
     NoTls {
-        /// The fields that would give it.
+        /// The unset TLS fields.
         fields: Vec<&'static str>,
     },
 }
@@ -291,11 +233,11 @@ fn listed(before: &str, all: &[String]) -> String {
     }
 }
 
-fn spare_words(spare: usize) -> String {
+fn failure_tolerance(spare: usize) -> String {
     match spare {
-        0 => "no further one may fail".to_owned(),
-        1 => "1 more may fail".to_owned(),
-        more => format!("{more} more may fail"),
+        0 => "the cluster cannot tolerate another failure".to_owned(),
+        1 => "the cluster tolerates 1 more failure".to_owned(),
+        more => format!("the cluster tolerates {more} more failures"),
     }
 }
 
@@ -304,13 +246,12 @@ fn versions(all: &[Version]) -> String {
     all.join(" and ")
 }
 
-/// A certificate that expires within this should have been renewed, as the alert has it.
-const LATE: SignedDuration = SignedDuration::from_hours(14 * 24);
-/// One that expires within this is urgent.
-const EXPIRES: SignedDuration = SignedDuration::from_hours(3 * 24);
+/// Matches the certificate expiry alert.
+const EXPIRY_WARNING_PERIOD: SignedDuration = SignedDuration::from_hours(14 * 24);
+const EXPIRY_CRITICAL_PERIOD: SignedDuration = SignedDuration::from_hours(3 * 24);
 
 impl Finding {
-    /// A stable name of it.
+    /// Returns the stable, machine-readable code.
     pub fn code(&self) -> &'static str {
         match self {
             Self::QuorumLost { .. } => "QuorumLost",
@@ -356,7 +297,7 @@ impl Finding {
         }
     }
 
-    /// Whether it says what the upgrade waits for.
+    /// Returns whether the finding explains why an upgrade is not progressing.
     pub(super) fn is_of_upgrade(&self) -> bool {
         matches!(
             self,
@@ -367,13 +308,17 @@ impl Finding {
         )
     }
 
-    /// How urgent it is: as the alerts in `deploy/monitoring` have it, where there is one.
+    /// Returns the severity, which matches the corresponding alert in `deploy/monitoring`, if any.
     pub fn severity(&self) -> Severity {
         match self {
-            Self::CertificateExpires { at, now, .. } if at.duration_since(*now) > LATE => {
+            Self::CertificateExpires { at, now, .. }
+                if at.duration_since(*now) > EXPIRY_WARNING_PERIOD =>
+            {
                 Severity::Note
             }
-            Self::CertificateExpires { at, now, .. } if at.duration_since(*now) >= EXPIRES => {
+            Self::CertificateExpires { at, now, .. }
+                if at.duration_since(*now) >= EXPIRY_CRITICAL_PERIOD =>
+            {
                 Severity::Warning
             }
             Self::QuorumLost { .. }
@@ -424,39 +369,37 @@ impl Finding {
     }
 }
 
-/// The task that a member was told by.
+/// The task that wrote a recovery instruction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum OrderingTask {
-    /// It is under way.
     UnderWay(String),
-    /// It is over, and has left this.
+    /// The task has finished and left the instruction behind.
     Over(String),
-    /// It is gone.
     Gone,
 }
 
 impl OrderingTask {
-    pub(super) fn words(&self) -> String {
+    pub(super) fn describe(&self) -> String {
         match self {
-            Self::UnderWay(task) => format!("by EtcdOpsTask {task}, which is under way"),
-            Self::Over(task) => format!("by EtcdOpsTask {task}, which is over"),
-            Self::Gone => "by an EtcdOpsTask that is gone".to_owned(),
+            Self::UnderWay(task) => format!("by EtcdOpsTask {task}, which is in progress"),
+            Self::Over(task) => format!("by EtcdOpsTask {task}, which has finished"),
+            Self::Gone => "by an EtcdOpsTask that no longer exists".to_owned(),
         }
     }
 }
 
-/// What comes of it if nobody does anything.
-pub(super) fn comes(order: Order, by: &OrderingTask) -> &'static str {
+/// Describes what happens without manual intervention.
+pub(super) fn consequence(order: Order, by: &OrderingTask) -> &'static str {
     match (by, order) {
-        (OrderingTask::UnderWay(_), _) => "the recovery goes on by itself",
+        (OrderingTask::UnderWay(_), _) => "the recovery continues automatically",
         (OrderingTask::Over(_) | OrderingTask::Gone, Order::Hold) => {
-            "its etcd does not start until that is taken away"
+            "etcd does not start until the instruction is removed"
         }
         (OrderingTask::Over(_) | OrderingTask::Gone, Order::Join) => {
-            "it joins the cluster as a learner when its pod comes up with a volume that has not done so"
+            "the member joins as a learner whenever its pod starts on a volume that has not joined yet"
         }
         (OrderingTask::Over(_) | OrderingTask::Gone, Order::Alone | Order::Restore) => {
-            "on a new volume it would begin a cluster of its own"
+            "on a new volume, the member would bootstrap a separate cluster"
         }
     }
 }

@@ -1,4 +1,4 @@
-//! From what was observed to a report.
+//! Runs the checks and builds the report.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,14 +22,13 @@ use crate::operator::render::Spec;
 use crate::operator::status::Lookup;
 use crate::problem::Severity;
 
-/// What was found so far.
+/// Collects findings and gaps.
 #[derive(Default)]
 struct Judge {
     found: Vec<(Finding, EvidenceSource)>,
     gaps: Vec<Gap>,
 }
 
-/// Judges everything.
 pub(super) fn report(observed: &DoctorInputs, now: Timestamp) -> Report {
     let mut judge = Judge::default();
     let (namespace, name) = (&observed.etcd.namespace, &observed.etcd.name);
@@ -37,7 +36,7 @@ pub(super) fn report(observed: &DoctorInputs, now: Timestamp) -> Report {
     let etcd = match &observed.etcd.etcd {
         Ok(etcd) => etcd.clone(),
         Err(why) => {
-            judge.gap("anything about the Etcd", why);
+            judge.gap("the Etcd resource", why);
             unreadable()
         }
     };
@@ -45,7 +44,7 @@ pub(super) fn report(observed: &DoctorInputs, now: Timestamp) -> Report {
     let mut members = members(observed, &etcd, &status, now);
     let cluster = cluster(observed, &status, &members);
     if cluster.quorum == Answered::Known(false) {
-        members.iter_mut().for_each(Member::lose);
+        members.iter_mut().for_each(Member::apply_quorum_loss);
     }
     let mut report = Report {
         namespace: namespace.clone(),
@@ -98,7 +97,7 @@ impl Judge {
         self.found.push((finding, how));
     }
 
-    /// In the order of urgency among those that are equally severe.
+    /// Runs all checks. Their order determines the order of findings with equal severity.
     fn all(
         &mut self,
         observed: &DoctorInputs,
@@ -129,19 +128,19 @@ impl Judge {
         }
         match &report.tasks {
             Answered::Known(rows) => self.found.extend(tasks::findings(rows, now)),
-            Answered::Unknown(why) => self.gap("what it was asked to do", why),
+            Answered::Unknown(why) => self.gap("tasks", why),
         }
-        self.releases(report);
-        self.sources(observed, report);
+        self.check_versions(report);
+        self.record_unreadable_inputs(observed, report);
         self.check_requests(etcd);
-        self.network(etcd, report);
+        self.check_tls(etcd, report);
     }
 
     fn has_no_space(&self) -> bool {
         self.found.iter().any(|(it, _)| *it == Finding::NoSpace)
     }
 
-    /// Whether somebody looks at the Etcd, and what comes of it.
+    /// Checks that an operator reconciles the Etcd, and does so successfully.
     fn operator(&mut self, etcd: &Etcd, status: &EtcdStatus) {
         if etcd.status.is_none() {
             let says = "the Etcd has no status".to_owned();
@@ -167,7 +166,7 @@ impl Judge {
                 EvidenceSource::Field("status.lastErrors"),
             );
         }
-        self.found.extend(waits(status));
+        self.found.extend(operator_waiting(status));
         let problems = Spec::problems(etcd);
         for problem in problems {
             self.add(Finding::Spec(problem), EvidenceSource::Field("spec"));
@@ -182,7 +181,6 @@ impl Judge {
         }
     }
 
-    /// What the members are together.
     fn cluster(&mut self, status: &EtcdStatus, report: &Report) {
         match &report.cluster.quorum {
             Answered::Known(true) => {}
@@ -196,7 +194,7 @@ impl Judge {
                 };
                 self.add(finding, report.cluster.how.clone());
             }
-            Answered::Unknown(why) => self.gap("whether there is a quorum", why),
+            Answered::Unknown(why) => self.gap("quorum", why),
         }
         let mismatch = conditions::find(status, Kind::ClusterIdMismatch);
         if let Some(condition) = mismatch.filter(|it| it.status == "True") {
@@ -220,13 +218,13 @@ impl Judge {
                 }
             }
             Answered::Unknown(why) if report.members_asked => {
-                self.gap("whether an alarm is raised", why);
+                self.gap("alarms", why);
             }
             Answered::Unknown(_) => {}
         }
     }
 
-    /// Each member by itself. Without a quorum the loss of it says all.
+    /// Checks each member. Without a quorum, `QuorumLost` replaces the `MemberDown` findings.
     fn members(&mut self, report: &Report) {
         let quorate = report.cluster.quorum != Answered::Known(false);
         let all = &report.members;
@@ -253,7 +251,7 @@ impl Judge {
                 }
                 Answered::Known(_) => {}
                 Answered::Unknown(why) => {
-                    self.gap(&format!("whether member {} serves", member.name), why);
+                    self.gap(&format!("health of member {}", member.name), why);
                 }
             }
         }
@@ -287,7 +285,7 @@ impl Judge {
         let finding = backups.finding(etcd, condition, quorate, now);
         let found = finding.is_some();
         self.found.extend(finding);
-        let what = "whether backups are taken as planned";
+        let what = "backup schedule";
         match condition {
             _ if found => {}
             Some(condition) if condition.status == "Unknown" => self.gap(what, &condition.message),
@@ -296,8 +294,7 @@ impl Judge {
         }
     }
 
-    /// What the members run.
-    fn releases(&mut self, report: &Report) {
+    fn check_versions(&mut self, report: &Report) {
         let found: BTreeSet<_> = versions(&report.members).collect();
         let how = || {
             if all_answered(report) {
@@ -323,19 +320,16 @@ impl Judge {
         }
     }
 
-    /// What could not be read.
-    fn sources(&mut self, observed: &DoctorInputs, report: &Report) {
+    /// Records a gap for each input that could not be read.
+    fn record_unreadable_inputs(&mut self, observed: &DoctorInputs, report: &Report) {
         if let Lookup::Unknown(why) = &observed.pods {
-            self.gap("how its pods are", why);
+            self.gap("pods", why);
         }
         if let Lookup::Unknown(why) = &observed.leases {
-            self.gap(
-                "whether its Leases are renewed, and how far the backups reach",
-                why,
-            );
+            self.gap("Lease renewal and backup coverage", why);
         }
         if let Answered::Unknown(why) = &report.events {
-            self.gap("whether there are warnings", why);
+            self.gap("Warning Events", why);
         }
         self.unasked(observed, report);
         let answers = observed.live.iter().flat_map(|it| &it.members);
@@ -343,18 +337,18 @@ impl Judge {
             let shown = report.members.iter().any(|it| it.name == *name);
             match answer {
                 Answer::Silent(why) if !shown || live_state(observed).is_none() => {
-                    self.gap(&format!("what the member at {name} says"), why);
+                    self.gap(&format!("status of the member at {name}"), why);
                 }
                 Answer::Silent(_) | Answer::Status(_) => {}
             }
         }
     }
 
-    /// Who could not be asked. If nobody could, that has one cause, more often than not.
+    /// Records the members that could not be queried. If none could, they usually share a cause and form one gap.
     fn unasked(&mut self, observed: &DoctorInputs, report: &Report) {
         if report.members_asked {
             for (name, why) in &observed.unasked {
-                self.gap(&format!("what the member {name} says"), why);
+                self.gap(&format!("status of member {name}"), why);
             }
             return;
         }
@@ -362,7 +356,7 @@ impl Judge {
         for (name, why) in &observed.unasked {
             whys.entry(why).or_default().push(&name.0);
         }
-        let what = "what the members say: alarms, databases, the present revision";
+        let what = "member status (alarms, databases, current revision)";
         match whys.into_iter().collect::<Vec<_>>().as_slice() {
             [] => {}
             [(why, _)] => self.gap(what, why),
@@ -375,7 +369,7 @@ impl Judge {
         }
     }
 
-    /// What people have asked for.
+    /// Reports a deletion, a suspension or a pending spec change.
     fn check_requests(&mut self, etcd: &Etcd) {
         if etcd.metadata.deletion_timestamp.is_some() {
             self.add(
@@ -399,8 +393,7 @@ impl Judge {
         }
     }
 
-    /// Who may listen.
-    fn network(&mut self, etcd: &Etcd, report: &Report) {
+    fn check_tls(&mut self, etcd: &Etcd, report: &Report) {
         let member = &etcd.spec.etcd;
         let clients = member.client_url_tls.is_some();
         let peers = member.peer_url_tls.is_some() || report.replicas < 2;
@@ -418,7 +411,7 @@ impl Judge {
     }
 
     fn conclude(mut self, report: &mut Report) {
-        // What is mended in place, and may be why nobody serves.
+        // These findings sort first: they can be fixed in place, and may be the cause of an outage.
         let in_place = |it: &Finding| {
             matches!(
                 it,
@@ -453,8 +446,8 @@ impl Judge {
     }
 }
 
-/// For what the operator waits, unless the upgrade says so itself.
-fn waits(status: &EtcdStatus) -> Option<(Finding, EvidenceSource)> {
+/// Reports what the operator is waiting for, unless the upgrade status has the same message.
+fn operator_waiting(status: &EtcdStatus) -> Option<(Finding, EvidenceSource)> {
     let operation = status.last_operation.as_ref();
     let operation = operation.filter(|it| it.state == "Requeue")?;
     let upgrade = status.upgrade.as_ref().and_then(|it| it.message.as_ref());
@@ -469,7 +462,7 @@ fn waits(status: &EtcdStatus) -> Option<(Finding, EvidenceSource)> {
     (!known).then_some((finding, EvidenceSource::Field("status.lastOperation")))
 }
 
-/// Whether what is known of the releases comes from the members.
+/// Returns whether the versions come from the members rather than from images.
 fn all_answered(report: &Report) -> bool {
     report.members_asked && matches!(report.cluster.revision, Answered::Known(_))
 }
@@ -479,7 +472,7 @@ impl Member {
         self.serves == Answered::Known(false)
     }
 
-    /// The pod may say more than the member.
+    /// Adds the pod state, which often explains more than the member's error.
     fn why_down(&self) -> String {
         let why = self.why.clone().unwrap_or_default();
         match &self.pod_state {

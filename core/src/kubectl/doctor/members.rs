@@ -1,4 +1,4 @@
-//! The members: what they answered, or else what the operator and their Leases say of them.
+//! Member health from live responses, with the Etcd status and the Leases as a fallback.
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
@@ -15,20 +15,15 @@ use crate::kubectl::age::age;
 use crate::kubectl::image;
 use crate::operator::status::{Lookup, Thresholds};
 
-/// What a member is to the others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Role {
-    /// It leads.
     Leader,
-    /// It votes and follows.
     Voter,
-    /// It does not vote yet.
     Learner,
 }
 
 impl Role {
-    /// As it is shown.
     pub(super) fn word(self) -> &'static str {
         match self {
             Self::Leader => "leader",
@@ -38,37 +33,28 @@ impl Role {
     }
 }
 
-/// A member.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Member {
-    /// Its name.
     pub name: MemberName,
-    /// Its pod.
     pub pod: String,
-    /// How its pod is.
     pub pod_state: Answered<String>,
-    /// What it is to the others.
     pub role: Answered<Role>,
-    /// The release that it runs.
     pub version: Answered<Version>,
-    /// Whether it serves.
     pub serves: Answered<bool>,
-    /// Why it does not.
+    /// Why the member is not serving.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub why: Option<String>,
-    /// Whether it was heard of, serving or not.
+    /// Whether the member is running, even if it is not serving.
     #[serde(skip)]
     pub(super) up: bool,
-    /// Whether an upgrade is replacing it.
+    /// Whether an upgrade is restarting the member.
     #[serde(skip)]
     pub(super) is_replacing: bool,
-    /// Whether its pod is ready.
     #[serde(skip)]
     pub(super) pod_ready: Option<bool>,
 }
 
-/// Makes one member of what is known of it.
 struct Sources<'a> {
     etcd: &'a Etcd,
     status: &'a EtcdStatus,
@@ -77,13 +63,13 @@ struct Sources<'a> {
     now: Timestamp,
 }
 
-/// What the members answered, if one of them did: if none did, it may be the network between them and us.
+/// Returns the live state if any member responded. If none did, the cause may be the network path to them.
 pub(super) fn live_state(observed: &DoctorInputs) -> Option<&ClusterState> {
     let live = observed.live.as_ref();
     live.filter(|it| it.answers().next().is_some())
 }
 
-/// All members that there are to be.
+/// Returns one entry for each desired replica.
 pub(super) fn members(
     observed: &DoctorInputs,
     etcd: &Etcd,
@@ -103,14 +89,14 @@ pub(super) fn members(
 }
 
 impl Member {
-    /// There is no quorum: what the operator said of the leader is from before, and nobody serves.
-    pub(super) fn lose(&mut self) {
+    /// Corrects stale status: without a quorum, there is no leader and no member is serving.
+    pub(super) fn apply_quorum_loss(&mut self) {
         if self.role == Answered::Known(Role::Leader) {
             self.role = Answered::Known(Role::Voter);
         }
         if self.serves == Answered::Known(true) {
             self.serves = Answered::Known(false);
-            self.why = Some("without a quorum nobody serves".to_owned());
+            self.why = Some("the cluster has no quorum".to_owned());
         }
     }
 }
@@ -135,7 +121,7 @@ impl Sources<'_> {
         };
         let name = MemberName(name);
         let pod = match address {
-            Some(_) => Err("somebody else runs it".to_owned()),
+            Some(_) => Err("externally managed".to_owned()),
             None => self.pod(&pod_name),
         };
         let known = self.status.members.iter().flatten();
@@ -146,11 +132,10 @@ impl Sources<'_> {
         let upgraded = upgraded.find(|it| it.name == name.0);
         let (serves, why) = match answer {
             Some(Answer::Status(status)) => self.answers(status),
-            Some(Answer::Silent(why)) => (
-                Answered::Known(false),
-                Some(format!("it does not answer: {why}")),
-            ),
-            None => self.by_operator(&name, known),
+            Some(Answer::Silent(why)) => {
+                (Answered::Known(false), Some(format!("no response: {why}")))
+            }
+            None => self.health_from_status(&name, known),
         };
         let status = answer.and_then(Answer::status);
         let state = pod.as_ref().map(|it| it.map(pod::state));
@@ -161,7 +146,7 @@ impl Sources<'_> {
                 Err(_) => None,
             },
             pod_state: match state {
-                Ok(Some(state)) => Answered::Known(state.words().to_owned()),
+                Ok(Some(state)) => Answered::Known(state.describe().to_owned()),
                 Ok(None) => Answered::Known("missing".to_owned()),
                 Err(why) => Answered::Unknown(why.clone()),
             },
@@ -175,7 +160,6 @@ impl Sources<'_> {
         }
     }
 
-    /// The pod, if there is one, or why nobody knows.
     fn pod(&self, name: &str) -> Result<Option<&Pod>, String> {
         match &self.observed.pods {
             Lookup::Found(all) => {
@@ -187,29 +171,25 @@ impl Sources<'_> {
         }
     }
 
-    /// What one says of itself.
     fn answers(&self, status: &Status) -> (Answered<bool>, Option<String>) {
         let why = match (self.live.and_then(|it| it.unhealthy(status)), &status.ready) {
             (None | Some(Unhealthy::Behind(_)), _) => return (Answered::Known(true), None),
-            (Some(Unhealthy::NotListed), _) => {
-                "it is not in the list of members any more".to_owned()
-            }
-            (Some(Unhealthy::Learner), _) => "it does not vote yet".to_owned(),
-            (Some(_), Err(why)) => format!("it is not ready: {why}"),
-            (Some(_), Ok(())) => "it knows of no leader".to_owned(),
+            (Some(Unhealthy::NotListed), _) => "no longer in the member list".to_owned(),
+            (Some(Unhealthy::Learner), _) => "still a learner".to_owned(),
+            (Some(_), Err(why)) => format!("not ready: {why}"),
+            (Some(_), Ok(())) => "no leader".to_owned(),
         };
         (Answered::Known(false), Some(why))
     }
 
-    /// What the operator says of one that was not asked. What it said before its Lease ran out is not known
-    /// to be so any more.
-    fn by_operator(
+    /// Uses the Etcd status for a member that was not queried. `Ready` is stale once the member's Lease has expired.
+    fn health_from_status(
         &self,
         name: &MemberName,
         known: Option<&EtcdMember>,
     ) -> (Answered<bool>, Option<String>) {
         let Some(known) = known else {
-            let why = "it has not registered with the operator";
+            let why = "not listed in status.members";
             return (Answered::Unknown(why.to_owned()), None);
         };
         let word = known.status.as_str();
@@ -219,20 +199,21 @@ impl Sources<'_> {
         if word != "Ready" {
             return (Answered::Unknown(reason(&known.reason)), None);
         }
-        let since = self.renewed(name);
+        let since = self.lease_renewed_at(name);
         let old = Thresholds::default().unknown;
         match since {
             Some(since) if self.now.duration_since(since) > old => {
                 let ago = age(Some(since), self.now);
-                let why = format!("its Lease was last renewed {ago} ago, and nobody noticed");
+                let why = format!(
+                    "its Lease was last renewed {ago} ago, but the status still reports Ready"
+                );
                 (Answered::Unknown(why), None)
             }
             Some(_) | None => (Answered::Known(true), None),
         }
     }
 
-    /// When its Lease was renewed.
-    fn renewed(&self, name: &MemberName) -> Option<Timestamp> {
+    fn lease_renewed_at(&self, name: &MemberName) -> Option<Timestamp> {
         let Lookup::Found(leases) = &self.observed.leases else {
             return None;
         };
@@ -259,20 +240,22 @@ impl Sources<'_> {
             _ if known.is_some_and(|it| it.reason == "Learner") => Answered::Known(Role::Learner),
             Some("Leader") => Answered::Known(Role::Leader),
             Some(_) => Answered::Known(Role::Voter),
-            None => Answered::Unknown("the operator does not say".to_owned()),
+            None => Answered::Unknown("not reported by the operator".to_owned()),
         }
     }
 }
 
-/// The reasons of `status.members`, in words.
+/// Describes a reason in `status.members`.
 fn reason(word: &str) -> String {
     match word {
-        "LeaseExpired" => "its Lease has not been renewed for a while".to_owned(),
-        "ContainersNotReady" => "its containers are not ready, and its Lease ran out".to_owned(),
-        "UnknownGracePeriodExceeded" => "its Lease has not been renewed for long".to_owned(),
-        "NotAnswering" => "it does not answer the operator".to_owned(),
-        "NotServing" => "it answers the operator that it does not serve".to_owned(),
-        "Learner" => "it does not vote yet".to_owned(),
+        "LeaseExpired" => "its Lease has expired".to_owned(),
+        "ContainersNotReady" => "its containers are not ready and its Lease has expired".to_owned(),
+        "UnknownGracePeriodExceeded" => {
+            "its Lease has expired and the grace period has ended".to_owned()
+        }
+        "NotAnswering" => "no response to the operator".to_owned(),
+        "NotServing" => "reported to the operator as not serving".to_owned(),
+        "Learner" => "still a learner".to_owned(),
         other => other.to_owned(),
     }
 }
@@ -290,7 +273,7 @@ fn version(
     }
     match pod {
         Err(why) => Answered::Unknown(why.clone()),
-        Ok(None) => Answered::Unknown("it has no pod".to_owned()),
+        Ok(None) => Answered::Unknown("the pod does not exist".to_owned()),
         Ok(Some(pod)) => {
             let tag = pod
                 .spec
@@ -299,7 +282,7 @@ fn version(
                 .unwrap_or_default();
             let version = tag.parse().ok();
             version.map_or_else(
-                || Answered::Unknown(format!("its image says {tag}")),
+                || Answered::Unknown(format!("image tag {tag} is not a version")),
                 Answered::Known,
             )
         }

@@ -1,4 +1,4 @@
-//! What members are told by recoveries, and whether anybody will ever tell them otherwise.
+//! Checks the recovery instructions in member Leases, and whether their tasks are still running.
 
 use super::finding::{EvidenceSource, Finding, OrderingTask};
 use super::{DoctorInputs, Gap};
@@ -7,7 +7,7 @@ use crate::operator::ops_task::State;
 use crate::operator::status::Lookup;
 use crate::sidecar::recovery::Instruction;
 
-/// What the Leases of members say, in their order, and what could not be found out.
+/// Returns the findings and gaps, sorted by Lease name.
 pub(super) fn orders(observed: &DoctorInputs) -> (Vec<(Finding, EvidenceSource)>, Vec<Gap>) {
     let (mut found, mut gaps) = (Vec::new(), Vec::new());
     let Lookup::Found(leases) = &observed.leases else {
@@ -19,7 +19,7 @@ pub(super) fn orders(observed: &DoctorInputs) -> (Vec<(Finding, EvidenceSource)>
         let member = lease.metadata.name.clone().unwrap_or_default();
         let finding = match Instruction::in_annotations(lease.metadata.annotations.as_ref()) {
             Ok(None) => continue,
-            Ok(Some(reported)) => match by(observed, &reported) {
+            Ok(Some(reported)) => match ordering_task(observed, &reported) {
                 Ok(by) => Finding::RecoveryOrder {
                     member: member.clone(),
                     order: reported.order,
@@ -28,7 +28,7 @@ pub(super) fn orders(observed: &DoctorInputs) -> (Vec<(Finding, EvidenceSource)>
                 Err(why) => {
                     gaps.push(Gap {
                         what: format!(
-                            "whether the order of member {member} is of a task that is gone"
+                            "the task behind the recovery instruction of member {member}"
                         ),
                         why,
                     });
@@ -45,14 +45,14 @@ pub(super) fn orders(observed: &DoctorInputs) -> (Vec<(Finding, EvidenceSource)>
     (found, gaps)
 }
 
-fn by(observed: &DoctorInputs, reported: &Instruction) -> Result<OrderingTask, String> {
+fn ordering_task(observed: &DoctorInputs, reported: &Instruction) -> Result<OrderingTask, String> {
     let tasks = match &observed.tasks {
         Lookup::Found(tasks) => tasks.as_slice(),
         Lookup::Missing => &[],
         Lookup::Unknown(why) => return Err(why.clone()),
     };
-    let is_it = |it: &&EtcdOpsTask| it.metadata.uid.as_ref() == Some(&reported.task);
-    let Some(task) = tasks.iter().find(is_it) else {
+    let has_uid = |it: &&EtcdOpsTask| it.metadata.uid.as_ref() == Some(&reported.task);
+    let Some(task) = tasks.iter().find(has_uid) else {
         return Ok(OrderingTask::Gone);
     };
     let name = task.metadata.name.clone().unwrap_or_default();

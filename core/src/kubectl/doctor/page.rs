@@ -1,4 +1,4 @@
-//! The page for people.
+//! The text output of the report.
 
 use jiff::Timestamp;
 
@@ -14,7 +14,6 @@ use crate::kubectl::table::{Cell, lines};
 use crate::lines::{Line, Lines};
 use crate::operator::ops_task::State;
 
-/// A page in the making.
 struct Page<'a> {
     report: &'a Report,
     now: Timestamp,
@@ -23,7 +22,6 @@ struct Page<'a> {
 }
 
 impl Report {
-    /// For people.
     pub fn text(&self, now: Timestamp, colours: Colours) -> Lines {
         let mut page = Page {
             report: self,
@@ -46,7 +44,6 @@ impl Report {
         page.text
     }
 
-    /// All in one line.
     fn headline(&self) -> String {
         let (namespace, name) = (&self.namespace, &self.name);
         let count = |severity| {
@@ -54,10 +51,10 @@ impl Report {
             all.filter(|it| it.severity == severity).count()
         };
         let mut message = match self.verdict {
-            OverallHealth::Healthy => format!("{namespace}/{name} is healthy: nothing to do"),
-            OverallHealth::Unknown => format!(
-                "{namespace}/{name}: nothing to do was found, but not everything could be looked at"
-            ),
+            OverallHealth::Healthy => format!("{namespace}/{name} is healthy: no action needed"),
+            OverallHealth::Unknown => {
+                format!("{namespace}/{name}: no problems found, but some checks could not run")
+            }
             OverallHealth::Action => {
                 let counted = [Severity::Critical, Severity::Warning].map(|it| (count(it), it));
                 let words = counted.iter().filter(|(count, _)| *count > 0);
@@ -69,13 +66,14 @@ impl Report {
                         }
                     })
                     .collect();
-                format!("{namespace}/{name} needs you: {}", words.join(", "))
+                format!("{namespace}/{name} needs attention: {}", words.join(", "))
             }
         };
         if self.replicas == 0 {
             message.push_str("; it is hibernated");
         } else if !self.members_asked {
-            message.push_str("; no member could be asked, so alarms and databases are not known");
+            message
+                .push_str("; no member could be queried, so alarms and databases were not checked");
         }
         message
     }
@@ -91,7 +89,6 @@ impl Page<'_> {
         self.line(text);
     }
 
-    /// A name and what is known of it.
     fn fact(&mut self, name: &str, text: &str) {
         self.line(&format!("  {name:<18}{text}"));
     }
@@ -101,14 +98,14 @@ impl Page<'_> {
         let all = &self.report.findings;
         let urgent: Vec<_> = all.iter().filter(|it| of(it, false)).collect();
         if !urgent.is_empty() {
-            self.heading("What to do first");
+            self.heading("Problems");
         }
         for (at, reported) in urgent.into_iter().enumerate() {
             self.finding(&format!("{:>3}. ", at + 1), reported);
         }
         let notes: Vec<_> = all.iter().filter(|it| of(it, true)).collect();
         if !notes.is_empty() {
-            self.heading("Good to know");
+            self.heading("Notes");
         }
         for reported in notes {
             self.finding("   - ", reported);
@@ -128,7 +125,7 @@ impl Page<'_> {
         line.push(&paint(reported.code));
         line.push(&Line::new(format_args!(": {}", reported.what)));
         self.text.push(&line);
-        self.line(&format!("     known from: {}", reported.known_from));
+        self.line(&format!("     evidence: {}", reported.known_from));
         for act in &reported.remedy {
             match &act.command {
                 None => self.line(&format!("     > {}", act.say)),
@@ -143,7 +140,7 @@ impl Page<'_> {
     fn gaps(&mut self) {
         let gaps = &self.report.unknown;
         if !gaps.is_empty() {
-            self.heading("Could not be found out");
+            self.heading("Could not be checked");
         }
         for gap in gaps {
             self.line(&format!("   - {}: {}", gap.what, gap.why));
@@ -155,7 +152,7 @@ impl Page<'_> {
             return;
         }
         self.heading("Members");
-        let header = ["  MEMBER", "SERVES", "ROLE", "VERSION", "WHY NOT", "POD"];
+        let header = ["  MEMBER", "SERVING", "ROLE", "VERSION", "REASON", "POD"];
         let cells: Vec<_> = self.report.members.iter().map(cells).collect();
         for line in lines(header, &cells, self.colours) {
             self.text.push(&line);
@@ -171,7 +168,7 @@ impl Page<'_> {
         }
         let yes = |it: &bool| if *it { "yes" } else { "no" }.to_owned();
         let quorum = describe(&cluster.quorum, yes);
-        self.fact("quorum", &format!("{quorum}; by {}", cluster.how));
+        self.fact("quorum", &format!("{quorum}; evidence: {}", cluster.how));
         self.fact(
             "cluster version",
             &describe(&cluster.cluster_version, String::clone),
@@ -186,8 +183,12 @@ impl Page<'_> {
             &describe(&cluster.revision, ToString::to_string),
         );
         let list = |it: &bool| match it {
-            true => "works: kube-apiserver can answer consistent lists from its cache".to_owned(),
-            false => "does not work: kube-apiserver asks etcd for each consistent list".to_owned(),
+            true => {
+                "supported: kube-apiserver can serve consistent lists from its cache".to_owned()
+            }
+            false => {
+                "not supported: kube-apiserver queries etcd for each consistent list".to_owned()
+            }
         };
         self.fact(
             "list from cache",
@@ -198,7 +199,7 @@ impl Page<'_> {
     fn backups(&mut self) {
         self.heading("Backups");
         let Some(backups) = &self.report.backups else {
-            self.fact("store", "none: nothing is backed up");
+            self.fact("store", "none: backups are disabled");
             return;
         };
         self.fact("store", &backups.store);
@@ -218,15 +219,15 @@ impl Page<'_> {
         let text = describe(&backups.covered_revision, covered);
         let behind = match (&backups.covered_revision, &backups.revisions_behind) {
             (Answered::Known(None) | Answered::Unknown(_), _) => String::new(),
-            (_, Answered::Known(0)) => ", which is the present one".to_owned(),
-            (_, Answered::Known(behind)) => format!(", {behind} behind the present one"),
-            (_, Answered::Unknown(why)) => format!("; how far behind is not known: {why}"),
+            (_, Answered::Known(0)) => ", the current revision".to_owned(),
+            (_, Answered::Known(behind)) => format!(", {behind} behind the current revision"),
+            (_, Answered::Unknown(why)) => format!("; lag unknown: {why}"),
         };
         self.fact("covered", &format!("{text}{behind}"));
         let ready = backups.ready.as_deref();
         self.fact(
-            "as planned",
-            ready.unwrap_or("not known: the operator does not say"),
+            "on schedule",
+            ready.unwrap_or("unknown: not reported by the operator"),
         );
     }
 
@@ -236,7 +237,7 @@ impl Page<'_> {
         }
         self.heading("Databases");
         match &self.report.databases {
-            Answered::Unknown(why) => self.line(&format!("  not known: {why}")),
+            Answered::Unknown(why) => self.line(&format!("  unknown: {why}")),
             Answered::Known(all) => {
                 let header = ["  MEMBER", "SIZE", "IN USE", "FREE", "QUOTA"];
                 let cells: Vec<_> = all
@@ -283,14 +284,14 @@ impl Page<'_> {
     fn upgrade(&mut self) {
         self.heading("Upgrade");
         let Some(upgrade) = &self.report.upgrade else {
-            self.line("  none was ever begun");
+            self.line("  none started");
             return;
         };
         let since = age_of(upgrade.last_transition_time.as_ref(), self.now);
-        let phase = upgrade.phase.as_deref().unwrap_or("none was ever begun");
+        let phase = upgrade.phase.as_deref().unwrap_or("none started");
         self.line(&format!(
             "  {}, {phase} for {since}  {}",
-            upgrade.way(),
+            upgrade.operation(),
             upgrade.bar()
         ));
         let has_finding = self
@@ -316,7 +317,7 @@ impl Page<'_> {
     fn tasks(&mut self) {
         self.heading("Tasks");
         match &self.report.tasks {
-            Answered::Unknown(why) => self.line(&format!("  not known: {why}")),
+            Answered::Unknown(why) => self.line(&format!("  unknown: {why}")),
             Answered::Known(rows) => {
                 let shown = |row: &&TaskRow| {
                     let state = row.state.as_deref().and_then(State::parse);
@@ -324,10 +325,10 @@ impl Page<'_> {
                 };
                 let shown: Vec<_> = rows.iter().filter(shown).collect();
                 if shown.is_empty() {
-                    self.line("  none is running or has failed");
+                    self.line("  no running or failed tasks");
                 }
                 for row in shown {
-                    let state = row.state.as_deref().unwrap_or("not looked at yet");
+                    let state = row.state.as_deref().unwrap_or("not processed yet");
                     let age = age_of(row.created.as_ref(), self.now);
                     let (kind, name) = (row.kind, &row.name);
                     self.line(&format!(
@@ -346,7 +347,7 @@ impl Page<'_> {
         if all.is_empty() {
             return;
         }
-        self.heading("Warnings of the last hour");
+        self.heading("Warning Events in the last hour");
         for it in all {
             let ago = age_of(Some(&it.at), self.now);
             let times = if it.count > 1 {
@@ -365,27 +366,27 @@ impl Page<'_> {
 pub(crate) fn describe<T>(answered: &Answered<T>, words: impl Fn(&T) -> String) -> String {
     match answered {
         Answered::Known(it) => words(it),
-        Answered::Unknown(why) => format!("not known: {why}"),
+        Answered::Unknown(why) => format!("unknown: {why}"),
     }
 }
 
 fn cells(member: &Member) -> [Cell; 6] {
     let known = |it: &Answered<String>| match it {
         Answered::Known(text) => text.clone(),
-        Answered::Unknown(_) => "not known".to_owned(),
+        Answered::Unknown(_) => "unknown".to_owned(),
     };
     let (serves, tone) = match member.serves {
         Answered::Known(true) => ("yes", Tone::Good),
         Answered::Known(false) => ("no", Tone::Bad),
-        Answered::Unknown(_) => ("not known", Tone::Held),
+        Answered::Unknown(_) => ("unknown", Tone::Held),
     };
     let role = match member.role {
         Answered::Known(role) => role.word(),
-        Answered::Unknown(_) => "not known",
+        Answered::Unknown(_) => "unknown",
     };
     let version = match &member.version {
         Answered::Known(version) => version.to_string(),
-        Answered::Unknown(_) => "not known".to_owned(),
+        Answered::Unknown(_) => "unknown".to_owned(),
     };
     let why = match (&member.serves, &member.why) {
         (Answered::Unknown(why), _) | (Answered::Known(_), Some(why)) => why,
@@ -401,7 +402,7 @@ fn cells(member: &Member) -> [Cell; 6] {
     ]
 }
 
-/// In the units of a quota.
+/// Formats a size in binary units, as used for quotas.
 pub(crate) fn bytes(size: u64) -> String {
     let units = ["KiB", "MiB", "GiB", "TiB"];
     if size < 1024 {

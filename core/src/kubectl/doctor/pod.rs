@@ -1,18 +1,15 @@
-//! How a pod is, in a few words.
+//! A short description of a pod's state.
 
 use k8s_openapi::api::core::v1::{ContainerStatus, Pod, PodStatus};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum PodState {
-    /// As it should be.
     Ready,
-    /// In some other way.
     Other(String),
 }
 
 impl PodState {
-    /// As it is shown.
-    pub(super) fn words(&self) -> &str {
+    pub(super) fn describe(&self) -> &str {
         match self {
             Self::Ready => "ready",
             Self::Other(words) => words,
@@ -45,15 +42,14 @@ fn is_true(status: &PodStatus, kind: &str) -> bool {
     conditions.any(|it| it.type_ == kind && it.status == "True")
 }
 
-/// Why it runs nowhere.
 fn unscheduled(status: &PodStatus) -> Option<String> {
     let mut conditions = status.conditions.iter().flatten();
     let condition = conditions.find(|it| it.type_ == "PodScheduled" && it.status == "False")?;
     let message = condition.message.as_deref().unwrap_or_default();
-    Some(format!("runs on no node: {message}"))
+    Some(format!("not scheduled: {message}"))
 }
 
-/// Why a container does not run: it waits for its image, or ends again and again.
+/// Describes why a container is not ready, such as a pending image pull or a crash loop.
 fn stuck(container: &ContainerStatus) -> Option<String> {
     let state = container.state.as_ref()?;
     let name = &container.name;
@@ -61,12 +57,12 @@ fn stuck(container: &ContainerStatus) -> Option<String> {
     let words = match (&state.waiting, &state.terminated) {
         (Some(waiting), _) => reason(waiting.reason.as_ref()),
         (None, Some(ended)) if ended.exit_code != 0 => {
-            format!("ended with {}", ended.exit_code)
+            format!("exited with code {}", ended.exit_code)
         }
         (None, _) if !container.ready && state.running.is_some() => "not ready".to_owned(),
         (None, _) => return None,
     };
-    // Nothing has gone wrong yet.
+    // Initialization is not a failure.
     if words == "PodInitializing" {
         return None;
     }

@@ -1,4 +1,4 @@
-//! What mends it: for each finding one command after the other.
+//! The remedy for each finding, as a sequence of steps and commands.
 
 use serde::Serialize;
 
@@ -10,17 +10,15 @@ use crate::problem::Diagnostic as _;
 use crate::sidecar::recovery::{INSTRUCTION, Order, REPORT};
 use crate::upgrade::refusal::Refusal;
 
-/// Something to do.
+/// One step of a remedy.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Act {
-    /// What, and when.
     pub say: String,
-    /// The command, if there is one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub command: Option<String>,
 }
 
-/// The Etcd that commands are about.
+/// The Etcd that the commands refer to.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Target<'a> {
     pub(super) namespace: &'a str,
@@ -41,27 +39,25 @@ pub(crate) fn only(say: impl Into<String>) -> Act {
     }
 }
 
-/// The warnings about volumes.
-const CLAIMS: &str =
+const LIST_PVC_WARNINGS: &str =
     "get events --field-selector involvedObject.kind=PersistentVolumeClaim,type=Warning";
 
-/// Of a store that anybody reads.
-const CLOSE: &str = "take public access away from the bucket and its objects; then exchange every secret that was in \
-                     etcd";
-/// Of credentials that are for more than the backups.
-const NARROW: &str = "give the store credentials that list, read, write and delete in its own bucket, and nothing else";
+const PUBLIC_STORE_REMEDY: &str =
+    "remove public access from the bucket and its objects, then rotate every secret stored in etcd";
+const WIDE_CREDENTIALS_REMEDY: &str =
+    "limit the credentials to list, read, write and delete permissions on the backup bucket";
 
-/// What the preflight says of an alarm.
+/// Returns the same remedy as the upgrade preflight.
 fn alarm(kind: AlarmKind) -> String {
     let member = MemberId::NOBODY;
     Refusal::AlarmActive { member, kind }.remedy()
 }
 
-/// Where `deploy/` puts it.
+/// Assumes the namespace and name that `deploy/` uses.
 fn operator() -> Act {
     let command = "kubectl logs -n druid-system deployment/druid --tail=100";
     run(
-        "see whether the operator runs, and what it says",
+        "check that the operator is running, and read its log",
         command.to_owned(),
     )
 }
@@ -78,7 +74,7 @@ impl Target<'_> {
         format!("kubectl {what} -n {}", self.namespace)
     }
 
-    /// Looks at a field of the Etcd, or changes it.
+    /// Returns a command that reads or edits the Etcd, with the field as a comment.
     fn edit(self, field: &str, verb: &str) -> String {
         let (verb, flags) = verb.split_once(' ').unwrap_or((verb, ""));
         let command = self.kubectl(&format!("{verb} etcd {} {flags}", self.name));
@@ -91,32 +87,31 @@ impl Target<'_> {
 
     fn reconciliation(self, verb: &str) -> Vec<Act> {
         let command = self.druid(&format!("reconciliation {verb}"), "");
-        vec![run("to let it go on", command)]
+        vec![run("reconcile the spec", command)]
     }
 
     fn describe(self, pod: &str) -> String {
         self.kubectl(&format!("describe pod {pod}"))
     }
 
-    /// Why members are down.
     fn down(self, pods: &[String]) -> Vec<Act> {
-        let mut all = vec![run("see why", self.describe(&pods.join(" ")))];
+        let mut all = vec![run("find the cause", self.describe(&pods.join(" ")))];
         let logs = |pod: &String| self.kubectl(&format!("logs {pod} -c etcd --tail=50"));
-        all.extend(pods.iter().map(|pod| run("read its last words", logs(pod))));
+        all.extend(pods.iter().map(|pod| run("read the etcd log", logs(pod))));
         all
     }
 
     fn quorum(self, down: &[String]) -> Vec<Act> {
         let mut all = vec![only(
-            "delete no volume. If pods of a majority can start again (a node, an image, a Secret), let \
-             them: nothing is lost then",
+            "do not delete any PVC. First try to start a majority of the pods (check nodes, images and Secrets), \
+             which loses no data",
         )];
         if !down.is_empty() {
             all.extend(self.down(down));
         }
         all.push(run(
-            "only if the data of a majority is gone for good: start again from the member that knows most, or \
-             from the backup if that knows more",
+            "only if a majority has permanently lost its data: recover from the most up-to-date member, or from the \
+             backup if it is newer",
             self.druid("recover", "--confirm --wait"),
         ));
         all
@@ -128,14 +123,14 @@ impl Target<'_> {
             "get secret {secret} -o jsonpath='{{.data.{key}}}'"
         ));
         vec![run(
-            "have its issuer renew it in the same Secret; pods read it again by themselves. To see the issuer",
+            "renew the certificate in the same Secret; pods reload it automatically. To find the issuer",
             format!("{read} | base64 -d | openssl x509 -noout -issuer -enddate"),
         )]
     }
 
     fn secret(self, secret: &str) -> Vec<Act> {
         vec![run(
-            "have whoever made it make it again under the same name, and restart no pod before",
+            "recreate the Secret under the same name, and do not restart any pod until it exists",
             self.kubectl(&format!("get secret {secret}")),
         )]
     }
@@ -145,7 +140,7 @@ impl Target<'_> {
         let logs = self.kubectl(&format!("logs -c backup-restore --prefix -l {label}"));
         vec![
             run(say, self.druid("snapshot", "--full --wait")),
-            run("if it fails, see what the sidecars say", logs),
+            run("if the snapshot fails, read the sidecar logs", logs),
         ]
     }
 
@@ -157,54 +152,56 @@ impl Target<'_> {
             _ => self.druid("defrag", "--wait"),
         };
         vec![
-            run("remove the cause, then ask again", again),
+            run("fix the cause, then retry", again),
             run(
-                "or forget this one",
+                "or delete the task",
                 self.kubectl(&format!("delete eot {name}")),
             ),
         ]
     }
 
-    /// What a member is told by a recovery.
     fn order(self, member: &str, order: Order, by: &OrderingTask) -> Vec<Act> {
         match (by, order) {
             (OrderingTask::UnderWay(_), _) => vec![run(
-                "to follow it",
+                "follow the progress",
                 format!("kubectl druid tasks {} -n {} -w", self.name, self.namespace),
             )],
             (OrderingTask::Over(task), Order::Hold) => vec![run(
-                "delete the task: that lets the members start as they were",
+                "delete the task, so that the members start with their existing data",
                 self.kubectl(&format!("delete eot {task}")),
             )],
             (OrderingTask::Gone, Order::Hold) => {
-                vec![self.take_away(member, "take it away: the member starts with what it holds")]
+                vec![self.remove_instruction(
+                    member,
+                    "remove the instruction, so that the member starts with its existing data",
+                )]
             }
             (OrderingTask::Over(_) | OrderingTask::Gone, Order::Join) => vec![
-                only("leave it until the member serves"),
-                self.take_away(member, "then take it away"),
+                only("keep the instruction until the member is serving"),
+                self.remove_instruction(member, "then remove it"),
             ],
             (OrderingTask::Over(_) | OrderingTask::Gone, Order::Alone | Order::Restore) => vec![
                 only(
-                    "delete no volume of this member, and see first whether the others serve with it",
+                    "do not delete this member's PVC; first check that the other members are serving in the same \
+                     cluster",
                 ),
-                self.take_away(member, "if they do, take it away"),
+                self.remove_instruction(member, "if they are, remove the instruction"),
                 run(
-                    "if nobody serves, recover again: that gives it another order",
+                    "if no member is serving, repeat the recovery, which replaces the instruction",
                     self.druid("recover", "--confirm --wait"),
                 ),
             ],
         }
     }
 
-    /// An order that nobody will take back.
-    fn take_away(self, member: &str, say: &str) -> Act {
+    fn remove_instruction(self, member: &str, say: &str) -> Act {
         let command = format!("annotate lease {member} {INSTRUCTION}- {REPORT}-");
         run(say, self.kubectl(&command))
     }
 
     fn quota(self) -> Act {
         run(
-            "if the data itself needs more, raise the quota; members restart one at a time",
+            "if the data needs more space, raise the quota; members restart one at a time",
             self.edit("spec.etcd.quota", "edit"),
         )
     }
@@ -219,17 +216,14 @@ impl Target<'_> {
 
     fn tls(self, fields: &str) -> Vec<Act> {
         vec![run(
-            "have certificates made, and name their Secrets there",
+            "issue certificates and reference their Secrets in the spec",
             self.edit(fields, "edit"),
         )]
     }
 
     fn upgrade(self) -> Vec<Act> {
         vec![
-            run(
-                "see what stands against an upgrade",
-                self.druid("preflight", ""),
-            ),
+            run("check for upgrade blockers", self.druid("preflight", "")),
             run(
                 "then upgrade",
                 self.edit("spec.upgrade.enabled: true", "edit"),
@@ -243,75 +237,74 @@ impl Target<'_> {
 }
 
 impl Finding {
-    /// What mends it.
     pub(super) fn remedy(&self, of: Target<'_>) -> Vec<Act> {
         match self {
             Self::QuorumLost { down, .. } => of.quorum(down),
             Self::Corrupt => vec![only(alarm(AlarmKind::Corrupt))],
             Self::UnknownAlarm => vec![only(alarm(AlarmKind::Unknown))],
             Self::ClusterIdMismatch(_) => vec![
-                only("delete no volume: one of them holds the data"),
-                run("see which member is of another cluster", of.members()),
+                only("do not delete any PVC: one of them holds the data"),
+                run("find the member that belongs to another cluster", of.members()),
             ],
             Self::NoSpace => vec![
-                of.compact("make room, one member after the other; then the alarm is cleared"),
+                of.compact("compact, then defragment one member at a time; the alarm is cleared if enough space is freed"),
                 of.quota(),
             ],
             Self::CertificateExpired { secret, key, .. }
             | Self::CertificateExpires { secret, key, .. }
             | Self::NoCertificate { secret, key } => of.certificate(secret, key),
             Self::SecretMissing(secret) => of.secret(secret),
-            Self::BackupOld { quorate: true, .. } => of.snapshot("take one now"),
+            Self::BackupOld { quorate: true, .. } => of.snapshot("take a full snapshot now"),
             Self::BackupOld { quorate: false, .. } => {
-                of.snapshot("take one as soon as there is a quorum")
+                of.snapshot("take a full snapshot as soon as quorum is restored")
             }
             Self::MemberDown { pod, .. } => of.down(std::slice::from_ref(pod)),
-            Self::PodNotReady { pod, .. } => vec![run("see why", of.describe(pod))],
+            Self::PodNotReady { pod, .. } => vec![run("find the cause", of.describe(pod))],
             Self::OperatorFailed(_) => vec![run(
-                "do what it says; the operator tries again by itself",
+                "fix the reported error; the operator retries automatically",
                 of.edit("status.lastErrors", "get -o yaml"),
             )],
             Self::OperatorSilent(_) => vec![operator()],
             Self::Spec(problem) => vec![run(&problem.remedy(), of.edit("spec", "edit"))],
-            Self::NearQuota { hollow: true, .. } | Self::Fragmented { .. } => {
-                vec![of.defragment("give the free space back, one member after the other")]
+            Self::NearQuota { fragmented: true, .. } | Self::Fragmented { .. } => {
+                vec![of.defragment("defragment the members, one at a time")]
             }
-            Self::NearQuota { hollow: false, .. } => vec![
-                of.compact("forget the history that is backed up, and give the space back"),
+            Self::NearQuota { fragmented: false, .. } => vec![
+                of.compact("compact the history that is backed up, then defragment"),
                 of.quota(),
             ],
             Self::RecoveryOrder { member, order, by } => of.order(member, *order, by),
             Self::RecoveryOrderUnreadable { member, .. } => {
-                vec![of.take_away(member, "take it away")]
+                vec![of.remove_instruction(member, "remove the instruction")]
             }
             Self::TaskFailed { name, kind, .. } => of.task(name, kind),
-            Self::Volumes(_) => vec![run("see which", of.kubectl(CLAIMS))],
+            Self::Volumes(_) => vec![run("list the warnings", of.kubectl(LIST_PVC_WARNINGS))],
             Self::UpgradeHalted { .. } => vec![
                 run(
-                    "remove the cause; to see what still stands against it",
+                    "fix the cause, and check for remaining blockers",
                     of.druid("preflight", ""),
                 ),
-                run("then let it go on", of.druid("upgrade acknowledge", "")),
+                run("then acknowledge the halt", of.druid("upgrade acknowledge", "")),
             ],
             Self::UpgradeRefused { .. } => vec![run(
-                "do what it says, and it goes on by itself; to see what still stands against it",
+                "fix the cause; the upgrade then continues automatically. To check for remaining blockers",
                 of.druid("preflight", ""),
             )],
             Self::KnownBad { .. } => of.upgrade(),
             Self::NoConsistentList { .. } => {
-                let restart = "then restart kube-apiserver: it does not ask a second time";
+                let restart = "then restart kube-apiserver, which checks for this feature only once";
                 of.upgrade().into_iter().chain([only(restart)]).collect()
             }
-            Self::VersionsDiffer { .. } => vec![of.follow("see what was done last"), operator()],
-            Self::OperatorWaiting { .. } => vec![only("it goes on by itself when that is over")],
-            Self::UpgradeWaiting { .. } | Self::Acknowledged => vec![of.follow("to follow it")],
-            Self::Paused => vec![run("to let them go on", of.druid("upgrade resume", ""))],
-            Self::Deleting => vec![only("wait until it is gone")],
+            Self::VersionsDiffer { .. } => vec![of.follow("check the last upgrade"), operator()],
+            Self::OperatorWaiting { .. } => vec![only("no action needed: the operator continues automatically")],
+            Self::UpgradeWaiting { .. } | Self::Acknowledged => vec![of.follow("follow the progress")],
+            Self::Paused => vec![run("resume upgrades", of.druid("upgrade resume", ""))],
+            Self::Deleting => vec![only("wait for the deletion to complete")],
             Self::Suspended => of.reconciliation("resume"),
             Self::NotReconciled => of.reconciliation("trigger"),
-            Self::NoStore => vec![run("to have backups", of.edit("spec.backup.store", "edit"))],
-            Self::StorePublic(_) => vec![only(CLOSE)],
-            Self::StoreCredentialsWide => vec![only(NARROW)],
+            Self::NoStore => vec![run("configure a backup store", of.edit("spec.backup.store", "edit"))],
+            Self::StorePublic(_) => vec![only(PUBLIC_STORE_REMEDY)],
+            Self::StoreCredentialsWide => vec![only(WIDE_CREDENTIALS_REMEDY)],
             Self::NoTls { fields } => of.tls(&fields.join(", ")),
         }
     }

@@ -1,4 +1,4 @@
-//! The tasks of an Etcd.
+//! Checks for failed and unprocessed tasks.
 
 use std::collections::BTreeSet;
 
@@ -11,10 +11,9 @@ use crate::etcd::cluster::Answered;
 use crate::kubectl::TaskRow;
 use crate::operator::ops_task::State;
 
-/// How long a task may be there before an operator has looked at it.
-const UNSEEN: SignedDuration = SignedDuration::from_mins(1);
+const MAX_UNPROCESSED_AGE: SignedDuration = SignedDuration::from_mins(1);
 
-/// Those of the Etcd, the oldest first.
+/// Returns the Etcd's tasks, oldest first.
 pub(super) fn tasks(observed: &DoctorInputs, etcd: &str) -> Answered<Vec<TaskRow>> {
     match super::answered(&observed.tasks) {
         Answered::Known(all) => {
@@ -25,7 +24,7 @@ pub(super) fn tasks(observed: &DoctorInputs, etcd: &str) -> Answered<Vec<TaskRow
     }
 }
 
-/// The last failure of each kind, unless one has succeeded since; and one that nobody looks at.
+/// Reports the latest failure of each kind, unless a later task succeeded, and tasks that no operator has processed.
 pub(super) fn findings(rows: &[TaskRow], now: Timestamp) -> Vec<(Finding, EvidenceSource)> {
     let mut settled = BTreeSet::new();
     let mut found = Vec::new();
@@ -45,7 +44,7 @@ pub(super) fn findings(rows: &[TaskRow], now: Timestamp) -> Vec<(Finding, Eviden
                 settled.insert(row.kind);
             }
             None if is_old(row, now) => {
-                let says = format!("EtcdOpsTask {} waits for one", row.name);
+                let says = format!("EtcdOpsTask {} has not been processed", row.name);
                 let how = EvidenceSource::Task(row.name.clone());
                 found.push((Finding::OperatorSilent(says), how));
             }
@@ -57,5 +56,5 @@ pub(super) fn findings(rows: &[TaskRow], now: Timestamp) -> Vec<(Finding, Eviden
 
 fn is_old(row: &TaskRow, now: Timestamp) -> bool {
     let created = row.created.as_ref().and_then(Time::at);
-    created.is_some_and(|it| now.duration_since(it) > UNSEEN)
+    created.is_some_and(|it| now.duration_since(it) > MAX_UNPROCESSED_AGE)
 }

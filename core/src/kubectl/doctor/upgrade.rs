@@ -1,10 +1,9 @@
-//! What the upgrade waits for.
+//! Findings for a halted, refused, waiting or paused upgrade.
 
 use super::finding::{EvidenceSource, Finding};
 use crate::kubectl::Progress;
 use crate::upgrade::ShownPhase;
 
-/// What is to be done about it.
 pub(super) fn findings(progress: &Progress) -> Vec<(Finding, EvidenceSource)> {
     let mut found = Vec::new();
     let text = |it: &Option<String>| it.clone().unwrap_or_default();
@@ -24,7 +23,7 @@ pub(super) fn findings(progress: &Progress) -> Vec<(Finding, EvidenceSource)> {
         }
         Some(ShownPhase::Refused) => found.push(Finding::UpgradeRefused { reason, message }),
         Some(ShownPhase::Waiting) => found.push(waiting(reason, message)),
-        // What is under way may wait, too.
+        // An active phase can also be waiting.
         Some(
             ShownPhase::Preflight
             | ShownPhase::Snapshot
@@ -32,7 +31,7 @@ pub(super) fn findings(progress: &Progress) -> Vec<(Finding, EvidenceSource)> {
             | ShownPhase::Finalizing
             | ShownPhase::PuttingBack,
         ) if progress.waiting_since.is_some() => found.push(waiting(reason, message)),
-        // One that people have paused says so below.
+        // A pause that the user requested is reported below.
         Some(ShownPhase::Paused) if !progress.paused => found.push(waiting(reason, message)),
         Some(
             ShownPhase::Preflight
@@ -54,7 +53,7 @@ pub(super) fn findings(progress: &Progress) -> Vec<(Finding, EvidenceSource)> {
     found
 }
 
-/// Whether members may differ in their release for its sake.
+/// Returns whether an unfinished upgrade explains mixed member versions.
 pub(super) fn is_under_way(progress: &Progress) -> bool {
     let phase = progress.phase.as_deref();
     phase.is_some() && phase != Some(ShownPhase::Succeeded.word())

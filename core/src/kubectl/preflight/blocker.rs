@@ -1,4 +1,4 @@
-//! Every reason against an upgrade that the Kubernetes API shows.
+//! The upgrade blockers that are visible in the Kubernetes API.
 
 use serde::{Serialize, Serializer};
 use thiserror::Error;
@@ -8,89 +8,57 @@ use crate::api::{Condition, names};
 use crate::operator::render::SpecError;
 use crate::problem::Diagnostic;
 
-/// A reason against an upgrade.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum UpgradeBlocker {
-    /// The object makes no sense to us.
     #[error("the Etcd cannot be read: {0}")]
     Unreadable(String),
-    /// It is being deleted.
     #[error("the Etcd is being deleted")]
     Deleting,
-    /// Its spec is not reconciled.
     #[error("the Etcd has the annotation {}", names::SUSPEND_RECONCILE)]
     Suspended,
-    /// A person does not want it.
     #[error("enabled is false in spec.upgrade or in the annotation {UPGRADE_ANNOTATION}")]
     OptedOut,
-    /// A person wants to look first.
     #[error("paused is true in spec.upgrade or in the annotation {UPGRADE_ANNOTATION}")]
     Paused,
-    /// The spec cannot work.
     #[error("{0}")]
     Spec(SpecError),
-    /// Nobody looks at it.
     #[error("the Etcd has no status")]
     NoStatus,
-    /// A condition is not there.
     #[error("the status has no condition {0}")]
     NoCondition(&'static str),
-    /// A condition is not as it has to be.
     #[error("{kind} is {status} ({reason}): {message}")]
     Condition {
         kind: String,
         /// `True`, `False` or `Unknown`.
         status: String,
-        /// Why, as a word.
         reason: String,
         message: String,
     },
-    /// The operator has refused it.
-    #[error("the operator refuses it ({reason}): {message}")]
-    Refused {
-        /// Why, as a word.
-        reason: String,
-        /// Why, with remedies.
-        message: String,
-    },
-    /// The operator has stopped.
+    #[error("the operator refused the upgrade ({reason}): {message}")]
+    Refused { reason: String, message: String },
     #[error("the last attempt is halted ({reason}): {message}")]
     Halted {
-        /// Why, as a word.
         reason: String,
-        /// Why, with a remedy.
         message: String,
         name: String,
         namespace: String,
     },
-    /// The operator waits.
-    #[error("the operator waits ({reason}): {message}")]
-    Waiting {
-        /// For what, as a word.
-        reason: String,
-        message: String,
-    },
-    /// There is no StatefulSet.
+    #[error("the operator is waiting ({reason}): {message}")]
+    Waiting { reason: String, message: String },
     #[error("StatefulSet {0} does not exist")]
     NoStatefulSet(String),
-    /// Pods are missing.
-    #[error("{found} of {wanted} pods are there")]
+    #[error("only {found} of {wanted} pods exist")]
     PodsMissing { found: usize, wanted: i64 },
-    /// A pod is not ready.
     #[error("pod {0} is not ready")]
     PodNotReady(String),
-    /// A pod is going.
     #[error("pod {0} is being deleted")]
     PodLeaving(String),
-    /// Members run different releases, and no upgrade accounts for it.
-    #[error("members run {} and no upgrade is under way", versions.join(" and "))]
+    #[error("members run {} and no upgrade is in progress", versions.join(" and "))]
     VersionsDiffer { versions: Vec<String> },
-    /// It could not be found out.
     #[error("{what} could not be read: {why}")]
     Unknown { what: &'static str, why: String },
 }
 
-/// For programs.
 #[derive(Serialize)]
 struct BlockerJson<'a> {
     code: &'a str,
@@ -98,7 +66,6 @@ struct BlockerJson<'a> {
     remedy: String,
 }
 
-/// Each with its code, what it is, and what can be done about it.
 pub(super) fn serialize<S: Serializer>(all: &[UpgradeBlocker], to: S) -> Result<S::Ok, S::Error> {
     to.collect_seq(all.iter().map(|it| BlockerJson {
         code: it.code(),
@@ -145,39 +112,42 @@ impl Diagnostic for UpgradeBlocker {
     fn remedy(&self) -> String {
         match self {
             Self::Unreadable(_) => "update kubectl-druid, or correct the Etcd".to_owned(),
-            Self::Deleting => "leave it alone, or make another Etcd when it is gone".to_owned(),
+            Self::Deleting => {
+                "wait for the deletion to complete, then create a new Etcd if needed".to_owned()
+            }
             Self::Suspended => format!("remove the annotation {}", names::SUSPEND_RECONCILE),
-            Self::OptedOut => "set enabled to true there".to_owned(),
+            Self::OptedOut => "set enabled to true".to_owned(),
             Self::Paused => "kubectl druid upgrade resume".to_owned(),
             Self::Spec(problem) => problem.remedy(),
             Self::NoStatus | Self::NoCondition(_) => {
-                "see whether druid operator runs and what it logs of this Etcd".to_owned()
+                "check that the operator is running, and read its log for this Etcd".to_owned()
             }
             Self::Condition { .. } => {
-                "see to the members that it speaks of: kubectl describe their pods".to_owned()
+                "check the affected members with kubectl describe pod".to_owned()
             }
             Self::Refused { .. } => {
-                "do what it says; the operator looks again by itself".to_owned()
+                "fix the reported cause; the operator retries automatically".to_owned()
             }
             Self::Halted {
                 name, namespace, ..
             } => format!(
-                "do what it says, then: kubectl druid upgrade acknowledge {name} -n {namespace}"
+                "fix the reported cause, then run: kubectl druid upgrade acknowledge {name} -n {namespace}"
             ),
-            Self::Waiting { .. } => "wait, or see to what it waits for".to_owned(),
+            Self::Waiting { .. } => "wait, or fix the reported cause".to_owned(),
             Self::NoStatefulSet(_) => {
-                "wait until the operator has made it, or see what it logs of this Etcd".to_owned()
+                "wait for the operator to create it, or read the operator's log for this Etcd"
+                    .to_owned()
             }
             Self::PodsMissing { .. } => {
-                "see why they are not made: kubectl describe the StatefulSet".to_owned()
+                "find the cause with kubectl describe statefulset".to_owned()
             }
-            Self::PodNotReady(pod) => format!("see why: kubectl describe pod {pod}"),
-            Self::PodLeaving(pod) => format!("wait until pod {pod} is there again"),
+            Self::PodNotReady(pod) => format!("find the cause: kubectl describe pod {pod}"),
+            Self::PodLeaving(pod) => format!("wait until pod {pod} is recreated"),
             Self::VersionsDiffer { .. } => {
-                "let the operator finish what it began, or see what it logs of this Etcd".to_owned()
+                "wait for the operator to finish, or read its log for this Etcd".to_owned()
             }
             Self::Unknown { .. } => {
-                "ask for the right to read it, or try again when the API server answers".to_owned()
+                "check your RBAC permissions, or retry when the API server is available".to_owned()
             }
         }
     }

@@ -1,4 +1,4 @@
-//! The members, from the status and from their pods.
+//! Member checks, based on the Etcd status and the pods.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -52,7 +52,7 @@ impl Member {
     }
 }
 
-/// All of them, by name. A member is called as its pod, with the prefix of the spec before it.
+/// Returns the members, sorted by name. A member's name is its pod's name, after `spec.memberNamePrefix`.
 pub(super) fn members(etcd: &Etcd, status: &EtcdStatus, pods: &Lookup<Vec<Pod>>) -> Vec<Member> {
     let mut all: BTreeMap<String, Member> = BTreeMap::new();
     let mut of = |name: &str, fill: &dyn Fn(&mut Member)| {
@@ -60,7 +60,7 @@ pub(super) fn members(etcd: &Etcd, status: &EtcdStatus, pods: &Lookup<Vec<Pod>>)
         name.clone_into(&mut member.name);
         fill(member);
     };
-    for pod in ours(etcd, pods) {
+    for pod in member_pods(etcd, pods) {
         let name = pod.metadata.name.as_deref().unwrap_or_default();
         of(&member_name(etcd, name), &|member| {
             member.pod = Some(state(pod));
@@ -85,7 +85,7 @@ pub(super) fn members(etcd: &Etcd, status: &EtcdStatus, pods: &Lookup<Vec<Pod>>)
     all.into_values().collect()
 }
 
-/// What StatefulSet, pods and releases say against an upgrade of a cluster that is awake.
+/// Checks the StatefulSet, pods and versions of a cluster that is not hibernated.
 pub(super) fn blockers(
     etcd: &Etcd,
     inputs: &PreflightInputs,
@@ -101,7 +101,7 @@ pub(super) fn blockers(
     if let Lookup::Unknown(why) = &inputs.pods {
         found.push(unknown("the pods", why));
     } else {
-        let pods: Vec<_> = ours(etcd, &inputs.pods).collect();
+        let pods: Vec<_> = member_pods(etcd, &inputs.pods).collect();
         let wanted = etcd.spec.replicas.0;
         if i64::try_from(pods.len()).is_ok_and(|it| it < wanted) {
             let found_pods = pods.len();
@@ -119,7 +119,7 @@ pub(super) fn blockers(
             }
         }
     }
-    // The tag of an image may say anything.
+    // An image tag is not necessarily a version.
     let versions = members.iter().filter_map(|it| it.version.as_ref());
     let versions: BTreeSet<Version> = versions.filter_map(|it| it.parse().ok()).collect();
     if versions.len() > 1 && is_settled(etcd) {
@@ -137,15 +137,15 @@ fn unknown(what: &'static str, why: &str) -> UpgradeBlocker {
     }
 }
 
-/// Whether no upgrade accounts for members that differ.
+/// Returns whether no upgrade is in progress that would explain mixed versions.
 fn is_settled(etcd: &Etcd) -> bool {
     let upgrade = etcd.status.as_ref().and_then(|it| it.upgrade.as_ref());
     let phase = upgrade.and_then(|it| it.phase.as_deref());
     phase.is_none() || phase == Some(ShownPhase::Succeeded.word())
 }
 
-/// The pods of the StatefulSet: jobs of an Etcd have its labels too.
-fn ours<'a>(etcd: &'a Etcd, pods: &'a Lookup<Vec<Pod>>) -> impl Iterator<Item = &'a Pod> {
+/// Returns the StatefulSet's pods. Job pods also have the Etcd's labels.
+fn member_pods<'a>(etcd: &'a Etcd, pods: &'a Lookup<Vec<Pod>>) -> impl Iterator<Item = &'a Pod> {
     let all = match pods {
         Lookup::Found(pods) => pods.as_slice(),
         Lookup::Missing | Lookup::Unknown(_) => &[],

@@ -1,4 +1,4 @@
-//! The plan for people.
+//! The text output of the restore plan.
 
 use std::fmt::Write as _;
 
@@ -12,7 +12,6 @@ use crate::kubectl::doctor::page::{bytes, describe};
 use crate::lines::Lines;
 
 impl Plan {
-    /// For people.
     pub fn text(&self, now: Timestamp) -> Lines {
         let mut text = Lines::default();
         let mut line = |it: &str| text.add(it);
@@ -21,31 +20,31 @@ impl Plan {
         let mut fact = |name: &str, value: &str| line(&format!("  {name:<16}{value}"));
         let none = "none: spec.backup.store is not set";
         fact("store", self.store.as_deref().unwrap_or(none));
-        fact("told by", &self.source_of());
+        fact("source", &self.source_of());
         let full = |it: &Option<Snapshot>| {
             it.as_ref()
-                .map_or_else(|| "none".to_owned(), |it| it.words(now))
+                .map_or_else(|| "none".to_owned(), |it| it.describe(now))
         };
         fact("full", &describe(&self.full, full));
-        fact("deltas", &describe(&self.deltas, |it| it.words(now)));
+        fact("deltas", &describe(&self.deltas, |it| it.describe(now)));
         if let Some(hole) = &self.hole {
             let (from, to, next) = (hole.from, hole.to, &hole.next);
             fact(
-                "hole",
+                "gap",
                 &format!(
-                    "revisions {from} to {to} are in no object; {next} and later cannot be used"
+                    "revisions {from} to {to} are missing; {next} and later snapshots are unusable"
                 ),
             );
         }
         let revision = |it: &Option<i64>| it.map_or_else(|| "none".to_owned(), |it| it.to_string());
         fact("up to revision", &describe(&self.revision, revision));
-        fact("to be read", &describe(&self.size, |it| bytes(*it)));
-        fact("takes", &describe(&self.estimate, Estimate::words));
+        fact("total size", &describe(&self.size, |it| bytes(*it)));
+        fact("duration", &describe(&self.estimate, Estimate::describe));
         fact(
-            "present",
+            "current",
             &describe(&self.present_revision, |it| format!("revision {it}")),
         );
-        fact("would be lost", &self.lost(now));
+        fact("data loss", &self.lost(now));
         for act in &self.commands {
             line("");
             match &act.command {
@@ -69,56 +68,58 @@ impl Plan {
                 )
             }
             (Restorability::Action, Answered::Known(Some(revision))) => format!(
-                "{namespace}/{name} can be restored only up to revision {revision}, from {ago} ago: objects are missing"
+                "{namespace}/{name} can be restored only up to revision {revision}, from {ago} ago: snapshots are \
+                 missing"
             ),
             (Restorability::Action, _) => {
                 format!("{namespace}/{name} cannot be restored: there is no backup")
             }
             (Restorability::Unknown, Answered::Known(Some(revision))) => format!(
-                "{namespace}/{name}: backups reach revision {revision}, from {ago} ago, but the store was not looked at"
+                "{namespace}/{name}: backups reach revision {revision}, from {ago} ago, but the store could not be \
+                 checked"
             ),
             (Restorability::Restorable | Restorability::Unknown, _) => {
-                format!("{namespace}/{name}: what could be restored is not known")
+                format!("{namespace}/{name}: the state of the backup is unknown")
             }
         }
     }
 
     fn source_of(&self) -> String {
         let source = match self.source {
-            Source::Sidecar => "the sidecar of the leading member, which has listed the store",
+            Source::Sidecar => "store listing by the leader's sidecar",
             Source::Trial => {
                 let (pod, why) = (self.tried_by.as_deref(), self.no_sidecar.as_deref());
                 return format!(
-                    "the sidecar of {}, which has restored it on trial; why not that of the leader: {}",
+                    "test restore by the sidecar of {}; no listing from the leader: {}",
                     pod.unwrap_or_default(),
                     why.unwrap_or_default()
                 );
             }
-            Source::Leases => "the Leases of snapshots",
-            Source::Nothing => "nobody",
+            Source::Leases => "snapshot Leases",
+            Source::Nothing => "none",
         };
         match &self.no_sidecar {
-            Some(why) => format!("{source}; no sidecar: {why}"),
+            Some(why) => format!("{source}; no sidecar report: {why}"),
             None => source.to_owned(),
         }
     }
 
     fn lost(&self, now: Timestamp) -> String {
-        let ago = |at: &Time| format!("all that was written in the last {}", age_of(Some(at), now));
+        let ago = |at: &Time| format!("all writes of the last {}", age_of(Some(at), now));
         match (&self.revisions_lost, &self.backed_up_at) {
             (Answered::Known(0), _) => "nothing".to_owned(),
             (Answered::Known(1), _) => "1 revision".to_owned(),
             (Answered::Known(lost), _) => format!("{lost} revisions"),
             (Answered::Unknown(why), Some(at)) => {
-                format!("{}; how much that is is not known: {why}", ago(at))
+                format!("{}; number of revisions unknown: {why}", ago(at))
             }
-            (Answered::Unknown(why), None) => format!("not known: {why}"),
+            (Answered::Unknown(why), None) => format!("unknown: {why}"),
         }
     }
 }
 
 impl Snapshot {
-    fn words(&self, now: Timestamp) -> String {
+    fn describe(&self, now: Timestamp) -> String {
         let ago = age_of(self.taken_at.as_ref(), now);
         let mut words = format!("revision {}, {ago} ago", self.revision);
         if let Some(size) = self.size {
@@ -132,18 +133,18 @@ impl Snapshot {
 }
 
 impl Deltas {
-    fn words(&self, now: Timestamp) -> String {
+    fn describe(&self, now: Timestamp) -> String {
         let Some(last) = &self.last else {
             return "none".to_owned();
         };
-        let size = self.size.map(|it| format!(", {} in all", bytes(it)));
+        let size = self.size.map(|it| format!(", {} in total", bytes(it)));
         let (count, size) = (self.count, size.unwrap_or_default());
-        format!("{count}{size}; the last: {}", last.words(now))
+        format!("{count}{size}; latest: {}", last.describe(now))
     }
 }
 
 impl Estimate {
-    fn words(&self) -> String {
+    fn describe(&self) -> String {
         format!("about {} s ({})", self.seconds, self.basis)
     }
 }

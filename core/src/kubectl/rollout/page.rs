@@ -1,4 +1,4 @@
-//! A plan as one page of HTML that can be sent to somebody: no script, and nothing from outside.
+//! Renders a rollout plan as a self-contained HTML page, without scripts or external resources.
 
 use std::fmt::Write as _;
 
@@ -7,7 +7,6 @@ use super::text::minute;
 use crate::lines::escape_html;
 
 impl Plan {
-    /// The whole page.
     pub fn html(&self) -> String {
         format!(
             "<!doctype html>\n<html lang=\"en\">\n<meta charset=\"utf-8\">\n\
@@ -24,7 +23,7 @@ impl Plan {
     }
 }
 
-/// A square for each Etcd, and below them those that need a person.
+/// Renders a square for each Etcd, followed by the Etcds that need manual intervention.
 fn section(wave: &PlannedWave) -> String {
     let mut html = format!(
         "<h2>{} <small>{} at a time</small></h2>\n<p>",
@@ -50,7 +49,7 @@ fn section(wave: &PlannedWave) -> String {
     let rows = |first: bool| -> String {
         wave.etcds
             .iter()
-            .filter(|it| it.state.needs_a_person() == first)
+            .filter(|it| it.state.needs_intervention() == first)
             .map(row)
             .collect()
     };

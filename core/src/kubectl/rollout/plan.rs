@@ -1,4 +1,4 @@
-//! The operator's own schedule, carried on into the future.
+//! Projects the operator's rollout schedule into the future.
 
 use std::collections::BTreeMap;
 
@@ -21,25 +21,22 @@ use crate::operator::rollout::{Entry, Hold, Policy, Schedule, State, Target};
 use crate::operator::status::Lookup;
 use crate::problem::Diagnostic;
 
-/// What a plan is made from.
 #[derive(Clone, Copy, Debug)]
 pub struct PlanInputs<'a> {
-    /// The operator's configuration.
     pub config: &'a Config,
-    /// All Etcds that it works on.
     pub etcds: &'a [EtcdObject],
-    /// Their StatefulSets and pods, if refusals are to be foreseen.
+    /// Required to predict refusals.
     pub workloads: Option<(&'a [StatefulSet], &'a [Pod])>,
-    /// What the upgrade of one Etcd is taken to last.
+    /// The assumed duration of one Etcd's upgrade.
     pub each: SignedDuration,
 }
 
-/// A rollout as it stands, and as it would go on if nothing stopped it.
+/// The current state of a rollout, and a forecast that assumes no interruption.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Plan {
     pub(super) at: Timestamp,
-    /// Why no upgrade begins now.
+    /// Why no upgrade can start now.
     reason: Option<&'static str>,
     pub(super) message: String,
     pub(super) stopped: bool,
@@ -85,19 +82,18 @@ impl Stage {
         Self::Skipped,
     ];
 
-    pub(super) fn needs_a_person(self) -> bool {
+    pub(super) fn needs_intervention(self) -> bool {
         matches!(self, Self::Failed | Self::Refused)
     }
 }
 
 impl Plan {
-    /// Makes it.
     pub fn of(inputs: PlanInputs<'_>, now: Timestamp) -> Self {
         let now = Timestamp::from_second(now.as_second()).unwrap_or(now);
         let policy = inputs.config.rollout.clone().unwrap_or_default();
-        let most = usize::try_from(inputs.config.etcd.max_upgrades).unwrap_or(usize::MAX);
+        let max_upgrades = usize::try_from(inputs.config.etcd.max_upgrades).unwrap_or(usize::MAX);
         let fleet = fleet(inputs, &policy);
-        let schedule = Schedule::of(&policy, &fleet, most, now);
+        let schedule = Schedule::of(&policy, &fleet, max_upgrades, now);
         let (wave, hold) = (schedule.wave, schedule.hold.as_ref());
         let mut refusals = foreseen_refusals(inputs);
         let mut from = hold.and_then(Hold::ends).unwrap_or(now);
@@ -116,7 +112,7 @@ impl Plan {
                 })
                 .collect();
             etcds.sort_by_key(|it| it.state);
-            let at_a_time = policy.at_a_time(number, etcds.len(), most);
+            let at_a_time = policy.at_a_time(number, etcds.len(), max_upgrades);
             let mut wave = PlannedWave {
                 name: policy.name(number).to_owned(),
                 at_a_time,
@@ -129,12 +125,12 @@ impl Plan {
         }
         waves.pop_if(|rest| rest.etcds.is_empty());
         let message = match (wave, hold) {
-            (None, _) => "no Etcd waits for its turn".to_owned(),
+            (None, _) => "no upgrades are pending".to_owned(),
             (Some(_), Some(hold)) => hold.to_string(),
-            (Some(_), None) if most == 0 => {
-                "none begins: controllers.etcd.maxConcurrentUpgrades is 0".to_owned()
+            (Some(_), None) if max_upgrades == 0 => {
+                "no upgrade can start: controllers.etcd.maxConcurrentUpgrades is 0".to_owned()
             }
-            (Some(wave), None) => format!("it is the turn of wave {}", policy.name(wave)),
+            (Some(wave), None) => format!("current wave: {}", policy.name(wave)),
         };
         Self {
             at: now,
@@ -152,7 +148,7 @@ impl Plan {
                 .waves
                 .iter()
                 .flat_map(|it| &it.etcds)
-                .any(|it| it.state.needs_a_person())
+                .any(|it| it.state.needs_intervention())
     }
 }
 
@@ -252,7 +248,7 @@ fn target(inputs: PlanInputs<'_>) -> Target {
 fn fleet(inputs: PlanInputs<'_>, policy: &Policy) -> BTreeMap<Key, Entry> {
     let target = target(inputs);
     let unreadable = |(namespace, name): Key| {
-        let state = State::Skipped("it cannot be read: update kubectl-druid");
+        let state = State::Skipped("the Etcd cannot be read: update kubectl-druid");
         Entry::new(format!("{namespace}/{name}"), policy.waves.len(), state)
     };
     let entry = |etcd: &EtcdObject| {
@@ -268,7 +264,7 @@ fn fleet(inputs: PlanInputs<'_>, policy: &Policy) -> BTreeMap<Key, Entry> {
         .collect()
 }
 
-/// The first thing that `kubectl druid preflight` has against each Etcd.
+/// Returns the first preflight blocker of each Etcd.
 fn foreseen_refusals(inputs: PlanInputs<'_>) -> BTreeMap<Key, String> {
     let Some((sets, all_pods)) = inputs.workloads else {
         return BTreeMap::new();

@@ -32,7 +32,7 @@ fn plan(upgrade_of_first: &Value) -> Plan {
 }
 
 #[test]
-fn a_wave_that_its_pause_puts_past_the_window_goes_the_next_day() {
+fn wave_paused_past_its_window_starts_the_next_day() {
     let plan = plan(&Value::Null);
     let begins: Vec<_> = plan
         .waves
@@ -56,7 +56,7 @@ fn a_wave_that_its_pause_puts_past_the_window_goes_the_next_day() {
 }
 
 #[test]
-fn what_has_stopped_it_is_shown_as_text() {
+fn stop_reason_is_escaped() {
     let plan = plan(
         &json!({ "direction": "Upgrade", "phase": "RolledBack", "message": "<script>\u{1b}[2J" }),
     );

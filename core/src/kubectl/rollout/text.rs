@@ -1,4 +1,4 @@
-//! A plan for the terminal.
+//! The text output of a rollout plan.
 
 use jiff::Timestamp;
 
@@ -10,14 +10,14 @@ use crate::kubectl::table::{Cell, lines};
 use crate::lines::Lines;
 
 impl Plan {
-    /// A line for each Etcd, then the waves, and when all would be done.
+    /// Renders a line for each Etcd, the waves, and the estimated end.
     pub fn text(&self, colours: Colours) -> Lines {
         let all = self
             .waves
             .iter()
             .flat_map(|wave| wave.etcds.iter().map(move |it| (wave, it)));
         let rows = all.map(|(wave, it)| {
-            let tone = if it.state.needs_a_person() {
+            let tone = if it.state.needs_intervention() {
                 Tone::Bad
             } else {
                 Tone::Plain
@@ -38,8 +38,8 @@ impl Plan {
             "NAME",
             "VERSION",
             "STATE",
-            "BEGINS (UTC)",
-            "WHY",
+            "START (UTC)",
+            "REASON",
         ];
         let mut text = Lines::from_iter(lines(header, &rows.collect::<Vec<_>>(), colours));
         text.append(&self.waves(colours));
@@ -49,7 +49,7 @@ impl Plan {
         text
     }
 
-    /// A bar for each wave, and what holds them.
+    /// Renders a progress bar for each wave, and the rollout status.
     pub fn waves(&self, colours: Colours) -> Lines {
         let row = |wave: &PlannedWave| {
             let taking_part = wave.etcds.len() - wave.count(Stage::Skipped);
@@ -86,7 +86,7 @@ impl Plan {
         let ends = self.waves.iter().filter_map(|it| it.ends).max()?;
         let takes = length(ends.duration_since(self.at));
         Some(format!(
-            "with nothing to stop it, it would end in about {takes}, at {} UTC",
+            "if uninterrupted, the rollout finishes in about {takes}, at {} UTC",
             minute(Some(ends))
         ))
     }
