@@ -1,10 +1,9 @@
-//! What `druid operator` decides. `etcds` brings an Etcd to what its spec asks for, out of what [`render`]
-//! makes and [`status`] says; `ops_task`, `copy_task`, `compaction` and `secrets` are the other
-//! controllers; `webhook` says who may change what belongs to an Etcd.
+//! The decisions of `druid operator`. `etcds` reconciles an Etcd, with objects from [`render`] and conditions from
+//! [`status`]. `ops_task`, `copy_task`, `compaction` and `secrets` are the other controllers. `webhook` decides who may
+//! change the resources of an Etcd.
 //!
-//! How it is configured: its file, its feature gates, and the flags from before there was a file. A field
-//! that nobody knows, a gate that is malformed and a value that cannot be are told of; etcd-druid ignores
-//! the first two.
+//! The operator is configured by a file, feature gates and deprecated flags. It reports unknown fields, malformed gates
+//! and invalid values; etcd-druid ignores the first two.
 
 pub mod compaction;
 pub mod config;

@@ -1,4 +1,4 @@
-//! A real API server takes what we render, and stores of it what we think that it stores.
+//! Checks that a real API server accepts the rendered objects and stores them as `render::stored` predicts.
 
 use druid_core::api::Etcd;
 use druid_core::operator::images::ImageVector;
@@ -13,7 +13,7 @@ use test_support::kube_api::{client, goldens};
 use testbed::goldens::{Objects, as_stored, cases, rendered};
 
 #[tokio::test]
-async fn what_is_rendered_is_taken_and_stored_as_etcd_druid_s_was() {
+async fn rendered_objects_are_stored_as_predicted() {
     let cluster = Cluster::shared();
     let client = client(&cluster).await;
     cluster.kubectl(&["create", "namespace", "golden"]);
@@ -31,7 +31,7 @@ async fn what_is_rendered_is_taken_and_stored_as_etcd_druid_s_was() {
 }
 
 #[tokio::test]
-async fn what_no_golden_shows_is_taken_too() {
+async fn unusual_specs_are_stored_as_predicted() {
     let cluster = Cluster::shared();
     let client = client(&cluster).await;
     cluster.kubectl(&["create", "namespace", "odd"]);
@@ -98,7 +98,7 @@ fn of(etcd: &Value) -> Objects {
     rendered(&Spec::parse(&etcd).unwrap(), &inputs)
 }
 
-/// Who applies.
+/// The field manager.
 const MANAGER: &str = "druid";
 
 #[tokio::test]
@@ -108,7 +108,7 @@ async fn applying_twice_changes_nothing_and_drift_is_what_applying_would_change(
     cluster.kubectl(&["create", "namespace", "odd-twice"]);
     let mut etcd = odd_etcd();
     etcd["metadata"]["namespace"] = json!("odd-twice");
-    // What people give pods is stored in another form than they write it in.
+    // The API server normalizes these user-defined values.
     etcd["spec"]["volumes"] = json!([
         { "name": "scratch", "emptyDir": { "sizeLimit": "1024Mi", "medium": "" } },
         { "name": "host", "hostPath": { "path": "/x" } },
@@ -140,7 +140,7 @@ async fn applying_twice_changes_nothing_and_drift_is_what_applying_would_change(
         let label = "/metadata/labels/app.kubernetes.io~1name";
         assert_eq!(drift(&object, &other), [label], "{name}");
 
-        // What is not wanted any more goes.
+        // A field that is no longer rendered is removed.
         let mut more = object.clone();
         more["metadata"]["annotations"]["a/b"] = json!("once");
         let with_more = apply(&client, &more).await;
@@ -156,7 +156,7 @@ async fn applying_twice_changes_nothing_and_drift_is_what_applying_would_change(
 }
 
 #[tokio::test]
-async fn what_etcd_druid_made_is_taken_over_once_and_only_where_it_is_meant_to_differ() {
+async fn takeover_changes_only_intended_deviations() {
     let cluster = Cluster::shared();
     let client = client(&cluster).await;
     cluster.kubectl(&["create", "namespace", "taken-over"]);
@@ -227,7 +227,7 @@ fn version(object: &Value) -> &str {
     object["metadata"]["resourceVersion"].as_str().unwrap()
 }
 
-/// Lets the API server say what it would store, and compares.
+/// Compares the prediction with a server-side dry run.
 async fn differences(client: &Client, case: &str, object: &Value) -> Vec<String> {
     let params = PostParams {
         dry_run: true,
@@ -255,7 +255,7 @@ fn api(client: &Client, object: &Value) -> Api<DynamicObject> {
     Api::namespaced_with(client.clone(), namespace, &ApiResource::from_gvk(&kind))
 }
 
-/// Without what is new every time; see the README of the goldens.
+/// Removes generated values; see the README of etcd-druid's recorded output.
 fn spelt_as_in_goldens(mut object: Value) -> Value {
     let metadata = object["metadata"].as_object_mut().unwrap();
     for key in [

@@ -1,35 +1,30 @@
-//! Whether the custom resources are defined as the operator needs them.
+//! Checks that the CRDs that the operator requires are installed and served.
 
 use serde_json::Value;
 use thiserror::Error;
 
 use crate::api::Kind;
 
-/// Our version.
 const VERSION: &str = "v1alpha1";
-/// What to do about it.
 const REMEDY: &str = "druid crds | kubectl apply --server-side -f -";
 
-/// A definition that the operator cannot work with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum DefinitionProblem {
-    #[error("there is no custom resource {name}: {REMEDY}")]
+    #[error("CRD {name} does not exist; install it: {REMEDY}")]
     Missing { name: &'static str },
-    /// It does not have our version.
-    #[error("custom resource {name} is not served as {VERSION}: {REMEDY}")]
+    #[error("CRD {name} does not serve {VERSION}; update it: {REMEDY}")]
     NotServed { name: &'static str },
     /// The operator may not read the CRD, so it cannot tell a missing CRD from one that is being established.
     #[error(
         "API discovery does not list {name} as {VERSION}; if its CRD is not installed: {REMEDY}"
     )]
     NotDiscovered { name: &'static str },
-    /// It was applied a moment ago.
-    #[error("custom resource {name} is not served yet")]
+    #[error("CRD {name} is not established yet")]
     NotYet { name: &'static str },
 }
 
 impl DefinitionProblem {
-    /// Whether it passes by itself.
+    /// Returns whether the problem may be transient.
     pub fn passes(self) -> bool {
         match self {
             Self::NotYet { .. } | Self::NotDiscovered { .. } => true,
@@ -38,18 +33,14 @@ impl DefinitionProblem {
     }
 }
 
-/// What the operator needs: a kind, the name of its definition, and which fields of ours etcd-druid's
-/// own definition has not.
+/// A required CRD. `fields` lists druid's fields that etcd-druid's version of the CRD lacks.
 #[derive(Clone, Copy, Debug)]
 pub struct RequiredDefinition {
-    /// The name of the `CustomResourceDefinition`.
     pub name: &'static str,
-    /// The kind.
     pub kind: Kind,
     fields: &'static [&'static str],
 }
 
-/// All that it needs.
 pub const NEEDED: [RequiredDefinition; 2] = [
     RequiredDefinition {
         name: "etcds.druid.gardener.cloud",
@@ -63,7 +54,7 @@ pub const NEEDED: [RequiredDefinition; 2] = [
     },
 ];
 
-/// What it needs where it copies backups.
+/// Required only if the `EtcdCopyBackupsTask` controller is enabled.
 pub const NEEDED_FOR_COPIES: RequiredDefinition = RequiredDefinition {
     name: "etcdcopybackupstasks.druid.gardener.cloud",
     kind: Kind::EtcdCopyBackupsTask,
@@ -126,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn our_own_definitions_are_what_is_needed() {
+    fn druid_crds_pass_the_check() {
         for needed in NEEDED.into_iter().chain([NEEDED_FOR_COPIES]) {
             let stored = stored(needed.kind);
             assert_eq!(stored["metadata"]["name"], needed.name);
@@ -135,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_is_told_with_the_remedy() {
+    fn crd_problems_include_a_remedy() {
         let [etcds, tasks] = NEEDED;
         let problems_of = |needed: RequiredDefinition, stored: Option<&Value>| {
             let problem = needed.check(stored).unwrap_err();

@@ -1,70 +1,66 @@
-//! Which of several operators works: the one whose name a Lease holds.
+//! Leader election among operator replicas, based on a Lease.
 //!
-//! The rules are those of client-go's leader election, so that replicas of ours and of etcd-druid
-//! exclude each other. No two clocks are compared: what counts is how long this process has seen a
-//! lease unchanged, by a clock that only goes forward.
+//! The rules match client-go's, so that druid and etcd-druid replicas exclude each other. Clocks of different processes
+//! are never compared: a Lease expires when this process has observed it unchanged for long enough, on a monotonic
+//! clock.
 
 use jiff::{SignedDuration, Timestamp};
 
-/// How long a lease lasts, and how it is kept.
+/// The timing of leader election.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Terms {
-    /// After so long without a change anybody may take it.
+    /// Any candidate may acquire a Lease that is unchanged for this long.
     pub lease: SignedDuration,
-    /// A leader that could not renew it for so long stops to be one. Less than `lease`.
+    /// A leader steps down if it cannot renew for this long. Must be shorter than `lease`.
     pub deadline: SignedDuration,
-    /// Between two tries.
+    /// The interval between attempts.
     pub retry: SignedDuration,
 }
 
-/// What a Lease says.
+/// The content of the Lease.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LeaderRecord {
-    /// Who holds it; nobody if empty.
+    /// Empty if the Lease is released.
     pub holder: String,
-    /// Since when.
     pub acquired: Timestamp,
-    /// When it was last renewed.
     pub renewed: Timestamp,
-    /// How often it went from one to another.
+    /// The number of leader changes.
     pub transitions: i32,
-    /// How long its holder says that it lasts.
+    /// The duration that the holder declared.
     pub lease: SignedDuration,
 }
 
-/// The two clocks of this process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Moment {
-    /// For people, and never compared.
+    /// Wall-clock time. It is written to the Lease but never used for expiry.
     pub wall: Timestamp,
-    /// Since the process began; it only goes forward.
+    /// Monotonic time since the process started.
     pub steady: SignedDuration,
 }
 
-/// What to do about a lease.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Write this, if the lease is still as it was read. Then say [`Campaign::written`].
+    /// Write this record if the Lease is unchanged since it was read, then call [`Campaign::written`].
     Write(LeaderRecord),
-    /// Another holds it.
+    /// Another replica holds the Lease.
     Stand,
-    /// Another has taken it from us, or we could not renew it in time: nothing of this process may go on.
+    /// Another replica took the Lease, or renewal timed out. All work must stop.
     Lost,
 }
 
-/// One operator's part in it.
+/// The election state of one replica.
 #[derive(Clone, Debug)]
 pub struct Campaign {
     me: String,
     terms: Terms,
-    /// The lease as it was last seen to change, and when.
+    /// The last observed record, and when it was first observed.
     seen: Option<(LeaderRecord, SignedDuration)>,
-    /// When the last renewal was begun that went in.
+    /// When the last successful renewal started.
     renewed: Option<SignedDuration>,
 }
 
 impl Campaign {
-    /// Nothing is held yet. `me` differs from the names of all other processes.
+    /// Creates a candidate. `me` must be unique among all processes.
     pub fn new(me: String, terms: Terms) -> Self {
         Self {
             me,
@@ -74,22 +70,21 @@ impl Campaign {
         }
     }
 
-    /// Whether a lease is held in our name.
     pub fn is_ours(&self, lease: &LeaderRecord) -> bool {
         lease.holder == self.me
     }
 
-    /// Whether this one leads, as far as it knows.
+    /// Returns whether this replica believes that it is the leader.
     pub fn leads(&self) -> bool {
         self.renewed.is_some()
     }
 
-    /// When a leader that is not heard of again has to stop.
+    /// Returns when the leader must step down unless it renews.
     pub fn ends(&self) -> Option<SignedDuration> {
         self.renewed.map(|at| at + self.terms.deadline)
     }
 
-    /// What to do, now that the lease was read; `None` if there is none.
+    /// Decides the next step after a read. `lease` is `None` if the Lease does not exist.
     pub fn read(&mut self, lease: Option<LeaderRecord>, now: Moment) -> Step {
         if self.overdue(now) {
             return Step::Lost;
@@ -109,7 +104,7 @@ impl Campaign {
             return Step::Write(self.taken(0, now));
         };
         if self.is_ours(&lease) {
-            // Of a process that had this name before, if it was not written by this one.
+            // The holder may also be an earlier process with the same name.
             return Step::Write(LeaderRecord {
                 renewed: now.wall,
                 lease: self.terms.lease,
@@ -120,7 +115,7 @@ impl Campaign {
             return Step::Lost;
         }
         let unchanged = self.seen.as_ref().map(|(_, since)| now.steady - *since);
-        // As long as its holder says, or as we would, whichever is longer.
+        // Wait for the longer of the holder's lease duration and the configured duration.
         let lasts = lease.lease.max(self.terms.lease);
         if lease.holder.is_empty() || unchanged.is_some_and(|it| it > lasts) {
             return Step::Write(self.taken(lease.transitions + 1, now));
@@ -128,18 +123,18 @@ impl Campaign {
         Step::Stand
     }
 
-    /// The lease could not be read or written.
+    /// Handles a failed read or write.
     pub fn failed(&self, now: Moment) -> Option<Step> {
         self.overdue(now).then_some(Step::Lost)
     }
 
-    /// What was to be written is written. `begun` is when it was decided.
+    /// Records a successful write. `begun` is the time of the decision, before the request was sent.
     pub fn written(&mut self, lease: LeaderRecord, begun: Moment) {
         self.renewed = Some(begun.steady);
         self.seen = Some((lease, begun.steady));
     }
 
-    /// What to write when the leader ends in good order, so that nobody has to wait.
+    /// Returns the record to write on graceful shutdown, so that a successor need not wait for expiry.
     pub fn released(&self, now: Moment) -> Option<LeaderRecord> {
         let (lease, _) = self.seen.as_ref().filter(|_| self.leads())?;
         Some(LeaderRecord {
@@ -182,7 +177,7 @@ mod tests {
         }
     }
 
-    /// One that got the lease at a second.
+    /// Returns a replica that acquired the Lease at `second`.
     fn leader(name: &str, second: i64) -> (Campaign, LeaderRecord) {
         let mut campaign = Campaign::new(name.to_owned(), TERMS);
         let Step::Write(held) = campaign.read(None, at(second)) else {
@@ -194,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lease_that_nobody_has_is_taken_and_renewed() {
+    fn missing_lease_is_acquired_and_renewed() {
         let (mut a, held) = leader("a", 0);
         assert_eq!((held.holder.as_str(), held.transitions), ("a", 0));
         let Step::Write(renewed) = a.read(Some(held.clone()), at(2)) else {
@@ -205,18 +200,18 @@ mod tests {
     }
 
     #[test]
-    fn a_lease_that_another_renews_is_left_alone_however_old_it_says_it_is() {
+    fn renewed_lease_is_respected_despite_clock_skew() {
         let (_, mut held) = leader("a", 0);
         let mut b = Campaign::new("b".to_owned(), TERMS);
         for second in 0..100 {
-            // Its clock is an hour behind.
+            // The holder's clock is an hour behind.
             held.renewed = at(second - 3600).wall;
             assert_eq!(b.read(Some(held.clone()), at(second)), Step::Stand);
         }
     }
 
     #[test]
-    fn a_lease_is_taken_once_it_was_seen_unchanged_for_longer_than_it_lasts() {
+    fn expired_lease_is_acquired() {
         let (mut a, held) = leader("a", 0);
         let mut b = Campaign::new("b".to_owned(), TERMS);
         assert_eq!(b.read(Some(held.clone()), at(100)), Step::Stand);
@@ -226,7 +221,7 @@ mod tests {
         };
         assert_eq!((taken.holder.as_str(), taken.transitions), ("b", 1));
         assert_eq!(a.read(Some(taken), at(5)), Step::Lost);
-        // One that says it lasts longer is waited for.
+        // A longer declared duration is respected.
         let longer = LeaderRecord {
             lease: SignedDuration::from_secs(60),
             ..held
@@ -247,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lease_that_was_given_back_is_free_at_once() {
+    fn released_lease_is_acquired_immediately() {
         let (a, _) = leader("a", 0);
         let free = a.released(at(3)).unwrap();
         let mut b = Campaign::new("b".to_owned(), TERMS);
@@ -256,18 +251,17 @@ mod tests {
     }
 
     #[test]
-    fn a_lease_that_was_deleted_is_made_anew_by_its_leader() {
+    fn leader_recreates_a_deleted_lease() {
         let (mut a, _) = leader("a", 0);
         assert!(matches!(a.read(None, at(2)), Step::Write(held) if held.holder == "a"));
     }
 
-    /// A candidate, and what it is about to write on what version of the lease, since when.
+    /// A candidate and its pending write: the record, the resource version and the time of the decision.
     type Candidate = (Campaign, Option<(LeaderRecord, u32, Moment)>);
 
-    /// Two of them with a store of one lease, every interleaving of read and write up to a length:
-    /// never two leaders whose time has not run out.
+    /// Explores all bounded interleavings of two candidates' reads and writes. At most one has an unexpired leadership.
     #[test]
-    fn never_two_lead() {
+    fn at_most_one_leader() {
         fn go(store: &(Option<LeaderRecord>, u32), who: &[Candidate], second: i64, left: u32) {
             let leading = who.iter().filter(|(it, _)| {
                 it.ends()
@@ -283,7 +277,7 @@ mod tests {
                     let now = at(second + wait);
                     let (campaign, pending) = &mut who[index];
                     match pending.take() {
-                        // The write goes in only if nobody wrote since it was read.
+                        // The write succeeds only if the Lease is unchanged since the read.
                         Some((held, version, begun)) => {
                             if store.1 == version {
                                 store = (Some(held.clone()), version + 1);

@@ -1,4 +1,4 @@
-//! The flags from before there was a file. They are read only without one.
+//! The deprecated flags that predate the configuration file. They apply only without `--config`.
 
 use serde_json::{Map, Value, json};
 
@@ -9,10 +9,10 @@ use super::reader::{ConfigProblem, ConfigWarning, FieldProblem};
 /// A flag, its field in the file, and its value if it was given.
 type Row = (&'static str, &'static str, Option<Value>);
 
-/// Each flag with the field that it stands for.
+/// Maps each flag to its configuration field.
 macro_rules! flags {
     ($($field:ident: $kind:ty, $flag:literal => $path:literal;)*) => {
-        /// What the flags say; nothing where one is not given.
+        /// The flag values; `None` for a flag that was not passed.
         #[derive(Clone, Debug, Default, PartialEq, Eq)]
         pub struct DeprecatedFlags {
             $(
@@ -88,10 +88,7 @@ const GATES: &str = "--feature-gates";
 const OPERATOR: &str = "--reconciler-service-account";
 
 impl DeprecatedFlags {
-    /// The configuration that they make.
-    ///
-    /// # Errors
-    /// All that is wrong with them, by flag.
+    /// Builds the configuration from the flags. Errors name flags instead of fields.
     pub fn config(&self) -> Result<LoadedConfig, ConfigErrors> {
         let rows = self.rows();
         let mut file = json!({
@@ -127,7 +124,7 @@ impl DeprecatedFlags {
         }
     }
 
-    /// What to say of each one if there is a file.
+    /// Returns a warning for each flag that `--config` overrides.
     pub fn beside_a_file(&self) -> Vec<ConfigWarning> {
         let rows = self.rows().into_iter();
         let given = rows.filter_map(|(flag, _, value)| value.map(|_| flag));
@@ -136,17 +133,17 @@ impl DeprecatedFlags {
             .chain(gates)
             .map(|flag| ConfigWarning::Ignored {
                 field: flag.to_owned(),
-                why: "with --config, only the file counts",
+                why: "--config takes precedence",
             })
             .collect()
     }
 }
 
-/// The same problem, told of the flag.
+/// Rewrites a problem to name the flag instead of the field.
 fn by_flag(rows: &[Row], problem: ConfigProblem) -> ConfigProblem {
     let ConfigProblem { field, wrong } = problem;
     if matches!(wrong, FieldProblem::OneOf { .. }) {
-        let wanted = "system:serviceaccount:NAMESPACE:NAME, the operator's own";
+        let wanted = "the operator's service account as system:serviceaccount:NAMESPACE:NAME";
         return ConfigProblem {
             field: OPERATOR.to_owned(),
             wrong: FieldProblem::Missing { wanted },
@@ -163,7 +160,7 @@ fn by_flag(rows: &[Row], problem: ConfigProblem) -> ConfigProblem {
     }
 }
 
-/// Puts a value where a path says.
+/// Sets the value at a dotted path.
 fn put(mut at: &mut Value, path: &str, value: Value) {
     for field in path.split('.') {
         if !at.is_object() {

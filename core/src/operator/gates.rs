@@ -9,30 +9,25 @@ use thiserror::Error;
 use crate::operator::render::Release;
 use crate::text;
 
-/// A feature gate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Gate {
-    /// etcd runs in a container that asks the sidecar for its configuration. Always on.
+    /// etcd runs in a container that gets its configuration from the sidecar. Always enabled.
     UseEtcdWrapper,
-    /// Etcds that say nothing of it are on the next release of etcd; off, on the one before; not
-    /// named, on the one that they run.
+    /// Selects the version of Etcds that specify none: the next version if true, the base version if false, and the
+    /// running version if unset.
     UpgradeEtcdVersion,
 }
 
-/// How mature a feature is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage {
-    /// It may change.
     Alpha,
-    /// It is always on.
+    /// Always enabled.
     Ga,
 }
 
 impl Gate {
-    /// All of them.
     pub const ALL: [Self; 2] = [Self::UseEtcdWrapper, Self::UpgradeEtcdVersion];
 
-    /// Its name.
     pub fn word(self) -> &'static str {
         match self {
             Self::UseEtcdWrapper => "UseEtcdWrapper",
@@ -40,7 +35,6 @@ impl Gate {
         }
     }
 
-    /// How mature it is.
     pub fn stage(self) -> Stage {
         match self {
             Self::UseEtcdWrapper => Stage::Ga,
@@ -49,18 +43,15 @@ impl Gate {
     }
 }
 
-/// A gate that cannot be set so.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum GateError {
     /// A misspelling of one of our gates.
-    #[error("there is no feature gate {name:?}: write one of {}", names())]
+    #[error("unknown feature gate {name:?}; use one of {}", names())]
     Unknown { name: String },
-    #[error("feature gate {} is always on: leave it out", gate.word())]
+    #[error("feature gate {} cannot be disabled; remove the setting", gate.word())]
     Locked { gate: Gate },
-    /// No `NAME=BOOL`.
-    #[error("{pair:?} sets no feature gate: write NAME=true or NAME=false, separated by commas")]
+    #[error("invalid feature gate {pair:?}; use NAME=true or NAME=false, separated by commas")]
     Malformed { pair: String },
-    /// Set twice, in two ways.
     #[error("feature gate {name} is set to true and to false: set it once")]
     Twice { name: String },
 }
@@ -104,7 +95,6 @@ fn edit_distance(one: &str, other: &str) -> usize {
     distance
 }
 
-/// The feature gates as they are set.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Gates {
     upgrade_etcd_version: Option<bool>,
@@ -134,7 +124,6 @@ impl Gates {
         }
     }
 
-    /// The JSON schema of what may be set.
     pub fn schema() -> Value {
         let gates = Gate::ALL.map(|gate| {
             let schema = match gate.stage() {
@@ -147,7 +136,7 @@ impl Gates {
         json!({ "type": "object", "additionalProperties": false, "properties": gates })
     }
 
-    /// Whether a gate is on. One that is not named is off.
+    /// Returns whether a gate is enabled. An unset alpha gate counts as disabled.
     pub fn is_on(self, gate: Gate) -> bool {
         match gate {
             Gate::UseEtcdWrapper => true,
@@ -155,9 +144,9 @@ impl Gates {
         }
     }
 
-    /// The release that somebody asks for, for an Etcd that may have a wish of its own. Nobody does
-    /// where neither the Etcd nor the configuration names it: etcd-druid v0.39 has the gate on by
-    /// default, so a cluster that comes from there runs the next release, and no configuration says so.
+    /// Returns the requested version, where the Etcd's setting overrides the gate, or `None` if neither is set. Unset
+    /// must not mean false: etcd-druid v0.39 enables the gate by default, so its clusters run the next version without
+    /// any configuration.
     pub fn release(self, requested: Option<bool>) -> Option<Release> {
         let next = requested.or(self.upgrade_etcd_version)?;
         Some(if next { Release::Next } else { Release::Base })
@@ -171,10 +160,7 @@ impl fmt::Display for Gates {
     }
 }
 
-/// Reads `NAME=BOOL,NAME=BOOL`. An empty text sets nothing.
-///
-/// # Errors
-/// A part is no such pair, or contradicts another.
+/// Parses `NAME=BOOL,NAME=BOOL`, and rejects malformed or contradictory pairs. An empty string sets nothing.
 pub fn pairs(text: &str) -> Result<BTreeMap<String, bool>, Vec<GateError>> {
     let mut set = BTreeMap::new();
     let mut errors = Vec::new();
@@ -211,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn gates_are_as_they_are_set_and_else_as_they_are() {
+    fn gates_use_configured_values_or_defaults() {
         let upgrade = |text| gates(text).unwrap().is_on(Gate::UpgradeEtcdVersion);
         assert!(!upgrade(""));
         assert!(!upgrade(" "));
@@ -248,31 +234,29 @@ mod tests {
     }
 
     #[test]
-    fn what_sets_no_gate_is_refused_by_name() {
+    fn invalid_gates_are_rejected_by_name() {
         for (text, expected) in [
             (
                 "UpgradeEtcdVersion",
-                "\"UpgradeEtcdVersion\" sets no feature gate: write NAME=true or NAME=false, \
-                 separated by commas",
+                "invalid feature gate \"UpgradeEtcdVersion\"; use NAME=true or NAME=false, separated by commas",
             ),
             (
                 "UpgradeEtcdVersion=maybe",
-                "\"UpgradeEtcdVersion=maybe\" sets no",
+                "invalid feature gate \"UpgradeEtcdVersion=maybe\"",
             ),
-            ("UpgradeEtcdVersion=true,", "\"\" sets no feature gate"),
-            ("=true", "\"=true\" sets no feature gate"),
+            ("UpgradeEtcdVersion=true,", "invalid feature gate \"\""),
+            ("=true", "invalid feature gate \"=true\""),
             (
                 "UpgradeEtcdVersion=true,UpgradeEtcdVersion=false",
                 "feature gate UpgradeEtcdVersion is set to true and to false",
             ),
             (
                 "upgradeEtcdVersion=true",
-                "there is no feature gate \"upgradeEtcdVersion\": write one of UseEtcdWrapper, \
-                 UpgradeEtcdVersion",
+                "unknown feature gate \"upgradeEtcdVersion\"; use one of UseEtcdWrapper, UpgradeEtcdVersion",
             ),
             (
                 "UseEtcdWrapper=false",
-                "feature gate UseEtcdWrapper is always on: leave it out",
+                "feature gate UseEtcdWrapper cannot be disabled; remove the setting",
             ),
         ] {
             let errors = gates(text).unwrap_err();

@@ -1,4 +1,4 @@
-//! Which images are run: the image vector, built in and overridden by a file.
+//! The image vector: the built-in images and their overrides from a file.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +8,7 @@ use thiserror::Error;
 use crate::etcd::version::Version;
 use crate::operator::render::{Images, Release};
 
-/// The etcd version in the image `etcd-wrapper` unless the image vector declares another: that of etcd-druid v0.37.1.
+/// The etcd version in `etcd-wrapper`, as in etcd-druid v0.37.1, unless the image vector declares another.
 pub const BASE: Version = Version::new(3, 4, 34);
 /// The same for `etcd-wrapper-next`.
 pub const NEXT: Version = Version::new(3, 5, 27);
@@ -19,18 +19,17 @@ pub struct ImageVector {
     entries: Vec<Entry>,
 }
 
-/// One image.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Entry {
     key: Key,
     repository: Option<String>,
     tag: Option<String>,
     reference: Option<String>,
-    /// The release of etcd that is in it, if somebody says so.
+    /// The etcd version in the image, if declared.
     etcd_version: Option<Version>,
 }
 
-/// What tells entries apart.
+/// The identity of an entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Key {
     name: String,
@@ -39,53 +38,46 @@ struct Key {
     architectures: BTreeSet<String>,
 }
 
-/// An image vector that cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum ImageVectorError {
-    /// It is not what it should be.
     #[error(
-        "the image vector has no list `images`: write `images:` and a list of name, repository and tag"
+        "the image vector has no list `images`; add one whose entries have name, repository and tag"
     )]
     NotAList,
     #[error("entry {at} of the image vector has no name: add one")]
     NoName {
-        /// Which, from 1 on.
+        /// The position, starting at 1.
         at: usize,
     },
-    /// A field of an entry is of the wrong kind.
     #[error("{field} of image `{name}` in the image vector is not {wanted}")]
     Wrong {
         name: String,
         field: &'static str,
         wanted: &'static str,
     },
-    /// There is no such image.
     #[error(
         "the image vector has no image `{name}`: add an entry of that name with repository and tag, or ref"
     )]
     Missing { name: String },
 }
 
-/// Something in an image vector that has no effect, and is hardly meant so.
+/// An entry or field that has no effect and is probably a mistake.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum ImageWarning {
-    /// An image that the operator does not run.
     #[error(
-        "the image vector has `{name}`, which is no image of the operator's: write one of {}",
+        "the image vector has `{name}`, which the operator does not use; use one of {}",
         names()
     )]
     Name { name: String },
-    /// A field that nobody knows.
-    #[error("image `{name}` in the image vector has `{field}`, which is no field: write one of {}", ImageVector::FIELDS.join(", "))]
+    #[error("image `{name}` in the image vector has the unknown field `{field}`; use one of {}", ImageVector::FIELDS.join(", "))]
     Field { name: String, field: String },
-    /// It does not say which image.
-    #[error("`{name}` in the image vector names no image: write ref, or repository and tag")]
+    #[error("`{name}` in the image vector specifies no image; set ref, or repository and tag")]
     Nothing { name: String },
 }
 
 fn names() -> String {
     format!(
-        "{}, {LATER}RELEASE (as in {LATER}3.6.15)",
+        "{}, {VERSIONED_PREFIX}VERSION (as in {VERSIONED_PREFIX}3.6.15)",
         ImageVector::names().join(", ")
     )
 }
@@ -93,10 +85,10 @@ fn names() -> String {
 const WRAPPER: [&str; 2] = ["etcd-wrapper", "etcd-wrapper-next"];
 const BACKUP_RESTORE: [&str; 2] = ["etcd-backup-restore", "etcd-backup-restore-next"];
 const INIT: &str = "alpine";
-/// What the name of a later release's image begins with. Its sidecar is that of the next release.
-const LATER: &str = "etcd-wrapper-";
+/// The name prefix of images for additional versions. They use the `etcd-backup-restore-next` sidecar.
+const VERSIONED_PREFIX: &str = "etcd-wrapper-";
 
-/// Name, repository, tag, and the release of etcd that is in it; as in etcd-druid v0.37.1.
+/// Name, repository, tag and etcd version, as in etcd-druid v0.37.1.
 const BUILT_IN: [(&str, &str, &str, Option<Version>); 5] = [
     (
         WRAPPER[0],
@@ -131,7 +123,7 @@ const BUILT_IN: [(&str, &str, &str, Option<Version>); 5] = [
 ];
 
 impl Default for ImageVector {
-    /// The one that is built in.
+    /// Returns the built-in image vector.
     fn default() -> Self {
         let entries = BUILT_IN.map(|(name, repository, tag, etcd_version)| Entry {
             key: Key {
@@ -152,12 +144,8 @@ impl Default for ImageVector {
 }
 
 impl ImageVector {
-    /// Reads the file that `IMAGEVECTOR_OVERWRITE` names: `images`, a list of `name` with `ref`, or
-    /// with `repository` and `tag`; also `runtimeVersion`, `targetVersion`, `architectures`, and, of
-    /// ours, `etcdVersion`.
-    ///
-    /// # Errors
-    /// If it is not that.
+    /// Parses the file that `IMAGEVECTOR_OVERWRITE` names. Each entry of `images` has a `name` and either `ref`, or
+    /// `repository` and `tag`. Optional: `runtimeVersion`, `targetVersion`, `architectures`, and druid's `etcdVersion`.
     pub fn parse(file: &Value) -> Result<Self, ImageVectorError> {
         let list = file["images"]
             .as_array()
@@ -168,7 +156,7 @@ impl ImageVector {
         })
     }
 
-    /// What an entry can have. Those after `etcdVersion` are for other programs.
+    /// The known fields of an entry. Only other tools use those after `etcdVersion`.
     pub const FIELDS: [&str; 12] = [
         "name",
         "ref",
@@ -184,18 +172,17 @@ impl ImageVector {
         "labels",
     ];
 
-    /// The images that the operator runs.
+    /// Returns the names of the built-in images.
     pub fn names() -> [&'static str; BUILT_IN.len()] {
         BUILT_IN.map(|(name, ..)| name)
     }
 
-    /// What is in such a file to no effect.
+    /// Returns a warning for each entry or field that has no effect.
     pub fn warnings(file: &Value) -> Vec<ImageWarning> {
         let entries = file["images"].as_array().into_iter().flatten();
         entries.flat_map(warnings).collect()
     }
 
-    /// This, with what the other says otherwise.
     #[must_use]
     pub fn overridden_by(mut self, other: Self) -> Self {
         for over in other.entries {
@@ -216,10 +203,6 @@ impl ImageVector {
         self
     }
 
-    /// The images of a release.
-    ///
-    /// # Errors
-    /// If one is missing.
     pub fn images(&self, release: Release) -> Result<Images, ImageVectorError> {
         let at = usize::from(release != Release::Base);
         Ok(Images {
@@ -229,14 +212,13 @@ impl ImageVector {
         })
     }
 
-    /// The release of etcd that the image of a release has in it, if the image vector says so. An
-    /// overridden image whose `etcdVersion` is not given has an unknown one.
+    /// Returns the declared etcd version of an image. It is unknown for an override without `etcdVersion`.
     pub fn etcd_version(&self, release: Release) -> Option<Version> {
         let entry = self.find(&wrapper(release))?;
         later(&entry.key.name).or(entry.etcd_version)
     }
 
-    /// The releases that it names beside the two of the feature gate.
+    /// Returns the additional versions, beyond the two that the feature gate selects.
     pub fn later(&self) -> BTreeSet<Version> {
         self.entries
             .iter()
@@ -274,12 +256,12 @@ fn wrapper(release: Release) -> String {
     match release {
         Release::Base => WRAPPER[0].to_owned(),
         Release::Next => WRAPPER[1].to_owned(),
-        Release::Later(version) => format!("{LATER}{version}"),
+        Release::Later(version) => format!("{VERSIONED_PREFIX}{version}"),
     }
 }
 
 fn later(name: &str) -> Option<Version> {
-    let version: Version = name.strip_prefix(LATER)?.parse().ok()?;
+    let version: Version = name.strip_prefix(VERSIONED_PREFIX)?.parse().ok()?;
     (version >= Version::new(3, 5, 0) && wrapper(Release::Later(version)) == name)
         .then_some(version)
 }
@@ -294,10 +276,10 @@ fn warnings(entry: &Value) -> Vec<ImageWarning> {
             field: field.clone(),
         })
         .collect();
-    let says = |field: &str| entry[field].as_str().is_some_and(|it| !it.is_empty());
+    let is_set = |field: &str| entry[field].as_str().is_some_and(|it| !it.is_empty());
     if !BUILT_IN.iter().any(|(known, ..)| *known == name()) && later(&name()).is_none() {
         warnings.push(ImageWarning::Name { name: name() });
-    } else if !["ref", "repository", "tag"].into_iter().any(says) {
+    } else if !["ref", "repository", "tag"].into_iter().any(is_set) {
         warnings.push(ImageWarning::Nothing { name: name() });
     }
     warnings
@@ -315,7 +297,7 @@ fn entry(at: usize, value: &Value) -> Result<Entry, ImageVectorError> {
         Value::Null => Ok(None),
         Value::String(text) => Ok(Some(text.trim().to_owned()).filter(|it| !it.is_empty())),
         Value::Bool(_) | Value::Number(_) | Value::Array(_) | Value::Object(_) => {
-            Err(wrong(field, "a text: put it in quotes"))
+            Err(wrong(field, "a string: put it in quotes"))
         }
     };
     let architectures = match &value["architectures"] {
@@ -324,15 +306,15 @@ fn entry(at: usize, value: &Value) -> Result<Entry, ImageVectorError> {
             .iter()
             .map(|it| it.as_str().map(str::to_owned))
             .collect::<Option<_>>()
-            .ok_or(wrong("architectures", "a list of texts"))?,
+            .ok_or(wrong("architectures", "a list of strings"))?,
         Value::Bool(_) | Value::Number(_) | Value::String(_) | Value::Object(_) => {
-            return Err(wrong("architectures", "a list of texts"));
+            return Err(wrong("architectures", "a list of strings"));
         }
     };
     let etcd_version = text("etcdVersion")?
         .map(|it| {
             it.parse()
-                .map_err(|_| wrong("etcdVersion", "a release such as 3.5.27"))
+                .map_err(|_| wrong("etcdVersion", "a version such as 3.5.27"))
         })
         .transpose()?;
     Ok(Entry {
@@ -381,7 +363,7 @@ mod tests {
             vector.etcd_version(Release::Base),
             Some(Version::new(3, 4, 35))
         );
-        // Whatever is in it now.
+        // An overridden image may contain any version.
         assert_eq!(vector.etcd_version(Release::Next), None);
         assert_eq!(
             ImageVector::default().etcd_version(Release::Next),
@@ -390,7 +372,7 @@ mod tests {
     }
 
     #[test]
-    fn what_has_no_effect_is_named() {
+    fn ineffective_entries_cause_warnings() {
         let file = json!({ "images": [
             { "name": "etcd-wrapper", "reff": "r/druid:etcd-3.4.34" },
             { "name": "etcd-wraper-next", "ref": "r/druid:etcd-3.5.27" },
@@ -400,16 +382,16 @@ mod tests {
         let warnings = ImageVector::warnings(&file);
         let warnings: Vec<_> = warnings.iter().map(ToString::to_string).collect();
         let message = [
-            "image `etcd-wrapper` in the image vector has `reff`",
-            "`etcd-wrapper` in the image vector names no image",
+            "image `etcd-wrapper` in the image vector has the unknown field `reff`",
+            "`etcd-wrapper` in the image vector specifies no image",
             "the image vector has `etcd-wraper-next`",
-            "`etcd-backup-restore` in the image vector names no image",
+            "`etcd-backup-restore` in the image vector specifies no image",
         ];
         assert_eq!(warnings.len(), message.len(), "{warnings:?}");
         for (warning, message) in warnings.iter().zip(message) {
             assert!(warning.starts_with(message), "{warning}");
         }
-        // It runs what is built in, and not an image without a name.
+        // An empty override falls back to the built-in image.
         let vector = ImageVector::default().overridden_by(ImageVector::parse(&file).unwrap());
         let built_in = ImageVector::default().images(Release::Base).unwrap();
         let images = vector.images(Release::Base).unwrap();
@@ -417,7 +399,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_image_vector_is_refused() {
+    fn invalid_image_vectors_are_rejected() {
         for (file, message) in [
             (json!({}), "no list `images`"),
             (json!({ "images": {} }), "no list `images`"),

@@ -1,4 +1,4 @@
-//! What a Job says of itself. Source: `JobStatus` of `batch/v1`, Kubernetes v1.34.
+//! Reads the status of a Job. Source: `JobStatus` of `batch/v1`, Kubernetes v1.34.
 
 use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::{Job, JobCondition};
@@ -6,20 +6,17 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 
 use crate::api::names;
 
-/// How a Job has ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JobOutcome {
-    /// Whether it has done its work.
+    /// Whether the Job succeeded.
     pub complete: bool,
-    /// Why, as a word.
     pub reason: String,
-    /// Why, as a sentence.
     pub message: String,
-    /// When it was so told.
+    /// The transition time of the terminal condition.
     pub at: Option<Timestamp>,
 }
 
-/// `None` as long as it has not: then all of its pods have ended, too.
+/// Returns the outcome of a finished Job. By then, all of its pods have terminated.
 pub fn ended(job: &Job) -> Option<JobOutcome> {
     let found = |kind: &str| condition(job, kind);
     let (complete, condition) = match (found("Complete"), found("Failed")) {
@@ -35,32 +32,29 @@ pub fn ended(job: &Job) -> Option<JobOutcome> {
     })
 }
 
-/// When it began, as far as it says so.
+/// Returns the start time, or the creation time if the Job has not started.
 pub fn began(job: &Job) -> Option<Timestamp> {
     let started = job.status.as_ref().and_then(|it| it.start_time.as_ref());
     let created = job.metadata.creation_timestamp.as_ref();
     started.or(created).map(|it| it.0)
 }
 
-/// The condition of a kind, if it is so.
+/// Returns a condition if its status is `True`.
 pub fn condition<'a>(job: &'a Job, kind: &str) -> Option<&'a JobCondition> {
     let all = job.status.as_ref().and_then(|it| it.conditions.as_deref());
     let mut all = all.unwrap_or_default().iter();
     all.find(|it| it.type_ == kind && it.status == "True")
 }
 
-/// What an Etcd's Job was made for.
+/// The kind of a Job's owner.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum JobPurpose {
-    /// The Etcd itself, of whatever uid.
+    /// An Etcd with any UID.
     Etcd,
-    /// A task.
     Task,
-    /// Something that is none of ours.
     Other,
 }
 
-/// What it was made for, by the kinds of its owners.
 pub fn purpose(job: &Job) -> JobPurpose {
     let owners = job.metadata.owner_references.as_deref();
     let ours = |it: &&OwnerReference| it.api_version == names::API_VERSION;
@@ -72,7 +66,7 @@ pub fn purpose(job: &Job) -> JobPurpose {
     }
 }
 
-/// Whether it belongs to what has this uid.
+/// Returns whether the object with this UID owns the Job.
 pub fn is_of(job: &Job, uid: &str) -> bool {
     let owners = job.metadata.owner_references.as_deref();
     owners.unwrap_or_default().iter().any(|it| it.uid == uid)

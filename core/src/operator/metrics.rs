@@ -1,25 +1,20 @@
-//! The metrics of the operator as a whole. The first two have the names that Kubernetes' own
-//! programs give them.
+//! Operator-wide metrics. The leader election and feature gate metrics use the same names as Kubernetes components.
 
 use std::fmt;
 
 use super::gates::{Gate, Gates, Stage};
 use crate::exposition::{escaped, head};
 
-/// What is told of the operator.
 #[derive(Clone, Copy, Debug)]
 pub struct OperatorInfo<'a> {
-    /// Its version.
     pub version: &'a str,
-    /// The feature gates.
     pub gates: Gates,
-    /// The name of its Lease, if there may be several operators.
+    /// The name of the Lease, if leader election is enabled.
     pub lease: Option<&'a str>,
-    /// Whether it leads.
     pub leads: bool,
 }
 
-/// The text that Prometheus reads.
+/// Writes the Prometheus text format.
 impl fmt::Display for OperatorInfo<'_> {
     fn fmt(&self, text: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut last = "";
@@ -30,7 +25,7 @@ impl fmt::Display for OperatorInfo<'_> {
                 text,
                 &mut last,
                 name,
-                "Whether this operator leads.",
+                "Whether this replica is the leader.",
                 "gauge",
             )?;
             writeln!(text, "{name}{{name=\"{}\"}} {leads}", escaped(lease))?;
@@ -41,7 +36,7 @@ impl fmt::Display for OperatorInfo<'_> {
                 text,
                 &mut last,
                 name,
-                "Whether a feature gate is on.",
+                "Whether a feature gate is enabled.",
                 "gauge",
             )?;
             let stage = match gate.stage() {
@@ -69,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_told_is_what_is() {
+    fn metrics_reflect_the_operator_state() {
         let set = [("UpgradeEtcdVersion".to_owned(), true)];
         let about = OperatorInfo {
             version: "1.2.3",

@@ -67,13 +67,12 @@ pub struct Permission {
     pub group: &'static str,
     /// `RESOURCE` or `RESOURCE/SUBRESOURCE`, as in an RBAC rule.
     pub resource: &'static str,
-    /// The verb.
     pub verb: &'static str,
     /// The consequence of lacking an optional permission; `None` for a required one.
     pub reduces: Option<&'static str>,
 }
 
-/// Without this permission, a recovery leaves the deletion of PVCs to a person.
+/// Without this permission, a recovery requires manual deletion of PVCs.
 pub const DELETE_PVCS: Permission = Permission {
     group: "",
     resource: "persistentvolumeclaims",

@@ -1,8 +1,8 @@
-//! What several controllers ask of a pod.
+//! Pod helpers that several controllers share.
 
 use k8s_openapi::api::core::v1::Pod;
 
-/// Whether a pod takes traffic.
+/// Returns whether a pod is ready and not terminating.
 pub fn ready(pod: &Pod) -> bool {
     let conditions = pod.status.as_ref().and_then(|it| it.conditions.as_ref());
     let mut conditions = conditions.into_iter().flatten();

@@ -1,4 +1,4 @@
-//! Reads the fields of a file one by one, and keeps what is wrong with them.
+//! Reads configuration fields one by one, and collects errors, warnings and the schema.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -14,92 +14,80 @@ use crate::duration::GoDuration;
 use crate::etcd::version::{MINORS, Minor};
 use crate::text;
 
-/// A length of time as people write one.
-const DURATION: &str = "^([0-9]+([.][0-9]+)?(ns|us|µs|ms|s|m|h))+$";
+/// The JSON schema pattern of a Go duration.
+const DURATION_PATTERN: &str = "^([0-9]+([.][0-9]+)?(ns|us|µs|ms|s|m|h))+$";
 
-/// A field that cannot be as it is.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error("{field}: {wrong}")]
 pub struct ConfigProblem {
-    /// Where: the path of the field, or the flag.
+    /// The path of the field, or the flag.
     pub field: String,
-    /// What is wrong with it.
     pub wrong: FieldProblem,
 }
 
-/// What is wrong with a field, and what to do.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum FieldProblem {
-    /// Another kind of value.
-    #[error("{found} is not {wanted}: write {wanted}")]
+    #[error("expected {wanted}, found {found}")]
     Kind { found: String, wanted: &'static str },
-    /// A number that is too small or too large.
-    #[error("{found} cannot be: write a number from {least} to {most}")]
+    #[error("{found} is out of range; use a value from {least} to {most}")]
     Range {
         found: String,
         least: i64,
         most: i64,
     },
-    /// No length of time.
-    #[error("{found:?} is no length of time above zero: write one like 10s, 5m or 1h30m")]
+    #[error("invalid duration {found:?}; use a positive value such as 10s, 5m or 1h30m")]
     Duration { found: String },
-    /// A word of a closed list.
-    #[error("{found:?} is not known: write {}", allowed.join(" or "))]
+    #[error("unsupported value {found:?}; use {}", allowed.join(" or "))]
     Word {
         found: String,
         allowed: Vec<&'static str>,
     },
-    /// It has to be more than another.
-    #[error("{found} is not longer than {other}, which is {than}: lengthen it, or shorten {other}")]
+    #[error("{found} must be longer than {other} ({than})")]
     NotLonger {
         found: GoDuration,
         other: String,
         than: GoDuration,
     },
-    #[error("it is missing: write {wanted}")]
+    #[error("required; specify {wanted}")]
     Missing { wanted: &'static str },
-    #[error("{found:?} is no service account: write system:serviceaccount:NAMESPACE:NAME")]
+    #[error("invalid service account {found:?}; use system:serviceaccount:NAMESPACE:NAME")]
     Account { found: String },
-    /// Whose changes are the operator's own is said twice, or not at all.
-    #[error("give exactly one of {} to say who the operator is", fields.join(" and "))]
+    #[error("set exactly one of {} to identify the operator", fields.join(" and "))]
     OneOf { fields: [String; 2] },
-    /// What a parser says.
+    /// A parser error.
     #[error("{0}: see docs/reference/configuration.md")]
     Unreadable(String),
     #[error(transparent)]
     Gate(#[from] GateError),
 }
 
-/// Something that is hardly meant. The operator runs all the same.
+/// A probable mistake that does not prevent the operator from starting.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum ConfigWarning {
     #[error(
-        "{field} is no field of the operator's configuration and has no effect: check the spelling, unless \
-         it belongs to a newer etcd-druid"
+        "{field} is an unknown field and has no effect; check the spelling, unless it belongs to a newer etcd-druid"
     )]
     Unknown { field: String },
     #[error(
         "feature gate {name:?} is unknown and has no effect; it may belong to a newer etcd-druid"
     )]
     ForeignGate { name: String },
-    /// Known by another name; taken as that.
-    #[error("{field} is not the name of the field: write {instead}")]
+    /// A known misspelling, which is read as the correct field.
+    #[error("{field} is misspelled; use {instead}")]
     Misspelled { field: String, instead: String },
-    /// It is given by its right name too.
-    #[error("{field} has no effect, since {instead} is there: remove it")]
+    #[error("{field} has no effect because {instead} is set; remove it")]
     Shadowed { field: String, instead: String },
-    #[error("{field} is deprecated: write {instead}")]
+    #[error("{field} is deprecated; use {instead}")]
     Deprecated { field: String, instead: String },
     #[error("{field} has no effect: {why}")]
     Ignored { field: String, why: &'static str },
 }
 
-/// What was noticed.
 #[derive(Debug, Default)]
 pub(super) struct Notes {
     pub(super) problems: Vec<ConfigProblem>,
     pub(super) warnings: Vec<ConfigWarning>,
-    /// The JSON schema of each field that was asked for, by its path.
+    /// The JSON schema of each field that was read, by path.
     pub(super) asked: BTreeMap<String, Value>,
 }
 
@@ -127,7 +115,7 @@ impl Notes {
     }
 }
 
-/// A mapping, of which each field is taken once.
+/// A mapping whose fields are removed as they are read.
 #[derive(Debug)]
 pub(super) struct Section {
     path: String,
@@ -145,7 +133,7 @@ impl Section {
             None => Map::new(),
             Some(other) => {
                 let at = if path.is_empty() { "the file" } else { &path };
-                // To YAML a key or a token is one text, and somebody may have named the wrong file.
+                // Do not quote the content: a key or token file passed by mistake parses as a single YAML string.
                 let found = if path.is_empty() && !other.is_array() && !other.is_null() {
                     "a single value".to_owned()
                 } else {
@@ -159,7 +147,6 @@ impl Section {
         Self { path, fields }
     }
 
-    /// The path of a field.
     pub(super) fn path(&self, field: &str) -> String {
         if self.path.is_empty() {
             field.to_owned()
@@ -172,12 +159,12 @@ impl Section {
         self.fields.get(field).is_some_and(|it| !it.is_null())
     }
 
-    /// Takes a field. One without a value is not there.
+    /// Removes a field. A null value counts as absent.
     fn take(&mut self, field: &str) -> Option<Value> {
         self.fields.remove(field).filter(|it| !it.is_null())
     }
 
-    /// A field that some write by another name.
+    /// Accepts `from` as a misspelling of `to`, with a warning.
     pub(super) fn rename(&mut self, from: &str, to: &str, notes: &mut Notes) {
         let Some(value) = self.take(from) else { return };
         let (field, instead) = (self.path(from), self.path(to));
@@ -210,50 +197,56 @@ impl Section {
         read
     }
 
-    /// Notes which values a field may have.
-    fn ask(&self, field: &str, schema: Value, notes: &mut Notes) {
+    fn record_schema(&self, field: &str, schema: Value, notes: &mut Notes) {
         notes.asked.insert(self.path(field), schema);
     }
 
     pub(super) fn flag(&mut self, field: &str, notes: &mut Notes) -> bool {
-        self.ask(field, json!({ "type": "boolean" }), notes);
+        self.record_schema(field, json!({ "type": "boolean" }), notes);
         let read = self.read(field, "true or false", notes, boolean);
         read.unwrap_or_default()
     }
 
     pub(super) fn text(&mut self, field: &str, notes: &mut Notes) -> Option<String> {
-        self.ask(field, json!({ "type": "string" }), notes);
-        let text = self.read(field, "a text", notes, |it| it.as_str().map(str::to_owned));
+        self.record_schema(field, json!({ "type": "string" }), notes);
+        let text = self.read(field, "a string", notes, |it| {
+            it.as_str().map(str::to_owned)
+        });
         text.filter(|text| !text.is_empty())
     }
 
-    /// A series of etcd. YAML makes a number of one that is not in quotes.
+    /// Reads an etcd minor version. Also accepts a number, which is how YAML parses an unquoted version.
     pub(super) fn series(&mut self, field: &str, notes: &mut Notes) -> Option<Minor> {
-        self.ask(field, json!({ "type": "string" }), notes);
-        self.read(field, "a series of etcd, such as \"3.6\"", notes, |value| {
-            let text = value
-                .as_str()
-                .map_or_else(|| value.to_string(), str::to_owned);
-            MINORS.iter().copied().find(|it| it.to_string() == text)
-        })
+        self.record_schema(field, json!({ "type": "string" }), notes);
+        self.read(
+            field,
+            "an etcd minor version such as \"3.6\"",
+            notes,
+            |value| {
+                let text = value
+                    .as_str()
+                    .map_or_else(|| value.to_string(), str::to_owned);
+                MINORS.iter().copied().find(|it| it.to_string() == text)
+            },
+        )
     }
 
     pub(super) fn texts(&mut self, field: &str, notes: &mut Notes) -> Vec<String> {
         let schema = json!({ "type": "array", "items": { "type": "string", "minLength": 1 } });
-        self.ask(field, schema, notes);
+        self.record_schema(field, schema, notes);
         let all = |value: &Value| {
             let texts = value.as_array()?.iter();
             texts
                 .map(|it| it.as_str().filter(|it| !it.is_empty()).map(str::to_owned))
                 .collect()
         };
-        let read = self.read(field, "a list of texts", notes, all);
+        let read = self.read(field, "a list of strings", notes, all);
         read.unwrap_or_default()
     }
 
-    /// A list of mappings that read themselves.
+    /// Reads a list whose items serde deserializes.
     pub(super) fn list<T: DeserializeOwned>(&mut self, field: &str, notes: &mut Notes) -> Vec<T> {
-        self.ask(
+        self.record_schema(
             field,
             json!({ "type": "array", "items": { "type": "object" } }),
             notes,
@@ -279,8 +272,8 @@ impl Section {
         notes: &mut Notes,
     ) -> Option<i64> {
         let schema = json!({ "type": "integer", "minimum": least, "maximum": most });
-        self.ask(field, schema, notes);
-        let number = self.read(field, "a whole number", notes, Value::as_i64)?;
+        self.record_schema(field, schema, notes);
+        let number = self.read(field, "an integer", notes, Value::as_i64)?;
         if (least..=most).contains(&number) {
             return Some(number);
         }
@@ -290,25 +283,24 @@ impl Section {
     }
 
     pub(super) fn float(&mut self, field: &str, notes: &mut Notes) -> Option<f64> {
-        self.ask(field, json!({ "type": "number" }), notes);
+        self.record_schema(field, json!({ "type": "number" }), notes);
         self.read(field, "a number", notes, Value::as_f64)
     }
 
-    /// How many do something at once.
     pub(super) fn workers(&mut self, field: &str, default: u32, notes: &mut Notes) -> NonZeroU32 {
         let number = self.number(field, (1, 10_000), notes);
         let number = number.and_then(|it| u32::try_from(it).ok());
         NonZeroU32::new(number.unwrap_or(default)).unwrap_or(NonZeroU32::MIN)
     }
 
-    /// A port. As in Go, 0 is as good as none.
+    /// Reads a port. As in Go, 0 means unset.
     pub(super) fn port(&mut self, field: &str, default: u16, notes: &mut Notes) -> u16 {
         let port = self.number(field, (0, u16::MAX.into()), notes);
         let port = port.and_then(|it| u16::try_from(it).ok());
         port.filter(|port| *port > 0).unwrap_or(default)
     }
 
-    /// Where to listen; `None` for all addresses.
+    /// Reads a listen address. `None` means all addresses.
     pub(super) fn address(&mut self, field: &str, notes: &mut Notes) -> Option<IpAddr> {
         let text = self.text(field, notes)?;
         match text.as_str() {
@@ -316,7 +308,7 @@ impl Section {
             text => {
                 let address = text.parse().ok();
                 if address.is_none() {
-                    let wanted = "an IP address, or nothing for all of them";
+                    let wanted = "an IP address (omit it for all addresses)";
                     let found = format!("{text:?}");
                     notes.wrong(self.path(field), FieldProblem::Kind { found, wanted });
                 }
@@ -325,7 +317,7 @@ impl Section {
         }
     }
 
-    /// A length of time above zero.
+    /// Reads a positive duration.
     pub(super) fn duration(
         &mut self,
         field: &str,
@@ -341,16 +333,16 @@ impl Section {
         default
     }
 
-    /// A length of time that may be none.
+    /// Reads a duration that may be zero.
     pub(super) fn any_duration(
         &mut self,
         field: &str,
         default: SignedDuration,
         notes: &mut Notes,
     ) -> SignedDuration {
-        self.ask(
+        self.record_schema(
             field,
-            json!({ "type": "string", "pattern": DURATION }),
+            json!({ "type": "string", "pattern": DURATION_PATTERN }),
             notes,
         );
         let Some(value) = self.take(field) else {
@@ -365,7 +357,7 @@ impl Section {
         })
     }
 
-    /// One of some words; the first one if it is not there.
+    /// Reads an enum value.
     pub(super) fn word<T: Copy>(
         &mut self,
         field: &str,
@@ -375,7 +367,7 @@ impl Section {
     ) -> T {
         let found = self.text(field, notes);
         let allowed = words.iter().map(|(word, _)| *word);
-        self.ask(field, json!({ "enum": allowed.collect::<Vec<_>>() }), notes);
+        self.record_schema(field, json!({ "enum": allowed.collect::<Vec<_>>() }), notes);
         let Some(found) = found else {
             return default;
         };
@@ -387,7 +379,7 @@ impl Section {
         default
     }
 
-    /// What is switched on and off, by name.
+    /// Reads a mapping of names to booleans.
     pub(super) fn switches(&mut self, field: &str, notes: &mut Notes) -> BTreeMap<String, bool> {
         let mut section = self.section(field, notes);
         let names: Vec<_> = section.fields.keys().cloned().collect();
@@ -399,17 +391,17 @@ impl Section {
         switches
     }
 
-    /// The end of a section of guards: one that is misspelt must not pass for none.
+    /// Rejects the unread fields. In a section of safeguards, a typo must not silently disable one.
     pub(super) fn end_strictly(self, notes: &mut Notes) {
         for field in self.fields.keys() {
             notes.wrong(
                 self.path(field),
-                FieldProblem::Unreadable("there is no such field".to_owned()),
+                FieldProblem::Unreadable("unknown field".to_owned()),
             );
         }
     }
 
-    /// What was not taken is not known.
+    /// Warns about the unread fields.
     pub(super) fn end(self, notes: &mut Notes) {
         for field in self.fields.keys() {
             let field = self.path(field);
@@ -418,15 +410,15 @@ impl Section {
     }
 }
 
-/// `yes` is a text in YAML 1.2, and was none when etcd-druid's reader was written.
+/// Also accepts strings such as `yes`, which etcd-druid's older YAML parser treats as booleans.
 fn boolean(value: &Value) -> Option<bool> {
     value.as_bool().or_else(|| text::boolean(value.as_str()?))
 }
 
-/// A value in a message: lists and mappings by their kind.
+/// Formats a value for a message. Lists and mappings are shown only by type.
 fn shown(value: &Value) -> String {
     match value {
-        Value::Null => "nothing".to_owned(),
+        Value::Null => "null".to_owned(),
         Value::Array(_) => "a list".to_owned(),
         Value::Object(_) => "a mapping".to_owned(),
         Value::Bool(_) | Value::Number(_) | Value::String(_) => value.to_string(),

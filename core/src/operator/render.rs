@@ -1,11 +1,10 @@
-//! From an Etcd to the objects that make it.
+//! Renders the Kubernetes objects of an Etcd.
 //!
-//! [`Spec::parse`] reads an Etcd into types that cannot be wrong, or says every reason why that
-//! cannot be. All objects are pure functions of a [`Spec`] and [`RenderInputs`].
+//! [`Spec::parse`] validates an Etcd into strict types, or reports all of its errors. Every object is a pure function
+//! of a [`Spec`] and [`RenderInputs`].
 //!
-//! They equal, byte for byte where bytes matter, those of etcd-druid v0.37.1, so that taking over
-//! a running cluster restarts no pod; what is meant to differ is in [`deviations`]. What the API
-//! server adds to what it is given is in [`stored`].
+//! The objects match etcd-druid v0.37.1's, byte for byte where that matters, so that taking over a running cluster
+//! restarts no pod. [`deviations`] lists the intended differences. [`stored`] models the API server's defaults.
 
 mod access;
 mod additions;

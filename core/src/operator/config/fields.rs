@@ -1,13 +1,10 @@
-//! What each field of the configuration is for, and what it is if it is not there.
+//! The description and default of each configuration field, for the generated reference.
 
-/// A field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Field {
-    /// Where.
     pub path: &'static str,
-    /// What it is if it is not there, as one would write it; nothing where that is said in words.
+    /// The default as written in the file; `None` if there is none or the description explains it.
     pub default: Option<&'static str>,
-    /// What for.
     pub what: &'static str,
 }
 
@@ -19,7 +16,7 @@ const fn field(path: &'static str, default: &'static str, what: &'static str) ->
     }
 }
 
-const fn without(path: &'static str, what: &'static str) -> Field {
+const fn without_default(path: &'static str, what: &'static str) -> Field {
     Field {
         path,
         default: None,
@@ -27,99 +24,100 @@ const fn without(path: &'static str, what: &'static str) -> Field {
     }
 }
 
-/// All of them, in the order of their paths. A test compares them with what is read.
+/// Sorted by path. A test compares this list with the fields that are read.
 pub const FIELDS: [Field; 53] = [
-    without(
+    without_default(
         "clientConnection.acceptContentTypes",
-        "Has no effect: the operator and the API server talk JSON.",
+        "Ignored: the operator always uses JSON.",
     ),
     field(
         "clientConnection.burst",
         "150",
-        "So many requests to the API server more than `qps` for a moment.",
+        "The number of API server requests allowed in a burst above `qps`.",
     ),
-    without(
+    without_default(
         "clientConnection.contentType",
-        "Has no effect: the operator and the API server talk JSON.",
+        "Ignored: the operator always uses JSON.",
     ),
     field(
         "clientConnection.qps",
         "100",
-        "So many requests to the API server a second; below zero: no limit.",
+        "The maximum number of API server requests per second. A negative value disables the limit.",
     ),
     field(
         "controllers.compaction.activeDeadlineDuration",
         "3h",
-        "How long a Job that compacts snapshots may take.",
+        "The timeout of a snapshot compaction Job.",
     ),
     field(
         "controllers.compaction.concurrentSyncs",
         "3",
-        "So many Etcds are worked on at once.",
+        "The number of Etcds that are reconciled concurrently.",
     ),
     field(
         "controllers.compaction.enabled",
         "false",
-        "Whether snapshots are compacted when there are many revisions since the last full one.",
+        "Enables snapshot compaction when `eventsThreshold` is reached.",
     ),
     field(
         "controllers.compaction.eventsThreshold",
         "1000000",
-        "So many revisions since the last full snapshot start a Job.",
+        "The number of revisions since the last full snapshot that triggers a compaction Job.",
     ),
     field(
         "controllers.compaction.metricsScrapeWaitDuration",
         "0s",
-        "How long a Job stays when it is done, for its metrics to be read.",
+        "How long a Job waits after compaction so that its metrics can be scraped.",
     ),
     field(
         "controllers.compaction.triggerFullSnapshotThreshold",
         "3000000",
-        "With so many revisions the sidecar takes a full snapshot instead.",
+        "The number of revisions at which the sidecar takes a full snapshot instead of a Job compacting them.",
     ),
     field(
         "controllers.disableLeaseCache",
         "false",
-        "Has no effect: of Leases only what decisions are made from is kept.",
+        "Ignored: the operator caches only the Lease fields that it needs.",
     ),
     field(
         "controllers.etcd.concurrentSyncs",
         "3",
-        "So many Etcds are worked on at once.",
+        "The number of Etcds that are reconciled concurrently.",
     ),
     field(
         "controllers.etcd.disableEtcdServiceAccountAutomount",
         "false",
-        "Whether the pods get no token of their service account.",
+        "Disables automounting of the service account token in etcd pods.",
     ),
     field(
         "controllers.etcd.enableEtcdSpecAutoReconcile",
         "false",
-        "Whether a change of a spec is followed without the annotation `gardener.cloud/operation: reconcile`.",
+        "Applies spec changes without the annotation `gardener.cloud/operation: reconcile`.",
     ),
     field(
         "controllers.etcd.etcdMember.notReadyThreshold",
         "5m",
-        "A member whose Lease is older than this counts as not ready.",
+        "How long a member stays `Unknown` after `unknownThreshold` before its status becomes `NotReady`.",
     ),
     field(
         "controllers.etcd.etcdMember.unknownThreshold",
         "1m",
-        "A member whose Lease is older than this counts as unknown.",
+        "The Lease age after which a member's status is `Unknown`.",
     ),
     field(
         "controllers.etcd.etcdStatusSyncPeriod",
         "15s",
-        "Has no effect: an Etcd is looked at when something is heard of it, or time changes what is told.",
+        "Ignored: an Etcd is reconciled on watch events, and when its status is due to change.",
     ),
-    without(
+    without_default(
         "controllers.etcd.etcdVersion",
-        "The series of etcd, such as `\"3.6\"`, for Etcds that name none and do not say `upgrade.enabled: false`. Without it, the feature gate decides.",
+        "The etcd minor version, such as `\"3.6\"`, for Etcds that specify no version and do not set \
+         `upgrade.enabled: false`. If unset, the feature gate decides.",
     ),
     field(
         "controllers.etcd.maxConcurrentUpgrades",
         "5",
-        "So many upgrades are under way at once; 0: none begins.",
+        "The maximum number of concurrent upgrades. With 0, no upgrade starts.",
     ),
     field(
         "controllers.etcd.memberStartTimeout",
@@ -129,60 +127,61 @@ pub const FIELDS: [Field; 53] = [
     field(
         "controllers.etcd.snapshotBeforeHibernation",
         "false",
-        "Whether a full snapshot is taken before a cluster is hibernated.",
+        "Takes a full snapshot before a cluster is hibernated.",
     ),
     field(
         "controllers.etcdCopyBackupsTask.concurrentSyncs",
         "3",
-        "So many tasks are worked on at once.",
+        "The number of tasks that are reconciled concurrently.",
     ),
     field(
         "controllers.etcdCopyBackupsTask.enabled",
         "false",
-        "Whether `EtcdCopyBackupsTask`s are worked on.",
+        "Enables the `EtcdCopyBackupsTask` controller.",
     ),
     field(
         "controllers.etcdOpsTask.concurrentSyncs",
         "3",
-        "So many tasks are looked at at once; the work itself runs beside that.",
+        "The number of tasks that are reconciled concurrently. Their operations run in the background.",
     ),
     field(
         "controllers.etcdOpsTask.requeueInterval",
         "15s",
-        "Has no effect: a task is looked at when something is heard of it, or is due.",
+        "Ignored: a task is reconciled on watch events, and when it is due.",
     ),
     field(
         "controllers.secret.concurrentSyncs",
         "10",
-        "So many Secrets are worked on at once.",
+        "The number of Secrets that are reconciled concurrently.",
     ),
-    without(
+    without_default(
         "featureGates",
         "Feature gates by name, each `true` or `false`.",
     ),
-    without(
+    without_default(
         "imagePullSecrets",
-        "Registry credentials for all members and Jobs, each as `name` of a Secret in the namespace of the pod. Members get a change at their next restart.",
+        "Registry credentials for all members and Jobs. Each entry has the `name` of a Secret in the pod's \
+         namespace. A change applies to members at their next restart.",
     ),
     field(
         "leaderElection.enabled",
         "false",
-        "Whether one of several operators is chosen by a Lease.",
+        "Enables leader election among operator replicas.",
     ),
     field(
         "leaderElection.leaseDuration",
         "15s",
-        "So long a Lease that is not renewed keeps others waiting.",
+        "How long other replicas wait before they take over a Lease that is not renewed.",
     ),
     field(
         "leaderElection.renewDeadline",
         "10s",
-        "An operator that could not renew its Lease for so long stops all work and stands for election anew.",
+        "If the leader cannot renew its Lease for this long, it stops all work and becomes a candidate again.",
     ),
     field(
         "leaderElection.resourceLock",
         "leases",
-        "What an operator is chosen by.",
+        "The resource type of the leader election lock.",
     ),
     field(
         "leaderElection.resourceName",
@@ -192,84 +191,88 @@ pub const FIELDS: [Field; 53] = [
     field(
         "leaderElection.retryPeriod",
         "2s",
-        "How often the Lease is renewed, or looked at.",
+        "The interval between attempts to renew or acquire the Lease.",
     ),
-    without(
+    without_default(
         "localStores.hostPaths",
-        "The directories of nodes right below which buckets of Local stores may be; an empty list: there may be no Local stores. Without it they may be anywhere: who may create an Etcd may then write to any directory of a node.",
+        "The host directories that may directly contain the buckets of Local stores. An empty list forbids Local \
+         stores. If unset, any directory is allowed, so any user who can create an Etcd can write to any directory \
+         of a node.",
     ),
-    field("logging.logFormat", "json", "How is logged."),
-    field("logging.logLevel", "info", "What is logged."),
+    field("logging.logFormat", "json", "The log format."),
+    field("logging.logLevel", "info", "The minimum log level."),
     field(
         "rollout.pauseBetweenWaves",
         "0s",
-        "From the last upgrade of a wave to the first of the next.",
+        "The pause between the last upgrade of a wave and the first upgrade of the next wave.",
     ),
     field(
         "rollout.stop.failures",
         "1",
-        "While so many Etcds have failed or are refused, no upgrade begins. Without a section `rollout`, nothing stops.",
+        "No upgrade starts while at least this many Etcds have failed or are refused. Applies only if the `rollout` \
+         section exists.",
     ),
-    without(
+    without_default(
         "rollout.stop.writeGap",
-        "No upgrade begins once a cluster of several members took no write for longer than this during its own.",
+        "No further upgrade starts once a multi-member cluster has accepted no writes for longer than this during \
+         its upgrade.",
     ),
-    without(
+    without_default(
         "rollout.waves",
-        "In order, each with a `name`, a `selector` (`matchLabels`, `matchExpressions`) on the labels of Etcds, and `atATime`: a number, or a share such as `10%`. Etcds that none selects go last.",
+        "The waves, in order. Each has a `name`, a label `selector` for Etcds (`matchLabels`, `matchExpressions`), \
+         and `atATime`: a number or a percentage such as `10%`. Etcds that match no wave are upgraded last.",
     ),
-    without(
+    without_default(
         "rollout.windows",
-        "When upgrades may begin, each with `from` and `to` (`\"22:00\"`), a `timeZone` (`Europe/Berlin`), and the `days` on which it opens (`Mon` to `Sun`; all without it).",
+        "The maintenance windows in which upgrades may start. Each has `from` and `to` (`\"22:00\"`), a `timeZone` \
+         (`Europe/Berlin`), and the `days` on which it opens (`Mon` to `Sun`; default: every day).",
     ),
-    without(
+    without_default(
         "server.metrics.bindAddress",
-        "The address where metrics and health are served; all of them if it is not there.",
+        "The listen address of the metrics and health endpoints. Default: all addresses.",
     ),
     field(
         "server.metrics.port",
         "8080",
-        "The port where metrics and health are served.",
+        "The port of the metrics and health endpoints.",
     ),
-    without(
+    without_default(
         "server.webhooks.bindAddress",
-        "The address where the webhook is served; all of them if it is not there.",
+        "The listen address of the webhook. Default: all addresses.",
     ),
-    field(
-        "server.webhooks.port",
-        "9443",
-        "The port where the webhook is served.",
-    ),
+    field("server.webhooks.port", "9443", "The port of the webhook."),
     field(
         "server.webhooks.serverCertDir",
         "/etc/webhook-server-tls",
-        "The directory with `tls.crt` and `tls.key` of the webhook. Without it the operator makes them itself.",
+        "The directory with the webhook's `tls.crt` and `tls.key`. If it does not exist, the operator generates a \
+         certificate.",
     ),
     field(
         "sidecars.requireClientCertificate",
         "false",
-        "Whether sidecars with TLS take snapshots on demand only for clients with a certificate of the CA in `spec.backup.tls`. Pods follow with their next restart.",
+        "Makes sidecars with TLS require a client certificate from the CA in `spec.backup.tls` for on-demand \
+         snapshots. Applies to pods at their next restart.",
     ),
     field(
         "webhooks.etcdComponentProtection.enabled",
         "false",
-        "Whether nobody but the operator may change what belongs to an Etcd.",
+        "Enables the webhook that allows only the operator to change the resources of an Etcd.",
     ),
-    without(
+    without_default(
         "webhooks.etcdComponentProtection.exemptServiceAccounts",
-        "Who may, too: service accounts as the API server calls them, `system:serviceaccount:NAMESPACE:NAME`.",
+        "Service accounts that are exempt from the protection, each as `system:serviceaccount:NAMESPACE:NAME`.",
     ),
-    without(
+    without_default(
         "webhooks.etcdComponentProtection.reconcilerServiceAccountFQDN",
-        "Deprecated: write `serviceAccountInfo`.",
+        "Deprecated: use `serviceAccountInfo`.",
     ),
-    without(
+    without_default(
         "webhooks.etcdComponentProtection.serviceAccountInfo.name",
-        "The service account of the operator; it has to be said if the protection is on.",
+        "The name of the operator's service account. Required if the protection is enabled.",
     ),
-    without(
+    without_default(
         "webhooks.etcdComponentProtection.serviceAccountInfo.namespace",
-        "The namespace of that.",
+        "The namespace of the operator's service account.",
     ),
 ];
 
@@ -337,7 +340,7 @@ mod tests {
         assert_eq!(read.into_iter().collect::<Vec<_>>(), described);
     }
 
-    /// Everything is switched on that can be, so that nothing is left out.
+    /// Enables the optional sections, so that their defaults are compared too.
     fn file() -> Value {
         json!({
             "apiVersion": API_VERSION, "kind": KIND,
@@ -351,7 +354,7 @@ mod tests {
     }
 
     #[test]
-    fn a_default_is_what_a_field_is_without_it() {
+    fn documented_defaults_match_actual_defaults() {
         let without = Config::read(file()).unwrap();
         for Field { path, default, .. } in FIELDS {
             let Some(default) = default else { continue };

@@ -1,4 +1,4 @@
-//! The sections of the file.
+//! Parses the sections of the configuration file.
 
 use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::LocalObjectReference;
@@ -19,13 +19,13 @@ const fn seconds(seconds: i64) -> SignedDuration {
     SignedDuration::from_secs(seconds)
 }
 
-/// The whole file but for what says that it is one.
+/// Parses everything except `apiVersion` and `kind`.
 pub(super) fn config(root: &mut Section, notes: &mut Notes) -> Config {
     let client = client(root, notes);
     let election = election(root, notes);
     let (webhook_server, metrics) = servers(root, notes);
     let mut controllers = root.section("controllers", notes);
-    // Without effect, and checked all the same: a file that was good stays good.
+    // This field has no effect, but is still read so that existing files remain valid.
     controllers.flag("disableLeaseCache", notes);
     let etcd = etcd(&mut controllers, notes);
     let compaction = compaction(&mut controllers, notes);
@@ -67,8 +67,7 @@ pub(super) fn config(root: &mut Section, notes: &mut Notes) -> Config {
     }
 }
 
-/// Is it such a file at all?
-pub(super) fn identified(root: &mut Section, notes: &mut Notes) {
+pub(super) fn check_type_meta(root: &mut Section, notes: &mut Notes) {
     for (field, wanted) in [("apiVersion", API_VERSION), ("kind", KIND)] {
         match root.text(field, notes) {
             None => notes.wrong(field, FieldProblem::Missing { wanted }),
@@ -81,7 +80,7 @@ pub(super) fn identified(root: &mut Section, notes: &mut Notes) {
     }
 }
 
-/// As in Go, 0 is as good as nothing, and less is no limit.
+/// As in client-go, a `qps` of 0 selects the default and a negative value disables the limit.
 fn client(root: &mut Section, notes: &mut Notes) -> Client {
     let mut client = root.section("clientConnection", notes);
     client.rename("acceptContentType", "acceptContentTypes", notes);
@@ -95,7 +94,7 @@ fn client(root: &mut Section, notes: &mut Notes) -> Client {
             .is_some_and(|it| it != "application/json")
         {
             let field = client.path(field);
-            let why = "the operator and the API server talk JSON";
+            let why = "the operator always uses JSON";
             notes.warnings.push(ConfigWarning::Ignored { field, why });
         }
     }
@@ -252,7 +251,7 @@ fn compaction_fields(section: &mut Section, notes: &mut Notes) -> Compaction {
     }
 }
 
-/// An empty list is another thing than none: there may be no Local stores then.
+/// An empty list forbids Local stores, whereas an absent list allows any directory.
 fn local_stores(root: &mut Section, notes: &mut Notes) -> Option<Vec<String>> {
     let mut section = root.section("localStores", notes);
     let given = section.has("hostPaths");
@@ -305,11 +304,10 @@ fn protection(root: &mut Section, notes: &mut Notes) -> Option<Protection> {
     }
 }
 
-/// A service account in the file.
 enum RawServiceAccount {
     Nothing,
     Account(ServiceAccount),
-    /// Noted.
+    /// Invalid. The error is already recorded.
     Wrong,
 }
 

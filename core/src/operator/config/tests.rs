@@ -36,7 +36,7 @@ fn workers(number: u32) -> NonZeroU32 {
 }
 
 #[test]
-fn without_a_word_everything_is_as_etcd_druid_has_it() {
+fn defaults_match_etcd_druid() {
     let expected = Config {
         client: Client {
             per_second: Some(100.0),
@@ -88,7 +88,7 @@ fn without_a_word_everything_is_as_etcd_druid_has_it() {
     let empty = json!({
         "leaderElection": {}, "webhooks": {}, "featureGates": {}, "logging": null,
         "controllers": {"etcd": {"etcdMember": {}}, "compaction": {}},
-        // As Go has it: a number that is zero is not there.
+        // As in Go, zero means unset.
         "server": {"webhooks": null, "metrics": {"port": 0, "bindAddress": ""}},
         "clientConnection": {"qps": 0, "burst": 0},
     });
@@ -137,7 +137,7 @@ fn everything() -> Value {
 }
 
 #[test]
-fn everything_that_is_said_is_followed() {
+fn every_field_is_read() {
     let config = read(everything());
     assert_eq!(config.client.per_second, Some(12.5));
     assert_eq!(config.client.burst, 20);
@@ -195,7 +195,7 @@ fn everything_that_is_said_is_followed() {
     );
 }
 
-/// The paths of a schema, or of what it is of.
+/// Collects the field paths of a schema or of a configuration.
 fn paths(of: &Value, schema: bool, above: &str, into: &mut BTreeSet<String>) {
     let fields = if schema { &of["properties"] } else { of };
     match fields.as_object() {
@@ -214,7 +214,7 @@ fn paths(of: &Value, schema: bool, above: &str, into: &mut BTreeSet<String>) {
 fn the_schema_has_each_field_and_no_other() {
     let (mut message, mut known) = (BTreeSet::new(), BTreeSet::new());
     paths(&everything(), false, "", &mut message);
-    // It and `serviceAccountInfo` exclude each other.
+    // This field and `serviceAccountInfo` are mutually exclusive.
     let protection = ".webhooks.etcdComponentProtection";
     message.insert(format!("{protection}.reconcilerServiceAccountFQDN"));
     message.insert(".clientConnection.acceptContentTypes".to_owned());
@@ -245,108 +245,105 @@ fn the_schema_has_each_field_and_no_other() {
 }
 
 #[test]
-fn less_than_no_request_a_second_is_no_limit() {
+fn negative_qps_disables_the_limit() {
     let client = read(json!({"clientConnection": {"qps": -1}})).client;
     assert_eq!(client.per_second, None);
 }
 
 #[test]
-fn what_cannot_be_is_refused_with_field_and_remedy() {
+fn invalid_values_are_rejected_with_field_and_remedy() {
     for (fields, expected) in [
         (
             json!({"controllers": 3}),
-            "controllers: 3 is not a mapping: write a mapping",
+            "controllers: expected a mapping, found 3",
         ),
         (
             json!({"controllers": {"etcd": {"concurrentSyncs": 0}}}),
-            "controllers.etcd.concurrentSyncs: 0 cannot be: write a number from 1 to 10000",
+            "controllers.etcd.concurrentSyncs: 0 is out of range; use a value from 1 to 10000",
         ),
         (
             json!({"controllers": {"secret": {"concurrentSyncs": "3"}}}),
-            "controllers.secret.concurrentSyncs: \"3\" is not a whole number: write a whole number",
+            "controllers.secret.concurrentSyncs: expected an integer, found \"3\"",
         ),
         (
             json!({"controllers": {"etcd": {"maxConcurrentUpgrades": -1}}}),
-            "controllers.etcd.maxConcurrentUpgrades: -1 cannot be: write a number from 0 to 10000",
+            "controllers.etcd.maxConcurrentUpgrades: -1 is out of range; use a value from 0 to 10000",
         ),
         (
             json!({"controllers": {"etcd": {"enableEtcdSpecAutoReconcile": "maybe"}}}),
-            "controllers.etcd.enableEtcdSpecAutoReconcile: \"maybe\" is not true or false: write true \
-             or false",
+            "controllers.etcd.enableEtcdSpecAutoReconcile: expected true or false, found \"maybe\"",
         ),
         (
             json!({"controllers": {"etcd": {"etcdStatusSyncPeriod": "15"}}}),
-            "controllers.etcd.etcdStatusSyncPeriod: \"15\" is no length of time above zero: write \
-             one like 10s, 5m or 1h30m",
+            "controllers.etcd.etcdStatusSyncPeriod: invalid duration \"15\"; use a positive value such as 10s, 5m \
+             or 1h30m",
         ),
         (
             json!({"controllers": {"etcdOpsTask": {"requeueInterval": "0s"}}}),
-            "controllers.etcdOpsTask.requeueInterval: \"0s\" is no length of time above zero",
+            "controllers.etcdOpsTask.requeueInterval: invalid duration \"0s\"; use a positive value",
         ),
         (
             json!({"controllers": {"compaction": {"enabled": true, "metricsScrapeWaitDuration": 30}}}),
-            "controllers.compaction.metricsScrapeWaitDuration: \"30\" is no length",
+            "controllers.compaction.metricsScrapeWaitDuration: invalid duration \"30\"",
         ),
         (
             json!({"controllers": {"compaction": {"enabled": true, "eventsThreshold": 0}}}),
-            "controllers.compaction.eventsThreshold: 0 cannot be: write a number from 1",
+            "controllers.compaction.eventsThreshold: 0 is out of range; use a value from 1",
         ),
         (
             json!({"clientConnection": {"burst": -1}}),
-            "clientConnection.burst: -1 cannot be",
+            "clientConnection.burst: -1 is out of range",
         ),
         (
             json!({"clientConnection": {"qps": "9"}}),
-            "clientConnection.qps: \"9\" is not a number",
+            "clientConnection.qps: expected a number, found \"9\"",
         ),
         (
             json!({"server": {"metrics": {"port": 65536}}}),
-            "server.metrics.port: 65536 cannot be: write a number from 0 to 65535",
+            "server.metrics.port: 65536 is out of range; use a value from 0 to 65535",
         ),
         (
             json!({"server": {"webhooks": {"bindAddress": "here"}}}),
-            "server.webhooks.bindAddress: \"here\" is not an IP address, or nothing for all of them",
+            "server.webhooks.bindAddress: expected an IP address (omit it for all addresses), found \"here\"",
         ),
         (
             json!({"leaderElection": {"enabled": true, "leaseDuration": "10s"}}),
-            "leaderElection.leaseDuration: 10s is not longer than leaderElection.renewDeadline, \
-             which is 10s: lengthen it, or shorten leaderElection.renewDeadline",
+            "leaderElection.leaseDuration: 10s must be longer than leaderElection.renewDeadline (10s)",
         ),
         (
             json!({"leaderElection": {"enabled": true, "retryPeriod": "10s"}}),
-            "leaderElection.renewDeadline: 10s is not longer than leaderElection.retryPeriod",
+            "leaderElection.renewDeadline: 10s must be longer than leaderElection.retryPeriod",
         ),
         (
             json!({"leaderElection": {"enabled": true, "resourceLock": "endpoints"}}),
-            "leaderElection.resourceLock: \"endpoints\" is not known: write leases",
+            "leaderElection.resourceLock: unsupported value \"endpoints\"; use leases",
         ),
         (
             json!({"logging": {"logLevel": "warn"}}),
-            "logging.logLevel: \"warn\" is not known: write debug or info or error",
+            "logging.logLevel: unsupported value \"warn\"; use debug or info or error",
         ),
         (
             json!({"logging": {"logFormat": "xml"}}),
-            "logging.logFormat: \"xml\" is not known",
+            "logging.logFormat: unsupported value \"xml\"",
         ),
         (
             json!({"featureGates": {"UpgradeEtcdVersoin": true}}),
-            "featureGates: there is no feature gate \"UpgradeEtcdVersoin\": write one of UseEtcdWrapper, \
-             UpgradeEtcdVersion",
+            "featureGates: unknown feature gate \"UpgradeEtcdVersoin\"; use one of UseEtcdWrapper, UpgradeEtcdVersion",
         ),
         (
             json!({"featureGates": {"UseEtcdWrapper": false}}),
-            "featureGates: feature gate UseEtcdWrapper is always on: leave it out",
+            "featureGates: feature gate UseEtcdWrapper cannot be disabled; remove the setting",
         ),
         (
             json!({"featureGates": {"UpgradeEtcdVersion": "maybe"}}),
-            "featureGates.UpgradeEtcdVersion: \"maybe\" is not true or false",
+            "featureGates.UpgradeEtcdVersion: expected true or false, found \"maybe\"",
         ),
         (
             json!({"webhooks": {"etcdComponentProtection": {
                 "enabled": true, "serviceAccountInfo": {"name": "a", "namespace": "b"},
                 "exemptServiceAccounts": [1],
             }}}),
-            "webhooks.etcdComponentProtection.exemptServiceAccounts: a list is not a list of texts",
+            "webhooks.etcdComponentProtection.exemptServiceAccounts: expected a list of strings, found a list",
         ),
     ] {
         let found = problems(fields);
@@ -356,7 +353,7 @@ fn what_cannot_be_is_refused_with_field_and_remedy() {
 }
 
 #[test]
-fn all_that_is_wrong_is_told_at_once() {
+fn all_errors_are_reported_at_once() {
     let errors = Config::read(json!({
         "kind": "Configuration",
         "logging": {"logLevel": "warn"},
@@ -364,28 +361,27 @@ fn all_that_is_wrong_is_told_at_once() {
     .unwrap_err();
     assert_eq!(
         errors.to_string(),
-        "the operator's configuration cannot be used:\n  \
-         apiVersion: it is missing: write config.druid.gardener.cloud/v1alpha1\n  \
-         kind: \"Configuration\" is not known: write OperatorConfiguration\n  \
-         logging.logLevel: \"warn\" is not known: write debug or info or error"
+        "invalid operator configuration:\n  \
+         apiVersion: required; specify config.druid.gardener.cloud/v1alpha1\n  \
+         kind: unsupported value \"Configuration\"; use OperatorConfiguration\n  \
+         logging.logLevel: unsupported value \"warn\"; use debug or info or error"
     );
     let errors = Config::read(json!([])).unwrap_err();
     assert!(
         errors
             .to_string()
-            .contains("the file: a list is not a mapping")
+            .contains("the file: expected a mapping, found a list")
     );
 }
 
 #[test]
-fn the_operator_says_who_it_is_exactly_once() {
+fn protection_requires_exactly_one_operator_identity() {
     let protection = |fields: Value| json!({"webhooks": {"etcdComponentProtection": fields}});
     let name = "system:serviceaccount:kube:druid";
     let info = json!({"name": "druid", "namespace": "kube"});
-    let once = "webhooks.etcdComponentProtection.enabled: give exactly one of \
-                webhooks.etcdComponentProtection.serviceAccountInfo and \
-                webhooks.etcdComponentProtection.reconcilerServiceAccountFQDN to say who the \
-                operator is";
+    let once = "webhooks.etcdComponentProtection.enabled: set exactly one of \
+     webhooks.etcdComponentProtection.serviceAccountInfo and \
+     webhooks.etcdComponentProtection.reconcilerServiceAccountFQDN to identify the operator";
     for (fields, expected) in [
         (json!({"enabled": true}), once),
         (
@@ -395,13 +391,13 @@ fn the_operator_says_who_it_is_exactly_once() {
         ),
         (
             json!({"enabled": true, "serviceAccountInfo": {"name": "druid"}}),
-            "webhooks.etcdComponentProtection.serviceAccountInfo.namespace: it is missing: write the \
-             namespace of the operator",
+            "webhooks.etcdComponentProtection.serviceAccountInfo.namespace: required; specify the namespace of the \
+             operator",
         ),
         (
             json!({"enabled": true, "reconcilerServiceAccountFQDN": "druid"}),
-            "webhooks.etcdComponentProtection.reconcilerServiceAccountFQDN: \"druid\" is no service \
-             account: write system:serviceaccount:NAMESPACE:NAME",
+            "webhooks.etcdComponentProtection.reconcilerServiceAccountFQDN: invalid service account \"druid\"; use \
+             system:serviceaccount:NAMESPACE:NAME",
         ),
     ] {
         assert_eq!(problems(protection(fields)), [expected]);
@@ -412,8 +408,8 @@ fn the_operator_says_who_it_is_exactly_once() {
     assert_eq!(
         warnings(old),
         [
-            "webhooks.etcdComponentProtection.reconcilerServiceAccountFQDN is deprecated: write \
-          webhooks.etcdComponentProtection.serviceAccountInfo"
+            "webhooks.etcdComponentProtection.reconcilerServiceAccountFQDN is deprecated; use \
+             webhooks.etcdComponentProtection.serviceAccountInfo"
         ]
     );
     for text in [
@@ -426,40 +422,40 @@ fn the_operator_says_who_it_is_exactly_once() {
 }
 
 #[test]
-fn what_is_hardly_meant_is_told_of() {
+fn probable_mistakes_cause_warnings() {
     for (fields, expected) in [
         (
             json!({"controllers": {"etcd": {"concurrentsyncs": 3}}}),
-            "controllers.etcd.concurrentsyncs is no field of the operator's configuration and has no \
-             effect: check the spelling",
+            "controllers.etcd.concurrentsyncs is an unknown field and has no effect; check the spelling",
         ),
         (
             json!({"controllers": {"ondelete": {"concurrentSyncs": 3}}}),
-            "controllers.ondelete is no field",
+            "controllers.ondelete is an unknown field",
         ),
         (
             json!({"featureGates": {"QuorumAwareUpdatesWithOnDelete": true}}),
             "feature gate \"QuorumAwareUpdatesWithOnDelete\" is unknown and has no effect",
         ),
-        (json!({"whatever": {"a": 1}}), "whatever is no field"),
+        (
+            json!({"whatever": {"a": 1}}),
+            "whatever is an unknown field",
+        ),
         (
             json!({"clientConnection": {"acceptContentTypes": "application/vnd.kubernetes.protobuf"}}),
-            "clientConnection.acceptContentTypes has no effect: the operator and the API server talk \
-             JSON",
+            "clientConnection.acceptContentTypes has no effect: the operator always uses JSON",
         ),
         // As etcd-druid's own chart writes it.
         (
             json!({"clientConnection": {"acceptContentType": "application/json"}}),
-            "clientConnection.acceptContentType is not the name of the field: write \
-             clientConnection.acceptContentTypes",
+            "clientConnection.acceptContentType is misspelled; use clientConnection.acceptContentTypes",
         ),
         (
             json!({"logConfiguration": {"logLevel": "debug"}}),
-            "logConfiguration is not the name of the field: write logging",
+            "logConfiguration is misspelled; use logging",
         ),
         (
             json!({"logConfiguration": {"logLevel": "error"}, "logging": {"logLevel": "debug"}}),
-            "logConfiguration has no effect, since logging is there: remove it",
+            "logConfiguration has no effect because logging is set; remove it",
         ),
     ] {
         let found = warnings(fields);
@@ -476,13 +472,12 @@ fn what_is_hardly_meant_is_told_of() {
 }
 
 #[test]
-fn no_directory_for_local_stores_is_another_thing_than_any() {
+fn empty_host_paths_differ_from_unset() {
     let stores = |paths: Value| json!({"localStores": {"hostPaths": paths}});
     assert_eq!(read(stores(json!([]))).local_stores, Some(Vec::new()));
     assert_eq!(read(stores(Value::Null)).local_stores, None);
     let relative = problems(stores(json!(["backups"])));
-    let expected =
-        "localStores.hostPaths: \"backups\" is not an absolute path: write an absolute path";
+    let expected = "localStores.hostPaths: expected an absolute path, found \"backups\"";
     assert_eq!(relative, [expected]);
 }
 

@@ -7,7 +7,7 @@ fn problems(flags: &DeprecatedFlags) -> Vec<String> {
 }
 
 #[test]
-fn without_flags_copies_are_made_and_all_else_is_as_without_a_word() {
+fn flag_defaults_match_file_defaults_except_for_copy_tasks() {
     let by_flags = DeprecatedFlags::default().config().unwrap();
     let by_file = json!({
         "apiVersion": API_VERSION, "kind": KIND,
@@ -18,7 +18,7 @@ fn without_flags_copies_are_made_and_all_else_is_as_without_a_word() {
 }
 
 #[test]
-fn every_flag_stands_for_a_field_that_there_is() {
+fn every_flag_maps_to_a_field() {
     let flags = DeprecatedFlags {
         metrics_bind_address: Some("127.0.0.1".to_owned()),
         metrics_port: Some(1),
@@ -52,7 +52,7 @@ fn every_flag_stands_for_a_field_that_there_is() {
     };
     let rows = flags.rows();
     assert!(rows.iter().all(|(_, _, value)| value.is_some()));
-    // Each one alone is read: none is a field that nobody knows.
+    // No flag maps to an unknown field.
     for (flag, path, value) in &rows {
         let mut file = json!({ "apiVersion": API_VERSION, "kind": KIND });
         put(&mut file, path, value.clone().unwrap());
@@ -80,13 +80,13 @@ fn every_flag_stands_for_a_field_that_there_is() {
     assert_eq!(beside.len(), rows.len() + 1);
     assert_eq!(
         beside[1].to_string(),
-        "--metrics-port has no effect: with --config, only the file counts"
+        "--metrics-port has no effect: --config takes precedence"
     );
     assert_eq!(DeprecatedFlags::default().beside_a_file(), []);
 }
 
 #[test]
-fn what_is_wrong_is_told_of_the_flag() {
+fn errors_name_the_flag() {
     let of = DeprecatedFlags::default;
     for (flags, expected) in [
         (
@@ -94,30 +94,30 @@ fn what_is_wrong_is_told_of_the_flag() {
                 etcd_workers: Some(0),
                 ..of()
             },
-            "--etcd-workers: 0 cannot be: write a number from 1 to 10000",
+            "--etcd-workers: 0 is out of range; use a value from 1 to 10000",
         ),
         (
             DeprecatedFlags {
                 feature_gates: Some("UpgradeEtcdVersion".to_owned()),
                 ..of()
             },
-            "--feature-gates: \"UpgradeEtcdVersion\" sets no feature gate: write NAME=true or \
-             NAME=false, separated by commas",
+            "--feature-gates: invalid feature gate \"UpgradeEtcdVersion\"; use NAME=true or NAME=false, separated \
+             by commas",
         ),
         (
             DeprecatedFlags {
                 feature_gates: Some("UseEtcdWrapper=false".to_owned()),
                 ..of()
             },
-            "--feature-gates: feature gate UseEtcdWrapper is always on: leave it out",
+            "--feature-gates: feature gate UseEtcdWrapper cannot be disabled; remove the setting",
         ),
         (
             DeprecatedFlags {
                 enable_etcd_components_webhook: Some(true),
                 ..of()
             },
-            "--reconciler-service-account: it is missing: write \
-             system:serviceaccount:NAMESPACE:NAME, the operator's own",
+            "--reconciler-service-account: required; specify the operator's service account as \
+             system:serviceaccount:NAMESPACE:NAME",
         ),
     ] {
         assert_eq!(problems(&flags), [expected]);

@@ -1,4 +1,4 @@
-//! Who the pods are, and what they may do.
+//! The service account and RBAC permissions of the pods.
 
 use k8s_openapi::api::core::v1::ServiceAccount;
 use k8s_openapi::api::rbac::v1::{PolicyRule, Role, RoleBinding, RoleRef, Subject};
@@ -8,7 +8,6 @@ use super::meta;
 use super::spec::Spec;
 use crate::api::MOST_MEMBERS;
 
-/// Who the pods are.
 pub fn service_account(spec: &Spec, settings: &Settings) -> ServiceAccount {
     let identity = &spec.identity;
     ServiceAccount {
@@ -18,13 +17,13 @@ pub fn service_account(spec: &Spec, settings: &Settings) -> ServiceAccount {
     }
 }
 
-/// What they may do: read, watch and renew the Leases of their Etcd, and see what they are part of. Not those of
-/// another one in their namespace: its members obey what a recovery writes there.
+/// Renders the Role, restricted to the Etcd's own Leases, pods and StatefulSet. Pods must not write the Leases of
+/// another Etcd in the namespace, because its members follow the recovery instructions there.
 pub fn role(spec: &Spec) -> Role {
     let mut rules = role_rules();
     for rule in &mut rules {
         let of = rule.resources.iter().flatten().next();
-        rule.resource_names = Some(own(spec, of.map_or("", String::as_str)));
+        rule.resource_names = Some(resource_names(spec, of.map_or("", String::as_str)));
     }
     Role {
         metadata: meta::of_etcd(&spec.identity, spec.identity.role(), "etcd-role"),
@@ -32,8 +31,9 @@ pub fn role(spec: &Spec) -> Role {
     }
 }
 
-/// By their names, the same for one that sleeps or grows: no names would be all names.
-fn own(spec: &Spec, resource: &str) -> Vec<String> {
+/// Lists the names of all possible members, so that hibernation and scaling do not change the Role. An empty list would
+/// grant access to every name.
+fn resource_names(spec: &Spec, resource: &str) -> Vec<String> {
     let identity = &spec.identity;
     let members = 0..MOST_MEMBERS;
     match resource {
@@ -49,8 +49,8 @@ fn own(spec: &Spec, resource: &str) -> Vec<String> {
     }
 }
 
-/// The rules of each such role, but for the names. Whoever makes it must have these rights too, or Kubernetes
-/// refuses. The sidecars of etcd-druid look at StatefulSet and pods, up to etcd-backup-restore v0.43.
+/// Returns the Role's rules without resource names. Kubernetes lets the operator create the Role only if it has these
+/// permissions itself. etcd-backup-restore up to v0.43 reads the StatefulSet and the pods.
 pub fn role_rules() -> Vec<PolicyRule> {
     let rule = |group: &str, resource: &str, verbs: &[&str]| PolicyRule {
         api_groups: Some(vec![group.to_owned()]),
@@ -65,7 +65,6 @@ pub fn role_rules() -> Vec<PolicyRule> {
     ]
 }
 
-/// That they may.
 pub fn role_binding(spec: &Spec) -> RoleBinding {
     let identity = &spec.identity;
     RoleBinding {

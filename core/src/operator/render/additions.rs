@@ -1,5 +1,5 @@
-//! What an Etcd gives its pods beside what they need: volumes, where containers see them, and
-//! environment variables. It comes after what is rendered anyway, and takes the place of none of it.
+//! User-defined volumes, volume mounts and environment variables. They are appended to the operator's own and never
+//! replace them.
 
 use k8s_openapi::api::core::v1::Volume;
 
@@ -9,9 +9,9 @@ use super::security::HOMES;
 use super::spec::Pods;
 use super::{etcd_container, sidecar};
 
-/// The names of all volumes that pods may have anyway, beside that of the data. Whoever looks at a pod
-/// knows by them which certificates it has.
-const VOLUMES: [&str; 11] = [
+/// The volume names that the operator uses, except for the data volume. They are always reserved, because a pod's TLS
+/// setup is inferred from them.
+const RESERVED_VOLUMES: [&str; 11] = [
     "backup-restore-ca",
     "backup-restore-client-tls",
     "backup-restore-server-tls",
@@ -25,14 +25,14 @@ const VOLUMES: [&str; 11] = [
     "local-backup",
 ];
 
-/// Sees that none of them has the name or the place of something that pods have anyway.
+/// Rejects additions that use a reserved name or mount path.
 pub(super) fn check(pods: &Pods, reader: &mut Reader) {
     let own = |name: &&String| {
         let name = name.as_str();
-        VOLUMES.contains(&name) || HOMES.contains(&name) || name == pods.volume.template
+        RESERVED_VOLUMES.contains(&name) || HOMES.contains(&name) || name == pods.volume.template
     };
     let volumes = pods.volumes.iter().map(|it: &Volume| &it.name);
-    taken(reader, "spec.volumes", volumes.filter(own));
+    report_conflicts(reader, "spec.volumes", volumes.filter(own));
     let etcd = etcd_container::mounts(pods);
     let backup = sidecar::mounts(pods);
     for (field, given, own) in [
@@ -42,15 +42,19 @@ pub(super) fn check(pods: &Pods, reader: &mut Reader) {
         let place = |path: &str| path.trim_end_matches('/').to_owned();
         let is_own = |path: &&String| own.iter().any(|it| place(&it.mount_path) == place(path));
         let paths = given.mounts.iter().map(|it| &it.mount_path);
-        taken(reader, field, paths.filter(is_own));
+        report_conflicts(reader, field, paths.filter(is_own));
     }
     let own = sidecar::environment(pods.store.as_ref());
     let is_own = |name: &str| name == sidecar::PEER_SERVICE || own.iter().any(|it| it.name == name);
     let names = pods.backup_additions.env.iter().map(|it| &it.name);
-    taken(reader, "spec.backup.env", names.filter(|it| is_own(it)));
+    report_conflicts(reader, "spec.backup.env", names.filter(|it| is_own(it)));
 }
 
-fn taken<'a>(reader: &mut Reader, field: &'static str, names: impl Iterator<Item = &'a String>) {
+fn report_conflicts<'a>(
+    reader: &mut Reader,
+    field: &'static str,
+    names: impl Iterator<Item = &'a String>,
+) {
     for name in names {
         reader.add(SpecError::Taken {
             field,

@@ -1,4 +1,4 @@
-//! More URLs of members than those of their pods, whichever way they are written.
+//! Additional advertised URLs of members, from the current field and from `additionalAdvertisePeerURLs`.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,6 @@ use super::reader::Reader;
 use super::spec::{AdvertisedUrls, Spec};
 use crate::api;
 
-/// URLs by the names of members.
 type ByMember = BTreeMap<String, AdvertisedUrls>;
 
 pub(super) fn for_clients(etcd: &api::EtcdConfig) -> ByMember {
@@ -17,7 +16,7 @@ pub(super) fn for_clients(etcd: &api::EtcdConfig) -> ByMember {
     all
 }
 
-/// Those of the old field come first: with the same URLs in both, nothing changes.
+/// Lists the URLs of the older field first, so that repeating them in the newer field changes nothing.
 pub(super) fn for_peers(etcd: &api::EtcdConfig) -> ByMember {
     let mut all = ByMember::new();
     for member in etcd.additional_advertise_peer_urls.iter().flatten() {
@@ -43,7 +42,7 @@ fn add(all: &mut ByMember, given: Option<&api::UrlsOfMembers>) {
 }
 
 impl AdvertisedUrls {
-    /// All URLs of a member whose pod has this one.
+    /// Returns all URLs of a member, given its pod's URL.
     pub(super) fn with(of: Option<&Self>, own: String) -> Vec<String> {
         match of {
             None => vec![own],
@@ -53,7 +52,6 @@ impl AdvertisedUrls {
     }
 }
 
-/// What is written for one member.
 struct Entry<'a> {
     field: &'static str,
     member: &'a str,
@@ -85,11 +83,10 @@ fn entries(etcd: &api::EtcdConfig) -> Vec<Entry<'_>> {
     all
 }
 
-/// Sees that etcd takes the URLs of the members that there are to be: it does not start with one without a
-/// port, or with a path.
+/// Validates the URLs of the desired members. etcd does not start with a URL that has a path or lacks a port.
 pub(super) fn check(etcd: &api::EtcdConfig, spec: &Spec, reader: &mut Reader) {
     for entry in entries(etcd) {
-        let wrong = entry.urls.iter().filter(|it| !is_taken(it));
+        let wrong = entry.urls.iter().filter(|it| !is_valid_url(it));
         if spec.members().any(|it| it == entry.member) {
             wrong.for_each(|url| {
                 reader.add(SpecError::Url {
@@ -101,7 +98,7 @@ pub(super) fn check(etcd: &api::EtcdConfig, spec: &Spec, reader: &mut Reader) {
     }
 }
 
-/// Entries for members that there are not.
+/// Returns a notice for each entry whose member does not exist.
 pub(super) fn unknown_members(etcd: &api::EtcdConfig, spec: &Spec) -> Vec<Notice> {
     let mut all = entries(etcd);
     all.retain(|entry| !spec.members().any(|it| it == entry.member));
@@ -112,7 +109,7 @@ pub(super) fn unknown_members(etcd: &api::EtcdConfig, spec: &Spec) -> Vec<Notice
     notices.collect()
 }
 
-fn is_taken(url: &str) -> bool {
+fn is_valid_url(url: &str) -> bool {
     let address = url.split_once("://").map(|(_, it)| it);
     let Some((host, port)) = address.and_then(|it| it.rsplit_once(':')) else {
         return false;
@@ -131,7 +128,7 @@ mod tests {
     #[test]
     fn a_url_has_a_host_and_a_port_and_nothing_else() {
         for good in ["https://a.b:2380", "http://10.0.0.1:1", "http://[::1]:2380"] {
-            assert!(is_taken(good), "{good}");
+            assert!(is_valid_url(good), "{good}");
         }
         for bad in [
             "https://a.b",
@@ -144,7 +141,7 @@ mod tests {
             "https://a.b:65536",
             "a.b:2380",
         ] {
-            assert!(!is_taken(bad), "{bad}");
+            assert!(!is_valid_url(bad), "{bad}");
         }
     }
 }

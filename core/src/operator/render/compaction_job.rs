@@ -1,4 +1,4 @@
-//! The Job that makes one snapshot out of the last full one and its deltas.
+//! The Job that compacts the latest full snapshot and its delta snapshots into a new full snapshot.
 
 use k8s_openapi::api::batch::v1::{Job, JobSpec};
 use k8s_openapi::api::core::v1::{
@@ -22,10 +22,8 @@ use crate::api::names;
 const WORKSPACE: &str = "etcd-workspace-dir";
 const BUCKETS: &str = "host-storage";
 
-/// Renders it; `None` without backups, or without the leases that tell of them.
-///
-/// # Errors
-/// If the store cannot be reached as it is configured.
+/// Renders the Job. Returns `None` without a backup store or snapshot Leases, and fails if the store's configuration is
+/// invalid.
 pub fn compaction_job(spec: &Spec, inputs: &RenderInputs<'_>) -> Result<Option<Job>, SpecErrors> {
     let pods = spec.pods.as_ref().map_err(Clone::clone)?;
     let Some(store) = &pods.store else {
@@ -161,7 +159,7 @@ fn volumes(store: &Store, inputs: &RenderInputs<'_>) -> Result<Vec<Volume>, Spec
             let path = inputs.host_paths.bucket(secret, bucket, store::ETCD.secret);
             volumes.push(host_volume(BUCKETS, path.map_err(SpecErrors::one)?));
         }
-        // As it is made by default: everybody in the pod may read it.
+        // With the default mode, every user in the pod can read the Secret.
         Provider::Cloud { secret, .. } => {
             let secret = secret.as_ref();
             volumes.extend(secret.map(|it| secret_volume(CREDENTIALS, it, None)));

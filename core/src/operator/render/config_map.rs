@@ -1,5 +1,5 @@
-//! The `ConfigMap`: the configuration of etcd, one file for all members. Each member's sidecar makes
-//! that member's own of it.
+//! The ConfigMap with one etcd configuration file for all members. Each sidecar derives its member's configuration from
+//! that file.
 
 use std::collections::BTreeMap;
 
@@ -13,12 +13,10 @@ use super::meta;
 use super::spec::{AdvertisedUrls, Spec};
 use crate::etcd::snapshot_file::hex;
 
-/// The one key.
+/// The only key of the ConfigMap.
 pub(super) const FILE: &str = "etcd.conf.yaml";
-/// Where the data of a member is.
 pub(super) const DATA_DIR: &str = "/var/etcd/data/new.etcd";
 
-/// Renders it.
 pub fn config_map(spec: &Spec, release: Release) -> ConfigMap {
     let name = spec.identity.config_map();
     ConfigMap {
@@ -28,8 +26,8 @@ pub fn config_map(spec: &Spec, release: Release) -> ConfigMap {
     }
 }
 
-/// The digest that the pod template carries, in hexadecimal: of the data as Go writes it in JSON,
-/// with the marks of HTML escaped.
+/// Returns the hex checksum for the pod template. It covers the data in Go's JSON encoding, which escapes HTML
+/// characters.
 pub fn checksum(config_map: &ConfigMap) -> String {
     let data = config_map.data.clone().unwrap_or_default();
     let escaped = json!(data)
@@ -42,7 +40,7 @@ pub fn checksum(config_map: &ConfigMap) -> String {
     hex(&Sha256::digest(escaped.as_bytes()))
 }
 
-/// The same, of the ConfigMap that has this file.
+/// Returns the checksum of a ConfigMap that contains `file`.
 pub fn file_checksum(file: &str) -> String {
     checksum(&ConfigMap {
         data: Some([(FILE.to_owned(), file.to_owned())].into()),
@@ -69,7 +67,7 @@ fn file(spec: &Spec, release: Release) -> String {
         "auto-compaction-retention",
         config.auto_compaction_retention.clone().into(),
     );
-    // 3.4 does not know the key.
+    // etcd 3.4 does not support this key.
     if release != Release::Base {
         set(
             "backend-bbolt-freelist-type",
@@ -90,7 +88,7 @@ fn file(spec: &Spec, release: Release) -> String {
         "initial-advertise-peer-urls",
         Yaml::Mapping(by_member(urls)),
     );
-    // It keeps sidecars from beginning a cluster, or restoring one, while the source does not answer.
+    // `existing` keeps sidecars from bootstrapping or restoring a cluster while the source does not respond.
     let state = if spec.source.is_empty() {
         "new"
     } else {
@@ -111,7 +109,7 @@ fn file(spec: &Spec, release: Release) -> String {
     }
     set("metrics", config.metrics.clone().into());
     set("name", "etcd-config".into());
-    // In advance, so that the way back from 3.5 needs no other configuration.
+    // Always set, so that a rollback from 3.5 needs no configuration change.
     set("next-cluster-version-compatible", Yaml::Bool(true));
     if let Some(ca) = &config.peer_ca {
         let skip = ca.skip_san_verification;
@@ -125,7 +123,7 @@ fn file(spec: &Spec, release: Release) -> String {
     go_yaml::write(&keys)
 }
 
-/// The certificates of one kind of connection.
+/// Renders the TLS settings for client or peer connections.
 fn security(directory: &str, key: &str, skip_san_verification: bool) -> Yaml {
     let mut keys = vec![
         ("auto-tls", Yaml::Bool(false)),
@@ -141,7 +139,7 @@ fn security(directory: &str, key: &str, skip_san_verification: bool) -> Yaml {
     Yaml::Mapping(keys.collect())
 }
 
-/// A pod's address within the cluster.
+/// Returns a pod's DNS name.
 fn host(spec: &Spec, ordinal: u16) -> String {
     let identity = &spec.identity;
     let (pod, peers) = (spec.pod(ordinal), identity.peer_service());
@@ -152,19 +150,17 @@ fn scheme(tls: bool) -> &'static str {
     if tls { "https" } else { "http" }
 }
 
-/// Each member, with where clients reach it.
 pub fn client_urls(spec: &Spec) -> Vec<(String, Vec<String>)> {
     let scheme = scheme(spec.config.client_ca.is_some());
     urls(spec, scheme, spec.ports.client, &spec.config.client_urls)
 }
 
-/// Each member, with where its peers reach it.
 pub fn peer_urls(spec: &Spec) -> Vec<(String, Vec<String>)> {
     let scheme = scheme(spec.config.peer_ca.is_some());
     urls(spec, scheme, spec.ports.peer, &spec.config.peer_urls)
 }
 
-/// That of each member's pod and the additional ones, in the order of the members.
+/// Returns each member's name with its pod URL and additional URLs, in ordinal order.
 fn urls(
     spec: &Spec,
     scheme: &str,

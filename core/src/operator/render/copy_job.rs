@@ -18,57 +18,45 @@ use super::secrets::SecretReference;
 use super::security;
 use super::sidecar::{Arguments, CREDENTIALS};
 use super::spec::{Identity, User};
-use super::stateful_set::{PRIVATE, give_away};
+use super::stateful_set::{PRIVATE, chown_container};
 use super::store::{
     self, Fields, Provider, Role, Store, host_volume, mount, secret_volume, variables,
 };
 use crate::api::{self, names};
 use crate::duration::GoDuration;
 
-/// What an `EtcdCopyBackupsTask` asks for.
+/// The validated spec of an `EtcdCopyBackupsTask`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CopySpec {
-    /// Who it is.
     pub identity: Identity,
-    /// More labels of the pod.
     pub pod_labels: BTreeMap<String, String>,
-    /// From where.
     pub source: Bucket,
-    /// To where.
     pub target: Bucket,
-    /// Copy only backups that are at most so many days old.
+    /// In days.
     pub max_backup_age: Option<u32>,
-    /// Copy only so many full snapshots.
+    /// The maximum number of full snapshots to copy.
     pub max_backups: Option<u32>,
     /// Whether to wait for the final snapshot of the source.
     pub wait: Option<Wait>,
-    /// Whether backups may be lost that only the target has.
+    /// Whether backups that exist only in the target may be lost.
     pub accept_loss: bool,
 }
 
 /// A store with a bucket.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Bucket {
-    /// The bucket.
     pub name: String,
-    /// The store that it is in.
     pub store: Store,
 }
 
-/// Waiting for the final snapshot of the source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Wait {
-    /// Whether to.
     pub enabled: bool,
-    /// How long at most.
     pub timeout: Option<GoDuration>,
 }
 
 impl CopySpec {
-    /// Reads a task.
-    ///
-    /// # Errors
-    /// Everything that makes it impossible.
+    /// Validates a task, and reports all errors at once.
     pub fn parse(task: &api::EtcdCopyBackupsTask) -> Result<Self, SpecErrors> {
         let mut reader = Reader::default();
         let (metadata, wanted) = (&task.metadata, &task.spec);
@@ -108,7 +96,7 @@ impl CopySpec {
         }
     }
 
-    /// The Secrets that the stores name, whether the Job needs them or not.
+    /// Returns the Secrets that the stores reference, even if the Job does not need them.
     pub fn secrets(&self) -> Vec<SecretReference> {
         let of = |(bucket, role): (&Bucket, Role)| {
             let name = match &bucket.store.provider {
@@ -119,17 +107,14 @@ impl CopySpec {
             let field = secret_field(role);
             name.map(|name| SecretReference { field, name })
         };
-        both(self).into_iter().filter_map(of).collect()
+        stores(self).into_iter().filter_map(of).collect()
     }
 
-    /// The Secret with the credentials of ECS, if one of the stores is there. They are in variables of which
-    /// neither etcd-backup-restore nor druid knows any for the store that is copied from.
-    ///
-    /// # Errors
-    /// If the two stores name different ones.
+    /// Returns the ECS credentials Secret, if a store uses ECS. Fails if the stores reference different Secrets,
+    /// because neither etcd-backup-restore nor druid has separate ECS variables for the source.
     pub fn ecs_secret(&self) -> Result<Option<&str>, SpecError> {
         let mut named =
-            both(self)
+            stores(self)
                 .into_iter()
                 .filter_map(|(bucket, _)| match &bucket.store.provider {
                     Provider::Ecs { secret } => Some(secret.as_str()),
@@ -145,19 +130,18 @@ impl CopySpec {
         }
     }
 
-    /// The name of the Job.
     pub fn job(&self) -> String {
         copy_job_name(&self.identity.name)
     }
 }
 
-/// Whether a task says that backups may be lost which only its target has.
+/// Returns whether a task accepts the loss of backups that exist only in its target.
 pub fn accepts_loss(task: &ObjectMeta) -> bool {
     let annotations = task.annotations.as_ref();
     annotations.and_then(|all| all.get(names::ACCEPT_LOSS)) == Some(&"true".to_owned())
 }
 
-/// Whether its Job was made for a task that said so.
+/// Returns whether the Job runs with `--accept-loss`.
 pub fn copy_accepts_loss(job: &Job) -> bool {
     let pod = job.spec.as_ref().and_then(|it| it.template.spec.as_ref());
     let containers = pod.into_iter().flat_map(|it| &it.containers);
@@ -165,7 +149,7 @@ pub fn copy_accepts_loss(job: &Job) -> bool {
     arguments.any(|it| it == ACCEPT_LOSS)
 }
 
-/// The home directory of the container, with its files that are not for long.
+/// The volume for the home directory, which holds temporary files.
 const HOME: &str = "home";
 
 /// The flag of `druid copy`.
@@ -174,7 +158,6 @@ const ACCEPT_LOSS: &str = "--accept-loss";
 /// The value of the component label of these Jobs.
 pub const COPY_JOB: &str = "etcd-copy-backups-job";
 
-/// The name of the Job of a task.
 pub fn copy_job_name(task: &str) -> String {
     format!("{task}-worker")
 }
@@ -187,10 +170,7 @@ fn bucket(store: &api::Store, fields: Fields) -> Result<Bucket, SpecError> {
     Ok(Bucket { name, store })
 }
 
-/// Renders it.
-///
-/// # Errors
-/// If the Secret of a Local store is missing.
+/// Renders the Job. Fails if a Local store's Secret is missing or its host path is not allowed.
 pub fn copy_job(
     spec: &CopySpec,
     images: &Images,
@@ -245,8 +225,8 @@ fn container(spec: &CopySpec, images: &Images) -> Container {
     }
 }
 
-/// Each store and what it is for, the source first.
-fn both(spec: &CopySpec) -> [(&Bucket, Role); 2] {
+/// Returns both stores with their roles, source first.
+fn stores(spec: &CopySpec) -> [(&Bucket, Role); 2] {
     [(&spec.source, Role::Source), (&spec.target, Role::Target)]
 }
 
@@ -260,7 +240,7 @@ fn secret_field(role: Role) -> &'static str {
 fn arguments(spec: &CopySpec) -> Vec<String> {
     let mut all = Arguments::new("copy");
     all.flag("snapstore-temp-directory", "/home/nonroot/data/tmp");
-    for (bucket, role) in both(spec).into_iter().rev() {
+    for (bucket, role) in stores(spec).into_iter().rev() {
         let (names, store) = (role.names(), &bucket.store);
         all.flag(&format!("{names}storage-provider"), store.provider.name());
         all.flag(&format!("{names}store-prefix"), &store.prefix);
@@ -279,10 +259,10 @@ fn arguments(spec: &CopySpec) -> Vec<String> {
     all.0
 }
 
-/// Without credentials of ECS, if there would be two: [`CopySpec::ecs_secret`].
+/// Omits the ECS credentials if they conflict; see [`CopySpec::ecs_secret`].
 fn environment(spec: &CopySpec) -> Vec<EnvVar> {
     let mut all = Vec::new();
-    for (bucket, role) in both(spec) {
+    for (bucket, role) in stores(spec) {
         let mut variables = variables(&bucket.store, role);
         match &bucket.store.provider {
             Provider::Ecs { .. } => variables.truncate(1),
@@ -304,13 +284,13 @@ fn credentials_volume(role: Role) -> String {
     format!("{}{CREDENTIALS}", role.names())
 }
 
-/// Where a bucket of a Local store is.
+/// Returns the mount path of a Local store's bucket.
 fn directory(bucket: &Bucket) -> String {
     format!("{}/{}", security::home(User::Nonroot), bucket.name)
 }
 
 fn mounts(spec: &CopySpec) -> Vec<VolumeMount> {
-    let all = both(spec)
+    let all = stores(spec)
         .into_iter()
         .filter_map(|(bucket, role)| match &bucket.store.provider {
             Provider::Unset | Provider::Ecs { .. } => None,
@@ -326,7 +306,7 @@ fn mounts(spec: &CopySpec) -> Vec<VolumeMount> {
 
 fn volumes(spec: &CopySpec, host_paths: &HostPaths) -> Result<Vec<Volume>, SpecErrors> {
     let mut volumes = Vec::new();
-    for (bucket, role) in both(spec) {
+    for (bucket, role) in stores(spec) {
         match &bucket.store.provider {
             Provider::Unset | Provider::Ecs { .. } => {}
             Provider::Local { secret } => {
@@ -347,12 +327,12 @@ fn volumes(spec: &CopySpec, host_paths: &HostPaths) -> Result<Vec<Volume>, SpecE
     Ok(volumes)
 }
 
-/// Gives the bucket that is written to, and the one beside it, to the user that copies.
+/// For a Local target, makes the Job's user the owner of both bucket directories.
 fn init_container(spec: &CopySpec, images: &Images) -> Option<Container> {
     match &spec.target.store.provider {
         Provider::Local { .. } => {
             let paths = [directory(&spec.target), directory(&spec.source)];
-            Some(give_away(&paths, mounts(spec), images))
+            Some(chown_container(&paths, mounts(spec), images))
         }
         Provider::Unset | Provider::Ecs { .. } | Provider::Cloud { .. } => None,
     }

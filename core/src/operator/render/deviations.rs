@@ -1,5 +1,5 @@
-//! What is rendered otherwise than etcd-druid v0.37.1 renders it. There is nothing else, unless the operator's
-//! configuration asks for more.
+//! The intended differences from the objects that etcd-druid v0.37.1 renders. There are no others, unless the
+//! operator's configuration enables them.
 
 use k8s_openapi::api::core::v1::Probe;
 use serde_json::Value;
@@ -7,15 +7,14 @@ use serde_json::Value;
 use super::difference::Difference;
 use super::spec::Spec;
 
-/// How a StatefulSet brings a change of its template to the pods: it does not. The operator picks
-/// the pod that may go. (etcd-druid: `RollingUpdate`, which knows nothing of quorum.)
+/// The operator chooses which pod restarts. etcd-druid uses `RollingUpdate`, which is not quorum-aware.
 pub(crate) const UPDATE_STRATEGY: &str = "OnDelete";
 
-/// When a member counts as ready. (etcd-druid: first asked after 15 s, then every 5 s; that is up to
-/// 20 s of each restart, a minute of each roll.)
+/// Probes every second. etcd-druid waits 15 s and then probes every 5 s, which adds up to 20 s to each restart and a
+/// minute to each rolling update.
 pub(super) fn readiness(probe: Probe) -> Probe {
     Probe {
-        // Said, so that it takes the place of another delay.
+        // An explicit 0 overwrites an existing delay.
         initial_delay_seconds: Some(0),
         period_seconds: Some(1),
         failure_threshold: Some(5),
@@ -23,24 +22,23 @@ pub(super) fn readiness(probe: Probe) -> Probe {
     }
 }
 
-/// A field that is meant to differ in what the API server stores.
+/// An intended difference in a stored object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Deviation {
-    /// The kind of the object.
     pub kind: &'static str,
-    /// Where in it, as a JSON pointer; `*` is any item of a list.
+    /// A JSON pointer, in which `*` matches any list index.
     pub path: &'static str,
-    /// What etcd-druid has there, as JSON; nothing if it is not there.
+    /// etcd-druid's value as JSON; `None` if absent.
     pub theirs: Option<&'static str>,
-    /// What we have there, as JSON; nothing if it is not there, and [`ANY`] if it depends on the Etcd.
+    /// druid's value as JSON; `None` if absent, and [`ANY`] if it depends on the Etcd.
     pub ours: Option<&'static str>,
 }
 
-/// Whatever it is.
+/// Matches any value.
 pub const ANY: &str = "*";
 
 impl Deviation {
-    /// Whether a difference of an object of a kind is this one.
+    /// Returns whether this deviation explains a difference.
     #[must_use]
     pub fn is(&self, kind: &str, difference: &Difference) -> bool {
         let text = |value: &Option<Value>| value.as_ref().map(Value::to_string);
@@ -97,9 +95,8 @@ const JOB: &str = "Job";
 const ROLE: &str = "Role";
 const SET: &str = "StatefulSet";
 
-/// All of them.
 pub const FIELDS: [Deviation; 37] = [
-    // (etcd-druid: the pod of a Job counts as a member, so that one member more may be evicted.)
+    // With etcd-druid, a Job's pod counts as a member, which allows one eviction too many.
     added(
         BUDGET,
         "/spec/selector/matchLabels/app.kubernetes.io~1component",
@@ -134,7 +131,7 @@ pub const FIELDS: [Deviation; 37] = [
         "5",
         "1",
     ),
-    // A member may read and write what is its own, and nothing else in its namespace.
+    // Members can access only the objects of their own Etcd.
     added(ROLE, "/rules/*/resourceNames", ANY),
     changed(ROLE, "/rules/*/verbs/*", r#""list""#, r#""patch""#),
     changed(ROLE, "/rules/*/verbs/*", r#""patch""#, r#""watch""#),
@@ -142,7 +139,7 @@ pub const FIELDS: [Deviation; 37] = [
     removed(ROLE, "/rules/*/verbs/*", r#""patch""#),
     removed(ROLE, "/rules/*/verbs/*", r#""update""#),
     removed(ROLE, "/rules/*/verbs/*", r#""watch""#),
-    // Pod Security `restricted`, and a root file system that cannot be written: `security.rs`.
+    // Pod Security `restricted` and a read-only root file system: `security.rs`.
     added(
         SET,
         "/spec/template/spec/securityContext/seccompProfile",
@@ -151,7 +148,7 @@ pub const FIELDS: [Deviation; 37] = [
     added(
         SET,
         "/spec/template/spec/containers/*/securityContext/capabilities",
-        NONE,
+        NO_CAPABILITIES,
     ),
     added(
         SET,
@@ -161,7 +158,7 @@ pub const FIELDS: [Deviation; 37] = [
     added(
         SET,
         "/spec/template/spec/initContainers/*/securityContext/capabilities",
-        GIVES,
+        CHOWN_CAPABILITIES,
     ),
     added(
         SET,
@@ -196,7 +193,7 @@ pub const FIELDS: [Deviation; 37] = [
     added(
         JOB,
         "/spec/template/spec/containers/*/securityContext/capabilities",
-        NONE,
+        NO_CAPABILITIES,
     ),
     added(
         JOB,
@@ -206,7 +203,7 @@ pub const FIELDS: [Deviation; 37] = [
     added(
         JOB,
         "/spec/template/spec/initContainers/*/securityContext/capabilities",
-        GIVES,
+        CHOWN_CAPABILITIES,
     ),
     added(
         JOB,
@@ -238,7 +235,7 @@ pub const FIELDS: [Deviation; 37] = [
         "/spec/template/spec/volumes",
         r#"[{"emptyDir":{},"name":"home"}]"#,
     ),
-    // (etcd-druid: who compacts is who the image says.)
+    // etcd-druid runs the compaction Job as the image's default user.
     added(JOB, "/spec/template/spec/securityContext/fsGroup", ANY),
     added(JOB, "/spec/template/spec/securityContext/runAsGroup", ANY),
     added(JOB, "/spec/template/spec/securityContext/runAsNonRoot", ANY),
@@ -247,12 +244,12 @@ pub const FIELDS: [Deviation; 37] = [
 
 const EVICTABLE: &str = "/spec/template/metadata/annotations/cluster-autoscaler.kubernetes.io~1safe-to-evict-local-volumes";
 const SECCOMP: &str = r#"{"type":"RuntimeDefault"}"#;
-const NONE: &str = r#"{"drop":["ALL"]}"#;
-const GIVES: &str = r#"{"add":["CHOWN","DAC_OVERRIDE"],"drop":["ALL"]}"#;
+const NO_CAPABILITIES: &str = r#"{"drop":["ALL"]}"#;
+const CHOWN_CAPABILITIES: &str = r#"{"add":["CHOWN","DAC_OVERRIDE"],"drop":["ALL"]}"#;
 const HOME_MOUNT: &str = r#"{"mountPath":"/home/nonroot","name":"home"}"#;
 
-/// What etcd-druid makes of a spec: it looks for the additional addresses of a member under the name
-/// of its pod, where the API server lets nobody put them if the members' names have a prefix.
+/// Returns the spec as etcd-druid interprets it. etcd-druid looks up additional peer URLs by pod name, which the API
+/// server rejects if members have a name prefix.
 #[must_use]
 pub fn as_etcd_druid_reads(spec: &Spec) -> Spec {
     let mut read = spec.clone();

@@ -1,18 +1,15 @@
-//! Where two objects differ.
+//! Structural comparison of two JSON objects.
 
 use std::collections::BTreeSet;
 use std::fmt;
 
 use serde_json::Value;
 
-/// A place where two objects differ.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Difference {
-    /// Where, as a JSON pointer.
+    /// A JSON pointer.
     pub path: String,
-    /// What one has there.
     pub theirs: Option<Value>,
-    /// What the other has there.
     pub ours: Option<Value>,
 }
 
@@ -27,15 +24,20 @@ impl fmt::Display for Difference {
     }
 }
 
-/// Every difference, as deep as it is. Lists are compared in order: they have one wherever they are
-/// rendered.
+/// Returns every difference at its deepest path. Lists are compared by position, because all rendered lists are
+/// ordered.
 pub fn compare(theirs: &Value, ours: &Value) -> Vec<Difference> {
     let mut found = Vec::new();
-    inside(Some(theirs), Some(ours), String::new(), &mut found);
+    compare_at(Some(theirs), Some(ours), String::new(), &mut found);
     found
 }
 
-fn inside(theirs: Option<&Value>, ours: Option<&Value>, path: String, found: &mut Vec<Difference>) {
+fn compare_at(
+    theirs: Option<&Value>,
+    ours: Option<&Value>,
+    path: String,
+    found: &mut Vec<Difference>,
+) {
     if theirs == ours {
         return;
     }
@@ -44,7 +46,7 @@ fn inside(theirs: Option<&Value>, ours: Option<&Value>, path: String, found: &mu
             let keys: BTreeSet<&String> = one.keys().chain(other.keys()).collect();
             for key in keys {
                 let step = key.replace('~', "~0").replace('/', "~1");
-                inside(
+                compare_at(
                     one.get(key),
                     other.get(key),
                     format!("{path}/{step}"),
@@ -54,7 +56,7 @@ fn inside(theirs: Option<&Value>, ours: Option<&Value>, path: String, found: &mu
         }
         (Some(Value::Array(one)), Some(Value::Array(other))) => {
             for at in 0..one.len().max(other.len()) {
-                inside(one.get(at), other.get(at), format!("{path}/{at}"), found);
+                compare_at(one.get(at), other.get(at), format!("{path}/{at}"), found);
             }
         }
         (_, _) => found.push(Difference {

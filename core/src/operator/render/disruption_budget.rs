@@ -1,5 +1,5 @@
-//! The `PodDisruptionBudget`: evictions leave a majority of the members. The pods of Jobs that compact or copy
-//! backups have the labels of the Etcd, too, and are none.
+//! The `PodDisruptionBudget`, which keeps a quorum available during evictions. Its selector excludes the pods of
+//! compaction and copy Jobs, which also have the Etcd's labels.
 
 use k8s_openapi::api::policy::v1::{PodDisruptionBudget, PodDisruptionBudgetSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
@@ -9,7 +9,7 @@ use super::spec::Spec;
 use super::{meta, stateful_set};
 use crate::api::names;
 
-/// Renders it. One member alone may be evicted: there is no majority to be kept.
+/// Renders the budget. The only member of a single-member cluster may be evicted.
 pub fn disruption_budget(spec: &Spec) -> PodDisruptionBudget {
     let identity = &spec.identity;
     let available = if spec.replicas <= 1 { 0 } else { spec.quorum() };

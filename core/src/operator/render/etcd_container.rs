@@ -10,7 +10,6 @@ use super::security::{HOMES, home_mount};
 use super::spec::{Pods, Spec};
 use super::store::mount;
 
-/// Renders it.
 pub(super) fn container(spec: &Spec, pods: &Pods, images: &Images) -> Container {
     let image = pods.etcd_image.as_ref().unwrap_or(&images.etcd);
     let mut container = Container {
@@ -32,7 +31,6 @@ pub(super) fn container(spec: &Spec, pods: &Pods, images: &Images) -> Container 
     container
 }
 
-/// A port of a container.
 pub(super) fn port(name: &str, port: u16) -> ContainerPort {
     ContainerPort {
         container_port: port.into(),
@@ -43,7 +41,7 @@ pub(super) fn port(name: &str, port: u16) -> ContainerPort {
 }
 
 fn probe(spec: &Spec, pods: &Pods) -> Probe {
-    // The container speaks TLS there with the sidecar's certificate.
+    // The readiness endpoint uses TLS when the sidecar does.
     let scheme = if pods.backup_tls.is_some() {
         "HTTPS"
     } else {

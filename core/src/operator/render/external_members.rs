@@ -1,23 +1,22 @@
-//! Members that are not in the Etcd's pods: those of a cluster that it joins, and those that somebody else runs.
+//! Members outside the Etcd's pods: members of a cluster that the Etcd joins, and externally managed members.
 
 use super::problem::SpecError;
 use super::reader::Reader;
 use crate::api::conditions::{Kind, Truth, find};
 use crate::api::{Etcd, JoinedMember};
 
-/// The cluster that an Etcd joins (`bootstrapWithExistingCluster`). Empty if there is none, or nothing is left of it.
+/// The cluster that an Etcd joins (`bootstrapWithExistingCluster`). Empty if there is none, or once all of its members
+/// are removed.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Source {
-    /// Where its clients reach it.
     pub client_endpoints: Vec<String>,
-    /// Its members that the spec lists.
+    /// The source members that the spec lists.
     pub kept: Vec<JoinedMember>,
-    /// Those that the spec lists no more, and that are yet to be removed.
+    /// The source members that the spec no longer lists and that await removal.
     pub dropped: Vec<JoinedMember>,
 }
 
 impl Source {
-    /// By spec and status.
     pub fn of(etcd: &Etcd) -> Self {
         let asked = etcd
             .spec
@@ -44,12 +43,10 @@ impl Source {
         }
     }
 
-    /// All of its members.
     pub fn members(&self) -> impl Iterator<Item = &JoinedMember> {
         self.kept.iter().chain(&self.dropped)
     }
 
-    /// Whether the Etcd has its cluster for itself.
     pub fn is_empty(&self) -> bool {
         self.members().next().is_none()
     }
@@ -61,19 +58,19 @@ pub(super) fn source(etcd: &Etcd, reader: &mut Reader) -> Source {
         .status
         .as_ref()
         .and_then(|it| find(it, Kind::BootstrappedWithExistingCluster));
-    // Members without data would begin a cluster of their own, and nobody would know whom to remove.
+    // Members without data would bootstrap a separate cluster, and the source members to remove would be unknown.
     if source.kept.is_empty() && joined.is_some_and(|it| it.status == Truth::False.word()) {
         reader.add(SpecError::JoinUnfinished);
     }
     source
 }
 
-/// `externallyManagedMemberAddresses`.
+/// Validates `externallyManagedMemberAddresses`.
 pub(super) fn addresses(etcd: &Etcd, reader: &mut Reader) -> Vec<String> {
     let Some(addresses) = &etcd.spec.externally_managed_member_addresses else {
         return Vec::new();
     };
-    // Each becomes part of the name of a Lease.
+    // Each address becomes part of a Lease name.
     let fits = |it: &String| {
         !it.is_empty()
             && it

@@ -1,25 +1,19 @@
-//! YAML as the Go library writes it that etcd-druid uses (`sigs.k8s.io/yaml`): mappings by key,
-//! sequences not indented, long lines not folded.
+//! Writes YAML exactly like `sigs.k8s.io/yaml`, which etcd-druid uses: keys are sorted, sequences are not indented, and
+//! long lines are not folded.
 //!
-//! Byte for byte, because the digest of the text is in the pod template: with any other byte, every
-//! member of a cluster that is taken over would have to be restarted.
+//! The output must match byte for byte, because its checksum is in the pod template. Any difference would restart every
+//! member of a cluster that is taken over.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
-/// A value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Yaml {
-    /// `true` or `false`.
     Bool(bool),
-    /// A whole number.
     Number(i64),
-    /// A text.
     Text(String),
-    /// A list of texts.
     Texts(Vec<String>),
-    /// A mapping.
     Mapping(BTreeMap<String, Self>),
 }
 
@@ -35,7 +29,6 @@ impl From<String> for Yaml {
     }
 }
 
-/// A document.
 pub(super) fn write(mapping: &BTreeMap<String, Yaml>) -> String {
     let mut text = String::new();
     block(mapping, 0, &mut text);
@@ -45,7 +38,7 @@ pub(super) fn write(mapping: &BTreeMap<String, Yaml>) -> String {
 fn block(mapping: &BTreeMap<String, Yaml>, depth: usize, text: &mut String) {
     let indent = "  ".repeat(depth);
     let mut sorted: Vec<_> = mapping.iter().collect();
-    sorted.sort_by(|(one, _), (other, _)| in_order(one, other));
+    sorted.sort_by(|(one, _), (other, _)| compare_keys(one, other));
     for (key, value) in sorted {
         text.push_str(&indent);
         text.push_str(&scalar(key, depth));
@@ -72,8 +65,8 @@ fn block(mapping: &BTreeMap<String, Yaml>, depth: usize, text: &mut String) {
     }
 }
 
-/// How keys are sorted: numbers in them by their value, so that member 2 comes before member 10.
-fn in_order(one: &str, other: &str) -> Ordering {
+/// Compares keys in natural order, so that member 2 sorts before member 10.
+fn compare_keys(one: &str, other: &str) -> Ordering {
     let (a, b): (Vec<char>, Vec<char>) = (one.chars().collect(), other.chars().collect());
     let Some(at) = a.iter().zip(&b).position(|(a, b)| a != b) else {
         return a.len().cmp(&b.len());
@@ -105,8 +98,8 @@ fn line(text: &mut String, value: &str) {
     text.push('\n');
 }
 
-/// A text as a scalar: plain if it can be, double-quoted if it would be read as something else,
-/// single-quoted if its marks would be misread.
+/// Writes a string as a scalar: double-quoted if it would parse as another type, single-quoted if it contains YAML
+/// indicators, and otherwise plain.
 fn scalar(text: &str, depth: usize) -> String {
     if text.contains('\n') {
         return literal(text, depth);
@@ -114,9 +107,9 @@ fn scalar(text: &str, depth: usize) -> String {
     if text.chars().any(char::is_control) {
         return double_quoted(text);
     }
-    if is_something_else(text) {
+    if parses_as_non_string(text) {
         double_quoted(text)
-    } else if is_misread(text) {
+    } else if has_yaml_indicators(text) {
         format!("'{}'", text.replace('\'', "''"))
     } else {
         text.to_owned()
@@ -142,7 +135,7 @@ fn double_quoted(text: &str) -> String {
     quoted
 }
 
-/// Several lines, each as it is.
+/// Writes a literal block scalar.
 fn literal(text: &str, depth: usize) -> String {
     let indent = "  ".repeat(depth.max(1));
     let (body, mark) = match text.strip_suffix('\n') {
@@ -164,9 +157,8 @@ fn literal(text: &str, depth: usize) -> String {
     written
 }
 
-/// Whether a plain scalar of this text is no text to the Go library or to the older readers that it
-/// has regard for.
-fn is_something_else(text: &str) -> bool {
+/// Follows the Go library, which also accounts for older YAML parsers.
+fn parses_as_non_string(text: &str) -> bool {
     const WORDS: [&str; 35] = [
         "", "~", "null", "Null", "NULL", "y", "Y", "yes", "Yes", "YES", "true", "True", "TRUE",
         "on", "On", "ON", "n", "N", "no", "No", "NO", "false", "False", "FALSE", "off", "Off",
@@ -186,7 +178,7 @@ fn is_something_else(text: &str) -> bool {
     }
 }
 
-/// What Go's `ParseInt` takes, the base found out from the text.
+/// Matches what Go's `ParseInt` accepts with base 0.
 fn is_integer(text: &str) -> bool {
     let digits = text.strip_prefix(['+', '-']).unwrap_or(text);
     let lower = digits.to_ascii_lowercase();
@@ -215,7 +207,7 @@ fn is_float(text: &str) -> bool {
     (whole.is_empty() || digits(whole)) && digits(fraction) && exponent.is_none_or(signed)
 }
 
-/// `1:30`, which was a number once.
+/// Matches YAML 1.1 sexagesimal numbers such as `1:30`.
 fn is_base_60(text: &str) -> bool {
     let rest = text.strip_prefix(['+', '-']).unwrap_or(text);
     let (rest, fraction) = rest.split_once('.').unwrap_or((rest, ""));
@@ -257,8 +249,7 @@ fn is_date(text: &str) -> bool {
     real && time.is_none_or(|it| it.starts_with(|it: char| it.is_ascii_digit()) && it.contains(':'))
 }
 
-/// Whether its marks would be taken for marks of YAML.
-fn is_misread(text: &str) -> bool {
+fn has_yaml_indicators(text: &str) -> bool {
     let first = text.chars().next();
     let second = text.chars().nth(1);
     let blank_after = second.is_none_or(|it| it == ' ');
@@ -345,8 +336,8 @@ mod tests {
             ("initial-cluster", "initial-cluster-state"),
             ("name", "next-cluster-version-compatible"),
         ] {
-            assert_eq!(in_order(one, other), Ordering::Less, "{one} {other}");
-            assert_eq!(in_order(other, one), Ordering::Greater, "{other} {one}");
+            assert_eq!(compare_keys(one, other), Ordering::Less, "{one} {other}");
+            assert_eq!(compare_keys(other, one), Ordering::Greater, "{other} {one}");
         }
     }
 

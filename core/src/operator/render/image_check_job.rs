@@ -12,12 +12,12 @@ use super::spec::Identity;
 use crate::api::names;
 use crate::etcd::snapshot_file::hex;
 
-/// The component that such a Job and its pod are labelled with.
+/// The component label of the Job and its pod.
 pub const IMAGE_CHECK: &str = "etcd-image-check";
 /// Ends an abandoned Job after this many seconds. That deletes its pod, so the operator reads the result much earlier.
 const DEADLINE: i64 = 300;
-/// For so many seconds its pod stays, and keeps kubelet from collecting the images.
-const KEPT: i32 = 300;
+/// While the finished pod exists, kubelet does not garbage collect its images.
+const TTL_SECONDS: i32 = 300;
 
 /// Renders the Job for the node of `member`, or for any node if there is no member. Members on one node share a Job
 /// within an attempt.
@@ -58,7 +58,7 @@ pub fn image_check_job(
     let digest = Sha256::digest(inputs.to_string());
     // The name becomes a label, which has 63 characters at most.
     let name = format!("{:.45}-images-{}", identity.name, hex(&digest[..5]));
-    // With the labels of the Etcd, its Services and its disruption budget would take the pod for a member.
+    // With the Etcd's labels, its Services and disruption budget would select the pod as a member.
     let labels = Some([(names::COMPONENT.to_owned(), IMAGE_CHECK.to_owned())].into());
     Job {
         metadata: ObjectMeta {
@@ -68,13 +68,13 @@ pub fn image_check_job(
         spec: Some(JobSpec {
             active_deadline_seconds: Some(DEADLINE),
             backoff_limit: Some(0),
-            ttl_seconds_after_finished: Some(KEPT),
+            ttl_seconds_after_finished: Some(TTL_SECONDS),
             template: PodTemplateSpec {
                 metadata: Some(ObjectMeta {
                     labels,
                     ..ObjectMeta::default()
                 }),
-                // Not the member's priority: kubelet would evict others for it.
+                // The member's priority is not copied, because kubelet would evict other pods for this one.
                 spec: Some(PodSpec {
                     automount_service_account_token: Some(false),
                     containers,
@@ -100,7 +100,7 @@ fn container(of: &Container) -> Container {
     } else {
         &["--version"]
     };
-    // A quota admits no pod without them.
+    // A resource quota rejects pods without requests and limits.
     let resources = |cpu: &str, memory: &str| {
         Some(
             [("cpu", cpu), ("memory", memory)]

@@ -1,5 +1,4 @@
-//! What a rendering depends on besides the object: which release, which images, how the operator is
-//! configured, what is in Secrets.
+//! The inputs of rendering besides the Etcd: version, images, operator settings and Secret contents.
 
 use std::collections::BTreeMap;
 use std::path::{Component, Path};
@@ -10,40 +9,35 @@ use crate::duration::GoDuration;
 use crate::etcd::version::Version;
 use crate::operator::render::problem::SpecError;
 
-/// Which of the releases of etcd that the operator knows.
+/// Selects an etcd version in the image vector.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Release {
-    /// That of today (feature gate `UpgradeEtcdVersion` off).
+    /// The version with `UpgradeEtcdVersion` disabled.
     Base,
-    /// The next one (gate on).
+    /// The version with `UpgradeEtcdVersion` enabled.
     Next,
-    /// One that the image vector names beyond these, from 3.5 on.
+    /// An additional version in the image vector, 3.5 or later.
     Later(Version),
 }
 
-/// The images of one release.
+/// The images for one etcd version.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Images {
-    /// That of etcd.
     pub etcd: String,
-    /// That of the sidecar and of Jobs.
+    /// Used by the sidecar and by Jobs.
     pub backup_restore: String,
-    /// That of init containers.
     pub init: String,
 }
 
-/// How the operator is configured.
+/// The operator settings that affect rendering.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Settings {
-    /// Whether pods get a token of their service account.
     pub automount_service_account_token: bool,
-    /// Whether sidecars take snapshots on demand only for clients that they know.
+    /// Whether sidecars require a client certificate for on-demand snapshots.
     pub known_clients: bool,
     /// Registry credentials for all pods.
     pub image_pull_secrets: Vec<LocalObjectReference>,
-    /// How long a compaction may take.
     pub compaction_deadline: GoDuration,
-    /// How long a compaction waits for its metrics to be read.
     pub metrics_scrape_wait: GoDuration,
 }
 
@@ -59,21 +53,19 @@ impl Default for Settings {
     }
 }
 
-/// Where on nodes Local stores are.
+/// The host directories of Local stores.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HostPaths {
-    /// Of every Secret in the namespace that a Local store refers to and that is there: which directory of the
-    /// node it says.
+    /// The `hostPath` of each existing Secret in the namespace that a Local store references.
     pub by_secret: BTreeMap<String, Option<String>>,
-    /// The only directories of nodes under which buckets may be; `None`: any.
+    /// The host directories that may contain buckets; `None` allows any.
     pub allowed: Option<Vec<String>>,
 }
 
-/// The directory of the node under which buckets are, if no Secret says otherwise.
+/// The default host directory for buckets.
 pub const BUCKETS: &str = "/etc/gardener/local-backupbuckets";
 
 impl HostPaths {
-    /// Notes what a Secret says.
     pub fn add(&mut self, name: &str, secret: &Secret) {
         let data = secret.data.as_ref();
         let path = data.and_then(|it| it.get("hostPath"));
@@ -81,7 +73,7 @@ impl HostPaths {
         self.by_secret.insert(name.to_owned(), path);
     }
 
-    /// The directory of the node that is a store's bucket.
+    /// Returns the host directory of a store's bucket.
     pub(super) fn bucket(
         &self,
         secret: Option<&str>,
@@ -109,8 +101,8 @@ impl HostPaths {
     }
 }
 
-/// Whether it is a directory right below one of those that are allowed: whoever can write to one further below
-/// could put a link there that leads out of it.
+/// Returns whether the bucket is a direct child of an allowed directory. With deeper paths, a user who can write to a
+/// bucket could escape it through a symlink.
 fn is_within(allowed: &[String], buckets: &str, container: &str) -> bool {
     let mut steps = Path::new(container).components();
     let below = matches!(
@@ -120,17 +112,13 @@ fn is_within(allowed: &[String], buckets: &str, container: &str) -> bool {
     below && allowed.iter().any(|it| Path::new(it) == Path::new(buckets))
 }
 
-/// What the pods of an Etcd, and its Jobs, depend on.
 #[derive(Clone, Copy, Debug)]
 pub struct RenderInputs<'a> {
-    /// The release that pods are to run.
+    /// The desired version of the pods.
     pub release: Release,
-    /// Its images.
     pub images: &'a Images,
-    /// The images of the release that the cluster runs: a Job reads and writes the files of that.
+    /// The images of the running version. Jobs must read and write that version's file formats.
     pub live_images: &'a Images,
-    /// How the operator is configured.
     pub settings: &'a Settings,
-    /// What is in Secrets.
     pub host_paths: &'a HostPaths,
 }

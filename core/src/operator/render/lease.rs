@@ -1,18 +1,17 @@
-//! Leases: by them the sidecars tell of members and of snapshots. They are made empty.
+//! The Leases through which sidecars report on members and snapshots. They are created empty.
 
 use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
 
 use super::meta;
 use super::spec::Spec;
 
-/// One for each member.
 pub fn member_leases(spec: &Spec) -> Vec<Lease> {
     spec.members()
         .map(|member| lease(spec, member, "etcd-member-lease"))
         .collect()
 }
 
-/// One for delta snapshots and one for full ones, if there are backups.
+/// Renders the delta and full snapshot Leases, if there is a backup store.
 pub fn snapshot_leases(spec: &Spec) -> Vec<Lease> {
     if !spec.has_store {
         return Vec::new();

@@ -9,14 +9,14 @@ use crate::api::names;
 
 pub(super) type Labels = BTreeMap<String, String>;
 
-/// The labels by which all objects of an owner are found.
+/// Returns the labels that select all objects of an owner.
 pub fn owner_labels(owner: &str) -> Labels {
     [(names::MANAGED_BY, names::MANAGER), (names::PART_OF, owner)]
         .map(|(name, value)| (name.to_owned(), value.to_owned()))
         .into()
 }
 
-/// All labels of one object. A label cannot have the `:` that a Role's name has.
+/// Returns an object's labels. A label value cannot contain the `:` in a Role's name.
 pub(super) fn labels(owner: &str, name: &str, component: &str) -> Labels {
     let mut labels = owner_labels(owner);
     labels.insert(names::NAME.to_owned(), name.replace(':', "-"));
@@ -24,7 +24,6 @@ pub(super) fn labels(owner: &str, name: &str, component: &str) -> Labels {
     labels
 }
 
-/// What kind the owner is of.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Owner {
     Etcd,
@@ -40,12 +39,10 @@ impl Owner {
     }
 }
 
-/// The metadata of an object of an Etcd.
 pub(crate) fn of_etcd(identity: &Identity, name: String, component: &str) -> ObjectMeta {
     metadata(Owner::Etcd, identity, name, component)
 }
 
-/// The metadata of an object.
 pub(super) fn metadata(
     owner: Owner,
     identity: &Identity,

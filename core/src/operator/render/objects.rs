@@ -1,4 +1,4 @@
-//! All objects of an Etcd, in the order in which they are made.
+//! All objects of an Etcd, in creation order.
 
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::coordination::v1::Lease;
@@ -16,46 +16,35 @@ use super::service::{client_service, peer_service};
 use super::spec::Spec;
 use super::stateful_set::stateful_set;
 
-/// All objects of an Etcd, in the order in which they are made.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Objects {
-    /// What pods need to run; `None` if the Etcd is not to have it.
+    /// `None` if runtime components are disabled.
     pub runtime: Option<Runtime>,
-    /// The configuration.
     pub config_map: ConfigMap,
-    /// The pods, or why there can be none as they are asked for.
     pub stateful_set: Result<StatefulSet, SpecErrors>,
 }
 
-/// What pods need to run.
+/// The objects that the pods depend on.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Runtime {
-    /// Who they are.
     pub service_account: ServiceAccount,
-    /// What they may do.
     pub role: Role,
-    /// That they may.
     pub role_binding: RoleBinding,
-    /// One for each member.
     pub member_leases: Vec<Lease>,
-    /// Two if there are backups.
+    /// Empty without a backup store.
     pub snapshot_leases: Vec<Lease>,
-    /// `None` if somebody else runs the members.
+    /// `None` for externally managed members.
     pub services: Option<Services>,
 }
 
-/// What selects the pods.
+/// The objects that select the pods.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Services {
-    /// What evictions leave.
     pub disruption_budget: PodDisruptionBudget,
-    /// For clients.
     pub client_service: Service,
-    /// For peers.
     pub peer_service: Service,
 }
 
-/// Renders all of them.
 pub fn objects(spec: &Spec, inputs: &RenderInputs<'_>) -> Objects {
     let runtime = || Runtime {
         service_account: service_account(spec, inputs.settings),

@@ -1,37 +1,37 @@
-//! What an object has only because we once applied it, and what would go if it were applied again.
+//! Finds fields that the operator applied earlier and that the next server-side apply would remove.
 //!
-//! The API server keeps account of it in `metadata.managedFields` (server-side apply): `f:NAME` is a
-//! field, `k:{...}` an item of a list by its keys, `v:VALUE` an item of a set.
+//! The API server tracks them in `metadata.managedFields`: `f:NAME` is a field, `k:{...}` is a list item identified by
+//! its keys, and `v:VALUE` is an item of a set.
 
 use serde_json::{Map, Value};
 
 use super::difference::Difference;
 
-/// The fields that `manager` has applied, that are there, and that are not wanted any more.
-pub(super) fn abandoned(there: &Value, wanted: &Value, manager: &str) -> Vec<Difference> {
+/// Returns the existing fields that `manager` applied and no longer renders.
+pub(super) fn abandoned(existing: &Value, wanted: &Value, manager: &str) -> Vec<Difference> {
     let mut found = Vec::new();
-    let accounts = there["metadata"]["managedFields"].as_array();
-    for account in accounts.into_iter().flatten() {
-        let ours = account["manager"] == manager
-            && account["operation"] == "Apply"
-            && account.get("subresource").is_none();
-        if let (true, Some(fields)) = (ours, account["fieldsV1"].as_object()) {
-            inside(fields, there, wanted, "", &mut found);
+    let entries = existing["metadata"]["managedFields"].as_array();
+    for entry in entries.into_iter().flatten() {
+        let ours = entry["manager"] == manager
+            && entry["operation"] == "Apply"
+            && entry.get("subresource").is_none();
+        if let (true, Some(fields)) = (ours, entry["fieldsV1"].as_object()) {
+            collect_abandoned(fields, existing, wanted, "", &mut found);
         }
     }
     found
 }
 
-fn inside(
+fn collect_abandoned(
     fields: &Map<String, Value>,
-    there: &Value,
+    existing: &Value,
     wanted: &Value,
     path: &str,
     found: &mut Vec<Difference>,
 ) {
     for (key, inner) in fields {
-        let Some((step, now)) = step(key, there) else {
-            // The object itself, or something that is gone already.
+        let Some((step, now)) = step(key, existing) else {
+            // The key refers to the object itself, or to a field that no longer exists.
             continue;
         };
         let path = format!("{path}/{step}");
@@ -43,14 +43,14 @@ fn inside(
             }),
             Some((_, wanted)) => {
                 if let Value::Object(inner) = inner {
-                    inside(inner, now, wanted, &path, found);
+                    collect_abandoned(inner, now, wanted, &path, found);
                 }
             }
         }
     }
 }
 
-/// Where a key leads: the step of the path, and the value.
+/// Resolves a `managedFields` key to a path segment and a value.
 fn step<'a>(key: &str, value: &'a Value) -> Option<(String, &'a Value)> {
     let (kind, name) = key.split_once(':')?;
     let item = |is_it: &dyn Fn(&Value) -> bool| {
@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_applied_and_is_not_wanted_is_found_and_what_others_have_is_not() {
+    fn finds_only_abandoned_fields_of_the_manager() {
         let fields = json!({
             "f:metadata": { "f:annotations": { "f:old/one": {}, "f:kept": {} } },
             "f:spec": {
@@ -93,7 +93,7 @@ mod tests {
                 "f:finalizers": { "v:\"a\"": {}, "v:\"b\"": {} },
             },
         });
-        let there = json!({
+        let existing = json!({
             "metadata": {
                 "annotations": { "old/one": "1", "kept": "2", "theirs": "3" },
                 "managedFields": [
@@ -116,7 +116,7 @@ mod tests {
             "spec": { "ports": [{ "port": 1, "protocol": "TCP" }], "finalizers": ["b"] },
         });
         let paths = |wanted: &Value| -> Vec<String> {
-            let found = abandoned(&there, wanted, "we").into_iter();
+            let found = abandoned(&existing, wanted, "we").into_iter();
             found.map(|it| it.path).collect()
         };
         assert_eq!(
@@ -128,6 +128,6 @@ mod tests {
                 "/spec/ports/0",
             ]
         );
-        assert_eq!(paths(&there), Vec::<String>::new());
+        assert_eq!(paths(&existing), Vec::<String>::new());
     }
 }

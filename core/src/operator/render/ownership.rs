@@ -1,4 +1,4 @@
-//! Whose an object is that has the name of one of an Etcd. What is somebody else's is left as it is.
+//! Checks whether an existing object belongs to an Etcd. The operator does not modify foreign objects.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use thiserror::Error;
@@ -7,33 +7,25 @@ use super::meta;
 use super::spec::Identity;
 use crate::api::names;
 
-/// Why an object is not the Etcd's.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum NotOwned {
-    /// Another one controls it.
-    #[error("it belongs to {owner}: delete it, or make the Etcd under another name")]
+    #[error("it belongs to {owner}: delete it, or create the Etcd under another name")]
     Owned { owner: String },
-    /// Nobody does, and it is not labelled as the Etcd's.
+    /// The object has no controller and lacks the Etcd's labels.
     #[error(
-        "somebody else made it: delete it, make the Etcd under another name, or label it \
-         {}={},{}={etcd} if the Etcd may have it",
+        "it was not created for this Etcd: delete it, create the Etcd under another name, or label it \
+         {}={},{}={etcd} to let the Etcd adopt it",
         names::MANAGED_BY,
         names::MANAGER,
         names::PART_OF
     )]
-    Unlabelled {
-        /// The name of the Etcd.
-        etcd: String,
-    },
+    Unlabelled { etcd: String },
 }
 
-/// Whether an object is the Etcd's: by its owner, or by its labels if nobody controls it, as when the Etcd was
-/// deleted and its objects were to stay.
-///
-/// # Errors
-/// If it is not.
-pub fn is_its_own(there: &ObjectMeta, etcd: &Identity) -> Result<(), NotOwned> {
-    let owners = there.owner_references.as_deref().unwrap_or_default();
+/// Checks ownership by owner reference, or by labels if the object has no controller, as after an Etcd was deleted with
+/// orphaning.
+pub fn is_its_own(existing: &ObjectMeta, etcd: &Identity) -> Result<(), NotOwned> {
+    let owners = existing.owner_references.as_deref().unwrap_or_default();
     if let Some(owner) = owners.iter().find(|it| it.controller == Some(true)) {
         return if owner.uid == etcd.uid {
             Ok(())
@@ -42,7 +34,7 @@ pub fn is_its_own(there: &ObjectMeta, etcd: &Identity) -> Result<(), NotOwned> {
             Err(NotOwned::Owned { owner })
         };
     }
-    let labels = there.labels.as_ref();
+    let labels = existing.labels.as_ref();
     let labelled = |(name, value)| labels.and_then(|it| it.get(name)) == Some(value);
     let its = owners.iter().any(|it| it.uid == etcd.uid)
         || meta::owner_labels(&etcd.name).iter().all(labelled);

@@ -1,4 +1,4 @@
-//! From an Etcd as it is stored to what it asks for, or to every reason why that cannot be.
+//! Validates a stored Etcd into a [`Spec`], and collects all errors.
 
 use std::collections::BTreeMap;
 
@@ -18,18 +18,13 @@ use crate::api::upgrade_settings::{parse_timeout, upgrade_settings};
 use crate::api::{self, names};
 use crate::quantity::Quantity;
 
-/// The key of an authority's certificate in its Secret, if none is given.
-const CA_KEY: &str = "ca.crt";
-/// The longest value of a label.
-const LABEL: usize = 63;
-/// What the longest label of an Etcd has beside its name: that of the Role.
-const BESIDE_NAME: usize = "druid.gardener.cloud-etcd-".len();
+const DEFAULT_CA_KEY: &str = "ca.crt";
+const MAX_LABEL_LENGTH: usize = 63;
+/// The Role's name label is the longest label that contains the Etcd's name.
+const ROLE_LABEL_PREFIX_LENGTH: usize = "druid.gardener.cloud-etcd-".len();
 
 impl Spec {
-    /// Reads an Etcd.
-    ///
-    /// # Errors
-    /// Every problem that leaves nothing to be rendered. Those of the pods alone are in
+    /// Validates an Etcd. Fails on errors that prevent all rendering. Errors that affect only the pods are in
     /// [`Spec::pods`].
     pub fn parse(etcd: &api::Etcd) -> Result<Self, SpecErrors> {
         let mut reader = Reader::default();
@@ -49,7 +44,7 @@ impl Spec {
             addresses: external_members::addresses(etcd, &mut reader),
             unhealthy_eviction: annotated(etcd, names::ALLOW_UNHEALTHY_EVICTION),
             deletes_volumes: deletes_volumes(wanted),
-            member_prefix: filled(wanted.member_name_prefix.as_ref()),
+            member_prefix: non_empty(wanted.member_name_prefix.as_ref()),
             ports: ports(wanted, &mut reader),
             config: config(wanted, quota, &mut reader),
             client_service: client_service(wanted, &mut reader),
@@ -60,10 +55,10 @@ impl Spec {
             notices: Vec::new(),
             identity,
         };
-        if let Some(member) = spec.members().find(|it| it.len() > LABEL) {
+        if let Some(member) = spec.members().find(|it| it.len() > MAX_LABEL_LENGTH) {
             reader.add(SpecError::MemberNameTooLong {
                 member,
-                most: LABEL,
+                most: MAX_LABEL_LENGTH,
             });
         }
         advertised::check(&wanted.etcd, &spec, &mut reader);
@@ -71,7 +66,7 @@ impl Spec {
         reader.done(spec)
     }
 
-    /// Everything for which an Etcd, or its pods, are not made what it asks for.
+    /// Returns the errors of an Etcd, including those that affect only its pods.
     pub fn problems(etcd: &api::Etcd) -> Vec<SpecError> {
         match Self::parse(etcd) {
             Ok(spec) => spec.pods.err().map(|it| it.0).unwrap_or_default(),
@@ -85,7 +80,7 @@ fn annotated(etcd: &api::Etcd, name: &str) -> bool {
     annotations.is_some_and(|it| it.contains_key(name))
 }
 
-fn filled(text: Option<&String>) -> Option<String> {
+fn non_empty(text: Option<&String>) -> Option<String> {
     text.filter(|it| !it.is_empty()).cloned()
 }
 
@@ -104,7 +99,7 @@ fn identity(etcd: &api::Etcd, reader: &mut Reader) -> Identity {
     {
         reader.add(SpecError::Name { name: name.clone() });
     }
-    let most = LABEL - BESIDE_NAME;
+    let most = MAX_LABEL_LENGTH - ROLE_LABEL_PREFIX_LENGTH;
     if name.len() > most {
         reader.add(SpecError::NameTooLong {
             name: name.clone(),
@@ -144,7 +139,7 @@ fn ports(wanted: &api::EtcdSpec, reader: &mut Reader) -> Ports {
 }
 
 fn ca_key(reference: &api::CaReference) -> String {
-    filled(reference.data_key.as_ref()).unwrap_or_else(|| CA_KEY.to_owned())
+    non_empty(reference.data_key.as_ref()).unwrap_or_else(|| DEFAULT_CA_KEY.to_owned())
 }
 
 fn config(wanted: &api::EtcdSpec, quota: Quantity, reader: &mut Reader) -> Config {
@@ -230,8 +225,8 @@ fn pods(wanted: &api::EtcdSpec, name: &str) -> Result<Pods, SpecErrors> {
     let pods = Pods {
         labels: wanted.labels.clone(),
         annotations: wanted.annotations.clone().unwrap_or_default(),
-        etcd_image: filled(etcd.image.as_ref()),
-        backup_image: filled(backup.image.as_ref()),
+        etcd_image: non_empty(etcd.image.as_ref()),
+        backup_image: non_empty(backup.image.as_ref()),
         etcd_additions: Additions::new(etcd.env.as_ref(), etcd.volume_mounts.as_ref()),
         backup_additions: Additions::new(backup.env.as_ref(), backup.volume_mounts.as_ref()),
         volumes: wanted.volumes.clone().unwrap_or_default(),
@@ -259,19 +254,19 @@ fn pods(wanted: &api::EtcdSpec, name: &str) -> Result<Pods, SpecErrors> {
         store: reader.or_default(store),
         sidecar: sidecar(wanted, &mut reader),
         volume: Volume {
-            template: filled(wanted.volume_claim_template.as_ref())
+            template: non_empty(wanted.volume_claim_template.as_ref())
                 .unwrap_or_else(|| name.to_owned()),
             capacity: reader.positive(
                 "spec.storageCapacity",
                 wanted.storage_capacity.as_ref(),
-                GIBI_16,
+                DEFAULT_STORAGE_CAPACITY,
             ),
-            class: filled(wanted.storage_class.as_ref()),
+            class: non_empty(wanted.storage_class.as_ref()),
         },
         affinity: scheduling.affinity,
         topology_spread_constraints: scheduling.topology_spread_constraints,
         tolerations: scheduling.tolerations,
-        priority_class: filled(wanted.priority_class_name.as_ref()),
+        priority_class: non_empty(wanted.priority_class_name.as_ref()),
         image_pull_secrets: wanted.image_pull_secrets.clone().unwrap_or_default(),
         user: if wanted.run_as_root.unwrap_or(false) {
             User::Root
@@ -284,15 +279,15 @@ fn pods(wanted: &api::EtcdSpec, name: &str) -> Result<Pods, SpecErrors> {
     reader.done(pods)
 }
 
-/// Whoever says nothing keeps them.
+/// PVCs are retained by default.
 fn deletes_volumes(wanted: &api::EtcdSpec) -> bool {
     let policy = wanted.persistent_volume_claim_retention_policy.as_ref();
     policy.is_some_and(|it| it.when_scaled.as_deref() == Some("Delete"))
 }
 
-const GIBI_16: Quantity = Quantity::binary(16 << 30);
+const DEFAULT_STORAGE_CAPACITY: Quantity = Quantity::binary(16 << 30);
 
-/// The authority's, the server's and the client's.
+/// The fields of the CA, server and client Secrets.
 pub(super) const CLIENT_TLS: [&str; 3] = [
     "spec.etcd.clientUrlTls.tlsCASecretRef.name",
     "spec.etcd.clientUrlTls.serverTLSSecretRef.name",
@@ -320,7 +315,7 @@ fn tls(tls: &api::Tls, [ca, server, client]: &[&'static str; 3], reader: &mut Re
     }
 }
 
-/// What is given, in the form in which it is stored; or what etcd-druid asks for.
+/// Returns the resources in the API server's canonical form, or etcd-druid's defaults.
 fn resources(
     field: &'static str,
     given: Option<&ResourceRequirements>,
@@ -349,7 +344,7 @@ fn sidecar(wanted: &api::EtcdSpec, reader: &mut Reader) -> Sidecar {
     let election = backup.leader_election.clone().unwrap_or_default();
     let mut time = |field, text: &Option<String>| reader.duration(field, text.as_ref());
     Sidecar {
-        full_snapshot_schedule: filled(backup.full_snapshot_schedule.as_ref()),
+        full_snapshot_schedule: non_empty(backup.full_snapshot_schedule.as_ref()),
         delta_snapshot_period: time(
             "spec.backup.deltaSnapshotPeriod",
             &backup.delta_snapshot_period,
@@ -390,7 +385,7 @@ fn sidecar(wanted: &api::EtcdSpec, reader: &mut Reader) -> Sidecar {
             compression.policy.as_ref(),
             &["gzip", "lzw", "zlib"],
         ),
-        defragmentation_schedule: filled(etcd.defragmentation_schedule.as_ref()),
+        defragmentation_schedule: non_empty(etcd.defragmentation_schedule.as_ref()),
         profiling: backup.enable_profiling.unwrap_or(false),
     }
 }

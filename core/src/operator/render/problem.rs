@@ -1,4 +1,4 @@
-//! Every reason why an object cannot be rendered, and every doubt about one that can.
+//! Validation errors and warnings for specs.
 
 use std::fmt;
 
@@ -9,133 +9,106 @@ use crate::etcd::version::{Minor, Version};
 use crate::problem::Diagnostic;
 use crate::upgrade::refusal::IMAGE_REMEDY;
 
-/// Something in an object that the API server admits and that cannot work.
+/// An error in an object that the API server accepted.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Error)]
 pub enum SpecError {
     /// The object was never stored: it has no uid or no namespace.
     #[error("{field} is missing")]
     NotStored { field: &'static str },
-    /// The name cannot be that of a Service.
-    #[error("metadata.name `{name}` cannot be part of the name of a Service")]
+    #[error("metadata.name `{name}` is not valid in a Service name")]
     Name { name: String },
-    /// A label with the name would be too long.
-    #[error("metadata.name `{name}` has {} characters, and {most} are possible", name.len())]
-    NameTooLong {
-        name: String,
-        /// The longest that there can be.
-        most: usize,
-    },
-    /// A label with a member's name would be too long.
-    #[error("the name of member `{member}` has {} characters, and {most} are possible", member.len())]
-    MemberNameTooLong {
-        member: String,
-        /// The longest that there can be.
-        most: usize,
-    },
-    /// A number that is too small or too large.
-    #[error("{field} is {found}, and has to be from {least} to {most}")]
+    /// The name must fit into a label value.
+    #[error("metadata.name `{name}` has {} characters; the maximum is {most}", name.len())]
+    NameTooLong { name: String, most: usize },
+    /// The name must fit into a label value.
+    #[error("the name of member `{member}` has {} characters; the maximum is {most}", member.len())]
+    MemberNameTooLong { member: String, most: usize },
+    #[error("{field} is {found}, but must be between {least} and {most}")]
     Number {
         field: &'static str,
         found: i64,
         least: i64,
         most: i64,
     },
-    /// Two ports of one pod are the same.
     #[error("{one} and {other} are both port {port}")]
     SamePort {
         one: &'static str,
         other: &'static str,
         port: u16,
     },
-    /// No quantity, or not more than nothing.
-    #[error("{field} is `{found}`, which is no quantity above 0")]
+    #[error("{field}: \"{found}\" is not a positive quantity")]
     Quantity { field: &'static str, found: String },
-    /// No length of time.
-    #[error("{field} is `{found}`, which is no length of time")]
+    #[error("{field}: invalid duration \"{found}\"")]
     Duration { field: &'static str, found: String },
-    /// A word that this release does not know.
-    #[error("{field} is `{found}`, and has to be one of {}", allowed.join(", "))]
+    #[error("{field} is `{found}`, but must be one of {}", allowed.join(", "))]
     Word {
         field: &'static str,
         found: String,
         allowed: &'static [&'static str],
     },
-    /// A storage provider that nobody knows.
-    #[error("{field} is `{found}`, which is no storage provider")]
+    #[error("{field}: unknown storage provider \"{found}\"")]
     Provider { field: &'static str, found: String },
-    /// A reference to a Secret that names none.
-    #[error("{field} names no Secret")]
+    #[error("{field} is not set")]
     NoSecret { field: &'static str },
-    /// A store without credentials.
-    #[error("{field} names no Secret, and provider {provider} needs credentials")]
+    #[error("{field} is not set, but provider {provider} requires credentials")]
     NoCredentials {
         field: &'static str,
         provider: &'static str,
     },
-    /// Two stores with credentials of which a container can have one.
     #[error(
-        "{one} and {other} name different Secrets, and one container has {provider} credentials of one"
+        "{one} and {other} reference different Secrets, but a container can have only one set of {provider} \
+         credentials"
     )]
     TwoCredentials {
         one: &'static str,
         other: &'static str,
         provider: &'static str,
     },
-    /// A store without a bucket.
     #[error("{field} is missing")]
     NoContainer { field: &'static str },
-    /// A volume, a mount or a variable in the place of one that pods have anyway.
-    #[error("{field} has `{name}`, which the pods have anyway")]
+    #[error("{field} uses `{name}`, which is reserved by the operator")]
     Taken {
         field: &'static str,
-        /// Its name, or its path.
+        /// The name of a volume or environment variable, or a mount path.
         name: String,
     },
-    /// A URL that etcd does not start with.
-    #[error("{field} has `{found}`, which is no URL of a host and a port")]
+    #[error("{field}: invalid URL \"{found}\"; expected only a scheme, a host and a port")]
     Url { field: &'static str, found: String },
-    /// Something that takes pods of our own.
     #[error(
-        "members that somebody else runs are neither maintained, recovered nor joined to another cluster"
+        "externally managed members do not support maintenance, recovery or joining another cluster"
     )]
     ExternalMembers,
-    /// Addresses that members cannot be named by.
     #[error(
-        "spec.externallyManagedMemberAddresses is empty, or has what is neither an IPv4 address nor a host name"
+        "spec.externallyManagedMemberAddresses is empty, or has an entry that is neither an IPv4 address nor a host \
+         name"
     )]
     Addresses,
-    /// A recovery of half a cluster.
-    #[error("its cluster has members elsewhere, which may have a quorum")]
+    /// A recovery would cover only part of the cluster.
+    #[error("the cluster has members outside this Etcd, which may have a quorum")]
     ExistingCluster,
-    /// The cluster to join is no longer named.
     #[error("spec.etcd.bootstrapWithExistingCluster was removed before all members had joined")]
     JoinUnfinished,
-    /// A Secret that is referred to is not there.
-    #[error("Secret `{name}`, which {field} names, is not there")]
+    #[error("Secret `{name}`, referenced by {field}, does not exist")]
     SecretMissing { field: &'static str, name: String },
-    /// A Local store in a directory of the node where the operator's configuration allows none.
     #[error(
-        "{field} and the bucket lead to the directory {path} of a node, and Local stores may be {}",
-        places(allowed)
+        "{field} and the bucket resolve to the host path {path}, but Local stores are {}",
+        allowed_locations(allowed)
     )]
     HostPath {
         field: &'static str,
         path: String,
-        /// Below which there may be some.
         allowed: Vec<String>,
     },
-    /// Fewer members are to wake up than the cluster has, and most of them have to run.
-    #[error("spec.replicas is {replicas}, and the cluster has {members} members")]
+    /// A hibernated cluster would resume with too few members for a quorum.
+    #[error("spec.replicas is {replicas}, but the cluster has {members} members")]
     FewerThanMembers { replicas: u16, members: u16 },
-    /// Volumes cannot become smaller.
-    #[error("spec.storageCapacity is {wanted}, and PersistentVolumeClaim {claim} asks for {has}")]
+    #[error("spec.storageCapacity is {wanted}, but PVC {claim} requests {has} and cannot shrink")]
     VolumeSmaller {
         claim: String,
         has: String,
         wanted: String,
     },
-    /// A series of etcd that the operator has no image of.
-    #[error("etcd {series} is asked for, and the operator's image vector has no release of it")]
+    #[error("etcd {series} is requested, but the operator's image vector has no image for it")]
     NoImage { series: Minor },
     /// The image check has rejected a new image for the running version.
     #[error("the pod template keeps its image for etcd {version}, because {why}")]
@@ -143,18 +116,16 @@ pub enum SpecError {
     /// The annotation that stands in for `spec.upgrade` cannot be parsed.
     #[error("annotation {UPGRADE_ANNOTATION} is invalid, so upgrades are paused: {cause}")]
     InvalidUpgradeAnnotation { cause: String },
-    /// A volume that does not grow.
-    #[error("PersistentVolumeClaim {claim} does not grow to {wanted}: {why}")]
+    #[error("cannot expand PVC {claim} to {wanted}: {why}")]
     VolumeStays {
         claim: String,
         wanted: String,
-        /// What the API server says.
+        /// The API server's error.
         why: String,
     },
 }
 
 impl SpecError {
-    /// The field that it is about.
     pub fn field(&self) -> &'static str {
         match self {
             Self::Name { .. } | Self::NameTooLong { .. } => "metadata.name",
@@ -223,17 +194,17 @@ impl Diagnostic for SpecError {
 
     fn remedy(&self) -> String {
         match self {
-            Self::NotStored { .. } => "take the object from the API server".to_owned(),
+            Self::NotStored { .. } => "use the object as the API server returns it".to_owned(),
             Self::Name { .. } => {
-                "create it anew under a name of lower-case letters, digits and dashes that begins \
-                 with a letter"
+                "recreate the Etcd with a name that starts with a letter and has only lowercase letters, digits and \
+                 dashes"
                     .to_owned()
             }
             Self::NameTooLong { most, .. } => {
-                format!("create it anew under a name of at most {most} characters")
+                format!("recreate the Etcd with a name of at most {most} characters")
             }
             Self::MemberNameTooLong { .. } => {
-                "create it anew with a shorter name or memberNamePrefix".to_owned()
+                "recreate the Etcd with a shorter name or memberNamePrefix".to_owned()
             }
             Self::Number {
                 field, least, most, ..
@@ -242,7 +213,7 @@ impl Diagnostic for SpecError {
             }
             Self::SamePort { one, other, .. } => format!("set {one} or {other} to another port"),
             Self::Quantity { field, .. } => format!("set {field} to a quantity such as 8Gi"),
-            Self::Duration { field, .. } => format!("set {field} to a time such as 10s or 1h30m"),
+            Self::Duration { field, .. } => format!("set {field} to a duration such as 10s or 1h30m"),
             Self::Word { field, allowed, .. } => {
                 format!("set {field} to one of {}", allowed.join(", "))
             }
@@ -254,85 +225,76 @@ impl Diagnostic for SpecError {
                 "set {field} to the name of a Secret with credentials in the same namespace"
             ),
             Self::TwoCredentials { one, other, .. } => format!(
-                "set {one} and {other} to one Secret whose credentials are good for both stores"
+                "set {one} and {other} to one Secret whose credentials are valid for both stores"
             ),
             Self::NoContainer { field } => format!("set {field} to the name of the bucket"),
             Self::Taken { field, .. } => format!("use another name or path in {field}"),
             Self::Url { field, .. } => {
-                format!("write URLs such as https://10.0.0.1:2380 in {field}, without a path")
+                format!("use URLs such as https://10.0.0.1:2380 in {field}, without a path")
             }
-            Self::ExternalMembers => "leave that to whoever runs them".to_owned(),
-            Self::Addresses => "write one for each member, in lower case".to_owned(),
-            Self::ExistingCluster => "start a majority of all members; or stop these, and recover the Etcd that was joined".to_owned(),
-            Self::JoinUnfinished => "wait until they have; if none of them has a pod yet, delete the Etcd".to_owned(),
+            Self::ExternalMembers => "use the system that manages these members".to_owned(),
+            Self::Addresses => "specify one lowercase address for each member".to_owned(),
+            Self::ExistingCluster => "start a majority of all members; or stop this Etcd's members and recover the source Etcd".to_owned(),
+            Self::JoinUnfinished => "wait until all members have joined; if none has a pod yet, delete the Etcd".to_owned(),
             Self::SecretMissing { field, name } => {
-                format!("create Secret `{name}`, or set {field} to one that is there")
+                format!("create Secret `{name}`, or set {field} to an existing Secret")
             }
             Self::HostPath { .. } => {
-                "use the store of a provider, or let the operator's configuration list the directory above \
-                 the bucket in localStores.hostPaths"
+                "use an object store, or add the bucket's parent directory to localStores.hostPaths in the \
+                 operator's configuration"
                     .to_owned()
             }
             Self::FewerThanMembers { members, .. } => format!(
-                "set spec.replicas to {members}: fewer have no quorum until the others have left, which takes \
-                 all of them; then lower it"
+                "set spec.replicas to {members} first, then scale in: fewer replicas have no quorum, and removing \
+                 members requires all of them to run"
             ),
             Self::VolumeSmaller { has, .. } => format!("set spec.storageCapacity to {has}"),
             Self::ImageUnusable { .. } => IMAGE_REMEDY.to_owned(),
-            Self::NoImage { series } => format!("add an image named etcd-wrapper-{series}.PATCH to it"),
+            Self::NoImage { series } => format!("add an image named etcd-wrapper-{series}.PATCH to the image vector"),
             Self::InvalidUpgradeAnnotation { .. } => {
                 r#"set it to the fields of spec.upgrade as JSON, such as {"paused":true}"#.to_owned()
             }
             Self::VolumeStays { .. } => {
-                "set spec.storageCapacity to what the volumes have, or let their StorageClass grow \
-                 volumes (allowVolumeExpansion)"
+                "set spec.storageCapacity to the current size, or enable allowVolumeExpansion in the StorageClass"
                     .to_owned()
             }
         }
     }
 }
 
-fn places(allowed: &[String]) -> String {
+fn allowed_locations(allowed: &[String]) -> String {
     if allowed.is_empty() {
-        "nowhere".to_owned()
+        "not allowed".to_owned()
     } else {
-        format!("right below {} alone", allowed.join(", "))
+        format!("allowed only directly under {}", allowed.join(", "))
     }
 }
 
 const PROVIDERS: &str = "S3, ABS, GCS, Swift, OSS, ECS, OCS, Local";
 
-/// Something in an object that can be done and is hardly meant.
+/// A valid setting that is probably a mistake.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Error)]
 pub enum Notice {
-    /// An even number of members survives no more failures than one less.
     #[error(
-        "spec.replicas is {members}, which survives as many failures as {}: use an odd number",
+        "spec.replicas is {members}, which tolerates no more failures than {}: use an odd number",
         members - 1
     )]
     EvenMembers { members: u16 },
-    /// The database may grow beyond its volume.
     #[error(
-        "spec.etcd.quota {quota} is not below spec.storageCapacity {capacity}: the volume fills up \
-         before etcd says so; lower the quota"
+        "spec.etcd.quota {quota} is not below spec.storageCapacity {capacity}: the volume fills up before etcd \
+         raises NOSPACE; lower the quota"
     )]
-    QuotaAboveCapacity {
-        quota: String,
-        /// The size of the volume.
-        capacity: String,
-    },
-    /// Weekday 7, which some programs take for Sunday and others for an error.
-    #[error("{field} has weekday 7, which etcd-backup-restore refuses: use * or 1 to 6")]
+    QuotaAboveCapacity { quota: String, capacity: String },
+    /// Some cron parsers read weekday 7 as Sunday, and others reject it.
+    #[error("{field} has weekday 7, which etcd-backup-restore rejects: use * or 1 to 6")]
     Weekday7 { field: &'static str },
-    /// Snapshots are configured and there is no store.
-    #[error("{field} has no effect: there is no spec.backup.store")]
+    #[error("{field} has no effect: spec.backup.store is not set")]
     NoStore { field: &'static str },
-    /// An address for a member that there is not.
-    #[error("{field} has member `{member}`, and there is none of that name")]
+    #[error("{field} lists member `{member}`, which does not exist")]
     NoSuchMember { field: &'static str, member: String },
 }
 
-/// One or more problems, in one sentence each with its remedy.
+/// One or more errors. Each is displayed with its remedy.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub struct SpecErrors(pub Vec<SpecError>);
 

@@ -1,4 +1,4 @@
-//! Reads fields one by one and keeps every problem, so that a user hears of all of them at once.
+//! Validates spec fields one by one and collects the errors, so that all are reported at once.
 
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as Written;
 
@@ -7,7 +7,7 @@ use crate::api::Int32;
 use crate::duration::GoDuration;
 use crate::quantity::Quantity;
 
-/// The problems so far. After one, reading goes on with any value: nobody gets to see it.
+/// After an error, reading continues with a placeholder value, which [`Reader::done`] discards.
 #[derive(Debug, Default)]
 pub(super) struct Reader {
     problems: Vec<SpecError>,
@@ -18,7 +18,7 @@ impl Reader {
         self.problems.push(problem);
     }
 
-    /// What was read, if there was no problem.
+    /// Returns the value if no error was recorded.
     pub(super) fn done<T>(self, value: T) -> Result<T, SpecErrors> {
         if self.problems.is_empty() {
             Ok(value)
@@ -38,7 +38,7 @@ impl Reader {
         value.map_err(|problem| self.add(problem)).ok()
     }
 
-    /// What every stored object has.
+    /// Reads a field that every stored object has.
     pub(super) fn stored(&mut self, field: &'static str, value: Option<&String>) -> String {
         value.cloned().unwrap_or_else(|| {
             self.add(SpecError::NotStored { field });
@@ -46,7 +46,7 @@ impl Reader {
         })
     }
 
-    /// The name of a Secret.
+    /// Reads a required Secret name.
     pub(super) fn secret(&mut self, field: &'static str, name: Option<&String>) -> String {
         if let Some(name) = name.filter(|it| !it.is_empty()) {
             return name.clone();
@@ -55,7 +55,7 @@ impl Reader {
         String::new()
     }
 
-    /// A number within bounds that `T` has.
+    /// Reads a number in a range that fits `T`.
     pub(super) fn number<T: TryFrom<i64>>(
         &mut self,
         field: &'static str,
@@ -82,7 +82,7 @@ impl Reader {
         }
     }
 
-    /// One of some words; the first if none is given.
+    /// Reads an enum value. The default is the first allowed value.
     pub(super) fn word(
         &mut self,
         field: &'static str,
@@ -104,7 +104,6 @@ impl Reader {
         }
     }
 
-    /// Any quantity.
     pub(super) fn quantity(&mut self, field: &'static str, text: &Written) -> Quantity {
         text.0.parse().unwrap_or_else(|_| {
             let found = text.0.clone();
@@ -113,7 +112,6 @@ impl Reader {
         })
     }
 
-    /// A quantity above zero.
     pub(super) fn positive(
         &mut self,
         field: &'static str,
@@ -131,7 +129,6 @@ impl Reader {
         }
     }
 
-    /// A length of time.
     pub(super) fn duration(
         &mut self,
         field: &'static str,

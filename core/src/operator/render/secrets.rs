@@ -1,4 +1,4 @@
-//! Which Secrets an Etcd refers to, also one that cannot be rendered.
+//! The Secrets that an Etcd references, even if its spec is invalid.
 
 use std::collections::BTreeSet;
 
@@ -15,13 +15,11 @@ pub const TLS_CERTIFICATE: &str = "tls.crt";
 /// A reference to a Secret in the namespace of the Etcd.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SecretReference {
-    /// The field that it is in.
     pub field: &'static str,
-    /// The Secret.
     pub name: String,
 }
 
-/// Every reference, in the order of the fields. Whatever is referred to carries a finalizer.
+/// Returns all references in field order. Each referenced Secret gets a finalizer.
 pub fn secret_references(etcd: &api::Etcd) -> Vec<SecretReference> {
     let (members, backup) = (&etcd.spec.etcd, &etcd.spec.backup);
     let mut found = Vec::new();
@@ -52,11 +50,11 @@ pub fn secret_references(etcd: &api::Etcd) -> Vec<SecretReference> {
     found
 }
 
-/// A problem for each reference to a Secret that is not among those that are there.
-pub fn missing_secrets(etcd: &api::Etcd, there: &BTreeSet<String>) -> Vec<SpecError> {
+/// Returns an error for each referenced Secret that is not in `existing`.
+pub fn missing_secrets(etcd: &api::Etcd, existing: &BTreeSet<String>) -> Vec<SpecError> {
     secret_references(etcd)
         .into_iter()
-        .filter(|it| !there.contains(&it.name))
+        .filter(|it| !existing.contains(&it.name))
         .map(|it| SpecError::SecretMissing {
             field: it.field,
             name: it.name,
@@ -64,18 +62,15 @@ pub fn missing_secrets(etcd: &api::Etcd, there: &BTreeSet<String>) -> Vec<SpecEr
         .collect()
 }
 
-/// Where certificates are.
+/// A key with certificates, in a Secret in the Etcd's namespace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct CertificateReference<'a> {
-    /// The Secret, in the namespace of the Etcd.
     pub secret: &'a str,
-    /// The key in it.
     pub key: &'a str,
-    /// What they are for.
     pub of: CertificateUsage,
 }
 
-/// Every place with certificates that the pods are given.
+/// Returns all certificates that the pods mount.
 pub fn certificates(pods: &Pods) -> BTreeSet<CertificateReference<'_>> {
     let both = [&pods.client_tls, &pods.backup_tls];
     let both = both.into_iter().flatten();

@@ -1,5 +1,5 @@
-//! As whom containers run, and what they may do: what Pod Security `restricted` lets run, on a file system that
-//! nobody writes to. Only who asked for root, or gives directories of a node away, may more.
+//! Security contexts: Pod Security `restricted` with a read-only root file system. The exceptions are `runAsRoot` and
+//! the init container that changes the owner of host directories.
 
 use k8s_openapi::api::core::v1::VolumeMount;
 use k8s_openapi::api::core::v1::{
@@ -31,7 +31,7 @@ pub(super) fn of_pod(user: User) -> PodSecurityContext {
     }
 }
 
-/// Of a container. Root without its capabilities could not read what others wrote to its volume.
+/// Root keeps its capabilities, which it needs to read files that other users wrote to its volume.
 pub(super) fn of_container(user: User) -> SecurityContext {
     let nonroot = user == User::Nonroot;
     SecurityContext {
@@ -42,8 +42,8 @@ pub(super) fn of_container(user: User) -> SecurityContext {
     }
 }
 
-/// Of a container that gives directories of a node to [`NONROOT`].
-pub(super) fn of_giver() -> SecurityContext {
+/// Returns the context of the container that makes [`NONROOT`] the owner of host directories.
+pub(super) fn of_chown_container() -> SecurityContext {
     SecurityContext {
         capabilities: Some(only(&["CHOWN", "DAC_OVERRIDE"])),
         run_as_group: Some(0),
@@ -61,8 +61,7 @@ fn only(capabilities: &[&str]) -> Capabilities {
     }
 }
 
-/// The home directory of a user: buckets of a Local store are in it, and programs keep their configuration
-/// there.
+/// Returns the home directory, which holds configuration files and the buckets of Local stores.
 pub(super) fn home(user: User) -> &'static str {
     match user {
         User::Nonroot => "/home/nonroot",
@@ -70,7 +69,7 @@ pub(super) fn home(user: User) -> &'static str {
     }
 }
 
-/// A volume for a home directory: the only one that a container writes to besides its data.
+/// Renders a home directory volume, the only writable location besides the data.
 pub(super) fn home_volume(name: &str) -> Volume {
     Volume {
         name: name.to_owned(),
@@ -79,10 +78,10 @@ pub(super) fn home_volume(name: &str) -> Volume {
     }
 }
 
-/// The home directories of etcd's container and of the sidecar: both write a file of the same name.
+/// The etcd container and the sidecar need separate home volumes, because both write a file of the same name.
 pub(super) const HOMES: [&str; 2] = ["etcd-home", "backup-restore-home"];
 
-/// The home directory of a container that cannot write anywhere else.
+/// Mounts a home volume if the root file system is read-only.
 pub(super) fn home_mount(name: &str, user: User) -> Option<VolumeMount> {
     (user == User::Nonroot).then(|| mount(name, home(user)))
 }

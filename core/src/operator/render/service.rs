@@ -1,4 +1,4 @@
-//! The two Services.
+//! The client and peer Services.
 
 use k8s_openapi::api::core::v1::{Service, ServicePort, ServiceSpec};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
@@ -7,7 +7,6 @@ use super::meta::{self, Labels};
 use super::spec::Spec;
 use crate::api::names;
 
-/// The one for clients.
 pub fn client_service(spec: &Spec) -> Service {
     let (identity, wanted, ports) = (&spec.identity, &spec.client_service, spec.ports);
     let mut metadata = meta::of_etcd(identity, identity.client_service(), "etcd-client-service");
@@ -33,7 +32,7 @@ pub fn client_service(spec: &Spec) -> Service {
     }
 }
 
-/// The one by which members find each other, ready or not.
+/// Renders the headless Service through which members find each other, even before they are ready.
 pub fn peer_service(spec: &Spec) -> Service {
     let identity = &spec.identity;
     Service {

@@ -1,4 +1,4 @@
-//! The container that looks after the data and the backups of a member.
+//! The sidecar container, which manages a member's data directory and backups.
 
 use std::fmt::Display;
 
@@ -16,10 +16,10 @@ use super::store::Provider;
 use super::store::{Role, Store, mount, variables};
 use crate::duration::GoDuration;
 
-/// The variable with the Service that gives pods their names.
+/// The environment variable with the DNS name of the peer Service.
 pub(super) const PEER_SERVICE: &str = "PEER_SERVICE";
 
-/// The variable that a sidecar which asks for certificates has.
+/// The environment variable that makes a sidecar verify client certificates.
 pub const CLIENT_CA: &str = "SERVER_CLIENT_CA";
 
 pub(super) fn container(spec: &Spec, pods: &Pods, inputs: &RenderInputs<'_>) -> Container {
@@ -41,14 +41,14 @@ pub(super) fn container(spec: &Spec, pods: &Pods, inputs: &RenderInputs<'_>) -> 
         .as_ref()
         .filter(|_| inputs.settings.known_clients)
     {
-        ask_clients(tls, &mut container);
+        require_client_certificates(tls, &mut container);
     }
     container
 }
 
-/// Lets it ask clients for a certificate, and show its own to other sidecars. By variables, which
-/// etcd-backup-restore passes over; it refuses a flag that it does not know. What an Etcd has there stays.
-fn ask_clients(tls: &Tls, container: &mut Container) {
+/// Enables client certificates, for incoming requests and for requests to other sidecars. Uses environment variables,
+/// because etcd-backup-restore ignores those but rejects unknown flags. User-defined values take precedence.
+fn require_client_certificates(tls: &Tls, container: &mut Container) {
     let env = container.env.get_or_insert_default();
     for (name, file) in [
         (CLIENT_CA, format!("ca/{}", tls.ca.key)),
@@ -77,13 +77,13 @@ fn ask_clients(tls: &Tls, container: &mut Container) {
     }
 }
 
-/// The image of the sidecar and of the Job that compacts.
+/// Returns the image of the sidecar and of the compaction Job.
 pub(super) fn image(pods: &Pods, images: &Images) -> String {
     let image = pods.backup_image.as_ref();
     image.unwrap_or(&images.backup_restore).clone()
 }
 
-/// What it is told beside flags. Where no URL of a member has to lead to its pod, that is how pods are called.
+/// Returns the sidecar's environment. It includes the peer Service if overridden peer URLs may not lead to the pods.
 pub(super) fn own_environment(spec: &Spec, pods: &Pods) -> Vec<EnvVar> {
     let mut environment = environment(pods.store.as_ref());
     if !spec.addresses.is_empty() {
@@ -105,7 +105,7 @@ pub(super) fn own_environment(spec: &Spec, pods: &Pods) -> Vec<EnvVar> {
     environment
 }
 
-/// Which pod it is, and how to get to the store.
+/// Returns the variables for the pod's identity and for access to the backup store.
 pub(super) fn environment(store: Option<&Store>) -> Vec<EnvVar> {
     let mut environment = vec![
         field("POD_NAME", "metadata.name"),
@@ -129,7 +129,7 @@ fn field(name: &str, path: &str) -> EnvVar {
     }
 }
 
-/// A command line in the making.
+/// A command line builder.
 pub(super) struct Arguments(pub(super) Vec<String>);
 
 impl Arguments {
@@ -147,7 +147,7 @@ impl Arguments {
         }
     }
 
-    /// A time as it was given, in Go's form, or a default as etcd-druid writes it.
+    /// Adds a duration flag in Go's format. The default is spelled exactly as etcd-druid spells it.
     fn time(&mut self, name: &str, value: Option<GoDuration>, default: &str) {
         match value {
             Some(value) => self.flag(name, value),
@@ -202,7 +202,7 @@ fn arguments(spec: &Spec, pods: &Pods) -> Vec<String> {
     all.0
 }
 
-/// How backups are taken and kept.
+/// Adds the snapshot and retention flags.
 fn backups(spec: &Spec, pods: &Pods, store: &Store, all: &mut Arguments) {
     let (identity, sidecar) = (&spec.identity, &pods.sidecar);
     if spec.runtime_components {
@@ -239,7 +239,7 @@ fn backups(spec: &Spec, pods: &Pods, store: &Store, all: &mut Arguments) {
     all.time("etcd-snapshot-timeout", sidecar.snapshot_timeout, "15m");
 }
 
-/// How it gets to etcd, and who may come to it.
+/// Adds the etcd client flags and the server TLS flags.
 fn connections(spec: &Spec, pods: &Pods, all: &mut Arguments) {
     let identity = &spec.identity;
     let scheme = match &pods.client_tls {
@@ -297,7 +297,7 @@ pub(super) const LOCAL: &str = "local-backup";
 /// The volume of a store's credentials.
 pub(super) const CREDENTIALS: &str = "etcd-backup-secret";
 
-/// How a container that goes to the store sees it.
+/// Mounts the bucket of a Local store, or the credentials of an object store.
 pub(super) fn store_mount(store: &Store, user: User) -> Option<VolumeMount> {
     match &store.provider {
         Provider::Unset | Provider::Ecs { .. } => None,

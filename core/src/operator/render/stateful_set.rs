@@ -25,13 +25,11 @@ use crate::api::names;
 
 /// The value of the component label of pods.
 pub(super) const COMPONENT: &str = "etcd-statefulset";
-/// Who may read what is mounted: the user and the group.
+/// The file mode of mounts: readable only by the owner and the group.
 pub(super) const PRIVATE: i32 = 0o640;
 
-/// Renders it.
-///
-/// # Errors
-/// If the pods cannot be, or the Secret of a Local store is missing.
+/// Renders the StatefulSet. Fails if the pod spec is invalid, or if a Local store's Secret is missing or its host path
+/// is not allowed.
 pub fn stateful_set(spec: &Spec, inputs: &RenderInputs<'_>) -> Result<StatefulSet, SpecErrors> {
     let pods = spec.pods.as_ref().map_err(Clone::clone)?;
     let identity = &spec.identity;
@@ -105,22 +103,26 @@ fn template(
     })
 }
 
-/// Gives the bucket of a Local store to the user that the sidecar runs as.
+/// Makes the sidecar's user the owner of a Local store's bucket.
 fn init_container(pods: &Pods, images: &Images) -> Option<Container> {
     let store = pods.store.as_ref()?;
     match (&store.provider, pods.user) {
         (Provider::Local { .. }, User::Nonroot) => {
             let mounted = store_mount(store, pods.user)?;
             let path = mounted.mount_path.clone();
-            Some(give_away(&[path], vec![mounted], images))
+            Some(chown_container(&[path], vec![mounted], images))
         }
         (Provider::Local { .. }, User::Root)
         | (Provider::Unset | Provider::Ecs { .. } | Provider::Cloud { .. }, _) => None,
     }
 }
 
-/// A container that gives directories to the user that the others run as.
-pub(super) fn give_away(paths: &[String], mounts: Vec<VolumeMount>, images: &Images) -> Container {
+/// Renders an init container that makes the non-root user the owner of `paths`.
+pub(super) fn chown_container(
+    paths: &[String],
+    mounts: Vec<VolumeMount>,
+    images: &Images,
+) -> Container {
     let owner = format!("{0}:{0}", security::NONROOT);
     let mut command = vec!["chown".to_owned(), "-R".to_owned(), owner];
     command.extend_from_slice(paths);
@@ -129,7 +131,7 @@ pub(super) fn give_away(paths: &[String], mounts: Vec<VolumeMount>, images: &Ima
         image: Some(images.init.clone()),
         image_pull_policy: Some("IfNotPresent".to_owned()),
         name: "change-backup-bucket-permissions".to_owned(),
-        security_context: Some(security::of_giver()),
+        security_context: Some(security::of_chown_container()),
         volume_mounts: Some(mounts),
         ..Container::default()
     }

@@ -1,4 +1,4 @@
-//! Where backups are kept, and what a pod needs to get there.
+//! The backup store, and the volumes and environment variables that a pod needs to access it.
 
 use k8s_openapi::api::core::v1::{
     EnvVar, EnvVarSource, HostPathVolumeSource, SecretKeySelector, SecretVolumeSource, Volume,
@@ -8,68 +8,54 @@ use k8s_openapi::api::core::v1::{
 use super::problem::SpecError;
 use crate::api;
 
-/// A store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Store {
-    /// The bucket, or its like.
+    /// The bucket or its equivalent.
     pub container: Option<String>,
-    /// What the names of all backups begin with.
     pub prefix: String,
-    /// The address of the object store, if it is not the provider's own.
+    /// Overrides the provider's default endpoint.
     pub endpoint: Option<String>,
-    /// Whose it is, and who may go there.
     pub provider: Provider,
 }
 
-/// Whose a store is, and who may go there.
+/// A storage provider with its Secret.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Provider {
-    /// Nobody said.
     Unset,
-    /// A directory of the node.
+    /// A directory on the node.
     Local {
-        /// The Secret that says which.
+        /// The Secret with the `hostPath`.
         secret: Option<String>,
     },
-    /// Dell's.
+    /// Dell ECS.
     Ecs {
-        /// The Secret with the credentials.
         secret: String,
     },
-    /// Anybody else's.
     Cloud {
-        /// Whose.
         cloud: Cloud,
-        /// The Secret with the credentials; without it, the pod is known by its workload identity.
+        /// The credentials. If `None`, the pod uses workload identity.
         secret: Option<String>,
     },
 }
 
-/// Providers that find their credentials in a file.
+/// Providers whose credentials are mounted as files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cloud {
-    /// S3.
     S3,
-    /// ABS.
     Abs,
-    /// GCS.
     Gcs,
-    /// Swift.
     Swift,
-    /// OSS.
     Oss,
-    /// OCS.
     Ocs,
 }
 
-/// All names of a provider.
 enum ProviderNames {
     Local,
     Ecs,
     Cloud(Cloud),
 }
 
-fn named(name: &str) -> Option<ProviderNames> {
+fn parse_provider(name: &str) -> Option<ProviderNames> {
     Some(match name {
         "aws" | "S3" | "s3" | "stackit" => ProviderNames::Cloud(Cloud::S3),
         "azure" | "ABS" | "abs" => ProviderNames::Cloud(Cloud::Abs),
@@ -83,7 +69,7 @@ fn named(name: &str) -> Option<ProviderNames> {
     })
 }
 
-/// The fields of a store, for messages.
+/// The field paths of a store, for error messages.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Fields {
     pub(super) container: &'static str,
@@ -96,13 +82,11 @@ pub(super) const ETCD: Fields = Fields {
     provider: "spec.backup.store.provider",
     secret: "spec.backup.store.secretRef.name",
 };
-/// That from which a task copies.
 pub(super) const SOURCE: Fields = Fields {
     container: "spec.sourceStore.container",
     provider: "spec.sourceStore.provider",
     secret: "spec.sourceStore.secretRef.name",
 };
-/// That to which a task copies.
 pub(super) const TARGET: Fields = Fields {
     container: "spec.targetStore.container",
     provider: "spec.targetStore.provider",
@@ -110,7 +94,6 @@ pub(super) const TARGET: Fields = Fields {
 };
 
 impl Store {
-    /// Reads a store.
     pub(super) fn parse(store: &api::Store, fields: Fields) -> Result<Self, SpecError> {
         let secret = store.secret_ref.as_ref();
         let secret = secret
@@ -124,7 +107,7 @@ impl Store {
         };
         let provider = match store.provider.as_deref() {
             None | Some("") => Provider::Unset,
-            Some(name) => match named(name) {
+            Some(name) => match parse_provider(name) {
                 None => {
                     return Err(SpecError::Provider {
                         field: fields.provider,
@@ -137,10 +120,12 @@ impl Store {
                 Some(ProviderNames::Ecs) => Provider::Ecs {
                     secret: credentials("ECS")?,
                 },
-                Some(ProviderNames::Cloud(cloud)) if cloud.knows_workloads() => Provider::Cloud {
-                    cloud,
-                    secret: secret.clone(),
-                },
+                Some(ProviderNames::Cloud(cloud)) if cloud.supports_workload_identity() => {
+                    Provider::Cloud {
+                        cloud,
+                        secret: secret.clone(),
+                    }
+                }
                 Some(ProviderNames::Cloud(cloud)) => Provider::Cloud {
                     cloud,
                     secret: credentials(cloud.name()).map(Some)?,
@@ -155,7 +140,6 @@ impl Store {
         })
     }
 
-    /// The Secret that it names.
     pub fn secret(&self) -> Option<&str> {
         match &self.provider {
             Provider::Unset => None,
@@ -166,7 +150,7 @@ impl Store {
 }
 
 impl Provider {
-    /// As the sidecar is told it.
+    /// Returns the value of `--storage-provider`.
     pub(super) fn name(&self) -> &'static str {
         match self {
             Self::Unset => "",
@@ -189,15 +173,14 @@ impl Cloud {
         }
     }
 
-    /// Whether a pod needs no credentials of its own there, if its provider vouches for it.
-    fn knows_workloads(self) -> bool {
+    fn supports_workload_identity(self) -> bool {
         match self {
             Self::S3 | Self::Abs | Self::Gcs => true,
             Self::Swift | Self::Oss | Self::Ocs => false,
         }
     }
 
-    /// Where a pod of the StatefulSet, or one that compacts, has the file.
+    /// Returns the mount path of the credentials in member pods and compaction Jobs.
     pub(super) fn mounted_at(self, role: Role) -> String {
         let directory = role.directory(self);
         match self {
@@ -206,7 +189,7 @@ impl Cloud {
         }
     }
 
-    /// What the sidecar looks for its credentials by.
+    /// Returns the environment variable that points to the credentials.
     fn variable(self) -> &'static str {
         match self {
             Self::S3 => "AWS_APPLICATION_CREDENTIALS",
@@ -219,17 +202,16 @@ impl Cloud {
     }
 }
 
-/// Which of a pod's stores one is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Role {
-    /// The only one, or the one that is written to.
+    /// The only store, or the target of a copy.
     Target,
-    /// The one that is copied from.
+    /// The source of a copy.
     Source,
 }
 
 impl Role {
-    /// Before the names of variables.
+    /// Returns the prefix of environment variables.
     fn variables(self) -> &'static str {
         match self {
             Self::Target => "",
@@ -237,7 +219,7 @@ impl Role {
         }
     }
 
-    /// Before the names of volumes, directories and flags.
+    /// Returns the prefix of volumes, directories and flags.
     pub(super) fn names(self) -> &'static str {
         match self {
             Self::Target => "",
@@ -245,7 +227,7 @@ impl Role {
         }
     }
 
-    /// Where a file of credentials is mounted, without a slash at the end.
+    /// Returns the mount path of the credentials, without a trailing slash.
     pub(super) fn directory(self, cloud: Cloud) -> String {
         let names = self.names();
         match cloud {
@@ -257,7 +239,7 @@ impl Role {
     }
 }
 
-/// The variables of a container that goes to a store.
+/// Returns the environment variables for access to a store.
 pub(super) fn variables(store: &Store, role: Role) -> Vec<EnvVar> {
     let name = |name: &str| format!("{}{name}", role.variables());
     let mut variables = vec![EnvVar {
@@ -266,7 +248,7 @@ pub(super) fn variables(store: &Store, role: Role) -> Vec<EnvVar> {
         ..EnvVar::default()
     }];
     match &store.provider {
-        // A variable that names no file would be looked at before the identity of the workload.
+        // A credentials variable would take precedence over workload identity, even if its file does not exist.
         Provider::Unset | Provider::Local { .. } | Provider::Cloud { secret: None, .. } => {}
         Provider::Ecs { secret } => {
             if role == Role::Target {
@@ -289,8 +271,8 @@ pub(super) fn variables(store: &Store, role: Role) -> Vec<EnvVar> {
     variables
 }
 
-/// The credentials of ECS. A container has those of one Secret: a sidecar reads no other names for a store
-/// that is copied from.
+/// Returns the ECS credentials. A container can use only one Secret, because these variables have no `SOURCE_`
+/// variants.
 pub(super) fn ecs_credentials(secret: &str) -> Vec<EnvVar> {
     let all = [
         ("ECS_ENDPOINT", "endpoint"),
@@ -316,7 +298,6 @@ fn from_secret(name: String, secret: &str, key: &str) -> EnvVar {
     }
 }
 
-/// A Secret as files.
 pub(super) fn secret_volume(name: &str, secret: &str, mode: Option<i32>) -> Volume {
     Volume {
         name: name.to_owned(),
@@ -329,7 +310,6 @@ pub(super) fn secret_volume(name: &str, secret: &str, mode: Option<i32>) -> Volu
     }
 }
 
-/// A directory of the node.
 pub(super) fn host_volume(name: &str, path: String) -> Volume {
     Volume {
         name: name.to_owned(),
@@ -341,7 +321,6 @@ pub(super) fn host_volume(name: &str, path: String) -> Volume {
     }
 }
 
-/// Where a volume is mounted.
 pub(super) fn mount(name: &str, path: impl Into<String>) -> VolumeMount {
     VolumeMount {
         name: name.to_owned(),

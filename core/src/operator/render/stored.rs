@@ -1,10 +1,8 @@
-//! What the API server stores of an object that it is given: it fills in what is left out and leaves
-//! out what is empty. With that, what is rendered can be compared with what is there without asking
-//! anybody.
+//! Models how the API server stores an object: it adds defaults and drops empty values. This allows comparing a
+//! rendered object with the stored object without a request.
 //!
-//! Source: the defaults of Kubernetes v1.34, for the kinds and fields that are rendered here; a test
-//! compares them with those of a real API server. What depends on the cluster (addresses, uids) is
-//! not filled in.
+//! Source: the defaults of Kubernetes v1.34 for the rendered kinds and fields. A test compares them with a real API
+//! server. Cluster-specific values, such as addresses and UIDs, are not filled in.
 
 use serde_json::{Map, Value, json};
 
@@ -19,23 +17,23 @@ pub fn fill(object: &mut Value) {
         "Service" => service(&mut object["spec"]),
         "StatefulSet" => stateful_set(&mut object["spec"]),
         "Job" => job(&mut object["spec"]),
-        // Nothing is filled in.
+        // The other kinds have no defaults.
         _ => {}
     }
     without_empty(object);
 }
 
-/// A field that is said to be 0, which is not stored.
-const NOTHING: &str = "initialDelaySeconds";
+/// This field is rendered as 0, which the API server does not store.
+const OMITTED_WHEN_ZERO: &str = "initialDelaySeconds";
 
-/// What is below these, by kind, is one value, whoever set it.
-const WHOLE: [(&str, &str); 3] = [
+/// The paths, by kind, that are compared as a single value regardless of field managers.
+const ATOMIC_PATHS: [(&str, &str); 3] = [
     ("Service", "/spec/selector/"),
     ("Role", "/rules/"),
     ("RoleBinding", "/subjects/"),
 ];
 
-/// Mappings that are not stored if nothing is in them.
+/// Mappings that are not stored when empty.
 const MAPPINGS: [&str; 6] = [
     "annotations",
     "labels",
@@ -61,42 +59,42 @@ fn without_empty(value: &mut Value) {
     }
 }
 
-/// What would change if a rendered object were applied by `manager` to the one that is there: fields
-/// that differ, and fields that it once applied and does not any more. What others have added is
-/// theirs, but in what is one value: with a label more a Service selects no pod, and with a rule more members may
-/// do more. Nothing, if and only if there is no need for a request.
+/// Returns what would change if `manager` applied the rendered object: fields that differ, and fields that it applied
+/// earlier and no longer renders. The result is empty if and only if no request is needed.
 ///
-/// # Errors
-/// If the rendered object cannot be written as JSON.
+/// Fields that others added are ignored, except under atomic paths: an extra selector label makes a Service select no
+/// pod, and an extra rule grants members more permissions.
 pub fn drift<T: serde::Serialize>(
     rendered: &T,
-    there: &Value,
+    existing: &Value,
     manager: &str,
 ) -> Result<Vec<Difference>, serde_json::Error> {
     let mut wanted = serde_json::to_value(rendered)?;
     fill(&mut wanted);
-    let mut all = compare(there, &wanted);
+    let mut all = compare(existing, &wanted);
     let kind = wanted["kind"].as_str().unwrap_or_default();
-    let whole = |it: &Difference| {
-        let mut all = WHOLE.iter();
+    let is_atomic = |it: &Difference| {
+        let mut all = ATOMIC_PATHS.iter();
         all.any(|(of, below)| *of == kind && it.path.starts_with(below))
     };
-    all.retain(|it| it.ours.is_some() || it.path.ends_with(NOTHING) || whole(it));
-    all.retain(|it| !is_another_form(it));
-    all.extend(abandoned(there, &wanted, manager));
+    all.retain(|it| it.ours.is_some() || it.path.ends_with(OMITTED_WHEN_ZERO) || is_atomic(it));
+    all.retain(|it| !is_normalization(it));
+    all.extend(abandoned(existing, &wanted, manager));
     Ok(all)
 }
 
-/// What people give their pods, as parts of paths. It is rendered as they have written it.
-const GIVEN: [&str; 4] = ["/env/", "/tolerations/", "/volumeMounts/", "/volumes/"];
+/// User-defined parts of the pod spec, which are rendered verbatim.
+const USER_DEFINED_PATHS: [&str; 4] = ["/env/", "/tolerations/", "/volumeMounts/", "/volumes/"];
 
 const QUANTITIES: [&str; 3] = ["/divisor", "/sizeLimit", "/storage"];
 
-/// Whether something that people give their pods is only stored in another form: what says nothing is left
-/// out, and `1024Mi` is `1Gi`.
-fn is_another_form(difference: &Difference) -> bool {
+/// Returns whether a user-defined value differs only by normalization: zero values are dropped, and `1024Mi` becomes
+/// `1Gi`.
+fn is_normalization(difference: &Difference) -> bool {
     let path = &difference.path;
-    if !path.starts_with("/spec/template/spec/") || !GIVEN.iter().any(|it| path.contains(it)) {
+    if !path.starts_with("/spec/template/spec/")
+        || !USER_DEFINED_PATHS.iter().any(|it| path.contains(it))
+    {
         return false;
     }
     match (&difference.theirs, &difference.ours) {
@@ -212,7 +210,7 @@ fn template(spec: &mut Map<String, Value>) {
             ("terminationGracePeriodSeconds", json!(30)),
         ],
     );
-    // The name that the field once had.
+    // The deprecated alias of the field.
     if let Some(name) = pod.get("serviceAccountName").cloned() {
         default(pod, "serviceAccount", name);
     }
@@ -243,7 +241,7 @@ fn container(container: &mut Map<String, Value>) {
         }
     }
     if let Some(Value::Object(probe)) = container.get_mut("readinessProbe") {
-        probe.retain(|key, value| key != NOTHING || *value != json!(0));
+        probe.retain(|key, value| key != OMITTED_WHEN_ZERO || *value != json!(0));
         defaults(
             probe,
             [
@@ -272,7 +270,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_right_more_is_drift() {
+    fn extra_permission_is_drift() {
         let role = |verbs: Value| json!({ "kind": "Role", "rules": [{ "verbs": verbs }] });
         let more = drift(&role(json!(["get"])), &role(json!(["get", "list"])), "we").unwrap();
         assert_eq!(more.len(), 1);
@@ -280,16 +278,16 @@ mod tests {
     }
 
     #[test]
-    fn a_label_more_in_the_selector_of_a_service_is_drift_and_elsewhere_it_is_not() {
+    fn extra_selector_label_is_drift_only_for_services() {
         let object =
             |kind: &str, selector: Value| json!({ "kind": kind, "spec": { "selector": selector } });
         let wanted = json!({ "a": "b" });
         let with_more = json!({ "a": "b", "x/y": "z" });
-        let paths = |kind: &str, there: &Value| -> Vec<String> {
-            let there = object(kind, there.clone());
-            let mut there = there;
-            fill(&mut there);
-            let drift = drift(&object(kind, wanted.clone()), &there, "we").unwrap();
+        let paths = |kind: &str, existing: &Value| -> Vec<String> {
+            let existing = object(kind, existing.clone());
+            let mut existing = existing;
+            fill(&mut existing);
+            let drift = drift(&object(kind, wanted.clone()), &existing, "we").unwrap();
             drift.into_iter().map(|it| it.path).collect()
         };
         assert_eq!(paths("Service", &with_more), ["/spec/selector/x~1y"]);
@@ -297,9 +295,9 @@ mod tests {
         assert_eq!(paths("Other", &with_more), Vec::<String>::new());
     }
 
-    /// Each as a real API server stores it.
+    /// The stored values are those of a real API server.
     #[test]
-    fn what_people_give_pods_is_stored_in_another_form_and_that_is_no_drift() {
+    fn normalized_user_values_are_not_drift() {
         let pod = |pod: Value| json!({ "spec": { "template": { "spec": pod } } });
         let drift = |given: Value, stored: Value| -> Vec<String> {
             let drift = drift(&pod(given), &pod(stored), "we").unwrap();
@@ -323,9 +321,9 @@ mod tests {
         let none = container(json!({ "name": "A" }), json!({ "name": "v" }));
         assert!(drift(stored(""), none.clone()).is_empty());
         assert_eq!(drift(stored("1"), none).len(), 1);
-        // An environment variable is a text, whatever it looks like.
+        // An environment variable is a string, even if it looks like a quantity.
         assert_eq!(drift(stored("1024Mi"), stored("1Gi")).len(), 1);
-        // What is ours to say is said.
+        // A zero value that the operator sets is significant.
         let may = |may: Option<bool>| json!({ "securityContext": { "runAsNonRoot": may } });
         assert_eq!(
             drift(may(Some(false)), json!({ "securityContext": {} })).len(),

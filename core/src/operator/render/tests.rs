@@ -61,7 +61,7 @@ fn codes_and_fields(problems: &SpecErrors) -> Vec<(&'static str, &'static str)> 
 }
 
 #[test]
-fn an_etcd_that_leaves_nothing_to_be_rendered_is_refused_with_every_field() {
+fn invalid_spec_is_rejected_with_every_field() {
     let cases = [
         ("/metadata/name", json!("a.b"), ("Name", "metadata.name")),
         ("/metadata/name", json!("1a"), ("Name", "metadata.name")),
@@ -135,7 +135,7 @@ fn an_etcd_that_leaves_nothing_to_be_rendered_is_refused_with_every_field() {
 }
 
 #[test]
-fn where_only_the_pods_cannot_be_the_other_objects_are_rendered() {
+fn invalid_pod_spec_still_renders_other_objects() {
     let store = |store: Value| ("/spec/backup/store", store);
     let tls = |client: Value| {
         json!({
@@ -205,7 +205,7 @@ fn where_only_the_pods_cannot_be_the_other_objects_are_rendered() {
 }
 
 #[test]
-fn a_local_store_is_where_its_secret_says() {
+fn local_store_uses_the_host_path_of_its_secret() {
     let local = json!({
         "prefix": "p", "provider": "Local", "container": "c", "secretRef": { "name": "s" },
     });
@@ -232,7 +232,7 @@ fn a_local_store_is_where_its_secret_says() {
 }
 
 #[test]
-fn a_local_store_is_right_below_a_directory_that_is_allowed_or_nowhere() {
+fn local_store_must_be_directly_under_an_allowed_directory() {
     let there = |allowed: &[&str], bucket: &str, says: &str| {
         let store = json!({
             "prefix": "p", "provider": "Local", "container": bucket, "secretRef": { "name": "s" },
@@ -262,7 +262,7 @@ fn a_local_store_is_right_below_a_directory_that_is_allowed_or_nowhere() {
         (".", "/a"),
         ("/etc", "/a"),
         ("", "/a"),
-        // Where they are if nobody says so.
+        // An empty path selects the default directory.
         ("c", ""),
     ] {
         assert_eq!(
@@ -274,8 +274,8 @@ fn a_local_store_is_right_below_a_directory_that_is_allowed_or_nowhere() {
     assert_eq!(there(&[], "c", "/a"), Err("HostPath"));
 }
 
-/// What Pod Security `restricted` refuses in Kubernetes v1.34, of what is rendered here.
-fn offends(pod: &Value) -> Vec<String> {
+/// Lists the rendered fields that violate Pod Security `restricted` in Kubernetes v1.34.
+fn violations(pod: &Value) -> Vec<String> {
     let mut found = Vec::new();
     let mut expect = |at: &str, so: bool| found.extend((!so).then(|| at.to_owned()));
     let whole = &pod["securityContext"];
@@ -302,14 +302,14 @@ fn offends(pod: &Value) -> Vec<String> {
             "user",
             own.get("runAsUser").is_none() && own.get("runAsNonRoot").is_none(),
         );
-        // More than is asked for.
+        // Stricter than the standard requires.
         expect("root", own["readOnlyRootFilesystem"] == true);
     }
     found
 }
 
 #[test]
-fn pods_are_restricted_but_for_those_that_want_root_or_a_directory_of_the_node() {
+fn pods_are_restricted_except_for_root_and_host_paths() {
     let store = |provider: &str| json!({ "prefix": "p", "provider": provider, "container": "c", "secretRef": { "name": "s" } });
     let paths = HostPaths {
         by_secret: [("s".to_owned(), None)].into(),
@@ -324,17 +324,21 @@ fn pods_are_restricted_but_for_those_that_want_root_or_a_directory_of_the_node()
     };
     for provider in ["S3", "GCS", "ECS"] {
         for pod in pods(&[("/spec/backup/store", store(provider))]) {
-            assert_eq!(offends(&pod.unwrap()), Vec::<String>::new(), "{provider}");
+            assert_eq!(
+                violations(&pod.unwrap()),
+                Vec::<String>::new(),
+                "{provider}"
+            );
         }
     }
     let [members, job] = pods(&[("/spec/backup/store", store("Local"))]);
     assert_eq!(
-        offends(&members.unwrap()),
+        violations(&members.unwrap()),
         ["volumes", "capabilities", "user"]
     );
-    assert_eq!(offends(&job.unwrap()), ["volumes"]);
+    assert_eq!(violations(&job.unwrap()), ["volumes"]);
     let [members, _] = pods(&[("/spec/runAsRoot", json!(true))]);
-    assert!(offends(&members.unwrap()).contains(&"runAsNonRoot".to_owned()));
+    assert!(violations(&members.unwrap()).contains(&"runAsNonRoot".to_owned()));
 
     let copy = |to: &str| {
         let task = serde_json::from_value(json!({
@@ -345,14 +349,14 @@ fn pods_are_restricted_but_for_those_that_want_root_or_a_directory_of_the_node()
         let spec = CopySpec::parse(&task.unwrap()).unwrap();
         let images = ImageVector::default().images(Release::Base).unwrap();
         let job = copy_job(&spec, &images, &[], &paths).unwrap().spec.unwrap();
-        offends(&json!(job.template.spec))
+        violations(&json!(job.template.spec))
     };
     assert_eq!(copy("S3"), Vec::<String>::new());
     assert_eq!(copy("Local"), ["volumes", "capabilities", "user"]);
 }
 
 #[test]
-fn members_may_do_something_with_their_own_leases_alone() {
+fn role_is_limited_to_the_objects_of_the_etcd() {
     let spec = spec(&[
         ("/spec/replicas", json!(0)),
         ("/spec/memberNamePrefix", json!("src")),
@@ -369,7 +373,7 @@ fn members_may_do_something_with_their_own_leases_alone() {
     let of = |verbs: &str, many, first: &str, last: &str| {
         (verbs.to_owned(), many, first.to_owned(), last.to_owned())
     };
-    // No names would be all names.
+    // An empty list would grant access to every name.
     assert_eq!(
         says,
         [
@@ -381,7 +385,7 @@ fn members_may_do_something_with_their_own_leases_alone() {
 }
 
 #[test]
-fn what_is_hardly_meant_is_said_and_rendered() {
+fn probable_mistakes_cause_notices() {
     let url = json!([{ "memberName": "main-7", "urls": ["http://a"] }]);
     let spec = spec(&[
         ("/spec/replicas", json!(4)),
@@ -439,7 +443,7 @@ fn file(changes: &[(&str, Value)]) -> String {
 }
 
 #[test]
-fn more_urls_of_a_member_come_after_that_of_its_pod_or_take_its_place() {
+fn additional_urls_follow_or_replace_the_pod_url() {
     let urls = |name: &str, urls: &[&str], alone: bool| json!({ "members": [{ "name": name, "urls": urls }], "overrideDefaultURL": alone });
     let (clients, peers) = (
         "/spec/etcd/additionalAdvertisedURLs/clientURLs",
@@ -461,7 +465,7 @@ fn more_urls_of_a_member_come_after_that_of_its_pod_or_take_its_place() {
         own(0, 2380)
     );
     assert!(both.contains(&cluster), "{both}");
-    // Where no URL of a member leads to its pod, sidecars are told how pods are called.
+    // Sidecars get the peer Service if a member's URLs replace its pod URL.
     let names_the_service = |alone: bool| {
         let spec = spec(&[(peers, urls("main-1", &["http://p:1"], alone))]);
         let set = render(&spec, &HostPaths::default(), stateful_set).unwrap();
@@ -470,7 +474,7 @@ fn more_urls_of_a_member_come_after_that_of_its_pod_or_take_its_place() {
     };
     assert_eq!([true, false].map(names_the_service), [true, false]);
 
-    // Whoever goes from the old field to the new one restarts nobody.
+    // Migrating from the old field to the new field restarts no member.
     let before = json!([{ "memberName": "main-1", "urls": ["http://p:1"] }]);
     let before = ("/spec/etcd/additionalAdvertisePeerURLs", before);
     let now = (peers, urls("main-1", &["http://p:1"], false));
@@ -493,7 +497,7 @@ fn a_url_that_etcd_does_not_start_with_is_refused() {
 }
 
 #[test]
-fn what_a_person_gives_the_pods_comes_after_what_they_have() {
+fn user_additions_are_appended() {
     let mount = |path: &str| json!([{ "name": "more", "mountPath": path }]);
     let given = [
         ("/spec/volumes", json!([{ "name": "more", "emptyDir": {} }])),
@@ -532,7 +536,7 @@ fn what_a_person_gives_the_pods_comes_after_what_they_have() {
     }
     let differences = compare(&without, &with);
     assert_eq!(differences, [], "nothing else");
-    // A Job of its own has none of it.
+    // The compaction Job gets no additions.
     let job = render(&spec(&given), &none, compaction_job)
         .unwrap()
         .unwrap();
@@ -540,7 +544,7 @@ fn what_a_person_gives_the_pods_comes_after_what_they_have() {
 }
 
 #[test]
-fn every_volume_of_a_pod_keeps_its_name() {
+fn operator_volume_names_are_reserved() {
     let tls = json!({
         "tlsCASecretRef": { "name": "a" }, "serverTLSSecretRef": { "name": "b" },
         "clientTLSSecretRef": { "name": "c" },
@@ -575,7 +579,7 @@ fn every_volume_of_a_pod_keeps_its_name() {
 }
 
 #[test]
-fn a_store_without_credentials_is_left_to_the_identity_of_the_workload() {
+fn store_without_credentials_uses_workload_identity() {
     let of = |secret: Value| {
         let store = json!({
             "prefix": "p", "provider": "S3", "container": "c", "secretRef": secret,
@@ -602,7 +606,7 @@ fn a_store_without_credentials_is_left_to_the_identity_of_the_workload() {
 }
 
 #[test]
-fn members_that_somebody_else_runs_get_leases_a_configuration_and_a_template() {
+fn external_members_get_leases_config_and_template() {
     const FIELD: &str = "/spec/externallyManagedMemberAddresses";
     let spec = spec(&[
         (FIELD, json!(["10.0.0.1", "b"])),
@@ -675,7 +679,7 @@ fn members_of_a_cluster_that_is_joined_are_in_the_configuration_until_they_have_
 }
 
 #[test]
-fn whoever_wants_no_snapshot_before_an_upgrade_says_so() {
+fn annotation_skips_the_snapshot_before_an_upgrade() {
     let store = ("/spec/backup/store", json!({ "prefix": "p" }));
     let skip = json!({ names::SKIP_UPDATE_SNAPSHOT: "" });
     assert!(spec(std::slice::from_ref(&store)).takes_snapshot_first());
@@ -695,7 +699,7 @@ fn the_digest_is_of_json_as_go_writes_it() {
 }
 
 #[test]
-fn pods_are_of_the_release_that_is_wanted_and_jobs_of_the_one_that_runs() {
+fn pods_use_the_desired_version_and_jobs_the_running_version() {
     let store = json!({ "prefix": "p", "provider": "Local", "container": "c" });
     let spec = spec(&[("/spec/backup/store", store)]);
     let vector = ImageVector::default();
@@ -735,7 +739,7 @@ fn pods_are_of_the_release_that_is_wanted_and_jobs_of_the_one_that_runs() {
 }
 
 #[test]
-fn a_copy_that_cannot_be_is_refused_with_every_field() {
+fn invalid_copy_task_is_rejected_with_every_field() {
     let task = |source: Value, target: Value| -> api::EtcdCopyBackupsTask {
         serde_json::from_value(json!({
             "apiVersion": "druid.gardener.cloud/v1alpha1", "kind": "EtcdCopyBackupsTask",
@@ -771,7 +775,7 @@ fn every_secret_is_found_that_an_etcd_refers_to() {
         ("/spec/etcd/clientUrlTls", tls("client")),
         ("/spec/etcd/peerUrlTls", tls("peer")),
         ("/spec/backup/tls", tls("backup")),
-        // One that cannot be rendered.
+        // An invalid store.
         (
             "/spec/backup/store",
             json!({ "prefix": "p", "provider": "minio", "secretRef": { "name": "store" } }),
@@ -788,7 +792,7 @@ fn every_secret_is_found_that_an_etcd_refers_to() {
         "backup-ca",
         "backup-server",
         "backup-client",
-        // Members show each other the server's.
+        // Peers also use the server certificate as their client certificate.
         "peer-ca",
         "peer-server",
         "store",
