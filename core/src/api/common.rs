@@ -94,7 +94,7 @@ pub struct LastOperation {
     pub state: String,
     /// Human-readable description of the operation.
     pub description: String,
-    /// Identifier of the reconcile that performed the operation.
+    /// Identifier of the operation: the UID and generation of the Etcd.
     #[serde(rename = "runID")]
     pub run_id: String,
     /// Last time the operation was updated.
