@@ -81,7 +81,10 @@ fn play(object: &mut Value, mut cluster: EtcdLookup, others: &[Queued], meets: &
             wound_up: true,
         };
         let Decision {
-            status, act, again, ..
+            status,
+            act,
+            requeue_at,
+            ..
         } = decide(&seen, &Limits::default(), now);
         asked = false;
         if let Some(status) = status {
@@ -120,14 +123,14 @@ fn play(object: &mut Value, mut cluster: EtcdLookup, others: &[Queued], meets: &
             None if task
                 .state()
                 .is_some_and(druid_core::operator::ops_task::State::is_end)
-                || again.is_none() =>
+                || requeue_at.is_none() =>
             {
                 return;
             }
             None => {}
         }
-        if !acted || again.is_some() {
-            now = again.unwrap();
+        if !acted || requeue_at.is_some() {
+            now = requeue_at.unwrap();
             if !others.is_empty() {
                 return;
             }

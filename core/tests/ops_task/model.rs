@@ -300,7 +300,7 @@ impl ModelState {
         if how == ReconcileFault::DiesActed {
             self.die(false);
         }
-        decision.again
+        decision.requeue_at
     }
 
     /// The API server takes a deletion. Without a finalizer the task is gone.

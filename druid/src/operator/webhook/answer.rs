@@ -114,13 +114,13 @@ impl Webhook {
                 self.metrics.with(|it| it.count(End::with(&verdict)));
                 match &verdict {
                     Admission::Allowed(why) => {
-                        tracing::debug!(?why, user = request.user, "request allowed")
+                        tracing::debug!(?why, user = request.user, "request allowed");
                     }
                     Admission::Warned(warning) => {
-                        tracing::info!(%warning, user = request.user, "request allowed with a warning")
+                        tracing::info!(%warning, user = request.user, "request allowed with a warning");
                     }
                     Admission::Denied(denial) => {
-                        tracing::info!(%denial, user = request.user, "request denied")
+                        tracing::info!(%denial, user = request.user, "request denied");
                     }
                 }
                 verdict.review(&request.uid)
