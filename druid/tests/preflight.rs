@@ -504,7 +504,7 @@ fn usage_errors_contain_a_remedy() {
         ),
         (
             &["--endpoints", url, "--to", UP, "--timeout", "0s"],
-            "more than nothing",
+            "must be positive",
         ),
         (
             &["--endpoints", url, "--to", UP, "--cacert", "/absent"],
@@ -512,7 +512,7 @@ fn usage_errors_contain_a_remedy() {
         ),
         (
             &["--endpoints", url, "--to", UP, "--cert", "/absent"],
-            "without --key",
+            "requires --key",
         ),
         (
             &["--endpoints", url, "--to", UP, "--config", "/absent"],

@@ -145,7 +145,7 @@ pub enum Refusal {
 }
 
 /// The remedy for a failed image check. A node does not pull a tag again that it has cached.
-pub const IMAGE_REMEDY: &str = "push the absent_suffix image or fix the pull secret; replace a wrong image by a new tag \
+pub const IMAGE_REMEDY: &str = "push the missing image or fix the pull secret; replace a wrong image by a new tag \
     or digest, with its etcd version, in the image vector or spec.etcd.image. The check is retried every minute";
 
 /// The maximum database size at the start of an upgrade, in percent of the quota.

@@ -67,7 +67,7 @@ async fn force_raft_snapshot(members: &Members<impl Transport>) -> Result<(), St
         }
     }
     Err(format!(
-        "not every member snapshot_counts a raft snapshot after {MAX_ENTRIES} entries: lower the snapshot count (Etcd: \
+        "not every member saved a raft snapshot after {MAX_ENTRIES} entries: lower the snapshot count (Etcd: \
          spec.etcd.snapshotCount; other clusters: --snapshot-count)"
     ))
 }

@@ -223,7 +223,7 @@ fn kubeadm_flags_are_checked_and_a_wrong_directory_is_reported() {
     assert!(
         ran.json["unknowns"]
             .to_string()
-            .contains("it has no member/snap/db"),
+            .contains("member/snap/db does not exist"),
         "{}",
         ran.stdout
     );
