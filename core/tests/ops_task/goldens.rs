@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 
 use druid_core::api::{Etcd, EtcdOpsTask};
 use druid_core::operator::ops_task::{
-    Act, Attempt, Cluster, Decision, EtcdLookup, Kind, Limits, Progress, Queue, Queued, Task,
-    TaskFailure, TaskInputs, TaskOutput, Work, decide, taken,
+    Act, Attempt, Cluster, EtcdLookup, Kind, Limits, Progress, Queue, Queued, Task, TaskFailure,
+    TaskInputs, TaskOutput, Work, decide, taken,
 };
 use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value, json};
@@ -80,12 +80,8 @@ fn play(object: &mut Value, mut cluster: EtcdLookup, others: &[Queued], meets: &
             progress: &Progress::default(),
             wound_up: true,
         };
-        let Decision {
-            status,
-            act,
-            requeue_at,
-            ..
-        } = decide(&seen, &Limits::default(), now);
+        let decision = decide(&seen, &Limits::default(), now);
+        let (status, act, requeue_at) = (decision.status, decision.act, decision.requeue_at);
         asked = false;
         if let Some(status) = status {
             object["status"] = serde_json::to_value(status).unwrap();
