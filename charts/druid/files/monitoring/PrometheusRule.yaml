@@ -312,9 +312,9 @@ groups:
         The webhook cannot evaluate requests to update or delete the resources of Etcds, so these requests are
         rejected. This also affects Kubernetes controllers.
       runbook: >-
-        Find the cause with `kubectl logs -n druid-system deployment/druid | grep -i webhook`. If legitimate requests
-        are blocked and there is no quick fix, remove the webhook: `kubectl delete validatingwebhookconfiguration
-        druid-webhook`. Etcds continue to run without the protection.
+        Find the cause with `kubectl logs -n druid-system deployment/druid | grep 'admission review failed'`. If
+        legitimate requests are blocked and there is no quick fix, remove the webhook: `kubectl delete
+        validatingwebhookconfiguration druid-webhook`. Etcds continue to run without the protection.
 
   - alert: DruidWebhookCertificateExpires
     expr: >-
