@@ -1,32 +1,30 @@
-//! When certificates expire. Of X.509 (RFC 5280, section 4.1) no more is read than it takes to get there:
-//! signatures and names are the business of TLS.
+//! Reads the expiry date of X.509 certificates (RFC 5280, section 4.1). Verifying signatures and names is left to the
+//! TLS library.
 
 use der::asn1::{AnyRef, GeneralizedTime, UtcTime};
 use der::{Decode as _, Header, Reader as _, SliceReader, Tag, TagNumber, Tagged as _};
 use jiff::{SignedDuration, Timestamp};
 use thiserror::Error;
 
-/// These are no bytes of a certificate, and why not.
 #[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
 #[error("not a certificate: {0}")]
 pub struct NoCertificate(der::Error);
 
-/// What certificates in one place are for.
+/// The purpose of a certificate bundle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum CertificateUsage {
-    /// To show who one is: one's own, and those that lead from it to an authority. All are needed.
+    /// A leaf certificate and its intermediates. All of them must be valid.
     Own,
-    /// To trust: authorities. One that was replaced stays among them until nobody needs it.
+    /// Trusted CAs. During rotation, the old CA stays in the bundle until it is no longer needed.
     Trust,
 }
 
-/// So long before it expires, a certificate is expected to be renewed at any time.
-const RENEWED: SignedDuration = SignedDuration::from_hours(30 * 24);
-/// How often one looks then.
-const AGAIN: SignedDuration = SignedDuration::from_hours(1);
+/// A certificate is expected to be renewed within this period before it expires.
+const RENEWAL_WINDOW: SignedDuration = SignedDuration::from_hours(30 * 24);
+/// The recheck interval within the renewal window.
+const RECHECK_INTERVAL: SignedDuration = SignedDuration::from_hours(1);
 
-/// When certificates in one place expire: the first one of one's own, the last authority. `None` without
-/// any.
+/// Returns when a bundle expires: the earliest date in a chain, the latest among CAs, or `None` if it is empty.
 pub fn expiry(of: CertificateUsage, each: impl Iterator<Item = Timestamp>) -> Option<Timestamp> {
     match of {
         CertificateUsage::Own => each.min(),
@@ -34,39 +32,40 @@ pub fn expiry(of: CertificateUsage, each: impl Iterator<Item = Timestamp>) -> Op
     }
 }
 
-/// When to look at certificates again of which nothing is heard. `first`: when the first of them expires.
+/// Returns when to reread certificates that are not watched. `first` is their earliest expiry.
 pub fn recheck_at(first: Timestamp, now: Timestamp) -> Timestamp {
-    let renewed = first.saturating_sub(RENEWED).unwrap_or(Timestamp::MIN);
+    let renewed = first
+        .saturating_sub(RENEWAL_WINDOW)
+        .unwrap_or(Timestamp::MIN);
     let after = |time| now.saturating_add(time).unwrap_or(Timestamp::MAX);
-    renewed.clamp(after(AGAIN), after(RENEWED))
+    renewed.clamp(after(RECHECK_INTERVAL), after(RENEWAL_WINDOW))
 }
 
-/// `notAfter` of a certificate in DER. What never expires (RFC 5280: 9999-12-31) does so at the last moment
-/// that there is.
+/// Returns `notAfter` of a DER certificate, or the maximum timestamp if it never expires (RFC 5280: 9999-12-31).
 ///
 /// # Errors
-/// It is none.
+/// The bytes are not a certificate.
 pub fn not_after(certificate: &[u8]) -> Result<Timestamp, NoCertificate> {
     let seconds = validity(certificate).map_err(NoCertificate)?;
     let seconds = i64::try_from(seconds).unwrap_or(i64::MAX);
     Ok(Timestamp::from_second(seconds).unwrap_or(Timestamp::MAX))
 }
 
-/// The end of it, seconds since 1970.
+/// Returns the end of the validity period in Unix seconds.
 fn validity(certificate: &[u8]) -> der::Result<u64> {
     let mut reader = SliceReader::new(certificate)?;
-    // The certificate, and what is signed of it.
+    // `Certificate`, then `TBSCertificate`.
     enter(&mut reader)?;
     enter(&mut reader)?;
     let version = Tag::ContextSpecific {
         constructed: true,
         number: TagNumber::N0,
     };
-    // The oldest ones have none, and begin with the serial number.
+    // X.509 v1 certificates omit the version and start with the serial number.
     if AnyRef::decode(&mut reader)?.tag() == version {
         AnyRef::decode(&mut reader)?;
     }
-    // The algorithm of the signature, and the issuer.
+    // Skip the signature algorithm and the issuer.
     AnyRef::decode(&mut reader)?;
     AnyRef::decode(&mut reader)?;
     enter(&mut reader)?;
@@ -80,7 +79,7 @@ fn validity(certificate: &[u8]) -> der::Result<u64> {
     Ok(since.as_secs())
 }
 
-/// Goes on with what is in a sequence.
+/// Consumes the header of a sequence.
 fn enter(reader: &mut SliceReader<'_>) -> der::Result<()> {
     Header::decode(reader)?.tag.assert_eq(Tag::Sequence)?;
     Ok(())
@@ -125,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_certificate_is_told() {
+    fn invalid_certificates_are_rejected() {
         for bytes in [&b""[..], b"0", b"\x30\x80", b"\x30\x03\x02\x01\x00"] {
             assert!(not_after(bytes).is_err(), "{bytes:?}");
         }
@@ -134,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn all_of_ones_own_are_needed_and_one_authority() {
+    fn chain_expires_with_first_certificate_and_ca_bundle_with_last() {
         let both = [at("2027-01-01T00:00:00Z"), at("2026-01-01T00:00:00Z")];
         assert_eq!(
             expiry(CertificateUsage::Own, both.into_iter()),
@@ -148,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn one_that_may_be_renewed_is_looked_at_every_hour_and_others_hardly_ever() {
+    fn recheck_is_hourly_only_within_the_renewal_window() {
         let now = at("2026-11-24T10:00:00Z");
         for (first, again) in [
             ("2026-12-30T00:00:00Z", "2026-11-30T00:00:00Z"),

@@ -1,4 +1,4 @@
-//! Lengths of time as flags have them, in Go's syntax: `10s`, `1h30m`, `1.5h`, `300ms`, `0`.
+//! Durations in Go's syntax: `10s`, `1h30m`, `1.5h`, `300ms`, `0`.
 
 use std::fmt;
 use std::str::FromStr;
@@ -7,23 +7,23 @@ use std::time::Duration;
 use jiff::{SignedDuration, Timestamp};
 use thiserror::Error;
 
-/// `time` and some more, without an overflow.
+/// Adds a duration to a timestamp, saturating on overflow.
 pub(crate) fn later(time: Timestamp, by: SignedDuration) -> Timestamp {
     time.saturating_add(by).unwrap_or(Timestamp::MAX)
 }
 
-/// A length of time that is not negative. Prints as Go does: `1h30m0s`.
+/// A non-negative duration, formatted as in Go: `1h30m0s`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct GoDuration(pub Duration);
 
-/// A text that Go's `time.ParseDuration` would not take, or a negative length.
+/// The duration is negative, or Go's `time.ParseDuration` would reject it.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[error("{text:?} is no duration: write it like 10s, 5m or 1h30m")]
+#[error("invalid duration {text:?}; use a value such as 10s, 5m or 1h30m")]
 pub struct DurationError {
     text: String,
 }
 
-/// Nanoseconds of each unit, the longer names before their beginnings.
+/// Nanoseconds per unit.
 const UNITS: [(&str, u128); 8] = [
     ("ns", 1),
     ("us", 1_000),
@@ -36,10 +36,9 @@ const UNITS: [(&str, u128); 8] = [
 ];
 
 /// Go keeps nanoseconds in 63 bits.
-const MOST: u128 = i64::MAX as u128;
+const MAX_NANOS: u128 = i64::MAX as u128;
 
 impl GoDuration {
-    /// So many whole seconds.
     pub const fn seconds(seconds: u64) -> Self {
         Self(Duration::from_secs(seconds))
     }
@@ -73,11 +72,11 @@ fn parse(text: &str) -> Option<u64> {
         total = total.checked_add(scaled(digits, *size)?)?;
         rest = tail;
     }
-    let sensible = !text.is_empty() && text != "+" && total <= MOST;
+    let sensible = !text.is_empty() && text != "+" && total <= MAX_NANOS;
     sensible.then(|| u64::try_from(total).ok()).flatten()
 }
 
-/// A decimal number of units in nanoseconds, rounded down.
+/// Converts a decimal number of units to nanoseconds, rounding down.
 fn scaled(digits: &str, unit: u128) -> Option<u128> {
     let (whole, fraction) = digits.split_once('.').unwrap_or((digits, ""));
     if (whole.is_empty() && fraction.is_empty()) || fraction.contains('.') {
@@ -88,7 +87,7 @@ fn scaled(digits: &str, unit: u128) -> Option<u128> {
     } else {
         whole.parse().ok()?
     };
-    // More digits than this say nothing about nanoseconds.
+    // Further digits are below nanosecond precision.
     let fraction = fraction.get(..fraction.len().min(15))?;
     let tenths = if fraction.is_empty() {
         0
@@ -141,7 +140,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_go_takes_is_taken_and_printed_as_go_prints_it() {
+    fn parsing_and_formatting_match_go() {
         for (text, nanoseconds, printed) in [
             ("0", 0, "0s"),
             ("0s", 0, "0s"),
@@ -168,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn what_go_refuses_is_refused_and_so_is_less_than_nothing() {
+    fn invalid_and_negative_durations_are_rejected() {
         for text in [
             "", "+", "10", "s", "1x", "-5s", "1.2.3s", ".s", "1h 30m", "5 s", "1d", "9999999h",
         ] {

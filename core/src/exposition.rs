@@ -1,20 +1,19 @@
-//! The text that Prometheus reads (format 0.0.4).
+//! Writes the Prometheus text exposition format, version 0.0.4.
 //!
-//! The format is small and the names are given: those of several counters of etcd-backup-restore and
-//! etcd-druid do not end in `_total`, as the newer `OpenMetrics` format demands, so this is written here.
+//! The writer is hand-written because metric names must match etcd-backup-restore and etcd-druid. Several of their
+//! counters lack the `_total` suffix that `OpenMetrics` requires.
 
 use std::fmt::{self, Write};
 use std::time::Duration;
 
 use crate::lines::Line;
 
-/// Upper bounds of the buckets of durations, seconds; a full snapshot of a large database takes
-/// minutes.
+/// Default bucket bounds in seconds. A full snapshot of a large database takes minutes.
 const BUCKETS: [f64; 14] = [
     0.01, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0, 60.0, 180.0, 600.0, 1800.0,
 ];
 
-/// The text that something writes.
+/// Collects the output of `write` into a string.
 pub(crate) fn text(write: impl FnOnce(&mut String) -> fmt::Result) -> String {
     let mut text = String::new();
     // Writing to a string does not fail.
@@ -22,7 +21,7 @@ pub(crate) fn text(write: impl FnOnce(&mut String) -> fmt::Result) -> String {
     text
 }
 
-/// What goes before the first line of a name.
+/// Writes the `HELP` and `TYPE` lines before the first sample of a metric.
 pub(crate) fn head<'a>(
     text: &mut impl Write,
     last: &mut &'a str,
@@ -37,18 +36,18 @@ pub(crate) fn head<'a>(
     Ok(())
 }
 
-/// A label's value, as it stands between quotes.
+/// Escapes a label value.
 pub(crate) fn escaped(label: &str) -> String {
     let label = label.replace('\\', "\\\\").replace('\n', "\\n");
     Line::new(label).replace('"', "\\\"")
 }
 
-/// How often something took how long.
+/// A histogram of durations.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Histogram {
     /// Upper bounds of the buckets, seconds.
     bounds: &'static [f64],
-    /// How many were in each bucket; not cumulated. The last has the rest.
+    /// Non-cumulative counts per bucket. The last bucket is `+Inf`.
     counts: Vec<u64>,
     sum: f64,
 }
@@ -60,7 +59,7 @@ impl Default for Histogram {
 }
 
 impl Histogram {
-    /// With buckets of one's own.
+    /// Creates a histogram with custom bucket bounds.
     pub(crate) fn over(bounds: &'static [f64]) -> Self {
         Self {
             bounds,

@@ -1,5 +1,5 @@
-//! The order of the layers, here and in `druid`: each uses those before it and none after it, so there is no
-//! circle between them. What is beside them uses none. Nor is there a circle among the files and folders of any folder.
+//! Tests the module structure of this crate and `druid`: a layer uses only the layers before it, shared modules use no
+//! layer, and no directory has an import cycle.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -8,16 +8,16 @@ const LAYERS: [&str; 8] = [
     "etcd", "api", "backup", "sidecar", "upgrade", "operator", "kubectl", "rehearse",
 ];
 
-/// What starts a program knows all of them; this file is none.
+/// Entry points, examples and this test may refer to every layer.
 const ABOVE: [&str; 6] = ["bin", "commands", "examples", "lib", "main", "layers"];
 
-/// How many layers something may use: its own and those before it.
+/// Returns how many layers a module may use: its own and those before it.
 fn floor(name: &str) -> usize {
     let at = LAYERS.iter().position(|layer| *layer == name);
     at.map_or(0, |at| at + 1)
 }
 
-/// The modules of the same crate that a text names, but for its comments and its tests.
+/// Returns the top-level modules that a source file refers to outside comments and tests.
 fn used(text: &str) -> Vec<String> {
     let code = text.split("\n#[cfg(test)]\nmod tests {").next();
     let lines = code.unwrap_or_default().lines().map(str::trim);
@@ -86,7 +86,7 @@ fn what_a_file_uses_is_read_from_its_imports_and_its_code() {
     );
 }
 
-/// Each module of a file's own crate that it imports from by `crate` or `super`.
+/// Returns the paths that a file imports through `crate` or `super`.
 fn imports<'a>(module: &[&'a str], text: &'a str) -> Vec<Vec<&'a str>> {
     let statements = text
         .split("\nuse ")
@@ -111,7 +111,7 @@ fn imports<'a>(module: &[&'a str], text: &'a str) -> Vec<Vec<&'a str>> {
 }
 
 #[test]
-fn no_folder_has_a_circle_of_imports() {
+fn no_directory_has_an_import_cycle() {
     for sources_of in ["src", "../upgrade/src", "../druid/src"] {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join(sources_of);
         let (mut files, mut uses) = (Vec::new(), BTreeMap::<_, BTreeSet<_>>::new());
@@ -140,7 +140,7 @@ fn no_folder_has_a_circle_of_imports() {
             }
         }
         assert!(uses.len() > 10, "{uses:?}");
-        // What uses nothing that is left is in no circle.
+        // Repeatedly remove modules that import no remaining module. Any remainder contains a cycle.
         while let Some((leaf, _)) = uses
             .iter()
             .find(|(_, used)| used.iter().all(|it| !uses.contains_key(it)))

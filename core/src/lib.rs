@@ -1,9 +1,8 @@
-//! What druid decides: values in, values out. No clock, no randomness, no file, no socket; this
-//! crate's manifest is the proof.
+//! druid's decision logic as pure functions. This crate uses no clock, randomness, files or sockets.
 //!
-//! Eight layers, from the ground up. Each may use those before it, and none after it: [`etcd`] (versions,
-//! members, their data), `api` (the custom resources), [`backup`], [`sidecar`], [`upgrade`], `operator`,
-//! `kubectl`, [`rehearse`]. The crate `druid` has the same, and does what is decided here.
+//! There are eight layers, and each may use only those before it: [`etcd`] (versions, members and their data), `api`
+//! (the custom resources), [`backup`], [`sidecar`], [`upgrade`], `operator`, `kubectl` and [`rehearse`]. The `druid`
+//! crate follows the same order and executes the decisions.
 
 pub mod etcd;
 
@@ -24,7 +23,7 @@ pub mod kubectl;
 
 pub mod rehearse;
 
-// What is known everywhere.
+// Shared by all layers.
 pub mod backoff;
 pub mod certificate;
 pub mod duration;

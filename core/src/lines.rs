@@ -1,28 +1,25 @@
-//! What people read: lines. Names, messages and answers are whatever somebody else has written, so a line stays
-//! one line, does nothing to a terminal, and has no password of an address in it, whatever was put into it. What
-//! goes to a terminal, a log or an Event is made of these.
+//! Sanitized text for terminals, logs and Events. Names, messages and responses are untrusted input, so line breaks,
+//! control characters and URL credentials are removed from each line.
 
 use std::fmt::{self, Display, Write as _};
 use std::ops::Deref;
 
-/// One line.
+/// A sanitized line.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Line(String);
 
 impl Line {
-    /// Makes one of anything.
     pub fn new(text: impl Display) -> Self {
         let text = text.to_string().replace(is_command, " ");
         Self(without_passwords(text))
     }
 
-    /// The same in a colour: the number that terminals have for it.
+    /// Colors the line with an ANSI color code.
     #[cfg(feature = "kubernetes")]
     pub(crate) fn painted(self, colour: u8) -> Self {
         Self(format!("\u{1b}[{colour}m{}\u{1b}[0m", self.0))
     }
 
-    /// More of the same line.
     #[cfg(feature = "kubernetes")]
     pub(crate) fn push(&mut self, more: &Self) {
         self.0.push_str(&more.0);
@@ -55,23 +52,21 @@ impl Display for Line {
     }
 }
 
-/// Several. Each ends with a line end.
+/// Sanitized lines, each terminated by a newline.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Lines(String);
 
 impl Lines {
-    /// Adds one, made of anything.
+    /// Sanitizes `text` and appends it as one line.
     pub fn add(&mut self, text: impl Display) {
         self.push(&Line::new(text));
     }
 
-    /// Adds one.
     pub fn push(&mut self, line: &Line) {
         // Writing to a string does not fail.
         let _ = writeln!(self.0, "{}", line.trim_end());
     }
 
-    /// Adds others.
     pub fn append(&mut self, others: &Self) {
         self.0.push_str(&others.0);
     }
@@ -111,8 +106,7 @@ impl FromIterator<Line> for Lines {
     }
 }
 
-/// Whether a character is no text but tells whoever shows it what to do: to move the cursor, to begin a line, to
-/// write from right to left.
+/// Returns whether a character is a control character, a line separator or a bidirectional formatting character.
 pub fn is_command(character: char) -> bool {
     character.is_control()
         || matches!(
@@ -121,11 +115,11 @@ pub fn is_command(character: char) -> bool {
         )
 }
 
-/// JSON that does nothing to a terminal either: what it may have in a text, and people should not see, is escaped.
+/// Escapes control characters and redacts URL credentials in serialized JSON.
 pub fn json(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for character in text.chars() {
-        // What ends a line does so between the texts: in them, it is escaped already.
+        // Raw newlines occur only between tokens. Those in strings are already escaped.
         if is_command(character) && character != '\n' {
             let _ = write!(escaped, "\\u{:04x}", u32::from(character));
         } else {
@@ -135,7 +129,7 @@ pub fn json(text: &str) -> String {
     without_passwords(escaped)
 }
 
-/// `https://user:password@host` is `https://…@host`.
+/// Redacts URL credentials: `https://user:password@host` becomes `https://…@host`.
 pub fn without_passwords(text: String) -> String {
     if !text.contains('@') {
         return text;
@@ -155,13 +149,13 @@ pub fn without_passwords(text: String) -> String {
     clean
 }
 
-/// The first characters of a text. Passwords go before the cut: without the rest of its address, none is recognised.
+/// Redacts credentials, then truncates. A password in an already truncated URL would not be recognized.
 pub fn excerpt(text: &str, characters: usize) -> String {
     let clean = without_passwords(text.to_owned());
     clean.chars().take(characters).collect()
 }
 
-/// How long the part of an address is that says who asks. People forget to escape a slash in a password.
+/// Returns the length of a URL's userinfo, allowing for an unescaped slash in the password.
 fn login(address: &str) -> Option<usize> {
     let host = address.split(['/', '?', '#']).next().unwrap_or_default();
     let has_colon = host.contains(':') && !host.starts_with('[');
@@ -169,7 +163,7 @@ fn login(address: &str) -> Option<usize> {
     login_and_host.rfind('@')
 }
 
-/// Text as HTML, also inside attributes. Control characters, which HTML cannot hold, become `\u{fffd}`.
+/// Escapes text for HTML content and attributes. Control characters become `\u{fffd}`.
 pub fn escape_html(text: &str) -> String {
     let text = without_passwords(text.to_owned());
     let mut escaped = String::with_capacity(text.len());
@@ -207,13 +201,13 @@ mod tests {
         }
 
         #[test]
-        fn a_password_in_an_address_is_not_told(
+        fn url_passwords_are_redacted(
             before in "[ -~]{0,8}",
             password in "[A-Za-z0-9/:@?#%+]{0,6}SECRET[A-Za-z0-9/:@?#%+]{0,6}",
             after in "(:2379)?(/a@b)?( |\"|, )[ -~]{0,8}",
         ) {
             let line = Line::new(format!("{before}://user:{password}@host{after}"));
-            // Then another address begins there.
+            // A second `://` would start another URL.
             prop_assume!(!format!(":{password}").contains("://"));
             prop_assert!(!line.contains("SECRET"), "{}", line);
             prop_assert!(line.contains("@host") || line.contains("@b"), "{}", line);

@@ -1,5 +1,5 @@
-//! Quantities as Kubernetes has them: `8Gi`, `1.5Gi`, `500m`, `1e3`. The API server writes what it
-//! stores in a form of its own; so does this, or an object would never be what was asked for.
+//! Kubernetes quantities: `8Gi`, `1.5Gi`, `500m`, `1e3`. They are formatted in the API server's canonical form, because
+//! a desired object would otherwise never equal the stored object.
 //!
 //! Source: `k8s.io/apimachinery/pkg/api/resource`, v0.34.
 
@@ -8,7 +8,7 @@ use std::str::FromStr;
 
 use thiserror::Error;
 
-/// A quantity, exact to a billionth, and the way in which it was written.
+/// A quantity with nine decimal places, and its original suffix format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Quantity {
     /// Billionths.
@@ -16,7 +16,6 @@ pub struct Quantity {
     format: Format,
 }
 
-/// With which suffixes it was written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Format {
     /// `Ki`, `Mi` ...
@@ -27,24 +26,23 @@ enum Format {
     Exponent,
 }
 
-/// A text that is no quantity.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[error("{text:?} is no quantity: write it like 8Gi, 500M or 100m")]
+#[error("invalid quantity {text:?}; use a value such as 8Gi, 500M or 100m")]
 pub struct QuantityError {
     text: String,
 }
 
 const NANOS: i128 = 1_000_000_000;
-/// Whatever is larger counts as this.
-const MOST: i128 = i64::MAX as i128 * NANOS;
+/// Larger values are clamped to this maximum.
+const MAX_NANOS: i128 = i64::MAX as i128 * NANOS;
 
-/// The suffixes of powers of 1024, from the first on.
+/// Suffixes for powers of 1024, starting at 1024.
 const BINARY: [&str; 6] = ["Ki", "Mi", "Gi", "Ti", "Pi", "Ei"];
-/// The suffixes of powers of 1000, from a billionth on.
+/// Suffixes for powers of 1000, starting at 1e-9.
 const DECIMAL: [&str; 10] = ["n", "u", "m", "", "k", "M", "G", "T", "P", "E"];
 
 impl Quantity {
-    /// So many, as it would be written without a suffix.
+    /// Creates a quantity in decimal format.
     pub const fn whole(number: i64) -> Self {
         Self {
             nanos: number as i128 * NANOS,
@@ -52,7 +50,7 @@ impl Quantity {
         }
     }
 
-    /// So many, as it would be written with `Ki`, `Mi` and so on.
+    /// Creates a quantity in binary format (`Ki`, `Mi` and so on).
     pub const fn binary(number: i64) -> Self {
         Self {
             nanos: number as i128 * NANOS,
@@ -60,7 +58,6 @@ impl Quantity {
         }
     }
 
-    /// So many thousandths.
     pub const fn milli(thousandths: i64) -> Self {
         Self {
             nanos: thousandths as i128 * (NANOS / 1000),
@@ -68,14 +65,14 @@ impl Quantity {
         }
     }
 
-    /// As a whole number: a fraction is rounded away from zero.
+    /// Returns the value as an integer, rounded away from zero.
     pub fn value(self) -> i64 {
         let whole = self.nanos / NANOS;
         let rounded = match self.nanos % NANOS {
             0 => whole,
             rest => whole + rest.signum(),
         };
-        // Not larger than MOST, or smaller than its opposite.
+        // The magnitude is at most `MAX_NANOS`, so the value fits.
         i64::try_from(rounded).unwrap_or(i64::MAX)
     }
 }
@@ -90,18 +87,17 @@ impl FromStr for Quantity {
     }
 }
 
-/// A text that is no number of bytes.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[error("{text:?} is no size: write 8Gi, 500M, or the bytes in digits")]
+#[error("invalid size {text:?}; use a number of bytes or a value such as 8Gi or 500M")]
 pub struct SizeError {
     text: String,
 }
 
-/// Reads a number of bytes as Kubernetes and people write it: `8Gi`, `8GiB`, `8 GB`, `8589934592`. `8m`
-/// is none: people mean millions by it, and Kubernetes thousandths.
+/// Parses a size in bytes: `8Gi`, `8GiB`, `8 GB`, `8589934592`. `8m` is rejected as ambiguous: users mean megabytes,
+/// but Kubernetes reads thousandths.
 ///
 /// # Errors
-/// It is none.
+/// The text is not a valid size.
 pub fn bytes(text: &str) -> Result<u64, SizeError> {
     let read = || {
         let text: String = text.trim().replace(' ', "");
@@ -117,7 +113,7 @@ pub fn bytes(text: &str) -> Result<u64, SizeError> {
             binary @ ("ki" | "mi" | "gi" | "ti" | "pi" | "ei") => {
                 format!("{}i", binary[..1].to_ascii_uppercase())
             }
-            // An exponent, or nothing that there is.
+            // An exponent or an invalid suffix.
             _ => unit.to_owned(),
         };
         u64::try_from(parse(&format!("{number}{suffix}"))?.value()).ok()
@@ -143,17 +139,17 @@ fn parse(text: &str) -> Option<Quantity> {
     let (format, scale) = scale(suffix)?;
     let nanos = scaled(whole, fraction, scale);
     Some(Quantity {
-        nanos: sign * nanos.min(MOST),
+        nanos: sign * nanos.min(MAX_NANOS),
         format,
     })
 }
 
-/// What a number is multiplied by.
+/// The multiplier that a suffix stands for.
 #[derive(Clone, Copy)]
 enum Scale {
-    /// By 1024 to this power.
+    /// A power of 1024.
     Binary(u32),
-    /// By 10 to this power.
+    /// A power of 10.
     Decimal(i32),
 }
 
@@ -187,14 +183,14 @@ fn scaled(whole: &str, fraction: &str, scale: Scale) -> i128 {
     if digits.is_empty() {
         return 0;
     }
-    // A number that is too long to be computed with is larger than any, or smaller than the smallest
-    // by so much that its last digits say nothing.
+    // Keep 30 digits so that the number fits in an `i128`. A longer number either exceeds the maximum or has digits
+    // that only affect rounding.
     let kept = digits.len().min(30);
     let dropped = i32::try_from(digits.len() - kept).unwrap_or(i32::MAX);
     let (head, tail) = digits.split_at(kept);
     let rest = tail.bytes().any(|it| it != b'0');
     let Ok(number) = head.parse::<i128>() else {
-        return MOST;
+        return MAX_NANOS;
     };
     let power = power.saturating_add(dropped);
     let ceiling = |number: i128, by: i128| number / by + i128::from(number % by != 0 || rest);
@@ -203,7 +199,7 @@ fn scaled(whole: &str, fraction: &str, scale: Scale) -> i128 {
         0.. => {
             let tens = 10_i128.checked_pow(power.unsigned_abs());
             tens.and_then(|tens| product(number).checked_mul(tens))
-                .unwrap_or(MOST)
+                .unwrap_or(MAX_NANOS)
         }
         ..0 => match 10_i128.checked_pow(power.unsigned_abs()) {
             Some(tens) => ceiling(product(number), tens),
@@ -213,23 +209,23 @@ fn scaled(whole: &str, fraction: &str, scale: Scale) -> i128 {
 }
 
 impl fmt::Display for Quantity {
-    /// In the form in which the API server stores it.
+    /// Writes the API server's canonical form.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let whole = self.nanos % NANOS == 0;
         let small = self.nanos.abs() < 1024 * NANOS;
         match self.format {
             _ if self.nanos == 0 => f.write_str("0"),
             Format::Binary if whole && !small => {
-                let (number, times) = without(self.nanos / NANOS, 1024);
+                let (number, times) = factor_out(self.nanos / NANOS, 1024);
                 let suffix = times.checked_sub(1).and_then(|at| BINARY.get(at));
                 write!(f, "{number}{}", suffix.unwrap_or(&""))
             }
             Format::Binary | Format::Decimal => {
-                let (number, times) = without(self.nanos, 1000);
+                let (number, times) = factor_out(self.nanos, 1000);
                 write!(f, "{number}{}", DECIMAL.get(times).unwrap_or(&""))
             }
             Format::Exponent => {
-                let (number, times) = without(self.nanos, 1000);
+                let (number, times) = factor_out(self.nanos, 1000);
                 match i32::try_from(times).unwrap_or(3) * 3 - 9 {
                     0 => write!(f, "{number}"),
                     exponent => write!(f, "{number}e{exponent}"),
@@ -239,8 +235,8 @@ impl fmt::Display for Quantity {
     }
 }
 
-/// A number divided by a factor as often as it can be, and how often that was.
-fn without(mut number: i128, factor: i128) -> (i128, usize) {
+/// Divides by `factor` as often as possible. Returns the quotient and the number of divisions.
+fn factor_out(mut number: i128, factor: i128) -> (i128, usize) {
     let mut times = 0;
     while number != 0 && number % factor == 0 {
         number /= factor;
@@ -332,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_quantity_is_refused() {
+    fn invalid_quantities_are_rejected() {
         for text in [
             "", ".", "-", "8G i", "8gi", "1.2.3", "e3", "1e", "1e+", "1e1.5", "Gi", "1 ",
         ] {

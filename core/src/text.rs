@@ -1,20 +1,18 @@
-//! Text as people and their programs save it: marked or not, in UTF-8 or UTF-16, with spaces at the end.
+//! Decodes user-written text: UTF-8 or UTF-16, with byte order marks (BOM) and surrounding whitespace.
 
 use serde_json::error::Category;
 use thiserror::Error;
 
-/// Bytes that are no text.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum NotText {
-    /// Every other byte is zero, and no mark says which.
-    #[error("it looks like UTF-16 without its mark: save it as UTF-8")]
+    /// The text contains NUL bytes, as UTF-16 without a BOM does.
+    #[error("the file appears to be UTF-16 without a byte order mark; save it as UTF-8")]
     Unmarked,
-    /// Neither UTF-8 nor anything that is marked.
-    #[error("it is no UTF-8 text from byte {0} on: save it as UTF-8")]
+    #[error("invalid UTF-8 at byte {0}; save the file as UTF-8")]
     Other(usize),
 }
 
-/// The same text as UTF-8 without a mark. What is not marked stays as it is.
+/// Converts text with a BOM to UTF-8 without one. Other input is returned unchanged.
 pub fn unmarked(bytes: Vec<u8>) -> Vec<u8> {
     let units = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
         let (pairs, _) = bytes.as_chunks();
@@ -32,10 +30,10 @@ pub fn unmarked(bytes: Vec<u8>) -> Vec<u8> {
     }
 }
 
-/// Reads the text of a file.
+/// Decodes the contents of a text file.
 ///
 /// # Errors
-/// It is none.
+/// The bytes are neither UTF-8 nor UTF-16 with a BOM.
 pub fn decode(bytes: Vec<u8>) -> Result<String, NotText> {
     let text = String::from_utf8(unmarked(bytes))
         .map_err(|error| NotText::Other(error.utf8_error().valid_up_to()))?;
@@ -46,22 +44,22 @@ pub fn decode(bytes: Vec<u8>) -> Result<String, NotText> {
     Ok(text)
 }
 
-/// Where JSON cannot be read, and nothing of what is written there: it may be a secret.
+/// Describes a JSON error by position and cause. The input is never quoted, because it may contain secrets.
 pub fn place_in_json(error: &serde_json::Error) -> String {
     let message = error.to_string();
-    // These name a field of ours.
+    // These messages are safe to show: they only name a field of the target type.
     let ours = ["missing field `", "duplicate field `"];
     let field = ours.iter().any(|it| message.starts_with(it));
     let why = match error.classify() {
-        Category::Syntax | Category::Io => "this is no JSON",
+        Category::Syntax | Category::Io => "invalid JSON",
         Category::Data if field => message.split(" at line ").next().unwrap_or_default(),
-        Category::Data => "this is not what belongs there",
-        Category::Eof => "its end is missing",
+        Category::Data => "invalid value or type",
+        Category::Eof => "unexpected end of input",
     };
     format!("line {}, column {}: {why}", error.line(), error.column())
 }
 
-/// A boolean as Go's `strconv.ParseBool` reads it, and as YAML 1.1 and people write it.
+/// Parses a boolean in the forms of Go's `strconv.ParseBool` and YAML 1.1, ignoring case.
 pub fn boolean(text: &str) -> Option<bool> {
     match text.trim().to_ascii_lowercase().as_str() {
         "1" | "t" | "true" | "y" | "yes" | "on" => Some(true),
@@ -70,7 +68,7 @@ pub fn boolean(text: &str) -> Option<bool> {
     }
 }
 
-/// Whether a file beside others was left there by an editor or a file manager, and is nobody's.
+/// Returns whether a file is hidden, or a temporary or backup file of an editor or file manager.
 pub fn is_leftover(name: &str) -> bool {
     let ends = ["~", "#", ".swp", ".swo", ".tmp", ".bak", ".orig"];
     name.starts_with(['.', '#', '~']) || ends.iter().any(|it| name.ends_with(it))
@@ -102,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_text_is_named() {
+    fn invalid_encodings_are_identified() {
         assert_eq!(decode(b"r\0e\0g\0".to_vec()), Err(NotText::Unmarked));
         assert_eq!(decode(b"caf\xe9".to_vec()), Err(NotText::Other(3)));
     }

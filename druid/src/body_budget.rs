@@ -1,5 +1,5 @@
-//! Room for what others send. Small things always have it. Of larger ones only so many bytes are held at once in the
-//! whole program: many of them wait for each other, and do not end it.
+//! A process-wide memory budget for incoming HTTP bodies. Small bodies are exempt. Large bodies wait for capacity, so
+//! that many concurrent transfers cannot exhaust memory.
 
 use std::error::Error;
 use std::pin::pin;
@@ -9,29 +9,28 @@ use http_body_util::{BodyExt as _, Limited};
 use hyper::body::Body;
 use tokio::sync::Semaphore;
 
-/// No more than this is small.
+/// Bodies of up to this many bytes are exempt from the budget.
 pub(crate) const SMALL: usize = 64 << 10;
-/// For everything larger that is on its way, in one direction.
+/// The budget for all large bodies in flight in one direction, in bytes.
 pub(crate) const ALL: usize = 24 << 20;
 
-/// What is left of it, KiB.
-static ROOM: Semaphore = Semaphore::const_new(ALL >> 10);
+static AVAILABLE_KIB: Semaphore = Semaphore::const_new(ALL >> 10);
 
-/// So many bytes, as they are counted.
+/// Converts a size to permits of one KiB each, capped at the total budget.
 pub(crate) fn kib(bytes: usize) -> u32 {
     u32::try_from(bytes.min(ALL) >> 10).unwrap_or(u32::MAX)
 }
 
-/// All of a body. Whoever asks sets the deadline.
+/// Reads a complete body. The caller must apply a timeout.
 pub(crate) async fn collect<B>(
     body: B,
-    longest: usize,
+    max_bytes: usize,
 ) -> Result<Bytes, Box<dyn Error + Send + Sync>>
 where
     B: Body<Data = Bytes>,
     B::Error: Into<Box<dyn Error + Send + Sync>>,
 {
-    let mut body = pin!(Limited::new(body, longest));
+    let mut body = pin!(Limited::new(body, max_bytes));
     let mut whole = BytesMut::new();
     let mut capacity = None;
     while let Some(frame) = body.frame().await {
@@ -39,8 +38,8 @@ where
             continue;
         };
         if capacity.is_none() && whole.len() + data.len() > SMALL {
-            // At once for all that may come: two that have half of what they need would wait for ever.
-            capacity = Some(ROOM.acquire_many(kib(longest)).await?);
+            // Reserve the maximum size at once: two readers with partial reservations could deadlock.
+            capacity = Some(AVAILABLE_KIB.acquire_many(kib(max_bytes)).await?);
         }
         whole.extend_from_slice(&data);
     }

@@ -1,9 +1,8 @@
-//! The one place that reads the clock: everything else takes the time as an argument.
+//! The only module that reads the wall clock. Other code takes the time as an argument.
 
 use jiff::Timestamp;
 
-/// The time now.
-#[expect(clippy::disallowed_methods, reason = "this is the place")]
+#[expect(clippy::disallowed_methods, reason = "the only permitted clock read")]
 pub(crate) fn now() -> Timestamp {
     #[cfg(test)]
     if let Some(simulated) = SIMULATED.get() {
@@ -14,6 +13,6 @@ pub(crate) fn now() -> Timestamp {
 
 #[cfg(test)]
 thread_local! {
-    /// What is told of the time to whoever runs in this thread, in a simulation.
+    /// Overrides the current time on this thread in simulations.
     pub(crate) static SIMULATED: std::cell::Cell<Option<Timestamp>> = const { std::cell::Cell::new(None) };
 }

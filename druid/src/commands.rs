@@ -1,4 +1,4 @@
-//! What there is to be done, and how it is asked for.
+//! Parses the command line and dispatches to a subcommand.
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -22,7 +22,7 @@ use crate::sidecar::start_etcd;
 use crate::sidecar::{self, compact};
 use crate::upgrade::preflight;
 
-// Of a flag that is there twice the last one counts, as for etcdbrctl: people add to a line that they have.
+// As in etcdbrctl, the last occurrence of a repeated flag wins, so users can append overrides to a command line.
 /// Run, back up and upgrade etcd clusters, safely.
 #[derive(Debug, Parser)]
 #[command(
@@ -56,29 +56,27 @@ enum Command {
     Copy(Box<commands::copy::Args>),
     Crds(crds::Args),
     Kubectl(Box<kubectl::Args>),
-    /// Print the completions of a shell for `druid`.
+    /// Print a shell completion script for `druid`.
     ///
-    /// kubectl completes `kubectl druid` by itself if this program is also named kubectl_complete-druid
-    /// somewhere in the PATH.
+    /// To enable completion for `kubectl druid`, link this binary into your PATH as kubectl_complete-druid.
     #[command(after_long_help = "\
 Examples:
   druid completions bash > /etc/bash_completion.d/druid
   ln -s \"$(command -v druid)\" /usr/local/bin/kubectl_complete-druid")]
     Completions {
-        /// Which.
+        /// The shell to generate the script for.
         shell: clap_complete::Shell,
     },
 }
 
-/// Does what a command line says.
 pub(crate) fn run(line: Vec<OsString>) -> ExitCode {
     if kubectl::is_completion(&line) {
         return on(kubectl::complete(&line));
     }
-    // Its commands have names of this program's, and flags of their own.
+    // The plugin has its own parser: some of its subcommands share a name with druid's but take different flags.
     if kubectl::is_plugin(&line) {
         return match kubectl::parse(line) {
-            Ok(args) => done(Command::Kubectl(Box::new(args)), Vec::new()),
+            Ok(args) => dispatch(Command::Kubectl(Box::new(args)), Vec::new()),
             Err(error) => misread(&error),
         };
     }
@@ -95,7 +93,7 @@ pub(crate) fn run(line: Vec<OsString>) -> ExitCode {
         }
     };
     match parse(line) {
-        Ok(command) => done(command, ignored),
+        Ok(command) => dispatch(command, ignored),
         Err(error) => misread(&error),
     }
 }
@@ -109,13 +107,13 @@ fn with_implied_operator(mut line: Vec<OsString>) -> Vec<OsString> {
     };
     let name = flag.split_once('=').map_or(flag, |(name, _)| name);
     let operator = operator::Args::augment_args(clap::Command::new("operator"));
-    if operator.get_arguments().any(|it| is_called(it, name)) {
+    if operator.get_arguments().any(|it| has_long_name(it, name)) {
         line.insert(1, "operator".into());
     }
     line
 }
 
-fn done(command: Command, ignored: Vec<String>) -> ExitCode {
+fn dispatch(command: Command, ignored: Vec<String>) -> ExitCode {
     match command {
         Command::Preflight(args) => on(preflight::run(*args)),
         Command::Rehearse(args) => on(async { rehearse::run(*args).await.into() }),
@@ -140,7 +138,7 @@ fn done(command: Command, ignored: Vec<String>) -> ExitCode {
     }
 }
 
-/// What runs for long reads no flags but its own: those of all commands are a lot of memory.
+/// A parser for the long-running commands only. Building the flags of all commands would increase their memory use.
 #[derive(Debug, Parser)]
 #[command(
     name = "druid",
@@ -173,8 +171,8 @@ fn parse(line: Vec<OsString>) -> Result<Command, clap::Error> {
     }
 }
 
-/// The commands that take another program's place take its command line too. Also returns which flags
-/// have no effect.
+/// Adapts the command lines of etcdbrctl and etcd-wrapper for the commands that replace them. Also returns the ignored
+/// flags.
 fn command_line(all: Vec<OsString>) -> Result<(Vec<OsString>, Vec<String>), String> {
     let command = all.get(1).and_then(|name| name.to_str());
     let sifted = match command {
@@ -187,19 +185,19 @@ fn command_line(all: Vec<OsString>) -> Result<(Vec<OsString>, Vec<String>), Stri
                 let all: Vec<_> = found.flat_map(clap::Command::get_arguments).collect();
                 move |name: &str| {
                     all.iter()
-                        .find(|it| is_called(it, name))
-                        .map(|it| follows(it))
+                        .find(|it| has_long_name(it, name))
+                        .map(|it| arity(it))
                 }
             };
             let (own, of_server) = (flags_of(name), flags_of("server"));
-            // etcdbrctl gives all of its commands most of its flags.
+            // etcdbrctl accepts most of its flags on every subcommand.
             let sifted = sift(all, |flag| match own(flag) {
                 Some(_) => None,
                 None => of_server(flag).or_else(|| sidecar::ignored(flag)),
             });
             if !sifted.ignored.is_empty() {
                 fail(format_args!(
-                    "no effect here: --{}",
+                    "ignoring flags that have no effect on this command: --{}",
                     sifted.ignored.join(", --")
                 ));
             }
@@ -210,12 +208,12 @@ fn command_line(all: Vec<OsString>) -> Result<(Vec<OsString>, Vec<String>), Stri
     Ok((sifted.kept, sifted.ignored))
 }
 
-fn is_called(arg: &clap::Arg, name: &str) -> bool {
+fn has_long_name(arg: &clap::Arg, name: &str) -> bool {
     let mut aliases = arg.get_all_aliases().into_iter().flatten();
     arg.get_long() == Some(name) || aliases.any(|it| it == name)
 }
 
-fn follows(arg: &clap::Arg) -> Ignored {
+fn arity(arg: &clap::Arg) -> Ignored {
     if arg.get_action().takes_values() && !arg.is_require_equals_set() {
         Ignored::WithValue
     } else {

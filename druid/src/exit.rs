@@ -1,4 +1,4 @@
-//! How a command is run, and how it ends.
+//! Runs a command on the async runtime and maps failures to exit codes.
 
 use std::process::ExitCode;
 
@@ -6,16 +6,16 @@ use tokio::runtime::Builder;
 
 use crate::output;
 
-/// The exit code of a command line that makes no sense (`EX_USAGE`): 2 is a verdict here.
+/// The exit code for an invalid command line (`EX_USAGE`). clap's default, 2, already reports a command's result.
 pub(crate) const USAGE: u8 = 64;
 
-/// How long threads may go on after the command is done.
-const LEFTOVERS: std::time::Duration = std::time::Duration::from_secs(2);
+/// How long to wait for blocking tasks after the command finishes.
+const SHUTDOWN_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(2);
 
-/// Says what is wrong with a command line.
+/// Prints a usage error, or the requested help or version, and returns the exit code.
 pub(crate) fn misread(error: &clap::Error) -> ExitCode {
     if error.use_stderr() {
-        // What was given is repeated, which may be an address with a password.
+        // clap echoes the input, which may be a URL with a password, so each line is sanitized.
         error
             .render()
             .to_string()
@@ -23,26 +23,26 @@ pub(crate) fn misread(error: &clap::Error) -> ExitCode {
             .for_each(output::eprint_line);
         return USAGE.into();
     }
-    // Nobody reads it: the exit code still tells.
+    // A closed stdout does not affect the exit code.
     let _ = error.print();
     ExitCode::SUCCESS
 }
 
-/// All that waits does so on one thread: nothing here computes for long but what has a thread of its
-/// own, and a scheduler for many would be a large part of what a server that is idle has in memory.
+/// Runs a command on a single-threaded runtime. CPU-intensive work has its own threads, and a multi-threaded scheduler
+/// would account for much of an idle server's memory.
 pub(crate) fn on(command: impl Future<Output = ExitCode>) -> ExitCode {
     match Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => {
             let code = runtime.block_on(command);
-            // What blocks, and nobody waits for any more, does not hold up the end.
-            runtime.shutdown_timeout(LEFTOVERS);
+            // Abandoned blocking tasks must not delay the exit.
+            runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
             code
         }
-        Err(error) => fail(format_args!("cannot start: {error}")),
+        Err(error) => fail(format_args!("cannot start the async runtime: {error}")),
     }
 }
 
-/// Says why a command cannot be carried out.
+/// Prints an error to stderr and returns exit code 1.
 pub(crate) fn fail(why: impl std::fmt::Display) -> ExitCode {
     output::eprint_line(format_args!("druid: {why}"));
     ExitCode::FAILURE

@@ -1,5 +1,5 @@
-//! Why a kubeconfig, or the login that it asks for, cannot be used. The library's own words repeat what is written
-//! there, and what a program for the login has printed: keys and tokens.
+//! Describes kubeconfig and authentication errors without leaking secrets. The messages of `kube` quote the file and
+//! the output of credential plugins, which contain keys and tokens.
 
 use std::error::Error;
 use std::iter::successors;
@@ -11,8 +11,8 @@ use kube::config::{KubeconfigError, LoadDataError};
 
 use crate::text;
 
-/// The same without the line end that a token gets from a file, or an error: the library panics at a token that is no
-/// value of a header.
+/// Trims and validates the bearer token. A token read from a file often ends with a newline, and `kube` panics on a
+/// token that is not a valid header value.
 pub(crate) fn with_valid_token(mut config: Config) -> Result<Config, kube::Error> {
     let user = serde_json::to_value(&config.auth_info).map_err(kube::Error::SerdeError)?;
     if let Some(token) = user["token"].as_str().map(str::trim) {
@@ -23,10 +23,10 @@ pub(crate) fn with_valid_token(mut config: Config) -> Result<Config, kube::Error
     Ok(config)
 }
 
-/// An error and its causes, each said once.
+/// Formats an error and its causes without duplicates.
 pub(crate) fn why(error: &(dyn Error + 'static)) -> String {
     let causes = || successors(Some(error), |it| (**it).source());
-    if let Some(message) = causes().find_map(discreet) {
+    if let Some(message) = causes().find_map(redacted_message) {
         return message;
     }
     let mut text = String::new();
@@ -40,24 +40,26 @@ pub(crate) fn why(error: &(dyn Error + 'static)) -> String {
     text
 }
 
-/// In our words, if those of the error could repeat a secret.
-fn discreet(error: &(dyn Error + 'static)) -> Option<String> {
+/// Returns a replacement message if the error's own message could contain a secret.
+fn redacted_message(error: &(dyn Error + 'static)) -> Option<String> {
     if let Some(error) = error.downcast_ref::<AuthError>() {
-        return of_login(error);
+        return redacted_auth_message(error);
     }
     let of = |what: &str, error: &LoadDataError| match error {
-        LoadDataError::DecodeBase64(_) => format!("its {what} is no base64"),
+        LoadDataError::DecodeBase64(_) => format!("the {what} is not valid base64"),
         LoadDataError::ReadFile(why, path) => {
-            format!("its {what} {}: cannot be read: {why}", path.display())
+            format!("cannot read the {what} {}: {why}", path.display())
         }
-        LoadDataError::NoBase64DataOrFile => format!("its {what} is missing"),
+        LoadDataError::NoBase64DataOrFile => format!("the {what} is missing"),
     };
     match error.downcast_ref::<KubeconfigError>()? {
         KubeconfigError::Parse(error) => Some(text::place_in_yaml(error)),
-        KubeconfigError::LoadCertificateAuthority(error) => Some(of("authority", error)),
+        KubeconfigError::LoadCertificateAuthority(error) => Some(of("CA certificate", error)),
         KubeconfigError::LoadClientCertificate(error) => Some(of("client certificate", error)),
         KubeconfigError::LoadClientKey(error) => Some(of("client key", error)),
-        KubeconfigError::ParseCertificates(_) => Some("its authority is no PEM".to_owned()),
+        KubeconfigError::ParseCertificates(_) => {
+            Some("the CA certificate is not valid PEM".to_owned())
+        }
         KubeconfigError::CurrentContextNotSet
         | KubeconfigError::KindMismatch
         | KubeconfigError::ApiVersionMismatch
@@ -72,12 +74,12 @@ fn discreet(error: &(dyn Error + 'static)) -> Option<String> {
     }
 }
 
-fn of_login(error: &AuthError) -> Option<String> {
+fn redacted_auth_message(error: &AuthError) -> Option<String> {
     if let AuthError::AuthExecRun { cmd, out } = error {
         let message = String::from_utf8_lossy(&out.stderr);
         let last = message.lines().map(str::trim).rfind(|it| !it.is_empty());
         let last = last.map_or_else(String::new, |it| format!(": {it}"));
-        // Its arguments may be secrets, too.
+        // Report only the command name, because the arguments may contain secrets.
         let mut words = cmd.split_whitespace();
         let program = words.find(|it| it.starts_with('"')).unwrap_or_default();
         let program = program.trim_matches('"');
@@ -87,7 +89,7 @@ fn of_login(error: &AuthError) -> Option<String> {
         error,
         AuthError::AuthExecParse(_) | AuthError::ParseTokenKey(_)
     );
-    parsed.then(|| "what it prints is no ExecCredential".to_owned())
+    parsed.then(|| "the credential plugin did not print a valid ExecCredential".to_owned())
 }
 
 #[cfg(test)]
@@ -116,7 +118,7 @@ mod tests {
             ("token: SECRET: SECRET".to_owned(), "line 9"),
             (r#"token: "SEC\nSECRET""#.to_owned(), "invalid bearer token"),
             (exec("echo SECRET; exit 3"), "sh failed with exit status: 3"),
-            (exec("echo SECRET"), "no ExecCredential"),
+            (exec("echo SECRET"), "did not print a valid ExecCredential"),
         ] {
             let client = async {
                 let file = Kubeconfig::from_yaml(&file(&user))?;

@@ -1,10 +1,14 @@
 //! `druid`: run, back up and upgrade etcd clusters, safely.
 //!
-//! The rooms are those of `druid_core`, which decides what is done here. Each may use those before it, and none
-//! after it.
+//! This crate performs the I/O for the decisions of `druid_core` and has the same layers. A layer may use only the
+//! layers declared before it.
 #![cfg_attr(
     not(feature = "full"),
-    allow(dead_code, unused_imports, reason = "a rehearsal needs a part of it")
+    allow(
+        dead_code,
+        unused_imports,
+        reason = "the rehearsal-only build uses part of the crate"
+    )
 )]
 
 mod etcd;
@@ -24,7 +28,7 @@ mod kubectl;
 
 mod rehearse;
 
-// What all of them use.
+// Shared by all layers.
 mod body_budget;
 mod clock;
 #[cfg_attr(not(feature = "full"), path = "rehearse/commands.rs")]

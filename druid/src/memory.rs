@@ -1,19 +1,18 @@
-//! What the allocator keeps for itself.
+//! Configures glibc's allocator to return freed memory to the operating system.
 
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
 
-/// Where glibc reads how its allocator is to work, before the program begins.
+/// glibc reads this variable only at process start.
 const TUNABLES: &str = "GLIBC_TUNABLES";
 
-/// glibc's own thresholds grow with the largest buffer that was ever freed, and then it keeps as much.
-/// Said like this, they stay as they are, and buffers go back to the system at once. Small ones that
-/// each thread keeps for itself would hold on to what lies below them: none are kept.
-const FIXED: &str = "glibc.malloc.mmap_threshold=131072:glibc.malloc.trim_threshold=65536:\
+/// By default, glibc raises its thresholds to the largest buffer freed so far and retains that much memory. Setting
+/// them explicitly disables this. The per-thread cache is disabled because its chunks prevent trimming the heap.
+const MALLOC_SETTINGS: &str = "glibc.malloc.mmap_threshold=131072:glibc.malloc.trim_threshold=65536:\
                      glibc.malloc.top_pad=4096:glibc.malloc.arena_max=1:glibc.malloc.tcache_count=0";
 
-/// Begins the program again with an allocator that gives back what is not used: a server holds for
-/// days what its largest snapshot needed for a second. Whoever has set the variable knows better.
+/// Re-executes the process with the allocator settings, unless `GLIBC_TUNABLES` is already set. Otherwise a server
+/// would retain the peak memory of its largest snapshot indefinitely.
 pub(crate) fn give_back() {
     if std::env::var_os(TUNABLES).is_some() {
         return;
@@ -21,9 +20,9 @@ pub(crate) fn give_back() {
     let Ok(program) = std::env::current_exe() else {
         return;
     };
-    // It comes back only if it failed: then it goes on as it is.
+    // `exec` returns only on failure. The process then continues with the default settings.
     let _ = Command::new(program)
         .args(std::env::args_os().skip(1))
-        .env(TUNABLES, FIXED)
+        .env(TUNABLES, MALLOC_SETTINGS)
         .exec();
 }

@@ -1,5 +1,5 @@
-//! What is written to standard output and standard error: lines for people, documents for programs. What others
-//! have written does nothing to a terminal in either.
+//! Writes text, JSON and YAML to stdout and stderr. All formats are sanitized so that untrusted input cannot control
+//! the terminal.
 
 use std::fmt::Display;
 use std::io::{self, Write as _};
@@ -7,18 +7,18 @@ use std::io::{self, Write as _};
 use druid_core::lines::{Line, Lines, is_command, json as escaped};
 use serde::Serialize;
 
-/// Prints what was asked for. An error means that nobody reads on.
+/// Prints text to stdout. Fails if stdout is closed.
 pub(crate) fn say(text: impl Into<Lines>) -> io::Result<()> {
     print(&text.into())
 }
 
-/// Says a line beside it, on standard error.
+/// Prints a sanitized line to stderr.
 pub(crate) fn eprint_line(line: impl Display) {
-    // Nobody reads it: the exit code still tells.
+    // If stderr is closed, the exit code still reports the result.
     let _ = writeln!(io::stderr(), "{}", Line::new(line));
 }
 
-/// Prints a document. An error means that nobody reads on.
+/// Prints a serialized document to stdout. Fails if stdout is closed.
 pub(crate) fn document(text: &str) -> io::Result<()> {
     print(text)
 }
@@ -29,13 +29,13 @@ fn print(text: &str) -> io::Result<()> {
     out.flush()
 }
 
-/// JSON on several lines.
+/// Serializes to indented JSON.
 pub(crate) fn json(value: &impl Serialize) -> String {
     let text = serde_json::to_string_pretty(value);
     text.map_or_else(|error| broken(&error), |it| escaped(&it))
 }
 
-/// JSON on one line.
+/// Serializes to single-line JSON.
 pub(crate) fn json_line(value: &impl Serialize) -> String {
     let text = serde_json::to_string(value);
     text.map_or_else(|error| broken(&error), |it| escaped(&it))
@@ -45,7 +45,8 @@ fn broken(error: &serde_json::Error) -> String {
     format!("{{\"error\":\"{error}\"}}")
 }
 
-/// YAML. It can leave text as it is that writes from right to left; then it is JSON, which YAML is, too.
+/// Serializes to YAML. Falls back to JSON, which is valid YAML, if the serializer leaves control characters such as
+/// bidirectional overrides unescaped.
 #[cfg(feature = "full")]
 pub(crate) fn yaml(value: &impl Serialize) -> String {
     match serde_saphyr::to_string(value) {

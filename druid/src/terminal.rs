@@ -1,20 +1,20 @@
-//! What standard error can show.
+//! Detects whether stderr supports live progress output.
 
 use std::io::{self, IsTerminal as _};
 
-/// How to show it.
+/// How progress is displayed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Mode {
-    /// Bars and a live table.
+    /// Progress bars and a live table.
     Live,
     /// One line per event.
     Lines,
-    /// Nothing but the last words.
+    /// Only the final result.
     Quiet,
 }
 
 impl Mode {
-    /// Live if standard error is a terminal that can move its cursor, and nobody said CI.
+    /// Returns `Live` if stderr is a terminal with cursor control and `CI` is not set.
     pub(crate) fn detect() -> Self {
         let dumb = std::env::var_os("TERM").is_none_or(|term| term == "dumb" || term.is_empty());
         if io::stderr().is_terminal() && !dumb && std::env::var_os("CI").is_none() {

@@ -1,5 +1,5 @@
-//! Reads what a person may have written: files, and words of a command line. What is wrong with a file is told by
-//! its place, and never by what is written there: it may be a secret.
+//! Parses user-written files and flag values. Errors report a position and never quote the file, which may contain
+//! secrets.
 
 use std::io;
 use std::path::Path;
@@ -8,22 +8,21 @@ use druid_core::text::{self, decode};
 use serde::de::DeserializeOwned;
 use serde_saphyr::{Error, Options};
 
-/// Reads a file of text, however it was saved.
+/// Reads a text file in UTF-8, or in UTF-16 with a byte order mark.
 pub(crate) fn read(path: &Path) -> io::Result<String> {
     decode(std::fs::read(path)?).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
 }
 
-/// Reads the value of a flag.
+/// Parses a boolean flag value.
 pub(crate) fn boolean(text: &str) -> Result<bool, &'static str> {
-    text::boolean(text).ok_or("write true or false")
+    text::boolean(text).ok_or("expected true or false")
 }
 
-/// Reads YAML.
 pub(crate) fn yaml<T: DeserializeOwned>(text: &str) -> Result<T, String> {
     yaml_as(text, Options::default())
 }
 
-/// Reads YAML as Kubernetes does: `y` is a text.
+/// Parses YAML with strict booleans, so that `y` is a string.
 #[cfg(feature = "full")]
 pub(crate) fn kubernetes_yaml<T: DeserializeOwned>(text: &str) -> Result<T, String> {
     yaml_as(text, serde_saphyr::options! { strict_booleans: true })
@@ -33,19 +32,19 @@ fn yaml_as<T: DeserializeOwned>(text: &str, options: Options) -> Result<T, Strin
     serde_saphyr::from_str_with_options(text, options).map_err(|error| place_in_yaml(&error))
 }
 
-/// Where YAML cannot be read, and why.
+/// Describes a YAML error by position and cause, without quoting the input.
 pub(crate) fn place_in_yaml(error: &Error) -> String {
     #[expect(
         clippy::wildcard_enum_match_arm,
-        reason = "the others are about values, and may repeat them"
+        reason = "the other variants may quote values"
     )]
     let why = match error.without_snippet() {
-        // Sentences of the parser. One has the character that it does not expect.
+        // One of the parser's messages ends with the unexpected character, which is removed.
         Error::ExternalMessage { msg, .. } => msg.split(": `").next().unwrap_or_default(),
-        Error::DuplicateMappingKey { .. } => "a key is there twice",
-        Error::MultipleDocuments { .. } => "there is a second document",
-        Error::Eof { .. } => "its end is missing",
-        _ => "this is not what belongs there",
+        Error::DuplicateMappingKey { .. } => "duplicate key",
+        Error::MultipleDocuments { .. } => "expected a single YAML document",
+        Error::Eof { .. } => "unexpected end of input",
+        _ => "invalid value or type",
     };
     match error.location() {
         Some(at) => format!("line {}, column {}: {why}", at.line(), at.column()),

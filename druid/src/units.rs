@@ -1,6 +1,6 @@
-//! Numbers as people read them.
+//! Human-readable formatting of counts, sizes and durations.
 
-/// `12345` is `12,345`.
+/// Adds thousands separators: `12,345`.
 pub(crate) fn grouped(number: u64) -> String {
     let digits = number.to_string();
     let mut text = String::with_capacity(digits.len() + digits.len() / 3);
@@ -13,13 +13,13 @@ pub(crate) fn grouped(number: u64) -> String {
     text
 }
 
-/// `1` and `member` are `1 member`, `2` and `member` are `2 members`.
+/// Formats a count with its noun: `1 member`, `2 members`.
 pub(crate) fn counted(number: u64, what: &str) -> String {
     let plural = if number == 1 { "" } else { "s" };
     format!("{} {what}{plural}", grouped(number))
 }
 
-/// A size in the unit that leaves one to three digits before the point.
+/// Formats a size in the unit that leaves one to three digits before the decimal point.
 pub(crate) fn bytes(size: u64) -> String {
     let mut unit = "B";
     let mut tenths = size.saturating_mul(10);
@@ -37,7 +37,7 @@ pub(crate) fn bytes(size: u64) -> String {
     }
 }
 
-/// A duration: `41 ms`, `1.2 s`, `3 min 20 s`.
+/// Formats a duration: `41 ms`, `1.2 s`, `3 min 20 s`.
 pub(crate) fn duration(ms: u64) -> String {
     match ms {
         0..1000 => format!("{ms} ms"),

@@ -1,4 +1,4 @@
-//! HTTP: [`client`] asks, [`serve`] answers, both with the certificates that files have now.
+//! The HTTP [`client`], the HTTP server ([`serve`]) and their TLS certificates.
 
 pub(crate) mod certificates;
 mod client;

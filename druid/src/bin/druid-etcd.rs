@@ -1,5 +1,5 @@
-//! `druid-etcd`: the copies of etcd that `druid rehearse` takes where there is no other. A program of
-//! its own, so that `druid` is not three times as large in every container.
+//! `druid-etcd` bundles the etcd binaries that `druid rehearse` uses by default. It is a separate binary because
+//! embedding them would triple the size of `druid` in every container.
 
 use std::env;
 use std::fs::{self, OpenOptions};
@@ -10,13 +10,12 @@ use std::process::ExitCode;
 
 use thiserror::Error;
 
-// `RELEASES`: each version with its program; `build.rs` writes it.
+// `build.rs` generates `RELEASES`, the list of versions and their binaries.
 include!(concat!(env!("OUT_DIR"), "/etcd.rs"));
 
-/// A command line that makes no sense, as in `druid`.
+/// The exit code for an invalid command line, as in `druid`.
 const USAGE: u8 = 64;
 
-/// A copy that could not be written.
 #[derive(Debug, Error)]
 #[error("{}: {source}", path.display())]
 struct WriteError {
@@ -28,7 +27,7 @@ fn main() -> ExitCode {
     let args: Vec<_> = env::args_os().skip(1).collect();
     match args.as_slice() {
         [word] if word == "--help" || word == "-h" => {
-            // Nobody reads it: the exit code still tells.
+            // A closed stdout does not affect the exit code.
             let _ = writeln!(io::stdout(), "{}", usage());
             ExitCode::SUCCESS
         }
@@ -37,7 +36,7 @@ fn main() -> ExitCode {
                 Ok(()) => ExitCode::SUCCESS,
                 Err(error) => {
                     let remedy =
-                        "Choose a directory that is there, is yours and has 50 MB of space.";
+                        "Specify an existing, writable directory with 50 MB of free space.";
                     let _ = writeln!(io::stderr(), "druid-etcd: {error}\n{remedy}");
                     ExitCode::FAILURE
                 }
@@ -53,13 +52,13 @@ fn main() -> ExitCode {
 fn usage() -> String {
     let versions: Vec<&str> = RELEASES.iter().map(|(version, _)| *version).collect();
     let has = if versions.is_empty() {
-        "There is none for this kind of machine: give your own to `druid rehearse --etcd`."
+        "No etcd is bundled for this platform; pass your own binaries to `druid rehearse --etcd`."
             .to_owned()
     } else {
-        format!("It has etcd {}.", versions.join(" and "))
+        format!("Includes etcd {}.", versions.join(" and "))
     };
     format!(
-        "Write copies of etcd into a directory, as `druid rehearse --etcd-dir` reads it. {has}\n\n\
+        "Extract the bundled etcd binaries into a directory for `druid rehearse --etcd-dir`. {has}\n\n\
          Usage: druid-etcd DIRECTORY"
     )
 }
@@ -72,7 +71,7 @@ fn unpack(directory: &Path) -> Result<(), WriteError> {
     Ok(())
 }
 
-/// One that is there may be running, and is replaced as a whole.
+/// Replaces the file atomically, because an existing binary may be running.
 fn write(path: &Path, program: &[u8]) -> io::Result<()> {
     let unfinished = path.with_extension(format!("{}.new", std::process::id()));
     let written = OpenOptions::new()
@@ -83,7 +82,7 @@ fn write(path: &Path, program: &[u8]) -> io::Result<()> {
         .and_then(|mut file| file.write_all(program))
         .and_then(|()| fs::rename(&unfinished, path));
     if written.is_err() {
-        // It may not have been made at all.
+        // The temporary file may not exist.
         let _ = fs::remove_file(&unfinished);
     }
     written

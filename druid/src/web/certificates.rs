@@ -1,4 +1,4 @@
-//! Certificates and keys in PEM, as people save them, and whom they make us trust.
+//! Parses PEM certificates and keys, diagnoses common format mistakes, and verifies server certificates.
 
 use std::sync::Arc;
 
@@ -15,39 +15,41 @@ use rustls::{
 };
 use thiserror::Error;
 
-/// Why a file gives no certificate, or no key. Nothing of it is shown: it may be a key.
+/// Why a file has no usable certificate or key. Messages never quote the file, which may contain a private key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub(crate) enum Unreadable {
-    #[error("it has no certificate in PEM")]
+    #[error("no PEM certificate found")]
     NoCertificate,
-    #[error("it has no private key in PEM")]
+    #[error("no PEM private key found")]
     NoKey,
-    #[error("it has {0} in place of what belongs there")]
+    #[error("wrong PEM type: found {0}")]
     Other(&'static str),
-    #[error("its key is encrypted: write one without a passphrase, with `openssl pkey`")]
+    #[error("the private key is encrypted; remove the passphrase with `openssl pkey`")]
     Encrypted,
-    #[error("its line ends are lost: write it again with the lines that it had")]
+    #[error("the PEM data is on a single line; restore its line breaks")]
     OneLine,
-    #[error("it is base64 of a PEM file: decode it")]
+    #[error("the PEM file is base64-encoded; decode it")]
     Base64,
-    #[error("it is DER: convert it with `openssl x509` or `openssl pkey`, `-inform der`")]
+    #[error(
+        "found DER instead of PEM; convert it with `openssl x509 -inform der` or `openssl pkey -inform der`"
+    )]
     Der,
-    #[error("it is PKCS #12: take it apart with `openssl pkcs12 -nodes`")]
+    #[error("found PKCS #12 instead of PEM; convert it with `openssl pkcs12 -nodes`")]
     Pkcs12,
-    #[error("its end is missing: copy the whole file")]
+    #[error("the PEM data is truncated; copy the complete file")]
     Cut,
-    #[error("it is damaged: copy the file again")]
+    #[error("the PEM data is corrupt; copy the file again")]
     Damaged,
 }
 
-/// PEM as its readers want it: people indent what they paste, and save it in any encoding.
+/// Normalizes the encoding of PEM data and removes indentation, which pasted text often has.
 pub(crate) fn lines(pem: &[u8]) -> Vec<u8> {
     let text = unmarked(pem.to_vec());
     let lines = text.split(|it| *it == b'\n').map(<[u8]>::trim_ascii);
     lines.collect::<Vec<_>>().join(&b'\n')
 }
 
-/// All certificates of a file; there is one at least.
+/// Parses all certificates in a file. Fails if there are none.
 pub(crate) fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, Unreadable> {
     let pem = lines(pem);
     let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&pem).collect();
@@ -61,7 +63,7 @@ pub(crate) fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, U
     }
 }
 
-/// The first private key of a file.
+/// Parses the first private key in a file.
 pub(crate) fn key(pem: &[u8]) -> Result<PrivateKeyDer<'static>, Unreadable> {
     let pem = lines(pem);
     PrivateKeyDer::from_pem_slice(&pem).map_err(|error| {
@@ -76,7 +78,7 @@ pub(crate) fn key(pem: &[u8]) -> Result<PrivateKeyDer<'static>, Unreadable> {
 
 fn why(pem: &[u8], error: Option<&PemError>) -> Option<Unreadable> {
     let has = |text: &str| pem.windows(text.len()).any(|it| it == text.as_bytes());
-    // Its version, right after the length.
+    // PKCS #12 has version 3 directly after the length.
     let is_pkcs12 = pem.get(4..7) == Some(&[2, 1, 3]);
     let lines = pem.trim_ascii().split(|it| *it == b'\n').count();
     if has("BEGIN ENCRYPTED PRIVATE KEY") || has("Proc-Type: 4,ENCRYPTED") {
@@ -96,12 +98,12 @@ fn why(pem: &[u8], error: Option<&PemError>) -> Option<Unreadable> {
     }
 }
 
-/// What there is instead of what people mistook it for.
+/// Identifies a PEM block of the wrong type.
 fn other(pem: &[u8]) -> Option<Unreadable> {
     let labels = [
         ("CERTIFICATE", "a certificate"),
-        ("CERTIFICATE REQUEST", "a request for a certificate"),
-        ("OPENSSH PRIVATE KEY", "a key of SSH"),
+        ("CERTIFICATE REQUEST", "a certificate signing request"),
+        ("OPENSSH PRIVATE KEY", "an SSH key"),
         ("PKCS7", "PKCS #7"),
         ("PUBLIC KEY", "a public key"),
         ("PRIVATE KEY", "a private key"),
@@ -116,7 +118,7 @@ fn other(pem: &[u8]) -> Option<Unreadable> {
     found.map(|(_, what)| Unreadable::Other(what))
 }
 
-/// Trusts servers whose certificate one of these has signed, or is.
+/// Returns a verifier that accepts certificates signed by, or identical to, one of `authorities`.
 pub(crate) fn trust(
     authorities: &[CertificateDer<'static>],
 ) -> Result<Arc<dyn ServerCertVerifier>, rustls::Error> {
@@ -131,10 +133,10 @@ pub(crate) fn trust(
     Ok(also_themselves(usual, authorities))
 }
 
-/// Makes a verifier that trusts `authorities` trust a server that shows one of them, too.
+/// Extends a verifier to accept a server that presents one of `authorities` as its own certificate.
 ///
-/// `openssl req -x509` makes a certificate that signs itself and says that it is an authority. webpki
-/// takes no authority for a server; Go and OpenSSL do, if it is trusted as it is.
+/// `openssl req -x509` creates a self-signed CA certificate. webpki rejects a CA certificate as a server certificate,
+/// whereas Go and OpenSSL accept it if it is directly trusted.
 pub(crate) fn also_themselves(
     usual: Arc<dyn ServerCertVerifier>,
     authorities: &[CertificateDer<'static>],
@@ -155,8 +157,8 @@ struct SelfSignedVerifier {
     authorities: Vec<CertificateDer<'static>>,
 }
 
-/// That the certificate is one of an authority. What comes before that is checked by then: that it can be
-/// read, and is valid now.
+/// Returns whether verification failed because the certificate is a CA. webpki has checked the encoding and the
+/// validity period by then.
 fn is_authority(error: &rustls::Error) -> bool {
     let rustls::Error::InvalidCertificate(CertificateError::Other(OtherError(cause))) = error
     else {
@@ -227,7 +229,7 @@ mod tests {
 
     use super::*;
 
-    /// As `openssl req -x509` makes one.
+    /// Creates a self-signed CA certificate, like `openssl req -x509`.
     fn own(names: &[&str]) -> (String, String, CertificateDer<'static>) {
         let names: Vec<_> = names.iter().map(|it| (*it).to_owned()).collect();
         let mut params = CertificateParams::new(names).unwrap();
@@ -263,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_read_is_named_and_nothing_of_it_is_shown() {
+    fn format_mistakes_are_diagnosed() {
         let (certificate, private, der) = own(&["a"]);
         let wide = |text: &str| {
             let units = std::iter::once(0xfeff).chain(text.encode_utf16());

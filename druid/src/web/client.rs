@@ -1,6 +1,6 @@
-//! The HTTP client for members, sidecars and a sidecar's API server: one request, one answer of a limited size, one
-//! deadline for all of it. Remote stores go through reqwest, which their library takes; it is on the same hyper, and
-//! a rehearsal is built without it.
+//! The HTTP client for members, sidecars and the sidecar's Kubernetes API requests. Responses have a size limit, and
+//! one timeout covers the entire exchange. Remote backup stores use reqwest instead, which their library requires.
+//! reqwest shares the same hyper and is excluded from the rehearsal-only build.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -22,71 +22,59 @@ use thiserror::Error;
 use crate::body_budget;
 use crate::web::certificates::{self, Unreadable, certificates};
 
-/// The largest answer that is read, bytes; `/metrics` of a busy member has some 100 KiB.
+/// The maximum response size in bytes. `/metrics` of a busy member is on the order of 100 KiB.
 const MAX_BODY: usize = 16 << 20;
-/// For one address to take a connection.
-const CONNECT: Duration = Duration::from_secs(10);
-/// How long a connection is silent before the other side is asked whether it lives, and how long
-/// between two such questions. An answer may take a quarter of an hour; a dead machine should not.
-const SILENT: Duration = Duration::from_secs(15);
-/// How many of them may stay without an answer.
-const UNANSWERED: u32 = 4;
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+/// The TCP keepalive idle time and probe interval. A response may take 15 minutes, but a dead host must be detected
+/// sooner.
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
+const KEEPALIVE_RETRIES: u32 = 4;
 
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
-/// Whom to trust, and as whom to come. PEM.
+/// The client's TLS configuration, in PEM.
 #[derive(Clone, Default)]
 pub(crate) struct Trust {
     /// The certificates of the servers' CA.
     pub(crate) ca: Vec<u8>,
-    /// Our certificate and its key.
+    /// The client certificate and its key.
     pub(crate) pair: Option<(Vec<u8>, Vec<u8>)>,
 }
 
-/// Connects when first used; keeps connections for a while.
+/// Connects on first use and pools idle connections.
 #[derive(Clone, Debug)]
 pub(crate) struct HttpClient {
     pool: Pool<HttpsConnector<HttpConnector>, Full<Bytes>>,
 }
 
-/// An answer, whatever its status.
+/// A response with any status code.
 #[derive(Clone, Debug)]
 pub(crate) struct Answer {
     pub(crate) status: StatusCode,
-    /// Its `Content-Type`.
     pub(crate) content_type: Option<http::HeaderValue>,
     pub(crate) body: Bytes,
 }
 
-/// Why there is no answer.
 #[derive(Debug, Error)]
 pub(crate) enum HttpError {
-    /// A certificate or key cannot be used.
-    #[error("{what} cannot be used ({why})")]
+    #[error("cannot use {what} ({why})")]
     Pem { what: &'static str, why: Unreadable },
-    /// A file cannot be read.
     #[error("{}: cannot be read: {source}", path.display())]
     Read {
         path: PathBuf,
         source: std::io::Error,
     },
-    /// TLS has no provider, or certificate and key are no pair.
-    #[error("TLS cannot be set up: {0}")]
+    /// The TLS provider is unusable, or the key does not match the certificate.
+    #[error("invalid TLS configuration: {0}")]
     Tls(#[from] rustls::Error),
-    /// No certificate can be for it.
-    #[error("{name:?} is no name of a server: {why}")]
+    #[error("invalid TLS server name {name:?}: {why}")]
     Name { name: String, why: String },
-    /// The address cannot be one.
+    /// The URL is invalid.
     #[error("{0}")]
     Http(#[from] http::Error),
-    /// Nothing came back in time.
-    #[error("{url}: no answer within {deadline:?}")]
-    Deadline {
-        url: String,
-        /// How long it was waited for.
-        deadline: Duration,
-    },
-    /// Its certificate is not trusted.
+    #[error("{url}: no response within {deadline:?}")]
+    Deadline { url: String, deadline: Duration },
+    /// The server certificate is not trusted.
     #[error("{url}: {}", innermost(cause.as_ref()))]
     Untrusted { url: String, cause: BoxError },
     #[error("{url}: {}", innermost(cause.as_ref()))]
@@ -109,14 +97,14 @@ impl Trust {
         Ok(Self { ca, pair: None })
     }
 
-    /// Whether there is anybody to trust.
+    /// Returns whether at least one CA certificate is configured.
     pub(crate) fn is_any(&self) -> bool {
         certificates(&self.ca).is_ok()
     }
 
     fn config(&self) -> Result<rustls::ClientConfig, HttpError> {
         let pem = |what| move |why| HttpError::Pem { what, why };
-        // Nobody to trust is no mistake: plain HTTP needs none.
+        // An empty CA bundle is valid, because plain HTTP does not need one.
         let authorities = match certificates(&self.ca) {
             Err(Unreadable::NoCertificate) => Vec::new(),
             found => found.map_err(pem("the CA"))?,
@@ -139,7 +127,7 @@ impl Trust {
             }
         };
         if authorities.is_empty() {
-            // It would keep room for sessions that there cannot be.
+            // Avoid allocating a TLS session cache that would never be used.
             config.resumption = Resumption::disabled();
         }
         Ok(config)
@@ -147,17 +135,17 @@ impl Trust {
 }
 
 impl HttpClient {
-    /// For `http`, and for `https` servers that `trust` covers.
+    /// Creates a client for `http`, and for `https` servers that `trust` covers.
     pub(crate) fn new(trust: &Trust) -> Result<Self, HttpError> {
         Self::with_tls(trust.config()?, None, 1)
     }
 
-    /// For servers that are asked by address: their certificate is for `name`.
+    /// Creates a client that verifies certificates against `name`, for servers that are reached by IP address.
     pub(crate) fn for_server(trust: &Trust, name: &str) -> Result<Self, HttpError> {
         Self::with_tls(trust.config()?, Some(name), 1)
     }
 
-    /// For `http` alone, and without keeping a connection.
+    /// Creates a client without TLS or connection pooling.
     pub(crate) fn plain() -> Result<Self, HttpError> {
         Self::with_tls(Trust::default().config()?, None, 0)
     }
@@ -182,10 +170,10 @@ impl HttpClient {
         let mut tcp = HttpConnector::new();
         tcp.enforce_http(false);
         tcp.set_nodelay(true);
-        tcp.set_connect_timeout(Some(CONNECT));
-        tcp.set_keepalive(Some(SILENT));
-        tcp.set_keepalive_interval(Some(SILENT));
-        tcp.set_keepalive_retries(Some(UNANSWERED));
+        tcp.set_connect_timeout(Some(CONNECT_TIMEOUT));
+        tcp.set_keepalive(Some(KEEPALIVE_INTERVAL));
+        tcp.set_keepalive_interval(Some(KEEPALIVE_INTERVAL));
+        tcp.set_keepalive_retries(Some(KEEPALIVE_RETRIES));
         let connector = builder.enable_http1().wrap_connector(tcp);
         let pool = Pool::builder(TokioExecutor::new())
             .pool_idle_timeout(Duration::from_secs(20))
@@ -194,13 +182,11 @@ impl HttpClient {
         Ok(Self { pool })
     }
 
-    /// `GET`.
     pub(crate) async fn get(&self, url: &str, deadline: Duration) -> Result<Answer, HttpError> {
         let request = Request::get(url).body(Full::default())?;
         self.send(request, deadline).await
     }
 
-    /// Sends a request.
     pub(crate) async fn send(
         &self,
         request: Request<Full<Bytes>>,
@@ -217,7 +203,7 @@ impl HttpClient {
         }
     }
 
-    /// Sends a request whose answer is a stream. The deadline covers only the head of the answer.
+    /// Sends a request and streams the response. The timeout covers only the response headers.
     #[cfg(feature = "full")]
     pub(crate) async fn stream(
         &self,
@@ -245,14 +231,14 @@ impl HttpClient {
 }
 
 impl Answer {
-    /// Its text, cut, for a message.
+    /// Returns an excerpt of the body for error messages.
     pub(crate) fn text(&self) -> String {
         let text = String::from_utf8_lossy(&self.body);
         excerpt(text.trim(), 300)
     }
 }
 
-/// Whether a certificate was refused. That is told below errors of the system, which hide it as their source.
+/// Returns whether a certificate was rejected. `io::Error::source` skips the wrapped error, so this uses `get_ref`.
 fn is_untrusted(error: &(dyn std::error::Error + 'static)) -> bool {
     if let Some(rustls::Error::InvalidCertificate(_)) = error.downcast_ref() {
         return true;
@@ -264,7 +250,7 @@ fn is_untrusted(error: &(dyn std::error::Error + 'static)) -> bool {
     }
 }
 
-/// The cause below all others: what the system said.
+/// Returns the message of the root cause.
 fn innermost(error: &(dyn std::error::Error + 'static)) -> String {
     let mut cause = error;
     while let Some(next) = cause.source() {

@@ -1,5 +1,4 @@
-//! Serves HTTP/1.1, plain or with TLS: so many connections at once, a time limit on the head of a
-//! request, and an end in which requests under way are answered.
+//! An HTTP/1.1 server with optional TLS, a connection limit, a header read timeout and graceful shutdown.
 
 pub(crate) mod certificate_error;
 mod clients;
@@ -29,31 +28,30 @@ use connections::{Busy, Connections};
 use response_budget::ResponseBudget;
 use tls::{Acceptor, Certificates};
 
-/// How long a client may take to say what it wants; also for TLS to be agreed on.
+/// The timeout for reading request headers, and for the TLS handshake.
 const HEAD: Duration = Duration::from_secs(5);
-/// How long requests under way may go on when serving is to end.
+/// How long in-flight requests may continue during shutdown.
 const GRACE: Duration = Duration::from_secs(5);
 
 pub(crate) type Answer = Response<Full<Bytes>>;
 
-/// Who sends a request; it has this among its extensions.
+/// The client's identity, stored in the request's extensions.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Caller {
-    /// Where from.
     pub(crate) address: IpAddr,
-    /// Whether it has shown a certificate that is known; `None` if nobody is asked for one.
+    /// Whether the client presented a trusted certificate. `None` if client authentication is disabled.
     pub(crate) known: Option<bool>,
 }
 
-/// Answers requests.
+/// A request handler.
 pub(crate) trait Service: Send + Sync + 'static {
-    /// How long a client may take to say what it wants, also on a connection that it keeps.
+    /// The header read timeout, which also limits how long a keep-alive connection may be idle.
     const HEAD: Duration = HEAD;
 
     fn answer(&self, request: Request<Incoming>) -> impl Future<Output = Answer> + Send;
 }
 
-/// A listener on a port of all addresses, IPv6 and IPv4, or IPv4 alone where there is no IPv6.
+/// Listens on all IPv6 and IPv4 addresses, or only on IPv4 if IPv6 is unavailable.
 pub(crate) async fn listen(port: u16) -> std::io::Result<TcpListener> {
     let both = SocketAddr::V6(SocketAddrV6::new(Ipv6Addr::UNSPECIFIED, port, 0, 0));
     match TcpListener::bind(both).await {
@@ -63,7 +61,7 @@ pub(crate) async fn listen(port: u16) -> std::io::Result<TcpListener> {
     }
 }
 
-/// A listener on a port of one address, or of all.
+/// Listens on `address`, or on all addresses if it is `None`.
 pub(crate) async fn listen_at(address: Option<IpAddr>, port: u16) -> std::io::Result<TcpListener> {
     match address {
         None => listen(port).await,
@@ -71,7 +69,7 @@ pub(crate) async fn listen_at(address: Option<IpAddr>, port: u16) -> std::io::Re
     }
 }
 
-/// Serves until `stop` is true, or its sender is gone.
+/// Serves until `stop` is true or its sender is dropped.
 pub(crate) async fn serve(
     listener: TcpListener,
     certificates: Option<Certificates>,
@@ -87,7 +85,7 @@ pub(crate) async fn serve(
             let (stream, peer) = match listener.accept().await {
                 Ok((stream, peer)) => (stream, peer.ip()),
                 Err(error) => {
-                    // Out of descriptors, or a client that went away: neither is cured by haste.
+                    // Back off: an immediate retry does not help if file descriptors are exhausted.
                     tracing::warn!(%error, "cannot accept a connection");
                     tokio::time::sleep(Duration::from_millis(50)).await;
                     continue;
@@ -108,7 +106,7 @@ pub(crate) async fn serve(
     }
     drop(listener);
     let _ = tokio::time::timeout(GRACE, connections.ended()).await;
-    // Dropped here, what is left ends.
+    // Returning drops `connections`, which aborts the remaining tasks.
     let _ = stop.borrow_and_update();
 }
 
@@ -127,7 +125,7 @@ async fn connection(
     let Some(Acceptor { tls, clients }) = acceptor else {
         return requests(stream, service, stop, limits, (caller, false)).await;
     };
-    // A handshake that fails is the client's to tell: probes of ports are common.
+    // Failed handshakes are not logged, because port probes are common.
     if let Ok(Ok(stream)) = tokio::time::timeout(HEAD, tls.accept(stream)).await {
         let shown = stream.get_ref().1.peer_certificates();
         caller.known = clients.map(|it| it.know(shown));
@@ -164,7 +162,7 @@ async fn requests<S: Service>(
         .max_buf_size(16 << 10)
         .serve_connection(TokioIo::new(stream), answer);
     let mut serving = std::pin::pin!(serving);
-    // What goes wrong on a connection is the client's to tell.
+    // Connection errors are left to the client to report.
     tokio::select! {
         _ = serving.as_mut() => return,
         () = late.notified() => return,
@@ -173,7 +171,7 @@ async fn requests<S: Service>(
     let _ = serving.await;
 }
 
-/// All of the body of a request. Whoever sends it slowly keeps nobody else out.
+/// Reads a request body. The connection counts as idle meanwhile, so a slow sender cannot block other clients.
 pub(crate) async fn body(
     request: Request<Incoming>,
     longest: usize,
@@ -184,7 +182,7 @@ pub(crate) async fn body(
     let body = body_budget::collect(request.into_body(), longest);
     match tokio::time::timeout(deadline, body).await {
         Ok(body) => body.map_err(|error| error.to_string()),
-        Err(_) => Err("the request did not end in time".to_owned()),
+        Err(_) => Err("timed out reading the request body".to_owned()),
     }
 }
 
@@ -200,7 +198,6 @@ fn secure(answer: &mut Answer) {
     );
 }
 
-/// An answer with a body.
 pub(crate) fn reply(
     status: StatusCode,
     content_type: &'static str,
@@ -215,12 +212,10 @@ pub(crate) fn reply(
     answer
 }
 
-/// An answer in plain text.
 pub(crate) fn text(status: StatusCode, body: impl Into<Bytes>) -> Answer {
     reply(status, "text/plain; charset=utf-8", body)
 }
 
-/// An answer without a body.
 pub(crate) fn empty(status: StatusCode) -> Answer {
     let mut answer = Response::new(Full::default());
     *answer.status_mut() = status;

@@ -1,4 +1,4 @@
-//! Why a server's certificates cannot be used.
+//! Errors from loading a server's certificate files.
 
 use std::path::PathBuf;
 
@@ -6,7 +6,6 @@ use thiserror::Error;
 
 use crate::web::certificates::Unreadable;
 
-/// Why the files cannot be used.
 #[derive(Debug, Error)]
 pub(crate) enum CertificateError {
     #[error("{}: cannot be read: {source}", path.display())]
@@ -14,10 +13,9 @@ pub(crate) enum CertificateError {
         path: PathBuf,
         source: std::io::Error,
     },
-    /// One of them is not what it should be.
     #[error("{}: {why}", path.display())]
     Parse { path: PathBuf, why: Unreadable },
-    #[error("{} and {} cannot be used: {source}", cert.display(), key.display())]
+    #[error("cannot use certificate {} with key {}: {source}", cert.display(), key.display())]
     NoPair {
         cert: PathBuf,
         key: PathBuf,

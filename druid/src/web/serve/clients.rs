@@ -1,5 +1,5 @@
-//! Whom clients say that they are. One that nobody knows is answered all the same: what it may have is for the
-//! service to decide.
+//! Optional TLS client authentication. Unauthenticated clients can connect, and the service decides what they may
+//! access.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -13,12 +13,11 @@ use rustls::{DigitallySignedStruct, DistinguishedName, RootCertStore, SignatureS
 use super::certificate_error::CertificateError;
 use crate::web::certificates::{self, Unreadable, certificates};
 
-/// Knows clients by who has signed their certificate.
+/// Verifies client certificates against a CA bundle.
 #[derive(Clone, Debug)]
 pub(super) struct Clients(Arc<dyn ClientCertVerifier>);
 
 impl Clients {
-    /// Those with a certificate of these authorities.
     pub(super) fn of(path: &Path, pem: &[u8]) -> Result<Self, CertificateError> {
         let parse = |why| CertificateError::Parse {
             path: path.to_owned(),
@@ -34,7 +33,7 @@ impl Clients {
         verifier.map(Self).map_err(|_| parse(Unreadable::Damaged))
     }
 
-    /// Whether the one that has shown these is known.
+    /// Returns whether the presented certificate chain is trusted.
     pub(super) fn know(&self, shown: Option<&[CertificateDer<'_>]>) -> bool {
         let Some([own, others @ ..]) = shown else {
             return false;
@@ -43,7 +42,7 @@ impl Clients {
         verified.is_ok()
     }
 
-    /// Asks clients for a certificate, and takes any that is their own.
+    /// Returns a handshake verifier that requests a certificate and checks only that the client holds its key.
     pub(super) fn asked(&self) -> Arc<dyn ClientCertVerifier> {
         Arc::new(OptionalClientAuth(Arc::clone(&self.0)))
     }

@@ -1,5 +1,5 @@
-//! The connections that a server has. Whoever opens many of them and says nothing, or reads slowly, keeps nobody
-//! else out: its own are closed first.
+//! Limits a server's connections. The peer with the most idle or slow connections is evicted first, so it cannot block
+//! other clients.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -8,19 +8,19 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use tokio::task::{AbortHandle, JoinSet};
 
-/// With so many, one that waits for a request is closed for each that comes.
-const MANY: usize = 128;
-/// More are not accepted until one ends.
-const MOST: usize = 1024;
+/// From this number on, each new connection evicts an idle connection.
+const EVICTION_THRESHOLD: usize = 128;
+/// At this number, accepting pauses until a connection closes.
+const MAX_CONNECTIONS: usize = 1024;
 
-/// Whether a request of a connection is being answered.
+/// Whether a connection is handling a request.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Busy(Arc<AtomicBool>);
 
-/// As long as there is one, it is.
+/// Marks a connection as busy until dropped.
 pub(super) struct BusyGuard(Busy);
 
-/// As long as there is one, it is not, though it will be.
+/// Marks a busy connection as idle until dropped.
 pub(super) struct Waiting(Busy);
 
 impl Busy {
@@ -29,7 +29,7 @@ impl Busy {
         BusyGuard(self.clone())
     }
 
-    /// The rest of a request is waited for.
+    /// Marks the connection as idle while the request body is read.
     pub(super) fn wait(&self) -> Waiting {
         self.0.store(false, Ordering::Relaxed);
         Waiting(self.clone())
@@ -55,7 +55,7 @@ struct Connection {
     task: AbortHandle,
 }
 
-/// All of them, the oldest first.
+/// The open connections, oldest first.
 #[derive(Debug, Default)]
 pub(super) struct Connections {
     tasks: JoinSet<()>,
@@ -63,7 +63,7 @@ pub(super) struct Connections {
 }
 
 impl Connections {
-    /// Serves one more.
+    /// Spawns the task for a new connection.
     pub(super) fn begin<F>(&mut self, peer: IpAddr, serve: impl FnOnce(Busy) -> F)
     where
         F: Future<Output = ()> + Send + 'static,
@@ -73,20 +73,20 @@ impl Connections {
         self.all.push(Connection { peer, busy, task });
     }
 
-    /// Sees that there is room for one more.
+    /// Evicts or waits until another connection can be accepted.
     pub(super) async fn make_room(&mut self) {
         while self.tasks.try_join_next().is_some() {}
         self.all.retain(|it| !it.task.is_finished());
-        if self.all.len() >= MANY
+        if self.all.len() >= EVICTION_THRESHOLD
             && let Some(idle) = self.idle()
         {
             self.all.remove(idle).task.abort();
-        } else if self.all.len() >= MOST {
+        } else if self.all.len() >= MAX_CONNECTIONS {
             let _ = self.tasks.join_next().await;
         }
     }
 
-    /// The oldest that waits for a request, of the peer that has the most of them.
+    /// Returns the oldest idle connection of the peer with the most idle connections.
     fn idle(&self) -> Option<usize> {
         let idle = |it: &Connection| !it.busy.0.load(Ordering::Relaxed);
         let mut peers = BTreeMap::<IpAddr, usize>::new();
@@ -97,7 +97,7 @@ impl Connections {
         self.all.iter().position(|it| it.peer == peer && idle(it))
     }
 
-    /// When all have ended.
+    /// Waits until all connections are closed.
     pub(super) async fn ended(&mut self) {
         while self.tasks.join_next().await.is_some() {}
     }

@@ -1,4 +1,4 @@
-//! Answers that are compressed while they are written, so that a long text is never in memory as a whole.
+//! Compresses responses while they are formatted, so that the uncompressed text is never held in memory.
 
 use std::fmt::Display;
 use std::io::{self, BufWriter, Write as _};
@@ -10,7 +10,7 @@ use http::{HeaderMap, StatusCode};
 
 use super::Answer;
 
-/// An answer with this text: compressed, if the headers of the request allow it.
+/// Builds a response, compressed if the request accepts gzip.
 pub(crate) fn reply(request: &HeaderMap, content_type: &'static str, text: impl Display) -> Answer {
     if !is_accepted(request) {
         return super::reply(StatusCode::OK, content_type, text.to_string());
@@ -37,7 +37,7 @@ fn is_accepted(request: &HeaderMap) -> bool {
 }
 
 fn compress(text: &dyn Display) -> io::Result<Vec<u8>> {
-    // The text comes a few bytes at a time, and each call of the encoder has its price.
+    // Formatting writes a few bytes at a time, and each encoder call is expensive.
     let mut writer = BufWriter::new(GzEncoder::new(Vec::new(), Compression::new(2)));
     write!(writer, "{text}")?;
     writer.into_inner()?.finish()
@@ -55,7 +55,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_accepts_gzip_gets_the_same_text_in_fewer_bytes() {
+    async fn response_is_compressed_if_gzip_is_accepted() {
         let text = "druid_etcd_members 3\n".repeat(10_000);
         for codings in ["gzip", "zstd, GZIP", "identity;q=0, gzip ; q=0.5"] {
             let answer = reply(&accepting(codings), "text/plain", &text);
@@ -67,7 +67,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn everybody_else_gets_plain_text() {
+    async fn response_is_plain_if_gzip_is_not_accepted() {
         let refusals = ["", "zstd", "gzip;q=0", "gzip;q=0.0, br", "gzipped"].map(accepting);
         for request in refusals.into_iter().chain([HeaderMap::new()]) {
             let answer = reply(&request, "text/plain", "up 1\n");

@@ -1,4 +1,4 @@
-//! Answers that are taken slowly. Of larger ones only so many bytes wait at once, and none for long.
+//! Limits how much memory large responses occupy, and for how long, when clients read slowly.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,12 +11,12 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use super::{Answer, text};
 use crate::body_budget::{ALL, SMALL, kib};
 
-/// How long somebody may take for a larger answer.
-const TAKEN: Duration = Duration::from_secs(30);
-/// How long a larger answer may wait until others are taken.
-const WAITS: Duration = Duration::from_secs(5);
+/// How long a client may take to read a large response.
+const SEND_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long a large response may wait for capacity.
+const ACQUIRE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// For the answers of one server.
+/// The budget that all responses of one server share.
 #[derive(Clone, Debug)]
 pub(super) struct ResponseBudget(Arc<Semaphore>);
 
@@ -26,7 +26,7 @@ impl Default for ResponseBudget {
     }
 }
 
-/// An answer that has room until it is taken.
+/// A body that holds its share of the budget until it is sent.
 struct BudgetedBody {
     bytes: Bytes,
     _permit: OwnedSemaphorePermit,
@@ -40,24 +40,24 @@ impl AsRef<[u8]> for BudgetedBody {
 }
 
 impl ResponseBudget {
-    /// The same answer, or that there is no room for it. `late` is told if nobody takes it.
+    /// Reserves capacity for a response, or returns status 503. Notifies `late` if the client does not read it in time.
     pub(super) async fn hold(&self, answer: Answer, late: &Arc<Notify>) -> Answer {
         let (head, body) = answer.into_parts();
-        // It is there, whole.
+        // The body is already in memory, so this does not wait.
         let bytes = body.collect().await.map(Collected::to_bytes);
         let bytes = bytes.unwrap_or_default();
         if bytes.len() <= SMALL {
             return Answer::from_parts(head, Full::new(bytes));
         }
         let permit = Arc::clone(&self.0).acquire_many_owned(kib(bytes.len()));
-        let Ok(Ok(permit)) = tokio::time::timeout(WAITS, permit).await else {
-            let why = "others take their answers too slowly: try again\n";
+        let Ok(Ok(permit)) = tokio::time::timeout(ACQUIRE_TIMEOUT, permit).await else {
+            let why = "too many large responses in progress; retry later\n";
             return text(StatusCode::SERVICE_UNAVAILABLE, why);
         };
         let taken = Arc::new(());
         let (is_held, late) = (Arc::downgrade(&taken), Arc::clone(late));
         tokio::spawn(async move {
-            tokio::time::sleep(TAKEN).await;
+            tokio::time::sleep(SEND_TIMEOUT).await;
             if is_held.upgrade().is_some() {
                 late.notify_one();
             }

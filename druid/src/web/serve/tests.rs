@@ -39,7 +39,7 @@ async fn start(
 }
 
 #[tokio::test]
-async fn a_request_under_way_is_answered_when_serving_ends() {
+async fn in_flight_request_completes_during_shutdown() {
     let (port, stop, served) = start(None).await;
     let http_client = HttpClient::new(&Trust::default()).unwrap();
     let slow = tokio::spawn(async move {
@@ -54,12 +54,12 @@ async fn a_request_under_way_is_answered_when_serving_ends() {
     served.await.unwrap();
     assert!(
         Std::connect(("127.0.0.1", port)).is_err(),
-        "nobody listens any more"
+        "the listener is closed"
     );
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_client_that_says_nothing_is_sent_away() {
+async fn stalled_client_is_disconnected() {
     let (port, _stop, _served) = start(None).await;
     let began = Instant::now();
     let ended = tokio::task::spawn_blocking(move || {
@@ -79,10 +79,9 @@ async fn a_client_that_says_nothing_is_sent_away() {
     );
 }
 
-/// Slower ones too: they have said half of what they want, or read nothing of a large answer, or send what they
-/// never end.
+/// The clients send partial headers, never read a large response, or never finish their request body.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_thousand_clients_that_say_nothing_keep_nobody_waiting() {
+async fn a_thousand_stalled_clients_do_not_block_others() {
     let (port, _stop, _served) = start(None).await;
     let silent = tokio::task::spawn_blocking(move || {
         let connect = |it: usize| {

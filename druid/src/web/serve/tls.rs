@@ -1,5 +1,4 @@
-//! The server's certificate: read again when its files change, which are renewed while we run, or as
-//! somebody else gives it.
+//! Server certificates that rotate without a restart: reloaded when their files change, or received over a channel.
 
 use std::fmt;
 use std::fs;
@@ -17,32 +16,29 @@ use super::clients::Clients;
 use crate::files::stamp::Stamp;
 use crate::web::certificates::{self, certificates};
 
-/// How often the files are looked at, at most.
-const EVERY: Duration = Duration::from_secs(2);
+/// The minimum interval between checks for changed files.
+const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
 
-/// A certificate and its key, in use.
+/// The source of the server certificate and key.
 pub(crate) enum Certificates {
-    /// From files.
     Files(Box<Files>),
-    /// From somebody who has another one now and then.
+    /// Supplied and rotated by another task.
     Given(watch::Receiver<TlsAcceptor>),
 }
 
-/// How a connection is accepted.
 #[derive(Clone)]
 pub(super) struct Acceptor {
     pub(super) tls: TlsAcceptor,
-    /// Who is known, if clients are asked who they are.
+    /// Set if client authentication is enabled.
     pub(super) clients: Option<Clients>,
 }
 
 impl Certificates {
-    /// Reads both files.
     pub(crate) fn read(cert: &Path, key: &Path) -> Result<Self, CertificateError> {
         Self::read_with(cert, key, None)
     }
 
-    /// The same, and the authorities of the clients that are known. Without them nobody is asked.
+    /// Reads the certificate, the key and an optional client CA bundle, which enables client authentication.
     pub(crate) fn read_with(
         cert: &Path,
         key: &Path,
@@ -56,7 +52,7 @@ impl Certificates {
         Files::read(paths).map(|it| Self::Files(Box::new(it)))
     }
 
-    /// For the next connection.
+    /// Returns the acceptor for the next connection.
     pub(super) fn acceptor(&self) -> Acceptor {
         match self {
             Self::Files(files) => files.acceptor(),
@@ -68,7 +64,6 @@ impl Certificates {
     }
 }
 
-/// Those on disk.
 pub(crate) struct Files {
     paths: Paths,
     state: Mutex<State>,
@@ -86,7 +81,7 @@ struct State {
     checked_at: Instant,
 }
 
-/// Of all files.
+/// The stamps of the certificate, key and client CA files.
 type Stamps = [Option<Stamp>; 3];
 
 impl fmt::Debug for Certificates {
@@ -110,10 +105,10 @@ impl Files {
         Ok(Self { paths, state })
     }
 
-    /// Files that have become unusable leave the old ones in use.
+    /// Returns the current acceptor. If the files have become invalid, the previous certificate stays in use.
     fn acceptor(&self) -> Acceptor {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
-        if state.checked_at.elapsed() >= EVERY {
+        if state.checked_at.elapsed() >= RELOAD_INTERVAL {
             state.checked_at = Instant::now();
             self.refresh(&mut state);
         }
@@ -127,12 +122,14 @@ impl Files {
         }
         match self.paths.load() {
             Ok(acceptor) => {
-                tracing::info!(cert = %self.paths.cert.display(), "the server certificate was read again");
+                tracing::info!(cert = %self.paths.cert.display(), "server certificate reloaded");
                 state.acceptor = acceptor;
                 state.stamp = stamp;
             }
-            // Perhaps only one file is new yet: all are looked at again.
-            Err(error) => tracing::warn!(%error, "the server certificate changed and is not used"),
+            // The files may be only partly updated. Keeping the old stamps makes the next check retry.
+            Err(error) => {
+                tracing::warn!(%error, "server certificate reload failed; keeping the previous one")
+            }
         }
     }
 }
@@ -164,7 +161,7 @@ impl Paths {
         let clients = self.clients.as_deref();
         let clients = clients.map(|path| Clients::of(path, &read(path)?));
         let clients = clients.transpose()?;
-        let tls = asking(chain, private, clients.as_ref()).map_err(|source| {
+        let tls = build_acceptor(chain, private, clients.as_ref()).map_err(|source| {
             CertificateError::NoPair {
                 cert: cert.clone(),
                 key: key.clone(),
@@ -175,16 +172,16 @@ impl Paths {
     }
 }
 
-/// Serves with a certificate, and those that lead from it to an authority. The key has to be its own.
+/// Builds an acceptor from a certificate chain and the matching key.
 pub(crate) fn acceptor(
     chain: Vec<CertificateDer<'static>>,
     key: PrivateKeyDer<'static>,
 ) -> Result<TlsAcceptor, rustls::Error> {
-    asking(chain, key, None)
+    build_acceptor(chain, key, None)
 }
 
-/// The same, and asks clients who they are.
-fn asking(
+/// Builds an acceptor that requests client certificates if `clients` is set.
+fn build_acceptor(
     chain: Vec<CertificateDer<'static>>,
     key: PrivateKeyDer<'static>,
     clients: Option<&Clients>,
