@@ -1,8 +1,5 @@
-//! Somebody installs druid, on a machine that has no etcd and nothing else of ours, and rehearses.
-//!
-//! What compiles druid once more is ignored unless asked for: `cargo test --package xtask --test
-//! install -- --include-ignored`.
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]
+//! Installs and packages druid as a user would, and rehearses on a machine without etcd.
+#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -12,10 +9,10 @@ use test_support::docs::examples::{README, example};
 use xtask::command::cargo;
 use xtask::root;
 
-/// What the program is made of, those first that others need.
+/// The packages of the binary, in dependency order.
 const PACKAGES: [&str; 3] = ["druid-upgrade", "druid-etcd-core", "druid"];
 
-/// Runs it to its end; it has to succeed. What it printed, errors first.
+/// Runs a command that must succeed. Returns its stderr, followed by its stdout.
 fn run(command: &mut Command) -> String {
     let output = command.output().unwrap();
     let text = [output.stderr, output.stdout].concat();
@@ -24,13 +21,12 @@ fn run(command: &mut Command) -> String {
     text
 }
 
-/// That of `cargo xtask test`, which has compiled druid there, the same way: the features of all that it depends on
-/// are named in its manifest.
+/// Returns the target directory of the workspace, which already has most dependencies.
 fn target() -> &'static Path {
     Path::new(env!("CARGO_TARGET_TMPDIR")).parent().unwrap()
 }
 
-/// The words of a command, without the name of its program and without a comment.
+/// Returns the arguments of a command line, without a trailing comment.
 fn arguments(command: &str) -> impl Iterator<Item = &str> {
     command
         .split_whitespace()
@@ -38,7 +34,7 @@ fn arguments(command: &str) -> impl Iterator<Item = &str> {
         .take_while(|it| *it != "#")
 }
 
-/// A `cargo install`, and then what the README goes on with.
+/// Runs a `cargo install`, and then the commands that follow it in the README.
 fn install_and_rehearse(command: &str) {
     let root_dir = tempfile::tempdir().unwrap();
     let make = |name: &str| {
@@ -84,20 +80,21 @@ fn install_and_rehearse(command: &str) {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask test --full"]
 fn installed_druid_rehearses_where_there_is_no_etcd() {
-    install_and_rehearse("cargo install --locked --path druid");
+    install_and_rehearse(&example(README, "cargo install", &[]));
 }
 
-/// The checkout has the same sources as the tree, so cargo takes what it has compiled of that.
 #[test]
+#[ignore = "slow: cargo xtask test --full"]
 fn druid_can_be_installed_from_a_git_repository() {
     let repository = Repository::of_the_tree();
     let url = format!("file://{}", repository.path.display());
-    // Cargo clones only when it is not offline, and then it asks the registry about all dependencies. It ends
-    // in between if there is no such package.
+    // Cargo does not clone with `--offline`. With an unknown package, it clones and then stops before it queries
+    // the registry.
     let clone = cargo(["install", "--git", &url, "none"]).output().unwrap();
     assert!(!clone.status.success());
-    install_and_rehearse(&example(README, "cargo install", &[("URL", &url)]));
+    install_and_rehearse(&format!("cargo install --locked --git {url} druid"));
 }
 
 /// A repository with one commit: the files as they are now, committed or not.
@@ -128,7 +125,7 @@ impl Repository {
 }
 
 impl Drop for Repository {
-    /// With the copies that cargo has made of it.
+    /// Also removes cargo's clones of the repository.
     fn drop(&mut self) {
         let _ = fs::remove_dir_all(&self.path);
         let home = std::env::var_os("CARGO_HOME").map(PathBuf::from);
@@ -145,7 +142,6 @@ impl Drop for Repository {
     }
 }
 
-/// `cargo package` of all that druid is made of.
 fn package(words: &[&str]) {
     let file = |name| format!("package/{name}-{}.crate", env!("CARGO_PKG_VERSION"));
     let files = PACKAGES.map(|name| target().join(file(name)));
@@ -166,7 +162,7 @@ fn each_crate_can_be_packaged() {
 }
 
 #[test]
-#[ignore = "compiles druid anew"]
-fn each_package_has_all_that_it_is_made_of() {
+#[ignore = "slow: cargo xtask test --full"]
+fn each_package_compiles() {
     package(&[]);
 }
