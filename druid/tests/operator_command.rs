@@ -393,55 +393,6 @@ fn until_rejected(cluster: &Cluster, namespace: &str, name: &str) {
     });
 }
 
-#[test]
-fn one_of_two_works_and_the_other_takes_over() {
-    let cluster = Cluster::shared();
-    define(&cluster);
-    cluster.kubectl(&["create", "namespace", "two"]);
-    cluster.apply(&[task("two", "first")]);
-    let begun = Instant::now();
-    let mut a = Operator::start(&cluster.kubeconfig(), "two", "a");
-    a.is("ok: leader");
-    let took = begun.elapsed();
-    println!("leads {took:?} after the start");
-    assert!(took < Duration::from_secs(1), "{took:?}");
-    until_rejected(&cluster, "two", "first");
-    assert_eq!(holder(&cluster, "two"), "a");
-
-    let mut b = Operator::start(&cluster.kubeconfig(), "two", "b");
-    b.is("ok: standby");
-    assert_eq!(b.get("/readyz").unwrap().0, 200);
-    assert!(a.leads() && !b.leads());
-
-    a.signal(Signal::SIGKILL);
-    assert_eq!(a.ended(), None);
-    let took = b.is("ok: leader");
-    println!("takes over {took:?} after the leader was killed");
-    // Not before the lease of the dead one is over.
-    assert!(took > Duration::from_secs(2), "{took:?}");
-    assert_eq!(holder(&cluster, "two"), "b");
-    cluster.apply(&[task("two", "second")]);
-    until_rejected(&cluster, "two", "second");
-
-    let mut c = Operator::start(&cluster.kubeconfig(), "two", "c");
-    c.is("ok: standby");
-    b.signal(Signal::SIGTERM);
-    assert_eq!(b.ended(), Some(0));
-    let took = c.is("ok: leader");
-    println!("takes over {took:?} after the leader ended in order");
-    assert!(took < Duration::from_secs(1), "{took:?}");
-    c.signal(Signal::SIGTERM);
-    assert_eq!(c.ended(), Some(0));
-    assert_eq!(holder(&cluster, "two"), "");
-    let first = &c.log()[0];
-    assert_eq!(first["message"], "operator starting");
-    assert_eq!(
-        first["gates"],
-        "UseEtcdWrapper=true,UpgradeEtcdVersion=false"
-    );
-    assert_eq!(first["etcd"], "3.4.34");
-}
-
 /// Returns a kubeconfig with the RBAC permissions of the manifests.
 fn restricted(cluster: &Cluster, dir: &TempDir) -> PathBuf {
     let mut objects = testbed::deploy::objects(false, None).unwrap();
@@ -775,4 +726,57 @@ fn a_leader_that_loses_the_lease_restarts_on_standby() {
     // The process is the same, and still handles signals.
     operator.signal(Signal::SIGTERM);
     assert_eq!(operator.ended(), Some(0));
+}
+
+mod timing {
+    use super::*;
+
+    #[test]
+    fn one_of_two_works_and_the_other_takes_over() {
+        let cluster = Cluster::shared();
+        define(&cluster);
+        cluster.kubectl(&["create", "namespace", "two"]);
+        cluster.apply(&[task("two", "first")]);
+        let begun = Instant::now();
+        let mut a = Operator::start(&cluster.kubeconfig(), "two", "a");
+        a.is("ok: leader");
+        let took = begun.elapsed();
+        println!("leads {took:?} after the start");
+        assert!(took < Duration::from_secs(1), "{took:?}");
+        until_rejected(&cluster, "two", "first");
+        assert_eq!(holder(&cluster, "two"), "a");
+
+        let mut b = Operator::start(&cluster.kubeconfig(), "two", "b");
+        b.is("ok: standby");
+        assert_eq!(b.get("/readyz").unwrap().0, 200);
+        assert!(a.leads() && !b.leads());
+
+        a.signal(Signal::SIGKILL);
+        assert_eq!(a.ended(), None);
+        let took = b.is("ok: leader");
+        println!("takes over {took:?} after the leader was killed");
+        // Not before the lease of the dead one is over.
+        assert!(took > Duration::from_secs(2), "{took:?}");
+        assert_eq!(holder(&cluster, "two"), "b");
+        cluster.apply(&[task("two", "second")]);
+        until_rejected(&cluster, "two", "second");
+
+        let mut c = Operator::start(&cluster.kubeconfig(), "two", "c");
+        c.is("ok: standby");
+        b.signal(Signal::SIGTERM);
+        assert_eq!(b.ended(), Some(0));
+        let took = c.is("ok: leader");
+        println!("takes over {took:?} after the leader ended in order");
+        assert!(took < Duration::from_secs(1), "{took:?}");
+        c.signal(Signal::SIGTERM);
+        assert_eq!(c.ended(), Some(0));
+        assert_eq!(holder(&cluster, "two"), "");
+        let first = &c.log()[0];
+        assert_eq!(first["message"], "operator starting");
+        assert_eq!(
+            first["gates"],
+            "UseEtcdWrapper=true,UpgradeEtcdVersion=false"
+        );
+        assert_eq!(first["etcd"], "3.4.34");
+    }
 }

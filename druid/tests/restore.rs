@@ -398,14 +398,24 @@ fn permission_error_is_not_reported_as_corruption() {
     let workdir = Workdir::genuine();
     let closed = fs::Permissions::from_mode(0o000);
     fs::set_permissions(workdir.path("store/v2").join(FULL), closed).unwrap();
-    if fs::read(workdir.path("store/v2").join(FULL)).is_ok() {
-        // Root reads everything.
-        return;
+    let is_root = fs::read(workdir.path("store/v2").join(FULL)).is_ok();
+    let unprivileged = |args: &[&str]| {
+        // Without its capabilities, root is subject to file permissions.
+        let mut command = Command::new("setpriv");
+        command.args(is_root.then_some("--bounding-set=-all"));
+        command
+            .arg("--inh-caps=-all")
+            .arg(test_support::druid_binary());
+        command.args(args).output().unwrap()
+    };
+    let (store, data) = (workdir.text("store"), workdir.text("volume/data"));
+    for output in [
+        unprivileged(&["verify", &store]),
+        unprivileged(&["restore", &store, "--data-dir", &data, "--accept-loss"]),
+    ] {
+        assert_eq!(output.status.code(), Some(1), "{output:?}");
+        assert!(stderr(&output).contains(FULL), "{output:?}");
     }
-    let verified = workdir.verify(&[]);
-    assert_eq!(verified.status.code(), Some(1), "{verified:?}");
-    assert!(stderr(&verified).contains(FULL));
-    assert_eq!(workdir.restore(&["--accept-loss"]).status.code(), Some(1));
 }
 
 /// One clear line, and the data directory is the old one.
@@ -455,7 +465,7 @@ fn a_full_disk_replaces_nothing() {
         command.output()
     };
     if !isolated("1m", "true").is_ok_and(|it| it.status.success()) {
-        // Where no one may mount, the limit of a file's size has to do.
+        test_support::skip("this user cannot mount file systems");
         return;
     }
     let script = "mkdir -p \"$VOLUME\"/data/member && echo old > \"$VOLUME\"/data/member/x && \

@@ -40,27 +40,6 @@ fn bare(release: Release) -> Duration {
 }
 
 #[test]
-fn a_cold_start_adds_less_than_a_second_to_bare_etcd() {
-    for release in [V3_4_34, V3_5_27] {
-        let bare = bare(release);
-        let mut pods = Pods::new(release, 1);
-        let member = &mut pods.members[0];
-        let began = Instant::now();
-        member.start();
-        member.await_ready();
-        let took = began.elapsed();
-        println!("{release:?}: bare {bare:?}, with both programs {took:?}");
-        let mode = |path| fs::metadata(path).unwrap().permissions().mode() & 0o777;
-        assert_eq!(mode(member.data_dir().join("member/snap/db")), 0o600);
-        assert_eq!(mode(member.home.join("etcd.conf.yaml")), 0o600);
-        assert!(
-            took < bare + Duration::from_secs(1),
-            "{took:?} against {bare:?}"
-        );
-    }
-}
-
-#[test]
 fn clean_shutdown_leaves_a_marker_and_selects_sanity_validation() {
     let mut pods = Pods::new(V3_5_27, 1);
     let member = &mut pods.members[0];
@@ -263,4 +242,29 @@ fn orphans_are_reaped() {
     let children: Vec<String> = children.collect();
     assert_eq!(children.len(), 1, "etcd alone: {children:?}");
     assert_ne!(children[0], "Z");
+}
+
+mod timing {
+    use super::*;
+
+    #[test]
+    fn a_cold_start_adds_less_than_a_second_to_bare_etcd() {
+        for release in [V3_4_34, V3_5_27] {
+            let bare = bare(release);
+            let mut pods = Pods::new(release, 1);
+            let member = &mut pods.members[0];
+            let began = Instant::now();
+            member.start();
+            member.await_ready();
+            let took = began.elapsed();
+            println!("{release:?}: bare {bare:?}, with both programs {took:?}");
+            let mode = |path| fs::metadata(path).unwrap().permissions().mode() & 0o777;
+            assert_eq!(mode(member.data_dir().join("member/snap/db")), 0o600);
+            assert_eq!(mode(member.home.join("etcd.conf.yaml")), 0o600);
+            assert!(
+                took < bare + Duration::from_secs(1),
+                "{took:?} against {bare:?}"
+            );
+        }
+    }
 }

@@ -174,7 +174,7 @@ fn a_store_that_may_not_be_written_is_named() {
         command
     };
     if !sealed("true").output().is_ok_and(|it| it.status.success()) {
-        // Where no one may mount, there is nothing that root may not write.
+        test_support::skip("this user cannot mount file systems");
         return;
     }
     let object = "store/v2/Full-00000000-00000102-";

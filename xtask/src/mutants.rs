@@ -15,7 +15,7 @@ const CARGO_MUTANTS: &str = "27.1.0";
 
 /// The files to mutate.
 const DECISIONS: [&str; 4] = [
-    "upgrade/src/{lib,health,order,record,replacement,snapshot,step}.rs",
+    "upgrade/src/{lib,attempt,downgrade_job,health,order,record,replacement,snapshot,step}.rs",
     "upgrade/src/preflight.rs",
     "upgrade/src/etcd/version.rs",
     "upgrade/src/etcd/hashkv.rs",

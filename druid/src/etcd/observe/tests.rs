@@ -117,26 +117,6 @@ async fn a_member_that_hangs_costs_its_deadline_and_hides_nothing() {
     assert!(matches!(seen.alarms, Answered::Unknown(_)));
 }
 
-#[tokio::test]
-async fn an_observation_costs_a_few_requests_to_each_member() {
-    let cluster = Cluster::start(&[Release::V3_4_34; 3]);
-    let members = members(&cluster);
-    // The quickest of each: whatever else runs on the machine only adds to them.
-    let (mut observation, mut one_each) = (Duration::MAX, Duration::MAX);
-    for _ in 0..20 {
-        let started = Instant::now();
-        assert_eq!(etcd(&members, D).await.answers().count(), 3);
-        observation = observation.min(started.elapsed());
-        let started = Instant::now();
-        for (_, client) in &members {
-            client.status(D).await.unwrap();
-        }
-        one_each = one_each.min(started.elapsed());
-    }
-    eprintln!("an observation took {observation:?}, a request to each member {one_each:?}");
-    assert!(observation < 12 * one_each);
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_busy_cluster_can_be_compared_and_is_not_called_behind() {
     use druid_core::upgrade::preflight::{PreflightRequest, PreflightVerdict, judge};
@@ -251,4 +231,28 @@ async fn skew_between_answers_is_no_lag_and_a_stuck_member_still_lags() {
     confirm_lag(&members, &mut seen, D).await;
     let lags: Vec<_> = seen.answers().map(|(_, it)| seen.lag(it)).collect();
     assert_eq!(lags, [None, None, Some(4000)]);
+}
+
+mod timing {
+    use super::*;
+
+    #[tokio::test]
+    async fn an_observation_costs_a_few_requests_to_each_member() {
+        let cluster = Cluster::start(&[Release::V3_4_34; 3]);
+        let members = members(&cluster);
+        // The quickest of each: whatever else runs on the machine only adds to them.
+        let (mut observation, mut one_each) = (Duration::MAX, Duration::MAX);
+        for _ in 0..20 {
+            let started = Instant::now();
+            assert_eq!(etcd(&members, D).await.answers().count(), 3);
+            observation = observation.min(started.elapsed());
+            let started = Instant::now();
+            for (_, client) in &members {
+                client.status(D).await.unwrap();
+            }
+            one_each = one_each.min(started.elapsed());
+        }
+        eprintln!("an observation took {observation:?}, a request to each member {one_each:?}");
+        assert!(observation < 12 * one_each);
+    }
 }
