@@ -1,6 +1,5 @@
-//! What a rehearsal finds: what a cluster must hold after the recorded writes ([`oracle`]), whether one
-//! uninterrupted store could have given these answers ([`oracle::linearizability`]), and the verdict that it all
-//! adds up to ([`report`]).
+//! The pure logic of a rehearsal: the expected data after the recorded writes ([`oracle`]), the linearizability check
+//! ([`oracle::linearizability`]) and the verdict ([`report`]).
 
 pub mod demo;
 pub mod oracle;

@@ -1,7 +1,7 @@
-//! `druid rehearse`: the upgrade and the way back, on a throwaway cluster of real processes.
+//! `druid rehearse`: an upgrade and a rollback on a temporary cluster of real etcd processes.
 //!
-//! [`Rehearsal`] is the whole run on one screen; [`pass`] is one pass over the members, [`host`]
-//! and [`worker`] are the two sides of the engine's process, [`verdict`] makes the report.
+//! [`Rehearsal`] drives the run, [`pass`] performs one rolling update, [`host`] and [`worker`] are the two ends of the
+//! connection to the engine process, and [`verdict`] builds the report.
 
 mod args;
 #[cfg(feature = "full")]
@@ -60,15 +60,15 @@ use crate::rehearse::witness::timeline::MemberPoller;
 use crate::terminal::Mode;
 use crate::units::{counted, duration};
 
-/// Less free space than this, bytes, and a member cannot go on: its next WAL file takes as much.
+/// The free space that a member needs for its next WAL file, in bytes.
 const DISK_RESERVE: u64 = 64 << 20;
-/// The leader looks every 5 s whether all members have gone back.
+/// The leader checks every 5 s whether all members are downgraded.
 const JOB_ENDS_WITHIN: Duration = Duration::from_secs(15);
 /// How long the load runs before the first pass, so that there is something to compare with.
 const WARM_UP: Duration = Duration::from_secs(1);
 
-/// The engine's limits here. A lab's members are up within a second or two, and stopped by force
-/// after 8 s; a backup may be of any size.
+/// Returns the engine's timeouts. Local members start within about 2 s and are killed 8 s after a stop request, but a
+/// backup can have any size.
 pub(super) fn limits() -> Limits {
     Limits {
         member: SignedDuration::from_secs(45),
@@ -77,7 +77,6 @@ pub(super) fn limits() -> Limits {
     }
 }
 
-/// A rehearsal under way.
 pub(super) struct Rehearsal {
     args: Args,
     seed: u64,
@@ -87,25 +86,23 @@ pub(super) struct Rehearsal {
     longest_gap: u64,
     host: Arc<Host>,
     sampler: MemberPoller,
-    /// The load, until it is over; then there is `evidence`.
+    /// The running load. When it stops, `evidence` is set.
     load: Option<Load>,
     evidence: Option<Evidence>,
-    /// What it was filled with, if it was.
     filled: Option<Filled>,
-    /// The backup that it is held on, if it is.
     source: Option<Source>,
     warnings: Vec<Problem>,
     /// What the cluster runs now.
     runs: Version,
-    /// Each with the releases that it went from and to.
+    /// Finished passes with their source and target versions.
     passes: Vec<(Pass, [Version; 2], PassEnd)>,
     snapshot: Option<Snapshot>,
     hash_kv: HashKv,
     broken: Vec<String>,
 }
 
-/// Holds a rehearsal and says how it went. The exit code is that of [`druid_core::rehearse::report::Outcome`], 1 if it
-/// could not be held, 130 if it was interrupted.
+/// Runs a rehearsal and prints the result. Returns the exit code of the [`druid_core::rehearse::report::Outcome`], 1 if
+/// the rehearsal could not run, or 130 if it was interrupted.
 pub(crate) async fn run(args: Args) -> u8 {
     let mode = if args.quiet {
         Mode::Quiet
@@ -133,7 +130,7 @@ pub(crate) async fn run(args: Args) -> u8 {
     match written {
         Ok(report) => {
             let text = terminal::summary(&report, args.report.as_deref());
-            // Nobody reads any more: the exit code still tells.
+            // If stdout is closed, the exit code still reports the outcome.
             let _ = crate::output::say(text);
             report.outcome.exit_code()
         }
@@ -176,7 +173,7 @@ async fn hold(args: Args, ui: Arc<Ui>) -> Result<Report, RehearseError> {
     let seed = source::open(&args).await?;
     let lab = Arc::new(start_lab(&args, runs, seed, &mut journal).await?);
     match hold_on(lab.clone(), args, ui, journal, runs).await {
-        // Whatever went wrong, it went wrong because of this.
+        // A full disk is the likely cause of any error.
         Err(error) if disk_is_full(lab.dir()) => {
             let dir = lab.dir().to_owned();
             Err(RehearseError::DiskFull {
@@ -188,14 +185,13 @@ async fn hold(args: Args, ui: Arc<Ui>) -> Result<Report, RehearseError> {
     }
 }
 
-/// Whether hardly anything is left of a disk.
 fn disk_is_full(dir: &Path) -> bool {
     let free = nix::sys::statvfs::statvfs(dir)
         .map(|disk| disk.blocks_available().saturating_mul(disk.fragment_size()));
     free.is_ok_and(|free| free < DISK_RESERVE)
 }
 
-/// Everything, once there is a lab.
+/// Runs the rehearsal on a started lab.
 async fn hold_on(
     lab: Arc<Lab>,
     args: Args,
@@ -217,13 +213,13 @@ async fn hold_on(
     Ok(report)
 }
 
-/// A second or so of pure work.
+/// Runs the consistency checks, which take about a second of CPU time.
 async fn judge(evidence: Evidence) -> Result<Findings, RehearseError> {
     let judged = tokio::task::spawn_blocking(move || evidence.judge(linearizability::BOUND));
     judged.await.map_err(|_| RehearseError::NoEvidence)
 }
 
-/// Everything up to the first pass.
+/// Performs the steps before the first pass.
 async fn prepare(
     lab: Arc<Lab>,
     args: Args,
@@ -289,7 +285,7 @@ async fn prepare(
     Ok(rehearsal)
 }
 
-/// What the cluster was restored from, if it was.
+/// Inspects the restored backup, if there is one.
 async fn inspect_source(
     args: &Args,
     host: &Host,
@@ -298,7 +294,7 @@ async fn inspect_source(
     let (Some(seeded), Some(store)) = (host.lab.seeded(), &args.from_store) else {
         return Ok((None, Vec::new()));
     };
-    journal.begin("look at the backup", None);
+    journal.begin("inspect the backup", None);
     let source = source::inspect(store, seeded, &host.clients).await?;
     let warnings = source::warn(seeded, args.quota(), args.from, args.to);
     journal.found(format!(
@@ -381,7 +377,7 @@ fn clients(lab: &Lab) -> Result<Vec<(MemberName, Client)>, RehearseError> {
 }
 
 impl Rehearsal {
-    /// The passes that were asked for.
+    /// Returns the requested passes.
     fn plan(&self) -> Vec<(Pass, Version)> {
         let Args {
             from, stop_after, ..
@@ -408,8 +404,7 @@ impl Rehearsal {
             .collect()
     }
 
-    /// Makes the faults that are there before the first pass. Clients cannot work under most of
-    /// them, so the load is over before.
+    /// Injects the faults that precede the first pass. Most of them block clients, so the load stops first.
     async fn inject_faults(&mut self) -> Result<(), RehearseError> {
         for fault in self.args.fault.clone() {
             if fault.ends_the_load() {
@@ -434,7 +429,7 @@ impl Rehearsal {
         });
     }
 
-    /// Ends the load if it still goes on; what it left behind.
+    /// Stops the load if it is running, and returns its evidence.
     async fn stop_load(&mut self) -> Result<Evidence, RehearseError> {
         if let Some(load) = self.load.take() {
             self.journal.begin("check the load", None);
@@ -443,7 +438,7 @@ impl Rehearsal {
         self.evidence.clone().ok_or(RehearseError::NoEvidence)
     }
 
-    /// One pass and its verification; false if there is to be no other.
+    /// Runs and verifies one pass. Returns false if no further pass should run.
     async fn do_pass(&mut self, pass: Pass, to: Version) -> Result<bool, RehearseError> {
         let end = if self.args.naive_roll {
             self.naive_pass(pass, to).await?
@@ -476,8 +471,8 @@ impl Rehearsal {
         Ok(goes_on && self.broken.is_empty())
     }
 
-    /// What can be checked while the load goes on: all are well, on the release and the cluster
-    /// version that they should be on, hold the same data, and every write so far is there.
+    /// Verifies under load that all members are healthy, report the expected version and cluster version, hold the same
+    /// data, and have every write acknowledged so far.
     async fn verify(&mut self, version: Option<Version>) -> Result<(), RehearseError> {
         if let Some(version) = version {
             self.await_end_of_downgrade_job(version).await;
@@ -494,18 +489,18 @@ impl Rehearsal {
             let findings = judge(evidence).await?;
             self.broken.extend(findings.faults());
             let backup = self.source.as_ref().map_or_else(String::new, |source| {
-                format!(", {} keys of the backup as they were", source.survived.keys)
+                format!(", {} restored keys unchanged", source.survived.keys)
             });
             self.journal.found(format!(
-                "{} writes there on every member, HashKV equal{backup}",
+                "{} writes present on every member, HashKV equal{backup}",
                 findings.writes.acknowledged
             ));
         }
         Ok(())
     }
 
-    /// etcd ends its downgrade job some seconds after the last member has gone back, and until then nobody may
-    /// go further.
+    /// Waits for etcd's downgrade job, which ends a few seconds after the last member is downgraded and blocks the next
+    /// pass until then.
     async fn await_end_of_downgrade_job(&self, runs: Version) {
         let give_up = tokio::time::Instant::now() + JOB_ENDS_WITHIN;
         for (_, client) in &self.host.clients {
@@ -517,7 +512,7 @@ impl Rehearsal {
         }
     }
 
-    /// Keeps what the report says of the snapshot.
+    /// Records the snapshot for the report.
     fn note_snapshot(&mut self, record: &Record) {
         use druid_core::etcd::cluster::SnapshotWork;
         let SnapshotState::Verified { .. } = &record.snapshot.state else {
@@ -550,7 +545,7 @@ impl Rehearsal {
     async fn close(self) {
         let Self { host, sampler, .. } = self;
         drop(sampler);
-        // Whoever still has a hand on it lets go of it soon; dropping it cleans up as well.
+        // Any remaining reference is released soon, and dropping the lab also cleans up.
         if let Some(host) = Arc::into_inner(host)
             && let Some(lab) = Arc::into_inner(host.lab)
         {

@@ -1,5 +1,5 @@
-//! `druid rehearse`, held on real processes: the undisturbed runs, every fault, and bad input. One
-//! rehearsal at a time: they are to be disturbed by their faults and not by each other.
+//! Tests `druid rehearse` on real processes: normal runs, every fault, and invalid input. Rehearsals run one at a time
+//! so that they do not disturb each other.
 
 use druid_core::etcd::version::Version;
 use druid_core::rehearse::report::{Outcome, Pass, Report};
@@ -125,7 +125,7 @@ fn one_member_takes_a_backup_through_every_series_and_back() {
         ("binaries", etcds.path().to_str().unwrap()),
         ("s3://bucket/etcd-main", STORE),
     ];
-    let command = example("later-series.md", "druid rehearse", &instead);
+    let command = example("minor-versions.md", "druid rehearse", &instead);
     let later = [(5, 34), (6, 15), (7, 2)].map(|(minor, patch)| Version::new(3, minor, patch));
     there_and_back(&[[OLD].as_slice(), &later].concat(), &command);
 }
@@ -232,13 +232,13 @@ fn a_backup_goes_up_back_and_up_again_and_its_keys_survive() {
     let codes: Vec<_> = report.warnings.iter().map(|it| it.code.as_str()).collect();
     assert_eq!(codes, ["FreelistType", "MetricsRemoved", "FlagsRemoved"]);
     assert_eq!(
-        rehearsal.count("the same in 3 checks"),
+        rehearsal.count("unchanged in 3 checks"),
         1,
         "{}",
         rehearsal.text
     );
     let html = rehearsal.file("report.html");
-    for words in ["The data of the backup is as it was", "MetricsRemoved"] {
+    for words in ["The restored data is unchanged", "MetricsRemoved"] {
         assert!(html.contains(words), "{words}: {html}");
     }
 }
@@ -431,7 +431,7 @@ fn the_last_one_is_held_and_the_way_back_is_open() {
         .collect();
     assert_eq!(restarts, [(2, true), (2, false)]);
     assert!(
-        rehearsal.text.contains("is the last one and is held"),
+        rehearsal.text.contains("is held on the old version"),
         "{}",
         rehearsal.text
     );
@@ -468,7 +468,7 @@ fn bad_input_is_named_and_leaves_nothing_behind() {
         (
             &["--to", "3.5.99"],
             1,
-            "no etcd 3.5.99 was found; give --etcd 3.5.99=PATH",
+            "no etcd 3.5.99 was found; specify --etcd 3.5.99=PATH",
         ),
         (
             &["--etcd", "3.5.99=/nowhere", "--to", "3.5.99"],
@@ -483,11 +483,15 @@ fn bad_input_is_named_and_leaves_nothing_behind() {
         (
             &["--members", "1", "--fault", "member-down"],
             1,
-            "give --members 3",
+            "use --members 3",
         ),
         (&["--dir", "/nowhere"], 1, "/nowhere"),
-        (&["--from-store", "/nowhere"], 1, "is no directory"),
-        (&["--from-store", "ftp://x"], 1, "ftp:// is no store"),
+        (&["--from-store", "/nowhere"], 1, "is not a directory"),
+        (
+            &["--from-store", "ftp://x"],
+            1,
+            "unknown store scheme ftp://",
+        ),
         (&["--base", "Full-1"], 64, "--from-store <STORE>"),
     ];
     for (words, code, message) in table {
@@ -510,7 +514,7 @@ fn bad_input_is_named_and_leaves_nothing_behind() {
     assert!(
         swapped
             .text
-            .contains("is named for etcd 3.4.34 and reports 3.5.27"),
+            .contains("should be etcd 3.4.34 but reports 3.5.27"),
         "{}",
         swapped.text
     );

@@ -1,4 +1,4 @@
-//! Runs `druid rehearse` and reads what it says.
+//! Runs `druid rehearse` and parses its output.
 
 use std::io::{BufRead as _, BufReader};
 use std::path::Path;
@@ -128,9 +128,9 @@ fn is_act(text: &str) -> bool {
     const ACTS: &[&str] = &[
         "take full snapshot",
         "verify snapshot",
-        "let restarted",
+        "set the member template",
         "restart etcd-",
-        "move the",
+        "transfer leadership",
     ];
     ACTS.iter().any(|act| text.starts_with(act))
 }

@@ -1,5 +1,5 @@
-//! The demo of an upgrade on Kubernetes: what is said between it and its load, and the report that
-//! its witnesses add up to. The load is one of them; the API server and its log are the others.
+//! The Kubernetes upgrade demo: the protocol between the demo and its load generator, and the report built from the
+//! load's results, the API server and its log.
 
 use std::collections::BTreeMap;
 
@@ -190,7 +190,7 @@ pub fn report(observations: DemoObservations) -> Report {
     let broken = broken(&observations);
     let (outcome, reason) = match broken.first() {
         None => {
-            let reason = "every promise that was checked was kept".to_owned();
+            let reason = "all checks passed".to_owned();
             (Outcome::Passed, reason)
         }
         Some(first) => (Outcome::Failed, first.clone()),

@@ -1,8 +1,7 @@
-//! What the load of a rehearsal wrote, and whether the cluster still has it: the names and values
-//! that the load uses, the ledger of what was acknowledged, and the judges that compare it with
-//! what the members hold, what the watchers saw and when the acknowledgements came.
+//! The consistency checks of a rehearsal: the load's keys and values, the ledger of acknowledged writes, and the
+//! checkers that compare the ledger with member data, watch events and acknowledgement times.
 //!
-//! Values in, values out. Every time here is nanoseconds since the load's own origin.
+//! All functions are pure. Times are nanoseconds since the load's origin.
 
 use std::fmt;
 use std::str::FromStr;

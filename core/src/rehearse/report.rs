@@ -1,5 +1,4 @@
-//! What a rehearsal found: the types of `report.json`, and the verdict that they add up to.
-//! Names of fields are a contract with the programs that read the file; fields are only added.
+//! The types of `report.json` and the verdict derived from them. Field names are API: fields are only added.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -16,68 +15,57 @@ use crate::rehearse::oracle::linearizability::Linearizability;
 /// `report.json`. Times called `..._ms` count from `started`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Report {
-    /// The release of druid that made it.
+    /// The druid version that wrote the report.
     pub druid: String,
-    /// How it ended.
     pub outcome: Outcome,
-    /// Why it ended so: one sentence.
+    /// The reason for the outcome, in one sentence.
     pub reason: String,
-    /// When it began.
     pub started: Timestamp,
-    /// When it ended.
     pub ended: Timestamp,
-    /// The release that the cluster was on.
+    /// The initial etcd version.
     pub from: Version,
-    /// The release that it was to go to.
+    /// The target etcd version.
     pub to: Version,
     /// The faults that were injected, by their names.
     pub faults: Vec<String>,
-    /// What every random choice was made from.
+    /// The seed of all random choices.
     pub seed: u64,
-    /// The command line that does the same again.
+    /// The command that reproduces the rehearsal.
     pub command: String,
-    /// What was done, in order.
     pub steps: Vec<Step>,
-    /// The writes.
     pub writes: Writes,
-    /// The watch stream.
     pub watch: Watch,
     /// The last comparison of all members' data.
     pub hash_kv: HashKv,
-    /// Whether a single, never interrupted store could have given every answer that was given;
-    /// `None` if that could not be decided.
+    /// Whether the history is linearizable; `None` if the check was inconclusive.
     pub linearizable: Option<bool>,
-    /// How often the leader changed.
     pub leader_changes: LeaderChanges,
     /// The members, by name.
     pub members: Vec<Member>,
-    /// Why it was refused.
+    /// The blockers that refused or halted the upgrade.
     pub refusals: Vec<Problem>,
-    /// The snapshot that was taken before the first roll, once it was verified.
+    /// The verified pre-upgrade snapshot.
     #[serde(default)]
     pub snapshot: Option<Snapshot>,
-    /// What it was held on; `None` for data of its own.
+    /// The restored backup; `None` for generated data.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source: Option<Source>,
-    /// What does not forbid the upgrade, and should be looked after all the same.
+    /// Findings that need attention but do not block the upgrade.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<Problem>,
     /// Each pass over the members.
     pub rolls: Vec<Roll>,
-    /// Under what load.
     pub load: Load,
-    /// How long it took, where an operator did it.
+    /// Set only when an operator performed the upgrade.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub durations: Option<Durations>,
-    /// How many snapshots were taken for it, where an operator did it.
+    /// Set only when an operator performed the upgrade.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub snapshots_taken: Option<u64>,
     /// What the operator wrote to the API server for it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub operator_writes: Option<OperatorWrites>,
-    /// What happened when.
     pub timeline: Timeline,
-    /// What was said meanwhile.
     pub log: Vec<LogLine>,
 }
 
@@ -85,30 +73,25 @@ pub struct Report {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Outcome {
-    /// Everything that was asked for was done, and nothing was lost.
+    /// All requested passes completed and all checks passed.
     Passed,
-    /// A promise was broken.
+    /// A check failed.
     Failed,
-    /// The preflight said no; no member was restarted.
+    /// A preflight check blocked the upgrade; no member was restarted.
     Refused,
-    /// It stopped before the first member, for a person to decide.
+    /// The upgrade stopped before the first restart and needs manual intervention.
     Halted,
-    /// The new release did not run; the member that tried it is back on the old one.
+    /// The new version failed to run, and the affected member was reverted.
     PutBack,
 }
 
-/// One thing that was done.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Step {
-    /// What.
     pub name: String,
-    /// How it ended.
     pub result: StepResult,
-    /// When it began.
     pub started: Timestamp,
-    /// When it ended.
     pub ended: Timestamp,
-    /// What was found, in one clause; empty if there is nothing to say.
+    /// A short description of the result; may be empty.
     #[serde(default)]
     pub detail: String,
 }
@@ -117,41 +100,32 @@ pub struct Step {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum StepResult {
-    /// Well.
     Passed,
-    /// It broke a promise, or could not be done.
+    /// A check failed, or the step could not complete.
     Failed,
-    /// It said no.
     Refused,
-    /// It stopped for a person to decide.
     Halted,
-    /// It went back.
     PutBack,
-    /// It was not asked for, or what came before it forbade it.
+    /// Not requested, or prevented by an earlier step.
     Skipped,
 }
 
 /// The writes of all writers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Writes {
-    /// Those that etcd said were done.
     pub acknowledged: u64,
-    /// Acknowledged ones that were not there, or had another value, in the end.
+    /// Acknowledged writes that were missing or had a different value at the end.
     pub lost: u64,
-    /// The longest time in which no writer had a write acknowledged, in all rolls.
+    /// The longest write gap of all passes.
     pub longest_gap_ms: u64,
-    /// How many such times were longer than 100 ms.
     pub gaps_over_100ms: u64,
 }
 
 /// The watch stream, put together over its reconnects.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Watch {
-    /// Events that came.
     pub events: u64,
-    /// Events that should have come.
     pub missing: u64,
-    /// Events that came again.
     pub duplicated: u64,
 }
 
@@ -160,30 +134,25 @@ pub struct Watch {
 pub struct HashKv {
     /// The revision that they were compared at; `None` if they never were.
     pub revision: Option<i64>,
-    /// Whether they were equal; `None` if nobody can tell.
+    /// `None` if the hashes could not be compared.
     pub equal: Option<bool>,
 }
 
 /// How often another member became leader.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeaderChanges {
-    /// On the way up.
     pub upgrade: u64,
-    /// On the way back.
     pub rollback: u64,
-    /// On the way up again.
     #[serde(default)]
     pub upgrade_again: u64,
 }
 
-/// A member of the throwaway cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
-    /// Its name.
     pub name: String,
-    /// The releases that it ran, in order.
+    /// The versions that the member ran, in order.
     pub versions: Vec<Version>,
-    /// How often its process was started again, by us or by itself.
+    /// Requested restarts and restarts after a crash.
     pub restarts: u64,
 }
 
@@ -192,16 +161,14 @@ pub struct Member {
 pub struct Snapshot {
     /// The last revision in it.
     pub revision: i64,
-    /// Its size.
     pub bytes: u64,
     /// Its digest, in hexadecimal.
     pub sha256: String,
 }
 
-/// The backup that a rehearsal was held on.
+/// The backup that the cluster was restored from.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Source {
-    /// Where it is.
     pub store: String,
     /// The full snapshot.
     pub base: String,
@@ -209,11 +176,11 @@ pub struct Source {
     pub deltas: u64,
     /// The revision of what was restored.
     pub revision: i64,
-    /// The keys that live at it.
+    /// The number of live keys at `revision`.
     pub keys: u64,
     /// The size of the database that the full snapshot was taken of, bytes.
     pub database_bytes: u64,
-    /// What of that was in use.
+    /// The part of `database_bytes` that was in use.
     pub bytes_in_use: u64,
     /// The size of the restored database, bytes.
     pub restored_bytes: u64,
@@ -223,10 +190,10 @@ pub struct Source {
     pub survived: Survived,
 }
 
-/// Whether the keys of a backup are as they were, those aside that have a lease, which may expire.
+/// Whether the restored keys are unchanged. Keys with a lease are excluded because they may expire.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Survived {
-    /// How many there were at the start.
+    /// The number of keys at the start.
     pub keys: u64,
     /// The SHA-256 of them with their values and revisions, in hexadecimal.
     pub sha256: String,
@@ -239,65 +206,56 @@ pub struct Survived {
 /// One pass over the members.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Roll {
-    /// Which.
     pub direction: Pass,
-    /// From this release.
     pub from: Version,
-    /// To this release.
     pub to: Version,
-    /// When it began.
     pub started_ms: u64,
-    /// How long it took, from its first act to the last member healthy.
+    /// From the first action until the last member is healthy.
     pub duration_ms: u64,
     /// The longest time without an acknowledged write.
     pub longest_gap_ms: u64,
     /// How many such times were longer than 100 ms.
     pub gaps_over_100ms: u64,
-    /// The sum of those.
+    /// The total length of the gaps over 100 ms.
     pub gap_total_ms: u64,
     /// How often another member became leader.
     pub leader_changes: u64,
     /// How often a member was restarted.
     pub restarts: u64,
-    /// Set if it stopped on the way, as it was asked to (`--hold-last`, `--pause-after`).
+    /// Whether the pass stopped early on request (`--hold-last`, `--pause-after`).
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub partial: bool,
 }
 
-/// Which pass over the members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Pass {
-    /// The first way up.
     Upgrade,
-    /// The way back.
     Rollback,
-    /// The second way up: what was taken back can be upgraded again.
+    /// The second upgrade, which shows that a rolled-back cluster can be upgraded again.
     UpgradeAgain,
 }
 
-/// What was done to the cluster meanwhile.
+/// Statistics of the client load.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Load {
-    /// Writers at work.
     pub writers: u64,
     /// Linearizable reads that were answered.
     pub reads: u64,
-    /// Writes that failed in a way that does not say whether they were done. The check allows
-    /// both, and counts each as neither acknowledged nor lost.
+    /// Writes with an unknown outcome. They count as neither acknowledged nor lost.
     pub ambiguous_writes: u64,
-    /// The longest time that one writer waited for one write.
+    /// The longest time between two acknowledgements of one writer.
     pub longest_stall_ms: u64,
 }
 
 /// How long an operator took. Seconds, to the millisecond.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Durations {
-    /// From the Etcd given to the API server to all its members ready.
+    /// From creating the Etcd until all members are ready.
     pub create: Seconds,
-    /// From the feature gate switched on to the upgrade done, in the status of the Etcd.
+    /// From enabling the feature gate until the Etcd status reports the upgrade as done.
     pub upgrade: Seconds,
-    /// From the feature gate switched off to the rollback done.
+    /// From disabling the feature gate until the rollback is done.
     pub rollback: Seconds,
 }
 
@@ -305,7 +263,6 @@ pub struct Durations {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(from = "f64", into = "f64")]
 pub struct Seconds {
-    /// Milliseconds.
     pub ms: u32,
 }
 
@@ -327,33 +284,26 @@ impl From<f64> for Seconds {
     }
 }
 
-/// Requests of the operator that create, change or delete something of the Etcd, by what they were:
-/// `patch etcds/status`.
+/// The operator's write requests for the Etcd, counted by verb and resource, such as `patch etcds/status`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OperatorWrites {
-    /// On the way up.
     pub upgrade: BTreeMap<String, u64>,
-    /// On the way back.
     pub rollback: BTreeMap<String, u64>,
 }
 
-/// What happened when.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Timeline {
     /// What each member ran.
     pub members: Vec<Lane>,
-    /// Who led from when on.
     pub leaders: Vec<LeaderSince>,
     /// Writes per 100 ms; a bucket without any may be left out.
     pub writes: Vec<WriteBucket>,
-    /// Moments worth a name.
     pub marks: Vec<Mark>,
 }
 
 /// What one member ran.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lane {
-    /// Its name.
     pub name: String,
     /// In order, without overlap.
     pub spans: Vec<Span>,
@@ -362,13 +312,11 @@ pub struct Lane {
 /// A time in which a member's state did not change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Span {
-    /// The release that it ran, or was being started as.
+    /// The version that the member ran or was started with.
     pub version: Version,
     /// Whether it answered.
     pub state: UpDown,
-    /// From when.
     pub from_ms: u64,
-    /// Until when.
     pub to_ms: u64,
 }
 
@@ -376,52 +324,40 @@ pub struct Span {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum UpDown {
-    /// It does.
     Up,
-    /// It does not.
     Down,
 }
 
-/// A member that leads from now on.
+/// A leader change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeaderSince {
-    /// From when.
     pub at_ms: u64,
-    /// Who; `None` while nobody leads.
+    /// `None` while there is no leader.
     pub member: Option<String>,
 }
 
 /// The writes that were acknowledged within [`WriteBucket::WIDTH_MS`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WriteBucket {
-    /// Its beginning.
     pub at_ms: u64,
-    /// How many.
     pub count: u64,
-    /// What the slowest of them took.
     pub max_latency_ms: u64,
 }
 
 impl WriteBucket {
-    /// How long a bucket is.
     pub const WIDTH_MS: u64 = 100;
 }
 
-/// A moment worth a name.
+/// A labeled point on the timeline.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Mark {
-    /// When.
     pub at_ms: u64,
-    /// What happened.
     pub label: String,
 }
 
-/// Something that was said.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogLine {
-    /// When.
     pub at_ms: u64,
-    /// What.
     pub text: String,
 }
 
@@ -465,7 +401,7 @@ pub fn load(writers: u16, findings: &Findings) -> Load {
 }
 
 impl Outcome {
-    /// What `druid rehearse` exits with. 1 is for a rehearsal that could not be held at all.
+    /// Returns the exit code of `druid rehearse`. Code 1 is reserved for a rehearsal that could not run.
     pub fn exit_code(self) -> u8 {
         match self {
             Self::Passed => 0,
@@ -475,28 +411,27 @@ impl Outcome {
         }
     }
 
-    /// What it means for the cluster that the rehearsal stands for.
+    /// Explains what the outcome means for the production cluster.
     pub fn meaning(self) -> &'static str {
         match self {
             Self::Passed => {
-                "With this data and load, the upgrade and the way back can be expected to go the \
-                 same way in production."
+                "With this data and load, you can expect the upgrade and the rollback to behave the same in \
+                 production."
             }
             Self::Failed => {
-                "Do not upgrade production: with these releases, this data and this load, a \
-                 promise did not hold."
+                "Do not upgrade production: a check failed with these versions, this data and this load."
             }
             Self::Refused => {
-                "A cluster in this state is not upgraded; nothing was restarted. Repair what is \
-                 named below, then rehearse again."
+                "A cluster in this state cannot be upgraded; no member was restarted. Fix the blockers below, \
+                 then rehearse again."
             }
             Self::Halted => {
-                "The safeguard held: no member was touched. In production, the upgrade would wait \
-                 like this for a person to decide."
+                "The safeguard worked: no member was changed. In production, the upgrade would wait for \
+                 manual intervention."
             }
             Self::PutBack => {
-                "The safeguard held: one member tried the new release and was put back. In \
-                 production, the cluster would be on the old release, and serving."
+                "The safeguard worked: one member failed on the new version and was reverted. In production, \
+                 the cluster would continue to serve on the old version."
             }
         }
     }
@@ -509,7 +444,7 @@ impl fmt::Display for Outcome {
             Self::Failed => "failed",
             Self::Refused => "refused",
             Self::Halted => "halted",
-            Self::PutBack => "put back",
+            Self::PutBack => "reverted",
         })
     }
 }
@@ -521,7 +456,7 @@ impl fmt::Display for StepResult {
             Self::Failed => "failed",
             Self::Refused => "refused",
             Self::Halted => "halted",
-            Self::PutBack => "put back",
+            Self::PutBack => "reverted",
             Self::Skipped => "skipped",
         })
     }
@@ -538,7 +473,7 @@ impl fmt::Display for Pass {
 }
 
 impl Report {
-    /// The promises that the recorded facts break, whatever was hoped for: empty if none.
+    /// Returns the checks that failed, regardless of the expected outcome.
     pub fn broken_promises(&self) -> Vec<String> {
         let mut broken = Vec::new();
         if self.writes.lost > 0 {
@@ -556,13 +491,13 @@ impl Report {
                 self.watch.duplicated
             ));
         }
-        // A preflight that finds members to differ and refuses has kept its promise.
+        // Refusing to upgrade diverged members is correct behavior, not a failure.
         if self.hash_kv.equal == Some(false) && self.outcome != Outcome::Refused {
             broken.push("the members do not hold the same data".to_owned());
         }
         let survived = self.source.as_ref().and_then(|it| it.survived.same);
         if survived == Some(false) {
-            broken.push("the keys of the backup are not as they were".to_owned());
+            broken.push("the keys restored from the backup have changed".to_owned());
         }
         if self.linearizable == Some(false) {
             broken.push("the recorded history is not linearizable".to_owned());
@@ -599,22 +534,22 @@ impl Report {
                 self.route()
             ),
             Outcome::Failed => {
-                format!("Failed: taking {members} from {from} to {to} broke a promise.")
+                format!("Failed: a check failed while taking {members} from {from} to {to}.")
             }
             Outcome::Refused => {
-                format!("Refused: {members} may not go from {from} to {to} as it is.")
+                format!("Refused: {members} cannot go from {from} to {to} in its current state.")
             }
             Outcome::Halted => format!(
-                "Halted: taking {members} from {from} to {to} stopped before the first member, as \
-                 promised."
+                "Halted: the upgrade of {members} from {from} to {to} stopped before the first restart, as \
+                 expected."
             ),
             Outcome::PutBack => format!(
-                "Put back: {to} did not run, and {members} is on {from} and healthy, as promised."
+                "Reverted: {to} failed to run, and {members} is healthy on {from}, as expected."
             ),
         }
     }
 
-    /// The releases that the cluster went through.
+    /// Formats the versions that the cluster went through.
     pub fn route(&self) -> String {
         let first = self.rolls.first().map_or(self.from, |roll| roll.from);
         self.rolls.iter().fold(first.to_string(), |route, roll| {
@@ -623,13 +558,12 @@ impl Report {
         })
     }
 
-    /// A moment of it as milliseconds since it began; earlier moments count as the beginning.
+    /// Returns the milliseconds since the start, or 0 for an earlier time.
     pub fn since_start_ms(&self, moment: Timestamp) -> u64 {
         let since = moment.as_millisecond() - self.started.as_millisecond();
         u64::try_from(since).unwrap_or(0)
     }
 
-    /// How long it took.
     pub fn duration_ms(&self) -> u64 {
         self.since_start_ms(self.ended)
     }
@@ -705,7 +639,7 @@ mod tests {
                         ..source()
                     });
                 },
-                "the keys of the backup are not as they were",
+                "the keys restored from the backup have changed",
             ),
             (
                 |r| r.linearizable = Some(false),

@@ -1,70 +1,58 @@
-//! What a backup and two releases say of an upgrade that nothing forbids, and that somebody should
-//! look after all the same.
+//! Warnings about a backup or an upgrade path. They need attention but do not block the upgrade.
 
 use std::fmt;
 
 use crate::etcd::version::{Minor, Version};
 use crate::problem::Diagnostic;
 
-/// A database as the member had it that its snapshot was taken from.
+/// The database size on the member that the snapshot was taken from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Database {
-    /// Its size.
     pub bytes: u64,
-    /// What of it is in use.
     pub bytes_in_use: u64,
 }
 
-/// Something to look after.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Warning {
     /// The database has nearly the size at which etcd refuses writes.
     NearQuota {
-        /// Its size.
         bytes: u64,
-        /// The quota.
         quota: u64,
     },
     /// Much of the database is free pages.
     Fragmented(Database),
-    /// 3.5 keeps the list of free pages in another way than 3.4 unless it is told not to.
+    /// 3.5 has a different default freelist type than 3.4.
     FreelistType,
-    /// Metrics that the new release has not.
     MetricsRemoved,
-    /// Flags at which the new release exits.
     FlagsRemoved,
-    /// An object of the store is damaged; others have what it had.
+    /// A backup object is corrupt, but other objects cover its revisions.
     DamagedObject {
-        /// Which.
         object: String,
-        /// What is wrong with it.
         why: String,
     },
-    /// Less than the store once had was rehearsed with, as was accepted.
+    /// The restore was incomplete, which `--accept-loss` allowed.
     Lost {
-        /// What.
         what: String,
     },
 }
 
-/// From this part of its quota on, in percent, a database is near it.
-const NEAR: u64 = 80;
+const NEAR_QUOTA_PERCENT: u64 = 80;
 
-/// Less free space than this, bytes, is not worth a defragmentation.
-const FREE: u64 = 64 << 20;
+/// Less free space than this is not worth a defragmentation.
+const MIN_RECLAIMABLE_BYTES: u64 = 64 << 20;
 
-/// What a database and the way from one release to another call for.
+/// Returns the warnings for a database and an upgrade path.
 pub fn of(database: Database, quota: u64, from: Version, to: Version) -> Vec<Warning> {
     let mut warnings = Vec::new();
     let Database {
         bytes,
         bytes_in_use,
     } = database;
-    if u128::from(bytes) * 100 >= u128::from(quota) * u128::from(NEAR) {
+    if u128::from(bytes) * 100 >= u128::from(quota) * u128::from(NEAR_QUOTA_PERCENT) {
         warnings.push(Warning::NearQuota { bytes, quota });
     }
     let free = bytes.saturating_sub(bytes_in_use);
-    if free >= FREE && free > bytes / 2 {
+    if free >= MIN_RECLAIMABLE_BYTES && free > bytes / 2 {
         warnings.push(Warning::Fragmented(database));
     }
     if from.minor == V3_4 && to.minor == V3_5 {
@@ -102,21 +90,21 @@ impl Diagnostic for Warning {
             Self::Fragmented(_) => "defragment each member before the upgrade, one after another",
             Self::FreelistType => {
                 "set backend-bbolt-freelist-type and experimental-backend-bbolt-freelist-type to array \
-                 in the configuration, as the rehearsal does, and follow the size of the database for \
-                 some days"
+                 in the configuration, as the rehearsal does, and monitor the database size for \
+                 a few days"
             }
             Self::MetricsRemoved => {
                 "change alerts and dashboards to etcd_mvcc_* before the upgrade"
             }
             Self::FlagsRemoved => {
-                "look for them in the configuration: in a file, 3.5 ignores all but the logger and says \
-                 nothing"
+                "remove these settings from the configuration; in a configuration file, 3.5 silently ignores \
+                 all of them except the logger"
             }
             Self::DamagedObject { .. } => {
-                "find out what damaged it, and take a new full snapshot; druid verify reads the whole \
-                 store"
+                "find the cause of the corruption and take a new full snapshot; run druid verify to check the \
+                 entire store"
             }
-            Self::Lost { .. } => "take a new full snapshot and rehearse on that",
+            Self::Lost { .. } => "take a new full snapshot and rehearse again",
         }
         .to_owned()
     }
@@ -128,7 +116,7 @@ impl fmt::Display for Warning {
         match self {
             Self::NearQuota { bytes, quota } => write!(
                 f,
-                "the database has {} MiB, and its quota is {} MiB: at the quota etcd refuses writes",
+                "the database uses {} MiB of its {} MiB quota; etcd rejects writes at the quota",
                 mib(*bytes),
                 mib(*quota)
             ),
@@ -139,25 +127,25 @@ impl fmt::Display for Warning {
                 mib(database.bytes)
             ),
             Self::FreelistType => f.write_str(
-                "3.5 keeps its free pages as a map where 3.4 had an array, and databases grew by it",
+                "3.5 changes the default freelist type from array to map, which has caused databases to grow",
             ),
             Self::MetricsRemoved => f.write_str(
-                "3.5 has no etcd_debugging_mvcc_db_total_size_in_bytes, _put_total, _delete_total, \
-                 _txn_total and _range_total: alerts on them fall silent",
+                "3.5 removes etcd_debugging_mvcc_db_total_size_in_bytes, _put_total, _delete_total, \
+                 _txn_total and _range_total: alerts on them stop firing",
             ),
             Self::FlagsRemoved => f.write_str(
-                "3.5 exits at the flags --debug, --log-package-levels, --log-output, \
+                "3.5 fails to start with the flags --debug, --log-package-levels, --log-output, \
                  --next-cluster-version-compatible and --experimental-backend-bbolt-freelist-type, and \
-                 at the logger capnslog",
+                 with the logger capnslog",
             ),
             Self::DamagedObject { object, why } => {
                 write!(
                     f,
-                    "{object} is damaged and was not needed, others have all of it: {why}"
+                    "{object} is corrupt, but other snapshots cover its revisions: {why}"
                 )
             }
             Self::Lost { what } => {
-                write!(f, "the rehearsal was held on less than the store had: {what}")
+                write!(f, "the rehearsal ran on an incomplete restore: {what}")
             }
         }
     }
@@ -210,13 +198,13 @@ mod tests {
         };
         assert_eq!(
             near.problem().message,
-            "the database has 900 MiB, and its quota is 1000 MiB: at the quota etcd refuses writes"
+            "the database uses 900 MiB of its 1000 MiB quota; etcd rejects writes at the quota"
         );
         let damaged = Warning::DamagedObject {
             object: "v2/x".to_owned(),
             why: "it is cut".to_owned(),
         };
-        assert!(damaged.to_string().starts_with("v2/x is damaged"));
+        assert!(damaged.to_string().starts_with("v2/x is corrupt"));
         assert!(damaged.remedy().contains("druid verify"));
     }
 }

@@ -12,21 +12,20 @@ use crate::rehearse::lab::binaries::{EtcdFlag, offered};
 use crate::rehearse::lab::cluster::Size;
 use crate::rehearse::lab::config::Tuning;
 
-/// Rehearse an upgrade and the way back, on a throwaway cluster of real etcd processes.
+/// Rehearse an upgrade and a rollback on a temporary cluster of real etcd processes.
 ///
-/// Starts a cluster on this machine, fills it, and keeps writers, readers and watchers at work
-/// while the engine that upgrades production takes it to --to, back to --from, and to --to again.
-/// Then checks that every acknowledged write is there, that no watch missed or repeated an event,
-/// that the recorded history is linearizable and that all members hold the same data. Nothing
-/// outside a temporary directory and free loopback ports is touched.
+/// Starts a cluster on this machine, fills it with keys, and runs writers, readers and watchers while the operator's
+/// upgrade engine upgrades it to --to, rolls it back to --from, and upgrades it again. Then verifies that every
+/// acknowledged write is present, no watch missed or repeated an event, the recorded history is linearizable, and all
+/// members hold the same data. The cluster uses only a temporary directory and free loopback ports.
 ///
-/// etcd is taken from --etcd, else from --etcd-dir, else from the PATH, else from the copies of 3.4.34 and
-/// 3.5.27 in druid-etcd, which is installed beside this program.
+/// Searches for etcd in this order: --etcd, --etcd-dir, the PATH, and druid-etcd, a binary beside druid that bundles
+/// 3.4.34 and 3.5.27.
 #[derive(Clone, Debug, clap::Args)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a flag of its own")]
 #[command(after_long_help = "\
-Exit codes: 0 passed, 1 could not be held, 2 a promise was broken, 3 refused, 4 halted or put back \
-as promised, 64 wrong usage, 130 interrupted.
+Exit codes: 0 passed, 1 could not run, 2 a check failed, 3 refused, 4 halted or reverted \
+as expected, 64 usage error, 130 interrupted.
 
 Examples:
   druid rehearse
@@ -36,27 +35,26 @@ Examples:
   druid rehearse --etcd-dir /opt/etcd --members 5 --hold-last --stop-after rollback
   druid rehearse --etcd-dir /opt/etcd --from 3.5.34 --to 3.7.2")]
 pub(crate) struct Args {
-    /// The release that the cluster starts on.
+    /// The etcd version that the cluster starts on.
     #[arg(long, value_name = "VERSION", default_value = "3.4.34")]
     pub(super) from: Version,
-    /// The release that it is upgraded to.
+    /// The etcd version to upgrade to.
     ///
-    /// Where that is more than one series away, the releases that --etcd and --etcd-dir have are gone through,
-    /// one series at a time.
+    /// An upgrade across several minor versions proceeds one minor version at a time, through the versions that --etcd
+    /// and --etcd-dir provide.
     #[arg(long, value_name = "VERSION", default_value = "3.5.27")]
     pub(super) to: Version,
-    /// How many members: 1, 3 or 5.
+    /// Number of members: 1, 3 or 5.
     #[arg(long, value_name = "N", default_value = "3")]
     pub(super) members: Size,
-    /// Hold it on a backup: the directory that v2/ is in, or `PROVIDER://CONTAINER/PREFIX`
+    /// Rehearse on a backup store: the directory that contains v2/, or `PROVIDER://CONTAINER/PREFIX`
     ///
-    /// The newest full snapshot and the deltas after it are restored into the throwaway cluster, and
-    /// the keys in them have to be there, unchanged, after each pass. The store is only read.
-    /// Credentials come from the environment as for etcd-backup-restore, for example
-    /// `AWS_APPLICATION_CREDENTIALS=DIRECTORY`.
+    /// Restores the latest full snapshot and its delta snapshots into the temporary cluster, and verifies after each
+    /// pass that the keys without a lease are unchanged. The store is only read. Credentials come from the same
+    /// environment variables as for etcd-backup-restore, for example `AWS_APPLICATION_CREDENTIALS=DIRECTORY`.
     #[arg(long, value_name = "STORE")]
     pub(super) from_store: Option<String>,
-    /// Another address of the store's provider: S3, ABS and GCS.
+    /// Custom endpoint of the storage provider (S3, ABS and GCS).
     #[arg(
         long,
         value_name = "URL",
@@ -65,64 +63,63 @@ pub(crate) struct Args {
         requires = "from_store"
     )]
     pub(super) store_endpoint_override: String,
-    /// Begin with this full snapshot, not with the newest.
+    /// Restore from this full snapshot instead of the latest.
     #[arg(long, value_name = "NAME", requires = "from_store")]
     pub(super) base: Option<String>,
-    /// Take what can be restored, even if the store had more.
+    /// Accept data loss: restore as much as possible from a damaged store.
     #[arg(long, requires = "from_store")]
     pub(super) accept_loss: bool,
-    /// The quota of the members' databases, bytes: give the one of your cluster.
+    /// Database quota of each member, in bytes. Set this to your cluster's quota.
     ///
-    /// 2 GiB if left out, as etcd has it, and 8 GiB with --from-store, as etcd-druid has it.
+    /// Default: 2 GiB (as in etcd), or 8 GiB with --from-store (as in etcd-druid).
     #[arg(long, value_name = "BYTES", value_parser = quota)]
     pub(super) quota_backend_bytes: Option<u64>,
-    /// How many keys to fill the cluster with before the load begins.
+    /// Number of keys to write before the load starts.
     ///
-    /// 5000 if left out, and none with --from-store.
+    /// Default: 5000, or none with --from-store.
     #[arg(long, value_name = "N")]
     pub(super) keys: Option<u32>,
-    /// The size of their values, bytes.
+    /// Size of each value that --keys writes, in bytes.
     #[arg(long, value_name = "BYTES", default_value_t = 256,
           value_parser = value_size)]
     pub(super) value_size: u32,
     #[command(flatten)]
     pub(super) rate: super::load::Rate,
-    /// Hold it under this fault. May be given several times.
+    /// Inject this fault. Can be repeated.
     #[arg(long, value_name = "NAME", value_enum)]
     pub(super) fault: Vec<Fault>,
-    /// Hold the last member on the old release when upgrading: until it goes, the way back is a
-    /// swap of binaries.
+    /// Keep the last member on the old version, so that a rollback only has to swap binaries.
     #[arg(long)]
     pub(super) hold_last: bool,
-    /// Upgrade only so many members.
+    /// Pause after upgrading this many members.
     #[arg(long, value_name = "N")]
     pub(super) pause_after: Option<usize>,
-    /// Do not go on after the first upgrade, or after the way back.
+    /// Stop after the first upgrade or after the rollback.
     #[arg(long, value_name = "STEP", value_enum)]
     pub(super) stop_after: Option<StopAfter>,
-    /// Makes every random choice repeatable. Taken from the clock if it is not given.
+    /// Seed that makes the random choices reproducible. Default: derived from the clock.
     #[arg(long, value_name = "N")]
     pub(super) seed: Option<u64>,
-    /// Write report.json and report.html into this directory; it is made if it is not there.
+    /// Write report.json and report.html to this directory, creating it if necessary.
     #[arg(long, value_name = "DIR")]
     pub(super) report: Option<PathBuf>,
-    /// The binary of a release. May be given several times.
+    /// Path of the etcd binary for a version. Can be repeated.
     #[arg(long, value_name = "VERSION=PATH")]
     pub(super) etcd: Vec<EtcdFlag>,
-    /// A directory that holds binaries named etcd-VERSION.
+    /// Directory that contains binaries named etcd-VERSION.
     #[arg(long, value_name = "DIR")]
     pub(super) etcd_dir: Option<PathBuf>,
-    /// Where to make the temporary directory. The system's place for such things if not given.
+    /// Where to create the temporary directory. Default: the system's temporary directory.
     #[arg(long, value_name = "DIR")]
     pub(super) dir: Option<PathBuf>,
     /// Keep the temporary directory, with the members' data and logs.
     #[arg(long)]
     pub(super) keep: bool,
-    /// Say nothing until the verdict.
+    /// Print only the final result.
     #[arg(long, short)]
     pub(super) quiet: bool,
-    /// Roll like a StatefulSet does: highest ordinal first, no check but /readyz, no snapshot, no
-    /// hand-over of the leadership. What the benchmark compares with.
+    /// Update like a StatefulSet, as a benchmark baseline: highest ordinal first, with no check except /readyz, no
+    /// snapshot and no leadership transfer.
     #[arg(long, hide = true)]
     pub(super) naive_roll: bool,
 }
@@ -143,22 +140,21 @@ fn within(text: &str, range: RangeInclusive<u64>) -> Result<u64, String> {
     }
     let (least, most) = range.into_inner();
     Err(match most {
-        u64::MAX => format!("it is {least} bytes at least"),
-        most => format!("it is {least} to {most} bytes"),
+        u64::MAX => format!("must be at least {least} bytes"),
+        most => format!("must be between {least} and {most} bytes"),
     })
 }
 
-/// Where to stop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum StopAfter {
     /// After the first upgrade.
     Upgrade,
-    /// After the way back.
+    /// After the rollback.
     Rollback,
 }
 
 impl Args {
-    /// The releases to go through after `--from`, the last of them `--to`.
+    /// Returns the upgrade path after `--from`, ending with `--to`.
     pub(super) fn way(&self) -> Vec<Version> {
         way(
             self.from,
@@ -171,7 +167,7 @@ impl Args {
         self.fault.contains(&fault)
     }
 
-    /// How many keys to fill in; `None` for no filling at all.
+    /// Returns the number of keys to write, or `None` to skip the fill step.
     pub(super) fn keys(&self) -> Option<u32> {
         match (self.keys, &self.from_store) {
             (Some(keys), _) => Some(keys),
@@ -180,7 +176,7 @@ impl Args {
         }
     }
 
-    /// The quota of the members' databases, bytes.
+    /// Returns the database quota in bytes.
     pub(super) fn quota(&self) -> u64 {
         match (self.quota_backend_bytes, &self.from_store) {
             (Some(quota), _) => quota,
@@ -189,7 +185,7 @@ impl Args {
         }
     }
 
-    /// The command line that does the same again, for a shell.
+    /// Returns a shell command that reproduces this rehearsal.
     pub(super) fn command(&self, seed: u64) -> String {
         let mut words: Vec<String> = vec!["druid".to_owned(), "rehearse".to_owned()];
         let mut flag = |name: &str, value: Option<String>| {
@@ -233,7 +229,7 @@ impl Args {
         flag("stop-after", stop_after.map(str::to_owned));
         words.extend(self.accept_loss.then(|| "--accept-loss".to_owned()));
         words.extend(self.hold_last.then(|| "--hold-last".to_owned()));
-        // Arguments of a program have no zero byte, which is all that cannot be quoted.
+        // Quoting fails only on a NUL byte, which process arguments cannot contain.
         shlex::try_join(words.iter().map(String::as_str)).unwrap_or_else(|_| words.join(" "))
     }
 }

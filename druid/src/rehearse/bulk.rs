@@ -1,5 +1,5 @@
-//! `druid bulk`: many writes, as fast as a member takes them or at a given rate. For measurements
-//! and for trying things out; hidden, because nobody should point it at a cluster that matters.
+//! `druid bulk`: writes keys at a given rate or as fast as possible, for benchmarks and experiments. The command is
+//! hidden because it must not be run against production.
 
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -18,47 +18,46 @@ use crate::etcd::{self, Client, Endpoint};
 /// Write many keys to one member.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Args {
-    /// The member.
+    /// Client URL of the member.
     #[arg(long, value_name = "URL")]
     endpoint: Endpoint,
-    /// How many writes.
+    /// Total number of writes.
     #[arg(long, value_name = "N", default_value_t = 100_000)]
     puts: u64,
-    /// To how many keys, in turn.
+    /// Number of keys, written round-robin.
     #[arg(long, value_name = "N", default_value_t = 50_000)]
     keys: u64,
-    /// The size of the values, bytes: random text.
+    /// Size of each random value, in bytes.
     #[arg(long, value_name = "BYTES", default_value_t = 1024)]
     value_size: usize,
-    /// How many writes a second at most; 0 is as many as go.
+    /// Maximum writes per second; 0 is unlimited.
     #[arg(long, value_name = "N", default_value_t = 0)]
     rate: u64,
-    /// How many are under way at once.
+    /// Number of concurrent writes.
     #[arg(long, value_name = "N", default_value_t = 128)]
     at_once: u64,
-    /// What the values are made from.
+    /// Seed for the random values.
     #[arg(long, value_name = "N", default_value_t = 1)]
     seed: u64,
 }
 
-/// Why it stopped.
 #[derive(Debug, Error)]
 enum BulkError {
     /// A write was not acknowledged.
     #[error(transparent)]
     Etcd(#[from] etcd::Error),
-    #[error("a writer died: {0}")]
+    #[error("a writer task failed: {0}")]
     Died(#[from] tokio::task::JoinError),
 }
 
 /// How long one write may take.
 const DEADLINE: Duration = Duration::from_secs(20);
-/// More than one connection, or their single writer task is what is measured.
+/// With one connection, its writer task would be the bottleneck.
 const CONNECTIONS: u64 = 4;
-/// Base64 without padding, so that it does not compress better than what people store.
+/// Unpadded Base64, so that the values compress no better than real data.
 const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
 
-/// Runs it and says how fast it was.
+/// Performs the writes and prints the throughput.
 pub(crate) async fn run(args: Args) -> ExitCode {
     let began = Instant::now();
     let (words, code) = match write_all(&args).await {

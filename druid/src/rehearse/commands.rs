@@ -1,4 +1,4 @@
-//! The command line of a druid that was built for nothing but a rehearsal, as `cargo xtask rehearse` does.
+//! The command line of the rehearsal-only build that `cargo xtask rehearse` uses.
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -9,7 +9,7 @@ use crate::exit::misread;
 use crate::exit::on;
 use crate::rehearse;
 
-/// Run, back up and upgrade etcd clusters, safely. This one was built for rehearsals alone.
+/// Run, back up and upgrade etcd clusters, safely. This build supports only rehearsals.
 #[derive(Debug, Parser)]
 #[command(name = "druid", version, max_term_width = 100)]
 struct Cli {
@@ -22,7 +22,7 @@ enum Command {
     Rehearse(Box<rehearse::Args>),
 }
 
-/// Does what a command line says.
+/// Parses and runs a command line.
 pub(crate) fn run(line: Vec<OsString>) -> ExitCode {
     match Cli::try_parse_from(line) {
         Ok(Cli {

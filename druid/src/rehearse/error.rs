@@ -1,4 +1,4 @@
-//! Why a rehearsal could not be held.
+//! Errors that prevent a rehearsal from running.
 
 use std::path::PathBuf;
 
@@ -13,54 +13,47 @@ use crate::rehearse::lab::cluster::LabError;
 use crate::rehearse::load;
 use crate::rehearse::report::WriteReportError;
 
-/// Why a rehearsal could not be held. None of these says anything about the upgrade.
+/// A failure of the rehearsal itself, which implies nothing about the upgrade.
 #[derive(Debug, Error)]
 pub(crate) enum RehearseError {
-    /// A release cannot be run.
     #[error("{0}")]
     Binary(#[from] BinaryError),
-    /// The backup that it was to be held on.
     #[error("{0}")]
     Source(#[from] SourceError),
     #[error("{0}")]
     Lab(#[from] LabError),
-    /// A fault could not be made.
     #[error("{0}")]
     Fault(#[from] FaultError),
-    /// A pass could not be brought to an end.
     #[error("{0}")]
     Host(#[from] HostError),
     /// The cluster could not be filled, or read at the end.
     #[error("{0}")]
     Load(#[from] load::Error),
-    /// A call to a member.
     #[error("{0}")]
     Etcd(#[from] etcd::Error),
     #[error("{0}")]
     Endpoint(#[from] ParseEndpointError),
     #[error("{0}")]
     Report(#[from] WriteReportError),
-    /// The disk is full, and so something else went wrong.
-    #[error("the disk of {} is full; free some, or give --dir on another one ({error})", dir.display())]
+    /// Another error that a full disk caused.
+    #[error("the disk of {} is full; free up space, or set --dir to another disk ({error})", dir.display())]
     DiskFull {
         dir: PathBuf,
         error: Box<RehearseError>,
     },
-    /// The load has ended twice.
-    #[error("the load left no evidence; please report this")]
+    /// The load was stopped twice.
+    #[error("the load recorded no results; please report this bug")]
     NoEvidence,
-    /// Our own binary is not to be found.
-    #[error("cannot find this program's own file: {0}")]
+    #[error("cannot locate the druid binary: {0}")]
     Program(std::io::Error),
-    #[error("cannot listen to signals: {0}")]
+    #[error("cannot install signal handlers: {0}")]
     Signals(std::io::Error),
-    /// Somebody pressed Ctrl-C, or asked it to end.
-    #[error("interrupted; every process has been ended")]
+    #[error("interrupted; all processes were stopped")]
     Interrupted,
 }
 
 impl RehearseError {
-    /// 130 as shells have it for an interrupted program, else 1.
+    /// Returns 130 for an interrupt, by shell convention, and 1 otherwise.
     pub(super) fn exit_code(&self) -> u8 {
         match self {
             Self::Interrupted => 130,

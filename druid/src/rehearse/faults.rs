@@ -1,4 +1,4 @@
-//! The faults that a rehearsal can be held under, and how each has to end.
+//! The faults that a rehearsal can inject, and the expected outcome of each.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,58 +12,50 @@ use thiserror::Error;
 use crate::etcd::{self, Client};
 use crate::rehearse::lab::cluster::{Lab, LabError};
 
-/// How long a call that makes a fault may take. 3.5 answers "request timed out" to an applied
-/// downgrade only after 7 s.
+/// Timeout for a request that injects a fault. 3.5 takes 7 s to return "request timed out" for a downgrade that it
+/// applied.
 const DEADLINE: Duration = Duration::from_secs(10);
 
-/// A fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub(crate) enum Fault {
-    /// The leader's process is killed in the middle of each roll.
+    /// The leader is killed in the middle of each pass.
     KillLeader,
-    /// The engine is killed at every act boundary and resumes from its state file.
+    /// The upgrade engine is killed before and after each action, and resumes from its state file.
     KillEngine,
-    /// The new release exits at its start; the first member has to be put back.
+    /// The new version exits at startup, so the first member must be reverted.
     BadImage,
-    /// No snapshot can be taken.
+    /// The pre-upgrade snapshot fails.
     SnapshotFails,
     /// One byte of the snapshot is flipped after it was taken.
     SnapshotCorrupt,
-    /// A member is down when the upgrade is asked for.
+    /// A member is down when the upgrade is requested.
     MemberDown,
     /// One byte is flipped in one member's database.
     DivergedMember,
-    /// The alarm NOSPACE is raised.
+    /// The NOSPACE alarm is active.
     Alarm,
     /// Authentication is enabled.
     Auth,
     /// A learner has been added.
     Learner,
-    /// The cluster starts on the new release, etcd's own downgrade is enabled, and it is asked to
-    /// go back.
+    /// The cluster starts on the new version, and a rollback is requested while etcd's downgrade job is running.
     DowngradeEnabled,
-    /// A follower gets hardly any time to run while the upgrade goes on.
+    /// A follower gets very little CPU time during the upgrade.
     SlowFollower,
 }
 
-/// A fault that could not be made.
 #[derive(Debug, Error)]
 pub(crate) enum FaultError {
-    /// The lab could not do it.
     #[error("{0}")]
     Lab(#[from] LabError),
-    /// etcd could not do it.
     #[error("{0}")]
     Etcd(#[from] etcd::Error),
-    /// There is nobody to do it to.
-    #[error(
-        "--fault {fault} needs a cluster of at least {needed} members: give --members {needed}"
-    )]
+    #[error("--fault {fault} needs a cluster of at least {needed} members: use --members {needed}")]
     TooFewMembers { fault: &'static str, needed: usize },
 }
 
 impl Fault {
-    /// As it is written on the command line.
+    /// Returns the value of `--fault`.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::KillLeader => "kill-leader",
@@ -81,7 +73,7 @@ impl Fault {
         }
     }
 
-    /// How a rehearsal under this fault has to end.
+    /// Returns the expected outcome.
     fn ends(self) -> Outcome {
         match self {
             Self::KillLeader | Self::KillEngine | Self::SlowFollower => Outcome::Passed,
@@ -96,7 +88,7 @@ impl Fault {
         }
     }
 
-    /// The fewest members that it makes sense with.
+    /// Returns the minimum cluster size.
     pub(super) fn needs_members(self) -> usize {
         match self {
             Self::MemberDown | Self::DivergedMember | Self::SlowFollower => 3,
@@ -112,13 +104,13 @@ impl Fault {
         }
     }
 
-    /// Whether clients cannot work under it, so that the load is judged before it is made.
+    /// Returns whether the fault blocks clients, so that the load must be checked before the injection.
     pub(super) fn ends_the_load(self) -> bool {
         self.ends() == Outcome::Refused
     }
 }
 
-/// How a rehearsal under all these faults has to end: the first safeguard on the way decides.
+/// Returns the expected outcome of combined faults: the first safeguard reached decides.
 pub(super) fn expected(faults: &[Fault]) -> Outcome {
     let has = |outcome| faults.iter().any(|fault| fault.ends() == outcome);
     [Outcome::Refused, Outcome::Halted, Outcome::PutBack]
@@ -127,8 +119,7 @@ pub(super) fn expected(faults: &[Fault]) -> Outcome {
         .unwrap_or(Outcome::Passed)
 }
 
-/// Makes a fault that is there before the upgrade is asked for. The others have their place in the
-/// lab or in the roll.
+/// Injects a fault that precedes the upgrade. The lab or the pass injects the other faults.
 pub(super) async fn inject(
     fault: Fault,
     lab: &Lab,
@@ -160,7 +151,7 @@ pub(super) async fn inject(
         }
         Fault::DowngradeEnabled => {
             let before = lab.template().version.minor.before();
-            // 3.5 applies it and then says that the request timed out.
+            // 3.5 applies the request and then reports a timeout.
             match client.set_downgrade_job(Some(before), DEADLINE).await {
                 Err(error) if !error.is_ambiguous() => return Err(error.into()),
                 Ok(()) | Err(_) => {}

@@ -1,5 +1,5 @@
-//! The lab's side of a roll: starts the engine's process, answers what it asks, kills it if that
-//! is the fault, and starts it again.
+//! The lab's side of a pass: starts the engine process, serves its requests, and kills and restarts it for the
+//! `kill-engine` fault.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -20,24 +20,21 @@ use super::worker;
 use crate::etcd::Client;
 use crate::rehearse::lab::cluster::{Lab, LabError};
 
-/// How long a whole roll may take; far more than the sum of its own deadlines.
-const ROLL: Duration = Duration::from_mins(20);
+/// Far longer than the sum of the engine's own timeouts.
+const PASS_TIMEOUT: Duration = Duration::from_mins(20);
 
-/// Why a roll could not be held to its end.
 #[derive(Debug, Error)]
 pub(crate) enum HostError {
     #[error("cannot start the engine's process: {0}")]
     Spawn(std::io::Error),
-    #[error("the engine's process cannot be spoken with: {0}")]
+    #[error("cannot communicate with the engine process: {0}")]
     Pipe(std::io::Error),
-    /// It ended in the middle.
-    #[error("the engine's process ended by itself ({status}); its log is {log}")]
+    #[error("the engine process exited unexpectedly ({status}); see its log: {log}")]
     EngineEnded { status: String, log: PathBuf },
-    #[error("the engine said something that is no message: {0}")]
+    #[error("invalid message from the engine: {0}")]
     Json(#[from] serde_json::Error),
-    #[error("the roll came to no end within {} s; the last thing that it said is: {last}", ROLL.as_secs())]
+    #[error("the rolling update timed out after {} s; last status: {last}", PASS_TIMEOUT.as_secs())]
     NoEnd { last: String },
-    /// The lab could not do what a fault asks for.
     #[error("{0}")]
     Lab(#[from] LabError),
 }
@@ -54,20 +51,19 @@ pub(super) struct Host {
 /// What the engine reports during a roll.
 #[derive(Clone, Copy)]
 pub(super) enum EngineEvent<'a> {
-    /// The engine has decided something.
     Said(&'a DecisionSummary),
-    /// It was killed where it said that it might be.
+    /// The engine was killed at this boundary.
     Killed(&'a str),
 }
 
-/// What one life of the engine came to.
+/// How one engine process ended.
 enum EngineExit {
     Final(Box<DecisionSummary>),
     Killed,
 }
 
 impl Host {
-    /// Lets the engine work until it is done, refuses, halts or waits for a person.
+    /// Runs the engine until it finishes, refuses, halts or waits for manual intervention.
     pub(super) async fn roll(
         &self,
         want: DesiredState,
@@ -101,7 +97,7 @@ impl Host {
                 }
             }
         };
-        match tokio::time::timeout(ROLL, lives).await {
+        match tokio::time::timeout(PASS_TIMEOUT, lives).await {
             Ok(end) => end,
             Err(_) => Err(HostError::NoEnd { last }),
         }
@@ -138,7 +134,7 @@ impl Host {
             };
             let mut line = serde_json::to_vec(&reply)?;
             line.push(b'\n');
-            // If it is gone, the next read says so.
+            // If the engine has exited, the next read detects that.
             let _ = answers.write_all(&line).await;
         }
         let status = child.wait().await.map_err(HostError::Pipe)?;
@@ -184,12 +180,12 @@ impl Host {
         let done = match act {
             Act::TakeSnapshot(name) => {
                 let clients = self.clients.clone();
-                // Of whoever leads when it is begun.
+                // Take the snapshot from the current leader.
                 self.lab.snapshots().take(name, async move {
                     let leads = leader(&clients).await;
                     leads
                         .map(|(_, client)| client.clone())
-                        .ok_or_else(|| "nobody leads".to_owned())
+                        .ok_or_else(|| "the cluster has no leader".to_owned())
                 });
                 Ok(())
             }
@@ -206,7 +202,9 @@ impl Host {
             | Act::StartDowngradeJob(_)
             | Act::CancelDowngradeJob
             | Act::ForceRaftSnapshot => {
-                return Reply::Failed("the engine asks etcd itself".to_owned());
+                return Reply::Failed(
+                    "the engine must send this request to etcd directly".to_owned(),
+                );
             }
         };
         match done {
@@ -216,7 +214,7 @@ impl Host {
     }
 }
 
-/// The member that says of itself that it leads.
+/// Returns the member that reports itself as leader.
 pub(super) async fn leader(clients: &[(MemberName, Client)]) -> Option<&(MemberName, Client)> {
     for member in clients {
         let status = member.1.status(Duration::from_secs(1)).await;

@@ -1,4 +1,4 @@
-//! What has been done so far: the steps, the log and the marks of the report, shown as they come.
+//! Records the steps, log lines and timeline marks for the report, and displays them as they occur.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -9,10 +9,9 @@ use jiff::Timestamp;
 use crate::clock;
 use crate::rehearse::report::terminal::Ui;
 
-/// The story of a rehearsal.
 pub(super) struct Journal {
     pub(super) started: Timestamp,
-    /// The same moment, for what is measured and not shown.
+    /// The start on the monotonic clock, for measurements.
     pub(super) origin: Instant,
     pub(super) steps: Vec<Step>,
     pub(super) log: Vec<LogLine>,
@@ -43,7 +42,7 @@ impl Journal {
         u64::try_from(since).unwrap_or(0)
     }
 
-    /// Begins a step. One that is open has passed.
+    /// Starts a step, and marks the previous step as passed if it is still open.
     pub(super) fn begin(&mut self, name: &str, total: Option<u64>) {
         self.end(StepResult::Passed);
         let now = clock::now();
@@ -60,7 +59,7 @@ impl Journal {
         self.open.as_ref().map(|(name, _)| name.as_str())
     }
 
-    /// What the open step has found, in one clause.
+    /// Sets the detail of the current step.
     pub(super) fn found(&mut self, detail: String) {
         self.detail = detail;
     }
@@ -82,12 +81,11 @@ impl Journal {
         });
     }
 
-    /// How far the open step is.
     pub(super) fn progress(&self, done: u64) {
         self.ui.step_progress(done);
     }
 
-    /// Something worth a line.
+    /// Logs and displays a line.
     pub(super) fn say(&mut self, text: &str) {
         self.ui.say(text);
         self.log.push(LogLine {

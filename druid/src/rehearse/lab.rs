@@ -1,10 +1,8 @@
-//! The lab: a throwaway cluster of real etcd processes on this machine, which behaves like a
-//! platform. What ends by itself is started again as the same release; a member gets the
-//! template's release only when told to restart (a `StatefulSet` with `OnDelete` and its kubelet).
+//! The lab: a temporary local cluster of real etcd processes that behaves like a `StatefulSet` with `OnDelete`. A
+//! process that exits restarts on the same version; a member gets the template's version only on a requested restart.
 //!
-//! [`cluster`] is the whole; [`supervisor`] runs one member; [`process`] and [`crate::etcd::shim`]
-//! see to it that no etcd outlives this program; [`snapshot`] keeps full snapshots; [`seed`] is
-//! what it begins with if not with nothing; the rest are details.
+//! [`cluster`] is the entry point, [`supervisor`] runs one member, [`process`] and [`crate::etcd::shim`] ensure that no
+//! etcd outlives druid, [`snapshot`] stores full snapshots, and [`seed`] restores the initial data.
 
 pub(crate) mod binaries;
 pub(crate) mod cluster;

@@ -1,8 +1,8 @@
-//! The load of a rehearsal: writers, register clients, readers and watchers on every member, as
-//! a sane client would be: it waits a second for an answer, leaves a member that fails at once,
-//! comes back when that member answers again, and never repeats a write whose outcome it does not
-//! know. What they did and saw is a [`Record`](druid_core::rehearse::oracle::findings::Record); judging it
-//! is for [`druid_core::rehearse::oracle`].
+//! The load generator: writers, register clients, readers and watchers on every member.
+//!
+//! Each client times out after one second, avoids a failed member until it responds again, and never retries a write
+//! with an unknown outcome. The result is a [`Record`](druid_core::rehearse::oracle::findings::Record), which
+//! [`druid_core::rehearse::oracle`] checks.
 
 mod clients;
 pub(crate) mod command;
@@ -39,10 +39,10 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 /// How long the load may take to start, to catch up, or to read what is there.
 const DEADLINE: Duration = Duration::from_secs(20);
 
-/// How much a load writes, unless somebody says otherwise.
+/// The default write rate.
 const WRITES_PER_SECOND: u32 = 450;
 
-/// How hard the clients of a load work.
+/// The request rate of the load.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::Args)]
 pub(crate) struct Rate {
     /// The approximate number of writes per second, over all clients: 0 to 5000. Reads scale with it.
@@ -54,7 +54,7 @@ pub(crate) struct Rate {
 }
 
 impl Rate {
-    /// What a command line has to say for it.
+    /// Returns the rate unless it is the default.
     pub(crate) fn unless_default(self) -> Option<u32> {
         Some(self.writes_per_second).filter(|it| *it != WRITES_PER_SECOND)
     }
@@ -63,7 +63,7 @@ impl Rate {
 /// What the load is made of. All rates are per second and client.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct LoadSpec {
-    /// What the clients' choices follow from; their timing does not.
+    /// Seeds the clients' choices, but not their timing.
     pub(crate) seed: u64,
     /// Clients that write keys of their own, and delete one in 16 of them again.
     pub(crate) writers: u16,
@@ -86,10 +86,9 @@ pub(crate) struct LoadSpec {
 }
 
 impl LoadSpec {
-    /// About 450 writes a second: plenty to notice a gap of 10 ms, and it leaves a processor of
-    /// two to the members. Many slow writers rather than a few fast ones: at a change of leader
-    /// those with a write under way may all wait for [`TIMEOUT`], and the gap is to be measured
-    /// by the others.
+    /// Returns a load of about 450 writes per second, which detects a 10 ms gap and leaves one of two CPUs to the
+    /// members. It uses many slow writers: on a leader change, writers with a request in flight may all wait for
+    /// [`TIMEOUT`], and the remaining writers measure the gap.
     pub(crate) fn with_seed(seed: u64) -> Self {
         Self {
             seed,
@@ -126,18 +125,17 @@ impl LoadSpec {
 /// Why the load could not be started, checked or filled in.
 #[derive(Debug, Error)]
 pub(crate) enum Error {
-    /// No member to begin with.
-    #[error("the load has no member to talk to; give it at least one endpoint")]
+    #[error("the load generator has no members; specify at least one endpoint")]
     NoMembers,
-    /// Nobody answered a linearizable read.
     #[error("no member answered a linearizable read within {waited:?}: {why}")]
     NoRevision {
-        /// For how long they were asked.
         waited: Duration,
         why: crate::etcd::Error,
     },
-    /// Somebody else's keys, which would be taken for lost or foreign ones.
-    #[error("there are {count} keys under {prefix} already; the load needs a cluster without any")]
+    /// Existing keys would be reported as lost or foreign writes.
+    #[error(
+        "{count} keys already exist under {prefix}; the load generator requires an empty prefix"
+    )]
     NotEmpty { count: i64, prefix: &'static str },
     /// A watcher lags so far behind that it cannot be judged.
     #[error(
@@ -146,15 +144,13 @@ pub(crate) enum Error {
     WatcherBehind {
         name: String,
         reached: i64,
-        /// Where it has to be.
         until: i64,
-        /// How long it was waited for.
         waited: Duration,
     },
-    #[error("a client of the load died; please report this: {0}")]
+    #[error("a load client failed: {0}; please report this bug")]
     ClientDied(tokio::task::JoinError),
     /// Filling in data failed.
-    #[error("filling in {what}: {why}")]
+    #[error("cannot fill the cluster ({what}): {why}")]
     Fill {
         what: String,
         why: crate::etcd::Error,
@@ -182,18 +178,18 @@ impl Shared {
     }
 }
 
-/// A running load. It ends without a trace when it is dropped.
+/// A running load. Dropping it aborts all clients.
 #[derive(Debug)]
 pub(crate) struct Load {
     shared: Arc<Shared>,
-    /// Those that end by themselves when told to stop.
+    /// Tasks that exit on a stop request.
     clients: JoinSet<()>,
-    /// Those that go on until they are aborted: the watchers, and whoever looks after the roster.
+    /// Tasks that run until aborted: the watchers and the roster monitor.
     background: JoinSet<()>,
 }
 
 impl Load {
-    /// Starts it on members that were given one client each. All its times count from `origin`.
+    /// Starts the load, with one client per member. All times are relative to `origin`.
     pub(crate) async fn start(
         members: Vec<(MemberName, Client)>,
         spec: LoadSpec,
@@ -240,20 +236,19 @@ impl Load {
         self.shared.now()
     }
 
-    /// How it goes; cheap.
+    /// Returns the current counters. This call is cheap.
     pub(crate) fn progress(&self) -> Counters {
         self.shared
             .log
             .counters(self.now(), self.shared.roster.up())
     }
 
-    /// Everything up to now, while the load goes on. `filled` is verified too if it is given.
+    /// Collects evidence without stopping the load, and verifies `filled` if given.
     pub(crate) async fn checkpoint(&self, filled: Option<&Filled>) -> Result<Evidence, Error> {
         evidence::gather(&self.shared, filled, None).await
     }
 
-    /// Ends the load: each client finishes what it is about, the watchers catch up, and the
-    /// whole record is checked against what is there.
+    /// Stops the load and collects evidence, after the clients finish their requests and the watchers catch up.
     pub(crate) async fn stop(mut self, filled: Option<&Filled>) -> Result<Evidence, Error> {
         let announced_at = self.now();
         self.shared.stopping.store(true, Ordering::Relaxed);

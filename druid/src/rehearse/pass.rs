@@ -1,5 +1,4 @@
-//! One pass over the members: an upgrade or the way back, by the engine or, to compare with, as a
-//! StatefulSet does it.
+//! One pass over the members: an upgrade or a rollback, run by the engine or, as a baseline, like a StatefulSet.
 
 use std::time::Duration;
 
@@ -21,18 +20,17 @@ use crate::clock;
 const NAIVE_TIMEOUT: Duration = Duration::from_mins(1);
 
 pub(super) struct PassEnd {
-    /// The last thing that was decided.
+    /// The engine's last decision.
     pub(super) kind: Kind,
-    /// It, in words.
+    /// The description of that decision.
     pub(super) words: String,
     pub(super) began: Timestamp,
-    /// When the first member was touched, or else when it began.
+    /// When the first member was changed, or else when the pass started.
     pub(super) from: Timestamp,
-    /// When it ended.
     pub(super) to: Timestamp,
 }
 
-/// What is heard of a pass while it goes on.
+/// Handles engine events during a pass.
 struct PassListener<'a> {
     rehearsal: &'a mut Rehearsal,
     pass: Pass,
@@ -45,7 +43,7 @@ impl Rehearsal {
     /// Lets the engine do a pass.
     pub(super) async fn pass(&mut self, pass: Pass, to: Version) -> Result<PassEnd, HostError> {
         let upgrade = pass != Pass::Rollback;
-        // The members are held before the release that was asked for, not before one on the way.
+        // Holds apply only to the final target version, not to intermediate versions.
         let policy = if upgrade && to == self.args.to {
             Policy {
                 paused: false,
@@ -100,7 +98,7 @@ impl Rehearsal {
         Some(faults::slow(&self.host.lab, follower.clone()))
     }
 
-    /// A task that kills the leader once it is told to.
+    /// Spawns a task that kills the leader when signaled.
     fn leader_killer(
         &self,
     ) -> (
@@ -157,7 +155,7 @@ impl Rehearsal {
             }
             self.journal.progress(done);
         }
-        // Our own roll is over when the cluster has agreed on the release, so this one is too.
+        // Wait for the cluster version, as the engine does, so that the durations are comparable.
         let agreed = async {
             for (_, client) in &clients {
                 while !client
@@ -171,7 +169,7 @@ impl Rehearsal {
             }
         };
         if tokio::time::timeout(NAIVE_TIMEOUT, agreed).await.is_err() {
-            let last = "the cluster version does not follow".to_owned();
+            let last = "the cluster version has not been updated".to_owned();
             return Err(HostError::NoEnd { last });
         }
         let to = clock::now();
@@ -268,7 +266,7 @@ pub(super) fn result(kind: &Kind) -> StepResult {
     }
 }
 
-/// Which members a pass has restarted, by demand, in a time.
+/// Returns the members that were restarted on request within a time range.
 pub(super) fn demanded(
     events: &[crate::rehearse::lab::events::Event],
     from: Timestamp,

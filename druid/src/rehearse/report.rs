@@ -1,5 +1,4 @@
-//! What a rehearsal tells people and programs: the terminal, report.json and report.html.
-//! Everything here is made from a [`Report`]; it decides nothing.
+//! Renders a [`Report`] for the terminal, report.json and report.html. This module makes no decisions.
 
 pub(crate) mod html;
 pub(crate) mod json;
@@ -17,12 +16,12 @@ use thiserror::Error;
 #[derive(Debug, Error)]
 pub(crate) enum WriteReportError {
     /// The directory cannot be made.
-    #[error("--report {}: cannot make the directory ({source}); name one that can be written to", path.display())]
+    #[error("--report {}: cannot create the directory ({source}); specify a writable path", path.display())]
     Directory { path: PathBuf, source: io::Error },
     /// The file cannot be written.
-    #[error("--report: cannot write {} ({source}); free some space or name another directory", path.display())]
+    #[error("--report: cannot write {} ({source}); free up space or specify another directory", path.display())]
     File { path: PathBuf, source: io::Error },
-    #[error("--report: cannot put the report into words: {0}")]
+    #[error("--report: cannot serialize the report: {0}")]
     Json(#[from] serde_json::Error),
 }
 

@@ -1,4 +1,4 @@
-//! `--from-store`: the backup that a rehearsal is held on, and whether its keys survive.
+//! `--from-store`: opens the backup for a rehearsal and verifies that its keys stay unchanged.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,38 +25,32 @@ use crate::rehearse::lab::seed::{Seed, Seeded};
 
 /// How long one page of keys may take.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// How often a page is asked for, of one member after another.
+/// Attempts per page, rotating through the members.
 const TRIES: usize = 6;
-/// Between two of them.
-const BREATH: Duration = Duration::from_millis(200);
+const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// About how many bytes a page may have.
 const PAGE: u64 = 4 << 20;
-/// No page has more keys.
-const MOST: u64 = 4096;
-/// The first page has so many: values may be large.
-const FIRST: u64 = 16;
+const MAX_PAGE_KEYS: u64 = 4096;
+/// The first page is small because values may be large.
+const FIRST_PAGE_KEYS: u64 = 16;
 
-/// Why a rehearsal cannot be held on a backup.
 #[derive(Debug, Error)]
 pub(super) enum SourceError {
-    /// It is not known which store is meant, or it cannot be opened.
     #[error("--from-store: {0}")]
     At(#[from] StoreAtError),
-    /// It cannot be listed.
     #[error("--from-store: {0}")]
     Store(#[from] StoreError),
     /// Keys where the load writes.
     #[error(
-        "the backup has {count} keys under {prefix}, where a rehearsal writes its own: was it taken of a \
-         rehearsal? Choose another one"
+        "the backup has {count} keys under {prefix}, a prefix reserved for rehearsals; use a backup that was \
+         not taken from a rehearsal"
     )]
     InTheWay { count: i64, prefix: &'static str },
     #[error(
-        "the cluster that the backup was taken of has authentication enabled, and such a cluster is not \
-         upgraded: disable it (etcdctl auth disable), take a new full snapshot and rehearse on that"
+        "the backup is from a cluster that has authentication enabled, which blocks the upgrade; disable it \
+         (etcdctl auth disable), take a new full snapshot and rehearse again"
     )]
     Auth,
-    /// A call to a member.
     #[error("{0}")]
     Etcd(#[from] etcd::Error),
 }
@@ -83,7 +77,7 @@ pub(super) async fn open(args: &Args) -> Result<Option<Seed>, SourceError> {
     }))
 }
 
-/// The restored cluster: whether a rehearsal can be held on it, and what its keys are.
+/// Checks that the restored cluster is usable for a rehearsal, and records its keys.
 pub(super) async fn inspect(
     store: &str,
     seeded: &Seeded,
@@ -127,7 +121,7 @@ pub(super) async fn inspect(
     })
 }
 
-/// What the backup and the two releases call for.
+/// Returns the warnings for the backup and the upgrade path.
 pub(super) fn warn(seeded: &Seeded, quota: u64, from: Version, to: Version) -> Vec<Problem> {
     let replayed = &seeded.replayed;
     let database = Database {
@@ -149,7 +143,7 @@ pub(super) fn warn(seeded: &Seeded, quota: u64, from: Version, to: Version) -> V
     all.map(|it| it.problem()).collect()
 }
 
-/// Compares the keys with those at the start; what differs, in words.
+/// Compares the keys with the initial keys and describes any difference.
 pub(super) async fn compare(
     source: &mut report::Source,
     clients: &[(MemberName, Client)],
@@ -161,13 +155,13 @@ pub(super) async fn compare(
     survived.same = Some(same && survived.same != Some(false));
     Ok((!same).then(|| {
         format!(
-            "the keys of the backup are not as they were: {} without a lease at the start, {} now",
+            "the keys restored from the backup have changed: {} without a lease at the start, {} now",
             survived.keys, now.keys
         )
     }))
 }
 
-/// Every key that is not a rehearsal's own, nor the one that the engine probes with, at one revision.
+/// Hashes all keys at one revision, except the rehearsal's own keys and the engine's probe key.
 async fn census(clients: &[(MemberName, Client)]) -> Result<KeyDigest, SourceError> {
     let own_end = [OWN_PREFIX.trim_end_matches('/').as_bytes(), b"0"].concat();
     // An end of one zero byte is that of the whole key space.
@@ -180,9 +174,9 @@ async fn census(clients: &[(MemberName, Client)]) -> Result<KeyDigest, SourceErr
     let (mut bytes, mut keys) = (0_u64, 0_u64);
     for (mut from, end) in ranges {
         loop {
-            // The mean so far says how many go into a page.
-            let fit = (PAGE * keys).checked_div(bytes).unwrap_or(FIRST);
-            let limit = fit.clamp(1, MOST.min((keys * 2).max(FIRST)));
+            // Size the page from the mean size so far.
+            let fit = (PAGE * keys).checked_div(bytes).unwrap_or(FIRST_PAGE_KEYS);
+            let limit = fit.clamp(1, MAX_PAGE_KEYS.min((keys * 2).max(FIRST_PAGE_KEYS)));
             options.limit = i64::try_from(limit).unwrap_or(1);
             let found = page(clients, Keys::Range(&from, &end), options).await?;
             if options.revision == 0 {
@@ -221,7 +215,7 @@ async fn page(
     let mut last = None;
     for (_, client) in clients.iter().cycle().take(TRIES) {
         if last.is_some() {
-            tokio::time::sleep(BREATH).await;
+            tokio::time::sleep(RETRY_DELAY).await;
         }
         match client.range(keys, options, TIMEOUT).await {
             Ok(range) => return Ok(range),
@@ -230,7 +224,7 @@ async fn page(
     }
     match last {
         Some(error) => Err(error),
-        // Nobody was asked: there is nobody.
+        // There are no members to query.
         None => Ok(Range {
             kvs: Vec::new(),
             count: 0,

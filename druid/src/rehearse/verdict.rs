@@ -1,4 +1,4 @@
-//! What it all adds up to: the outcome and the report.
+//! Derives the outcome of a rehearsal and builds its report.
 
 use std::collections::BTreeMap;
 
@@ -89,10 +89,10 @@ impl Rehearsal {
         }
     }
 
-    /// The outcome, and why in one sentence.
+    /// Returns the outcome and a one-sentence reason.
     fn outcome(&self) -> (Outcome, String) {
         let (happened, reason) = match self.passes.last() {
-            None => (Outcome::Failed, "no pass was begun".to_owned()),
+            None => (Outcome::Failed, "no pass was started".to_owned()),
             Some((_, _, end)) => (outcome(&end.kind), end.words.clone()),
         };
         let expected = faults::expected(&self.args.fault);
@@ -100,22 +100,19 @@ impl Rehearsal {
             return (Outcome::Failed, broken.clone());
         }
         if happened != expected && !self.args.naive_roll {
-            let reason = format!("it ended as {happened}, and should have as {expected}: {reason}");
+            let reason = format!("expected the outcome {expected}, but got {happened}: {reason}");
             return (Outcome::Failed, reason);
         }
         match happened {
-            Outcome::Passed => (
-                happened,
-                "every promise that was checked was kept".to_owned(),
-            ),
+            Outcome::Passed => (happened, "all checks passed".to_owned()),
             Outcome::Failed | Outcome::Refused | Outcome::Halted | Outcome::PutBack => {
                 (happened, reason)
             }
         }
     }
 
-    /// No member is restarted more than once in a pass, and none at all if it was refused or
-    /// halted before the first one.
+    /// Checks the restarts per member and pass: at most one, two for a revert, and none after a refusal or a failed
+    /// snapshot.
     fn judge_restarts(&mut self) {
         let events = self.host.lab.events();
         for (pass, _, end) in &self.passes {
@@ -139,7 +136,7 @@ impl Rehearsal {
         }
     }
 
-    /// After a put-back, every member runs what it ran.
+    /// Checks that every member runs its original version after a revert.
     fn judge_processes(&mut self) {
         let put_back = |end: &PassEnd| matches!(&end.kind, Kind::Halts(Halt::PutBack { .. }));
         let Some((_, [from, _], _)) = self.passes.last().filter(|(_, _, end)| put_back(end)) else {
@@ -150,7 +147,7 @@ impl Rehearsal {
             if !matches!(&process, Process::Running { member_template, .. } if *member_template == back)
             {
                 self.broken
-                    .push(format!("{name} is not back on {from}: {process:?}"));
+                    .push(format!("{name} was not reverted to {from}: {process:?}"));
             }
         }
     }
@@ -167,7 +164,7 @@ impl Rehearsal {
             from: nanoseconds(end.from),
             to: nanoseconds(end.to),
         };
-        // The load ends before a fault that refuses, and then nobody writes.
+        // The load stops before a fault that causes a refusal, so there are no writes to measure.
         let gaps = if matches!(end.kind, Kind::Refuses(_)) || record.writers == 0 {
             Gaps::default()
         } else {

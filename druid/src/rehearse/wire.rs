@@ -1,6 +1,5 @@
-//! What the engine's process and the lab's process say to each other: one JSON value a line, the
-//! engine asks on its standard output and is answered on its standard input. They are two
-//! processes so that the engine can really be killed.
+//! The protocol between the engine process and the lab: one JSON value per line, with requests on the engine's stdout
+//! and replies on its stdin. The engine is a separate process so that a fault can kill it.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -13,26 +12,23 @@ use druid_core::problem::Problem;
 use druid_core::upgrade::{Act, DesiredState, Halt, Record, Step};
 use serde::{Deserialize, Serialize};
 
-/// What the engine asks.
+/// A request from the engine.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Request {
-    /// What am I to do?
     Plan,
-    /// What does the platform see? The snapshot of this name is asked for too.
+    /// Requests the platform state, including the named snapshot.
     Platform {
-        /// Its name.
         snapshot: String,
     },
-    /// Do this. The engine moves the leader itself.
+    /// Performs an action. The engine transfers leadership itself.
     Act(Act),
-    /// I am about to cross a point at which I might be killed.
+    /// Announces a point at which the engine may be killed.
     Boundary(String),
-    /// This is what I have decided.
+    /// Reports a decision.
     Said(Box<DecisionSummary>),
 }
 
-/// What the lab answers.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Reply {
@@ -40,9 +36,7 @@ pub(super) enum Reply {
     Plan(Plan),
     /// The answer to `Platform`.
     Platform(View),
-    /// It was done, or noted.
     Done,
-    /// It could not be done.
     Failed(String),
 }
 
@@ -74,27 +68,23 @@ pub(super) struct DecisionSummary {
     pub(super) record: Record,
     /// The step in words.
     pub(super) step: String,
-    /// What kind of step it is.
     pub(super) kind: Kind,
 }
 
-/// What kind of step it is.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Kind {
     /// The target is reached.
     Done,
-    /// It looks closer.
     Observes,
     Acts(Act),
-    /// It waits, until a person lets it go on if that is set.
     Waits {
-        /// Whether only a person ends it.
+        /// Whether only manual intervention ends the wait.
         for_a_person: bool,
     },
-    /// It must not begin.
+    /// The upgrade is blocked.
     Refuses(Vec<Problem>),
-    /// A person has to look.
+    /// The upgrade needs manual intervention.
     Halts(Halt),
 }
 

@@ -1,5 +1,5 @@
-//! What a rehearsal and the load of a demo see of the members from outside: who answers and who leads
-//! while they go on ([`timeline`]), and whether all is well in between ([`check`]).
+//! Observes the members during a rehearsal or demo: availability and leadership over time ([`timeline`]), and health
+//! between passes ([`check`]).
 
 pub(crate) mod check;
 pub(crate) mod timeline;

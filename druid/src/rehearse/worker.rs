@@ -30,20 +30,18 @@ pub(crate) const NAME: &str = "__rehearse-engine";
 
 /// How long one call to a member may take.
 const DEADLINE: Duration = Duration::from_secs(2);
-/// How long to wait until the next look.
+/// The interval between observations.
 const PAUSE: Duration = Duration::from_millis(40);
-/// How long to wait after an act that failed.
+/// The delay after a failed action.
 const AFTER_FAILURE: Duration = Duration::from_millis(250);
 
 /// Why the engine ended early.
 #[derive(Debug, Error)]
 pub(crate) enum WorkerError {
-    #[error("the lab does not answer")]
+    #[error("the rehearsal process does not respond")]
     LabGone,
-    /// The lab's answer is not what was asked for.
-    #[error("the lab answered `{0}`")]
+    #[error("unexpected reply from the rehearsal process: `{0}`")]
     Unexpected(String),
-    /// What is said cannot be put in words.
     #[error("a message could not be written or read: {0}")]
     Json(#[from] serde_json::Error),
     #[error("state file {path}: {source}")]
@@ -53,7 +51,7 @@ pub(crate) enum WorkerError {
     },
     #[error("{0}")]
     Address(String),
-    /// An act that could not be done; it is decided anew.
+    /// An action failed; the engine decides again.
     #[error("{0}")]
     Act(String),
 }
@@ -86,7 +84,7 @@ pub(crate) async fn run(state: &Path) -> Result<(), WorkerError> {
                 tokio::time::sleep(PAUSE).await;
             }
             Err(WorkerError::Act(why)) => {
-                tracing::info!(why, "act failed");
+                tracing::info!(why, "upgrade action failed");
                 needs = Needs::Nothing;
                 tokio::time::sleep(AFTER_FAILURE).await;
             }
@@ -118,7 +116,7 @@ fn load(path: &Path) -> Result<Option<Record>, WorkerError> {
     }
 }
 
-/// Replaces the file as a whole and on stable storage: a reader finds the old record or the new.
+/// Replaces the state file atomically and durably.
 fn store(path: &Path, record: &Record) -> Result<(), WorkerError> {
     let bytes = serde_json::to_vec_pretty(record)?;
     let failed = |source| WorkerError::State {
@@ -300,7 +298,7 @@ impl Processes {
         };
         let seen = observe::etcd(&[(to.clone(), client(to)?.clone())], DEADLINE).await;
         let Some(Answer::Status(successor)) = seen.members.get(to) else {
-            return Err(WorkerError::Act(format!("{to} does not answer")));
+            return Err(WorkerError::Act(format!("{to} does not respond")));
         };
         let moved = client(from)?.move_leader(successor.id, DEADLINE).await;
         moved.map_err(|error| WorkerError::Act(error.to_string()))

@@ -1,5 +1,5 @@
-//! The data that a cluster is filled with before the load begins. It follows from three numbers,
-//! so that its keeper need not keep it, and nobody changes it afterwards.
+//! The data written before the load starts. It is derived from three numbers, so the checker needs no copy, and it is
+//! never modified afterward.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -119,11 +119,11 @@ pub enum KeyMismatch {
 impl fmt::Display for KeyMismatch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::Gone => "it is gone",
-            Self::Value => "it has another value",
-            Self::Revision => "it has another revision",
-            Self::Lease => "it has lost its lease",
-            Self::NotGone => "it should not be there",
+            Self::Gone => "the key is missing",
+            Self::Value => "the value changed",
+            Self::Revision => "the revision changed",
+            Self::Lease => "the key lost its lease",
+            Self::NotGone => "the key should not exist",
         })
     }
 }

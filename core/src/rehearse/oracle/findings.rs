@@ -1,4 +1,4 @@
-//! A load's record, and everything that can be said of it in one value.
+//! The record of a load, and the combined results of all checks on it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -202,7 +202,7 @@ impl Findings {
         );
         for (key, KeyState { tag, revision }) in &self.writes.unwritten {
             faults.push(format!(
-                "{key}: holds {tag} of revision {revision}, which nobody wrote"
+                "{key}: holds {tag} of revision {revision}, which no client wrote"
             ));
         }
         for stale in &self.reads.stale {
@@ -215,11 +215,11 @@ impl Findings {
             ));
         }
         if self.members_read.is_empty() {
-            faults.push("no member could be asked what it holds".to_owned());
+            faults.push("no member's data could be read".to_owned());
         }
         if !self.watch.is_complete() {
             faults.push(format!(
-                "watch: {} missing, {} duplicated, {} out of order, {} written by nobody",
+                "watch: {} missing, {} duplicated, {} out of order, {} never written",
                 self.watch.missing,
                 self.watch.duplicated,
                 self.watch.out_of_order,
@@ -355,12 +355,12 @@ mod tests {
         let faults = findings.faults();
         for (at, beginning) in [
             "lost: rehearse/load/u/000/00000001: put w0#1 was acknowledged at revision 5, m1 holds nothing",
-            "y: holds w0#1 of revision 5, which nobody wrote",
+            "y: holds w0#1 of revision 5, which no client wrote",
             "stale read of rehearse/load/u/000/00000001 by client 3: found nothing",
-            "watch: 1 missing, 0 duplicated, 0 out of order, 0 written by nobody",
-            "m1: put w0#1 of rehearse/load/u/000/00000001 at revision 5 never came",
+            "watch: 1 missing, 0 duplicated, 0 out of order, 0 never written",
+            "m1: put w0#1 of rehearse/load/u/000/00000001 at revision 5 never arrived",
             "not linearizable: nothing explains",
-            "x: it is gone",
+            "x: the key is missing",
             "lease ff is gone",
         ]
         .iter()
@@ -405,7 +405,7 @@ mod tests {
         evidence.contents.clear();
         assert_eq!(
             evidence.judge(BOUND).faults(),
-            ["no member could be asked what it holds"]
+            ["no member's data could be read"]
         );
     }
 }

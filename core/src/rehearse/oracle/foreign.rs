@@ -1,4 +1,4 @@
-//! Keys that were there before the load, and that nobody changes: whether they are as they were.
+//! Checks that the keys that existed before the load are unchanged.
 
 use crate::etcd::snapshot_file::hex;
 use sha2::{Digest as _, Sha256};

@@ -1,4 +1,4 @@
-//! What the load knows that it wrote, and whether the cluster still has it.
+//! The ledger of the load's writes, and the check that the cluster still has them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

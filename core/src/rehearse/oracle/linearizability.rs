@@ -1,5 +1,5 @@
-//! Whether a recorded history of reads and writes could have come from one register per key that
-//! does one thing at a time, each operation somewhere between its call and its return.
+//! Checks that a history is linearizable: each key behaves like an atomic register, and each operation takes effect
+//! between its call and its return.
 //!
 //! The search is Wing and Gong's in Lowe's just-in-time form, key by key (a history is
 //! linearizable if and only if that of each key is): it walks the history in the order of time and

@@ -1,4 +1,4 @@
-//! Whether watchers saw every write exactly once and in order, across all their reconnects.
+//! Checks that watchers received every write exactly once and in order, across reconnects.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -125,13 +125,13 @@ fn judge_one(from: &Watcher, expected: &Expected<'_>, until: i64, watched: &mut 
         watched.events += 1;
         let fault = if seen.contains(&at) {
             watched.duplicated += 1;
-            Some("came again")
+            Some("was duplicated")
         } else if expected.get(&at) != Some(&event.change) {
             watched.unwritten += 1;
-            Some("was written by nobody")
+            Some("was never written")
         } else if event.revision < highest {
             watched.out_of_order += 1;
-            Some("came after a later one")
+            Some("arrived out of order")
         } else {
             None
         };
@@ -145,7 +145,7 @@ fn judge_one(from: &Watcher, expected: &Expected<'_>, until: i64, watched: &mut 
         let at = (*revision, *key);
         if from.after < *revision && *revision <= until && !seen.contains(&at) {
             watched.missing += 1;
-            describe(watched, name, at, *change, "never came");
+            describe(watched, name, at, *change, "never arrived");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The cluster as a whole: its directory, its ports, its members and the template.
+//! The temporary cluster: its directory, ports, members and template.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -43,7 +43,7 @@ pub(crate) enum Size {
 
 /// Text that is no size.
 #[derive(Debug, PartialEq, Eq, Error)]
-#[error("`{0}` members cannot be rehearsed with; choose 1, 3 or 5")]
+#[error("unsupported cluster size `{0}`; choose 1, 3 or 5")]
 pub(crate) struct ParseSizeError(String);
 
 impl Size {
@@ -102,30 +102,32 @@ pub(crate) enum LabError {
     #[error(transparent)]
     Binary(#[from] BinaryError),
     /// The directory cannot be made or written.
-    #[error("{path}: {source}; give --dir a directory that you may write to")]
+    #[error("{path}: {source}; set --dir to a writable directory")]
     Directory {
         /// What was to be made or written.
         path: PathBuf,
         source: io::Error,
     },
     /// The disk is full, or nearly so.
-    #[error("{path}: the disk is full; free {} MiB, or give --dir a directory on another disk", need >> 20)]
+    #[error("{path}: the disk is full; free {} MiB, or set --dir to a directory on another disk", need >> 20)]
     DiskFull {
         path: PathBuf,
         /// Bytes that the members need for a start.
         need: u64,
     },
-    #[error("no free port on 127.0.0.1: {source}; end what uses them, or try again")]
+    #[error("no free port on 127.0.0.1: {source}; stop the processes that use the ports, or retry")]
     NoPort { source: io::Error },
     /// Other programs took the ports, again and again.
-    #[error("{member}: another program took its port {times} times ({last_words}); try again")]
+    #[error("{member}: another process took its port {times} times ({last_words}); retry")]
     PortTaken {
         member: MemberName,
         /// How many times new ports were tried.
         times: u32,
         last_words: String,
     },
-    #[error("{member} ends at its start: {last_words}; try its binary by hand")]
+    #[error(
+        "{member} exited at startup: {last_words}; run its etcd binary manually to investigate"
+    )]
     MemberEnds {
         member: MemberName,
         last_words: String,
@@ -137,10 +139,10 @@ pub(crate) enum LabError {
         after: Duration,
         silent: String,
     },
-    #[error("there is no member {member} in this lab")]
+    #[error("member {member} does not exist in the rehearsal cluster")]
     NoSuchMember { member: MemberName },
     /// A second member of a name.
-    #[error("there is a member {member} in this lab already; choose another name")]
+    #[error("member {member} already exists in the rehearsal cluster; choose another name")]
     NameTaken { member: MemberName },
     /// What it was to begin with cannot be had.
     #[error(transparent)]

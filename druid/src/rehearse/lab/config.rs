@@ -1,6 +1,5 @@
-//! The configuration file of a member. The same bytes are valid for every release from 3.4 to 3.6,
-//! so that a member may be started as any of them at any time: etcd ignores keys of a file that it
-//! does not know, and would exit on such flags.
+//! A member's configuration file. The same file is valid from 3.4 to 3.6, so a member can start on any of these
+//! versions: etcd ignores unknown keys in a file, but exits on unknown flags.
 
 use std::path::Path;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! What happened to the processes, in order: the timeline of the report, and the count of restarts.
+//! Process events in order, for the report's timeline and restart counts.
 
 use std::sync::{Arc, Mutex};
 

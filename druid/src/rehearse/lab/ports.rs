@@ -4,8 +4,8 @@
 //! port from within that range can be handed to a client while the member restarts: then it cannot
 //! listen again, and a client that reconnects to it can even end up connected to itself.
 //!
-//! While a member restarts, nobody listens on its ports. A rehearsal beside this one could take them, and would then
-//! be sent this one's writes. So whoever takes a port also binds the UDP port of that number, and keeps that.
+//! A restarting member's ports are unbound, so a concurrent rehearsal could take them and receive this rehearsal's
+//! writes. To prevent that, each rehearsal holds the UDP port of the same number as a lock.
 
 use std::fs;
 use std::hash::{BuildHasher as _, RandomState};

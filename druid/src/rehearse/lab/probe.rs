@@ -1,4 +1,4 @@
-//! One HTTP GET on loopback: whether a member is healthy, before there is a client for it.
+//! An HTTP health probe on loopback, used before a member has a client.
 
 use std::io;
 use std::net::SocketAddrV4;

@@ -1,5 +1,5 @@
-//! One etcd process: started by a thread of its own, which then waits for its end. The kernel kills
-//! it when that *thread* ends (see [`crate::etcd::shim`]), so the thread lives exactly as long.
+//! One etcd process, spawned and awaited by a dedicated thread. The kernel kills the process when that *thread* exits
+//! (see [`crate::etcd::shim`]), so the thread must live as long as the process.
 
 use std::ffi::OsString;
 use std::fs::{File, OpenOptions};

@@ -1,5 +1,4 @@
-//! What a cluster begins with, if not with nothing: the newest chain of a store, restored into the
-//! data directory of each founder before its etcd starts.
+//! Restores the latest backup of a store into each initial member's data directory before etcd starts.
 
 use std::collections::BTreeMap;
 use std::io::{self, Seek as _};
@@ -61,10 +60,10 @@ pub(crate) enum SeedError {
         source: io::Error,
     },
     /// The lab's own member list makes no sense.
-    #[error("the members of the lab: {0}; please report this")]
+    #[error("invalid member list: {0}; please report this bug")]
     Identity(#[from] IdentityError),
     /// The thread that restores ended early.
-    #[error("the restore died: {0}; please report this")]
+    #[error("the restore task failed: {0}; please report this bug")]
     Died(#[from] tokio::task::JoinError),
 }
 

@@ -1,6 +1,6 @@
-//! Full snapshots of a rehearsal, taken and verified as backups are: packed into a store, which is a
-//! directory here, and read back from it. Each is taken once per name, and verified apart from that.
-//! Both go on in tasks of their own, so that a caller that disappears leaves nothing half done.
+//! Takes and verifies a rehearsal's full snapshots like backups: compressed into a local store, then read back. Each
+//! name is taken once and verified separately. Both steps run in their own tasks, so a canceled caller leaves no
+//! partial state.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -132,7 +132,7 @@ impl Snapshots {
         of: impl Future<Output = Result<Client, String>>,
     ) -> Result<(), String> {
         if self.0.fail_takes.load(Ordering::Relaxed) {
-            return Err("the source was made to fail (fault snapshot-fails)".to_owned());
+            return Err("injected failure (fault snapshot-fails)".to_owned());
         }
         let client = of.await?;
         let request = full::Request {

@@ -1,8 +1,7 @@
-//! Runs one member, like a kubelet: what ends by itself is started again as the same release, a bit
-//! later each time; the template's release comes only with a demanded restart.
+//! Supervises one member, like a kubelet. A process that exits is restarted on the same version, with backoff. The
+//! template's version applies only on a requested restart.
 //!
-//! All happens in one task, which the callers only send wishes to. A caller that disappears leaves
-//! nothing half done.
+//! One task does all the work and callers only send it requests, so a canceled caller leaves no partial state.
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
@@ -71,7 +70,9 @@ pub(crate) struct Shared {
 #[derive(Debug, Error)]
 pub(crate) enum MemberError {
     /// It is not the incarnation that the caller has seen.
-    #[error("{member} is incarnation {actual} by now, not {expected}; look again before acting")]
+    #[error(
+        "{member} is now incarnation {actual}, not {expected}; observe the cluster again before acting"
+    )]
     Conflict {
         member: MemberName,
         /// What the caller has seen.

@@ -1,5 +1,4 @@
-//! Real etcd processes. The test binary itself serves as the shim: one of its tests, which is
-//! ignored unless called by name, becomes etcd.
+//! Tests the lab on real etcd processes. The test binary is also the shim: an ignored test, run by name, executes etcd.
 
 use std::collections::BTreeMap;
 use std::env;
@@ -32,7 +31,7 @@ pub(super) const V35: Version = Version::new(3, 5, 27);
 
 /// Becomes etcd when the lab starts this binary as its shim.
 #[test]
-#[ignore = "not a test: the lab of the other tests starts etcd through it"]
+#[ignore = "subprocess: the shim through which the other tests start etcd"]
 fn shim_entry() {
     let mut args = env::args_os()
         .skip_while(|arg| arg != "--")
@@ -108,7 +107,7 @@ pub(super) async fn until<T, F: Future<Output = Option<T>>>(mut look: impl FnMut
             sleep(Duration::from_millis(20)).await;
         }
     });
-    found.await.expect("it never came")
+    found.await.expect("it never arrived")
 }
 
 async fn process(lab: &Lab, member: usize, wanted: impl Fn(&Process) -> bool) -> Process {
@@ -401,7 +400,7 @@ async fn a_start_that_is_given_up_midway_leaves_nothing() {
 
 /// Not a test: what `nothing_outlives_a_parent_that_is_killed` kills.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "not a test: a lab in a process of its own"]
+#[ignore = "subprocess: runs a lab for another test to kill"]
 async fn lab_that_waits_to_be_killed() {
     let Some(parent) = env::var_os("DRUID_TEST_LAB_IN") else {
         return;
@@ -497,7 +496,7 @@ async fn a_port_that_was_taken_meanwhile_is_replaced_and_at_last_reported() {
     assert!(*times > 1);
     let text = error.to_string();
     assert!(
-        text.starts_with("etcd-0: another program took its port"),
+        text.starts_with("etcd-0: another process took its port"),
         "{text}"
     );
 }
@@ -525,7 +524,7 @@ async fn a_broken_first_release_is_reported_with_its_last_words() {
     };
     let error = Lab::start(broken).await.unwrap_err().to_string();
     assert!(
-        error.starts_with("etcd-0 ends at its start: ") && error.contains("bad-image"),
+        error.starts_with("etcd-0 exited at startup: ") && error.contains("bad-image"),
         "{error}"
     );
 }

@@ -1,5 +1,5 @@
-//! The lab's directory. It goes with the lab; and if this program was killed and could not remove
-//! it, the next lab in the same place does.
+//! The lab's temporary directory. It is removed with the lab or, if druid was killed, by the next lab in the same
+//! parent directory.
 
 use std::fs::{self, File};
 use std::io;

@@ -1,4 +1,4 @@
-//! What the clients do. Each does one thing at a time.
+//! The load clients. Each has at most one request in flight.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use super::{Shared, TIMEOUT};
 use crate::etcd::{Error, Keys, Kv};
 
 /// How long a client waits before it tries something else after a failure.
-const BREATH: Duration = Duration::from_millis(10);
+const RETRY_DELAY: Duration = Duration::from_millis(10);
 
 /// How long half of all operations on registers go to the same one.
 const HOT_NS: u64 = 250_000_000;
@@ -73,7 +73,7 @@ impl Session {
         if error.is_retryable() || error.is_ambiguous() {
             seat.failed();
         }
-        self.next = Instant::now() + BREATH;
+        self.next = Instant::now() + RETRY_DELAY;
         if error.is_ambiguous() {
             Answer::Unknown
         } else {

@@ -1,6 +1,6 @@
-//! `druid load`: the load as a program of its own, for a place where members can be reached and a
-//! rehearsal cannot run. It is asked on its standard input and answers on its standard output, a line
-//! of JSON each, see [`druid_core::rehearse::demo`]. It ends when it is told to, and when nobody can ask any more.
+//! `druid load`: the standalone load generator, for environments that can reach the members but cannot run a rehearsal.
+//! It reads requests from stdin and replies on stdout, one JSON value per line (see [`druid_core::rehearse::demo`]). It
+//! exits on request or when stdin closes.
 
 use std::io::Write as _;
 use std::process::ExitCode;
@@ -25,23 +25,23 @@ use crate::etcd::{self, Client, Endpoint};
 use crate::rehearse::witness::check::check;
 use crate::rehearse::witness::timeline::{MemberPoller, MemberTimeline};
 
-/// Put load on a cluster and say what became of it; part of `cargo xtask demo`.
+/// Generate load on a cluster and report the results; used by `cargo xtask demo`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// Each member by its name: `main-0=http://main-0.main-peer.default.svc:2379`
+    /// Name and client URL of each member: `main-0=http://main-0.main-peer.default.svc:2379`
     #[arg(long, value_delimiter = ',', required = true)]
     members: Vec<NamedEndpoint>,
-    /// What the clients' choices follow from
+    /// Seed for the clients' random choices
     #[arg(long)]
     seed: u64,
-    /// The moment that times count from
+    /// Timestamp that reported times are relative to
     #[arg(long)]
     origin: Timestamp,
     #[command(flatten)]
     rate: Rate,
 }
 
-/// How long the name of a member may stand for the address of the pod before.
+/// How long a member's DNS name may still resolve to its previous pod.
 const NAMES: Duration = Duration::from_secs(15);
 
 #[derive(Clone, Debug)]
@@ -50,7 +50,6 @@ struct NamedEndpoint {
     endpoint: Endpoint,
 }
 
-/// Text that names no member with its endpoint.
 #[derive(Debug, Error)]
 enum ParseNamedError {
     #[error("`{0}` has no name; write NAME=URL")]
@@ -74,31 +73,30 @@ impl FromStr for NamedEndpoint {
     }
 }
 
-/// Why it could not go on.
 #[derive(Debug, Error)]
 pub(super) enum LoadError {
     #[error(transparent)]
     Load(#[from] super::Error),
     #[error(transparent)]
     Client(#[from] etcd::Error),
-    #[error("a line on the standard input is no question: {0}")]
+    #[error("invalid request on stdin: {0}")]
     Question(#[from] serde_json::Error),
-    #[error("it was asked for something before it was told to start or to stop, or for that twice")]
+    #[error("request out of order: start or stop is missing or was repeated")]
     Order,
     #[error("{url}: {why}")]
     Url {
         url: String,
         why: etcd::ParseEndpointError,
     },
-    #[error("the moment that times count from is too far away: {0}")]
+    #[error("the time origin is out of range: {0}")]
     Origin(Timestamp),
-    #[error("the record could not be judged: {0}")]
+    #[error("cannot check the recorded history: {0}")]
     Judge(#[from] tokio::task::JoinError),
-    #[error("it cannot be told to stop: {0}")]
+    #[error("cannot install signal handlers: {0}")]
     Signals(std::io::Error),
 }
 
-/// The load under way, and who looks at the members meanwhile.
+/// The running load and the member sampler.
 struct Running {
     load: Load,
     poller: MemberPoller,
@@ -109,19 +107,17 @@ struct Running {
 
 pub(super) struct Stopped {
     pub(super) evidence: Evidence,
-    /// What was wrong already.
+    /// Violations found earlier.
     pub(super) broken: Vec<String>,
     pub(super) value_size: usize,
 }
 
-/// How far it is.
 enum State {
     Before,
     Runs(Box<Running>),
     Stopped(Box<Stopped>),
 }
 
-/// Does it.
 pub(crate) async fn run(args: Args) -> ExitCode {
     match answer(args).await {
         Ok(()) => ExitCode::SUCCESS,
@@ -298,19 +294,19 @@ impl Running {
 }
 
 impl Stopped {
-    /// What is wrong with another etcd at that revision, and not with the members.
+    /// Returns the violations that another etcd has at the same revision and the members did not have.
     pub(super) async fn reread(self, other: &Client) -> Result<(Vec<String>, Self), LoadError> {
         let evidence = evidence::reread(self.evidence, other, self.value_size).await;
         let (findings, evidence) = judge(evidence).await?;
         let mut broken = findings.faults();
         let unread = findings.members_unread.values();
-        broken.extend(unread.map(|why| format!("it could not be read: {why}")));
+        broken.extend(unread.map(|why| format!("the restored etcd could not be read: {why}")));
         broken.retain(|it| !self.broken.contains(it));
         Ok((broken, Self { evidence, ..self }))
     }
 }
 
-/// A second or so of pure work.
+/// Takes about a second of CPU time.
 async fn judge(evidence: Evidence) -> Result<(Findings, Evidence), LoadError> {
     let judged = tokio::task::spawn_blocking(move || {
         let findings = evidence.judge(linearizability::BOUND);

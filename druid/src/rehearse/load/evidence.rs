@@ -1,4 +1,4 @@
-//! Gathers what a load is judged by. The order matters, see [`Evidence`].
+//! Collects the input of the consistency checks. The order matters; see [`Evidence`].
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,7 +19,7 @@ use crate::etcd::{self, Client, Keys, Kv, RangeOptions};
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long to wait before asking again.
-const BREATH: Duration = Duration::from_millis(20);
+const RETRY_DELAY: Duration = Duration::from_millis(20);
 
 /// How often a member is asked for what it holds.
 const TRIES: u32 = 5;
@@ -114,7 +114,7 @@ async fn current(roster: &Roster) -> Result<(i64, i64), Error> {
                 let waited = DEADLINE;
                 return Err(Error::NoRevision { waited, why });
             }
-            Err(_) => sleep(BREATH).await,
+            Err(_) => sleep(RETRY_DELAY).await,
         }
         member += 1;
     }
@@ -135,7 +135,7 @@ async fn catch_up(shared: &Shared, until: i64) -> Result<(), Error> {
                 waited: DEADLINE,
             });
         }
-        sleep(BREATH).await;
+        sleep(RETRY_DELAY).await;
     }
     Ok(())
 }

@@ -1,5 +1,4 @@
-//! What the clients write down. One lock around everything, so that a copy of it is a moment in
-//! the life of the whole load and never shows an effect without its cause.
+//! The clients' operation log. A single lock makes every copy consistent: no effect appears without its cause.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};

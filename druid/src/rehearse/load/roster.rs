@@ -1,4 +1,4 @@
-//! Which members the clients may turn to.
+//! Tracks which members are available to the clients.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,5 +1,4 @@
-//! A watcher of everything that the load writes. When its stream breaks, and every few seconds, it
-//! goes on where it was, on the next member.
+//! Watches all keys of the load. The watch resumes on the next member when its stream breaks, and every few seconds.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -20,7 +19,7 @@ const UNANSWERED: u32 = 5;
 const STREAM: Duration = Duration::from_millis(1500);
 
 /// How long to wait before the next member is tried.
-const BREATH: Duration = Duration::from_millis(20);
+const RETRY_DELAY: Duration = Duration::from_millis(20);
 
 /// Watches everything after a revision, for ever.
 pub(super) async fn run(shared: Arc<Shared>, index: u16, after: i64) {
@@ -39,7 +38,7 @@ pub(super) async fn run(shared: Arc<Shared>, index: u16, after: i64) {
             if let Kind::Compacted(Some(first)) = error.kind {
                 next = next.max(first);
             }
-            tokio::time::sleep(BREATH).await;
+            tokio::time::sleep(RETRY_DELAY).await;
         }
     }
 }

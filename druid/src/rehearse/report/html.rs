@@ -1,5 +1,5 @@
-//! `report.html`: one file, without a script or anything from outside, that someone who never saw
-//! etcd can read from the top and an engineer to the end.
+//! Renders `report.html`, a self-contained page without scripts. It starts with a summary that requires no knowledge of
+//! etcd and ends with the technical details.
 
 use std::fmt::Write as _;
 
@@ -49,7 +49,7 @@ fn verdict(report: &Report) -> String {
         String::new()
     } else {
         format!(
-            " &middot; faults injected on purpose: <b>{}</b>",
+            " &middot; injected faults: <b>{}</b>",
             escape(&report.faults.join(", "))
         )
     };
@@ -82,7 +82,7 @@ fn figures(report: &Report) -> String {
     let lost = if writes.lost > 0 { " bad" } else { "" };
     let mut cards = format!(
         "<div class=\"figure\"><b>{}</b><span>writes acknowledged</span></div>\n\
-         <div class=\"figure{lost}\"><b>{}</b><span>of them lost</span></div>\n",
+         <div class=\"figure{lost}\"><b>{}</b><span>writes lost</span></div>\n",
         grouped(writes.acknowledged),
         grouped(writes.lost)
     );
@@ -90,15 +90,15 @@ fn figures(report: &Report) -> String {
         let changes: u64 = report.rolls.iter().map(|roll| roll.leader_changes).sum();
         let _ = write!(
             cards,
-            "<div class=\"figure\"><b>{}</b><span>longest time without a write</span></div>\n\
+            "<div class=\"figure\"><b>{}</b><span>longest write gap</span></div>\n\
              <div class=\"figure\"><b>{changes}</b><span>leader changes in {}</span></div>\n",
             duration(writes.longest_gap_ms),
-            counted(count(&report.rolls), "roll")
+            counted(count(&report.rolls), "rolling update")
         );
     }
     format!(
-        "<section class=\"figures\">\n{cards}<div class=\"figure\"><b>{}</b><span>whole \
-         rehearsal</span></div>\n</section>\n",
+        "<section class=\"figures\">\n{cards}<div class=\"figure\"><b>{}</b><span>total \
+         duration</span></div>\n</section>\n",
         duration(report.duration_ms())
     )
 }
@@ -111,7 +111,7 @@ fn refusals(report: &Report) -> String {
     if report.refusals.is_empty() {
         return String::new();
     }
-    let mut html = "<h2>Why it was refused, and what to do</h2>\n".to_owned();
+    let mut html = "<h2>Blockers</h2>\n".to_owned();
     for refusal in &report.refusals {
         let member = refusal.member.as_deref().map_or_else(String::new, |name| {
             format!(" <span class=\"tag none\">{}</span>", escape(name))
@@ -132,7 +132,7 @@ fn warnings(report: &Report) -> String {
     if report.warnings.is_empty() {
         return String::new();
     }
-    let mut html = "<h2>What to look after</h2>\n".to_owned();
+    let mut html = "<h2>Warnings</h2>\n".to_owned();
     for warning in &report.warnings {
         let _ = writeln!(
             html,
@@ -146,25 +146,25 @@ fn warnings(report: &Report) -> String {
     html
 }
 
-/// What was promised, in the words of someone who needs the promise, and what was found.
+/// Renders each check with its finding and result.
 fn promises(report: &Report) -> String {
     let (writes, watch) = (&report.writes, &report.watch);
     let kept = |kept: bool| {
         if kept {
-            ("good", "kept")
+            ("good", "passed")
         } else {
-            ("bad", "broken")
+            ("bad", "failed")
         }
     };
     let unless_none = |fact: Option<bool>| fact.map_or(("none", "not checked"), kept);
-    // What a preflight refused was not broken by the upgrade.
+    // A mismatch that the preflight checks found was not caused by the upgrade.
     let same_data = match (report.outcome, report.hash_kv.equal) {
-        (Outcome::Refused, Some(false)) => ("odd", "not so before"),
+        (Outcome::Refused, Some(false)) => ("odd", "failed before the upgrade"),
         (_, equal) => unless_none(equal),
     };
     let mut rows = vec![
         (
-            "Nothing that was saved is lost",
+            "No acknowledged write is lost",
             format!(
                 "{} acknowledged, {} lost",
                 counted(writes.acknowledged, "write"),
@@ -173,9 +173,9 @@ fn promises(report: &Report) -> String {
             kept(writes.lost == 0),
         ),
         (
-            "Whoever follows changes sees each exactly once",
+            "Watchers receive every change exactly once",
             format!(
-                "{}: {} missing, {} twice",
+                "{}: {} missing, {} duplicated",
                 counted(watch.events, "watch event"),
                 grouped(watch.missing),
                 grouped(watch.duplicated)
@@ -188,14 +188,14 @@ fn promises(report: &Report) -> String {
             same_data,
         ),
         (
-            "Nobody ever reads an outdated answer",
+            "No read returns stale data",
             format!("recorded history {}", history_words(report.linearizable)),
             unless_none(report.linearizable),
         ),
     ];
     if let Some(source) = &report.source {
         rows.push((
-            "The data of the backup is as it was",
+            "The restored data is unchanged",
             survived_words(&source.survived),
             unless_none(source.survived.same),
         ));
@@ -212,10 +212,10 @@ fn promises(report: &Report) -> String {
     html
 }
 
-/// The table of promises: in words, what was found, and the class and word of the verdict.
+/// Renders rows of check, finding, and the CSS class and label of the result.
 fn checked(rows: Vec<(&str, String, (&str, &str))>) -> String {
-    let mut html = "<h2>What was checked</h2>\n<div class=\"wide\"><table>\n<tr><th>Promise</th>\
-                    <th>Found</th><th>Result</th></tr>\n"
+    let mut html = "<h2>Checks</h2>\n<div class=\"wide\"><table>\n<tr><th>Check</th>\
+                    <th>Details</th><th>Result</th></tr>\n"
         .to_owned();
     for (promise, found, (class, word)) in rows {
         let _ = writeln!(
@@ -237,12 +237,12 @@ fn timeline(report: &Report) -> String {
         );
     }
     let picture = svg::timeline(report);
-    legend += "<span><i class=\"down\"></i>down</span><span><i class=\"lead\"></i>leads</span>";
+    legend += "<span><i class=\"down\"></i>down</span><span><i class=\"lead\"></i>leader</span>";
     if picture.contains("class=\"silence\"") {
-        legend += "<span><i class=\"silent\"></i>no write for 0.1 s or more</span>";
+        legend += "<span><i class=\"silent\"></i>write gap of 0.1 s or more</span>";
     }
     format!(
-        "<h2>What happened when</h2>\n<div class=\"legend\">{legend}</div>\n<div \
+        "<h2>Timeline</h2>\n<div class=\"legend\">{legend}</div>\n<div \
          class=\"chart\">{picture}</div>\n"
     )
 }
@@ -258,8 +258,8 @@ fn tag(result: StepResult) -> String {
 }
 
 fn steps(report: &Report) -> String {
-    let mut html = "<h2>Every step</h2>\n<div class=\"wide\"><table>\n<tr><th class=\"n\">#</th>\
-                    <th>Step</th><th>Found</th><th class=\"n\">Took</th><th>Result</th></tr>\n"
+    let mut html = "<h2>Steps</h2>\n<div class=\"wide\"><table>\n<tr><th class=\"n\">#</th>\
+                    <th>Step</th><th>Details</th><th class=\"n\">Duration</th><th>Result</th></tr>\n"
         .to_owned();
     for (at, step) in report.steps.iter().enumerate() {
         let ended = report.since_start_ms(step.ended);
@@ -281,8 +281,8 @@ fn rolls(report: &Report) -> String {
     if report.rolls.is_empty() {
         return String::new();
     }
-    let mut html = "<h2>Each pass over the members</h2>\n<div class=\"wide\"><table>\n<tr>\
-                    <th>Pass</th><th>From</th><th>To</th><th class=\"n\">Took</th>\
+    let mut html = "<h2>Rolling updates</h2>\n<div class=\"wide\"><table>\n<tr>\
+                    <th>Pass</th><th>From</th><th>To</th><th class=\"n\">Duration</th>\
                     <th class=\"n\">Longest write gap</th><th class=\"n\">Gaps over 100 ms</th>\
                     <th class=\"n\">Leader changes</th><th class=\"n\">Restarts</th></tr>\n"
         .to_owned();
@@ -301,13 +301,13 @@ fn rolls(report: &Report) -> String {
             grouped(roll.restarts)
         );
     }
-    html + "</table></div>\n<p class=\"note\">A write gap is a time in which no writer had a write \
+    html + "</table></div>\n<p class=\"note\">A write gap is a period in which no write was \
             acknowledged.</p>\n"
 }
 
 fn members(report: &Report) -> String {
-    let mut html = "<h2>For engineers</h2>\n<div class=\"wide\"><table>\n<tr><th>Member</th>\
-                    <th>Releases, in order</th><th class=\"n\">Restarts</th></tr>\n"
+    let mut html = "<h2>Technical details</h2>\n<div class=\"wide\"><table>\n<tr><th>Member</th>\
+                    <th>Version history</th><th class=\"n\">Restarts</th></tr>\n"
         .to_owned();
     for member in &report.members {
         let versions: Vec<String> = member.versions.iter().map(ToString::to_string).collect();
@@ -322,8 +322,8 @@ fn members(report: &Report) -> String {
     let load = &report.load;
     let _ = writeln!(
         html,
-        "</table></div>\n<p>Load: {}, {}; the longest that one writer waited for one write was {}. \
-         {} failed without saying whether they were done; both were allowed in the check.</p>",
+        "</table></div>\n<p>Load: {}, {}. The longest stall of a single writer was {}. {} had an unknown \
+         outcome; the checks accept such writes as either applied or not applied.</p>",
         counted(load.writers, "writer"),
         counted(load.reads, "linearizable read"),
         duration(load.longest_stall_ms),
@@ -332,11 +332,11 @@ fn members(report: &Report) -> String {
     if let Some(source) = &report.source {
         let _ = writeln!(
             html,
-            "<p>Held on the backup <code>{}</code>: <code>{}</code> and {}: {}; the restored database \
-             has {}.</p>",
+            "<p>Restored from the backup store <code>{}</code> (<code>{}</code> and {}): {}. The size after \
+             the restore is {}.</p>",
             escape(&source.store),
             escape(&source.base),
-            counted(source.deltas, "delta"),
+            counted(source.deltas, "delta snapshot"),
             source_words(source),
             bytes(source.restored_bytes)
         );
@@ -355,7 +355,7 @@ fn members(report: &Report) -> String {
 
 fn again(report: &Report) -> String {
     format!(
-        "<p>The same choices again (seed {}):</p>\n<pre>{}</pre>\n",
+        "<p>To reproduce this rehearsal (seed {}):</p>\n<pre>{}</pre>\n",
         report.seed,
         escape(&report.command)
     )
@@ -378,9 +378,9 @@ fn log(report: &Report) -> String {
 
 fn footer(report: &Report) -> String {
     format!(
-        "<footer>Made by druid {} from a throwaway cluster of real etcd processes on one machine; \
-         nothing else was touched. The same facts for programs: report.json beside this \
-         file.</footer>\n",
+        "<footer>Generated by druid {} from a temporary cluster of real etcd processes on one machine. No \
+         other cluster was affected. For machine-readable results, see report.json in the same \
+         directory.</footer>\n",
         escape(&report.druid)
     )
 }
@@ -448,9 +448,9 @@ mod tests {
         let page = render(&report);
         for text in [
             "/backups",
-            "1 delta: revision 102, 101 keys",
-            "the same in 3 checks",
-            "What to look after",
+            "1 delta snapshot): revision 102, 101 keys",
+            "unchanged in 3 checks",
+            "<h2>Warnings</h2>",
             "capnslog",
         ] {
             assert!(page.contains(text), "{text}");
@@ -458,7 +458,7 @@ mod tests {
         if let Some(source) = &mut report.source {
             source.survived.same = Some(false);
         }
-        assert!(render(&report).contains("not the same later"));
+        assert!(render(&report).contains("changed during the rehearsal"));
     }
 
     proptest! {

@@ -1,5 +1,5 @@
-//! The timeline as inline SVG: the steps, a lane per member, who leads, the writes. One time axis
-//! for all of it. Colours come from the page's style sheet.
+//! Renders the timeline as inline SVG: steps, member lanes, leadership and writes on one time axis. Colors come from
+//! the page's style sheet.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -154,7 +154,7 @@ impl Picture<'_> {
                     classes.get(&span.version).map_or("v3", String::as_str),
                     "runs",
                 ),
-                UpDown::Down => ("is-down", "down, becoming"),
+                UpDown::Down => ("down, version", "down, becoming"),
             };
             let version = span.version;
             self.put(format_args!(
@@ -195,7 +195,7 @@ impl Picture<'_> {
             self.put(format_args!(
                 "<path d=\"M{from:.1} {start:.1}V{y:.1}H{to:.1}\" class=\"leader\"/>\
                  <path d=\"M{:.1} {:.1}l-1.5 -9l4 3.6l3.5 -5.6l3.5 5.6l4 -3.6l-1.5 9z\" \
-                 class=\"crown\"><title>{} leads from {} on</title></path>",
+                 class=\"crown\"><title>{} becomes leader at {}</title></path>",
                 from + 4.0,
                 y - 6.5,
                 escape(leader.member.as_deref().unwrap_or_default()),

@@ -1,7 +1,7 @@
-//! What a rehearsal shows while it runs, and its last words.
+//! Progress output and the final summary.
 //!
-//! On a terminal: finished steps above, a bar for the present one, a live table of the members and
-//! a line of counts. Elsewhere (a pipe, CI): one plain line per event.
+//! A terminal shows finished steps, a progress bar, a live member table and counters. A pipe or CI log gets one plain
+//! line per event.
 
 use std::io::{self, Write};
 use std::path::Path;
@@ -18,7 +18,7 @@ use super::text::{data_words, history_words, source_words, survived_words};
 use crate::terminal::Mode;
 use crate::units::{bytes, counted, duration, grouped};
 
-/// Plain lines say the counts this often.
+/// Interval between counter lines in plain output.
 const COUNTS_EVERY: Duration = Duration::from_secs(10);
 
 /// A line of the table.
@@ -29,13 +29,12 @@ pub(crate) struct MemberRow {
     pub(crate) version: Version,
     pub(crate) role: Role,
     pub(crate) state: State,
-    /// The size of its database, if it says.
+    /// Database size, if the member reports it.
     pub(crate) db_size: Option<u64>,
-    /// Raft entries that it has yet to apply, if it says.
+    /// Number of unapplied Raft entries, if known.
     pub(crate) lag: Option<u64>,
 }
 
-/// What a member is to the others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Role {
     Leader,
@@ -44,14 +43,12 @@ pub(crate) enum Role {
     Unknown,
 }
 
-/// How a member is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum State {
-    /// It answers, and is ready.
     Healthy,
-    /// It answers, and is not ready.
+    /// Responds, but is not ready.
     NotReady,
-    /// It was started and does not answer yet.
+    /// Started, but does not respond yet.
     Starting,
     /// There is no process.
     Down,
@@ -90,7 +87,7 @@ impl State {
     }
 }
 
-/// Shows a rehearsal. Every task may use it at once.
+/// Displays progress. Safe to share between tasks.
 pub(crate) struct Ui {
     began: Instant,
     screen: Mutex<Screen>,
@@ -122,7 +119,7 @@ impl Ui {
             Screen::Live(live) => live.step_started(name, total),
             Screen::Lines(lines) => {
                 lines.step.replace_range(.., name);
-                lines.line(self.began.elapsed(), "begins");
+                lines.line(self.began.elapsed(), "started");
             }
             Screen::Quiet => {}
         }
@@ -182,7 +179,7 @@ impl Ui {
         }
     }
 
-    /// Takes the bars and the table away; what was said stays.
+    /// Clears the progress bar and the table. Printed lines remain.
     pub(crate) fn finish(&self) {
         if let Screen::Live(live) = &mut *self.screen() {
             live.clear();
@@ -190,7 +187,7 @@ impl Ui {
     }
 
     fn screen(&self) -> MutexGuard<'_, Screen> {
-        // A half-drawn screen is still a screen.
+        // A panic while drawing leaves the screen usable.
         self.screen.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -281,7 +278,7 @@ impl Live {
     }
 
     fn say(&self, line: &str) {
-        // A terminal that is gone has nobody to tell.
+        // A write error on the terminal cannot be reported anywhere.
         let _ = self.all.println(line);
     }
 
@@ -325,7 +322,7 @@ impl Lines {
     fn line(&mut self, at: Duration, text: &str) {
         let colon = if self.step.is_empty() { "" } else { ": " };
         let ms = millis(at);
-        // Standard error that is gone has nobody to tell.
+        // A write error on stderr cannot be reported anywhere.
         let (seconds, tenths, step) = (ms / 1000, ms % 1000 / 100, &self.step);
         let line = Line::new(format_args!("[{seconds:>5}.{tenths}s] {step}{colon}{text}"));
         let _ = writeln!(self.out, "{line}");
@@ -420,7 +417,7 @@ fn millis(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// The last words: the verdict first, then the figures, then where to read on.
+/// Returns the final summary: the verdict, the measurements and the report path.
 pub(crate) fn summary(report: &Report, written: Option<&Path>) -> Text {
     let mut text = Text::default();
     text.add(report.verdict());
@@ -462,7 +459,7 @@ fn figures(report: &Report) -> Vec<(&'static str, String)> {
     let mut figures = Vec::new();
     if let Some(source) = &report.source {
         figures.push(("backup", source_words(source)));
-        figures.push(("its keys", survived_words(&source.survived)));
+        figures.push(("keys", survived_words(&source.survived)));
     }
     figures.push((
         "writes",
@@ -485,7 +482,7 @@ fn figures(report: &Report) -> Vec<(&'static str, String)> {
     figures.push((
         "watch",
         format!(
-            "{}, {} missing, {} twice",
+            "{}, {} missing, {} duplicated",
             counted(watch.events, "event"),
             grouped(watch.missing),
             grouped(watch.duplicated)
@@ -495,7 +492,7 @@ fn figures(report: &Report) -> Vec<(&'static str, String)> {
     figures.push(("history", history_words(report.linearizable).to_owned()));
     for roll in &report.rolls {
         figures.push((
-            "roll",
+            "pass",
             format!(
                 "{} {} \u{2192} {}: {}, {}, {}",
                 roll.direction,
@@ -507,7 +504,7 @@ fn figures(report: &Report) -> Vec<(&'static str, String)> {
             ),
         ));
     }
-    figures.push(("took", duration(report.duration_ms())));
+    figures.push(("duration", duration(report.duration_ms())));
     figures.push(("seed", report.seed.to_string()));
     figures
 }
@@ -571,10 +568,10 @@ mod tests {
         assert_eq!(
             message,
             [
-                "upgrade: begins",
+                "upgrade: started",
                 "upgrade: etcd-1 3.4.34 healthy, follower",
                 "upgrade: etcd-1 3.4.34 -> 3.5.27 healthy",
-                "upgrade: put back: it exits at once",
+                "upgrade: reverted: it exits at once",
                 "bye",
             ]
         );

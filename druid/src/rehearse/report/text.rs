@@ -1,4 +1,4 @@
-//! Findings as people read them.
+//! Phrases shared by the terminal summary and the HTML report.
 
 use druid_core::rehearse::report::{HashKv, Source, Survived};
 
@@ -23,7 +23,7 @@ pub(super) fn data_words(hash_kv: &HashKv) -> String {
 pub(super) fn source_words(source: &Source) -> String {
     let revision = u64::try_from(source.revision).unwrap_or(0);
     format!(
-        "revision {}, {}, a database of {}, {} in use, restored in {}",
+        "revision {}, {}, database size {}, {} in use, restored in {}",
         grouped(revision),
         counted(source.keys, "key"),
         bytes(source.database_bytes),
@@ -32,15 +32,15 @@ pub(super) fn source_words(source: &Source) -> String {
     )
 }
 
-/// Whether it is still there.
+/// Describes whether the restored keys are unchanged.
 pub(super) fn survived_words(survived: &Survived) -> String {
     let keys = counted(survived.keys, "key");
     match survived.same {
         Some(true) => format!(
-            "{keys} without a lease, the same in {}",
+            "{keys} without a lease, unchanged in {}",
             counted(survived.checks, "check")
         ),
-        Some(false) => format!("{keys} without a lease at the start, not the same later"),
+        Some(false) => format!("{keys} without a lease at the start, changed during the rehearsal"),
         None => format!("{keys} without a lease, not compared"),
     }
 }
@@ -50,6 +50,6 @@ pub(super) fn history_words(linearizable: Option<bool>) -> &'static str {
     match linearizable {
         Some(true) => "linearizable",
         Some(false) => "not linearizable",
-        None => "not decided",
+        None => "inconclusive",
     }
 }

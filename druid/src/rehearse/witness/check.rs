@@ -1,4 +1,4 @@
-//! Are all members well, on the release that they should be on, and do they hold the same data?
+//! Checks that all members are healthy, run the expected version and hold the same data.
 
 use std::time::{Duration, Instant};
 
@@ -36,7 +36,7 @@ pub(crate) async fn check(
         let status = match answer {
             Answer::Status(status) => status,
             Answer::Silent(why) => {
-                broken.push(format!("{name} does not answer: {why}"));
+                broken.push(format!("{name} does not respond: {why}"));
                 continue;
             }
         };
@@ -51,7 +51,7 @@ pub(crate) async fn check(
             let agreed = agreed.map_or("none".to_owned(), |minor| minor.to_string());
             let expected = version.minor;
             broken.push(format!(
-                "{name} says cluster version {agreed}, not {expected}"
+                "{name} reports cluster version {agreed}, not {expected}"
             ));
         }
     }

@@ -1,4 +1,4 @@
-//! Who answered, on which release, and who led: looked at from outside, ten times a second.
+//! Samples each member's availability, version and leadership ten times per second.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! The copies of etcd in `druid-etcd`. They are unpacked for each rehearsal that needs them, and go with
-//! it: that takes a moment, and nothing stays that could be damaged, outdated or in the way.
+//! The etcd binaries bundled in `druid-etcd`. Each rehearsal extracts and removes its own copies. Extraction is fast,
+//! and there is no cache that could become corrupt or stale.
 
 use std::env;
 use std::path::{Path, PathBuf};

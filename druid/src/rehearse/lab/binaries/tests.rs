@@ -75,7 +75,7 @@ async fn every_unfit_binary_is_named_with_a_remedy() {
         ),
         (
             named(&other),
-            &["other", "named for etcd 3.5.27", "reports 3.4.34"],
+            &["other", "should be etcd 3.5.27", "reports 3.4.34"],
         ),
         (named(&hangs), &["hangs", "within 0.5 s"]),
         (named(&noise), &["noise", "`hello`", "not etcd"]),
@@ -167,7 +167,7 @@ async fn copies_that_cannot_be_unpacked_or_run_are_told_of_with_a_remedy() {
         (nowhere, ["missing", "No such file", "--dir"]),
         (
             with_copies(Vec::new(), dir.path(), full),
-            ["cannot be unpacked", "No space left", "--dir"],
+            ["cannot extract etcd", "No space left", "--dir"],
         ),
         (
             with_copies(Vec::new(), other.path(), garbage),
