@@ -1,9 +1,9 @@
-//! How long writing stood still.
+//! Measures write gaps, stalls and latency.
 //!
-//! A *gap* is a time in which no write of any client was acknowledged: from one acknowledgement to
-//! the next, whoever they belong to. A *stall* is the same for one client alone: after a change of
-//! leader a client whose write was dropped waits for its own timeout while the others go on. The
-//! edges of the window count as acknowledgements, so that writing that stops for good shows.
+//! A *gap* is the time between two consecutive acknowledgements, across all clients. A *stall* is the same for a single
+//! client: after a leader change, a client whose write was dropped waits for its timeout while the others continue. The
+//! edges of the window count as acknowledgements. This exposes writes that never resume, and clips a gap or stall that
+//! crosses an edge.
 
 use std::collections::BTreeMap;
 
@@ -217,6 +217,15 @@ mod tests {
         assert_eq!(measure(&[], 1, window(0, 50)).longest_gap_ms, 50);
         let exactly = [acknowledged(0, 0, 100)];
         assert_eq!(measure(&exactly, 1, window(0, 200)).gaps_over_100ms, 0);
+    }
+
+    #[test]
+    fn a_stall_that_starts_before_the_window_is_clipped() {
+        // A write sent at 950 ms times out at 1,950 ms, and the next write succeeds.
+        let writes = [acknowledged(0, 940, 950), acknowledged(0, 1_960, 1_970)];
+        let stall = |from| measure(&writes, 1, window(from, 2_000)).longest_stall_ms;
+        assert_eq!(stall(1_000), 970);
+        assert_eq!(stall(0), 1_020);
     }
 
     #[test]

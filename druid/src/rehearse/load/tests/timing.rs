@@ -1,0 +1,324 @@
+//! Tests that assert on throughput or latency on real etcd. The test runner runs `timing` modules alone.
+
+use druid_core::rehearse::oracle::fill::{FillSpec, KeyMismatch};
+use druid_core::rehearse::oracle::findings::Findings;
+use druid_core::rehearse::oracle::gaps::Window;
+use druid_core::rehearse::oracle::linearizability::{Action, BOUND, End, Linearizability};
+use druid_core::rehearse::oracle::{Change, Key, Tag};
+
+use super::*;
+use crate::etcd::Keys;
+
+async fn for_a_while(duration: Duration) {
+    tokio::time::sleep(duration).await;
+}
+
+fn assert_clean(findings: &Findings) {
+    assert_eq!(findings.faults(), [""; 0]);
+    assert_eq!(findings.linearizable, Linearizability::Linearizable);
+    assert!(findings.members_unread.is_empty());
+    assert!(findings.reads.answered > 100, "{}", findings.reads.answered);
+    assert!(findings.operations > 100, "{}", findings.operations);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_undisturbed_load_is_clean_and_its_judges_are_not_blind() {
+    let cluster = Cluster::start(3).await;
+    let origin = Instant::now();
+    let spec = FillSpec {
+        keys: 10_000,
+        value_size: 256,
+        seed: 1,
+    };
+    let last = std::sync::Mutex::new((0, 0));
+    let count = |done, total| *last.lock().unwrap() = (done, total);
+    let filled = fill(&cluster.clients, spec, count).await.unwrap();
+    let (done, total) = last.into_inner().unwrap();
+    assert_eq!(done, total);
+    println!("filled {total} writes in {:?}", origin.elapsed());
+
+    let load = Load::start(cluster.members(), LoadSpec::with_seed(1), origin)
+        .await
+        .unwrap();
+    let from = load.now();
+    for_a_while(3 * SECOND).await;
+    let window = Window {
+        from,
+        to: load.now(),
+    };
+    let counters = load.progress();
+    let asked = Instant::now();
+    let evidence = load.checkpoint(Some(&filled)).await.unwrap();
+    println!("checkpoint took {:?}; {counters:?}", asked.elapsed());
+    let findings = evidence.judge(BOUND);
+    assert_clean(&findings);
+    assert!(findings.writes.acknowledged > 500);
+    assert!(findings.watch.events >= 3 * counters.acknowledged);
+    assert_eq!(findings.fill.as_ref().unwrap().keys, 9_500);
+    let gaps = evidence.record.gaps(window);
+    println!("{gaps:?}");
+    assert!(gaps.acknowledged > 500 && gaps.longest_gap_ms < 1_000);
+    assert!(counters.write_latency_us > 0);
+
+    assert_detects_altered_record(&evidence);
+    assert_detects_external_writes(&cluster, load, &evidence, &filled).await;
+}
+
+fn assert_detects_altered_record(clean: &Evidence) {
+    let mut evidence = clean.clone();
+    let removed = evidence.record.watchers[1].events.remove(100);
+    let found = evidence.judge(BOUND);
+    assert_eq!((found.watch.missing, found.watch.duplicated), (1, 0));
+    let expected = format!("at revision {} never arrived", removed.revision);
+    assert!(found.watch.faults[0].ends_with(&expected));
+
+    let mut evidence = clean.clone();
+    let events = &mut evidence.record.watchers[0].events;
+    events.insert(51, events[50].clone());
+    assert_eq!(evidence.judge(BOUND).watch.duplicated, 1);
+
+    let mut evidence = clean.clone();
+    evidence.record.watchers[2].events.swap(60, 61);
+    assert_eq!(evidence.judge(BOUND).watch.out_of_order, 1);
+
+    // A read that comes after an acknowledged write and finds nothing.
+    let mut evidence = clean.clone();
+    let history = &mut evidence.record.history;
+    let (register, written) = history
+        .iter()
+        .find_map(|operation| match operation.end {
+            End::Known {
+                action: Action::Write(_),
+                returned,
+            } => Some((operation.register, returned)),
+            End::Known { .. } | End::Unknown(_) => None,
+        })
+        .unwrap();
+    let (at, returned) = (0..history.len())
+        .rev()
+        .find_map(|at| match history[at].end {
+            End::Known {
+                action: Action::Read(_),
+                returned,
+            } if history[at].register == register => Some((at, returned)),
+            End::Known { .. } | End::Unknown(_) => None,
+        })
+        .unwrap();
+    assert!(history[at].call > written);
+    let action = Action::Read(None);
+    history[at].end = End::Known { returned, action };
+    let Linearizability::NotLinearizable(witness) = evidence.judge(BOUND).linearizable else {
+        panic!("the stale read passed");
+    };
+    assert_eq!(witness.culprit, evidence.record.history[at]);
+}
+
+async fn assert_detects_external_writes(
+    cluster: &Cluster,
+    load: Load,
+    clean: &Evidence,
+    filled: &Filled,
+) {
+    let acknowledged = &clean.record.ledger.acknowledged;
+    let (victim, name) = acknowledged
+        .iter()
+        .find_map(|write| match (&write.key, write.change) {
+            (Key::Unique(Tag { seq: 1, .. }), Change::Put(_)) => {
+                Some((&write.key, write.key.to_string()))
+            }
+            (Key::Unique(_) | Key::Register(_) | Key::Foreign(_), _) => None,
+        })
+        .unwrap();
+    let client = &cluster.clients[0];
+    let gone = client.delete(Keys::One(name.as_bytes()), SECOND).await;
+    assert_eq!(gone.unwrap().0, 1);
+    let foreign = format!("{}stranger", druid_core::rehearse::oracle::LOAD_PREFIX);
+    client
+        .put(foreign.as_bytes(), b"x", None, SECOND)
+        .await
+        .unwrap();
+    let fill_key = filled.spec.key(5);
+    let value = filled.spec.value(5, 0);
+    client
+        .put(fill_key.as_bytes(), &value, None, SECOND)
+        .await
+        .unwrap();
+    client.lease_revoke(filled.leases[1], SECOND).await.unwrap();
+
+    let findings = load.stop(Some(filled)).await.unwrap().judge(BOUND);
+    assert_eq!(findings.writes.lost, 1);
+    assert_eq!(findings.writes.losses.len(), 3, "on each member");
+    assert_eq!(&findings.writes.losses[0].key, victim);
+    assert_eq!(findings.writes.unwritten.len(), 1);
+    assert_eq!(findings.watch.unwritten, 6, "both, to each watcher");
+    let fill = findings.fill.unwrap();
+    assert_eq!(fill.leases_gone, [filled.leases[1]]);
+    assert_eq!(fill.wrong[&fill_key], KeyMismatch::Revision);
+    assert_eq!(fill.wrong[&filled.spec.key(15)], KeyMismatch::Gone);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_killed_leader_costs_time_and_nothing_else() {
+    let mut cluster = Cluster::start(3).await;
+    let load = Load::start(cluster.members(), LoadSpec::with_seed(2), Instant::now())
+        .await
+        .unwrap();
+    for_a_while(SECOND).await;
+    let leader = cluster.leader().await;
+    let from = load.now();
+    cluster.end(leader, Signal::SIGKILL);
+    for_a_while(4 * SECOND).await;
+    let to = load.now();
+    let without = load.progress();
+    assert_eq!(without.members_up, 2);
+    cluster.run(leader, etcd34::etcd_bin_path().unwrap());
+    cluster.answers(leader).await;
+    for_a_while(SECOND).await;
+    assert_eq!(load.progress().members_up, 3);
+    let evidence = load.stop(None).await.unwrap();
+    let findings = evidence.judge(BOUND);
+    assert_clean(&findings);
+    let gaps = evidence.record.gaps(Window { from, to });
+    println!("{gaps:?} {without:?} {:?}", findings.watch);
+    assert!(gaps.longest_gap_ms > 500, "no election takes less");
+    assert!(gaps.longest_stall_ms >= gaps.longest_gap_ms);
+    assert!(
+        gaps.acknowledged > 100,
+        "the other members must keep serving"
+    );
+    assert!(findings.writes.ambiguous > 0, "what was under way");
+    assert!(findings.watch.reconnects > 0);
+    assert!(findings.writes.acknowledged > without.acknowledged);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_roll_to_the_next_series_and_back_is_clean() {
+    let mut cluster = Cluster::start(3).await;
+    for at in 0..3 {
+        cluster.arguments[at].push("--initial-cluster-state=existing".to_owned());
+    }
+    let load = Load::start(cluster.members(), LoadSpec::with_seed(3), Instant::now())
+        .await
+        .unwrap();
+    for_a_while(SECOND).await;
+    let (old, new) = (
+        etcd34::etcd_bin_path().unwrap(),
+        etcd35::etcd_bin_path().unwrap(),
+    );
+    // The third stays behind, so that the cluster version does and the way back is a plain swap.
+    for (etcd, at) in [(&new, 0), (&new, 1), (&old, 0)] {
+        let from = load.now();
+        cluster.end(at, Signal::SIGTERM);
+        cluster.run(at, etcd);
+        cluster.answers(at).await;
+        for_a_while(SECOND / 2).await;
+        let window = Window {
+            from,
+            to: load.now(),
+        };
+        let evidence = load.checkpoint(None).await.unwrap();
+        println!("{:?}", evidence.record.gaps(window));
+        assert_eq!(evidence.judge(BOUND).faults(), [""; 0]);
+    }
+    let findings = load.stop(None).await.unwrap().judge(BOUND);
+    assert_clean(&findings);
+    assert!(findings.watch.reconnects >= 2);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_hung_follower_of_five_is_left_and_taken_back() {
+    let cluster = Cluster::start(5).await;
+    let load = Load::start(cluster.members(), LoadSpec::with_seed(5), Instant::now())
+        .await
+        .unwrap();
+    for_a_while(SECOND).await;
+    let follower = usize::from(cluster.leader().await == 0);
+    let from = load.now();
+    cluster.signal(follower, Signal::SIGSTOP);
+    for_a_while(3 * SECOND).await;
+    let window = Window {
+        from,
+        to: load.now(),
+    };
+    assert_eq!(load.progress().members_up, 4);
+    cluster.signal(follower, Signal::SIGCONT);
+    cluster.answers(follower).await;
+    for_a_while(SECOND).await;
+    assert_eq!(load.progress().members_up, 5);
+    let evidence = load.stop(None).await.unwrap();
+    let findings = evidence.judge(BOUND);
+    assert_clean(&findings);
+    let gaps = evidence.record.gaps(window);
+    println!("{gaps:?} {:?}", findings.watch);
+    assert!(
+        gaps.longest_gap_ms < 900,
+        "the other members must keep serving"
+    );
+    // A write can already be in flight when the follower stops. Its timeout then starts before `window`, which
+    // clips the stall, so measure from one timeout earlier.
+    let from = from.saturating_sub(u64::try_from(TIMEOUT.as_nanos()).unwrap());
+    let stalls = evidence.record.gaps(Window { from, ..window });
+    assert!(
+        stalls.longest_stall_ms >= 1_000,
+        "the follower's clients must wait for their timeout: {stalls:?}"
+    );
+    assert!(findings.writes.ambiguous > 0);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_single_member_that_is_killed_keeps_what_it_acknowledged() {
+    let mut cluster = Cluster::start(1).await;
+    let spec = LoadSpec::with_seed(4);
+    let load = Load::start(cluster.members(), spec, Instant::now())
+        .await
+        .unwrap();
+    for_a_while(SECOND).await;
+    cluster.end(0, Signal::SIGKILL);
+    for_a_while(SECOND / 2).await;
+    let failing = load.progress();
+    cluster.run(0, etcd34::etcd_bin_path().unwrap());
+    cluster.answers(0).await;
+    for_a_while(SECOND).await;
+    let findings = load.stop(None).await.unwrap().judge(BOUND);
+    assert_clean(&findings);
+    assert!(failing.failed > 0 && failing.since_last_write_us > 300_000);
+    assert!(findings.writes.acknowledged > failing.acknowledged);
+    assert!(findings.writes.gaps.longest_gap_ms > 500);
+
+    let again = Load::start(cluster.members(), spec, Instant::now()).await;
+    assert!(matches!(again, Err(Error::NotEmpty { .. })));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn what_was_acknowledged_is_looked_for_in_another_etcd() {
+    let mut cluster = Cluster::start(1).await;
+    let spec = LoadSpec::with_seed(5);
+    let load = Load::start(cluster.members(), spec, Instant::now())
+        .await
+        .unwrap();
+    for_a_while(SECOND).await;
+    let stopped = command::Stopped {
+        evidence: load.stop(None).await.unwrap(),
+        broken: Vec::new(),
+        value_size: spec.value_size,
+    };
+    let (broken, stopped) = stopped.reread(&cluster.clients[0]).await.unwrap();
+    assert_eq!(broken, [""; 0]);
+
+    // One that has nothing of it, and is not so far.
+    cluster.end(0, Signal::SIGKILL);
+    std::fs::remove_dir_all(cluster.data.path().join("0")).unwrap();
+    cluster.run(0, etcd34::etcd_bin_path().unwrap());
+    cluster.answers(0).await;
+    let (broken, stopped) = stopped.reread(&cluster.clients[0]).await.unwrap();
+    let unread = |it: &String| it.starts_with("the restored etcd could not be read: ");
+    assert!(broken.iter().any(unread), "{broken:?}");
+
+    for _ in 0..stopped.evidence.until {
+        let other = &cluster.clients[0];
+        other.put(b"other", b"x", None, SECOND).await.unwrap();
+    }
+    let (broken, _) = stopped.reread(&cluster.clients[0]).await.unwrap();
+    let lost = broken.iter().filter(|it| it.starts_with("lost: ")).count();
+    assert!(lost > 100, "{broken:?}");
+}
