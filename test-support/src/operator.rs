@@ -1,7 +1,7 @@
-//! The operator on a real node for tests, and what tests want of its Etcds.
+//! Runs the operator on a real node.
 //!
-//! One node and one operator serve all tests of a file. Each test has a namespace of its own, and its
-//! Etcds say themselves which release they want, so that the gate is one test's alone.
+//! Concurrent tests share one node and one operator. Each test has its own namespace, and its Etcds select their
+//! version in the spec, so that one test can change the feature gate without affecting the others.
 
 pub mod audit;
 pub mod etcd;
@@ -23,31 +23,31 @@ use crate::cluster::{self, Cluster};
 
 pub const OLD: &str = "3.4.34";
 pub const NEW: &str = "3.5.27";
-/// How long what is told may be behind what is so.
+/// The maximum delay between a change and its appearance in the status.
 pub const STATUS_LAG: Duration = Duration::from_secs(5);
 const LEASE: &str = "druid-leader-election";
 pub const DEPLOYMENT: &str = "deployment/druid";
 
-/// Most tests want an operator that works, whoever restarts it. Some want none, or a broken one.
+/// Poisoned if a test panicked with exclusive access, and may have left the operator stopped or reconfigured.
 static ACCESS: RwLock<()> = RwLock::new(());
+static SHARED: Mutex<Weak<Operator>> = Mutex::new(Weak::new());
 
-/// As long as there is one, the operator works, or is about to again.
+/// While held, the operator works, apart from brief restarts.
 pub type SharedAccess = RwLockReadGuard<'static, ()>;
-/// As long as there is one, nobody else needs the operator.
+/// While held, no other test uses the operator.
 pub type ExclusiveAccess = RwLockWriteGuard<'static, ()>;
 
 /// The operator on a node.
 pub struct Operator {
     pub cluster: Arc<Cluster>,
-    /// Changed by one test at a time.
+    /// Serializes installations.
     changes: Mutex<()>,
 }
 
 impl Operator {
-    /// That of all tests of a file that run at the same time. The gate is off. Nothing, with the
-    /// reason printed, where the machine cannot run containers.
+    /// Returns the operator that concurrent tests share, installed with the feature gate disabled. Returns `None` and
+    /// prints the reason if the machine cannot run containers.
     pub fn shared() -> Option<Arc<Self>> {
-        static SHARED: Mutex<Weak<Operator>> = Mutex::new(Weak::new());
         let mut shared = SHARED.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(one) = shared.upgrade() {
             return Some(one);
@@ -58,7 +58,7 @@ impl Operator {
         Some(one)
     }
 
-    /// That of a cluster, whoever installs it.
+    /// Returns a handle for a cluster without installing the operator.
     pub fn on(cluster: Arc<Cluster>) -> Self {
         Self {
             cluster,
@@ -66,20 +66,39 @@ impl Operator {
         }
     }
 
+    /// Waits for shared access to a working operator.
     pub fn share() -> SharedAccess {
-        ACCESS.read().unwrap_or_else(PoisonError::into_inner)
+        loop {
+            if let Ok(access) = ACCESS.read() {
+                return access;
+            }
+            // The lock is poisoned. Taking exclusive access repairs the operator.
+            drop(Self::alone());
+        }
     }
 
+    /// Waits for exclusive access. Reinstalls the default operator if the previous exclusive holder panicked.
     pub fn alone() -> ExclusiveAccess {
-        ACCESS.write().unwrap_or_else(PoisonError::into_inner)
+        ACCESS.write().unwrap_or_else(|poisoned| {
+            let access = poisoned.into_inner();
+            let operator = SHARED
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .upgrade();
+            if let Some(operator) = operator {
+                operator.install(false);
+            }
+            ACCESS.clear_poison();
+            access
+        })
     }
 
-    /// Installs it, or sets its gate, and waits until it leads.
+    /// Installs or updates the operator with this feature gate value, and waits for a leader.
     pub fn install(&self, gate: impl Into<Option<bool>>) {
         self.install_with(gate, |_| {});
     }
 
-    /// With other objects.
+    /// Like [`Self::install`], but applies `change` to the manifests first.
     pub fn install_with(
         &self,
         gate: impl Into<Option<bool>>,
@@ -95,12 +114,12 @@ impl Operator {
         eventually("the operator leads", || self.leader());
     }
 
-    /// Ends it in order, and waits until it has ended.
+    /// Scales the operator to zero and waits until its pods are gone.
     pub fn stop(&self) {
         let of = ["--namespace", NAMESPACE];
         let scale = ["scale", DEPLOYMENT, "--replicas=0"];
         self.cluster.kubectl(&[&of[..], &scale].concat());
-        eventually("the operator has ended", || {
+        eventually("the operator has stopped", || {
             self.pods().is_empty().then_some(())
         });
     }
@@ -109,7 +128,7 @@ impl Operator {
         self.cluster.list(NAMESPACE, "pods")
     }
 
-    /// The pod that leads and that runs.
+    /// Returns the pod that holds the leader Lease, unless it is terminating or gone.
     pub fn leader(&self) -> Option<String> {
         let leases = self.cluster.list(NAMESPACE, "leases");
         let lease = leases
@@ -125,7 +144,7 @@ impl Operator {
         lives.then(|| pod.to_owned())
     }
 
-    /// Kills it without a warning. Kubernetes starts it again.
+    /// Sends SIGKILL to the operator. The kubelet restarts it.
     pub fn kill(&self) {
         for pod in self.pods() {
             let uid = pod["metadata"]["uid"].as_str().unwrap();
@@ -135,8 +154,7 @@ impl Operator {
         }
     }
 
-    /// The same, and another pod takes its place: Kubernetes makes one wait that dies often. The Lease goes with it, so
-    /// that nobody waits for that to expire.
+    /// Kills the operator and deletes its pod and Lease, which avoids the restart backoff and the Lease expiry.
     pub fn replace(&self) {
         let before = self.pods();
         self.kill();
@@ -151,13 +169,13 @@ impl Operator {
             .kubectl(&[&lease[..], &["--ignore-not-found"]].concat());
     }
 
-    /// What it counts.
+    /// Scrapes the leader's metrics.
     pub fn metrics(&self) -> Option<String> {
         let pod = self.leader()?;
         get(self.cluster.pod(NAMESPACE, &pod), 8080, "/metrics")
     }
 
-    /// The end of what it said.
+    /// Returns the tail of the operator's log.
     pub fn says(&self) -> String {
         let of = ["--namespace", NAMESPACE, "logs", DEPLOYMENT, "--tail=60"];
         let output = self.cluster.try_kubectl(&of);
@@ -165,13 +183,13 @@ impl Operator {
     }
 }
 
-/// Asks until there is an answer, and leaves the machine to the members in between.
+/// Polls until `ask` returns a value, slowly enough to leave CPU time for the members.
 pub fn eventually<T>(what: &str, ask: impl FnMut() -> Option<T>) -> T {
     let pause = Duration::from_millis(350);
     cluster::poll(cluster::TIMEOUT, pause, what, ask)
 }
 
-/// What is said there over HTTP, if there is an answer.
+/// Sends an HTTP GET, and returns the response if its status is 200.
 pub fn get(ip: IpAddr, port: u16, path: &str) -> Option<String> {
     let soon = Duration::from_secs(2);
     let mut stream = TcpStream::connect_timeout(&(ip, port).into(), soon).ok()?;
