@@ -4,14 +4,14 @@ use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 
 pub struct Authority {
     issuer: Issuer<'static, KeyPair>,
-    /// Its own certificate.
+    /// The CA certificate.
     pub pem: String,
 }
 
 impl Authority {
     pub fn new() -> Self {
         let mut params = CertificateParams::new(Vec::new()).unwrap();
-        // With the name of what it issues, OpenSSL would take that for self-signed.
+        // OpenSSL treats a certificate as self-signed if its subject equals the CA's.
         params
             .distinguished_name
             .push(DnType::CommonName, "authority");

@@ -1,6 +1,5 @@
-//! A real Kubernetes for tests, in a directory of its own, gone when it is dropped or the test ends
-//! in any other way: an API server with etcd behind it on free ports, where no controller runs, or
-//! with a node that runs pods.
+//! A temporary Kubernetes cluster: either an API server without controllers, or a full node that runs pods. It is
+//! removed when dropped or when the test process dies.
 
 mod admin;
 mod node;
@@ -37,7 +36,7 @@ enum Running {
     Node(Box<Node>),
 }
 
-/// What is in a static is never dropped. This process sees its input end when ours does, as the servers' do.
+/// Spawns a process that removes the directory when the test process exits, because statics are never dropped.
 fn remove_at_exit(directory: &Path) -> Child {
     Command::new("sh")
         .args(["-c", r#"cat; sleep 1; rm -rf "$0""#])
@@ -50,7 +49,7 @@ fn remove_at_exit(directory: &Path) -> Child {
 }
 
 impl Cluster {
-    /// One of its own: 5 s, and some minutes when the components are not built yet.
+    /// Starts a dedicated API server. Takes 5 s, or minutes if the components must be built first.
     pub fn start() -> Self {
         let dir = tempfile::Builder::new()
             .prefix("druid-kubernetes-")
@@ -67,7 +66,7 @@ impl Cluster {
         }
     }
 
-    /// One for all tests of a file, until the process ends. Each test should use a namespace of its own.
+    /// Returns the API server that the tests of a file share until the process exits. Use one namespace per test.
     #[track_caller]
     pub fn shared() -> Arc<Self> {
         static BY_FILE: Mutex<BTreeMap<&str, (Arc<Cluster>, Child)>> = Mutex::new(BTreeMap::new());
@@ -80,7 +79,7 @@ impl Cluster {
         Arc::clone(cluster)
     }
 
-    /// Its files.
+    /// Returns the paths of the cluster's files.
     pub fn layout(&self) -> &Layout {
         match &self.running {
             Running::ControlPlane { control_plane, .. } => control_plane.layout(),
@@ -100,12 +99,12 @@ impl Cluster {
         self.layout().kubeconfig()
     }
 
-    /// One line of JSON for each request that was answered.
+    /// Returns the path of the audit log, which has one JSON line per completed request.
     pub fn audit_log(&self) -> PathBuf {
         self.layout().audit_log()
     }
 
-    /// Who signed the API server's certificate, in PEM.
+    /// The API server's CA certificate, in PEM.
     pub fn ca(&self) -> PathBuf {
         self.layout().ca()
     }
@@ -120,7 +119,7 @@ impl Cluster {
         self.layout().key(ADMIN)
     }
 
-    /// kubectl as the administrator, without a word yet.
+    /// Returns a kubectl command with administrator credentials and no subcommand.
     pub fn kubectl_alone(&self) -> Command {
         match &self.running {
             Running::ControlPlane { control_plane, .. } => control_plane.kubectl(),
@@ -128,21 +127,21 @@ impl Cluster {
         }
     }
 
-    /// Runs kubectl as the administrator, whatever comes of it.
+    /// Runs kubectl as the administrator without checking the exit code.
     pub fn try_kubectl(&self, args: &[&str]) -> Output {
         let mut kubectl = self.kubectl_alone();
         kubectl.arg("--request-timeout=20s");
         kubectl.args(args).stdin(Stdio::null()).output().unwrap()
     }
 
-    /// Makes or changes these objects.
+    /// Creates or updates the objects.
     pub fn apply(&self, objects: &[Value]) {
         for object in objects {
             self.admin().apply(object);
         }
     }
 
-    /// What kubectl prints; it has to succeed.
+    /// Runs kubectl, asserts that it succeeds, and returns stdout.
     pub fn kubectl(&self, args: &[&str]) -> String {
         let output = self.try_kubectl(args);
         assert!(
@@ -158,7 +157,7 @@ impl Cluster {
         self.admin.get_or_init(|| Admin::new(self.layout().clone()))
     }
 
-    /// One object; it has to be there.
+    /// Returns an object. Panics if it does not exist.
     pub fn get(&self, namespace: &str, kind: &str, name: &str) -> Value {
         self.admin().get(namespace, kind, name)
     }
@@ -168,8 +167,7 @@ impl Cluster {
         self.admin().list(namespace, kind)
     }
 
-    /// A token of a service account, which is made if it is not there. No controller makes
-    /// `default` here.
+    /// Returns a token for a service account, creating the account if needed. No controller creates `default` here.
     pub fn token(&self, namespace: &str, account: &str) -> String {
         let of = ["--namespace", namespace];
         if !self

@@ -1,4 +1,4 @@
-//! Real etcd processes on loopback, for tests: started by hand, killed when dropped.
+//! Real etcd processes on loopback, killed on drop.
 
 use std::fs::File;
 use std::io::{Read, Write};
@@ -12,10 +12,10 @@ use nix::sys::wait::{WaitPidFlag, waitpid};
 use nix::unistd::Pid;
 use tempfile::TempDir;
 
-/// How long anything may take to become so.
+/// The timeout for any awaited condition.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Fields that programs read stay, whatever comes beside them: a pointer of JSON each, without its slash.
+/// Asserts that machine-readable fields exist. Each is a JSON pointer without the leading slash.
 #[track_caller]
 pub fn keeps(report: &serde_json::Value, fields: &str) {
     for field in fields.split_whitespace() {
@@ -63,7 +63,7 @@ impl Release {
 }
 
 impl Cluster {
-    /// Members `m0`, `m1` ... of these releases, bootstrapped together and waited for.
+    /// Bootstraps members `m0`, `m1`, ... on these versions, and waits for them.
     pub fn start(releases: &[Release]) -> Self {
         Self::start_with(releases, "http", &[])
     }
@@ -120,8 +120,7 @@ impl Cluster {
         urls.join(",")
     }
 
-    /// Starts one more, which `MemberAdd` was told of under the peer address of
-    /// [`Self::spare`].
+    /// Starts a [`Self::spare`] member whose peer URL was registered with `MemberAdd`.
     pub fn join(&mut self, mut spare: Node) {
         let mut initial = self.initial();
         initial = format!("{initial},{}={}", spare.name, spare.peer_url);
@@ -146,7 +145,7 @@ impl Cluster {
         }
     }
 
-    /// Starts a stopped member again, perhaps as another release.
+    /// Restarts a stopped member on the given version.
     pub fn restart(&mut self, index: usize, release: Release) {
         let (initial, token) = (self.initial(), self.token.clone());
         let node = &mut self.nodes[index];
@@ -159,7 +158,7 @@ impl Cluster {
         self.nodes.iter().for_each(Node::await_health);
     }
 
-    /// Until every member says so: the leader finds out every 4 s.
+    /// Waits until every member reports this cluster version. The leader updates it every 4 s.
     pub fn await_cluster_version(&self, minor: &str) {
         let wanted = format!("\"etcdcluster\":\"{minor}.0\"");
         for node in &self.nodes {
@@ -186,7 +185,7 @@ impl Cluster {
 }
 
 impl Node {
-    /// Starts it, and waits for nothing.
+    /// Starts the member without waiting for it.
     pub fn begin(&mut self, initial: &str, state: &str, token: &str) {
         let log = File::options()
             .create(true)
@@ -214,7 +213,7 @@ impl Node {
         self.child = Some(command.spawn().unwrap());
     }
 
-    /// Sends a signal; one that is stopped has stopped when this returns.
+    /// Sends a signal. After SIGSTOP, waits until the process has stopped.
     pub fn signal(&self, signal: Signal) {
         let child = self.child.as_ref().unwrap();
         let pid = Pid::from_raw(child.id().try_into().unwrap());
@@ -236,7 +235,7 @@ impl Node {
         }
     }
 
-    /// Whether it ends by itself.
+    /// Waits until the process exits.
     pub fn await_end(&mut self) {
         let child = self.child.as_mut().unwrap();
         until("it ends", || child.try_wait().unwrap().is_some());
@@ -276,7 +275,7 @@ pub fn until(what: &str, mut so: impl FnMut() -> bool) {
     }
 }
 
-/// Ports that nobody has.
+/// Returns unused ports.
 pub fn free_ports(count: usize) -> Vec<u16> {
     (0..count)
         .flat_map(|_| testbed::cluster::ports::free::<1>().unwrap())

@@ -1,4 +1,4 @@
-//! etcd as its JSON gateway and its peers' HTTP have it, for tests.
+//! A client for etcd's JSON gateway and its peer HTTP API.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
@@ -9,7 +9,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
-/// One request to the server at a URL; the answer is JSON.
+/// Sends a request, and returns the JSON response.
 fn ask(method: &str, url: &str, path: &str, body: &Value) -> Value {
     let address = url.split_once("://").unwrap().1;
     let mut stream = TcpStream::connect(address).unwrap();
@@ -23,7 +23,7 @@ fn ask(method: &str, url: &str, path: &str, body: &Value) -> Value {
     )
     .unwrap();
     let (mut answer, mut length, mut line) = (BufReader::new(stream), u64::MAX, String::new());
-    // The port for peers is slow to close.
+    // The peer port is slow to close the connection.
     while line != "\r\n" {
         line.clear();
         assert!(answer.read_line(&mut line).unwrap() > 0, "{url}{path}");
@@ -81,8 +81,7 @@ pub fn compact(url: &str, revision: i64) {
     call(url, "/v3/kv/compaction", &body);
 }
 
-/// The hash of everything up to a revision, and the revision that it was compacted at. Members ask
-/// each other for it like that.
+/// Returns the hash up to a revision and the compacted revision, from the peer endpoint that members use.
 pub fn hash_kv(peer_url: &str, revision: i64) -> (u64, i64) {
     let answer = ask(
         "GET",

@@ -1,4 +1,4 @@
-//! A client for the API server of a test, and druid's definitions in it.
+//! Creates clients for a test's API server, and installs druid's CRDs.
 
 pub mod etcd_druid;
 
@@ -13,10 +13,10 @@ use serde_json::Value;
 
 use crate::cluster::Cluster;
 
-/// No request of a test takes longer.
+/// The request timeout.
 const DEADLINE: Duration = Duration::from_secs(20);
 
-/// A client with the rights of the administrator.
+/// Returns a client with administrator permissions.
 pub async fn client(cluster: &Cluster) -> Client {
     let mut config = cluster.layout().client_config().await.unwrap();
     config.connect_timeout = Some(DEADLINE);
@@ -25,7 +25,7 @@ pub async fn client(cluster: &Cluster) -> Client {
     Client::try_from(config).unwrap()
 }
 
-/// The definitions that `druid crds` prints.
+/// Returns the CRDs that `druid crds` prints.
 pub fn definitions() -> Vec<Value> {
     let printed = Command::new(crate::druid_binary())
         .arg("crds")
@@ -37,7 +37,7 @@ pub fn definitions() -> Vec<Value> {
     serde_saphyr::from_multiple(&text).unwrap()
 }
 
-/// Applies the definitions that `druid crds` prints and waits until they are served.
+/// Applies druid's CRDs and waits until they are served.
 pub async fn define(client: &Client) {
     apply_definitions(client, definitions()).await;
 }
@@ -79,13 +79,13 @@ async fn until_served(api: &Api<DynamicObject>, name: &str) {
     panic!("{name} is not established after 10 s");
 }
 
-/// Objects of a kind of ours, as JSON.
+/// Returns an untyped API for one of druid's kinds.
 pub fn resources(client: &Client, namespace: &str, kind: &str) -> Api<DynamicObject> {
     let kind = GroupVersionKind::gvk("druid.gardener.cloud", "v1alpha1", kind);
     Api::namespaced_with(client.clone(), namespace, &ApiResource::from_gvk(&kind))
 }
 
-/// Where the objects are that etcd-druid v0.37.1 made.
+/// Returns the directory of the objects captured from etcd-druid v0.37.1.
 pub fn goldens() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../core/tests/etcd-druid-output")
 }
@@ -101,7 +101,7 @@ pub fn yaml_files(directory: &Path) -> Vec<PathBuf> {
     files
 }
 
-/// One document, read as Kubernetes reads it: `y` is a text.
+/// Parses a YAML document, reading `y` as a string.
 pub fn yaml(path: &Path) -> Value {
     let text = std::fs::read_to_string(path).unwrap();
     let options = serde_saphyr::options! { strict_booleans: true };

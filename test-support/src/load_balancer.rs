@@ -1,5 +1,4 @@
-//! What a Service does for replicas: each connection goes to one of them that is ready, to another one if
-//! that is away.
+//! A TCP load balancer that acts like a Service: it forwards each connection to a ready, reachable replica.
 
 use std::net::{Ipv4Addr, Shutdown, TcpListener, TcpStream};
 
@@ -9,7 +8,7 @@ pub struct Balancer {
 }
 
 impl Balancer {
-    /// In front of these ports of this machine.
+    /// Starts a load balancer for these local ports.
     pub fn before(ports: Vec<u16>, is_ready: impl Fn(u16) -> bool + Send + 'static) -> Self {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         let port = listener.local_addr().unwrap().port();

@@ -1,4 +1,4 @@
-//! Clusters as a person names them, for tests.
+//! Named clusters, managed through the command line as a developer would.
 
 use std::path::PathBuf;
 use std::process::{Command, Output, Stdio};
@@ -6,10 +6,10 @@ use std::process::{Command, Output, Stdio};
 use serde_json::Value;
 use testbed::cluster::Traces;
 
-/// What `up` exits with where containers cannot run.
+/// The exit code of `up` if the machine cannot run containers.
 pub const UNABLE: i32 = 3;
 
-/// A cluster that only this test knows. It is taken down when the test ends, in whatever way.
+/// A cluster private to one test. It is removed however the test ends.
 pub struct Named(pub String);
 
 impl Named {
@@ -58,7 +58,7 @@ impl Named {
         Traces::of(init, device.as_deref(), &self.directory()).unwrap()
     }
 
-    /// False, with the reason printed, where containers cannot run.
+    /// Starts the cluster. Returns false and prints the reason if the machine cannot run containers.
     pub fn up(&self) -> bool {
         let output = self.run("up");
         if output.status.code() == Some(UNABLE) {

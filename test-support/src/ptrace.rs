@@ -1,8 +1,8 @@
-//! Runs a program one change of a file at a time, by the kernel's own means (`ptrace(2)`): whoever
-//! tests is asked before each, and may have the program killed in the place of it.
+//! Steps through the file changes of a process with `ptrace(2)`. A callback runs before each change, and can kill the
+//! process instead.
 //!
-//! Only what goes to a file with a name below one directory counts: a file without one is gone with
-//! the program. A thread of the test does it all, as the kernel wants it.
+//! Only named files under one directory count, because anonymous files vanish with the process. All tracing happens on
+//! one thread, as the kernel requires.
 
 mod call;
 
@@ -25,22 +25,20 @@ use nix::unistd::Pid;
 /// How long one run may take.
 const TIMEOUT: Duration = Duration::from_mins(1);
 
-/// What is done to a file.
+/// The kind of file change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Call {
-    /// It is made, or emptied, as it is opened.
+    /// Creation or truncation on open.
     Make,
     MakeDir,
-    /// Bytes are written, or it gets another length.
+    /// A write or a change of length.
     Write,
-    /// It goes to the disk.
+    /// A flush to disk.
     Sync,
-    /// It gets a name, and loses another one.
     Rename,
-    /// It gets a further name.
     Link,
     Remove,
-    /// Its mode, owner or times.
+    /// A change of mode, owner or timestamps.
     Attributes,
 }
 
@@ -49,41 +47,41 @@ pub enum Call {
 pub struct Step {
     pub call: Call,
     pub path: PathBuf,
-    /// The name that a rename takes away.
+    /// The source of a rename.
     pub from: Option<PathBuf>,
     /// How often the same call changed the same file, this time included.
     pub nth: usize,
 }
 
-/// What is to become of the program.
+/// The callback's decision for the traced process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Continuation {
     Go,
-    /// Killed; the change is not made.
+    /// Kills the process before the change.
     Kill,
-    /// Asked to end, after the change.
+    /// Requests termination after the change.
     Terminate,
 }
 
-/// How it ended, and what it was about to change before.
+/// The outcome of a traced run, and its steps.
 #[derive(Debug)]
 pub struct Traced {
     pub killed: bool,
-    /// Of a program that ended by itself.
+    /// The exit code, if the process exited normally.
     pub code: Option<i32>,
     pub steps: Vec<Step>,
     pub stderr: String,
 }
 
-/// Runs it to its end.
+/// Traces a command until it exits.
 pub fn trace(
     command: &Command,
     below: &Path,
     mut each: impl FnMut(&Step) -> Continuation + Send,
 ) -> Traced {
-    // The name that the kernel tells.
+    // The kernel reports canonical paths.
     let below = below.canonicalize().unwrap();
-    // Only children of this thread are waited for in it, and not those of other tests.
+    // A dedicated thread waits only for its own children, not for those of other tests.
     thread::scope(|scope| {
         let tracer = scope.spawn(|| {
             #[expect(clippy::zombie_processes, reason = "the tracer waits for it")]
@@ -102,7 +100,7 @@ pub fn trace(
     })
 }
 
-/// Whether it came to its end in time.
+/// Kills the process on timeout. Returns whether it exited in time.
 fn end_late(pid: Pid, over: &std::sync::mpsc::Receiver<()>) -> bool {
     let in_time = over.recv_timeout(TIMEOUT) == Err(RecvTimeoutError::Disconnected);
     if !in_time {
@@ -111,7 +109,7 @@ fn end_late(pid: Pid, over: &std::sync::mpsc::Receiver<()>) -> bool {
     in_time
 }
 
-/// A process that has stopped itself and will become the program.
+/// Spawns a shell that stops itself before executing the command.
 fn stopped(command: &Command) -> Child {
     let mut shell = Command::new("sh");
     shell.args(["-c", "kill -STOP $$; exec \"$0\" \"$@\""]);
@@ -122,7 +120,7 @@ fn stopped(command: &Command) -> Child {
             None => shell.env_remove(name),
         };
     }
-    // What it says fits into a pipe.
+    // The output fits into a pipe buffer.
     shell.stdin(Stdio::null()).stdout(Stdio::null());
     shell.stderr(Stdio::piped()).process_group(0);
     let child = shell.spawn().unwrap();
@@ -181,7 +179,7 @@ impl<'a> Tracer<'a> {
                 WaitStatus::Signaled(pid, signal, _) if pid == self.pid => {
                     return self.ended(signal == Signal::SIGKILL, None);
                 }
-                // A thread.
+                // Another thread has exited.
                 WaitStatus::Exited(..) | WaitStatus::Signaled(..) => {}
                 odd @ (WaitStatus::Continued(_) | WaitStatus::StillAlive) => panic!("{odd:?}"),
             }
@@ -199,7 +197,7 @@ impl<'a> Tracer<'a> {
 
     /// What a thread is about to change; `None` if nothing, or if it has done so.
     fn step(&mut self, thread: Pid) -> Option<Step> {
-        // Who was killed in between is not there to be asked.
+        // The thread may have been killed in the meantime.
         let info = ptrace::syscall_info(thread).ok()?;
         if info.op != libc::PTRACE_SYSCALL_INFO_ENTRY {
             return None;
@@ -228,11 +226,10 @@ fn go_on(thread: Pid, signal: Option<Signal>) {
     }
 }
 
-/// Kills a program at its first change, at the second and so on until it comes to its end, and
-/// returns what that run was about to change. Of many equal changes of one file some stand for all:
-/// the first, the second, the fourth and so on; the last is followed by another kind.
+/// Kills a process at its first change, then at its second, and so on until a run completes. Returns the steps of that
+/// run. Repeated changes to one file are sampled at powers of two.
 ///
-/// `run` makes everything ready, traces with the question that it is given, and checks what is left.
+/// `run` prepares the files, traces with the given callback, and checks the resulting state.
 pub fn each_step(mut run: impl FnMut(&mut Question<'_>) -> Traced) -> Vec<Step> {
     for dies_at in 1.. {
         let mut counted = 0;
@@ -253,11 +250,11 @@ pub fn each_step(mut run: impl FnMut(&mut Question<'_>) -> Traced) -> Vec<Step> 
     unreachable!()
 }
 
-/// What is asked before each change.
+/// The callback that runs before each change.
 pub type Question<'a> = dyn FnMut(&Step) -> Continuation + Send + 'a;
 
-/// A power cut after any step loses no more than a kill does: whatever was written is on the disk
-/// before anything gets a name, and the name is there before the end.
+/// Asserts that a power loss at any step loses no more than a kill: data is synced before a rename or link, and the
+/// directory entry is synced before exit.
 pub fn assert_synced(steps: &[Step]) {
     let (mut dirty, mut unlisted) = (Vec::new(), Vec::new());
     let mut renames = 0;

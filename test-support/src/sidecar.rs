@@ -1,5 +1,5 @@
-//! Members as a platform runs them, on loopback: `druid server` beside `druid start-etcd`, which runs
-//! genuine etcd. Killed when dropped.
+//! Simulated member pods on loopback: `druid server` and `druid start-etcd` with a real etcd. The processes are killed
+//! on drop.
 
 use std::fs::{self, File};
 use std::io::{Read as _, Write as _};
@@ -17,7 +17,7 @@ use crate::etcd::{Release, free_ports, until};
 
 pub mod backed;
 
-/// What is made once for all members.
+/// The members of one cluster and their shared files.
 pub struct Pods {
     pub members: Vec<Pod>,
     pub mounted: Value,
@@ -35,18 +35,18 @@ pub struct Pod {
     pub binary: PathBuf,
     pub server_args: Vec<String>,
     pub etcd_args: Vec<String>,
-    /// Whether the sidecar speaks TLS.
+    /// Whether the sidecar serves TLS.
     pub sidecar_tls: bool,
     pub service: String,
     /// `POD_NAMESPACE`.
     pub namespace: String,
-    /// `KUBECONFIG`: without one there is no API server.
+    /// `KUBECONFIG`. If unset, the sidecar runs without an API server.
     pub kubeconfig: Option<PathBuf>,
-    /// More of the sidecar's environment.
+    /// Additional environment variables for the sidecar.
     pub environment: Vec<(String, String)>,
-    /// Where the objects of its store are files.
+    /// The directory of the backup store.
     pub store: PathBuf,
-    /// What etcd gave the test for user and password.
+    /// The test's etcd authentication token.
     pub token: Option<String>,
     config: PathBuf,
     pub server: Option<Child>,
@@ -62,7 +62,7 @@ pub struct Reply {
 }
 
 impl Pods {
-    /// Nothing runs yet.
+    /// Prepares the members without starting them.
     pub fn new(release: Release, count: usize) -> Self {
         let dir = tempfile::Builder::new()
             .prefix("druid-agent-")
@@ -83,7 +83,7 @@ impl Pods {
         pods
     }
 
-    /// A configuration of so many of the members.
+    /// Writes a configuration for `count` members.
     pub fn mount(&mut self, count: usize) {
         let some = &self.members[..count];
         let by_member = |url: fn(&Pod) -> String| -> Value {
@@ -114,7 +114,7 @@ impl Pods {
         }
     }
 
-    /// Each member gets it with its own listeners and directory, which a platform would give to its pod.
+    /// Writes each member's configuration with its own listeners and directory, because the members share a host.
     pub fn write_mounted(&self) {
         for member in &self.members {
             let mut file = self.mounted.clone();
@@ -229,7 +229,7 @@ impl Pod {
         let mut command = self.command("etcd");
         command
             .arg("start-etcd")
-            // One dash or two.
+            // Flags accept one or two dashes.
             .arg(format!(
                 "-backup-restore-host-port=127.0.0.1:{}",
                 self.sidecar
@@ -265,7 +265,7 @@ impl Pod {
         get(self.sidecar, path).unwrap()
     }
 
-    /// Until `/initialization/status` is neither of the first two. Returns it.
+    /// Starts initialization, waits until it has finished, and returns `/initialization/status`.
     pub fn initialise(&self, mode: &str) -> String {
         until("the server listens", || {
             get(self.sidecar, "/healthz").is_some()
@@ -296,7 +296,7 @@ impl Pod {
         status.unwrap()
     }
 
-    /// The number of the real etcd, by the log.
+    /// Returns etcd's PID from the log.
     pub fn etcd_pid(&self) -> i32 {
         let log = self.log("etcd");
         let line = log
@@ -307,7 +307,7 @@ impl Pod {
     }
 
     pub fn kill(&mut self) {
-        // The sidecar first: it would store a last delta when its member is gone.
+        // Kill the sidecar first, or it would upload a final delta snapshot when etcd exits.
         for child in [&mut self.server, &mut self.etcd] {
             if let Some(mut child) = child.take() {
                 let _ = child.kill();
@@ -325,7 +325,7 @@ impl Drop for Pod {
                 let log = self.log(which);
                 let tail: Vec<_> = log.lines().rev().take(8).collect();
                 eprintln!("--- {} of {} said last:", which, self.name);
-                // As much of a line as tells what it is about: those of etcd are long.
+                // Truncate etcd's long log lines.
                 tail.iter()
                     .rev()
                     .for_each(|line| eprintln!("{}", line.chars().take(240).collect::<String>()));
@@ -363,7 +363,7 @@ pub fn send(port: u16, method: &str, path: &str) -> Option<Reply> {
     })
 }
 
-/// How long something takes to become so.
+/// Returns how long the condition takes to become true.
 pub fn time(what: &str, so: impl FnMut() -> bool) -> Duration {
     let began = Instant::now();
     until(what, so);

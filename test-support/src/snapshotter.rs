@@ -1,5 +1,4 @@
-//! A genuine etcd, and `druid snapshot` on it. Wants `etcd_gateway`, `workdir` and
-//! `etcd` beside it.
+//! Runs `druid snapshot` against a real etcd.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -14,7 +13,7 @@ use crate::etcd::{Cluster, Release, until};
 use crate::etcd_gateway as gateway;
 use crate::workdir::{Workdir, druid, succeed, value};
 
-/// One member with some values, and room for a store.
+/// One member with some data, and a directory for a backup store.
 pub struct Live {
     pub etcd: Cluster,
     pub workdir: Workdir,
@@ -30,7 +29,7 @@ impl Live {
         live
     }
 
-    /// Puts values of so many KiB, that do not pack well. Returns the revision.
+    /// Writes this many KiB of poorly compressible values. Returns the revision.
     pub fn write(&self, kibibytes: i64) -> i64 {
         let url = self.url();
         let write = |n| gateway::put(url, &format!("k{n}"), STANDARD.encode(value(n)).as_bytes());
@@ -52,12 +51,12 @@ impl Live {
         command
     }
 
-    /// `--once`, and it has to succeed.
+    /// Takes one snapshot with `--once`, and asserts that it succeeds.
     pub fn once(&self, kind: &str) {
         succeed(&mut self.snapshot(&["--once", kind]));
     }
 
-    /// Until it is asked to end. Returns when it can be.
+    /// Starts the snapshotter, and waits until it handles termination signals.
     pub fn running(&self, more: &[&str]) -> Running {
         let log = self.workdir.path("log");
         let mut command = self.snapshot(more);
@@ -67,18 +66,18 @@ impl Live {
             log,
         };
         until("it takes snapshots", || {
-            running.log().contains("taking snapshots")
+            running.log().contains("snapshotter started")
         });
         running
     }
 }
 
-/// A member that is started on what a store has.
+/// Restores a backup store, and starts a member on the result.
 pub fn restored(store: &Path, release: Release) -> Cluster {
     restored_by(druid(&["restore", store.to_str().unwrap()]), release)
 }
 
-/// The same by a command that names the store already.
+/// Like [`restored`], with a prepared restore command.
 pub fn restored_by(mut restore: Command, release: Release) -> Cluster {
     let mut cluster = Cluster::prepare(&[release], "http", &[]);
     let (initial, token) = (cluster.initial(), cluster.token().to_owned());
@@ -94,7 +93,7 @@ pub fn restored_by(mut restore: Command, release: Release) -> Cluster {
     cluster
 }
 
-/// The same keys with the same revisions, and the same hash over them.
+/// Asserts that both clusters have the same keys, revisions and hash.
 pub fn assert_same(one: &Cluster, other: &Cluster, revision: i64) {
     let [one, other] = [one, other].map(|it| &it.nodes[0]);
     let keys = gateway::everything(&one.client_url);
@@ -103,7 +102,7 @@ pub fn assert_same(one: &Cluster, other: &Cluster, revision: i64) {
     assert_eq!(hash, gateway::hash_kv(&other.peer_url, revision));
 }
 
-/// `druid snapshot` without an end of its own; killed when dropped.
+/// A long-running `druid snapshot` process, killed on drop.
 pub struct Running {
     child: Child,
     log: PathBuf,
@@ -114,7 +113,7 @@ impl Running {
         fs::read_to_string(&self.log).unwrap()
     }
 
-    /// Asks it to end in good order, and waits.
+    /// Terminates the process gracefully, and waits until it exits.
     pub fn stop(mut self) {
         let pid = Pid::from_raw(self.child.id().try_into().unwrap());
         kill(pid, Signal::SIGTERM).unwrap();

@@ -1,5 +1,4 @@
-//! Real object stores on loopback, for tests: built or installed once, started
-//! by hand, killed when dropped.
+//! Real object stores on loopback. They are installed once, run as child processes, and are killed on drop.
 
 mod alibaba;
 mod azure;
@@ -43,19 +42,19 @@ pub struct S3Server {
 }
 
 impl S3Server {
-    /// Starts one with an empty bucket.
+    /// Starts a server with an empty bucket.
     pub fn start() -> Self {
         Self::start_in(S3_REGION)
     }
 
-    /// The same in another region.
+    /// Like [`Self::start`], in another region.
     pub fn start_in(region: &str) -> Self {
         let server = Self::start_with(region, &[]);
         fs::create_dir(server.objects()).unwrap();
         server
     }
 
-    /// Starts one whose bucket keeps all versions, each locked for a day.
+    /// Starts a server with a versioned bucket that locks each version for a day.
     pub fn start_locked() -> Self {
         let server = Self::start_with(S3_REGION, &["--versioning-dir"]);
         let lock = [("x-amz-bucket-object-lock-enabled", "true")];
@@ -67,7 +66,7 @@ impl S3Server {
         server
     }
 
-    /// A request to the bucket, or an object of it, that no client of ours makes; it has to succeed.
+    /// Sends a raw request for the bucket or an object, and asserts that it succeeds.
     pub fn ask(&self, method: &str, key: &str, query: &str, headers: &[(&str, &str)], body: &str) {
         let path = format!("/{BUCKET}/{key}");
         let path = path.trim_end_matches('/');
@@ -102,22 +101,20 @@ impl S3Server {
         self.process.address()
     }
 
-    /// Its address.
     pub fn url(&self) -> String {
         format!("http://{}", self.address())
     }
 
-    /// The process.
     pub fn pid(&self) -> u32 {
         self.process.pid()
     }
 
-    /// What a program needs in its environment.
+    /// Returns a client's environment variables.
     pub fn variables(&self) -> Vec<(String, String)> {
         self.variables_for(&self.url(), S3_SECRET)
     }
 
-    /// The same for a server in front of this one, or with another secret.
+    /// Like [`Self::variables`], with another endpoint or secret.
     pub fn variables_for(&self, url: &str, secret: &str) -> Vec<(String, String)> {
         let name = format!("credentials-{}-{secret}", url.replace(['/', ':'], "_"));
         let fields = [
@@ -134,12 +131,12 @@ impl S3Server {
         ]
     }
 
-    /// Credentials as files beside this server; in which directory.
+    /// Writes credential files, and returns their directory.
     pub fn write_fields(&self, name: &str, fields: &[(&str, &str)]) -> String {
         write_fields(self.dir.path(), name, fields)
     }
 
-    /// A file beside what it keeps.
+    /// Returns a path next to the server's data.
     pub fn beside(&self, name: &str) -> PathBuf {
         self.dir.path().join(name)
     }
@@ -153,7 +150,7 @@ impl S3Server {
         files
     }
 
-    /// Where the objects of the bucket are files.
+    /// Returns the directory that holds the bucket's objects.
     pub fn objects(&self) -> PathBuf {
         self.dir.path().join("objects").join(BUCKET)
     }
@@ -170,13 +167,13 @@ fn collect(directory: &Path, files: &mut Vec<PathBuf>) {
     }
 }
 
-/// A port that nobody listens on, below those of outgoing connections.
+/// Returns an unused address below the ephemeral port range.
 pub fn free_address() -> SocketAddrV4 {
     let [port] = testbed::cluster::ports::free().unwrap();
     SocketAddrV4::new(Ipv4Addr::LOCALHOST, port)
 }
 
-/// Credentials as files of a directory; which.
+/// Writes one file per credential field, and returns the directory.
 fn write_fields(root: &Path, name: &str, fields: &[(&str, &str)]) -> String {
     let directory = root.join(name);
     fs::create_dir_all(&directory).unwrap();

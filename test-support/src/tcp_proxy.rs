@@ -1,4 +1,4 @@
-//! A server that is away, says nothing, or passes on to a real one, for tests.
+//! A TCP proxy that is unavailable, hangs, or forwards to a real server.
 
 use std::net::Ipv4Addr;
 
@@ -6,7 +6,7 @@ pub use testbed::relay::{Mode, Relay};
 
 use crate::etcd::free_ports;
 
-/// One in front of `host:port`.
+/// Starts a proxy in front of `host:port`.
 pub fn relay(upstream: &str, mode: Mode) -> Relay {
     let address = (Ipv4Addr::LOCALHOST, free_ports(1)[0]);
     Relay::start(address, upstream.parse().unwrap(), mode).unwrap()

@@ -1,4 +1,4 @@
-//! A directory with a backup store in it, and `druid` as a program on it.
+//! A temporary directory with a backup store, and helpers to run `druid` on it.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -43,14 +43,14 @@ pub fn json(output: &Output) -> serde_json::Value {
     serde_json::from_slice(&output.stdout).unwrap_or_else(|error| panic!("{error}: {output:?}"))
 }
 
-/// Exit code 0.
+/// Asserts exit code 0.
 pub fn succeed(command: &mut Command) -> Output {
     let output = command.output().unwrap();
     assert_eq!(output.status.code(), Some(0), "{output:?}");
     output
 }
 
-/// Exit code 1, and one line that says why.
+/// Asserts exit code 1 and a one-line error that contains `expected`.
 pub fn refused(command: &mut Command, expected: &str) {
     let output = command.output().unwrap();
     let text = stderr(&output);
@@ -63,18 +63,18 @@ pub fn refused(command: &mut Command, expected: &str) {
     );
 }
 
-/// Exit code 64.
+/// Asserts exit code 64.
 pub fn misused(args: &[&str]) {
     assert_eq!(run(args).status.code(), Some(64), "{args:?}");
 }
 
-/// What verify says of a store that is whole.
+/// Returns the report of `druid verify` for an intact backup store.
 pub fn verified(store: &Path) -> serde_json::Value {
     let store = store.to_str().unwrap();
     json(&succeed(&mut druid(&["verify", store, "--output=json"])))
 }
 
-/// A directory with a store in it, and room for a data directory.
+/// A temporary directory for a backup store and a data directory.
 pub struct Workdir(TempDir);
 
 impl Workdir {
@@ -126,7 +126,7 @@ impl Workdir {
         self.restore_command(more).output().unwrap()
     }
 
-    /// What is in the volume.
+    /// Lists the entries of the volume.
     pub fn volume(&self) -> Vec<String> {
         let entries = fs::read_dir(self.path("volume")).unwrap();
         let names = entries.map(|it| it.unwrap().file_name().into_string().unwrap());
@@ -147,14 +147,14 @@ pub fn gz(bytes: &[u8]) -> Vec<u8> {
     encoder.finish().unwrap()
 }
 
-/// A KiB that does not pack.
+/// Returns 1 KiB of incompressible data.
 pub fn value(of: i64) -> Vec<u8> {
     let mut value = vec![0; 1024];
     SmallRng::seed_from_u64(of.cast_unsigned()).fill_bytes(&mut value);
     value
 }
 
-/// A base of so many revisions and a delta of half as many, with values of 1 KiB.
+/// Writes a full snapshot of `base` revisions and a delta snapshot of half as many, with 1 KiB values.
 pub fn large(workdir: &Workdir, base: i64) {
     let mut writer = Writer::new(PageSize::DEFAULT);
     writer.bucket(bucket::KEY).unwrap();
@@ -207,8 +207,7 @@ pub fn large(workdir: &Workdir, base: i64) {
     );
 }
 
-/// Every file below, by its path, as it is; none if there is no such directory. One that goes meanwhile is
-/// gone.
+/// Returns the content of every file under `root`. Ignores a missing directory and concurrently deleted files.
 pub fn files(root: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let read = |path: PathBuf| match fs::read(root.join(&path)) {
         Ok(bytes) => Some((path, bytes)),
@@ -218,8 +217,8 @@ pub fn files(root: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     paths(root).into_iter().filter_map(read).collect()
 }
 
-/// Every file below, by its path: how long it is and the hash of its first MiB, or of all of it if it
-/// is the database. None if there is no such directory.
+/// Returns the length and hash of every file under `root`, which may be missing. The hash covers the whole database,
+/// and the first MiB of other files.
 pub fn tree(root: &Path) -> BTreeMap<PathBuf, (u64, Vec<u8>)> {
     let mut files = BTreeMap::new();
     for path in paths(root) {

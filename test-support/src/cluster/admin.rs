@@ -1,5 +1,4 @@
-//! What tests ask of the API server most often, without kubectl: each kubectl takes more processor time than dozens
-//! of requests.
+//! An in-process client for frequent API requests. One kubectl call costs more CPU time than dozens of requests.
 
 use std::sync::{LazyLock, mpsc};
 
@@ -13,14 +12,14 @@ use serde_json::{Value, json};
 use testbed::cluster::Layout;
 use tokio::runtime::Runtime;
 
-/// An administrator.
+/// A client with administrator permissions.
 pub struct Admin {
     client: Client,
-    /// For requests to which 429 is an answer.
+    /// For requests where status 429 is a result and must not be retried.
     without_retry: Client,
 }
 
-/// Waits for it on another thread: the caller may be in a runtime of its own.
+/// Runs a future on another thread, because the caller may already be inside a runtime.
 fn complete<T: Send + 'static>(future: impl Future<Output = T> + Send + 'static) -> T {
     static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| Runtime::new().unwrap());
     let (sender, receiver) = mpsc::channel();
@@ -42,19 +41,19 @@ impl Admin {
         })
     }
 
-    /// One object; it has to be there.
+    /// Returns an object. Panics if it does not exist.
     pub fn get(&self, namespace: &str, kind: &str, name: &str) -> Value {
         self.read(&format!("{}/{name}", path(namespace, kind)))
     }
 
-    /// All of a kind in a namespace.
+    /// Lists the objects of a kind in a namespace.
     pub fn list(&self, namespace: &str, kind: &str) -> Vec<Value> {
         let mut list = self.read(&path(namespace, kind));
         let items = list["items"].take();
         serde_json::from_value(items).unwrap()
     }
 
-    /// Makes or changes an object, whoever has set its fields before. One of a namespace has to name it.
+    /// Applies an object server-side, forcing conflicts. A namespaced object must specify its namespace.
     pub fn apply(&self, object: &Value) {
         let types: TypeMeta = serde_json::from_value(object.clone()).unwrap();
         let kind = ApiResource::from_gvk(&types.try_into().unwrap());
@@ -71,7 +70,7 @@ impl Admin {
         self.patch(&path, "application/merge-patch+json", patch);
     }
 
-    /// Asks for all of a kind in a namespace to go, whatever comes of it.
+    /// Deletes all objects of a kind in a namespace, ignoring errors.
     pub fn delete_all(&self, namespace: &str, kind: &str) {
         let _ = self.ask(Request::delete(path(namespace, kind)), Vec::new());
     }
@@ -110,7 +109,7 @@ impl Admin {
     }
 }
 
-/// Where objects of a kind are; it may be written as for kubectl.
+/// Returns the API path of a kind, given in kubectl's notation.
 fn path(namespace: &str, kind: &str) -> String {
     let (group, plural) = match kind {
         "nodes" => return "/api/v1/nodes".to_owned(),

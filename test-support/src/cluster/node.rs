@@ -1,4 +1,4 @@
-//! What tests want of a cluster that runs pods.
+//! Helpers for a cluster that runs pods.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
@@ -13,16 +13,16 @@ use testbed::image;
 
 use super::{Cluster, Running};
 
-/// How long anything may take to become so.
+/// The timeout for any awaited condition.
 pub const TIMEOUT: Duration = Duration::from_mins(2);
-/// Between two questions.
+/// The minimum polling interval.
 const SHORTEST_PAUSE: Duration = Duration::from_millis(50);
 const LONGEST_PAUSE: Duration = Duration::from_millis(400);
 
 impl Cluster {
-    /// One with a node and our images, for all tests of a file that run at the same time: 10 s, and
-    /// some minutes when the components are not built yet. Each test should use a namespace of its
-    /// own. Nothing, with the reason printed, where the machine cannot run containers.
+    /// Returns a cluster with a node and druid's images, shared by the concurrent tests of a file. Use one namespace
+    /// per test. Startup takes 10 s, or minutes if the components must be built first. Returns `None` and prints the
+    /// reason if the machine cannot run containers.
     #[track_caller]
     pub fn node() -> Option<Arc<Self>> {
         static BY_FILE: Mutex<BTreeMap<&str, Weak<Cluster>>> = Mutex::new(BTreeMap::new());
@@ -36,7 +36,7 @@ impl Cluster {
         })
     }
 
-    /// Gives the node our images with these releases of etcd.
+    /// Loads druid's images for these etcd versions.
     pub fn load_images(&self, releases: &[&str]) {
         let archive = self.layout().directory().join("druid.tar");
         image::druid(crate::druid_binary(), releases, &archive).unwrap();
@@ -53,7 +53,7 @@ impl Cluster {
         std::fs::remove_file(archive).unwrap();
     }
 
-    /// One of its own, without our images.
+    /// Starts a dedicated node without druid's images.
     pub fn start_node() -> Option<Self> {
         match Node::start() {
             Ok(node) => Some(Self {
@@ -80,33 +80,33 @@ impl Cluster {
         image::name(release)
     }
 
-    /// Where the name server is, on port 53.
+    /// Returns the address of the DNS server, which listens on port 53.
     pub fn name_server(&self) -> Ipv4Addr {
         self.the_node().address()
     }
 
-    /// This machine, as pods reach it.
+    /// Returns the host's address as seen from pods.
     pub fn machine(&self) -> Ipv4Addr {
         self.the_node().machine()
     }
 
-    /// Listens where only the node's own programs reach it.
+    /// Returns a listener that only the node's own processes can reach.
     pub fn listen_on_node(&self) -> std::net::TcpListener {
         self.the_node().listen().unwrap()
     }
 
-    /// Where volumes are: a directory each.
+    /// Returns the directory that has one subdirectory per volume.
     pub fn volumes(&self) -> PathBuf {
         self.the_node().volumes()
     }
 
-    /// Runs a program on the node, whatever comes of it.
+    /// Runs a command on the node without checking the exit code.
     pub fn on_node(&self, program: &str, args: &[&str]) -> std::process::Output {
         let mut command = self.the_node().command(program);
         command.args(args).stdin(Stdio::null()).output().unwrap()
     }
 
-    /// What can be seen of it from outside.
+    /// Returns the host resources that the node uses.
     pub fn traces(&self) -> Traces {
         self.the_node().traces().unwrap()
     }
@@ -141,7 +141,7 @@ impl Cluster {
         pod["status"]["podIP"].as_str().unwrap().parse().unwrap()
     }
 
-    /// What a container said so far.
+    /// Returns a container's log.
     pub fn logs(&self, namespace: &str, pod: &str, container: &str) -> String {
         self.kubectl(&[
             "--namespace",
@@ -153,7 +153,7 @@ impl Cluster {
         ])
     }
 
-    /// Runs a program in a container, whatever comes of it.
+    /// Runs a command in a container without checking the exit code.
     pub fn exec(
         &self,
         namespace: &str,
@@ -174,17 +174,17 @@ impl Cluster {
     }
 }
 
-/// Asks until there is an answer, for as long as anything may take.
+/// Polls until `ask` returns a value. Panics after [`TIMEOUT`].
 pub fn eventually<T>(what: &str, ask: impl FnMut() -> Option<T>) -> T {
     within(TIMEOUT, what, ask)
 }
 
-/// The same for what takes longer.
+/// Like [`eventually`], with a custom timeout.
 pub fn within<T>(timeout: Duration, what: &str, ask: impl FnMut() -> Option<T>) -> T {
     poll(timeout, SHORTEST_PAUSE, what, ask)
 }
 
-/// The same with at least this pause between two questions.
+/// Like [`within`], with a minimum polling interval.
 pub fn poll<T>(
     timeout: Duration,
     pause: Duration,
@@ -198,7 +198,7 @@ pub fn poll<T>(
             return answer;
         }
         assert!(start.elapsed() < timeout, "not within {timeout:?}: {what}");
-        // Whoever asks by kubectl would have a processor for itself.
+        // Without this backoff, polling with kubectl would occupy a whole CPU.
         std::thread::sleep((3 * asked.elapsed()).min(LONGEST_PAUSE).max(pause));
     }
 }

@@ -1,4 +1,4 @@
-//! What was asked of the API server, and by whom.
+//! Reads the API server's audit log.
 
 use std::collections::BTreeSet;
 use std::io::{Read as _, Seek as _, SeekFrom};
@@ -10,11 +10,11 @@ use crate::cluster::Cluster;
 const OPERATOR: &str = "system:serviceaccount:druid-system:druid";
 const WRITES: [&str; 5] = ["create", "update", "patch", "delete", "deletecollection"];
 
-/// A moment.
+/// A position in the audit log.
 #[derive(Clone, Copy, Debug)]
 pub struct Mark(u64);
 
-/// A request that was answered.
+/// A completed request.
 #[derive(Clone, Debug)]
 pub struct Request {
     pub by_operator: bool,
@@ -25,7 +25,7 @@ pub struct Request {
     pub code: u64,
     /// Whether it has patched the images of a pod. The log has no bodies, but only that patch follows a dry run.
     pub patches_images: bool,
-    /// When it came, as RFC 3339 has it.
+    /// The time of receipt, in RFC 3339 format.
     pub at: String,
 }
 
@@ -33,7 +33,7 @@ pub fn now(cluster: &Cluster) -> Mark {
     Mark(std::fs::metadata(cluster.audit_log()).unwrap().len())
 }
 
-/// What was written in a namespace since then.
+/// Returns the writes in a namespace since the mark.
 pub fn writes(cluster: &Cluster, since: Mark, namespace: &str) -> Vec<Request> {
     let mut file = std::fs::File::open(cluster.audit_log()).unwrap();
     file.seek(SeekFrom::Start(since.0)).unwrap();
@@ -41,7 +41,7 @@ pub fn writes(cluster: &Cluster, since: Mark, namespace: &str) -> Vec<Request> {
     file.read_to_string(&mut text).unwrap();
     let of = format!("\"namespace\":\"{namespace}\"");
     let lines = text.lines().filter(|it| it.contains(&of));
-    // The last line may not be whole yet.
+    // The last line may be incomplete.
     let events = lines.filter_map(|it| serde_json::from_str::<Value>(it).ok());
     let mut tried = BTreeSet::new();
     events
@@ -73,7 +73,7 @@ pub fn writes(cluster: &Cluster, since: Mark, namespace: &str) -> Vec<Request> {
         .collect()
 }
 
-/// What the operator wrote in a namespace since then.
+/// Returns the operator's writes in a namespace since the mark.
 pub fn of_operator(cluster: &Cluster, since: Mark, namespace: &str) -> Vec<Request> {
     let mut all = writes(cluster, since, namespace);
     all.retain(|it| it.by_operator);

@@ -1,4 +1,4 @@
-//! etcd's API as far as tests want it. The members of an Etcd have no gateway for JSON.
+//! A minimal etcd gRPC client. The members of an Etcd do not serve the JSON gateway.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use tonic::{Request, Status};
 use tonic_prost::ProstCodec;
 
 const TIMEOUT: Duration = Duration::from_secs(3);
-/// A whole page of keys.
+/// The maximum response size, which must fit a full range of keys.
 const LARGEST: usize = 64 << 20;
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -72,20 +72,20 @@ struct StatusOf {
     raft_term: u64,
 }
 
-/// How to get to an etcd.
+/// The client endpoint of an etcd.
 #[derive(Clone, Debug)]
 pub struct Address {
     pub ip: IpAddr,
     pub tls: Option<Tls>,
 }
 
-/// In PEM.
+/// PEM-encoded client credentials.
 #[derive(Clone, Debug)]
 pub struct Tls {
     pub ca: String,
     pub certificate: String,
     pub key: String,
-    /// The name that the server's certificate has to have.
+    /// The name expected in the server certificate.
     pub name: String,
 }
 
@@ -95,7 +95,7 @@ impl Address {
         Self { ip, tls: None }
     }
 
-    /// A connection, once it is used.
+    /// Returns a channel that connects on first use.
     pub fn channel(&self) -> Channel {
         let scheme = self.tls.as_ref().map_or("http", |_| "https");
         let url = format!("{scheme}://{}:2379", self.ip);
@@ -133,7 +133,7 @@ where
     Ok(answer?.into_inner())
 }
 
-/// Returns when it is acknowledged: the revision of it.
+/// Writes a key, and returns the revision of the acknowledged write.
 pub async fn put(channel: &Channel, key: &str, value: &str) -> Result<i64, Status> {
     let request = Put {
         key: key.into(),
@@ -143,7 +143,7 @@ pub async fn put(channel: &Channel, key: &str, value: &str) -> Result<i64, Statu
     Ok(written.header.unwrap_or_default().revision)
 }
 
-/// All keys that begin so, and their values, as a quorum knows them.
+/// Returns all keys with this prefix and their values, using a linearizable read.
 pub async fn beginning(channel: &Channel, prefix: &str) -> Result<Vec<(String, String)>, Status> {
     let mut range_end = prefix.as_bytes().to_vec();
     *range_end.last_mut().unwrap() += 1;
@@ -157,7 +157,7 @@ pub async fn beginning(channel: &Channel, prefix: &str) -> Result<Vec<(String, S
     Ok(all.map(|it| (text(it.key), text(it.value))).collect())
 }
 
-/// The release that a member runs, as it says.
+/// Returns the version that a member reports.
 pub fn version(address: &Address) -> Result<String, Status> {
     Ok(status(address)?.version)
 }
@@ -172,7 +172,7 @@ pub fn term(address: &Address) -> Result<u64, Status> {
     Ok(status(address)?.raft_term)
 }
 
-/// Whether a member leads, as it says itself.
+/// Returns whether a member reports itself as the leader.
 pub fn leads(address: &Address) -> Result<bool, Status> {
     let status = status(address)?;
     Ok(status.leader == status.header.unwrap_or_default().member_id)
@@ -183,7 +183,7 @@ fn status(address: &Address) -> Result<StatusOf, Status> {
     block(async { call(&address.channel(), path, Nothing {}).await })
 }
 
-/// Waits for something here.
+/// Runs a future to completion on the current thread.
 pub fn block<T>(what: impl Future<Output = T>) -> T {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()

@@ -1,4 +1,4 @@
-//! What Gardener grants to etcd-druid.
+//! The RBAC permissions that Gardener grants to etcd-druid.
 
 use serde_json::{Value, json};
 

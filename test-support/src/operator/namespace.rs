@@ -1,4 +1,4 @@
-//! A namespace with Etcds.
+//! A test's namespace, with helpers to create and observe its Etcds.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -18,13 +18,13 @@ const KIND: &str = "etcds.druid.gardener.cloud";
 pub const TASKS: &str = "etcdopstasks.druid.gardener.cloud";
 const COPY_TASKS: &str = "etcdcopybackupstasks.druid.gardener.cloud";
 
-/// A pod, as far as tests compare it.
+/// The fields of a pod that tests compare.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Pod {
     pub uid: String,
-    /// Of all its containers.
+    /// The sum over all containers.
     pub restarts: u64,
-    /// That of etcd.
+    /// The image of the etcd container.
     pub image: String,
 }
 
@@ -33,7 +33,7 @@ pub struct Namespace {
     pub name: &'static str,
 }
 
-/// A patch: on the new release, or not, whatever the gate says.
+/// Returns a patch that sets `spec.upgrade.enabled`, which overrides the feature gate.
 pub fn enabled(yes: bool) -> Value {
     json!({ "spec": { "upgrade": { "enabled": yes } } })
 }
@@ -51,7 +51,7 @@ impl Namespace {
         &self.operator.cluster
     }
 
-    /// Three members on the old release, backed up into a directory of the node.
+    /// Returns a spec for three members on the old version, with a local backup store on the node.
     pub fn spec(&self, etcd: &str) -> Value {
         json!({
             "replicas": 3,
@@ -66,7 +66,7 @@ impl Namespace {
         })
     }
 
-    /// The same with one member, for what does not depend on their number.
+    /// Like [`Self::spec`], with one member.
     pub fn single(&self, etcd: &str) -> Value {
         let mut spec = self.spec(etcd);
         spec["replicas"] = json!(1);
@@ -93,14 +93,14 @@ impl Namespace {
         self.cluster().apply(&[object]);
     }
 
-    /// Makes one and waits until it is ready.
+    /// Creates an Etcd and waits until it is ready.
     pub fn ready(&self, etcd: &str, spec: &Value) {
         self.create(etcd, spec);
         self.await_ready(etcd);
     }
 
-    /// Waits until the status of this generation says that all members are ready. It may be a few seconds behind, so
-    /// their pods have to say so, too.
+    /// Waits until the status of the current generation reports all members ready. Also checks the pods, because the
+    /// status can lag by a few seconds.
     pub fn await_ready(&self, etcd: &str) {
         self.until(etcd, "is ready", |it| {
             let status = &it["status"];
@@ -128,14 +128,13 @@ impl Namespace {
         self.cluster().admin().merge(self.name, KIND, etcd, patch);
     }
 
-    /// Asks an Etcd until it answers.
+    /// Polls an Etcd until `ask` returns a value.
     pub fn until<T>(&self, etcd: &str, what: &str, mut ask: impl FnMut(&Value) -> Option<T>) -> T {
         let what = format!("{}/{etcd} {what}", self.name);
         eventually(&what, || ask(&self.etcd(etcd)))
     }
 
-    /// Waits until an upgrade of that number to that release has come to a phase. Fails if it ends
-    /// in another one.
+    /// Waits until the given upgrade attempt reaches `phase`. Panics if it ends in another phase.
     pub fn await_phase(&self, etcd: &str, attempt: i64, to: &str, phase: &str) -> Value {
         self.until(etcd, &format!("{phase} {to}"), |it| {
             let upgrade = &it["status"]["upgrade"];
@@ -150,7 +149,7 @@ impl Namespace {
         })
     }
 
-    /// Waits until it has come to that release, however many upgrades that took.
+    /// Waits until an upgrade to this version has succeeded, in any attempt.
     pub fn await_release(&self, etcd: &str, to: &str) {
         self.until(etcd, &format!("runs {to}"), |it| {
             let upgrade = &it["status"]["upgrade"];
@@ -158,10 +157,9 @@ impl Namespace {
         });
     }
 
-    /// Waits until an upgrade is refused, or waits, for a reason that names a member. Returns what is
-    /// told of it.
+    /// Waits until an upgrade is refused or waiting because of `member`. Returns `status.upgrade`.
     pub fn await_refusal(&self, etcd: &str, member: &str) -> Value {
-        self.until(etcd, "says why it waits", |it| {
+        self.until(etcd, "reports why it waits", |it| {
             let upgrade = &it["status"]["upgrade"];
             let refused = upgrade["phase"] == "Refused" || upgrade["phase"] == "Waiting";
             let named = text(&upgrade["message"]).contains(member);
@@ -203,7 +201,7 @@ impl Namespace {
             .collect()
     }
 
-    /// The releases that all members say that they run.
+    /// Returns the etcd versions that the members report.
     pub fn versions(&self, etcd: &str, tls: Option<&etcd::Tls>) -> BTreeSet<String> {
         let pods = self.pods(etcd);
         let addresses = pods.keys().map(|pod| Address {
@@ -213,7 +211,7 @@ impl Namespace {
         addresses.map(|it| etcd::version(&it).unwrap()).collect()
     }
 
-    /// Where clients of an Etcd go.
+    /// Returns the address of the client Service.
     pub fn client(&self, etcd: &str) -> IpAddr {
         self.cluster().service(self.name, &format!("{etcd}-client"))
     }
@@ -222,7 +220,7 @@ impl Namespace {
         self.cluster().list(self.name, kind)
     }
 
-    /// The pods that are not those of Jobs.
+    /// Returns the pods that do not belong to a Job.
     pub fn member_pods(&self) -> Vec<Value> {
         let mut pods = self.list("pods");
         pods.retain(|it| it["metadata"]["labels"]["job-name"].is_null());
@@ -237,7 +235,7 @@ impl Namespace {
             .collect()
     }
 
-    /// Whether people were told: type and reason.
+    /// Waits for an Event with this type and reason.
     pub fn await_event(&self, kind: &str, reason: &str) -> Value {
         eventually(&format!("an Event {reason}"), || {
             let mut all = self.list("events.events.k8s.io").into_iter();
@@ -249,12 +247,12 @@ impl Namespace {
         audit::now(self.cluster())
     }
 
-    /// How often each pod of a member was made since then, or got other images.
+    /// Returns how often each member pod was created or had its images patched since the mark.
     pub fn restarts_since(&self, since: Mark) -> BTreeMap<String, usize> {
         let mut created = BTreeMap::new();
         for it in audit::writes(self.cluster(), since, self.name) {
             let pod = it.resource == "pods" && it.subresource.is_empty();
-            // Those of Jobs have no name yet when they are asked for.
+            // The create request for a Job's pod has no name.
             let member = pod && !it.name.is_empty() && !it.name.contains("-images-");
             if it.patches_images || member && it.verb == "create" && it.code == 201 {
                 *created.entry(it.name).or_default() += 1;
@@ -271,9 +269,9 @@ impl Namespace {
         Some(it.at)
     }
 
-    /// Sees that the operator writes nothing of this namespace for half a minute.
+    /// Asserts that the operator makes no API write in this namespace for 30 seconds.
     pub fn is_idle(&self) {
-        // What has just happened is still told.
+        // Let pending status updates finish.
         std::thread::sleep(Duration::from_secs(5));
         let since = self.mark();
         std::thread::sleep(Duration::from_secs(30));
@@ -281,7 +279,7 @@ impl Namespace {
         assert!(written.is_empty(), "{written:#?}");
     }
 
-    /// Sees that each member was restarted once: in another pod, or both containers in the same.
+    /// Asserts that each member was restarted once, either by pod replacement or in place.
     pub fn restarted_once(&self, etcd: &str, before: &BTreeMap<String, Pod>, since: Mark) {
         let after = self.pods(etcd);
         assert!(after.keys().eq(before.keys()), "{after:?}");
@@ -345,7 +343,7 @@ impl Drop for Namespace {
             eprintln!("{}", String::from_utf8_lossy(&output.stdout));
             eprintln!("{}", self.operator.says());
         }
-        // Room for others. The namespace stays: to empty one, Kubernetes asks for every kind, again and again.
+        // Free resources for other tests. Keep the namespace: deleting it makes Kubernetes list every kind repeatedly.
         for kind in [KIND, TASKS, COPY_TASKS] {
             self.cluster().admin().delete_all(self.name, kind);
         }

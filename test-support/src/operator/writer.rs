@@ -1,4 +1,4 @@
-//! Somebody who writes all the time, and remembers what was acknowledged.
+//! Generates continuous write load and records the acknowledged writes.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -10,15 +10,15 @@ use super::etcd::{self, Address};
 use crate::cluster::eventually;
 
 const PREFIX: &str = "written/";
-/// Three members write each of them to their disks, and others need the machine too.
+/// Limits the disk load, because three members persist each write on a shared machine.
 const PAUSE: Duration = Duration::from_millis(20);
-/// Beside other tests. A write costs three members 8 ms of a processor.
+/// The pause when other tests run concurrently. A write costs three members 8 ms of CPU time.
 const PAUSE_IF_CROWDED: Duration = Duration::from_millis(100);
-/// The variable that says how many milliseconds a gap may have. It is for a machine that does nothing else.
+/// The environment variable with the maximum write gap in milliseconds. Set it only on an idle machine.
 const MAX_GAP: &str = "DRUID_MAX_GAP_MS";
-/// A longer gap is told of.
+/// Longer write gaps are logged.
 const NOTABLE: Duration = Duration::from_millis(100);
-/// They take turns. A write that a change of the leader drops keeps its client waiting, and is no gap of the cluster.
+/// Clients take turns, so that one write dropped by a leader change does not count as a gap of the whole cluster.
 const CLIENTS: usize = 4;
 
 pub struct Writer {
@@ -32,12 +32,12 @@ pub struct Writer {
 }
 
 impl Writer {
-    /// Begins, and returns when something was acknowledged.
+    /// Starts writing, and waits for the first acknowledgments.
     pub fn start(address: Address) -> Self {
         Self::after(BTreeMap::new(), 0, address)
     }
 
-    /// Goes on at another address, where all that was written so far has to be in the end.
+    /// Continues at another address, where all earlier writes are also verified at the end.
     pub fn move_to(mut self, address: Address) -> Self {
         self.stop.store(true, Ordering::Relaxed);
         let written = self.thread.take().unwrap().join().unwrap();
@@ -69,7 +69,7 @@ impl Writer {
         writer
     }
 
-    /// Waits until more was acknowledged.
+    /// Waits for further acknowledged writes.
     pub fn await_more(&self) {
         let before = self.count.load(Ordering::Relaxed);
         eventually("a write is acknowledged", || {
@@ -77,12 +77,12 @@ impl Writer {
         });
     }
 
-    /// How many were acknowledged.
+    /// Returns the number of acknowledged writes.
     pub fn count(&self) -> usize {
         self.count.load(Ordering::Relaxed)
     }
 
-    /// The longest time without an acknowledged write since this was asked last.
+    /// Returns the longest write gap since the previous call.
     pub fn gap(&self) -> Duration {
         let mut gap = self.gap.lock().unwrap();
         let longest = gap.longest();
@@ -90,7 +90,7 @@ impl Writer {
         longest
     }
 
-    /// Prints that gap, and holds it against the bound, if one is given.
+    /// Prints the write gap, and asserts that it is within `DRUID_MAX_GAP_MS` if that is set.
     pub fn check_gap(&self, during: &str) {
         let gap = self.gap().as_millis();
         eprintln!("{during}: the longest gap was {gap} ms");
@@ -99,7 +99,7 @@ impl Writer {
         }
     }
 
-    /// Ends, and sees that all that was acknowledged is there.
+    /// Stops writing, and asserts that every acknowledged write exists.
     pub fn finish(self) {
         self.finish_but(None);
     }
@@ -109,7 +109,7 @@ impl Writer {
         key(self.tried.load(Ordering::Relaxed))
     }
 
-    /// The same, but for what was acknowledged after this revision, up to this key.
+    /// Like [`Self::finish`], but tolerates the loss of writes after the given revision, up to the given key.
     pub fn finish_but(mut self, given_up: Option<&(i64, String)>) {
         let given_up = |key: &String, at: i64| {
             given_up.is_some_and(|(revision, last)| at > *revision && key <= last)
@@ -136,7 +136,7 @@ impl Drop for Writer {
     }
 }
 
-/// How long nothing was acknowledged.
+/// Tracks the longest interval without an acknowledged write.
 struct Gap {
     last: Instant,
     longest: Duration,
@@ -158,7 +158,7 @@ impl Gap {
 
     #[expect(clippy::disallowed_methods, reason = "the time of this machine")]
     fn note(&mut self) {
-        // The time is for finding it in the members' logs.
+        // The timestamp helps to find the gap in the members' logs.
         if self.last.elapsed() > self.longest.max(NOTABLE) {
             eprintln!(
                 "no write for {:.0?} until {}",
@@ -181,7 +181,7 @@ async fn write(
     (count, tried): (&AtomicUsize, &AtomicUsize),
     gap: &Mutex<Gap>,
 ) -> BTreeMap<String, (String, i64)> {
-    // Beside other tests nobody measures, and one client that pauses after each answer writes less when others need more.
+    // Gaps are not measured while other tests run. One client that pauses after each response backs off under load.
     let crowded = std::env::var_os(testbed::CROWDED).is_some();
     let mut turns = tokio::time::interval(if crowded { PAUSE_IF_CROWDED } else { PAUSE });
     turns.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -199,7 +199,7 @@ async fn write(
                     count.fetch_add(1, Ordering::Relaxed);
                     gap.lock().unwrap().note();
                 }
-                // Whether it was written is not known. Another member may answer.
+                // The outcome of the write is unknown. Reconnect, possibly to another member.
                 Err(_) => channel = address.channel(),
             }
             if crowded {

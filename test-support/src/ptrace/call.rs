@@ -1,4 +1,4 @@
-//! Which system call a stopped thread is about to make, and to which file.
+//! Decodes the pending system call of a stopped thread, and the file that it changes.
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt as _;
@@ -34,7 +34,7 @@ impl Change {
     }
 }
 
-/// A thread, and what it gave the kernel.
+/// A thread and its system call arguments.
 struct Syscall {
     thread: Pid,
     words: [u64; 6],
@@ -54,7 +54,7 @@ pub(super) fn of(thread: Pid) -> Option<Change> {
     given.modern(number).or_else(|| given.legacy(number))
 }
 
-/// Whether a file has no name, or none any more.
+/// Returns whether a file is anonymous or unlinked.
 pub(super) fn is_unnamed(path: &Path) -> bool {
     path.to_string_lossy().ends_with(" (deleted)")
 }
@@ -88,14 +88,14 @@ impl Syscall {
                 (Call::Attributes, self.open_file(0)?)
             }
             libc::SYS_fchmodat | libc::SYS_fchownat => (Call::Attributes, self.at(0, 1)?),
-            // Nobody here uses them; what they change would not be seen.
+            // druid does not use these calls, and the tracer would miss their changes.
             libc::SYS_io_uring_setup | libc::SYS_openat2 => panic!("system call {number}"),
             _ => return None,
         };
         Some(Change::of(call, path))
     }
 
-    /// Calls that later architectures do without.
+    /// Decodes legacy calls that newer architectures lack.
     #[cfg(target_arch = "x86_64")]
     fn legacy(&self, number: i64) -> Option<Change> {
         let (call, path) = match number {
@@ -119,26 +119,26 @@ impl Syscall {
         None
     }
 
-    /// An `int` among the words: its lower half.
+    /// Reads an `int` argument from the lower half of its word.
     fn flags(&self, word: usize) -> i32 {
         u32::try_from(self.words[word] & 0xffff_ffff)
             .unwrap()
             .cast_signed()
     }
 
-    /// What a descriptor leads to, if that is a file or a directory.
+    /// Resolves a descriptor, if it refers to a file or a directory.
     fn open_file(&self, word: usize) -> Option<PathBuf> {
         let link = format!("/proc/{}/fd/{}", self.thread, self.flags(word));
         fs::read_link(link).ok().filter(|it| it.is_absolute())
     }
 
-    /// A path that begins where the process is.
+    /// Resolves a path relative to the working directory.
     fn plain(&self, word: usize) -> Option<PathBuf> {
         let here = fs::read_link(format!("/proc/{}/cwd", self.thread)).ok()?;
         Some(here.join(self.text(word)?))
     }
 
-    /// A path that begins at a directory.
+    /// Resolves a path relative to a directory descriptor.
     fn at(&self, directory: usize, word: usize) -> Option<PathBuf> {
         if self.flags(directory) == libc::AT_FDCWD {
             return self.plain(word);
@@ -152,7 +152,7 @@ impl Syscall {
         let memory = File::open(format!("/proc/{}/mem", self.thread)).ok()?;
         let (mut at, mut text) = (self.words[word], Vec::new());
         loop {
-            // What follows may not be there.
+            // The next page may be unmapped.
             let mut page = vec![0; usize::try_from(PAGE - at % PAGE).unwrap()];
             memory.read_exact_at(&mut page, at).ok()?;
             at += page.len() as u64;

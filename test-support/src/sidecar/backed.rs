@@ -1,4 +1,4 @@
-//! A member with a store: what is written to it, and what is in the store.
+//! Helpers to write to a member and to inspect its backup store.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use super::{Pod, Pods};
 use crate::etcd::{Release, until};
 
-/// A member with a store, whose deltas come when asked for, by default.
+/// Prepares a member with a backup store. By default, it takes delta snapshots only on request.
 pub fn with_store(release: Release, extra: &[&str]) -> Pods {
     let mut pods = Pods::new(release, 1);
     pods.mounted["enable-grpc-gateway"] = json!(true);
@@ -41,7 +41,7 @@ pub fn with_store(release: Release, extra: &[&str]) -> Pods {
     pods
 }
 
-/// The names in the store.
+/// Lists the objects in the backup store.
 pub fn names(member: &Pod) -> Vec<String> {
     let Ok(entries) = fs::read_dir(&member.store) else {
         return Vec::new();
@@ -70,7 +70,7 @@ pub fn call(member: &Pod, path: &str, body: &Value) -> Value {
     stream.read_to_string(&mut text).unwrap();
     let (_, json) = text.split_once("\r\n\r\n").unwrap();
     let answer: Value = serde_json::from_str(json).unwrap();
-    // A hand-over of the leadership is answered with nothing.
+    // A leadership transfer has an empty response.
     assert!(
         answer.get("header").is_some() || answer == json!({}),
         "{answer}"
@@ -78,7 +78,7 @@ pub fn call(member: &Pod, path: &str, body: &Value) -> Value {
     answer
 }
 
-/// Switches authentication on, with root's password `secret`, and logs in.
+/// Enables authentication with the root password `secret`, and logs in.
 pub fn enable_auth(member: &mut Pod) {
     let (user, role) = (
         json!({"name": "root", "password": "secret"}),
@@ -143,7 +143,7 @@ pub fn ask(member: &Pod, path: &str) -> Value {
     serde_json::from_str(&reply.body).unwrap()
 }
 
-/// Until the first full snapshot is in the store.
+/// Waits for the first full snapshot.
 pub fn await_based(member: &Pod) {
     until("there is a full snapshot", || {
         names(member).iter().any(|it| it.starts_with("Full-"))
@@ -151,7 +151,7 @@ pub fn await_based(member: &Pod) {
     until("it leads", || member.leads());
 }
 
-/// Kills both programs and waits until etcd is gone, too.
+/// Kills the sidecar and `start-etcd`, and waits until etcd has exited too.
 pub fn kill_all(member: &mut Pod) {
     member.kill();
     until("etcd is gone", || {
@@ -166,7 +166,7 @@ pub fn is_covered(member: &Pod, last: i64) -> bool {
     names(member).iter().any(ends)
 }
 
-/// Asks it to end, and waits.
+/// Terminates the sidecar gracefully, and waits until it exits.
 pub fn terminate_server(member: &mut Pod) -> Duration {
     let mut server = member.server.take().unwrap();
     let began = Instant::now();

@@ -1,4 +1,4 @@
-//! A gateway that takes what is signed as Alibaba's own client signs it, before an S3 server.
+//! A gateway in front of an S3 server that checks signatures against Alibaba's own client.
 
 use std::net::SocketAddrV4;
 use std::path::PathBuf;
@@ -7,17 +7,17 @@ use std::process::Command;
 use super::process::Process;
 use super::{S3_KEY, S3_SECRET, S3Server, free_address};
 
-/// The name of the service. Nobody but the gateway, asked as a proxy, knows where it is.
+/// The service endpoint, reachable only with the gateway as HTTP proxy.
 const SERVICE: &str = "http://oss.test";
 
-/// One, with an empty bucket.
+/// A gateway with an empty bucket.
 #[derive(Debug)]
 pub struct AlibabaServer {
     process: Process,
-    /// What keeps the objects.
+    /// The backend that stores the objects.
     pub s3: S3Server,
     program: PathBuf,
-    /// What programs are told: then they sign by the fourth version, else by the first.
+    /// The region passed to clients. They use signature V4 if it is set, and V1 if it is empty.
     region: &'static str,
 }
 
@@ -25,7 +25,7 @@ impl AlibabaServer {
     /// The region of the gateway.
     pub const REGION: &'static str = "test";
 
-    /// Starts one, and tells programs this region, or an empty one.
+    /// Starts a gateway whose clients use `region`, which may be empty.
     pub fn start(region: &'static str) -> Self {
         let mut command = testbed::cluster::alibaba().unwrap();
         let program = command.get_program().into();
@@ -47,7 +47,7 @@ impl AlibabaServer {
         self.process.address()
     }
 
-    /// What a program needs in its environment besides a proxy, with the right secret or another.
+    /// Returns a client's environment variables except for the proxy, with a valid or an invalid secret.
     pub fn variables(&self, right: bool) -> Vec<(String, String)> {
         let secret = if right { S3_SECRET } else { "wrong" };
         let fields = [
@@ -60,7 +60,7 @@ impl AlibabaServer {
         vec![("ALICLOUD_APPLICATION_CREDENTIALS".to_owned(), directory)]
     }
 
-    /// Copies the objects below a prefix with the vendor's client, in parts; which they are.
+    /// Copies the objects under a prefix with the vendor's multipart client, and returns their names.
     pub fn copy(&self, from: &str, to: &str) -> Vec<String> {
         let mut copy = Command::new(&self.program);
         copy.args(["copy", &format!("http://{}", self.address()), from, to]);

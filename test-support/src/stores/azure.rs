@@ -1,4 +1,4 @@
-//! Azurite, which Microsoft makes to stand for Azure Blob Storage in tests.
+//! Azurite, Microsoft's emulator for Azure Blob Storage.
 
 use std::net::SocketAddrV4;
 use std::path::PathBuf;
@@ -14,14 +14,14 @@ use super::signed::hmac;
 use super::{BUCKET, free_address, http, tools, write_fields};
 
 const ACCOUNT: &str = "tester";
-/// How many names it gives at once here; it is 5000 where nobody changes it.
+/// The page size of listings. Azurite's default is 5000.
 pub const PAGE: usize = 50;
-/// The bytes of its key.
+/// The account key.
 const KEY: &[u8; 64] = b"tester-key-tester-key-tester-key-tester-key-tester-key-tester-ke";
-/// Of the protocol.
+/// The API version.
 const VERSION: &str = "2024-11-04";
 
-/// One, with an account and an empty container.
+/// A server with an account and an empty container.
 #[derive(Debug)]
 pub struct AzureServer {
     process: Process,
@@ -29,17 +29,17 @@ pub struct AzureServer {
 }
 
 impl AzureServer {
-    /// Where its files are, if there can be one on this machine.
+    /// Returns the installation directory, if this machine can run Azurite.
     pub fn installed() -> Option<PathBuf> {
         tools::npm("azure")
     }
 
-    /// Starts one, if there can be one on this machine.
+    /// Starts a server, if this machine can run Azurite.
     pub fn start() -> Option<Self> {
         let modules = Self::installed()?;
         let dir = TempDir::new().unwrap();
         let address = free_address();
-        // It has no flag for the size of a page.
+        // Azurite has no flag for the page size.
         let script = format!(
             "require('./utils/constants').DEFAULT_LIST_BLOBS_MAX_RESULTS = {PAGE}; require('./main')"
         );
@@ -69,7 +69,7 @@ impl AzureServer {
         format!("http://{address}/{ACCOUNT}")
     }
 
-    /// What a program needs in its environment, with the right key or another.
+    /// Returns a client's environment variables, with a valid or an invalid key.
     pub fn variables(&self, right: bool) -> Vec<(String, String)> {
         let key = if right {
             key()
@@ -81,8 +81,7 @@ impl AzureServer {
         vec![("AZURE_APPLICATION_CREDENTIALS".to_owned(), directory)]
     }
 
-    /// No client of ours makes one. Signed as "Authorize with Shared Key" in the documentation of the
-    /// service says.
+    /// Creates the container with a Shared Key request, because druid never creates containers.
     fn create_container(&self) {
         #[allow(clippy::disallowed_methods, reason = "the server has the same clock")]
         let date = Timestamp::now().strftime("%a, %d %b %Y %H:%M:%S GMT");

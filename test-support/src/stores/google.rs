@@ -1,4 +1,4 @@
-//! fake-gcs-server, which speaks the JSON API of Google Cloud Storage. It asks nobody who they are.
+//! fake-gcs-server, which serves the Google Cloud Storage JSON API without authentication.
 
 use std::net::SocketAddrV4;
 
@@ -7,7 +7,7 @@ use tempfile::TempDir;
 use super::process::Process;
 use super::{BUCKET, free_address, http};
 
-/// One, with an empty bucket.
+/// A server with an empty bucket.
 #[derive(Debug)]
 pub struct GoogleServer {
     process: Process,

@@ -1,10 +1,10 @@
-//! Requests to a server, for what no client of ours does: making buckets and accounts.
+//! A minimal HTTP client for setup that druid never does, such as creating buckets and accounts.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::time::Duration;
 
-/// An answer, as text.
+/// An HTTP response.
 #[derive(Debug)]
 pub(super) struct Answer {
     pub(super) status: u16,
@@ -20,14 +20,14 @@ impl Answer {
     }
 }
 
-/// One request on a connection of its own. It has to succeed.
+/// Sends a request on a new connection and asserts that it succeeds.
 pub(super) fn ask(method: &str, url: &str, headers: &[(&str, &str)], body: &str) -> Answer {
     let answer = try_ask(method, url, headers, body);
     assert!((200..300).contains(&answer.status), "{url}: {answer:?}");
     answer
 }
 
-/// The same, whatever comes of it.
+/// Sends a request without checking the status.
 pub(super) fn try_ask(method: &str, url: &str, headers: &[(&str, &str)], body: &str) -> Answer {
     let (address, path) = match url.strip_prefix("http://").unwrap().split_once('/') {
         Some((address, path)) => (address, format!("/{path}")),

@@ -1,5 +1,4 @@
-//! Keystone and Swift of OpenStack: an identity service with a database in a file, and a node of one
-//! device that is a directory.
+//! OpenStack Keystone with a file database, and a single Swift node backed by a directory.
 
 use std::fs;
 use std::net::SocketAddrV4;
@@ -16,12 +15,12 @@ const USER: &str = "tester";
 const PASSWORD: &str = "tester-secret";
 const PROJECT: &str = "backups";
 const REGION: &str = "eu";
-/// The kinds of servers below the proxy.
+/// The storage servers behind the proxy.
 const KEEPERS: [&str; 3] = ["account", "container", "object"];
-/// How many names Swift gives at once here; it is 10 000 where nobody changes it.
+/// The page size of listings. Swift's default is 10,000.
 pub const PAGE: usize = 50;
 
-/// Both, with an account and an empty container.
+/// Keystone and Swift, with an account and an empty container.
 #[derive(Debug)]
 pub struct OpenStack {
     keystone: Process,
@@ -31,12 +30,12 @@ pub struct OpenStack {
 }
 
 impl OpenStack {
-    /// Where their files are, if there can be any on this machine.
+    /// Returns the installation directory, if this machine can run the servers.
     pub fn installed() -> Option<PathBuf> {
         tools::python("openstack", prepare_identity)
     }
 
-    /// Starts them, if there can be any on this machine.
+    /// Starts the servers, if this machine can run them.
     pub fn start() -> Option<Self> {
         let tool = Self::installed()?;
         let dir = TempDir::new().unwrap();
@@ -76,7 +75,7 @@ impl OpenStack {
         self.proxy.address()
     }
 
-    /// Says in the catalogue where Swift is, from now on.
+    /// Sets Swift's endpoint in the service catalog.
     pub fn offer(&self, url: &str) {
         let (token, _) = self.log_in();
         let headers = [
@@ -115,7 +114,7 @@ impl OpenStack {
         }
     }
 
-    /// What a program needs in its environment, with the right password or another.
+    /// Returns a client's environment variables, with a valid or an invalid password.
     pub fn variables(&self, right: bool) -> Vec<(String, String)> {
         let password = if right { PASSWORD } else { "wrong" };
         let fields = [
@@ -131,7 +130,7 @@ impl OpenStack {
         vec![("OPENSTACK_APPLICATION_CREDENTIALS".to_owned(), directory)]
     }
 
-    /// The same account as `OS_*`, with a credential that was made for an application.
+    /// Returns `OS_*` variables with an application credential for the same account.
     pub fn application(&self) -> Vec<(String, String)> {
         let (token, granted) = self.log_in();
         let user = granted["token"]["user"]["id"].as_str().unwrap();
@@ -165,7 +164,7 @@ impl OpenStack {
         .into()
     }
 
-    /// Every object of the container, those that others consist of too.
+    /// Lists all objects in the container, including segments.
     pub fn objects(&self) -> Vec<String> {
         let (token, url) = self.container();
         let mut names: Vec<String> = Vec::new();
@@ -185,7 +184,7 @@ impl OpenStack {
         http::ask("PUT", &url, &[("X-Auth-Token", &token)], "");
     }
 
-    /// A token, and the address of the container without anything between.
+    /// Returns a token and the direct URL of the container.
     fn container(&self) -> (String, String) {
         let (token, granted) = self.log_in();
         let project = granted["token"]["project"]["id"].as_str().unwrap();
@@ -208,14 +207,14 @@ impl OpenStack {
     }
 }
 
-/// One of the virtual environment. What it imports is compiled once.
+/// Returns a command from the virtual environment, with bytecode caching enabled.
 fn program(tool: &Path, name: &str) -> Command {
     let mut command = Command::new(tool.join("bin").join(name));
     command.env_remove("PYTHONDONTWRITEBYTECODE");
     command
 }
 
-/// The database and the keys that every Keystone here begins with.
+/// Creates the initial database and keys for all Keystone instances.
 fn prepare_identity(tool: &Path) {
     let seed = tool.join("identity");
     fs::create_dir_all(seed.join("keys")).unwrap();
@@ -226,7 +225,7 @@ fn prepare_identity(tool: &Path) {
         tools::run(command, "see the log beside its configuration");
     };
     manage(&["db_sync"]);
-    // Whoever runs this owns the keys.
+    // The current user owns the keys.
     manage(&[
         "fernet_setup",
         "--keystone-user=root",
@@ -278,7 +277,7 @@ fn start_identity(tool: &Path, directory: &Path, address: SocketAddrV4) -> Proce
     Process::spawn(&mut command, address, &directory.join("keystone.log"))
 }
 
-/// Which server keeps what: each everything.
+/// Writes rings with a single device each.
 fn write_rings(tool: &Path, directory: &Path, ports: &[(&str, SocketAddrV4)]) {
     let ring = |(kind, address): &(&str, SocketAddrV4)| {
         let (port, at) = (address.port(), directory.display());
@@ -324,7 +323,7 @@ fn keeper_settings(kind: &str, directory: &Path, address: SocketAddrV4) -> Strin
     )
 }
 
-/// With the middleware that every Swift has, and tokens of Keystone.
+/// Returns the proxy configuration, with the standard middleware and Keystone authentication.
 fn proxy_settings(directory: &Path, address: SocketAddrV4, identity: SocketAddrV4) -> String {
     let common = common_settings(directory, address);
     let filters = ["catch_errors", "gatekeeper", "bulk", "slo", "dlo"];

@@ -1,4 +1,4 @@
-//! A server in a process of its own.
+//! A server that runs as a child process.
 
 use std::fs::{self, File};
 use std::net::{SocketAddrV4, TcpStream};
@@ -18,7 +18,7 @@ pub(super) struct Process {
 }
 
 impl Process {
-    /// Starts what will listen at an address, and waits for nothing.
+    /// Starts the server without waiting for it to listen.
     pub(super) fn spawn(command: &mut Command, address: SocketAddrV4, log: &Path) -> Self {
         let file = File::create(log).unwrap();
         let child = command
@@ -34,7 +34,7 @@ impl Process {
         }
     }
 
-    /// Until it listens.
+    /// Waits until the server listens.
     pub(super) fn wait(&mut self) {
         let start = Instant::now();
         while TcpStream::connect(self.address).is_err() {

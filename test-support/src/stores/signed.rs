@@ -1,4 +1,4 @@
-//! Requests as S3 wants them signed ("Signature Version 4" in the documentation of S3).
+//! S3 requests signed with AWS Signature Version 4.
 
 use std::net::SocketAddrV4;
 
@@ -11,7 +11,7 @@ use super::{S3_KEY, S3_SECRET, http};
 
 const SCOPE: &str = "us-east-1/s3/aws4_request";
 
-/// One request; it has to succeed. The parameters of the query are in order and written out.
+/// Sends a request and asserts that it succeeds. The query must be in canonical form.
 pub(super) fn ask(
     server: SocketAddrV4,
     method: &str,

@@ -1,4 +1,4 @@
-//! Servers as programs: made once from what `druid/tests/stores` pins, and kept in the cache for the next clone.
+//! Installs the servers pinned in `druid/tests/stores` into a cache that clones share.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -8,13 +8,13 @@ use sha2::{Digest as _, Sha256};
 use testbed::cache::{Cache, CacheError};
 use testbed::debian::{self, NoProgram};
 
-/// A folder of `druid/tests/stores`.
+/// Returns a subdirectory of `druid/tests/stores`.
 fn pinned(folder: &str) -> PathBuf {
     testbed::root().join("druid/tests/stores").join(folder)
 }
 
-/// The folder with `node_modules` of what the `package-lock.json` in a folder says. `None`, with the
-/// reason printed, where there is no npm and none can be had.
+/// Installs a `package-lock.json`, and returns the parent of `node_modules`. Returns `None` and prints the reason if
+/// npm is unavailable.
 pub(super) fn npm(folder: &str) -> Option<PathBuf> {
     let lock = fs::read_to_string(pinned(folder).join("package-lock.json")).unwrap();
     if !has("npm --version", "npm") {
@@ -34,14 +34,14 @@ pub(super) fn npm(folder: &str) -> Option<PathBuf> {
     Some(created)
 }
 
-/// The virtual environment with what the `requirements.txt` in a folder says; `finish` adds to it what
-/// takes long. `None`, with the reason printed, where there is no Python and none can be had.
+/// Installs a `requirements.txt` into a virtual environment, then runs `finish` for slow one-time setup. Returns `None`
+/// and prints the reason if Python is unavailable.
 pub(super) fn python(folder: &str, finish: impl FnOnce(&Path)) -> Option<PathBuf> {
     let requirements = fs::read_to_string(pinned(folder).join("requirements.txt")).unwrap();
     if !has("python3 -c 'import venv, ensurepip'", "python3-venv") {
         return None;
     }
-    // A virtual environment is of one interpreter, and of one release of it.
+    // A virtual environment is tied to one interpreter and version.
     let python = Command::new("python3")
         .args(["-c", "import sys; print(sys.executable, sys.version)"])
         .output()
@@ -64,7 +64,8 @@ pub(super) fn python(folder: &str, finish: impl FnOnce(&Path)) -> Option<PathBuf
     Some(created)
 }
 
-/// A folder that is whole once it has its mark. It is made in its place: a virtual environment cannot be moved.
+/// Returns a cached directory, which is complete once its marker exists. It is built in place, because a virtual
+/// environment cannot be moved.
 fn made_from(name: &str, source: &str, make: impl FnOnce(&Path)) -> PathBuf {
     let key = testbed::hex(&Sha256::digest(source)[..8]);
     let is_whole = |mark: &&str, directory: &Path| directory.join(mark).exists();
@@ -85,7 +86,7 @@ fn made_from(name: &str, source: &str, make: impl FnOnce(&Path)) -> PathBuf {
     created.unwrap()
 }
 
-/// Whether a program is there, or can be had from Debian's packages.
+/// Returns whether a tool is present or can be installed from Debian.
 fn has(line: &str, package: &str) -> bool {
     match debian::need(line, package) {
         Ok(()) => true,
@@ -97,7 +98,7 @@ fn has(line: &str, package: &str) -> bool {
     }
 }
 
-/// Runs a program to its end. It has to succeed.
+/// Runs a command and asserts that it succeeds.
 pub(super) fn run(mut command: Command, remedy: &str) {
     let output = command
         .output()
