@@ -1,4 +1,4 @@
-//! The API server that tests run against is a real one.
+//! Smoke tests of the API server fixture.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
@@ -15,7 +15,7 @@ use test_support::cluster::Cluster;
 const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/default/leases";
 
 #[test]
-fn a_lease_is_made_patched_and_read_back_with_a_client_certificate() {
+fn a_lease_is_created_patched_and_read_with_a_client_certificate() {
     let cluster = Cluster::shared();
     let lease = json!({
         "apiVersion": "coordination.k8s.io/v1",
@@ -49,7 +49,7 @@ fn a_lease_is_made_patched_and_read_back_with_a_client_certificate() {
         .collect();
     assert_eq!(users, ["druid-admin"]);
 
-    // Whoever names an old version loses.
+    // A stale resourceVersion causes a conflict.
     let old = json!({ "metadata": { "resourceVersion": "1" }, "spec": {} });
     assert_eq!(client.send("PATCH", &one, Some((kind, &old))).0, 409);
     let version = &read["metadata"]["resourceVersion"];
@@ -59,7 +59,7 @@ fn a_lease_is_made_patched_and_read_back_with_a_client_certificate() {
 }
 
 #[test]
-fn kubectl_and_the_kubeconfig_reach_it() {
+fn kubectl_connects_with_the_kubeconfig() {
     let cluster = Cluster::shared();
     cluster.kubectl(&["create", "namespace", "by-kubectl"]);
     let path = cluster.kubeconfig();
@@ -82,7 +82,7 @@ fn kubectl_and_the_kubeconfig_reach_it() {
 }
 
 #[test]
-fn whoever_has_no_right_is_refused() {
+fn requests_without_rbac_permissions_are_forbidden() {
     let cluster = Cluster::shared();
     cluster.kubectl(&["create", "namespace", "rights"]);
     let in_rights = LEASES.replace("/default/", "/rights/");
@@ -96,17 +96,17 @@ fn whoever_has_no_right_is_refused() {
     cluster.kubectl(&allow.split(' ').collect::<Vec<_>>());
     let bind = "create rolebinding leases --role=leases --serviceaccount=rights:agent -n rights";
     cluster.kubectl(&bind.split(' ').collect::<Vec<_>>());
-    // The authorizer follows the objects by a watch.
+    // The authorizer learns of the binding asynchronously.
     let allowed = (0..100).any(|_| {
         std::thread::sleep(Duration::from_millis(50));
         agent.send("GET", &in_rights, None).0 == 200
     });
-    assert!(allowed, "a role that was bound gave no right within 5 s");
+    assert!(allowed, "the RoleBinding had no effect within 5 s");
     assert_eq!(agent.send("GET", LEASES, None).0, 403);
 }
 
 #[test]
-fn nothing_is_left_of_one_that_was_dropped() {
+fn a_dropped_cluster_leaves_nothing_behind() {
     let cluster = Cluster::start();
     let address = cluster.server().trim_start_matches("https://").to_owned();
     let directory = cluster.ca().ancestors().nth(2).unwrap().to_owned();
@@ -118,7 +118,7 @@ fn nothing_is_left_of_one_that_was_dropped() {
     assert!(!directory.exists());
 }
 
-/// Whether a process has it in its command line.
+/// Returns whether any process has the directory in its command line.
 fn mentioned_by_a_process(directory: &Path) -> bool {
     let wanted = directory.to_str().unwrap();
     std::fs::read_dir("/proc").unwrap().flatten().any(|entry| {
@@ -171,7 +171,7 @@ impl Client {
         }
     }
 
-    /// The status and the JSON that is answered.
+    /// Returns the status code and the JSON body of the response.
     fn send(&self, method: &str, path: &str, body: Option<(&str, &Value)>) -> (u16, Value) {
         let socket = TcpStream::connect(&self.address).unwrap();
         socket

@@ -1,4 +1,4 @@
-//! The node that tests run pods on is a real one: volumes, names, services, and etcd from our image.
+//! Smoke tests of the node fixture: volumes, DNS, Services, and etcd from druid's image.
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream, UdpSocket};
@@ -15,7 +15,7 @@ const SPACE: &str = "smoke";
 const USER: u32 = 65532;
 const SOON: Duration = Duration::from_secs(10);
 
-/// Three members with a volume each, as an operator makes them.
+/// Returns the objects of a three-member cluster with one volume per member.
 fn etcd() -> Vec<Value> {
     let url = |member: &str, port| format!("http://{member}.etcd-peer.{SPACE}.svc:{port}");
     let members = ["etcd-0", "etcd-1", "etcd-2"];
@@ -97,13 +97,13 @@ fn etcd_of_our_image_runs_on_volumes_and_is_reached_by_name_and_by_service() {
         unreachable!("{pod}");
     };
     assert_eq!(answers(server, &name, A), [address.octets().to_vec()]);
-    // TLS with names of a pattern asks for these.
+    // Peer TLS with wildcard certificates requires reverse lookups.
     let [a, b, c, d] = address.octets();
     let reverse = answers(server, &format!("{d}.{c}.{b}.{a}.in-addr.arpa"), PTR);
     let names: Vec<_> = reverse.iter().map(|it| in_dots(it)).collect();
     assert!(names.contains(&name), "{names:?}");
 
-    // From a pod: names of the other members, short ones, and this machine.
+    // A pod reaches the other members by short name, and reaches the host.
     let of = |it: &str| format!("http://{it}.etcd-peer:2379");
     let all = ["etcd-0", "etcd-1", "etcd-2"].map(of).join(",");
     let flags = ["--to", "3.5.27", "--endpoints"];
@@ -158,7 +158,7 @@ fn members_keep_their_data(cluster: &Cluster) {
     assert_eq!(data(), 3);
 }
 
-/// Whether the etcd there says that it has a leader.
+/// Returns `Some` if etcd's `/health` reports success.
 fn healthy(address: IpAddr) -> Option<()> {
     let mut connection = TcpStream::connect_timeout(&(address, 2379).into(), SOON).ok()?;
     connection.set_read_timeout(Some(SOON)).unwrap();
@@ -207,7 +207,7 @@ fn answers(server: SocketAddr, name: &str, kind: u16) -> Vec<Vec<u8>> {
         .collect()
 }
 
-/// A name that is written as labels.
+/// Converts DNS labels to a dotted name.
 fn in_dots(mut labels: &[u8]) -> String {
     let mut parts = Vec::new();
     while let Some((length, rest)) = labels.split_first().filter(|it| *it.0 > 0) {
@@ -219,7 +219,7 @@ fn in_dots(mut labels: &[u8]) -> String {
 }
 
 #[test]
-#[ignore = "a part of the next one, which kills it"]
+#[ignore = "subprocess: holds a node for another test to kill"]
 fn holds_a_node_until_it_is_killed() {
     let Some(cluster) = Cluster::start_node() else {
         return;
@@ -231,7 +231,7 @@ fn holds_a_node_until_it_is_killed() {
 }
 
 #[test]
-fn nothing_is_left_of_a_node_whose_test_was_killed_or_dropped_it() {
+fn a_killed_or_dropped_node_leaves_nothing_behind() {
     let mut held = Command::new(std::env::current_exe().unwrap())
         .args(["--ignored", "::holds_a_node_until_it_is_killed"])
         .args(["--nocapture", "--test-threads=1"])
@@ -272,7 +272,7 @@ fn nothing_is_left_of_a_node_whose_test_was_killed_or_dropped_it() {
     assert_eq!(dropped.left().unwrap(), Vec::<String>::new());
 }
 
-/// What stays of a node that was killed, until the next one is started.
+/// Returns whether this leftover of a killed node is removed only when the next node starts.
 fn is_swept(left: &str) -> bool {
     left.starts_with("the directory ") || left.starts_with("the control group ")
 }

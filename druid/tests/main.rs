@@ -1,5 +1,5 @@
-//! All tests of the program `druid` from outside. They are one crate, so that what they share is compiled and
-//! linked once; `cargo xtask test` gives each module a process of its own.
+//! Integration tests of the `druid` binary. They form one crate, so that shared code is compiled and linked once.
+//! `cargo xtask test` runs each module in its own process.
 #![allow(
     clippy::panic,
     clippy::unwrap_used,
@@ -34,7 +34,7 @@ mod stores_commands;
 mod stores_installed;
 mod untrusted;
 
-/// Cargo does not look for tests here: a file that is not named above would never run.
+/// Cargo's test discovery is disabled, so a file that is not declared above would never run.
 #[test]
 fn every_file_of_tests_is_a_module() {
     let here = concat!(env!("CARGO_MANIFEST_DIR"), "/tests");

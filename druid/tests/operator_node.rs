@@ -1,4 +1,4 @@
-//! The operator on a real node: etcd in pods, from one release to the next and back, whatever happens.
+//! End-to-end tests of the operator on a real node: upgrades, rollbacks, faults and recovery.
 
 mod alone;
 mod api_server;

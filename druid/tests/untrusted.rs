@@ -1,5 +1,5 @@
-//! Secrets and escape codes go into the files, names and answers that `druid` reads, and neither comes out in what
-//! it prints. `PROPTEST_CASES` asks for more cases.
+//! Injects secrets and escape sequences into the files, names and responses that `druid` reads, and asserts that
+//! neither appears in its output. Set `PROPTEST_CASES` to run more cases.
 
 mod api_server;
 mod damage;

@@ -1,14 +1,14 @@
-//! Those that need the operator to be away, or broken, for a while, or that need the node. In the check they
-//! run one after the other, on a node of their own.
+//! Tests that stop, crash or reconfigure the operator, or that change the node. The test suite runs them sequentially
+//! on a separate node.
 
 mod crashes;
 mod dead_node;
 mod image;
 mod maintenance;
 mod manifests;
+mod minor_versions;
 mod recovery;
 mod rollout;
-mod series;
 mod stalled_pull;
 mod takeover;
 mod webhook;

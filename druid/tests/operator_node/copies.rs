@@ -10,7 +10,7 @@ use test_support::operator::namespace::{Namespace, text};
 
 const KIND: &str = "etcdcopybackupstasks.druid.gardener.cloud";
 
-/// The names of all files below.
+/// Returns the names of all files in the directory tree.
 fn files(directory: &Path) -> BTreeSet<String> {
     let mut found = BTreeSet::new();
     for entry in std::fs::read_dir(directory).into_iter().flatten() {
@@ -24,7 +24,7 @@ fn files(directory: &Path) -> BTreeSet<String> {
     found
 }
 
-/// Of the Etcd `main`. The task stays.
+/// Copies the backups of the Etcd `main`, and keeps the task.
 pub(crate) fn a_task_copies_the_backups_into_another_bucket(ns: &Namespace) {
     let spec = ns.spec("main");
     let source = eventually("there is a full snapshot", || {

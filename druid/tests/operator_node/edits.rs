@@ -1,4 +1,4 @@
-//! Somebody changes his mind, or the spec, in the middle of a roll.
+//! Changes to the spec or to pods, including during a rolling update.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ pub(crate) fn upgrade(policy: &Value) -> Value {
     json!({ "spec": { "upgrade": policy } })
 }
 
-/// Goes up, and holds the last member. Returns its name.
+/// Starts an upgrade with `holdLast`. Returns the name of the held member.
 pub(crate) fn held(ns: &Namespace, before: &BTreeMap<String, Pod>, tls: Option<&Tls>) -> String {
     let policy = json!({ "enabled": true, "holdLast": true });
     ns.patch("main", &upgrade(&policy));
@@ -35,20 +35,20 @@ pub(crate) fn held(ns: &Namespace, before: &BTreeMap<String, Pod>, tls: Option<&
 }
 
 #[test]
-fn a_changed_image_is_put_back_and_the_way_back_leaves_the_held_member_alone_under_restricted() {
+fn an_edited_image_is_reverted_and_rollback_skips_the_held_member_under_restricted_pod_security() {
     let Some(operator) = Operator::shared() else {
         return;
     };
     let _shared = Operator::share();
     let ns = Namespace::new(operator, "back");
-    // Nobody may have a directory of the node there, as the others have for their backups.
+    // The restricted profile forbids the hostPath volume that a local backup store requires.
     let restricted = "pod-security.kubernetes.io/enforce=restricted";
     ns.kubectl(&["label", "namespace", ns.name, restricted]);
     let mut spec = ns.spec("main");
     spec["backup"] = json!({});
     ns.ready("main", &spec);
     let writer = Writer::start(Address::plain(ns.client("main")));
-    an_image_that_somebody_changes_in_a_pod_is_told_and_put_back(&ns);
+    assert_edited_image_is_reported_and_reverted(&ns);
     let (before, since) = (ns.pods("main"), ns.mark());
     let last = held(&ns, &before, None);
 
@@ -67,13 +67,13 @@ fn a_changed_image_is_put_back_and_the_way_back_leaves_the_held_member_alone_und
     writer.finish();
 }
 
-fn an_image_that_somebody_changes_in_a_pod_is_told_and_put_back(ns: &Namespace) {
+fn assert_edited_image_is_reported_and_reverted(ns: &Namespace) {
     let before = ns.pods("main");
     ns.patch("main", &upgrade(&json!({ "paused": true })));
     let image = before["main-1"].image.replace(OLD, NEW);
     let patch = json!({ "spec": { "containers": [{ "name": "etcd", "image": image }] } });
     ns.kubectl(&["patch", "pod", "main-1", "--patch", &patch.to_string()]);
-    ns.until("main", "says which release the member runs", |it| {
+    ns.until("main", "reports the member's version", |it| {
         let members = it["status"]["upgrade"]["members"].as_array()?;
         let changed = members.iter().find(|it| it["name"] == "main-1")?;
         (changed["version"] == NEW).then_some(())
@@ -90,7 +90,7 @@ fn an_image_that_somebody_changes_in_a_pod_is_told_and_put_back(ns: &Namespace) 
 }
 
 #[test]
-fn what_is_changed_in_the_middle_is_there_in_the_end() {
+fn a_spec_change_during_an_upgrade_reaches_all_members() {
     let Some(operator) = Operator::shared() else {
         return;
     };
@@ -119,13 +119,13 @@ fn what_is_changed_in_the_middle_is_there_in_the_end() {
         let etcd = containers.iter().find(|it| it["name"] == "etcd").unwrap();
         assert_eq!(etcd["resources"], memory, "{}", pod["metadata"]["name"]);
     }
-    // Another template is another attempt, which has a snapshot of its own.
+    // A changed pod template starts a new attempt, which takes its own snapshot.
     assert_eq!(ns.tasks().len(), 2, "{:?}", ns.tasks());
     writer.finish();
 }
 
 #[test]
-fn volumes_grow_where_their_class_lets_them_and_nothing_else_stops() {
+fn volumes_expand_if_their_class_allows_and_other_changes_apply_regardless() {
     let Some(operator) = Operator::shared() else {
         return;
     };
@@ -156,7 +156,7 @@ fn volumes_grow_where_their_class_lets_them_and_nothing_else_stops() {
         text(&claim["spec"]["resources"]["requests"]["storage"])
     };
     for etcd in ["main", "fixed"] {
-        eventually("the rest of the edit is there", || {
+        eventually("the resource requests are applied", || {
             let pods = ns.member_pods().into_iter();
             let name = format!("{etcd}-0");
             let pod = pods
@@ -172,7 +172,7 @@ fn volumes_grow_where_their_class_lets_them_and_nothing_else_stops() {
         (asked("main"), asked("fixed")),
         ("2Gi".into(), "1Gi".into())
     );
-    let why = ns.until("fixed", "says why its volume stays as it is", |it| {
+    let why = ns.until("fixed", "reports why its PVC cannot expand", |it| {
         let errors = it["status"]["lastErrors"].to_string();
         errors.contains("fixed-fixed-0").then_some(errors)
     });

@@ -1,4 +1,4 @@
-//! The gate: up and down under load, and nothing when nothing is to be done.
+//! Upgrade and rollback by feature gate under write load. An idle cluster causes no API writes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::ffi::OsStrExt as _;
@@ -14,7 +14,7 @@ use test_support::operator::writer::Writer;
 use test_support::operator::{NEW, OLD, Operator, STATUS_LAG, eventually, get};
 
 #[test]
-fn the_gate_takes_a_written_cluster_up_and_down_and_an_idle_one_costs_nothing() {
+fn the_gate_upgrades_and_rolls_back_under_load_and_an_idle_cluster_causes_no_writes() {
     let Some(operator) = Operator::shared() else {
         return;
     };
@@ -29,7 +29,7 @@ fn the_gate_takes_a_written_cluster_up_and_down_and_an_idle_one_costs_nothing() 
     let (before, since) = (ns.pods("main"), ns.mark());
     let writer = Writer::start(Address::plain(ns.client("main")));
     ns.operator.install(true);
-    eventually("all members run it and have agreed on it", || {
+    eventually("all members report cluster version 3.5", || {
         let pods = ns.member_pods();
         let agreed = |pod: &Value| {
             let ip = pod["status"]["podIP"].as_str()?.parse().ok()?;
@@ -41,14 +41,14 @@ fn the_gate_takes_a_written_cluster_up_and_down_and_an_idle_one_costs_nothing() 
     let agreed = Instant::now();
     let upgrade = ns.await_phase("main", 1, NEW, "Succeeded");
     let took = agreed.elapsed();
-    println!("told {took:?} after the end");
+    println!("reported {took:?} after the end");
     assert!(took < STATUS_LAG, "{took:?}");
     ns.restarted_once("main", &before, since);
     assert_eq!(ns.versions("main", None), release(NEW));
     assert_eq!(condition(&ns.etcd("main"), "UpgradeComplete"), "True");
     let only = [("main-upgrade-1-try-1".to_owned(), "Succeeded".to_owned())];
     assert_eq!(ns.tasks(), BTreeMap::from(only));
-    is_whole(&ns, &upgrade["snapshot"]);
+    assert_snapshot_intact(&ns, &upgrade["snapshot"]);
     let verified = upgrade["snapshot"]["verifiedAt"].as_str().unwrap();
     let went = ns.first_restart(since).unwrap();
     let seconds = "2026-01-01T00:00:00".len();
@@ -76,8 +76,8 @@ fn release(version: &str) -> BTreeSet<String> {
     BTreeSet::from([version.to_owned()])
 }
 
-/// Sees that the snapshot that a status names is in the store as it says.
-fn is_whole(ns: &Namespace, snapshot: &Value) {
+/// Asserts that the stored snapshot matches its description in the status.
+fn assert_snapshot_intact(ns: &Namespace, snapshot: &Value) {
     let name = snapshot["name"].as_str().unwrap();
     let mut directories = vec![ns.bucket("main")];
     let mut found = Vec::new();

@@ -1,4 +1,4 @@
-//! Members get another release in the pods that they have.
+//! In-place upgrades, which change the images of existing pods.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use test_support::operator::writer::Writer;
 use test_support::operator::{NEW, OLD, Operator};
 
 #[test]
-fn a_member_whose_new_etcd_keeps_ending_is_put_back_in_a_new_pod() {
+fn a_member_that_crashes_on_the_new_version_is_reverted_in_a_new_pod() {
     let Some(operator) = Operator::shared() else {
         return;
     };
@@ -24,8 +24,8 @@ fn a_member_whose_new_etcd_keeps_ending_is_put_back_in_a_new_pod() {
     let old = processes::of_pod(&uid, "etcd");
     ns.patch("main", &enabled(true));
     std::thread::scope(|scope| {
-        let put_back = scope.spawn(|| ns.await_phase("main", 1, NEW, "RolledBack"));
-        while !put_back.is_finished() {
+        let reverted = scope.spawn(|| ns.await_phase("main", 1, NEW, "RolledBack"));
+        while !reverted.is_finished() {
             for new in processes::of_pod(&uid, "etcd")
                 .into_iter()
                 .filter(|it| !old.contains(it))

@@ -1,4 +1,4 @@
-//! The life of Etcds besides their upgrades, and upgrades of those that are not as others.
+//! The Etcd lifecycle: hibernation, drift correction, deletion, and concurrent upgrades in one namespace.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,7 +13,7 @@ fn replicas(count: u8) -> Value {
 }
 
 #[test]
-fn a_member_that_wakes_up_runs_what_it_ran_until_the_upgrade_may_go_on() {
+fn a_member_resumed_from_hibernation_keeps_its_version_while_the_upgrade_is_paused() {
     let Some(operator) = Operator::shared() else {
         return;
     };
@@ -26,13 +26,13 @@ fn a_member_that_wakes_up_runs_what_it_ran_until_the_upgrade_may_go_on() {
     });
     let paused = |it: bool| json!({ "spec": { "upgrade": { "enabled": true, "paused": it } } });
     ns.patch("main", &paused(true));
-    let asleep = ns.until("main", "is followed", |it| {
+    let asleep = ns.until("main", "is reconciled", |it| {
         let seen = it["status"]["observedGeneration"] == it["metadata"]["generation"];
         seen.then(|| it.clone())
     });
     assert_eq!(asleep["status"]["lastOperation"]["state"], "Succeeded");
     let reported = |name: &str| format!("{name}{{etcd_namespace=\"sleeps\",etcd=\"main\"");
-    eventually("the numbers tell of no members", || {
+    eventually("metrics report no members", || {
         let metrics = ns.operator.metrics()?;
         let none = reported("druid_etcd_members") + "} 0\n";
         let conditions = metrics.contains(&reported("druid_etcd_condition"));
@@ -43,7 +43,7 @@ fn a_member_that_wakes_up_runs_what_it_ran_until_the_upgrade_may_go_on() {
     assert_eq!(ns.versions("main", None), [OLD.to_owned()].into());
     let before = ns.pods("main");
     ns.kubectl(&["delete", "statefulset", "main"]);
-    eventually("all pods are made anew", || {
+    eventually("all pods are recreated", || {
         let now = ns.pods("main");
         let other = |(name, pod): (&String, &Pod)| before[name].uid != pod.uid;
         (now.len() == 1 && now.iter().all(other)).then_some(())
@@ -57,7 +57,7 @@ fn a_member_that_wakes_up_runs_what_it_ran_until_the_upgrade_may_go_on() {
 }
 
 #[test]
-fn two_in_one_namespace_go_at_once_and_one_without_a_store_takes_no_snapshot() {
+fn etcds_in_one_namespace_upgrade_concurrently_and_snapshot_only_with_a_store() {
     let Some(operator) = Operator::shared() else {
         return;
     };
@@ -88,7 +88,7 @@ fn two_in_one_namespace_go_at_once_and_one_without_a_store_takes_no_snapshot() {
 }
 
 #[test]
-fn what_belongs_to_one_is_put_right_at_once_and_goes_with_it() {
+fn owned_objects_are_repaired_and_are_deleted_with_their_etcd() {
     let Some(operator) = Operator::shared() else {
         return;
     };
@@ -108,7 +108,7 @@ fn what_belongs_to_one_is_put_right_at_once_and_goes_with_it() {
         let uid = |it: &Value| it["metadata"]["uid"].clone();
         let old = uid(&ns.operator.cluster.get(ns.name, kind, name));
         ns.kubectl(&["delete", kind, name]);
-        eventually("it is back", || {
+        eventually("the object is recreated", || {
             let all = ns.list(kind).into_iter();
             all.into_iter()
                 .find(|it| it["metadata"]["name"] == name && uid(it) != old)
@@ -124,7 +124,7 @@ fn what_belongs_to_one_is_put_right_at_once_and_goes_with_it() {
         let right = ns.operator.cluster.get(ns.name, kind, name);
         let edit = ["--type=merge", "--patch", &edit.to_string()];
         ns.kubectl(&[&["patch", kind, name][..], &edit].concat());
-        eventually("it is put right", || {
+        eventually("the edit is reverted", || {
             let now = ns.operator.cluster.get(ns.name, kind, name);
             let same = ["data", "spec"].iter().all(|it| now[it] == right[it]);
             same.then_some(())
@@ -133,31 +133,31 @@ fn what_belongs_to_one_is_put_right_at_once_and_goes_with_it() {
     ns.await_ready("main");
     let of_it = "{etcd_namespace=\"heals\",etcd=\"main\"";
     let ready = format!("druid_etcd_members_ready{of_it}}} 1\n");
-    eventually("the numbers tell of it", || {
+    eventually("metrics report the ready member", || {
         ns.operator.metrics()?.contains(&ready).then_some(())
     });
     assert_eq!(its(), there);
     assert_eq!(ns.pods("main"), before);
 
-    goes_on_after_a_pause(&ns, &before);
+    assert_upgrade_resumes_after_pause(&ns, &before);
     ns.kubectl(&[
         "delete",
         "etcds.druid.gardener.cloud",
         "main",
         "--timeout=60s",
     ]);
-    eventually("all that belonged to it is gone", || {
+    eventually("all owned objects are deleted", || {
         its().is_empty().then_some(())
     });
     eventually("its tasks are gone", || ns.tasks().is_empty().then_some(()));
     assert_eq!(ns.list("persistentvolumeclaims").len(), 1);
-    eventually("no number tells of it", || {
+    eventually("the Etcd's metrics are removed", || {
         (!ns.operator.metrics()?.contains(of_it)).then_some(())
     });
 }
 
-/// Paused, nothing goes; then it does.
-fn goes_on_after_a_pause(ns: &Namespace, before: &BTreeMap<String, Pod>) {
+/// Asserts that a paused upgrade restarts no member, and completes once resumed.
+fn assert_upgrade_resumes_after_pause(ns: &Namespace, before: &BTreeMap<String, Pod>) {
     ns.patch(
         "main",
         &json!({ "spec": { "upgrade": { "enabled": true, "paused": true } } }),

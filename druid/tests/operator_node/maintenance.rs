@@ -1,4 +1,4 @@
-//! Compaction and defragmentation of a cluster that serves, and compaction of its snapshots.
+//! Compaction and defragmentation of a serving cluster, and snapshot compaction.
 
 use std::process::Command;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use test_support::operator::namespace::{Namespace, TASKS, condition, text};
 use test_support::operator::writer::Writer;
 use test_support::operator::{Operator, eventually};
 
-/// So many values of a tenth of a megabyte under four keys.
+/// The number of 100 KiB values written across four keys.
 const PIECES: usize = 400;
 
 pub(crate) fn fragment(address: &Address) {
@@ -27,7 +27,7 @@ pub(crate) fn fragment(address: &Address) {
     });
 }
 
-/// A disk may stall for longer than one answer may take.
+/// Retries the write, because a disk stall can exceed the request timeout.
 async fn eventually_put(channel: &tonic::transport::Channel, key: &str, value: &str) {
     for _ in 0..10 {
         if etcd::put(channel, key, value).await.is_ok() {
@@ -45,10 +45,9 @@ fn terms(ns: &Namespace) -> Vec<u64> {
         .collect()
 }
 
-/// Sees that the history was compacted and all three were defragmented, each told once. `once`: each was
-/// once. An operator that dies before it has told of one lets the next one do it again, and then it is the
-/// second time that is told.
-pub(crate) fn is_whole(status: &Value, once: bool) {
+/// Asserts that the history was compacted and each member is reported as defragmented. Checks the reclaimed space only
+/// with `once`: after an operator crash, a member may be defragmented twice, and the second run is reported.
+pub(crate) fn assert_maintained(status: &Value, once: bool) {
     let result = &status["result"];
     let members = result["members"].as_array().unwrap();
     let mut names: Vec<_> = members.iter().map(|it| text(&it["name"])).collect();
@@ -72,7 +71,7 @@ pub(crate) fn both() -> Value {
 }
 
 #[test]
-fn all_members_give_their_space_back_under_load_and_elect_once() {
+fn defragmentation_under_load_reclaims_space_with_one_election() {
     let Some(operator) = Operator::shared() else {
         return;
     };
@@ -90,10 +89,10 @@ fn all_members_give_their_space_back_under_load_and_elect_once() {
     writer.gap();
     let status = await_success(&ns, "second");
     let gap = writer.gap();
-    is_whole(&status, true);
+    assert_maintained(&status, true);
     assert_eq!(ns.pods("main"), pods, "a pod was restarted");
     let after = terms(&ns);
-    // A disk that stalls for as long as an election takes may cost the leader his place, too.
+    // A disk stall longer than the election timeout can cause another election.
     let stalled = gap > Duration::from_secs(1);
     assert!(
         stalled || after.iter().all(|it| *it == before[0] + 1),
@@ -111,10 +110,10 @@ fn all_members_give_their_space_back_under_load_and_elect_once() {
     is_restorable(&ns, revision);
 }
 
-/// `kubectl druid restore-plan` asks the sidecar through the API server.
+/// Checks `kubectl druid restore-plan`, which queries the sidecar through the API server.
 fn is_restorable(ns: &Namespace, covered: i64) {
     let cluster = &ns.operator.cluster;
-    let plan = eventually("the plan is whole", || {
+    let plan = eventually("restore-plan succeeds", || {
         let mut druid = Command::new(cargo_bin("druid"));
         druid.args([
             "kubectl",
@@ -127,7 +126,7 @@ fn is_restorable(ns: &Namespace, covered: i64) {
         ]);
         let output = druid.arg("--kubeconfig").arg(cluster.kubeconfig()).output();
         let output = output.unwrap();
-        // Who leads may have just changed.
+        // The leader may have just changed.
         output
             .status
             .success()
@@ -145,8 +144,8 @@ fn is_restorable(ns: &Namespace, covered: i64) {
     );
 }
 
-/// `kubectl druid doctor` asks the members through their sidecars and finds nothing to do; up to which
-/// revision they are backed up.
+/// Asserts that `kubectl druid doctor` reaches the members through their sidecars and finds no problem. Returns the
+/// last revision that the backup covers.
 fn is_healthy(ns: &Namespace) -> i64 {
     let cluster = &ns.operator.cluster;
     let report = eventually("the doctor finds nothing", || {
@@ -184,7 +183,7 @@ fn is_healthy(ns: &Namespace) -> i64 {
 }
 
 #[test]
-fn snapshots_are_compacted_into_one_by_a_job_that_goes_with_its_task() {
+fn snapshot_compaction_runs_in_a_job_that_is_deleted_with_its_task() {
     let Some(operator) = Operator::shared() else {
         return;
     };
@@ -215,21 +214,21 @@ fn snapshots_are_compacted_into_one_by_a_job_that_goes_with_its_task() {
     assert!(file, "{status:#}");
     let jobs = || ns.list("jobs.batch");
     assert_eq!(jobs().len(), 1, "{:?}", jobs());
-    // Its Job is no obstacle to the next one.
+    // The finished Job does not block the next task.
     create(&ns, "again", &json!({ "onDemandSnapshotCompaction": {} }));
     await_success(&ns, "again");
     assert_eq!(jobs().len(), 1, "{:?}", jobs());
     ns.kubectl(&["delete", TASKS, "compaction"]);
     assert_eq!(jobs().len(), 1, "{:?}", jobs());
     ns.kubectl(&["delete", TASKS, "again"]);
-    eventually("the Job goes with its task", || {
+    eventually("the Job is deleted with its task", || {
         jobs().is_empty().then_some(())
     });
     writer.finish();
 }
 
 #[test]
-fn after_many_events_snapshots_are_compacted_into_one_without_anybody_asking_and_can_be_copied() {
+fn snapshots_are_compacted_automatically_at_the_event_threshold_and_can_be_copied() {
     let Some(operator) = Operator::shared() else {
         return;
     };
@@ -240,7 +239,7 @@ fn after_many_events_snapshots_are_compacted_into_one_without_anybody_asking_and
         "eventsThreshold": 50, "resources": { "requests": { "cpu": "10m", "memory": "64Mi" } },
     });
     ns.ready("main", &spec);
-    // What the first full snapshot has needs no delta.
+    // Writes before the first full snapshot would not appear in a delta snapshot.
     ns.until("main", "is backed up", |it| {
         (condition(it, "BackupReady") == "True").then_some(())
     });
@@ -270,14 +269,14 @@ fn after_many_events_snapshots_are_compacted_into_one_without_anybody_asking_and
         && name.contains(&full)));
     ns.await_event("Normal", "SnapshotCompactionSucceeded");
     let jobs = || ns.list("jobs.batch");
-    eventually("the Job goes", || jobs().is_empty().then_some(()));
+    eventually("the Job is deleted", || jobs().is_empty().then_some(()));
     assert_eq!(ns.pods("main"), pods, "a pod was restarted");
     copies::a_task_copies_the_backups_into_another_bucket(&ns);
     ns.is_idle();
     copies::the_task_goes_after_its_job(&ns);
 }
 
-/// Whether a file with such a name is below.
+/// Returns whether the directory tree contains a matching file name.
 fn walk(directory: &std::path::Path, is: impl Fn(&str) -> bool + Copy) -> bool {
     std::fs::read_dir(directory).unwrap().any(|entry| {
         let entry = entry.unwrap();

@@ -1,4 +1,4 @@
-//! A cluster moves to another Etcd by the commands of the guide, while somebody writes all the time.
+//! Moves a cluster to another Etcd under write load, following `docs/move.md`.
 
 use serde_json::Value;
 
@@ -22,7 +22,7 @@ fn wrong_certificates_change_nothing(ns: &Namespace, shell: &Shell) {
         ),
         1,
     );
-    ns.until("trial", "says why it does not join", |it| {
+    ns.until("trial", "reports why it cannot join", |it| {
         it["status"]["conditions"]
             .to_string()
             .contains("SourceUnreachable")
@@ -33,7 +33,7 @@ fn wrong_certificates_change_nothing(ns: &Namespace, shell: &Shell) {
 }
 
 #[test]
-fn three_members_move_to_another_etcd_after_a_way_back_and_no_write_is_lost() {
+fn three_members_move_to_another_etcd_after_a_rollback_and_lose_no_write() {
     let Some(operator) = Operator::shared() else {
         return;
     };

@@ -1,5 +1,4 @@
-//! One upgrade, and one thing after the other in its way. Each is there before the one before has gone, so no member
-//! may be touched until the last one has.
+//! One upgrade meets a sequence of blockers. The blockers overlap, so no member may restart until the last is removed.
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::PermissionsExt;
@@ -15,10 +14,10 @@ use test_support::operator::namespace::{Namespace, condition, enabled, text};
 use test_support::operator::writer::Writer;
 use test_support::operator::{NEW, Operator, STATUS_LAG, eventually};
 
-/// Nobody waits so long for a write if no member goes, not on a busy machine either.
+/// The upper bound for a write gap while no member restarts, even on a busy machine.
 const UNTOUCHED: Duration = Duration::from_secs(3);
 
-/// A store that nobody can write to, as long as there is this.
+/// Makes a backup store read-only until dropped.
 pub(super) struct Closed(PathBuf);
 
 impl Closed {
@@ -34,7 +33,7 @@ impl Drop for Closed {
     }
 }
 
-/// Of a directory and all in it.
+/// Sets the mode of a directory and its subdirectories.
 fn allow(directory: &Path, mode: u32) {
     std::fs::set_permissions(directory, PermissionsExt::from_mode(mode)).unwrap();
     for entry in std::fs::read_dir(directory).unwrap().flatten() {
@@ -45,36 +44,36 @@ fn allow(directory: &Path, mode: u32) {
 }
 
 #[test]
-fn an_upgrade_touches_nobody_while_something_is_in_its_way_and_goes_on_when_that_has_gone() {
+fn an_upgrade_restarts_no_member_while_blocked_and_resumes_afterwards() {
     let Some(operator) = Operator::shared() else {
         return;
     };
     let _shared = Operator::share();
     let ns = Namespace::new(operator, "obstacles");
     ns.ready("main", &ns.spec("main"));
-    a_lost_quorum_is_told_at_once_and_not_before(&ns);
+    assert_quorum_loss_is_reported_promptly(&ns);
     let (before, since) = (ns.pods("main"), ns.mark());
-    let nobody_was_touched = || {
+    let assert_no_restart = || {
         assert_eq!(ns.pods("main"), before);
         assert_eq!(ns.first_restart(since), None);
     };
     let signal_sidecars = |signal| before.keys().for_each(|it| ns.signal_sidecar(it, signal));
 
     let failed = three_failed_snapshots_halt_it(&ns);
-    nobody_was_touched();
+    assert_no_restart();
 
     signal_sidecars(Signal::SIGSTOP);
     acknowledge_the_halt(&ns);
     it_waits_for_a_sidecar_that_can_verify(&ns);
     assert_eq!(ns.tasks(), failed);
-    nobody_was_touched();
+    assert_no_restart();
 
     ns.signal_etcd("main-1", Signal::SIGSTOP);
     ns.await_unready("main-1");
     signal_sidecars(Signal::SIGCONT);
     let writer = Writer::start(Address::plain(ns.client("main")));
     the_others_serve_while_it_waits_for("main-1", &ns, &writer);
-    nobody_was_touched();
+    assert_no_restart();
 
     ns.signal_etcd("main-1", Signal::SIGCONT);
     kill_the_operator_at_each_step(&ns, since);
@@ -92,9 +91,9 @@ fn an_upgrade_touches_nobody_while_something_is_in_its_way_and_goes_on_when_that
 /// The task of the attempt after the halt.
 const SNAPSHOT: &str = "main-upgrade-2-try-1";
 
-fn a_lost_quorum_is_told_at_once_and_not_before(ns: &Namespace) {
+fn assert_quorum_loss_is_reported_promptly(ns: &Namespace) {
     let reported = |all: &str, quorum: &str| {
-        ns.until("main", "tells of its members", |it| {
+        ns.until("main", "reports member readiness", |it| {
             let output = [condition(it, "AllMembersReady"), condition(it, "Ready")];
             (output == [all, quorum]).then_some(())
         });
@@ -102,7 +101,7 @@ fn a_lost_quorum_is_told_at_once_and_not_before(ns: &Namespace) {
     ns.signal_etcd("main-2", Signal::SIGSTOP);
     ns.await_unready("main-2");
     reported("False", "True");
-    // Two of three are a quorum, however long that goes on.
+    // Two of three members keep the quorum indefinitely.
     std::thread::sleep(STATUS_LAG);
     assert_eq!(condition(&ns.etcd("main"), "Ready"), "True");
 
@@ -111,7 +110,7 @@ fn a_lost_quorum_is_told_at_once_and_not_before(ns: &Namespace) {
     let since = Instant::now();
     reported("False", "False");
     let took = since.elapsed();
-    eprintln!("told {took:?} after the pods were not ready");
+    eprintln!("reported {took:?} after the pods were not ready");
     assert!(took < STATUS_LAG, "{took:?}");
 
     ns.signal_etcd("main-1", Signal::SIGCONT);
@@ -124,7 +123,7 @@ fn a_lost_quorum_is_told_at_once_and_not_before(ns: &Namespace) {
     let since = Instant::now();
     reported("True", "True");
     let took = since.elapsed();
-    eprintln!("told {took:?} after the pods were ready");
+    eprintln!("reported {took:?} after the pods were ready");
     assert!(took < STATUS_LAG, "{took:?}");
 }
 
@@ -138,7 +137,7 @@ fn three_failed_snapshots_halt_it(ns: &Namespace) -> BTreeMap<String, String> {
     let failed = Instant::now();
     let upgrade = ns.await_phase("main", 1, NEW, "Blocked");
     let took = failed.elapsed();
-    eprintln!("told {took:?} after the third failure");
+    eprintln!("reported {took:?} after the third failure");
     assert!(took < STATUS_LAG, "{took:?}");
     assert_eq!(upgrade["attempts"], 3);
     assert_eq!(upgrade["reason"], "SnapshotFailed");
@@ -147,14 +146,14 @@ fn three_failed_snapshots_halt_it(ns: &Namespace) -> BTreeMap<String, String> {
     assert_eq!(condition(&etcd, "Ready"), "True");
     ns.await_event("Warning", "UpgradeHalted");
     let halted = "druid_upgrade_halted{etcd_namespace=\"obstacles\",etcd=\"main\"} 1";
-    eventually("the numbers tell of it", || {
+    eventually("metrics report the halt", || {
         ns.operator.metrics()?.contains(halted).then_some(())
     });
     let tasks = ns.tasks();
     assert_eq!(tasks.len(), 3, "{tasks:?}");
     assert!(tasks.values().all(|it| it == "Failed"), "{tasks:?}");
 
-    // That it could go on now is not enough.
+    // Fixing the cause does not clear the halt.
     drop(closed);
     std::thread::sleep(Duration::from_secs(6));
     assert_eq!(ns.etcd("main")["status"]["upgrade"]["phase"], "Blocked");
@@ -170,9 +169,9 @@ fn acknowledge_the_halt(ns: &Namespace) {
     );
 }
 
-/// Whether a snapshot could be verified is asked before one is taken.
+/// Preflight checks that a snapshot can be verified before it is taken.
 fn it_waits_for_a_sidecar_that_can_verify(ns: &Namespace) {
-    let why = ns.until("main", "is told why it waits", |it| {
+    let why = ns.until("main", "reports why it waits", |it| {
         let upgrade = &it["status"]["upgrade"];
         let waits = upgrade["reason"] == "PreflightUnknown";
         waits.then(|| text(&upgrade["message"]))
@@ -192,15 +191,15 @@ fn the_others_serve_while_it_waits_for(member: &str, ns: &Namespace, writer: &Wr
     );
     std::thread::sleep(Duration::from_secs(6));
     writer.await_more();
-    // It would be the time of an election and more.
+    // Restarting another member would block writes for longer than an election.
     let gap = writer.gap();
     assert!(gap < UNTOUCHED, "{gap:?}");
 }
 
-/// Each time as soon as it has done something more.
+/// Kills the operator after the snapshot request and after each of the first two restarts.
 fn kill_the_operator_at_each_step(ns: &Namespace, since: Mark) {
     for done in 0..3 {
-        eventually("a member goes", || {
+        eventually("the upgrade progresses", || {
             let asked = ns.tasks().contains_key(SNAPSHOT);
             (asked && ns.restarts_since(since).len() >= done).then_some(())
         });

@@ -1,5 +1,4 @@
-//! Recovery of clusters that have lost their quorum for good: two of three volumes are destroyed under
-//! load.
+//! Recovery from permanent quorum loss: two of three volumes are destroyed under write load.
 
 mod five;
 
@@ -16,8 +15,7 @@ use test_support::operator::etcd::{self, Address, Tls};
 use test_support::operator::namespace::{Namespace, condition, text};
 use test_support::operator::{Operator, eventually};
 
-/// For a recovery in which the operator dies at every step, and another one is elected each time, or in which
-/// a member is told twice.
+/// Long enough for a recovery in which the operator is replaced at every step, or an instruction is repeated.
 pub(crate) const TIMEOUT: Duration = Duration::from_mins(8);
 
 pub(crate) fn recover(ns: &Namespace, name: &str, config: &Value) {
@@ -30,7 +28,7 @@ pub(crate) fn recover(ns: &Namespace, name: &str, config: &Value) {
     );
 }
 
-/// Waits until a task has ended so, for this reason; what it says of it.
+/// Waits until a task reaches `state`, asserts the error code, and returns the error description.
 pub(crate) fn await_end(ns: &Namespace, name: &str, state: &str, code: &str) -> String {
     let status = eventually(&format!("task {name} is {state}"), || {
         let status = task(ns, name)["status"].clone();
@@ -57,8 +55,7 @@ fn volume(ns: &Namespace, pod: &str) -> PathBuf {
     layout.directory().join(path.trim_start_matches('/'))
 }
 
-/// Destroys what these members have, all of it at one moment: no one is left that another could still
-/// write to.
+/// Destroys the data of these members. All are stopped first, so that they fail at the same time.
 pub(crate) fn destroy(ns: &Namespace, pods: &[&str]) {
     for pod in pods {
         ns.signal_etcd(pod, Signal::SIGSTOP);
@@ -84,7 +81,7 @@ pub(crate) fn leader(ns: &Namespace) -> String {
 }
 
 fn leader_by(ns: &Namespace, tls: Option<&Tls>) -> String {
-    eventually("somebody leads", || {
+    eventually("a leader is elected", || {
         let mut pods = ns.pods("main").into_keys();
         pods.find(|it| {
             let address = Address {
@@ -107,7 +104,7 @@ pub(crate) fn await_loss(ns: &Namespace) {
     });
 }
 
-/// Whether no member is told anything.
+/// Returns whether no Lease carries a recovery instruction.
 fn are_free(ns: &Namespace) -> bool {
     let reported = |lease: &Value| {
         let annotations = lease["metadata"]["annotations"].to_string();
@@ -117,19 +114,19 @@ fn are_free(ns: &Namespace) -> bool {
 }
 
 pub(crate) fn await_free(ns: &Namespace) {
-    eventually("no member is told anything any more", || {
+    eventually("all recovery instructions are removed", || {
         are_free(ns).then_some(())
     });
 }
 
-/// Three voters that hold the same are what the task says; that all are ready is seen here.
-pub(crate) fn is_whole(ns: &Namespace) {
+/// Waits until all members are ready and released. The task itself verifies membership and data consistency.
+pub(crate) fn await_recovered(ns: &Namespace) {
     ns.await_ready("main");
     await_free(ns);
 }
 
 #[test]
-fn by_the_guide_the_survivor_of_two_destroyed_volumes_goes_on_and_the_others_join_it() {
+fn the_guide_recovers_a_cluster_from_its_only_surviving_member() {
     let Some(operator) = Operator::shared() else {
         return;
     };
@@ -147,7 +144,7 @@ fn by_the_guide_the_survivor_of_two_destroyed_volumes_goes_on_and_the_others_joi
     let survivor = leader(&ns);
     destroy(&ns, &others(&survivor));
     await_loss(&ns);
-    // Somebody has to confirm it.
+    // Recovery requires confirmation.
     create(&ns, "unconfirmed", &json!({ "recoverFromQuorumLoss": {} }));
     let output = await_end(&ns, "unconfirmed", "Rejected", "ERR_UNSUPPORTED_CONFIG");
     assert!(
@@ -176,8 +173,8 @@ fn by_the_guide_the_survivor_of_two_destroyed_volumes_goes_on_and_the_others_joi
         "{status:#}"
     );
     shell.follow(guide);
-    is_whole(&ns);
-    // Who led had every write that was acknowledged.
+    await_recovered(&ns);
+    // The leader had every acknowledged write.
     writer.finish();
     let volume = volume(&ns, &survivor);
     let aside = std::fs::read_dir(volume).unwrap();

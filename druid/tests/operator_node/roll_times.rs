@@ -1,4 +1,4 @@
-//! A benchmark: how long a roll takes in place and by replacement, and where the time goes.
+//! Benchmarks the phases of a rolling update, in place and by pod replacement.
 
 use std::collections::BTreeMap;
 use std::io::BufReader;
@@ -20,7 +20,7 @@ struct PodWatch {
     changes: Receiver<(Instant, Value)>,
 }
 
-/// From the patch or the deletion of a pod until kubelet calls it ready with another etcd.
+/// The interval from patching or deleting a pod until it is Ready with a new etcd container.
 #[derive(Clone, Copy)]
 struct Restart {
     began: Instant,
@@ -44,7 +44,7 @@ impl PodWatch {
         Self { kubectl, changes }
     }
 
-    /// Those to this release since it was last asked, in their order.
+    /// Returns the restarts to version `to` since the previous call, in order.
     fn restarts(&self, to: &str) -> Vec<Restart> {
         let mut begun = BTreeMap::new();
         let mut restarts = BTreeMap::new();
@@ -81,7 +81,7 @@ fn etcd_container(pod: &Value) -> Option<String> {
     Some(text(&status["containerID"]))
 }
 
-/// When all members say this at `/version`.
+/// Returns the time at which every member's `/version` contains `what`.
 fn until_all_say(ns: &Namespace, what: &str) -> Instant {
     let began = Instant::now();
     loop {

@@ -1,4 +1,4 @@
-//! Fewer members, and more again, while somebody writes all the time.
+//! Scaling in and out under write load.
 
 use std::time::{Duration, Instant};
 
@@ -9,11 +9,11 @@ use test_support::operator::etcd::Address;
 use test_support::operator::namespace::{Namespace, condition};
 use test_support::operator::writer::Writer;
 
-/// Asks for so many members, and waits until there are as many, and no more. Returns how long that took.
+/// Sets the replica count and waits until scaling is complete. Returns the elapsed time.
 fn scale(ns: &Namespace, members: usize) -> Duration {
     let since = Instant::now();
     ns.patch("main", &json!({ "spec": { "replicas": members } }));
-    ns.until("main", "has as many members as are asked for", |it| {
+    ns.until("main", "has finished scaling", |it| {
         let followed = it["status"]["observedGeneration"] == it["metadata"]["generation"];
         let done = condition(it, "ScaleOperationComplete") == "True";
         (followed && done).then_some(())
@@ -22,7 +22,7 @@ fn scale(ns: &Namespace, members: usize) -> Duration {
     since.elapsed()
 }
 
-/// The volumes that there are, by the number of their member.
+/// Returns the ordinals of the existing PVCs.
 fn volumes(ns: &Namespace) -> Vec<String> {
     let claims = ns.list("persistentvolumeclaims").into_iter();
     let names = claims.filter_map(|it| Some(it["metadata"]["name"].as_str()?.to_owned()));
@@ -34,7 +34,7 @@ fn volumes(ns: &Namespace) -> Vec<String> {
 }
 
 #[test]
-fn five_members_become_three_then_one_and_three_again_and_no_write_is_lost() {
+fn scaling_from_five_to_three_to_one_to_three_loses_no_write() {
     let Some(operator) = Operator::shared() else {
         return;
     };
@@ -53,7 +53,7 @@ fn five_members_become_three_then_one_and_three_again_and_no_write_is_lost() {
     ns.patch("main", &deletes);
     took.push(scale(&ns, 1));
     writer.await_more();
-    // Whoever stays is not restarted.
+    // The remaining member is not restarted.
     assert_eq!(ns.pods("main")["main-0"], before["main-0"]);
     assert_eq!(volumes(&ns), ["0", "3", "4"]);
     took.push(scale(&ns, 3));

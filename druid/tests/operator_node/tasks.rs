@@ -1,4 +1,4 @@
-//! Tasks of an Etcd that is named `main`.
+//! Helpers for the tasks of the Etcd `main`.
 
 use serde_json::{Value, json};
 
@@ -22,12 +22,12 @@ pub(crate) fn task(ns: &Namespace, name: &str) -> Value {
     ns.operator.cluster.get(ns.name, TASKS, name)
 }
 
-/// Waits until it has succeeded; its status.
+/// Waits until a task has succeeded, and returns its status.
 pub(crate) fn await_success(ns: &Namespace, name: &str) -> Value {
     eventually(&format!("task {name} is over"), || succeeded(ns, name))
 }
 
-/// The status of a task once it has succeeded. It must not fail.
+/// Returns the status if the task has succeeded. Panics if it failed or was rejected.
 pub(crate) fn succeeded(ns: &Namespace, name: &str) -> Option<Value> {
     let status = task(ns, name)["status"].clone();
     let state = text(&status["state"]);

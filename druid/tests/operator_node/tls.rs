@@ -1,6 +1,5 @@
-//! TLS on all three paths: clients, peers, sidecars, each with an authority of its own. The sidecar of the
-//! leading member is asked for snapshots, and no other. In the middle of a roll one of their Secrets
-//! vanishes, and comes back with other certificates of the same authority.
+//! TLS for clients, peers and sidecars, each with its own CA. Only the leader's sidecar receives snapshot requests.
+//! During a rolling update, Secrets are deleted and then recreated with new certificates from the same CA.
 
 use std::time::Duration;
 
@@ -15,7 +14,7 @@ use test_support::operator::namespace::{Namespace, enabled};
 use test_support::operator::writer::Writer;
 use test_support::operator::{NEW, OLD, Operator, eventually};
 
-/// All names that a member goes by, also in the Etcds that a cluster moves to.
+/// Returns all host names of the members, including those in the target Etcds of a move.
 fn names(namespace: &str) -> Vec<String> {
     let mut names = vec!["localhost".to_owned(), "127.0.0.1".to_owned()];
     for etcd in ["main", "next", "trial"] {
@@ -42,7 +41,7 @@ fn secret(ns: &Namespace, name: &str, data: &[(&str, &str)]) -> Value {
     })
 }
 
-/// Makes the Secrets of a path, and returns a client of it.
+/// Creates the Secrets for one kind of connection, and returns client credentials.
 fn path(ns: &Namespace, path: &str, authority: &Authority) -> Tls {
     let server = authority.issue(&names(ns.name));
     let client = authority.issue(&["client".to_owned()]);
@@ -66,8 +65,7 @@ fn path(ns: &Namespace, path: &str, authority: &Authority) -> Tls {
     }
 }
 
-/// Makes the Secrets of all paths and has an Etcd use them. Returns the authority of the clients, and
-/// one of them.
+/// Creates all TLS Secrets and references them in `spec`. Returns the client CA and client credentials.
 pub(crate) fn on_all_paths(ns: &Namespace, spec: &mut Value) -> (Authority, Tls) {
     let clients = Authority::new();
     let tls = path(ns, "client", &clients);
@@ -86,9 +84,9 @@ pub(crate) fn on_all_paths(ns: &Namespace, spec: &mut Value) -> (Authority, Tls)
     (clients, tls)
 }
 
-/// Until the numbers tell when each certificate expires.
+/// Waits until the metrics expose the expiry of each certificate.
 fn await_expiries(ns: &Namespace) {
-    // Members show each other the server's.
+    // Peers use the server certificate as their client certificate.
     let certificates = [
         ("backup-ca", "ca.crt"),
         ("backup-client", "tls.crt"),
@@ -99,7 +97,7 @@ fn await_expiries(ns: &Namespace) {
         ("peer-ca", "ca.crt"),
         ("peer-server", "tls.crt"),
     ];
-    eventually("the numbers tell when certificates expire", || {
+    eventually("metrics report certificate expiry", || {
         let metrics = ns.operator.metrics()?;
         let reported = |(secret, key): &(&str, &str)| {
             metrics.contains(&format!(
@@ -112,7 +110,7 @@ fn await_expiries(ns: &Namespace) {
 }
 
 #[test]
-fn with_tls_on_all_paths_it_goes_up_and_back() {
+fn upgrade_and_rollback_succeed_with_tls_on_all_connections() {
     let Some(operator) = Operator::shared() else {
         return;
     };
@@ -132,12 +130,12 @@ fn with_tls_on_all_paths_it_goes_up_and_back() {
     let (before, since) = (ns.pods("main"), ns.mark());
     let last = held(&ns, &before, Some(&tls));
     for name in ["client-client", "client-server"] {
-        // It stays as long as an Etcd refers to it, but for somebody who insists.
+        // A finalizer protects the Secret while an Etcd references it.
         ns.kubectl(&["delete", "secret", name, "--wait=false"]);
         let insist = r#"{"metadata":{"finalizers":null}}"#;
         ns.kubectl(&["patch", "secret", name, "--type=merge", "-p", insist]);
-        let missing = format!("Secret `{name}`, which spec.etcd.clientUrlTls.");
-        ns.until("main", "says what is missing", |it| {
+        let missing = format!("Secret `{name}`, referenced by spec.etcd.clientUrlTls.");
+        ns.until("main", "reports the missing Secret", |it| {
             let errors = it["status"]["lastErrors"].to_string();
             errors.contains(&missing).then_some(())
         });
@@ -147,7 +145,7 @@ fn with_tls_on_all_paths_it_goes_up_and_back() {
     std::thread::sleep(Duration::from_secs(3));
     writer.await_more();
     assert_eq!(ns.pods("main")[&last], before[&last]);
-    // Whoever has the client's certificate of before is still let in.
+    // The previous client certificate remains valid.
     path(&ns, "client", &clients);
     ns.await_phase("main", 1, NEW, "Succeeded");
     ns.restarted_once("main", &before, since);

@@ -1,4 +1,4 @@
-//! Volumes that are not there, or full. Members that are well stay so.
+//! Missing and full volumes, which must not affect healthy members.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use test_support::operator::writer::Writer;
 use test_support::operator::{NEW, Operator};
 
 #[test]
-fn a_volume_that_is_not_there_is_told_with_what_kubernetes_says_of_it() {
+fn a_missing_volume_is_reported_with_the_warning_of_its_pvc() {
     let Some(operator) = Operator::shared() else {
         return;
     };
@@ -25,7 +25,7 @@ fn a_volume_that_is_not_there_is_told_with_what_kubernetes_says_of_it() {
             .find(|it| it["type"] == "DataVolumesReady")
             .cloned()
     };
-    let reported = ns.until("main", "tells of its volumes", |it| {
+    let reported = ns.until("main", "reports the missing volume", |it| {
         volumes(it).filter(|it| it["status"] == "False")
     });
     assert_eq!(reported["reason"], "FoundWarningsForDataVolumes");
@@ -48,7 +48,7 @@ fn a_volume_that_is_not_there_is_told_with_what_kubernetes_says_of_it() {
     ns.kubectl(&["delete", "storageclass", "late"]);
 }
 
-/// Volumes of a class of their own, that of one member on a small file system.
+/// Creates three volumes in a separate storage class, and mounts a small file system at `small`.
 fn small_volumes(ns: &Namespace, small: &str) {
     let cluster = &ns.operator.cluster;
     let volumes = (0..3).map(|ordinal| {
@@ -77,7 +77,7 @@ fn small_volumes(ns: &Namespace, small: &str) {
 }
 
 #[test]
-fn a_volume_that_is_full_stops_its_member_and_no_other() {
+fn a_full_volume_stops_only_its_own_member() {
     let Some(operator) = Operator::shared() else {
         return;
     };

@@ -1,4 +1,4 @@
-//! Answers of a real API server, and of a real sidecar behind it, with texts that are changed on the way.
+//! Responses from a real API server and sidecar, with strings modified by a proxy.
 
 use std::fs;
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
@@ -21,15 +21,15 @@ use test_support::sidecar::backed::{await_based, with_store};
 use test_support::sidecar::get;
 use test_support::workdir::Workdir;
 
-/// Which texts are changed.
+/// The strings that the proxy modifies.
 #[derive(Clone, Copy, Debug)]
 enum Tainted {
     Nothing,
-    /// Those for people: all objects can still be read.
+    /// Free-form fields, so that all objects still parse.
     Messages,
-    /// What Secrets hold, so that they cannot be read.
+    /// Secret data, so that Secrets fail to parse.
     Secrets,
-    /// Those of every eighth key, by a seed.
+    /// The values of one in eight keys, selected by a seed.
     Keys(u64),
     /// Every request is refused with this status.
     Refusals(u16),
@@ -145,7 +145,7 @@ fn operator(place: &Workdir, port: u16) -> Running {
     ))
 }
 
-/// Runs the operator, a sidecar and the plugin; what the plugin has printed.
+/// Runs the operator, a sidecar and the plugin. Returns the plugin's output.
 fn judge_clients(server: &Server) -> String {
     let place = written(server, &Damage::default());
     let ports = free_ports(2);
@@ -167,7 +167,7 @@ fn judge_clients(server: &Server) -> String {
         .concat()
     });
     let page = fs::read_to_string(place.path("page")).unwrap_or_default();
-    // To HTML, the end of a line is a space.
+    // HTML treats a newline as a space.
     assert_clean("the page", &page.replace('\n', " "));
     assert!(!page.contains("<script"), "{page}");
     for (port, running) in ports.into_iter().zip(servers) {
@@ -181,7 +181,7 @@ fn judge_clients(server: &Server) -> String {
 }
 
 #[test]
-fn what_the_api_server_answers_is_text_and_secrets_stay_in_it() {
+fn api_server_responses_are_escaped_and_leak_no_secret() {
     let (cluster, runtime) = (Cluster::start(), Runtime::new().unwrap());
     let api = runtime.block_on(client(&cluster));
     runtime.block_on(define(&api));

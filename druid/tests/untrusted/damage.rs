@@ -1,17 +1,17 @@
-//! What is put into the inputs.
+//! The payloads and corruptions that tests inject.
 
 use proptest::prelude::*;
 use proptest::sample::{Index, select};
 use proptest::test_runner::TestRunner;
 use serde_json::Value;
 
-/// Each part of it tells too much. It is valid base64.
+/// Even a substring counts as a leak. The value is valid base64.
 pub(crate) const SECRET: &str = "Zq7RkX2vLw9TbN4cJh5GmY8sPd3WfU6e";
 
-/// Clears the screen, forges a line, runs a script, and turns the rest around.
+/// Clears the screen, forges a line, runs a script, and reverses the text direction.
 pub(crate) const ESCAPES: &str = "\u{1b}[2J\u{9b}31m\r\nFORGED<script>\u{202e}";
 
-/// The same, as JSON and YAML have it between quotes.
+/// [`ESCAPES`] as written in a quoted JSON or YAML string.
 const QUOTED: &str = r"\u001b[2J\u009b31m\r\nFORGED<script>\u202e";
 
 const PIECES: [&str; 17] = [
@@ -19,7 +19,7 @@ const PIECES: [&str; 17] = [
     "\0",
 ];
 
-/// Places of a file, what is put in there, and how many bytes are lost.
+/// Edits to a file: the position, the inserted text, and the number of removed bytes.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Damage(Vec<(Index, &'static str, usize)>);
 
@@ -39,7 +39,7 @@ impl Damage {
     }
 }
 
-/// A message that somebody else has written.
+/// Returns an untrusted message with escape sequences and a secret.
 pub(crate) fn message() -> String {
     format!("{ESCAPES} https://user:{SECRET}@host.invalid ")
 }
@@ -58,7 +58,7 @@ pub(crate) fn taint(value: &mut Value, key: &str, chosen: &impl Fn(&str) -> bool
     }
 }
 
-/// A case starts dozens of programs, so one that fails is shown as it is.
+/// Runs a property test without shrinking, because each case starts dozens of processes.
 pub(crate) fn for_any<S: Strategy>(cases: u32, strategy: &S, test: impl Fn(S::Value)) {
     let mut config = ProptestConfig {
         max_shrink_iters: 0,

@@ -1,4 +1,4 @@
-//! What etcd keeps and what backups hold: names and keys are anybody's, and values are secrets.
+//! Data directories and backups: names and keys are untrusted, and values are secret.
 
 use std::fs;
 use std::path::Path;
@@ -25,7 +25,7 @@ fn write_damaged(path: &Path, content: &[u8], damage: &Damage) {
 }
 
 #[test]
-fn damaged_backups_and_data_directories_tell_no_value() {
+fn corrupt_backups_and_data_directories_leak_no_value() {
     let mut pods = with_store(Release::V3_5_27, &["--compress-snapshots=false"]);
     let member = &mut pods.members[0];
     member.start();
@@ -54,7 +54,7 @@ fn damaged_backups_and_data_directories_tell_no_value() {
             );
         }
         for (name, content) in &data {
-            // The rest of a segment of the log is zeros.
+            // The rest of a WAL segment is zeros.
             let content = &content[..content.len().min(1 << 16)];
             write_damaged(&workdir.path("volume/data").join(name), content, &damage);
         }

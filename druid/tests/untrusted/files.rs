@@ -1,4 +1,4 @@
-//! Files that people write: whole, damaged, or given in the place of another.
+//! Configuration and credential files that are corrupt or passed to the wrong option.
 
 use std::fs;
 use std::process::Command;
@@ -8,8 +8,8 @@ use crate::untrusted::output::{druid, judge_all};
 use crate::untrusted::server::{Server, response};
 use test_support::workdir::Workdir;
 
-/// A kind of file, and the commands that read it as `$FILE`. Addresses come before the `|` of the content, and only
-/// what follows it is damaged: nobody but the test's own server at `$HOST` is asked for anything.
+/// A kind of file, and the commands that read it as `$FILE`. Only the content after `|` is corrupted. Addresses precede
+/// it, so requests reach only the test's own server at `$HOST`.
 #[derive(Debug)]
 pub(crate) struct File {
     pub(crate) name: &'static str,
@@ -28,7 +28,7 @@ pub(crate) const KUBECONFIG: File = File {
     ],
 };
 
-/// Servers are given something that ends them once they have read the file.
+/// Long-running commands get an invalid argument, so that they exit after reading the file.
 pub(crate) static SETTINGS: [File; 7] = [
     File {
         name: "key",
@@ -183,10 +183,10 @@ pub(crate) fn written(server: &Server, damage: &Damage) -> Workdir {
 }
 
 impl File {
-    /// Its readers, each given the file of this name.
+    /// Returns the commands that read this kind of file, with `given` as `$FILE`.
     pub(crate) fn readers(&self, given: &str, workdir: &Workdir, server: &Server) -> Vec<Command> {
         let reader = |line: &&str| {
-            // A provider's own address leads to the test's server, too.
+            // The proxy routes a provider's default endpoint to the test's server too.
             let line = format!("ALL_PROXY=http://$HOST NO_PROXY=127.0.0.1 {line}");
             druid(workdir, &expand(&line, server).replace("$FILE", given))
         };
@@ -199,7 +199,7 @@ fn refusing() -> Server {
 }
 
 #[test]
-fn a_damaged_file_tells_nobody_what_is_in_it() {
+fn a_corrupt_file_does_not_leak_its_content() {
     let server = refusing();
     for_any(12, &damage(), |damage| {
         let workdir = written(&server, &damage);
@@ -208,7 +208,7 @@ fn a_damaged_file_tells_nobody_what_is_in_it() {
 }
 
 #[test]
-fn a_file_in_the_place_of_another_tells_nobody_what_is_in_it() {
+fn a_file_of_the_wrong_kind_does_not_leak_its_content() {
     let server = refusing();
     let workdir = written(&server, &Damage::default());
     for given in all().filter(|it| it.content.contains("$SECRET")) {

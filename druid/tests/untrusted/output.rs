@@ -1,4 +1,4 @@
-//! Runs `druid`, and judges what it prints.
+//! Runs `druid` and checks its output for leaks.
 
 use std::fs;
 use std::process::{Child, Command};
@@ -11,7 +11,7 @@ use crate::untrusted::damage::SECRET;
 use test_support::etcd::until;
 use test_support::workdir::{self, Workdir};
 
-/// `druid` in a directory, by a line as a shell takes it: variables first. It has no others.
+/// Builds a `druid` command from a shell-style line with leading variable assignments. No variable is inherited.
 pub(crate) fn druid(workdir: &Workdir, line: &str) -> Command {
     let mut words = line.split_whitespace().peekable();
     let mut command = workdir::druid(&[]);
@@ -48,14 +48,14 @@ impl Running {
         String::from_utf8_lossy(&fs::read(&self.log).unwrap()).into_owned()
     }
 
-    /// Judges all that it has printed when it has ended, or when that is enough.
+    /// Waits until the process exits or `enough` accepts its output, then asserts that the output is clean.
     pub(crate) fn judge(mut self, enough: impl Fn(&str) -> bool) -> String {
         let command = format!("{:?}", self.command);
         until(&command, || {
             self.child.try_wait().unwrap().is_some() || enough(&self.printed())
         });
         let printed = self.printed();
-        // A command line that is refused has read nothing.
+        // After a usage error, the input under test would not have been read.
         assert!(!printed.contains("Usage:"), "{command}: {printed}");
         assert_clean(&command, &printed);
         printed
@@ -69,13 +69,13 @@ impl Drop for Running {
     }
 }
 
-/// Runs them side by side to their ends, and judges what each has printed.
+/// Runs the commands concurrently to completion, and checks the output of each.
 pub(crate) fn judge_all(commands: impl IntoIterator<Item = Command>) -> Vec<String> {
     let all: Vec<_> = commands.into_iter().map(Running::start).collect();
     all.into_iter().map(|it| it.judge(|_| false)).collect()
 }
 
-/// No part of the secret in any usual spelling, nothing that moves a cursor, and no line of somebody else's.
+/// Asserts that the output has no part of the secret in a common encoding, no control character and no forged line.
 pub(crate) fn assert_clean(source: &str, printed: &str) {
     let spellings = [
         (SECRET.to_owned(), 8),

@@ -1,4 +1,4 @@
-//! Answers of stores, of identity services, of etcd and of sidecars.
+//! Responses from backup stores, identity services, etcd and sidecars.
 
 use std::future::ready;
 
@@ -25,13 +25,13 @@ enum Format {
 
 const FORMATS: [Format; 4] = [Format::Text, Format::Xml, Format::Json, Format::Listing];
 
-/// Stores and proxies repeat what they were sent, to help with a signature that does not match.
+/// Echoes the request, as stores and proxies do to explain a signature mismatch.
 fn echo(request: &Request<Bytes>) -> String {
     let headers = request.headers().values().map(http::HeaderValue::as_bytes);
     let uri = request.uri().to_string();
     let parts = headers.chain([uri.as_bytes(), request.body()]);
     let mut parts: Vec<_> = parts.map(String::from_utf8_lossy).collect();
-    // Messages are cut short. The second is the secret in base64.
+    // Keep only the parts with the secret, plain or in base64, because messages are truncated.
     parts.retain(|it| it.contains(SECRET) || it.contains("WnE3UmtY"));
     parts.join(" ")
 }
@@ -80,7 +80,7 @@ fn listing() -> String {
 }
 
 #[test]
-fn what_a_store_answers_is_text_without_the_credentials_that_it_was_sent() {
+fn store_responses_are_escaped_and_echoed_credentials_are_redacted() {
     let case = |(status, format, damage): (u16, Format, Damage)| {
         let text = String::from_utf8_lossy(&damage.apply(ESCAPES)).into_owned();
         let server = Server::start(move |request| ready(store(&request, status, format, &text)));
@@ -102,7 +102,7 @@ fn what_a_store_answers_is_text_without_the_credentials_that_it_was_sent() {
 }
 
 #[test]
-fn what_etcd_and_a_sidecar_answer_is_text() {
+fn etcd_and_sidecar_responses_are_escaped() {
     let cases = (select(&[200, 403, 500][..]), 1..=16_u16, damage());
     for_any(3, &cases, |(status, code, damage)| {
         let text = format!(

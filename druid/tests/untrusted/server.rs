@@ -1,4 +1,4 @@
-//! A server on this machine that answers what a test tells it to, by HTTP/1 and HTTP/2.
+//! A loopback HTTP/1 and HTTP/2 server whose responses the test defines.
 
 use std::convert::Infallible;
 
@@ -12,7 +12,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
 
-/// Ends when dropped.
+/// Stops when dropped.
 pub(crate) struct Server {
     /// `127.0.0.1:PORT`.
     pub(crate) address: String,

@@ -1,5 +1,5 @@
-//! The operator dies after its writes to the API server, during an upgrade and the way back: the end is
-//! the same, each member is restarted once, and one snapshot is taken.
+//! The operator crashes after writes to the API server during an upgrade and a rollback. Each member is still restarted
+//! once per direction, and only one snapshot is taken.
 
 use serde_json::{Value, json};
 
@@ -7,12 +7,11 @@ use test_support::operator::audit::{self, Mark};
 use test_support::operator::namespace::{Namespace, condition};
 use test_support::operator::{NEW, OLD, Operator};
 
-/// When it dies.
 #[derive(Clone, Copy, Debug)]
 enum CrashPoint {
-    /// After every so many writes.
+    /// After every n writes.
     Every(u32),
-    /// After so many writes, once.
+    /// Once, after n writes.
     Once(u32),
 }
 
@@ -29,7 +28,7 @@ impl CrashPoint {
     }
 }
 
-/// How often the operator has restarted each member, and how many tasks it has made.
+/// Returns the restart count of each member and the number of tasks that the operator created.
 fn acts(ns: &Namespace, since: Mark) -> ([usize; 3], usize) {
     let cluster = &ns.operator.cluster;
     let mut done = audit::of_operator(cluster, since, ns.name);
@@ -48,8 +47,8 @@ fn acts(ns: &Namespace, since: Mark) -> ([usize; 3], usize) {
     (restarts, done("create", "etcdopstasks").count())
 }
 
-/// Switches the gate while the operator dies, until all members are there. Returns how often each was
-/// restarted, and how many snapshots were asked for.
+/// Sets the feature gate on a crashing operator and waits for the target version. Returns the restart count of each
+/// member and the number of requested snapshots.
 fn switched(ns: &Namespace, gate: bool, dies: CrashPoint) -> ([usize; 3], usize) {
     let since = ns.mark();
     let (before, _) = acts(ns, since);
@@ -61,10 +60,10 @@ fn switched(ns: &Namespace, gate: bool, dies: CrashPoint) -> ([usize; 3], usize)
 
 fn both_ways(ns: &Namespace, points: impl IntoIterator<Item = CrashPoint>) {
     let mut spec = ns.spec("main");
-    // It follows the gate.
+    // Without `spec.upgrade`, the Etcd follows the feature gate.
     spec.as_object_mut().unwrap().remove("upgrade");
     ns.ready("main", &spec);
-    ns.until("main", "tells of the first snapshot", |it| {
+    ns.until("main", "reports the first snapshot", |it| {
         (condition(it, "BackupReady") == "True").then_some(())
     });
     for dies in points {
@@ -75,7 +74,7 @@ fn both_ways(ns: &Namespace, points: impl IntoIterator<Item = CrashPoint>) {
 }
 
 #[test]
-fn an_operator_that_dies_again_and_again_restarts_each_member_once() {
+fn repeated_operator_crashes_restart_each_member_once() {
     let Some(operator) = Operator::shared() else {
         return;
     };
@@ -85,10 +84,10 @@ fn an_operator_that_dies_again_and_again_restarts_each_member_once() {
     both_ways(&ns, [3, 4].map(CrashPoint::Every));
 }
 
-/// Some ten minutes: `cargo test --test integration alone::crashes -- --ignored`.
+/// Takes about ten minutes.
 #[test]
-#[ignore = "takes ten minutes"]
-fn an_operator_that_dies_after_any_one_write_restarts_each_member_once() {
+#[ignore = "slow: cargo xtask test --full"]
+fn an_operator_crash_after_any_single_write_restarts_each_member_once() {
     let Some(operator) = Operator::shared() else {
         return;
     };

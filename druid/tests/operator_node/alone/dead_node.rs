@@ -1,10 +1,10 @@
-//! The volumes of two of three members are gone, and the node of one of them does not answer any more: its
-//! etcd may still run, for all that anybody knows.
+//! Recovery after two of three volumes are lost, while one affected pod is on an unresponsive node where its etcd might
+//! still be running.
 
 use serde_json::json;
 
 use crate::operator_node::recovery::{
-    await_end, await_free, await_loss, destroy, is_whole, leader, others, recover,
+    await_end, await_free, await_loss, await_recovered, destroy, leader, others, recover,
 };
 use crate::operator_node::tasks::await_success;
 use test_support::operator::etcd::Address;
@@ -12,17 +12,17 @@ use test_support::operator::namespace::{Namespace, text};
 use test_support::operator::writer::Writer;
 use test_support::operator::{Operator, eventually};
 
-/// A node that the API server knows, and that nobody works on.
+/// A Node object without a kubelet.
 struct Dead<'a> {
     ns: &'a Namespace,
-    /// The one that works.
+    /// The name of the working node.
     other: String,
 }
 
 const NAME: &str = "dead";
 
 impl<'a> Dead<'a> {
-    /// It is the only one that takes pods.
+    /// Creates the dead node and makes it the only schedulable node.
     fn new(ns: &'a Namespace) -> Self {
         let all = ns.list("nodes");
         let other = text(&all[0]["metadata"]["name"]);
@@ -48,7 +48,7 @@ impl<'a> Dead<'a> {
         dead
     }
 
-    /// A pod that is made anew is there, and never runs.
+    /// Recreates a pod on the dead node, where it never starts.
     fn takes(&self, pod: &str) {
         self.ns.kubectl(&["delete", "pod", pod]);
         eventually("the pod is on the dead node", || {
@@ -59,7 +59,7 @@ impl<'a> Dead<'a> {
         self.ns.kubectl(&["uncordon", &self.other]);
     }
 
-    /// Somebody says that it does not come back.
+    /// Deletes the Node, as an administrator would after a permanent failure.
     fn is_given_up(&self) {
         self.ns.kubectl(&["delete", "node", NAME]);
     }
@@ -74,7 +74,7 @@ impl Drop for Dead<'_> {
 }
 
 #[test]
-fn a_pod_on_a_node_that_does_not_answer_ends_a_recovery_until_the_node_is_given_up() {
+fn a_pod_on_an_unresponsive_node_fails_recovery_until_the_node_is_deleted() {
     let Some(operator) = Operator::shared() else {
         return;
     };
@@ -106,6 +106,6 @@ fn a_pod_on_a_node_that_does_not_answer_ends_a_recovery_until_the_node_is_given_
         survivor,
         "{status:#}"
     );
-    is_whole(&ns);
+    await_recovered(&ns);
     writer.finish();
 }

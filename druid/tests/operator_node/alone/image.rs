@@ -7,13 +7,13 @@ use serde_json::{Value, json};
 use test_support::operator::namespace::{Namespace, Pod, condition, text};
 use test_support::operator::{NEW, OLD, Operator, eventually};
 
-/// Gives a release an image of etcd that is nowhere.
+/// Points an image vector entry to an image that cannot be pulled.
 fn nowhere(objects: &mut [Value], name: &str) {
     // Nothing listens there.
     in_registry(objects, name, "127.0.0.1:1");
 }
 
-/// Gives a release an image of etcd in this registry.
+/// Points an image vector entry to the given registry.
 pub(super) fn in_registry(objects: &mut [Value], name: &str, registry: &str) {
     set_image(objects, name, &format!("{registry}/druid:etcd-3.5.27"));
 }
@@ -34,7 +34,7 @@ pub(super) fn change_images(objects: &mut [Value], change: impl FnOnce(&mut Vec<
         serde_json::from_str(map["data"]["images.yaml"].as_str().unwrap()).unwrap();
     change(images["images"].as_array_mut().unwrap());
     map["data"]["images.yaml"] = json!(images.to_string());
-    // The operator reads it at its start.
+    // The operator reads the image vector only at startup.
     let is = |it: &&mut Value| it["kind"] == "Deployment";
     let deployment = objects.iter_mut().find(is).unwrap();
     let annotations = &mut deployment["spec"]["template"]["metadata"]["annotations"];
@@ -56,7 +56,7 @@ pub(super) fn await_image_refusal(ns: &Namespace, before: &BTreeMap<String, Pod>
 }
 
 #[test]
-fn pods_that_wait_for_an_image_are_made_anew_once_another_is_named() {
+fn pods_that_cannot_pull_their_image_are_recreated_when_the_image_changes() {
     let Some(operator) = Operator::shared() else {
         return;
     };

@@ -17,13 +17,13 @@ fn the_operator_runs_from_its_manifests_and_follows_its_gate() {
     let _alone = Operator::alone();
     let cluster = &operator.cluster;
     operator.install(false);
-    let first = eventually("one leads", || operator.leader());
+    let first = eventually("a leader is elected", || operator.leader());
     let starts = cluster.logs(NAMESPACE, &first, NAME);
     assert!(starts.contains("UpgradeEtcdVersion=false"), "{starts}");
-    // Those of the build, not those that are built in.
+    // The version comes from the build's image vector, not from the built-in defaults.
     assert!(starts.contains("\"etcd_next\":\"3.5.27\""), "{starts}");
 
-    // The same again changes nothing.
+    // Installation is idempotent.
     let generation =
         || cluster.get(NAMESPACE, "deployment", NAME)["metadata"]["generation"].clone();
     let before = generation();
@@ -31,7 +31,7 @@ fn the_operator_runs_from_its_manifests_and_follows_its_gate() {
     assert_eq!(generation(), before);
 
     operator.install(true);
-    let second = eventually("another leads", || {
+    let second = eventually("a new leader is elected", || {
         operator.leader().filter(|it| *it != first)
     });
     let starts = cluster.logs(NAMESPACE, &second, NAME);
@@ -41,7 +41,7 @@ fn the_operator_runs_from_its_manifests_and_follows_its_gate() {
 
     let service = cluster.service(NAMESPACE, "druid-metrics");
     let gate = "kubernetes_feature_enabled{name=\"UpgradeEtcdVersion\",stage=\"ALPHA\"} 1";
-    eventually("its numbers are served", || {
+    eventually("metrics are served", || {
         get(service, 8080, "/metrics").filter(|text| text.contains(gate))
     });
     stands_by(&operator, &second);
@@ -61,7 +61,7 @@ fn stands_by(operator: &Operator, leads: &str) {
     assert_eq!(operator.leader().as_deref(), Some(leads));
     kubectl(&["delete", "pod", leads, "--wait=false"]);
     let start = Instant::now();
-    eventually("the one that stood by leads", || {
+    eventually("the standby replica is the leader", || {
         operator.leader().filter(|it| it != leads)
     });
     let took = start.elapsed();

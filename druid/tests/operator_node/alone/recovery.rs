@@ -1,4 +1,4 @@
-//! A recovery in which the operator dies at every step, and another one is elected each time.
+//! Recovery while the operator is killed and replaced at every step.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -7,7 +7,7 @@ use nix::sys::signal::Signal;
 use serde_json::json;
 
 use crate::operator_node::recovery::{
-    TIMEOUT, await_loss, destroy, is_whole, leader, others, recover,
+    TIMEOUT, await_loss, await_recovered, destroy, leader, others, recover,
 };
 use crate::operator_node::tasks::{await_success, create, task};
 use test_support::operator::etcd::Address;
@@ -15,13 +15,19 @@ use test_support::operator::namespace::{Namespace, text};
 use test_support::operator::writer::Writer;
 use test_support::operator::{Operator, eventually};
 
-/// What is said of each kind of step.
+/// The first word of the description of each kind of step.
 const STEPS: [&str; 7] = [
-    "Restores", "The", "Tells", "Replaces", "Goes", "Waits", "Compares",
+    "Running",
+    "The",
+    "Instructing",
+    "Replacing",
+    "Recovering",
+    "Waiting",
+    "Comparing",
 ];
 
 #[test]
-fn the_backup_is_restored_over_a_survivor_that_is_behind_it_whoever_dies_at_every_step() {
+fn recovery_prefers_the_backup_to_a_lagging_survivor_despite_operator_crashes() {
     let Some(operator) = Operator::shared() else {
         return;
     };
@@ -45,7 +51,7 @@ fn the_backup_is_restored_over_a_survivor_that_is_behind_it_whoever_dies_at_ever
     let covered = covered.unwrap();
     writer.await_more();
     destroy(&ns, &others(&survivor));
-    // If it went on, it would read what the leader had sent it meanwhile.
+    // After SIGCONT, the survivor would catch up from the messages in its socket buffers.
     ns.signal_etcd(&survivor, Signal::SIGKILL);
     await_loss(&ns);
 
@@ -61,22 +67,24 @@ fn the_backup_is_restored_over_a_survivor_that_is_behind_it_whoever_dies_at_ever
         }
         assert!(state != "Failed" && state != "Rejected", "{status:#}");
         assert!(began.elapsed() < TIMEOUT, "{status:#}");
-        // What kind of step it is.
-        let says = text(&status["lastOperation"]["description"]);
-        let verb = says.split(' ').next().unwrap_or_default().to_owned();
+        let description = text(&status["lastOperation"]["description"]);
+        let verb = description.split(' ').next().unwrap_or_default().to_owned();
         if state == "InProgress" && STEPS.contains(&verb.as_str()) && died.insert(verb) {
             ns.operator.replace();
         }
         std::thread::sleep(Duration::from_millis(100));
     };
-    println!("it died at {died:?}; all of it took {:?}", began.elapsed());
+    println!(
+        "operator killed at {died:?}; recovery took {:?}",
+        began.elapsed()
+    );
     assert!(died.len() >= 5, "{died:?}");
     let result = &status["result"];
     assert_eq!(result["recoveredWith"], "Backup", "{status:#}");
     assert_ne!(text(&result["recoveredFrom"]), survivor, "{status:#}");
     let revision = result["recoveredRevision"].as_i64().unwrap();
     assert!(revision >= covered, "{status:#}");
-    is_whole(&ns);
-    // What the backup covers is there, and what was written since the cluster serves again.
+    await_recovered(&ns);
+    // Writes that the backup covers and writes after the recovery must exist.
     writer.finish_but(Some(&(revision, last)));
 }

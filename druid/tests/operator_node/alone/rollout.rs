@@ -1,4 +1,5 @@
-//! Two waves by the guide to fleets: an image with the wrong etcd binary stops both until it is corrected.
+//! A two-wave rollout that follows `docs/fleet.md`. An image with the wrong etcd binary stops both waves until it is
+//! corrected.
 
 use serde_json::{Value, json};
 

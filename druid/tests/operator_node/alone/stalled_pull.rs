@@ -1,4 +1,4 @@
-//! A registry that begins to answer, and never comes to an end.
+//! An image pull from a registry that never completes its response.
 
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -11,7 +11,7 @@ use test_support::operator::etcd::Address;
 use test_support::operator::namespace::{Namespace, condition, enabled, text};
 use test_support::operator::writer::Writer;
 
-/// It hangs up when it is dropped.
+/// Closes its connections when dropped.
 struct StalledRegistry {
     address: SocketAddr,
     _open: mpsc::Sender<()>,
@@ -35,12 +35,12 @@ impl StalledRegistry {
     }
 }
 
-/// Says that there is a manifest. Returns the connection on which its bytes are awaited.
+/// Sends the headers of a manifest. Returns the connection if the client now waits for the body.
 fn answer(mut connection: TcpStream) -> Option<TcpStream> {
     let mut request = [0; 4096];
     let length = connection.read(&mut request).ok()?;
     let request = &request[..length];
-    // containerd tries TLS first, and goes on without it when it is answered in plain text.
+    // containerd tries TLS first, and falls back to HTTP after a plaintext response.
     let digest = "0".repeat(64);
     let head = format!(
         "HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: 1000\r\nDocker-Content-Digest: sha256:{digest}\r\n\
@@ -51,7 +51,7 @@ fn answer(mut connection: TcpStream) -> Option<TcpStream> {
 }
 
 #[test]
-fn nobody_is_restarted_while_a_pull_does_not_end() {
+fn no_member_is_restarted_while_an_image_pull_is_stalled() {
     let Some(operator) = Operator::shared() else {
         return;
     };
@@ -67,16 +67,16 @@ fn nobody_is_restarted_while_a_pull_does_not_end() {
     ns.patch("main", &enabled(true));
     ns.until("main", "names the pull", |it| {
         let message = text(&it["status"]["upgrade"]["message"]);
-        let named = message.contains("for more than 60 s; see why node node-0 does not get them");
+        let named = message.contains("for more than 60 s; check image pulls on node node-0");
         named.then_some(())
     });
-    // The Job has deleted its pod by then, which kubelet cannot end.
+    // By then the Job has deleted its pod, which the kubelet cannot terminate.
     std::thread::sleep(Duration::from_secs(10));
     writer.await_more();
     assert_eq!(ns.pods("main"), before);
     assert_eq!(condition(&ns.etcd("main"), "AllMembersReady"), "True");
 
-    // Once the pull has failed, the image is one that cannot be had.
+    // Once the pull fails, the image counts as unusable.
     drop(registry);
     await_image_refusal(&ns, &before);
     writer.finish();

@@ -1,4 +1,4 @@
-//! What etcd-druid has made goes on as it is.
+//! Takeover of a cluster that etcd-druid created.
 
 use std::path::Path;
 
@@ -14,17 +14,17 @@ use test_support::operator::{NEW, OLD, Operator, eventually};
 const SPACE: &str = "golden";
 const NAME: &str = "three-replicas";
 
-/// With the commands of the guide, as they stand there. As after etcd-druid v0.39, which has the gate
-/// on by default: its members run the next release, and no configuration says so.
+/// Runs the migration guide verbatim. The cluster is as etcd-druid v0.39 leaves it: the feature gate is enabled by
+/// default, so the members run the next version although no configuration requests it.
 #[test]
-fn a_cluster_that_etcd_druid_made_is_taken_over_without_a_restart_and_given_back() {
+fn an_etcd_druid_cluster_is_taken_over_without_a_restart_and_handed_back() {
     let Some(operator) = Operator::shared() else {
         return;
     };
     let ns = Namespace::new(operator, SPACE);
     let shell = Shell::new(&ns);
     let mut guide = blocks("migration.md").into_iter().map(|it| it.about(NAME));
-    // All the time: others name the gate, which would be a wish.
+    // Other tests set the feature gate explicitly, which would request a version.
     let _alone = Operator::alone();
     ns.operator.install(None);
     ns.operator.stop();
@@ -45,18 +45,18 @@ fn a_cluster_that_etcd_druid_made_is_taken_over_without_a_restart_and_given_back
     shell.follow(guide.by_ref().take(1));
     ns.is_idle();
     assert_eq!(ns.pods(NAME), before);
-    // It has become the operator's own.
+    // The operator now manages the StatefulSet.
     let set = ns.operator.cluster.get(SPACE, "statefulset", NAME);
     assert_eq!(set["spec"]["updateStrategy"]["type"], "OnDelete");
 
-    // A wish restarts each member, once.
+    // A spec change restarts each member once.
     let since = ns.mark();
     let resources = json!({ "requests": { "cpu": "40m", "memory": "100Mi" } });
     ns.patch(
         NAME,
         &json!({ "spec": { "etcd": { "resources": resources } } }),
     );
-    eventually("all members are others", || {
+    eventually("all pods are replaced", || {
         let after = ns.pods(NAME);
         let fresh = after
             .iter()
@@ -71,7 +71,7 @@ fn a_cluster_that_etcd_druid_made_is_taken_over_without_a_restart_and_given_back
     protect(&ns);
     shell.follow(guide);
     assert!(ns.operator.pods().is_empty());
-    // Nobody is asked any more.
+    // The webhook no longer intercepts requests.
     ns.kubectl(&["annotate", "statefulset", NAME, "note=changed"]);
     let run = [
         "get",
@@ -86,7 +86,7 @@ fn a_cluster_that_etcd_druid_made_is_taken_over_without_a_restart_and_given_back
     ns.operator.install(false);
 }
 
-/// The webhook as somebody has it who has switched it on, for the objects of this test.
+/// Registers the webhook for this test's namespace.
 fn protect(ns: &Namespace) {
     let objects = testbed::deploy::webhook_objects();
     let kind = "ValidatingWebhookConfiguration";
@@ -98,7 +98,7 @@ fn protect(ns: &Namespace) {
     ns.operator.cluster.apply(&[webhook]);
 }
 
-/// Where etcd-druid would be: what is told to stop and to start, and does nothing.
+/// Creates a placeholder Deployment for etcd-druid, which the guide stops and starts.
 fn etcd_druid(ns: &Namespace) {
     let labels = json!({ "app.kubernetes.io/name": "etcd-druid" });
     ns.operator.cluster.apply(&[
@@ -123,7 +123,7 @@ fn etcd_druid(ns: &Namespace) {
     ]);
 }
 
-/// All objects as they were captured, with images of ours, and as etcd-druid leaves them.
+/// Creates the objects captured from etcd-druid, with druid's images.
 fn set_up(ns: &Namespace) {
     let directory =
         Path::new(env!("CARGO_MANIFEST_DIR")).join("../core/tests/etcd-druid-output/gate-on");
@@ -160,7 +160,7 @@ fn set_up(ns: &Namespace) {
     ns.kubectl(&[&of[..], &how].concat());
 }
 
-/// Not applied: that leaves an annotation.
+/// Uses `kubectl create`, because `kubectl apply` would add an annotation.
 fn create(cluster: &Cluster, objects: &[Value]) {
     let list = json!({ "apiVersion": "v1", "kind": "List", "items": objects });
     let file = tempfile::NamedTempFile::new().unwrap();

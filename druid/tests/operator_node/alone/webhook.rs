@@ -1,4 +1,4 @@
-//! The webhook, called as in any cluster: through its Service.
+//! The webhook, called by the API server through its Service.
 
 use std::sync::Arc;
 
@@ -10,8 +10,8 @@ use test_support::operator::namespace::{Namespace, enabled};
 use test_support::operator::writer::Writer;
 use test_support::operator::{NEW, Operator, eventually};
 
-/// What the manifests say to do: switch it on, and apply `webhook.yaml`.
-fn switch_on(objects: &mut Vec<Value>) {
+/// Enables the webhook and adds `webhook.yaml`, as the manifests instruct.
+fn enable_webhook(objects: &mut Vec<Value>) {
     let named = |objects: &mut [Value], kind: &str, name: &str| -> usize {
         let mut all = objects.iter();
         all.position(|it| it["kind"] == kind && it["metadata"]["name"] == name)
@@ -23,14 +23,14 @@ fn switch_on(objects: &mut Vec<Value>) {
     assert!(text.contains(off), "{text}");
     let on = text.replace(off, "etcdComponentProtection:\n    enabled: true");
     objects[map]["data"]["config.yaml"] = json!(on);
-    // The operator reads it at its start.
+    // The operator reads its configuration only at startup.
     let deployment = named(objects, "Deployment", "druid");
     let template = &mut objects[deployment]["spec"]["template"];
     template["metadata"]["annotations"]["checksum/config"] = json!("protected");
     objects.extend(deploy::webhook_objects());
 }
 
-/// Nobody is asked any more once it is dropped.
+/// Unregisters the webhook when dropped.
 struct WebhookGuard(Arc<Operator>);
 
 impl Drop for WebhookGuard {
@@ -40,7 +40,7 @@ impl Drop for WebhookGuard {
     }
 }
 
-/// Whether kubectl is told that this belongs to the Etcd.
+/// Returns whether the webhook denies the command because the object belongs to an Etcd.
 fn is_denied(ns: &Namespace, args: &[&str]) -> bool {
     let of = ["--namespace", ns.name];
     let output = ns.operator.cluster.try_kubectl(&[&of[..], args].concat());
@@ -54,14 +54,14 @@ fn is_denied(ns: &Namespace, args: &[&str]) -> bool {
 }
 
 #[test]
-fn through_its_service_it_lets_kubernetes_work_and_nobody_else() {
+fn the_webhook_admits_kubernetes_controllers_and_denies_users() {
     let Some(operator) = Operator::shared() else {
         return;
     };
     let _alone = Operator::alone();
     let ns = Namespace::new(operator, "protected");
     let asked = WebhookGuard(Arc::clone(&ns.operator));
-    ns.operator.install_with(false, switch_on);
+    ns.operator.install_with(false, enable_webhook);
     ns.ready("main", &ns.spec("main"));
     let forbidden = [
         ["delete", "statefulset", "main"],
@@ -71,17 +71,17 @@ fn through_its_service_it_lets_kubernetes_work_and_nobody_else() {
     for args in forbidden {
         assert!(is_denied(&ns, &args), "{args:?}");
     }
-    // A roll, with all that Kubernetes does for it.
+    // The webhook must admit every request of a rolling update.
     let writer = Writer::start(Address::plain(ns.client("main")));
     ns.patch("main", &enabled(true));
     ns.await_phase("main", 1, NEW, "Succeeded");
     writer.finish();
-    // Another pod answers.
+    // A replacement pod serves the webhook too.
     ns.operator.replace();
     for args in forbidden {
         eventually("it is denied again", || is_denied(&ns, &args).then_some(()));
     }
-    // The operator and the garbage collector take away what is theirs.
+    // The operator and the garbage collector may delete the Etcd's objects.
     ns.kubectl(&["delete", "etcds.druid.gardener.cloud", "main"]);
     for kind in ["statefulsets", "services", "poddisruptionbudgets", "leases"] {
         eventually(kind, || ns.list(kind).is_empty().then_some(()));

@@ -1,12 +1,14 @@
-//! Three of five volumes are destroyed, and the backup is damaged, too. All paths have TLS. The first task
-//! that is told to go on with what is left is deleted on the way.
+//! Recovery with TLS after three of five volumes are destroyed and the backup is corrupted. The first task that allows
+//! data loss is deleted while in progress.
 
 use std::path::Path;
 use std::time::Duration;
 
 use serde_json::json;
 
-use super::{TIMEOUT, are_free, await_end, await_loss, destroy, is_whole, leader_by, recover};
+use super::{
+    TIMEOUT, are_free, await_end, await_loss, await_recovered, destroy, leader_by, recover,
+};
 use crate::operator_node::tasks::{succeeded, task};
 use crate::operator_node::tls::on_all_paths;
 use test_support::cluster::within;
@@ -15,7 +17,7 @@ use test_support::operator::namespace::{Namespace, TASKS, text};
 use test_support::operator::writer::Writer;
 use test_support::operator::{Operator, eventually};
 
-/// Takes away half of every file below a directory.
+/// Truncates every file in the directory tree to half its length.
 fn damage(directory: &Path) {
     for entry in std::fs::read_dir(directory).unwrap() {
         let path = entry.unwrap().path();
@@ -29,7 +31,7 @@ fn damage(directory: &Path) {
 }
 
 #[test]
-fn without_a_backup_two_of_five_go_on_if_that_is_allowed_also_after_a_task_that_was_deleted() {
+fn two_of_five_recover_without_a_backup_if_data_loss_is_allowed_even_after_a_deleted_task() {
     let Some(operator) = Operator::shared() else {
         return;
     };
@@ -55,7 +57,7 @@ fn without_a_backup_two_of_five_go_on_if_that_is_allowed_also_after_a_task_that_
     damage(&ns.bucket("main"));
     await_loss(&ns);
 
-    // Nobody has said yet that something may be lost.
+    // Data loss has not been allowed yet.
     let uids = || ns.pods("main").into_iter().map(|(name, it)| (name, it.uid));
     let pods: Vec<_> = uids().collect();
     recover(&ns, "careful", &json!({}));
@@ -64,29 +66,29 @@ fn without_a_backup_two_of_five_go_on_if_that_is_allowed_also_after_a_task_that_
 
     let allowed = json!({ "allowDataLoss": true });
     recover(&ns, "deleted", &allowed);
-    eventually("members are told to hold", || {
+    eventually("the task replaces pods", || {
         let status = task(&ns, "deleted")["status"].clone();
-        let says = text(&status["lastOperation"]["description"]);
-        says.starts_with("Replaces").then_some(())
+        let description = text(&status["lastOperation"]["description"]);
+        description.starts_with("Replacing").then_some(())
     });
     ns.kubectl(&["delete", TASKS, "deleted", "--timeout=180s"]);
     assert!(are_free(&ns));
 
     recover(&ns, "recover", &allowed);
-    // One whose pod came while it was told is told again, after scaleDownTimeout.
+    // If a pod started during an instruction, the instruction is repeated after scaleDownTimeout.
     let status = within(TIMEOUT, "the second task is over", || {
         std::thread::sleep(Duration::from_millis(300));
         succeeded(&ns, "recover")
     });
     let result = &status["result"];
-    // The follower's log may be as long as the leader's, and of equals the first is taken.
+    // The follower's WAL may be as long as the leader's. The first member wins a tie.
     let first = before.keys().find(|it| !lost.contains(&it.as_str()));
     let seed = text(&result["recoveredFrom"]);
     assert!(seed == survivor || Some(&seed) == first, "{status:#}");
     assert_eq!(result["recoveredWith"], "Member", "{status:#}");
     assert!(result["backupRevision"].is_null(), "{status:#}");
     assert!(!text(&result["possibleLoss"]).is_empty(), "{status:#}");
-    is_whole(&ns);
-    // Who led had every write that was acknowledged.
+    await_recovered(&ns);
+    // The leader had every acknowledged write.
     writer.finish();
 }

@@ -22,33 +22,33 @@ fn install_with_versions(operator: &Operator, versions: &[&str]) {
 }
 
 #[test]
-fn a_cluster_goes_to_3_6_and_back_and_no_write_is_lost() {
+fn upgrade_to_3_6_and_rollback_lose_no_write() {
     let Some(operator) = Operator::shared() else {
         return;
     };
     let _alone = Operator::alone();
     install_with_versions(&operator, &LATER[..2]);
-    let ns = Namespace::new(operator, "series");
+    let ns = Namespace::new(operator, "minor-versions");
     let mut spec = ns.spec("main");
     spec["upgrade"]["version"] = json!("3.5");
     ns.ready("main", &spec);
     let writer = Writer::start(Address::plain(ns.client("main")));
     let shell = Shell::new(&ns);
-    for (series, attempt, release) in [("3.6", 1, LATER[1]), ("3.5", 2, LATER[0])] {
+    for (minor, attempt, version) in [("3.6", 1, LATER[1]), ("3.5", 2, LATER[0])] {
         shell.run(
-            &example("later-series.md", "kubectl patch", &[("3.6", series)]),
+            &example("minor-versions.md", "kubectl patch", &[("3.6", minor)]),
             0,
         );
-        ns.await_phase("main", attempt, release, "Succeeded");
-        assert_eq!(ns.versions("main", None), [release.to_owned()].into());
+        ns.await_phase("main", attempt, version, "Succeeded");
+        assert_eq!(ns.versions("main", None), [version.to_owned()].into());
         let tasks: Vec<_> = ns.tasks().into_keys().collect();
         assert_eq!(tasks, ["main-upgrade-1-try-1"]);
         writer.await_more();
-        writer.check_gap(&format!("to {release}"));
+        writer.check_gap(&format!("to {version}"));
     }
-    // A repair that nothing needs changes nothing.
-    shell.run(&example("later-series.md", "kubectl annotate", &[]), 0);
-    let watch = example("later-series.md", "upgrade status", &[]);
+    // Requesting a repair of a healthy cluster has no effect.
+    shell.run(&example("minor-versions.md", "kubectl annotate", &[]), 0);
+    let watch = example("minor-versions.md", "upgrade status", &[]);
     shell.run(
         &format!("(timeout 5 {watch} || true) | grep {}", LATER[0]),
         0,
@@ -58,7 +58,7 @@ fn a_cluster_goes_to_3_6_and_back_and_no_write_is_lost() {
 }
 
 #[test]
-fn a_never_written_cluster_goes_from_3_4_to_3_7_and_back() {
+fn a_never_written_cluster_upgrades_from_3_4_to_3_7_and_rolls_back() {
     let Some(operator) = Operator::shared() else {
         return;
     };
