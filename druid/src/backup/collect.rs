@@ -1,11 +1,11 @@
 //! Garbage collection: deletes the objects that [`druid_core::backup::retention`] and [`druid_core::backup::leftovers`]
 //! select.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use druid_core::backup::leftovers::{self, Parts};
 use druid_core::backup::listing::Listing;
-use druid_core::backup::names::{Kind, Prefix};
+use druid_core::backup::names::{Key, Kind, Prefix};
 use druid_core::backup::retention::{self, Policy};
 use jiff::Timestamp;
 
@@ -34,7 +34,7 @@ pub(crate) struct Round {
 /// A run stops after this many errors. The next run handles the remaining objects.
 const MAX_ERRORS: u64 = 5;
 
-/// Runs garbage collection once. Nothing is deleted if the listing fails.
+/// Runs garbage collection once. Nothing is deleted if the listing or [`Store::marked`] fails.
 pub(crate) async fn collect(
     store: &dyn Store,
     prefix: &Prefix,
@@ -42,14 +42,24 @@ pub(crate) async fn collect(
     parts: Parts,
     now: Timestamp,
 ) -> Result<Round, StoreError> {
-    let listed = store.list(&prefix.to_list()).await?;
+    let mut listed = store.list(&prefix.to_list()).await?;
     let of_listed = listed.iter().map(|it| (it.key.as_str(), it.bytes));
     let listing = Listing::read(prefix, of_listed);
     let snapshots = retention::decide(&listing, policy, now);
-    let snapshots = snapshots.into_iter().map(|it| it.key);
-    let parts = leftovers::decide(&listing, parts, now).into_iter();
+    let mut snapshots: Vec<Key> = snapshots.into_iter().map(|it| it.key).collect();
+    // Marks only prevent deletions, so a run that can delete no snapshot does not request them.
+    if snapshots
+        .iter()
+        .any(|it| !is_immutable(&listed, &it.to_string(), now))
+    {
+        listed = store.marked(&prefix.to_list(), listed).await?;
+        let deletable = deletable_with_marks(&listing, &listed, policy, now);
+        snapshots.retain(|it| deletable.contains(it));
+    }
+    // This listing includes excluded snapshots, whose parts would otherwise look orphaned.
+    let parts = leftovers::decide(&listing, parts, now);
     let mut round = Round::default();
-    for key in snapshots.chain(parts) {
+    for key in snapshots.into_iter().chain(parts) {
         let counted = match (key.part, key.name.kind()) {
             (Some(_), _) => CollectedKind::Part,
             (None, Kind::Full) => CollectedKind::Full,
@@ -77,6 +87,30 @@ pub(crate) async fn collect(
         }
     }
     Ok(round)
+}
+
+/// Returns the snapshots that have expired if excluded snapshots do not count, and the excluded snapshots that precede
+/// the newest full snapshot that a restore can use.
+fn deletable_with_marks(
+    listing: &Listing,
+    listed: &[Listed],
+    policy: &Policy,
+    now: Timestamp,
+) -> BTreeSet<Key> {
+    let excluded = listed.iter().filter(|it| it.excluded);
+    let excluded: BTreeSet<&str> = excluded.map(|it| it.key.as_str()).collect();
+    let is_excluded = |key: &Key| excluded.contains(key.to_string().as_str());
+    let usable = listing.without(is_excluded);
+    let Some(base) = usable.bases().find(|it| it.readable()) else {
+        return BTreeSet::new();
+    };
+    let keys = listing.snapshots().iter().map(|it| &it.key);
+    let superseded = keys.filter(|it| is_excluded(it) && it.name.last() < base.key.name.last());
+    let expired = retention::decide(&usable, policy, now).into_iter();
+    expired
+        .map(|it| it.key)
+        .chain(superseded.cloned())
+        .collect()
 }
 
 fn is_immutable(listed: &[Listed], key: &str, now: Timestamp) -> bool {

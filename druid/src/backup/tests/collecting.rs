@@ -6,6 +6,7 @@ use jiff::Timestamp;
 
 use super::*;
 use crate::backup::collect::{CollectedKind, Round, collect};
+use crate::backup::store::StoreError;
 
 const DAY: i64 = 86_400;
 
@@ -31,14 +32,16 @@ fn store() -> (TempDir, Failing) {
 }
 
 async fn round(store: &Failing) -> Round {
+    try_round(store).await.unwrap()
+}
+
+async fn try_round(store: &Failing) -> Result<Round, StoreError> {
     let policy = Policy {
         fulls: FullSnapshotPolicy::LimitBased(NonZeroUsize::new(2).unwrap()),
         deltas: SignedDuration::ZERO,
     };
     let prefix = Prefix::parse("p").unwrap();
-    collect(store, &prefix, &policy, Parts::Copied, now())
-        .await
-        .unwrap()
+    collect(store, &prefix, &policy, Parts::Copied, now()).await
 }
 
 async fn left(store: &Failing) -> usize {
@@ -81,4 +84,35 @@ async fn immutable_objects_are_skipped() {
     store.immutable = Some(("Full-", now()));
     assert_eq!(round(&store).await.immutable, 0);
     assert_eq!(left(&store).await, 3);
+}
+
+#[tokio::test]
+async fn excluded_snapshots_do_not_displace_the_chain_that_a_restore_needs() {
+    let (_root, mut store) = store();
+    store.excluded = Some(vec!["Full-"]);
+    assert_eq!(round(&store).await, Round::default());
+
+    store.excluded = Some(vec!["-00000010-", "-00000070-", "-00000080-"]);
+    round(&store).await;
+    let listed = store.list("p/").await.unwrap();
+    let last_revisions = listed.iter().map(|it| it.key.split('-').nth(2).unwrap());
+    let mut kept: Vec<u32> = last_revisions.map(|it| it.parse().unwrap()).collect();
+    kept.sort_unstable();
+    assert_eq!(kept, [50, 60, 62, 70, 72, 80, 82]);
+}
+
+#[tokio::test]
+async fn nothing_is_deleted_while_the_marks_are_unavailable() {
+    let (_root, mut store) = store();
+    store.excluded = None;
+    try_round(&store).await.unwrap_err();
+    assert_eq!(left(&store).await, 16);
+}
+
+#[tokio::test]
+async fn marks_are_not_requested_if_nothing_has_expired() {
+    let (_root, mut store) = store();
+    round(&store).await;
+    store.excluded = None;
+    assert_eq!(round(&store).await, Round::default());
 }

@@ -18,6 +18,8 @@ pub(crate) struct Failing {
     pub(crate) deletions: Arc<AtomicI64>,
     /// What keys that contain this say of their retention.
     pub(crate) immutable: Option<(&'static str, Timestamp)>,
+    /// Keys that contain one of these strings are excluded. `None` fails the request for the marks.
+    pub(crate) excluded: Option<Vec<&'static str>>,
 }
 
 impl Failing {
@@ -28,6 +30,7 @@ impl Failing {
             attempts: Arc::default(),
             deletions: Arc::default(),
             immutable: None,
+            excluded: Some(Vec::new()),
         }
     }
 }
@@ -45,7 +48,16 @@ impl Store for Failing {
     }
 
     fn marked<'a>(&'a self, prefix: &'a str, listed: Vec<Listed>) -> Answer<'a, Vec<Listed>> {
-        self.inner.marked(prefix, listed)
+        Box::pin(async move {
+            let Some(excluded) = &self.excluded else {
+                return Err(unavailable("list the tags of", prefix));
+            };
+            let mut listed = self.inner.marked(prefix, listed).await?;
+            for object in &mut listed {
+                object.excluded |= excluded.iter().any(|it| object.key.contains(*it));
+            }
+            Ok(listed)
+        })
     }
 
     fn head<'a>(&'a self, key: &'a str) -> Answer<'a, Option<Listed>> {
