@@ -7,6 +7,7 @@ use std::ops::Range;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
+use druid_core::backup::access::Access;
 use sha2::{Digest as _, Sha256};
 use tokio::sync::mpsc;
 
@@ -81,6 +82,10 @@ impl Store for Digests {
     fn delete<'a>(&'a self, key: &'a str) -> Answer<'a, ()> {
         self.inner.delete(key)
     }
+
+    fn access<'a>(&'a self, key: &'a str) -> Answer<'a, Access> {
+        self.inner.access(key)
+    }
 }
 
 /// Forwards pieces and returns their digest if [`Piece::End`] was delivered.
@@ -116,6 +121,7 @@ mod tests {
     use super::*;
     use crate::backup::store::ErrorKind;
     use crate::backup::store::local::Local;
+    use crate::backup::tests::store::Failing;
 
     async fn put(store: &Digests, key: &str, pieces: Vec<Piece>) -> Result<u64, ErrorKind> {
         let (sender, received) = mpsc::channel(pieces.len().max(1));
@@ -132,6 +138,19 @@ mod tests {
 
     fn bytes(text: &'static str) -> Piece {
         Piece::Bytes(Bytes::from_static(text.as_bytes()))
+    }
+
+    #[tokio::test]
+    async fn access_probes_reach_the_inner_store() {
+        let root = tempfile::tempdir().unwrap();
+        let mut inner = Failing::new(Arc::new(Local::new(root.path().to_owned())));
+        let public = Access {
+            anybody_reads: Some(true),
+            sees_other_buckets: Some(false),
+        };
+        inner.access = Some(public);
+        let store = Digests::new(Arc::new(inner));
+        assert_eq!(store.access("p/a").await, Ok(public));
     }
 
     #[tokio::test]

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use bytes::Bytes;
+use druid_core::backup::access::Access;
 use jiff::Timestamp;
 
 use crate::backup::store::{Answer, Body, ErrorKind, Listed, Store, StoreError};
@@ -20,6 +21,8 @@ pub(crate) struct Failing {
     pub(crate) immutable: Option<(&'static str, Timestamp)>,
     /// Keys that contain one of these strings are excluded. `None` fails the request for the marks.
     pub(crate) excluded: Option<Vec<&'static str>>,
+    /// Overrides the result of the access probes.
+    pub(crate) access: Option<Access>,
 }
 
 impl Failing {
@@ -30,6 +33,7 @@ impl Failing {
             attempts: Arc::default(),
             deletions: Arc::default(),
             immutable: None,
+            access: None,
             excluded: Some(Vec::new()),
         }
     }
@@ -79,6 +83,13 @@ impl Store for Failing {
             body.pieces.recv().await;
             Err(unavailable("write", key))
         })
+    }
+
+    fn access<'a>(&'a self, key: &'a str) -> Answer<'a, Access> {
+        match self.access {
+            Some(access) => Box::pin(async move { Ok(access) }),
+            None => self.inner.access(key),
+        }
     }
 
     fn delete<'a>(&'a self, key: &'a str) -> Answer<'a, ()> {
