@@ -419,7 +419,11 @@ pub enum StepRefusal {
     SkipsMinor { from: Version, to: Version },
     /// The target is in [`KNOWN_BAD`].
     #[error("etcd {to} has a critical bug: {} (etcd issue {})", why.what, why.issue)]
-    KnownBad { to: Version, why: KnownBad },
+    KnownBad {
+        from: Version,
+        to: Version,
+        why: KnownBad,
+    },
     /// The running patch version is too old for this step.
     #[error("{from} -> {to} requires the cluster to run at least {floor}")]
     SourceTooOld {
@@ -449,17 +453,28 @@ impl StepRefusal {
                 Some(next) => format!("move to {next} or a later patch version first"),
                 None => "change one minor version at a time".to_owned(),
             },
-            Self::KnownBad { to, why } => {
-                format!(
-                    "choose a patch version later than {}.{}",
-                    to.minor, why.last
-                )
+            Self::KnownBad { from, to, .. } => {
+                let floor = next_accepted_patch(*from, *to);
+                format!("choose {floor} or a later patch version")
             }
             Self::SourceTooOld { floor, .. } => {
                 format!("move to {floor} or a later patch version first")
             }
             Self::TargetTooOld { floor, .. } => format!("choose {floor} or a later patch version"),
         }
+    }
+}
+
+/// Returns the patch version of `to` from which on neither [`KNOWN_BAD`] nor [`HOPS`] refuses the target.
+fn next_accepted_patch(from: Version, to: Version) -> Version {
+    let bugs = KNOWN_BAD.iter().filter(|it| it.minor == to.minor);
+    let hops = HOPS
+        .iter()
+        .filter(|it| it.from == from.minor && it.to == to.minor);
+    let floors = bugs.map(|it| it.last + 1).chain(hops.map(|it| it.to_patch));
+    Version {
+        minor: to.minor,
+        patch: floors.fold(to.patch, u16::max),
     }
 }
 
@@ -512,7 +527,7 @@ pub fn step(from: Version, to: Version) -> Result<Direction, StepRefusal> {
         return Err(StepRefusal::UnknownMinor(unknown));
     }
     if let Some(why) = known_bad(to).filter(|_| from != to) {
-        return Err(StepRefusal::KnownBad { to, why });
+        return Err(StepRefusal::KnownBad { from, to, why });
     }
     if from.minor == to.minor {
         return Ok(direction);
@@ -672,17 +687,22 @@ mod tests {
             (
                 "3.4.34",
                 "3.5.16",
-                Err("choose a patch version later than 3.5.16"),
+                Err("choose 3.5.26 or a later patch version"),
+            ),
+            (
+                "3.5.27",
+                "3.5.0",
+                Err("choose 3.5.20 or a later patch version"),
             ),
             (
                 "3.5.27",
                 "3.4.31",
-                Err("choose a patch version later than 3.4.31"),
+                Err("choose 3.4.32 or a later patch version"),
             ),
             (
                 "3.5.27",
                 "3.4.20",
-                Err("choose a patch version later than 3.4.20"),
+                Err("choose 3.4.32 or a later patch version"),
             ),
         ]);
     }
