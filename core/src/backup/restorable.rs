@@ -75,7 +75,7 @@ pub enum Refusal {
     /// An object is corrupt, and no other object covers its revisions.
     #[error(
         "{object}: {why}; the backups reach revision {goal}, but only revision {reached} can be restored: use \
-         --accept-loss to accept the data loss"
+         `druid restore --accept-loss` to accept the data loss"
     )]
     Damaged {
         object: Box<Key>,
@@ -86,7 +86,7 @@ pub enum Refusal {
     /// An object is missing.
     #[error(
         "revisions {missing_from} to {missing_to} are missing before {next}; only revision {} can be restored: use \
-         --accept-loss to accept the data loss",
+         `druid restore --accept-loss` to accept the data loss",
         missing_from.get() - 1
     )]
     Hole {

@@ -140,7 +140,7 @@ mod tests {
 
 skipped: else is not a snapshot name: expected KIND-START-LAST-TIME
 ONLY PARTIALLY RESTORABLE: revisions 111 to 119 are missing before \
-p/v2/Incr-00000120-00000130-90000.gz; only revision 110 can be restored: use --accept-loss to \
+p/v2/Incr-00000120-00000130-90000.gz; only revision 110 can be restored: use `druid restore --accept-loss` to \
 accept the data loss.
 ";
         assert_eq!(&*shown, expected);
