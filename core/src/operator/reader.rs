@@ -35,8 +35,10 @@ pub enum FieldProblem {
         least: i64,
         most: i64,
     },
-    #[error("invalid duration {found:?}; use a positive value such as 10s, 5m or 1h30m")]
+    #[error("invalid duration {found:?}; use a value such as 10s, 5m or 1h30m")]
     Duration { found: String },
+    #[error("invalid duration \"0s\"; use a positive value such as 10s, 5m or 1h30m")]
+    ZeroDuration,
     #[error("unsupported value {found:?}; use {}", allowed.join(" or "))]
     Word {
         found: String,
@@ -328,8 +330,7 @@ impl Section {
         if read > SignedDuration::ZERO {
             return read;
         }
-        let found = "0s".to_owned();
-        notes.wrong(self.path(field), FieldProblem::Duration { found });
+        notes.wrong(self.path(field), FieldProblem::ZeroDuration);
         default
     }
 

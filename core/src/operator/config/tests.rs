@@ -275,7 +275,7 @@ fn invalid_values_are_rejected_with_field_and_remedy() {
         ),
         (
             json!({"controllers": {"etcd": {"etcdStatusSyncPeriod": "15"}}}),
-            "controllers.etcd.etcdStatusSyncPeriod: invalid duration \"15\"; use a positive value such as 10s, 5m \
+            "controllers.etcd.etcdStatusSyncPeriod: invalid duration \"15\"; use a value such as 10s, 5m \
              or 1h30m",
         ),
         (
@@ -284,7 +284,7 @@ fn invalid_values_are_rejected_with_field_and_remedy() {
         ),
         (
             json!({"controllers": {"compaction": {"enabled": true, "metricsScrapeWaitDuration": 30}}}),
-            "controllers.compaction.metricsScrapeWaitDuration: invalid duration \"30\"",
+            "controllers.compaction.metricsScrapeWaitDuration: invalid duration \"30\"; use a value such",
         ),
         (
             json!({"controllers": {"compaction": {"enabled": true, "eventsThreshold": 0}}}),

@@ -36,8 +36,13 @@ pub enum SpecError {
         other: &'static str,
         port: u16,
     },
-    #[error("{field}: \"{found}\" is not a positive quantity")]
-    Quantity { field: &'static str, found: String },
+    #[error("{field}: \"{found}\" is not a {expected} quantity")]
+    Quantity {
+        field: &'static str,
+        found: String,
+        /// `positive`, or `valid` if the field allows zero.
+        expected: &'static str,
+    },
     #[error("{field}: invalid duration \"{found}\"")]
     Duration { field: &'static str, found: String },
     #[error("{field} is `{found}`, but must be one of {}", allowed.join(", "))]

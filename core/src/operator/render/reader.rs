@@ -107,7 +107,11 @@ impl Reader {
     pub(super) fn quantity(&mut self, field: &'static str, text: &Written) -> Quantity {
         text.0.parse().unwrap_or_else(|_| {
             let found = text.0.clone();
-            self.add(SpecError::Quantity { field, found });
+            self.add(SpecError::Quantity {
+                field,
+                found,
+                expected: "valid",
+            });
             Quantity::whole(0)
         })
     }
@@ -123,7 +127,11 @@ impl Reader {
             Ok(quantity) if quantity.value() > 0 => quantity,
             Ok(_) | Err(_) => {
                 let found = text.0.clone();
-                self.add(SpecError::Quantity { field, found });
+                self.add(SpecError::Quantity {
+                    field,
+                    found,
+                    expected: "positive",
+                });
                 default
             }
         }
@@ -139,5 +147,26 @@ impl Reader {
         text.parse()
             .map_err(|_| self.add(SpecError::Duration { field, found }))
             .ok()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_fields_that_reject_zero_ask_for_a_positive_quantity() {
+        let mut reader = Reader::default();
+        let text = Written("x".to_owned());
+        let placeholder = reader.quantity("cpu", &text);
+        reader.positive("quota", Some(&text), placeholder);
+        let errors: Vec<_> = reader.problems.iter().map(ToString::to_string).collect();
+        assert_eq!(
+            errors,
+            [
+                "cpu: \"x\" is not a valid quantity",
+                "quota: \"x\" is not a positive quantity"
+            ]
+        );
     }
 }
