@@ -19,7 +19,6 @@ pub(crate) struct SharedMetrics {
 
 /// `USER_HZ`, the unit of CPU time in `/proc`.
 const TICKS_PER_SECOND: f64 = 100.0;
-const PAGE: u64 = 4096;
 
 impl SharedMetrics {
     /// Creates zeroed metrics for the given member endpoints.
@@ -45,11 +44,10 @@ impl SharedMetrics {
 
     fn process(&self) -> Process {
         let stat = fs::read_to_string("/proc/self/stat").unwrap_or_default();
-        let memory = fs::read_to_string("/proc/self/statm").unwrap_or_default();
-        let pages = memory.split(' ').nth(1).and_then(|text| text.parse().ok());
+        let memory = fs::read_to_string("/proc/self/status").unwrap_or_default();
         Process {
             cpu_seconds: cpu_ticks(&stat) / TICKS_PER_SECOND,
-            resident_bytes: pages.unwrap_or(0_u64) * PAGE,
+            resident_bytes: resident_bytes(&memory).unwrap_or(0),
             open_files: fs::read_dir("/proc/self/fd").map_or(0, |files| files.count() as u64),
             started: self.started.as_duration().as_secs_f64(),
         }
@@ -91,6 +89,13 @@ fn cpu_ticks(stat: &str) -> f64 {
     field(11) + field(12)
 }
 
+/// Parses the resident memory from `/proc/self/status`, whose unit does not depend on the page size.
+fn resident_bytes(status: &str) -> Option<u64> {
+    let value = status.lines().find_map(|it| it.strip_prefix("VmRSS:"))?;
+    let kibibytes: u64 = value.split_whitespace().next()?.parse().ok()?;
+    kibibytes.checked_mul(1024)
+}
+
 /// Bytes received and sent by all interfaces but the loopback.
 fn network(dev: &str) -> (u64, u64) {
     let mut total = (0_u64, 0_u64);
@@ -124,6 +129,15 @@ mod tests {
         let stat = "7 (a) b) S 1 7 7 0 -1 4 1 0 0 0 150 50 0 0 20 0 3 0 1 2 3";
         assert!((cpu_ticks(stat) - 200.0).abs() < f64::EPSILON);
         assert!(cpu_ticks("").abs() < f64::EPSILON);
+    }
+
+    #[test]
+    fn resident_memory_is_read_in_kibibytes() {
+        assert_eq!(
+            resident_bytes("VmHWM:\t 128 kB\nVmRSS:\t  64 kB\n"),
+            Some(65_536)
+        );
+        assert_eq!(resident_bytes(""), None);
     }
 
     #[test]
