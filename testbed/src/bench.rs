@@ -15,10 +15,9 @@ use std::time::Duration;
 use clap::builder::RangedU64ValueParser;
 use xtask::command::{CommandError, Profile, build_druid};
 
-/// Which `druid` is measured.
 #[derive(clap::Args)]
 struct DruidArg {
-    /// The program to measure; a release build of this checkout if left out
+    /// The binary to measure. Default: a release build of this checkout
     #[arg(long, value_name = "FILE")]
     druid: Option<PathBuf>,
 }
@@ -30,12 +29,12 @@ impl DruidArg {
     }
 }
 
-/// How many members a simulated Etcd can have.
+/// Parses the member count of a simulated Etcd.
 fn members() -> RangedU64ValueParser<usize> {
     (1..=7).into()
 }
 
-/// What a program on this machine answers to a client that takes gzip, as Prometheus does: head and body.
+/// Sends a GET request to a local port, accepting gzip as Prometheus does. Returns the raw headers and body.
 fn get(port: u16, path: &str) -> io::Result<Vec<u8>> {
     let mut stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port))?;
     stream.set_read_timeout(Some(Duration::from_secs(20)))?;

@@ -1,5 +1,5 @@
-//! `cargo xtask bench backup`: how fast and in how much memory backups are taken and restored.
-#![expect(clippy::print_stdout, reason = "what a developer command says")]
+//! `cargo xtask bench backup`: measures the speed and memory usage of backup and restore.
+#![expect(clippy::print_stdout, reason = "output of a developer command")]
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -12,21 +12,20 @@ use super::process::Process;
 use xtask::command::{self, CommandError, Profile, build_druid};
 use xtask::etcd;
 
-/// What `cargo xtask bench backup` takes.
+/// Options of `cargo xtask bench backup`.
 #[derive(clap::Args)]
 pub(crate) struct Backup {
-    /// A part of the sizes, for a quick look: 10 is a tenth
+    /// Divide the data sizes by N for a quicker run
     #[arg(long, default_value_t = 1, value_name = "N")]
     divide: u64,
-    /// Where the stores and databases are made; about 3 GB in all
+    /// Directory for the backup stores and databases. Requires about 3 GB
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
-    /// How often each is measured
+    /// Number of runs per measurement
     #[arg(long, default_value_t = 3, value_name = "N")]
     runs: usize,
 }
 
-/// Why it could not be measured.
 #[derive(Debug, Error)]
 pub(crate) enum BenchError {
     #[error("{what}: {source}")]
@@ -40,9 +39,9 @@ pub(crate) enum BenchError {
     NoEtcd,
     #[error("the sidecar took no full snapshot within 60 s")]
     NoFull,
-    #[error("the store should hold revision {revision}, and holds {found:?}")]
+    #[error("expected revision {revision} in the backup store, found {found:?}")]
     Dropped { revision: u64, found: Option<u64> },
-    #[error("what `druid verify` says: {0}")]
+    #[error("cannot parse the output of `druid verify`: {0}")]
     Json(#[from] serde_json::Error),
     #[error(transparent)]
     Command(#[from] CommandError),
@@ -55,20 +54,19 @@ fn io(what: &str) -> impl FnOnce(std::io::Error) -> BenchError {
     move |source| BenchError::Io { what, source }
 }
 
-/// Writes of the base, of the deltas, and of the large database: what the figures of
-/// etcd-backup-restore were measured with.
+/// Write counts for the full snapshot, the delta snapshots and the large database. etcd-backup-restore was measured
+/// with the same counts.
 const BASE: u64 = 50_000;
 const EVENTS: u64 = 188_168;
 const LARGE: u64 = 300_000;
-/// Puts a second while deltas are captured.
+/// Puts per second while delta snapshots are captured.
 const RATE: u64 = 8_000;
 /// `--delta-snapshot-memory-limit`: 100 MiB.
 const LIMIT: u64 = 100 << 20;
 
-/// How long the sidecar has had nothing to do when its memory is read.
+/// How long the sidecar idles before its memory is measured.
 const IDLE: Duration = Duration::from_secs(30);
 
-/// How long something took, and the most memory that it had.
 #[derive(Clone, Copy, Debug)]
 struct Cost {
     took: Duration,
@@ -83,7 +81,7 @@ struct Bench {
     runs: usize,
 }
 
-/// Measures and prints a table as it stands in BENCHMARKS.md.
+/// Runs the benchmarks and prints a Markdown table.
 pub(crate) fn run(options: &Backup) -> Result<ExitCode, Box<dyn std::error::Error>> {
     let scratch = match &options.dir {
         Some(dir) => tempfile::tempdir_in(dir),
@@ -98,8 +96,8 @@ pub(crate) fn run(options: &Backup) -> Result<ExitCode, Box<dyn std::error::Erro
         divide: options.divide.max(1),
         runs: options.runs.max(1),
     };
-    println!("| work | measured | gate | etcdbrctl |");
-    println!("|---|---|---|---|");
+    println!("| workload | measured | etcdbrctl |");
+    println!("|---|---|---|");
     bench.restore_set()?;
     bench.large()?;
     bench.idle()?;
@@ -107,7 +105,7 @@ pub(crate) fn run(options: &Backup) -> Result<ExitCode, Box<dyn std::error::Erro
 }
 
 impl Bench {
-    /// Deltas captured at a given rate, then restored and compacted.
+    /// Captures delta snapshots at a fixed write rate, then restores and compacts them.
     fn restore_set(&self) -> Result<(), BenchError> {
         let store = self.dir.join("set");
         let etcd = Etcd::start(&self.etcd, &self.dir.join("etcd-set"))?;
@@ -115,25 +113,23 @@ impl Bench {
         self.druid(&["snapshot", "--once", "full"], &store, &etcd)?;
         let mut capture = self.snapshotter(&store, &etcd)?;
         let rate = self.bulk(&etcd, EVENTS, BASE, RATE)?;
-        let peak = capture.kib("VmHWM");
+        let memory = capture.memory();
         let ended = terminate(&mut capture)?;
         drop(etcd);
-        let packed = size(&store)?;
+        let compressed = size(&store)?;
         self.holds(&store, 1 + BASE / self.divide + EVENTS / self.divide)?;
         row(
             "delta capture, limit 100 MiB",
             &format!(
-                "{} RSS; {rate}; flushed on SIGTERM in {:.1} s",
-                mib(peak),
+                "{memory}; {rate}; flushed on SIGTERM in {:.1} s",
                 ended.as_secs_f64()
             ),
-            "<= 132 MiB, nothing dropped",
             "519 MB",
         );
         let mut verify = Command::new(&self.druid);
         verify.arg("verify").arg(&store);
         let cost = measure(&mut verify)?;
-        row("verify of it", &cost.words(), "-", "-");
+        row("verify", &cost.words(), "-");
         let restored = self.median(|number| {
             let mut restore = Command::new(&self.druid);
             restore.arg("restore").arg(&store).arg("--data-dir");
@@ -142,13 +138,12 @@ impl Bench {
         })?;
         row(
             &format!(
-                "restore, {} k + {} k events, {} packed",
+                "restore, {} k + {} k events, {} compressed",
                 BASE / self.divide / 1000,
                 EVENTS / self.divide / 1000,
-                mb(packed)
+                mb(compressed)
             ),
             &restored.words(),
-            "<= 3 s, <= 150 MB",
             "33.6 s, 705 MB",
         );
         let compacted = self.median(|_| {
@@ -157,9 +152,8 @@ impl Bench {
             compact
         })?;
         row(
-            "compact of it, read back",
+            "compact, including verification",
             &compacted.words(),
-            "<= 5 s, <= 150 MB",
             "33.6 s and more",
         );
         Ok(())
@@ -184,17 +178,16 @@ impl Bench {
         row(
             &format!("full snapshot, {} database", mb(bytes)),
             &format!(
-                "{}, {rate} MB/s, {} packed",
+                "{}, {rate} MB/s, {} compressed",
                 cost.words(),
                 mb(size(&self.dir.join("large-0"))?)
             ),
-            ">= 100 MB/s, <= 32 MB, no copy on disk",
             "9.65 s, 36 MB/s, 82 MB",
         );
         Ok(())
     }
 
-    /// The sidecar of a member that nobody writes to, after its first full snapshot.
+    /// Measures the sidecar of an idle member after its first full snapshot.
     fn idle(&self) -> Result<(), BenchError> {
         let etcd = Etcd::start(&self.etcd, &self.dir.join("etcd-idle"))?;
         self.bulk(&etcd, BASE, BASE, 0)?;
@@ -218,20 +211,14 @@ impl Bench {
             return Err(BenchError::Failed { line });
         }
         row(
-            "sidecar with a store, idle",
-            &format!(
-                "{} RSS, {} of it not of a file; {} at most, while it took a full snapshot",
-                tenths(resident),
-                tenths(server.kib("RssAnon")),
-                tenths(server.kib("VmHWM")),
-            ),
-            "<= 15 MB",
+            "idle sidecar after a full snapshot",
+            &server.memory(),
             "62 MB",
         );
         Ok(())
     }
 
-    /// Whether a store is restorable up to a revision, and no other.
+    /// Checks that the backup store restores to exactly `revision`.
     fn holds(&self, store: &Path, revision: u64) -> Result<(), BenchError> {
         let mut verify = Command::new(&self.druid);
         verify.args(["verify", "--output", "json"]).arg(store);
@@ -263,12 +250,12 @@ impl Bench {
             .arg(&self.dir)
             .stderr(Stdio::null());
         let child = Process::start(&mut capture)?;
-        // It lists the store and opens its watch.
+        // Give the process time to list the store and open its watch.
         std::thread::sleep(Duration::from_secs(2));
         Ok(child)
     }
 
-    /// Says how fast it was.
+    /// Writes keys and returns the achieved rate.
     fn bulk(&self, etcd: &Etcd, puts: u64, keys: u64, rate: u64) -> Result<String, BenchError> {
         let mut bulk = Command::new(&self.druid);
         bulk.args(["bulk", "--endpoint", &etcd.url])
@@ -280,7 +267,7 @@ impl Bench {
         Ok(words.replace("a second", "puts/s"))
     }
 
-    /// A copy of a store, so that each run begins with the same.
+    /// Copies a store so that every run starts from the same state.
     fn copy(&self, store: &Path) -> PathBuf {
         let copy = self.dir.join("copy");
         let _ = fs::remove_dir_all(&copy);
@@ -296,7 +283,7 @@ impl Bench {
         copy
     }
 
-    /// The run of median duration, and the most memory of all.
+    /// Returns the median duration and the highest peak RSS of all runs.
     fn median(&self, make: impl Fn(usize) -> Command) -> Result<Cost, BenchError> {
         let mut costs = Vec::new();
         for number in 0..self.runs {
@@ -314,7 +301,7 @@ impl Bench {
 impl Cost {
     fn words(&self) -> String {
         format!(
-            "{:.2} s, {} RSS",
+            "{:.2} s, {} peak RSS",
             self.took.as_secs_f64(),
             mib(self.peak_kib)
         )
@@ -322,13 +309,13 @@ impl Cost {
 }
 
 /// One member on free ports.
-pub(crate) struct Etcd {
+struct Etcd {
     _process: Process,
     url: String,
 }
 
-/// Makes a command that of a sidecar whose store, `idle`, is in `dir`.
-pub(crate) fn sidecar(command: &mut Command, dir: &Path, etcd: &Etcd, port: u16) {
+/// Configures `command` as a sidecar with the backup store `dir/idle`.
+fn sidecar(command: &mut Command, dir: &Path, etcd: &Etcd, port: u16) {
     let flag = |name: &str, value: &Path| format!("--{name}={}", value.display());
     command
         .arg("server")
@@ -347,7 +334,7 @@ pub(crate) fn sidecar(command: &mut Command, dir: &Path, etcd: &Etcd, port: u16)
 }
 
 impl Etcd {
-    pub(crate) fn start(program: &Path, data: &Path) -> Result<Self, BenchError> {
+    fn start(program: &Path, data: &Path) -> Result<Self, BenchError> {
         let client = free_port().map_err(io("port"))?;
         let peer = free_port().map_err(io("port"))?;
         let (url, peer) = (
@@ -392,7 +379,7 @@ impl Etcd {
     }
 }
 
-pub(crate) fn free_port() -> std::io::Result<u16> {
+fn free_port() -> std::io::Result<u16> {
     crate::cluster::ports::free().map(|[port]| port)
 }
 
@@ -401,7 +388,7 @@ fn is_full(entry: &std::io::Result<fs::DirEntry>) -> bool {
     name.is_ok_and(|it| it.to_string_lossy().starts_with("Full-"))
 }
 
-/// Runs it to its end and watches its memory.
+/// Runs a command to completion and samples its peak RSS.
 fn measure(command: &mut Command) -> Result<Cost, BenchError> {
     let line = command::line(command);
     let began = Instant::now();
@@ -421,7 +408,7 @@ fn measure(command: &mut Command) -> Result<Cost, BenchError> {
     }
 }
 
-/// Asks it to stop and says how long that took.
+/// Sends SIGTERM and returns the shutdown time.
 fn terminate(process: &mut Process) -> Result<Duration, BenchError> {
     let began = Instant::now();
     let status = process.terminate().map_err(io("druid snapshot"))?;
@@ -433,7 +420,7 @@ fn terminate(process: &mut Process) -> Result<Duration, BenchError> {
     }
 }
 
-/// Bytes of all files of a store.
+/// Returns the size of a store in bytes.
 fn size(store: &Path) -> Result<u64, BenchError> {
     let mut bytes = 0;
     for file in fs::read_dir(store.join("v2")).map_err(io("store"))? {
@@ -445,14 +432,8 @@ fn size(store: &Path) -> Result<u64, BenchError> {
     Ok(bytes)
 }
 
-fn row(work: &str, measured: &str, gate: &str, other: &str) {
-    println!("| {work} | {measured} | {gate} | {other} |");
-}
-
-/// MB with one digit more, where the gate is near.
-fn tenths(kib: u64) -> String {
-    let tenths = kib * 1024 / 100_000;
-    format!("{}.{} MB", tenths / 10, tenths % 10)
+fn row(work: &str, measured: &str, other: &str) {
+    println!("| {work} | {measured} | {other} |");
 }
 
 fn mib(kib: u64) -> String {

@@ -1,8 +1,8 @@
-//! `cargo xtask bench fleet`: a fleet is upgraded in waves, first with an image that is bad, then with a good one.
-#![expect(clippy::print_stdout, reason = "what a developer command says")]
+//! `cargo xtask bench fleet`: upgrades a fleet in waves, first with a broken image and then with a working one.
+#![expect(clippy::print_stdout, reason = "output of a developer command")]
 
 use std::path::Path;
-use std::process::{Command, ExitCode};
+use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use druid_core::api::names;
@@ -14,28 +14,28 @@ use super::DruidArg;
 use super::process::Process;
 use super::simulated::{Bench, FleetError, FleetSize, Reported, Requests, scrape};
 
-/// What `cargo xtask bench fleet` takes.
+/// Options of `cargo xtask bench fleet`.
 #[derive(clap::Args)]
 pub(crate) struct Fleet {
-    /// How many Etcds there are
+    /// Number of Etcds
     #[arg(long, default_value_t = 1000, value_name = "N", value_parser = clap::value_parser!(u32).range(3..=30_000))]
     etcds: u32,
-    /// How many members each has
+    /// Members per Etcd
     #[arg(long, default_value_t = 3, value_name = "N", value_parser = super::members())]
     members: usize,
-    /// How many are upgraded at once
+    /// Maximum number of concurrent upgrades
     #[arg(long, default_value_t = 20, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     at_a_time: u32,
-    /// How long the operator is watched while it has to do nothing, seconds
+    /// How long to observe the idle operator
     #[arg(long, default_value_t = 60, value_name = "SECONDS")]
     idle: u64,
     #[command(flatten)]
     druid: DruidArg,
 }
 
-/// So many canaries are upgraded at once.
+/// The number of concurrent canary upgrades.
 const CANARIES: usize = 2;
-/// So many Etcds are made at once, as those before them become ready.
+/// Etcds are created in batches of this size as earlier batches become ready.
 const BATCH: usize = 50;
 
 pub(crate) fn run(options: &Fleet) -> Result<ExitCode, Box<dyn std::error::Error>> {
@@ -56,7 +56,7 @@ pub(crate) fn run(options: &Fleet) -> Result<ExitCode, Box<dyn std::error::Error
         run.upgrade(&operator).await?;
         Ok(run.rows)
     })?;
-    println!("\n| work | measured | gate |\n|---|---|---|");
+    println!("\n| workload | measured |\n|---|---|");
     for row in rows {
         println!("{row}");
     }
@@ -75,9 +75,9 @@ impl Run<'_> {
         self.bench.etcds.size
     }
 
-    fn row(&mut self, work: &str, measured: &str, gate: &str) {
+    fn row(&mut self, work: &str, measured: &str) {
         println!("{work}: {measured}");
-        self.rows.push(format!("| {work} | {measured} | {gate} |"));
+        self.rows.push(format!("| {work} | {measured} |"));
     }
 
     async fn until_all(
@@ -89,7 +89,7 @@ impl Run<'_> {
         bench.etcds.until(&bench.clusters, goal, holds).await
     }
 
-    /// One API server on this machine could not renew all Leases every half minute, so they count for longer.
+    /// Uses long member thresholds, because one local API server cannot renew all Leases every 30 seconds.
     fn config(&self, gate: bool) -> Value {
         let wave =
             |name: &str| json!({ "name": name, "selector": { "matchLabels": { "wave": name } } });
@@ -106,8 +106,7 @@ impl Run<'_> {
     }
 
     fn start_operator(&self, gate: bool) -> Result<Process, FleetError> {
-        let druid = Command::new(self.druid);
-        self.bench.start_operator(druid, self.config(gate))
+        self.bench.start_operator(self.druid, self.config(gate))
     }
 
     async fn create(&mut self) -> Result<(), FleetError> {
@@ -128,14 +127,14 @@ impl Run<'_> {
         tokio::try_join!(create, self.until_all("ready", |_, it| it.all_ready))?;
         let took = began.elapsed().as_secs();
         let each = per_etcd(&self.bench.audit.take().await?, etcds);
-        let work = format!("{etcds} Etcds of {members} are made");
-        self.row(&work, &format!("{took} s; {each}"), "-");
-        self.row("the same: the operator", &usage(&operator), "<= 256 MiB");
+        let work = format!("create {etcds} Etcds with {members} members");
+        self.row(&work, &format!("{took} s; {each}"));
+        self.row("operator after creation", &usage(&operator));
         let ended = operator.terminate().map(drop);
         ended.map_err(|it| FleetError::Io("druid operator", it))
     }
 
-    /// Starts an operator with the gate on. The first canaries fail, and nobody else may be touched.
+    /// Starts an operator with the feature gate enabled. The first canaries fail, and no other Etcd may be restarted.
     async fn stop_at_bad_image(&mut self) -> Result<Process, FleetError> {
         self.bench.clusters.set_bad_image(true);
         let began = Instant::now();
@@ -146,7 +145,7 @@ impl Run<'_> {
             .etcds
             .until(clusters, (1, "halted"), |_, it| is_halted(it));
         halts.await?;
-        self.until_all("put back, or waiting for their turn", |number, it| {
+        self.until_all("reverted or pending", |number, it| {
             let cluster = clusters.get(number);
             let waits = it.pending && cluster.restarts.is_none();
             (waits || is_halted(it)) && it.all_ready && cluster.runs(BASE)
@@ -158,8 +157,8 @@ impl Run<'_> {
             .min()
             .map_or(f32::NAN, |it| (it - began).as_secs_f32());
         let measured = format!("{first:.1} s; {all} s");
-        let work = "after a start with the gate on: the first snapshot; all Etcds are reconciled";
-        self.row(work, &measured, "<= 30 s; -");
+        let work = "start with the feature gate enabled: first snapshot; all Etcds reconciled";
+        self.row(work, &measured);
 
         self.bench.audit.take().await?;
         let (leases, idle) = (self.bench.leases(), Duration::from_secs(self.options.idle));
@@ -170,21 +169,21 @@ impl Run<'_> {
         let clusters = &self.bench.clusters;
         let touched = (0..self.size().etcds).filter(|it| clusters.get(*it).restarts.is_some());
         let touched = touched.count();
-        let work = "the image is bad: Etcds that were touched, and are put back";
-        self.row(work, &touched.to_string(), &format!("<= {CANARIES}"));
+        let work = "broken image: Etcds affected and reverted";
+        self.row(work, &touched.to_string());
         let measured = format!("{writes} writes, {reads} reads in {took} s");
-        let work = "the rollout stands, and every Lease is renewed once";
-        self.row(work, &measured, "0 writes");
+        let work = "halted rollout, every Lease renewed once";
+        self.row(work, &measured);
         let sockets = operator.sockets().to_string();
-        self.row("the same: open sockets", &sockets, "-");
+        self.row("halted rollout: open sockets", &sockets);
         if !(1..=CANARIES).contains(&touched) {
-            let what = format!("a bad image has reached {touched} Etcds");
+            let what = format!("the broken image reached {touched} Etcds");
             return Err(FleetError::Broken(what));
         }
         Ok(operator)
     }
 
-    /// The image is mended, and the halts are acknowledged.
+    /// Fixes the image, acknowledges the halts and waits for the rollout to finish.
     async fn upgrade(&mut self, operator: &Process) -> Result<(), FleetError> {
         self.bench.clusters.set_bad_image(false);
         let began = Instant::now();
@@ -205,24 +204,26 @@ impl Run<'_> {
         }
         let sizes = self.size().waves().map(|(_, it)| it.len().to_string());
         let (sizes, at_a_time) = (sizes.join(", "), self.options.at_a_time);
-        let work = format!("all are upgraded, in waves of {sizes}, {at_a_time} at a time");
+        let work = format!("upgrade all Etcds in waves of {sizes}, {at_a_time} at a time");
         let each = per_etcd(&requests, self.size().etcds);
-        self.row(&work, &format!("{took} s; {each}"), "-");
-        let work = "the operator, since its start";
-        self.row(work, &usage(operator), "<= 256 MiB");
-        let work = format!("the same after a scrape, of {} KiB", scrape().await? / 1024);
-        self.row(&work, &usage(operator), "<= 256 MiB");
+        self.row(&work, &format!("{took} s; {each}"));
+        self.row("operator after the upgrade", &usage(operator));
+        let work = format!(
+            "operator after a metrics scrape of {} KiB",
+            scrape().await? / 1024
+        );
+        self.row(&work, &usage(operator));
         Ok(())
     }
 
-    /// No member of a wave may have been restarted before the last one of the wave before it.
+    /// Checks that no member restarted before the last restart of the previous wave.
     fn check_waves(&self) -> Result<(), FleetError> {
         let mut ended = None;
         for (name, wave) in self.size().waves() {
             let restarts = wave.filter_map(|it| self.bench.clusters.get(it).restarts);
             let (firsts, lasts): (Vec<_>, Vec<_>) = restarts.unzip();
             if firsts.into_iter().min() < ended {
-                let what = format!("the wave {name} began before the one before it had ended");
+                let what = format!("wave {name} started before the previous wave finished");
                 return Err(FleetError::Broken(what));
             }
             ended = lasts.into_iter().max();
@@ -237,10 +238,13 @@ fn is_halted(etcd: &Reported) -> bool {
 
 fn per_etcd(requests: &Requests, etcds: usize) -> String {
     let [writes, reads] = [requests.writes(), requests.reads()].map(|it| (it + etcds / 2) / etcds);
-    format!("{writes} writes and {reads} reads for each")
+    format!("{writes} writes and {reads} reads per Etcd")
 }
 
 fn usage(operator: &Process) -> String {
-    let (most, busy) = (operator.kib("VmHWM") / 1024, operator.cpu_seconds());
-    format!("{most} MiB RSS at most; {busy:.0} s of a processor")
+    format!(
+        "{}; {:.0} s CPU time",
+        operator.memory(),
+        operator.cpu_seconds()
+    )
 }

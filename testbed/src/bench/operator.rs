@@ -1,8 +1,7 @@
-//! `cargo xtask bench operator`: what many Etcds cost the operator when they are made, idle, or wait for an upgrade.
-#![expect(clippy::print_stdout, reason = "what a developer command says")]
+//! `cargo xtask bench operator`: measures the operator while many Etcds are created, idle, or waiting to upgrade.
+#![expect(clippy::print_stdout, reason = "output of a developer command")]
 
-use std::path::Path;
-use std::process::{Command, ExitCode};
+use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
@@ -12,29 +11,29 @@ use super::DruidArg;
 use super::process::Process;
 use super::simulated::{Bench, FleetError, FleetSize};
 
-/// What `cargo xtask bench operator` takes.
+/// Options of `cargo xtask bench operator`.
 #[derive(clap::Args)]
 pub(crate) struct Operator {
-    /// How many Etcds there are
+    /// Number of Etcds
     #[arg(long, default_value_t = 1000, value_name = "N")]
     etcds: usize,
-    /// How many of them are applied at first, with one `kubectl apply`; and then made, 16 at a time
+    /// Number of Etcds in the initial `kubectl apply`. The same number is then created 16 at a time
     #[arg(long, default_value_t = 200, value_name = "N")]
     first: usize,
-    /// How many members each has
+    /// Members per Etcd
     #[arg(long, default_value_t = 3, value_name = "N", value_parser = super::members())]
     members: usize,
-    /// How long the operator is watched while nothing happens, seconds
+    /// How long to observe the idle operator
     #[arg(long, default_value_t = 60, value_name = "SECONDS")]
     idle: u32,
     #[command(flatten)]
     druid: DruidArg,
 }
 
-/// How often members renew their leases.
-const RENEWED: Duration = Duration::from_secs(10);
-/// With fewer reads between two renewals the operator is idle: it only begins its watches anew.
-const QUIET: usize = 50;
+/// How often members renew their Leases.
+const RENEW_INTERVAL: Duration = Duration::from_secs(10);
+/// Below this many reads per renewal interval, the operator is idle and only restarts its watches.
+const IDLE_READS: usize = 50;
 
 pub(crate) fn run(options: &Operator) -> Result<ExitCode, Box<dyn std::error::Error>> {
     let druid = options.druid.program()?;
@@ -43,53 +42,37 @@ pub(crate) fn run(options: &Operator) -> Result<ExitCode, Box<dyn std::error::Er
         members: options.members,
     };
     let rows = Bench::run(&druid, size, async |bench| {
-        let mut operator = bench.start_operator(Command::new(&druid), without_slots())?;
+        let mut operator = bench.start_operator(&druid, without_slots())?;
         let mut rows = create(options, bench).await?;
         bring_up(bench).await?;
-        println!("nothing happens from now on");
+        println!("measuring the idle operator");
         tokio::time::sleep(Duration::from_secs(75)).await;
         rows.extend(idle(options, bench, &operator).await?);
         let ended = operator.terminate();
         ended.map_err(|it| FleetError::Io("druid operator", it))?;
-        let operator = bench.start_operator(Command::new(&druid), without_slots())?;
+        let operator = bench.start_operator(&druid, without_slots())?;
         rows.push(restarted(options, bench, &operator).await?);
         rows.push(waiting(options, bench).await?);
         Ok(rows)
     })?;
-    println!("\n| work | measured | gate | etcd-druid |\n|---|---|---|---|");
+    println!("\n| workload | measured | etcd-druid |\n|---|---|---|");
     for row in rows {
         println!("{row}");
     }
     Ok(ExitCode::SUCCESS)
 }
 
-/// Lets the operator that `command` starts bring a few Etcds up and keep them, and ends it in order.
-pub(crate) fn exercise(druid: &Path, command: Command) -> Result<(), Box<dyn std::error::Error>> {
-    let size = FleetSize {
-        etcds: 3,
-        members: 3,
-    };
-    Ok(Bench::run(druid, size, async |bench| {
-        let mut operator = bench.start_operator(command, without_slots())?;
-        bench.etcds.create(0..size.etcds).await?;
-        bring_up(bench).await?;
-        tokio::time::sleep(3 * RENEWED).await;
-        let ended = operator.terminate().map(drop);
-        ended.map_err(|it| FleetError::Io("druid operator", it))
-    })?)
-}
-
-/// Whoever asks for an upgrade waits for a slot.
+/// Returns a configuration in which every upgrade waits for a slot.
 fn without_slots() -> Value {
     json!({ "controllers": { "etcd": { "maxConcurrentUpgrades": 0 } } })
 }
 
-/// Makes all Etcds. No node takes processor time from that yet.
+/// Creates all Etcds before the simulated nodes start and compete for CPU.
 async fn create(options: &Operator, bench: &mut Bench) -> Result<Vec<String>, FleetError> {
     let first = options.first.min(options.etcds);
     let second = (2 * first).min(options.etcds);
     let lateness = async |bench: &mut Bench, count| {
-        let (etcds, goal) = (&bench.etcds, (count, "made"));
+        let (etcds, goal) = (&bench.etcds, (count, "created"));
         etcds
             .until(&bench.clusters, goal, |_, it| it.has_stateful_set)
             .await?;
@@ -99,7 +82,7 @@ async fn create(options: &Operator, bench: &mut Bench) -> Result<Vec<String>, Fl
     let took = apply(bench, first)?;
     let late = lateness(bench, first).await?;
     let applied = format!(
-        "| {first} Etcds, `kubectl apply` of them took {took:.1} s: last StatefulSet after the last apply | {late:.2} s | <= 2 s | 15.5 s (23.4 s) |",
+        "| `kubectl apply` of {first} Etcds in {took:.1} s: delay until the last StatefulSet | {late:.2} s | 15.5 s (23.4 s) |",
     );
 
     let began = Instant::now();
@@ -107,14 +90,14 @@ async fn create(options: &Operator, bench: &mut Bench) -> Result<Vec<String>, Fl
     let (more, took) = (second - first, began.elapsed().as_secs_f64());
     let late = lateness(bench, second).await?;
     let created = format!(
-        "| {more} Etcds more, made 16 at a time in {took:.1} s: last StatefulSet after the last of them | {late:.2} s | - | - |",
+        "| {more} more Etcds, created 16 at a time in {took:.1} s: delay until the last StatefulSet | {late:.2} s | - |",
     );
 
     bench.etcds.create(second..options.etcds).await?;
     Ok(vec![applied, created])
 }
 
-/// How long the command took that people apply a fleet with, seconds.
+/// Creates Etcds with one `kubectl apply` and returns its duration in seconds.
 fn apply(bench: &Bench, count: usize) -> Result<f64, FleetError> {
     let etcds = (0..count).map(|number| bench.etcds.object(number));
     let items = etcds.collect::<Result<Vec<_>, _>>()?;
@@ -127,13 +110,13 @@ fn apply(bench: &Bench, count: usize) -> Result<f64, FleetError> {
     Ok(began.elapsed().as_secs_f64())
 }
 
-/// Starts the nodes, has Leases renewed from now on, and waits until all Etcds are ready.
+/// Starts the nodes and Lease renewal, and waits until all Etcds are ready.
 async fn bring_up(bench: &Bench) -> Result<(), FleetError> {
     bench.start_nodes()?;
     let leases = bench.leases();
     tokio::spawn(async move {
         loop {
-            tokio::join!(leases.renew(), tokio::time::sleep(RENEWED));
+            tokio::join!(leases.renew(), tokio::time::sleep(RENEW_INTERVAL));
         }
     });
     let (etcds, goal) = (&bench.etcds, (bench.etcds.size.etcds, "ready"));
@@ -153,49 +136,41 @@ async fn idle(
     tokio::time::sleep(Duration::from_secs(seconds.into())).await;
     let busy = (operator.cpu_seconds() - cpu) / f64::from(seconds);
     let written = bench.audit.take().await?.writes();
-    let (etcds, members, renewed) = (options.etcds, options.members, RENEWED.as_secs());
-    let memory = memory(operator);
+    let (etcds, members, renewed) = (options.etcds, options.members, RENEW_INTERVAL.as_secs());
+    let memory = operator.memory();
     Ok([
         format!(
-            "| {etcds} idle Etcds of {members} members, leases renewed every {renewed} s: API writes of the operator | {written} in {seconds} s | 0 | 4727 a minute (of 200) |",
+            "| {etcds} idle Etcds with {members} members, Leases renewed every {renewed} s: API writes | {written} in {seconds} s | 4727 per minute (200 Etcds) |",
         ),
-        format!(
-            "| the same: memory (RSS; of it not of a file; most it ever had) | {memory} | <= 40 MiB | 77 MB (of 200) |",
-        ),
-        format!("| the same: one CPU | {:.1} % | - | - |", 100.0 * busy),
+        format!("| idle: memory | {memory} | 77 MB RSS (200 Etcds) |"),
+        format!("| idle: usage of one CPU | {:.1} % | - |", 100.0 * busy),
     ])
 }
 
-/// An operator that finds the Etcds lists them and all their objects, which one that saw them made never did.
+/// Measures a restarted operator, which must list all existing Etcds and their objects.
 async fn restarted(
     options: &Operator,
     bench: &mut Bench,
     operator: &Process,
 ) -> Result<String, FleetError> {
-    println!("another operator takes over");
+    println!("measuring the restarted operator");
     let (mut reads, mut writes) = (0, 0);
     for _ in 0..60 {
-        tokio::time::sleep(RENEWED).await;
+        tokio::time::sleep(RENEW_INTERVAL).await;
         let requests = bench.audit.take().await?;
         (reads, writes) = (reads + requests.reads(), writes + requests.writes());
-        if reads >= options.etcds && requests.reads() < QUIET {
-            let memory = memory(operator);
+        if reads >= options.etcds && requests.reads() < IDLE_READS {
+            let memory = operator.memory();
             return Ok(format!(
-                "| another operator takes over, until it is idle: API writes; memory | {writes}; {memory} | 0; <= 40 MiB | - |"
+                "| operator restart, until idle: API writes; memory | {writes}; {memory} | - |"
             ));
         }
     }
-    let what = "an operator that has taken over does not become idle";
+    let what = "the restarted operator did not become idle";
     Err(FleetError::Broken(what.to_owned()))
 }
 
-fn memory(operator: &Process) -> String {
-    let [resident, anonymous, most] =
-        ["VmRSS", "RssAnon", "VmHWM"].map(|it| operator.kib(it).div_ceil(1024));
-    format!("{resident} MiB; {anonymous} MiB; {most} MiB")
-}
-
-/// Asks all for an upgrade, and counts what the operator reads while they wait for a slot.
+/// Requests an upgrade of all Etcds and counts the operator's reads while they wait for a slot.
 async fn waiting(options: &Operator, bench: &mut Bench) -> Result<String, FleetError> {
     let upgrade = json!({ "spec": { "upgrade": { "enabled": true } } });
     bench.etcds.patch(0..options.etcds, &upgrade).await?;
@@ -209,6 +184,6 @@ async fn waiting(options: &Operator, bench: &mut Bench) -> Result<String, FleetE
     tokio::time::sleep(Duration::from_secs(options.idle.into())).await;
     let (read, seconds) = (bench.audit.take().await?.reads(), options.idle);
     Ok(format!(
-        "| all of them wait for a slot to upgrade in: API reads of the operator | {read} in {seconds} s | < 50 a second | - |",
+        "| all Etcds waiting for an upgrade slot: API reads | {read} in {seconds} s | - |",
     ))
 }

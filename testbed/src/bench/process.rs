@@ -1,4 +1,4 @@
-//! A process that is measured.
+//! Reads the resource usage of a child process from `/proc`.
 
 use std::fs;
 use std::io;
@@ -8,7 +8,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use xtask::command::{CommandError, line};
 
-/// It is killed when this is dropped.
+/// A child process that is killed on drop.
 pub(super) struct Process(Child);
 
 impl Process {
@@ -20,19 +20,18 @@ impl Process {
         Ok(Self(child))
     }
 
-    /// How it has ended, if it has.
     pub(super) fn try_wait(&mut self) -> io::Result<Option<ExitStatus>> {
         self.0.try_wait()
     }
 
-    /// Sends SIGTERM, and waits for its end.
+    /// Sends SIGTERM and waits for the process to exit.
     pub(super) fn terminate(&mut self) -> io::Result<ExitStatus> {
         let id = self.0.id().try_into().map_err(io::Error::other)?;
         kill(Pid::from_raw(id), Signal::SIGTERM)?;
         self.0.wait()
     }
 
-    /// A field of `/proc/PID/status` such as `VmRSS`; 0 once it has ended.
+    /// Returns a field of `/proc/PID/status` such as `VmRSS`, or 0 after the process has exited.
     pub(super) fn kib(&self, field: &str) -> u64 {
         let status = self.read("status");
         let value = status
@@ -42,16 +41,25 @@ impl Process {
         number.unwrap_or_default()
     }
 
+    /// Formats memory usage. Anonymous memory comes first, because RSS includes shared pages of the binary.
+    pub(super) fn memory(&self) -> String {
+        let [anonymous, resident, peak] = ["RssAnon", "VmRSS", "VmHWM"].map(|field| {
+            let tenths = (self.kib(field) * 10).div_ceil(1024);
+            format!("{}.{} MiB", tenths / 10, tenths % 10)
+        });
+        format!("{anonymous} anonymous ({resident} RSS, {peak} peak RSS)")
+    }
+
     pub(super) fn cpu_seconds(&self) -> f64 {
         let stat = self.read("stat");
         let fields = stat.rsplit(')').next().unwrap_or_default();
         let times = fields.split_whitespace().skip(11).take(2);
         let ticks: u32 = times.filter_map(|it| it.parse::<u32>().ok()).sum();
-        // Of which there are a hundred a second on Linux.
+        // Linux reports 100 ticks per second.
         f64::from(ticks) / 100.0
     }
 
-    /// How many it has open.
+    /// Counts open sockets.
     pub(super) fn sockets(&self) -> usize {
         let open = fs::read_dir(format!("/proc/{}/fd", self.0.id()));
         let targets = open.into_iter().flatten().flatten();
@@ -68,7 +76,7 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        // It may have ended by itself.
+        // The process may have exited already.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }

@@ -1,5 +1,5 @@
-//! Thousands of Etcds on one machine. The API server and the operator are real. What has to be there for each member is
-//! simulated, and reached over the network as the real thing is: controllers and kubelets, etcd, and the sidecar.
+//! Runs thousands of Etcds on one machine with a real API server and operator. Controllers, kubelets, etcd and the
+//! sidecar are simulated, and the operator reaches them over the network as in production.
 
 mod audit;
 mod cluster;
@@ -28,17 +28,16 @@ pub(super) use self::etcds::{Etcds, FleetSize, Reported};
 pub(super) use self::leases::Leases;
 use super::process::Process;
 
-/// So many requests at once.
+/// The maximum number of concurrent requests.
 const AT_ONCE: usize = 16;
-/// The operator's.
+/// The operator's metrics port.
 const METRICS_PORT: u16 = 18_080;
 
-/// Why it could not be measured.
 #[derive(Debug, Error)]
 pub(super) enum FleetError {
     #[error("{0}: {1}")]
     Io(&'static str, std::io::Error),
-    #[error("no network namespace can be made ({0}): run this as root")]
+    #[error("cannot create a network namespace ({0}); run this as root")]
     Namespace(nix::Error),
     #[error(transparent)]
     ControlPlane(#[from] ControlPlaneError),
@@ -50,7 +49,7 @@ pub(super) enum FleetError {
     Json(#[from] serde_json::Error),
     #[error(transparent)]
     Command(#[from] CommandError),
-    #[error("no further Etcd came to be {what} within {seconds} s, after {done} of {all}")]
+    #[error("no progress for {seconds} s: {done} of {all} Etcds are {what}")]
     Stalled {
         what: &'static str,
         done: usize,
@@ -61,7 +60,7 @@ pub(super) enum FleetError {
     Broken(String),
 }
 
-/// An API server with the custom resources, in a network of its own.
+/// An API server with the CRDs, in a separate network namespace.
 pub(super) struct Bench {
     pub(super) control_plane: ControlPlane,
     pub(super) etcds: Etcds,
@@ -72,13 +71,13 @@ pub(super) struct Bench {
 }
 
 impl Bench {
-    /// Sets it up, and takes it down after `work`. The calling thread stays in that network.
+    /// Sets up the environment, runs `work` and tears it down. The calling thread stays in the network namespace.
     pub(super) fn run<T>(
         druid: &Path,
         size: FleetSize,
         work: impl AsyncFnOnce(&mut Self) -> Result<T, FleetError>,
     ) -> Result<T, FleetError> {
-        // Nothing can be fetched from the network that follows.
+        // Download first, because the namespace has no external network access.
         ControlPlane::fetch()?;
         network::enter()?;
         let runtime = tokio::runtime::Builder::new_current_thread()
@@ -103,7 +102,7 @@ impl Bench {
         })
     }
 
-    /// From now on a `StatefulSet` gets its pods, and their members answer.
+    /// Starts the simulated controllers, kubelets and members.
     pub(super) fn start_nodes(&self) -> Result<(), FleetError> {
         network::serve(etcd::PORT, Arc::clone(&self.clusters), etcd::answer)?;
         network::serve(sidecar::PORT, Arc::clone(&self.clusters), sidecar::answer)?;
@@ -119,9 +118,10 @@ impl Bench {
     /// `DRUID_BENCH_LOG` is set.
     pub(super) fn start_operator(
         &self,
-        mut druid: Command,
+        druid: &Path,
         mut config: Value,
     ) -> Result<Process, FleetError> {
+        let mut druid = Command::new(druid);
         config["apiVersion"] = json!("config.druid.gardener.cloud/v1alpha1");
         config["kind"] = json!("OperatorConfiguration");
         config["clientConnection"] = json!({ "qps": -1 });
@@ -139,7 +139,7 @@ impl Bench {
             .arg(path)
             .arg("--kubeconfig")
             .arg(self.control_plane.layout().kubeconfig())
-            // Whoever runs this may have one of their own.
+            // Never use the developer's own kubeconfig.
             .env_remove("KUBECONFIG")
             .stdout(Stdio::null());
         Ok(Process::start(&mut druid)?)
@@ -176,7 +176,7 @@ fn define_resources(druid: &Path, on: &ControlPlane) -> Result<(), FleetError> {
     let mut wait = on.kubectl();
     wait.args(["wait", "--for=condition=Established", "crd", "--all"]);
     wait.arg("--timeout=3s");
-    // kubectl does not wait for a definition whose conditions are still null: it fails.
+    // `kubectl wait` fails instead of waiting while a CRD's conditions are null.
     let mut tries = 1..20;
     while let Err(error) = command::output(&mut wait) {
         tries.next().ok_or(error)?;

@@ -1,5 +1,5 @@
-//! `cargo xtask bench upgrade`: our roll against the naive one, alternately, on the same machine.
-#![expect(clippy::print_stdout, reason = "what a developer command says")]
+//! `cargo xtask bench upgrade`: compares druid's rolling update with a naive one, in alternating runs.
+#![expect(clippy::print_stdout, reason = "output of a developer command")]
 
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
@@ -11,56 +11,50 @@ use thiserror::Error;
 use xtask::command::{self, CommandError, Profile, build_druid};
 use xtask::etcd;
 
-/// What to measure.
+/// Options of `cargo xtask bench upgrade`.
 #[derive(clap::Args)]
 pub(crate) struct Upgrade {
-    /// How often each
+    /// Number of runs per strategy
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..))]
     repetitions: u64,
-    /// The members of the cluster
+    /// Number of cluster members
     #[arg(long, default_value_t = 3)]
     members: u8,
-    /// The seed of the first repetition; each one after it has the next
+    /// Seed of the first repetition, incremented for each further repetition
     #[arg(long, default_value_t = 1)]
     seed: u64,
     /// Write every measurement into this file
     #[arg(long, value_name = "FILE")]
     json: Option<PathBuf>,
-    /// What else to pass to `druid rehearse`, to both
+    /// Additional arguments for `druid rehearse`, used with both strategies
     #[arg(last = true)]
     args: Vec<String>,
 }
 
-/// Why there is no table.
 #[derive(Debug, Error)]
 enum BenchError {
-    /// A run ended without a roll, or not well.
-    #[error("`{line}` did not finish a roll ({outcome}):\n{output}")]
+    #[error("`{line}` did not finish a rolling update ({outcome}):\n{output}")]
     NoRoll {
         line: String,
         outcome: String,
         output: String,
     },
-    /// The report is not what we know.
     #[error("{}: {source}", path.display())]
     Report {
         path: PathBuf,
         source: serde_json::Error,
     },
-    /// A file could not be read or written.
     #[error("{}: {source}", path.display())]
     File {
         path: PathBuf,
         source: std::io::Error,
     },
-    /// A program did not run.
     #[error(transparent)]
     Command(#[from] CommandError),
 }
 
-/// Which roll.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Way {
+enum Strategy {
     Ours,
     Naive,
 }
@@ -96,23 +90,23 @@ const FIGURES: [Figure; 4] = [
     ("duration, ms", |roll| roll.duration_ms),
 ];
 
-/// Measures, prints the table.
+/// Runs the benchmark and prints a Markdown table.
 pub(crate) fn run(options: &Upgrade) -> Result<ExitCode, Box<dyn std::error::Error>> {
     let etcd = etcd::flags()?;
-    // What is measured shares two cores with druid's own load: let that cost as little as it can.
+    // The load generator shares the CPUs with the cluster, so use a release build to minimize its overhead.
     let druid = build_druid(Profile::Release)?;
     let reports = tempfile::tempdir()?;
     let mut measured = Measured::default();
     for repetition in 0..options.repetitions {
         let seed = options.seed + repetition;
-        // Which goes first alternates as well: a disk gets slower or faster with time.
+        // Alternate the order too, because disk performance drifts over time.
         let order = if repetition.is_multiple_of(2) {
-            [Way::Ours, Way::Naive]
+            [Strategy::Ours, Strategy::Naive]
         } else {
-            [Way::Naive, Way::Ours]
+            [Strategy::Naive, Strategy::Ours]
         };
-        for way in order {
-            let into = reports.path().join(format!("{way:?}-{repetition}"));
+        for strategy in order {
+            let into = reports.path().join(format!("{strategy:?}-{repetition}"));
             let mut rehearse = Command::new(&druid);
             rehearse
                 .args(["rehearse", "--stop-after", "upgrade"])
@@ -122,18 +116,18 @@ pub(crate) fn run(options: &Upgrade) -> Result<ExitCode, Box<dyn std::error::Err
                 .arg(&into)
                 .args(&etcd)
                 .args(&options.args);
-            if way == Way::Naive {
+            if strategy == Strategy::Naive {
                 rehearse.arg("--naive-roll");
             }
             let roll = measure(&mut rehearse, &into)?;
             eprintln!(
-                "{:>2}/{} {way:?}: {roll:?}",
+                "{:>2}/{} {strategy:?}: {roll:?}",
                 repetition + 1,
                 options.repetitions
             );
-            match way {
-                Way::Ours => measured.ours.push(roll),
-                Way::Naive => measured.naive.push(roll),
+            match strategy {
+                Strategy::Ours => measured.ours.push(roll),
+                Strategy::Naive => measured.naive.push(roll),
             }
         }
     }
@@ -200,7 +194,7 @@ fn table(options: &Upgrade, measured: &Measured) -> String {
     text
 }
 
-/// A median may fall between two whole numbers; twice it does not.
+/// Stores twice the median, which is always an integer.
 #[derive(Debug, PartialEq, Eq)]
 struct Spread {
     twice_median: u64,
@@ -290,7 +284,7 @@ mod tests {
         assert!(
             measured("passed", "")
                 .unwrap_err()
-                .contains("did not finish a roll")
+                .contains("did not finish a rolling update")
         );
         let nowhere = directory.path().join("nowhere");
         let error = measure(&mut Command::new("false"), &nowhere).unwrap_err();

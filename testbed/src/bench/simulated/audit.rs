@@ -1,4 +1,4 @@
-//! The operator's requests, as the API server has logged them.
+//! Counts the operator's requests in the API server's audit log.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -10,7 +10,7 @@ use serde::Deserialize;
 
 use super::FleetError;
 
-/// The user agent of all that is simulated.
+/// The user agent of the simulated components.
 pub(super) const SIMULATION: &str = "simulation";
 
 #[derive(Deserialize)]
@@ -31,12 +31,12 @@ struct Object {
     name: String,
 }
 
-/// The requests of some time, the election aside.
+/// The requests in an interval, excluding leader election.
 #[derive(Debug, Default)]
 pub(crate) struct Requests {
     /// By verb and resource.
     pub(crate) counts: BTreeMap<(String, String), usize>,
-    /// When the last Etcd was created, by anybody.
+    /// When the last Etcd was created, by any client.
     last_etcd: Option<Timestamp>,
     last_stateful_set: Option<Timestamp>,
 }
@@ -52,7 +52,7 @@ impl Requests {
         self.counts.values().sum::<usize>() - self.reads()
     }
 
-    /// From the last Etcd that was made to the last `StatefulSet` that was, seconds.
+    /// Returns the seconds between the creation of the last Etcd and of the last `StatefulSet`.
     pub(crate) fn lateness(&self) -> f64 {
         let both = self.last_stateful_set.zip(self.last_etcd);
         both.map_or(f64::NAN, |(set, etcd)| {
@@ -77,10 +77,10 @@ impl Requests {
     }
 }
 
-/// The log, read as it grows.
+/// An incremental reader of the audit log.
 pub(crate) struct Audit {
     file: BufReader<File>,
-    /// The API server may be in the middle of it.
+    /// The API server may have written only part of this line.
     line: String,
 }
 
@@ -93,7 +93,7 @@ impl Audit {
         })
     }
 
-    /// Those since it was last asked.
+    /// Returns the requests since the previous call.
     pub(in crate::bench) async fn take(&mut self) -> Result<Requests, FleetError> {
         let mut requests = Requests::default();
         loop {
@@ -104,7 +104,7 @@ impl Audit {
             }
             requests.add(serde_json::from_str(&self.line)?);
             self.line.clear();
-            // The members answer on this thread.
+            // Yield, because the simulated members run on this thread.
             tokio::task::coop::consume_budget().await;
         }
     }

@@ -1,4 +1,4 @@
-//! The state of the simulated members, and the promises that the operator has to keep to them.
+//! The state of the simulated members, and the safety invariants that the operator must preserve.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
@@ -10,7 +10,7 @@ use druid_core::operator::etcds::BASE;
 use super::FleetError;
 use super::etcds::FleetSize;
 
-/// How often a leader asks the others for their versions.
+/// How often the leader polls the members' versions.
 const VERSION_CHECK: Duration = Duration::from_secs(4);
 
 /// A member, by the number of its Etcd and its ordinal.
@@ -39,20 +39,20 @@ pub(crate) struct Cluster {
     elected: Instant,
     /// When a member was last started.
     started: Instant,
-    /// When a snapshot was first asked for.
+    /// When the first snapshot was requested.
     pub(crate) snapshot: Option<Instant>,
     pub(super) verified: bool,
-    /// When a member that served was first stopped, and when one was last.
+    /// The first and last time that a serving member was stopped.
     pub(crate) restarts: Option<(Instant, Instant)>,
 }
 
 impl Cluster {
-    /// Whether all members serve, on this release.
+    /// Returns whether all members are serving on this version.
     pub(crate) fn runs(&self, version: Version) -> bool {
         self.members.iter().all(|it| it.up && it.version == version)
     }
 
-    /// The cluster version. It follows the members when the leader next asks them; a single member knows at once.
+    /// Returns the cluster version, which changes at the leader's next poll, or immediately with a single member.
     pub(super) fn version(&self) -> Minor {
         let checks = |at: Instant| {
             let led = at.saturating_duration_since(self.elected);
@@ -69,13 +69,12 @@ impl Cluster {
     }
 }
 
-/// All of them.
 #[derive(Debug)]
 pub(crate) struct Clusters {
     pub(super) size: FleetSize,
     all: Vec<Mutex<Cluster>>,
     bad_image: AtomicBool,
-    /// The first thing that went wrong.
+    /// The first violation or simulation failure.
     broken: OnceLock<String>,
 }
 
@@ -111,7 +110,7 @@ impl Clusters {
         cluster.unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// While it is bad, etcd of the next release says its version, and ends when it is to serve.
+    /// With a bad image, the target etcd prints its version but crashes when started as a server.
     pub(crate) fn set_bad_image(&self, bad: bool) {
         self.bad_image.store(bad, Ordering::Relaxed);
     }
@@ -120,7 +119,7 @@ impl Clusters {
         self.broken.get_or_init(|| what);
     }
 
-    /// An error if a promise was broken, or the simulation itself has failed.
+    /// Fails if an invariant was violated or the simulation failed.
     pub(in crate::bench) fn check(&self) -> Result<(), FleetError> {
         let broken = self.broken.get().cloned();
         broken.map_or(Ok(()), |it| Err(FleetError::Broken(it)))
@@ -132,17 +131,19 @@ impl Clusters {
             return;
         }
         if cluster.members.iter().any(|it| !it.up) {
-            self.broke(format!("{member:?} is stopped while another is away"));
+            self.broke(format!(
+                "{member:?} was stopped while another member was down"
+            ));
         }
         if cluster.members.len() > 1 && cluster.leader == member.ordinal {
-            self.broke(format!("{member:?} is stopped while it leads"));
+            self.broke(format!("{member:?} was stopped while it was the leader"));
         }
         cluster.members[member.ordinal].up = false;
         let now = Instant::now();
         cluster.restarts = Some((cluster.restarts.map_or(now, |it| it.0), now));
     }
 
-    /// Returns whether it has come up.
+    /// Returns whether the member started.
     pub(super) fn start(&self, member: MemberRef, version: Version) -> bool {
         let mut cluster = self.get(member.etcd);
         if version > BASE && !cluster.verified {

@@ -1,5 +1,5 @@
-//! What etcd answers, as far as an upgrade asks. The messages have the fields that the operator reads, under the
-//! numbers of `druid/proto/etcd.proto`.
+//! Simulates the part of etcd's API that an upgrade uses. Messages contain only the fields that the operator reads,
+//! numbered as in `druid/proto/etcd.proto`.
 
 use bytes::Bytes;
 use http::header::CONTENT_TYPE;
@@ -12,7 +12,7 @@ use super::cluster::Cluster;
 use super::network::{Body, text};
 
 pub(super) const PORT: u16 = 2379;
-/// Before a message of gRPC: whether it is compressed, and its length.
+/// The gRPC message prefix: a compression flag and the length.
 const PREFIX: usize = 5;
 
 pub(super) fn member_id(etcd: usize, ordinal: usize) -> u64 {

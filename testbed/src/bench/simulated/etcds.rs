@@ -1,5 +1,5 @@
-//! The Etcds: they are made, changed, and watched for what their status says.
-#![expect(clippy::print_stdout, reason = "what a developer command says")]
+//! Creates and patches the Etcds, and watches their status.
+#![expect(clippy::print_stdout, reason = "output of a developer command")]
 
 use std::ops::Range;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -17,14 +17,13 @@ use serde_json::{Value, json};
 
 use super::{AT_ONCE, Clusters, FleetError};
 
-/// So many share a namespace.
+/// The number of Etcds per namespace.
 const PER_NAMESPACE: usize = 10;
-/// A wait ends in an error when no further Etcd has arrived for so long.
+/// A wait fails after this long without progress.
 const STALLED: Duration = Duration::from_mins(5);
-/// How often somebody who watches is told how far it is.
-const NEWS: Duration = Duration::from_secs(30);
+/// How often progress is printed.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(30);
 
-/// How many Etcds there are, and how many members each has.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct FleetSize {
     pub(crate) etcds: usize,
@@ -32,7 +31,7 @@ pub(crate) struct FleetSize {
 }
 
 impl FleetSize {
-    /// The waves of a rollout, which the label `wave` names: one in a hundred, nine more, and the rest.
+    /// Returns the rollout waves, selected by the `wave` label: 1%, 9% and the remainder.
     pub(crate) fn waves(self) -> [(&'static str, Range<usize>); 3] {
         let canaries = self.etcds.div_ceil(100);
         let early = self.etcds.div_ceil(10).max(2 * canaries);
@@ -48,19 +47,19 @@ pub(super) fn namespace(number: usize) -> String {
     format!("n{}", number / PER_NAMESPACE)
 }
 
-/// That of the Etcd of this name.
+/// Returns the number of the Etcd with this name.
 pub(super) fn number(name: &str) -> Option<usize> {
     name.strip_prefix('e')?.parse().ok()
 }
 
-/// What the status of an Etcd says.
+/// A summary of an Etcd's status.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Reported {
     pub(crate) has_stateful_set: bool,
     pub(crate) all_ready: bool,
     /// The description of the last operation.
     pub(crate) operation: String,
-    /// Whether it waits for its turn in a rollout.
+    /// Whether the Etcd is waiting for its turn in a rollout.
     pub(crate) pending: bool,
     pub(crate) upgrade_phase: String,
 }
@@ -80,7 +79,7 @@ impl Reported {
     }
 }
 
-/// All of them, by number.
+/// All Etcds, by number.
 pub(crate) struct Etcds {
     client: Client,
     pub(crate) size: FleetSize,
@@ -88,7 +87,7 @@ pub(crate) struct Etcds {
 }
 
 impl Etcds {
-    /// Makes their namespaces, and begins to watch.
+    /// Creates the namespaces and starts the watch.
     pub(super) async fn watch(client: Client, size: FleetSize) -> Result<Self, FleetError> {
         let namespaces: &Api<Namespace> = &Api::all(client.clone());
         each((0..size.etcds).step_by(PER_NAMESPACE), async |number| {
@@ -144,7 +143,7 @@ impl Etcds {
         .await
     }
 
-    /// Sends each of them a merge patch.
+    /// Applies a merge patch to each of the given Etcds.
     pub(in crate::bench) async fn patch(
         &self,
         which: impl IntoIterator<Item = usize>,
@@ -159,13 +158,13 @@ impl Etcds {
         .await
     }
 
-    /// The numbers of those of which it holds.
+    /// Returns the numbers of the Etcds that match a predicate.
     pub(crate) fn those(&self, holds: impl Fn(usize, &Reported) -> bool) -> Vec<usize> {
         let all = self.reported.lock().unwrap_or_else(PoisonError::into_inner);
         (0..all.len()).filter(|it| holds(*it, &all[*it])).collect()
     }
 
-    /// Waits until it holds of `all` of them.
+    /// Waits until `all` Etcds match a predicate.
     pub(in crate::bench) async fn until(
         &self,
         clusters: &Clusters,
@@ -177,7 +176,7 @@ impl Etcds {
         loop {
             clusters.check()?;
             let done = self.those(&holds).len();
-            if done >= all || told.elapsed() > NEWS {
+            if done >= all || told.elapsed() > PROGRESS_INTERVAL {
                 let seconds = began.elapsed().as_secs();
                 println!("{done} of {all} Etcds are {what} after {seconds} s");
                 told = Instant::now();

@@ -1,5 +1,5 @@
-//! The controllers of `StatefulSets`, Jobs and endpoints, and the kubelets. A pod keeps its
-//! address when it is replaced, and stays behind its Service.
+//! Simulates the `StatefulSet`, Job and endpoint controllers, and the kubelets. A replaced pod keeps its address and
+//! remains an endpoint of its Service.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
@@ -25,13 +25,13 @@ use super::etcds::number;
 use super::objects::Objects;
 use super::{AT_ONCE, FleetError, leases, network};
 
-/// For so long etcd is away when its container is restarted.
+/// etcd's downtime during a container restart.
 const RESTART: Duration = Duration::from_millis(500);
 
 const CORE: &str = "/api/v1";
 const APPS: &str = "/apis/apps/v1";
 
-/// Hands every `StatefulSet`, pod and Job that changes to the task of its Etcd.
+/// Routes each changed `StatefulSet`, pod and Job to the task of its Etcd.
 pub(super) fn start(client: &Client, clusters: &Arc<Clusters>) {
     let permits = Arc::new(Semaphore::new(2 * AT_ONCE));
     let next = ImageVector::default().images(Release::Next);
@@ -65,7 +65,7 @@ pub(super) fn start(client: &Client, clusters: &Arc<Clusters>) {
         tokio::spawn(events.applied_objects().for_each(move |object| {
             let owner = |it: &DynamicObject| number(it.metadata.name.as_ref()?.split('-').next()?);
             if let Some((etcd, object)) = object.ok().and_then(|it| Some((owner(&it)?, it))) {
-                // One that has ended has said why.
+                // A task that has exited has already reported its error.
                 let _ = tasks[etcd].send((kind, Box::new(object)));
             }
             async {}
@@ -78,7 +78,7 @@ struct StatefulSet {
     uid: Option<String>,
     generation: Option<i64>,
     revision: String,
-    /// As text: there are thousands.
+    /// Stored as a string to save memory across thousands of Etcds.
     template: String,
 }
 
@@ -87,11 +87,11 @@ struct Pod {
     uid: Value,
     image: Value,
     restarts: u32,
-    /// The annotation that last had the configuration mounted anew.
+    /// The annotation value that last triggered a remount of the configuration.
     refreshed: Option<String>,
 }
 
-/// All that Kubernetes does for one Etcd, one thing after the other.
+/// Simulates Kubernetes for one Etcd, handling changes sequentially.
 struct Controller {
     api: Objects,
     clusters: Arc<Clusters>,
@@ -100,7 +100,7 @@ struct Controller {
     set: Option<StatefulSet>,
     /// By ordinal.
     pods: BTreeMap<usize, Pod>,
-    /// Those that have run, by uid.
+    /// The UIDs of the Jobs that have run.
     jobs: Vec<Option<String>>,
 }
 
@@ -205,7 +205,7 @@ impl Controller {
             refreshed: None,
         };
         self.start(ordinal, known).await?;
-        // The operator may make it after the StatefulSet.
+        // The operator may create this object after the StatefulSet.
         let mut wait = Duration::from_secs(1);
         while !leases::renew(&self.api, &self.clusters, self.member(ordinal)).await? {
             tokio::time::sleep(wait).await;
@@ -218,7 +218,7 @@ impl Controller {
         format!("e{}-{ordinal}", self.etcd)
     }
 
-    /// Starts the containers of a pod, and says in its status what came of it.
+    /// Starts a pod's containers and reports the result in its status.
     async fn start(&mut self, ordinal: usize, mut pod: Pod) -> Result<(), FleetError> {
         let member = self.member(ordinal);
         let up = self.clusters.start(member, self.version(&pod.image));

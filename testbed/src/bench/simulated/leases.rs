@@ -1,4 +1,4 @@
-//! The Leases that sidecars renew.
+//! Simulates the sidecars' Lease renewals.
 
 use std::sync::Arc;
 
@@ -14,7 +14,6 @@ use super::objects::Objects;
 use super::{AT_ONCE, FleetError};
 use crate::demo::now;
 
-/// Those of all members.
 pub(crate) struct Leases {
     client: Client,
     clusters: Arc<Clusters>,
@@ -28,7 +27,7 @@ impl Leases {
         }
     }
 
-    /// Renews that of every member that is up, once.
+    /// Renews the Lease of every running member once.
     pub(crate) async fn renew(&self) {
         let (permits, clusters) = (&Arc::new(Semaphore::new(AT_ONCE)), &self.clusters);
         let size = clusters.size;
@@ -38,7 +37,7 @@ impl Leases {
         let each = |member: MemberRef| async move {
             let api = Objects::of(&self.client, member.etcd, permits);
             if let Err(error) = renew(&api, clusters, member).await {
-                clusters.broke(format!("the Lease of {member:?}: {error}"));
+                clusters.broke(format!("cannot renew the Lease of {member:?}: {error}"));
             }
         };
         let members = stream::iter(members);
@@ -46,7 +45,7 @@ impl Leases {
     }
 }
 
-/// Returns whether it is there.
+/// Returns whether the Lease exists.
 pub(super) async fn renew(
     api: &Objects,
     clusters: &Clusters,

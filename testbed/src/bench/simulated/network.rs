@@ -1,5 +1,5 @@
-//! A network namespace in which every pod's address is one of this machine. The API server takes no loopback address
-//! for an endpoint, and all members have the same ports.
+//! A network namespace in which every pod IP is local. Each member needs its own address because all use the same
+//! ports, and the API server rejects loopback addresses in endpoints.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
@@ -23,14 +23,14 @@ use super::cluster::{Cluster, Clusters, MemberRef};
 
 /// The first address of `172.16.0.0/12`.
 const PODS: Ipv4Addr = Ipv4Addr::new(172, 16, 0, 0);
-/// So many addresses belong to one Etcd.
+/// The number of addresses per Etcd.
 const PER_ETCD: usize = 8;
 
 pub(super) type Body = UnsyncBoxBody<Bytes, std::convert::Infallible>;
-/// What a member, by its ordinal, answers.
+/// Handles a request to the member with a given ordinal.
 pub(super) type Handler = fn(&mut Cluster, usize, &Request<Bytes>) -> Response<Body>;
 
-/// Moves the calling thread, and whatever it starts, there.
+/// Moves the calling thread and its future children into a new network namespace.
 pub(super) fn enter() -> Result<(), FleetError> {
     unshare(CloneFlags::CLONE_NEWNET).map_err(FleetError::Namespace)?;
     for line in ["link set lo up", "route add local 172.16.0.0/12 dev lo"] {
@@ -55,7 +55,7 @@ fn member_at(address: IpAddr) -> Option<MemberRef> {
     })
 }
 
-/// Answers on this port of every member that is up.
+/// Serves this port for every running member.
 pub(super) fn serve(
     port: u16,
     clusters: Arc<Clusters>,
@@ -82,7 +82,7 @@ pub(super) fn serve(
     Ok(())
 }
 
-/// etcd speaks gRPC and HTTP/1 on one port.
+/// etcd serves gRPC and HTTP/1 on one port.
 async fn connection(
     stream: TcpStream,
     clusters: Arc<Clusters>,
@@ -114,7 +114,6 @@ async fn connection(
     served.map_err(io::Error::other)
 }
 
-/// An answer with this status and text.
 pub(super) fn text(status: http::StatusCode, body: &impl ToString) -> Response<Body> {
     let mut response = Response::new(http_body_util::Full::from(body.to_string()).boxed_unsync());
     *response.status_mut() = status;

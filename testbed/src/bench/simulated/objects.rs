@@ -1,4 +1,4 @@
-//! Requests of the simulation for objects, as JSON.
+//! The simulation's Kubernetes API client, using untyped JSON.
 
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ pub(super) struct Objects {
 }
 
 impl Objects {
-    /// `permits`: one for each request that may be under way.
+    /// `permits` limits the number of concurrent requests.
     pub(super) fn of(client: &Client, etcd: usize, permits: &Arc<Semaphore>) -> Self {
         Self {
             client: client.clone(),
@@ -28,7 +28,7 @@ impl Objects {
         }
     }
 
-    /// Null for what is there already, or is not there to be changed.
+    /// Returns null if the object to create already exists, or the object to change does not.
     pub(super) async fn send(
         &self,
         method: Method,

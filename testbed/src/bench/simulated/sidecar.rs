@@ -1,4 +1,4 @@
-//! What `druid server` answers, as far as an upgrade asks.
+//! Simulates the part of the sidecar's API that an upgrade uses.
 
 use std::time::Instant;
 
@@ -34,7 +34,7 @@ pub(super) fn answer(
             cluster.verified = cluster.snapshot.is_some();
             text(StatusCode::OK, &snapshot)
         }
-        "/snapshot/verify" => text(StatusCode::BAD_REQUEST, &"which snapshot?"),
+        "no snapshot specified" => text(StatusCode::BAD_REQUEST, &"which snapshot?"),
         _ => text(StatusCode::NOT_FOUND, &"it is not simulated"),
     }
 }
