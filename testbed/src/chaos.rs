@@ -1,17 +1,16 @@
-//! `cargo xtask chaos`: everything at once, on a real node.
+//! `cargo xtask chaos`: runs faults, upgrades and tasks concurrently on a real node.
 //!
-//! This page is the whole run. `environment` is what it is done to, `faults` and `wishes` do it, `observed` looks,
-//! `load` writes and reads meanwhile, `restored` is what the backups give in the end.
+//! This module drives the run. `environment` sets up the system under test, `faults` and `requests` act on it,
+//! `observed` reads its state, `load` generates client traffic, and `restored` checks the final backups.
 //!
-//! [`Plan`] follows from a seed and nothing else, so a seed that found something is tried again: it says
-//! what happens in each of three lanes, in which order, for how long and after which pauses. It cannot say
-//! when. A pause begins when the one before is over, which depends on how the cluster does, so lanes meet
-//! otherwise in each run, and what was planned may come too late or be impossible. And a number of a member
-//! is counted around the members that there are at that moment, so it may be another one's.
+//! A [`Plan`] depends only on its seed, so a failing plan can be rerun. It fixes the order, durations and pauses in
+//! each of three lanes, but not the timing. Each pause starts when the previous step finishes, so the lanes interleave
+//! differently in every run, and a step may be late or impossible. Member numbers are taken modulo the current cluster
+//! size, so they may select different members.
 //!
-//! `may` holds back what would destroy data that nobody promised to keep. `verdict` is what must be so when
-//! it is over; that all of this took place is a part of it.
-#![expect(clippy::print_stdout, reason = "what a developer command says")]
+//! `may` postpones faults that exceed etcd's durability guarantees. `verdict` checks the final invariants, including
+//! that the planned faults occurred.
+#![expect(clippy::print_stdout, reason = "output of a developer command")]
 
 mod environment;
 mod faults;
@@ -47,45 +46,43 @@ use restored::Restored;
 use verdict::{FaultResult, Finding, RunResult, judge};
 use xtask::root;
 
-/// How often it is looked whether there is something to do.
+/// How often the lanes are advanced.
 const TICK: Duration = Duration::from_millis(100);
-/// How often the API server is asked for everything.
+/// How often objects are listed from the API server.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// How long it may take to be whole again, after the last fault: a roll of five members may have begun, of
-/// which one has to be restored.
-const WHOLE: Duration = Duration::from_mins(8);
-/// How long the last snapshot may take.
-const SNAPSHOT: Duration = Duration::from_mins(2);
+/// The time allowed for recovery after the last fault. It covers a rolling update of five members, one of which must be
+/// restored.
+const RECOVERY_TIMEOUT: Duration = Duration::from_mins(8);
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_mins(2);
 
-/// What to do.
+/// Options of `cargo xtask chaos`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Chaos {
-    /// What is planned follows from this number: a seed that found something is tried again with it
+    /// Seed of the plan. Reuse a seed to repeat a failed run
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// For how long, without what is made before and looked at after
+    /// Duration of the run, excluding setup and final checks
     #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..=600))]
     minutes: u32,
-    /// Say what would be done, and do nothing
+    /// Print the plan without running it
     #[arg(long)]
     plan: bool,
-    /// Where to write what was done and seen [default: target/chaos/seed-SEED]
+    /// Directory for the report and logs [default: target/chaos/seed-SEED]
     #[arg(long, value_name = "DIRECTORY")]
     report: Option<PathBuf>,
-    /// Build druid without optimisation
+    /// Build druid without optimization
     #[arg(long)]
     debug: bool,
-    /// This druid instead, wherever it was built
+    /// Use this druid binary instead of building one
     #[arg(long, value_name = "FILE", hide = true)]
     druid: Option<PathBuf>,
 }
 
-/// A person wants it to end.
 #[derive(Debug, Error)]
 #[error("interrupted")]
 struct Interrupted;
 
-/// The log of a run, with times.
+/// The timestamped log of a run.
 struct RunLog {
     started: Instant,
     lines: Vec<String>,
@@ -100,11 +97,11 @@ impl RunLog {
     }
 }
 
-/// What is written down.
+/// The contents of `chaos.json`.
 #[derive(Serialize)]
-struct Written<'a> {
+struct RunReport<'a> {
     plan: &'a Plan,
-    /// What ended the run before its time, if it was no finding.
+    /// The error that aborted the run, as opposed to a finding.
     ended_by: Option<String>,
     #[serde(rename = "told")]
     log: &'a [String],
@@ -114,7 +111,6 @@ struct Written<'a> {
     findings: &'a [Finding],
 }
 
-/// Does it.
 pub(crate) fn run(options: &Chaos) -> Result<ExitCode, Box<dyn Error>> {
     let plan = Plan::new(options.seed, options.minutes);
     if options.plan {
@@ -136,7 +132,7 @@ pub(crate) fn run(options: &Chaos) -> Result<ExitCode, Box<dyn Error>> {
         lines: Vec::new(),
     };
     let mut result = RunResult::default();
-    let held = hold(
+    let outcome = execute(
         options,
         &plan,
         &directory,
@@ -145,9 +141,9 @@ pub(crate) fn run(options: &Chaos) -> Result<ExitCode, Box<dyn Error>> {
         &mut result,
     );
     let findings = judge(&plan, &result);
-    let written = Written {
+    let written = RunReport {
         plan: &plan,
-        ended_by: held.as_ref().err().map(ToString::to_string),
+        ended_by: outcome.as_ref().err().map(ToString::to_string),
         log: &log.lines,
         faults: &result.faults,
         rolls: &result.rolls,
@@ -156,12 +152,12 @@ pub(crate) fn run(options: &Chaos) -> Result<ExitCode, Box<dyn Error>> {
     };
     let path = directory.join("chaos.json");
     std::fs::write(&path, serde_json::to_string_pretty(&written)?)?;
-    match held {
+    match outcome {
         Err(error) if error.is::<Interrupted>() => {
             eprintln!("xtask: interrupted");
             return Ok(ExitCode::from(130));
         }
-        held => held?,
+        outcome => outcome?,
     }
     summarize(options, &result, &findings);
     println!("  report    {}", path.display());
@@ -172,8 +168,8 @@ pub(crate) fn run(options: &Chaos) -> Result<ExitCode, Box<dyn Error>> {
     })
 }
 
-/// Everything, up to the verdict.
-fn hold(
+/// Sets up the environment, runs the plan and collects diagnostics.
+fn execute(
     options: &Chaos,
     plan: &Plan,
     directory: &Path,
@@ -181,7 +177,7 @@ fn hold(
     log: &mut RunLog,
     result: &mut RunResult,
 ) -> Result<(), Box<dyn Error>> {
-    log.say("making a node, the operator, an object store and an Etcd");
+    log.say("creating a node, the operator, an object store and an Etcd");
     let mut environment = Environment::start(options.druid.as_deref(), options.debug)?;
     let check = || {
         if interrupted.load(Ordering::Relaxed) {
@@ -189,19 +185,19 @@ fn hold(
         }
         Ok(())
     };
-    let held = live(plan, &mut environment, directory, &check, log, result);
+    let outcome = run_plan(plan, &mut environment, directory, &check, log, result);
     environment.collect(directory);
-    held
+    outcome
 }
 
-/// The three lanes, and what was seen last.
+/// The three lanes and the latest observation.
 struct Lanes {
     faults: Faults,
     rolls: Rolls,
     tasks: Tasks,
     seen: ObservedObjects,
     observed_at: Instant,
-    /// All tasks that there ever were.
+    /// Every task observed so far, including deleted tasks.
     ever: verdict::Tasks,
 }
 
@@ -217,7 +213,7 @@ impl Lanes {
         })
     }
 
-    /// One round of everything. `more`: there is to be something new.
+    /// Advances each lane once. New steps start only if `more` is true.
     fn go_on(
         &mut self,
         more: bool,
@@ -240,7 +236,7 @@ impl Lanes {
             return Ok(());
         }
         *observed_at = Instant::now();
-        // Between two faults it may still be on its way up.
+        // The API server may still be starting after a fault.
         if let Ok(now) = environment.observe() {
             *seen = now;
             ever.observe(seen.tasks());
@@ -250,7 +246,7 @@ impl Lanes {
         Ok(())
     }
 
-    /// What is not as it should be when all is over.
+    /// Returns why the cluster has not settled yet.
     fn missing(&self) -> Option<String> {
         let running = || {
             let mut tasks = self.seen.tasks().into_iter();
@@ -264,11 +260,11 @@ impl Lanes {
     }
 }
 
-/// Whether to go on: an error if a person wants an end.
+/// Fails if the user has interrupted the run.
 type Check<'a> = &'a dyn Fn() -> Result<(), Box<dyn Error>>;
 
-/// All that is done. `result` has what is known of it, however it ends.
-fn live(
+/// Runs the plan and the final checks. `result` keeps partial results on failure.
+fn run_plan(
     plan: &Plan,
     environment: &mut Environment,
     directory: &Path,
@@ -286,11 +282,11 @@ fn live(
         names,
         directory,
     )?;
-    log.say("the load runs");
+    log.say("load generator started");
     let mut lanes = Lanes::new(plan, environment)?;
     let lasted = inject_faults(plan, environment, &mut lanes, &load, check, log);
     let lasted = lasted.and_then(|()| settle(environment, &mut lanes, check, log, result));
-    // Whoever wants an end does not wait for what it all came to.
+    // After an interrupt, skip the slow evaluation of the history.
     if check().is_ok() {
         result.account = load.stop();
     }
@@ -304,14 +300,14 @@ fn live(
     lasted?;
     let backups = snapshot.and_then(|()| environment.verify().map_err(|it| it.to_string()));
     result.backups = backups.err();
-    log.say("the backups are restored");
+    log.say("restoring the backups");
     let restored = Restored::start(environment, directory);
     let reread = restored.and_then(|it| load.reread(&it.url()));
     result.restored = reread.unwrap_or_else(|why| vec![why.to_string()]);
     Ok(())
 }
 
-/// Everything at once, for as long as it was asked for, or as long as there is a load.
+/// Runs all lanes until the planned time has passed or the load generator fails.
 fn inject_faults(
     plan: &Plan,
     environment: &mut Environment,
@@ -324,7 +320,7 @@ fn inject_faults(
     while Instant::now() < until {
         check()?;
         if let Some(why) = load.failed() {
-            log.say(&format!("the load: {why}"));
+            log.say(&format!("load generator failed: {why}"));
             break;
         }
         lanes.go_on(true, environment, log)?;
@@ -332,7 +328,7 @@ fn inject_faults(
     lanes.faults.end(environment, log)
 }
 
-/// Waits until all is well again, or for so long that it is a finding.
+/// Waits for the cluster to recover, and records a finding on timeout.
 fn settle(
     environment: &mut Environment,
     lanes: &mut Lanes,
@@ -340,7 +336,7 @@ fn settle(
     log: &mut RunLog,
     result: &mut RunResult,
 ) -> Result<(), Box<dyn Error>> {
-    log.say("no more faults; waiting until all is well");
+    log.say("fault injection finished; waiting for recovery");
     let last = lanes.faults.last();
     loop {
         check()?;
@@ -348,10 +344,10 @@ fn settle(
         let seconds = last.elapsed().as_secs();
         match lanes.missing() {
             None => {
-                log.say(&format!("all is well {seconds} s after the last fault"));
+                log.say(&format!("recovered {seconds} s after the last fault"));
                 return Ok(());
             }
-            Some(what) if last.elapsed() > WHOLE => {
+            Some(what) if last.elapsed() > RECOVERY_TIMEOUT => {
                 result.not_whole = Some((seconds, what));
                 return Ok(());
             }
@@ -360,7 +356,7 @@ fn settle(
     }
 }
 
-/// After everything a snapshot is taken at the first attempt.
+/// Takes a final snapshot, which must succeed on the first attempt.
 fn last_snapshot(
     lanes: &mut Lanes,
     environment: &mut Environment,
@@ -371,7 +367,7 @@ fn last_snapshot(
         .apply(&[requests::object(Task::FullSnapshot, NAME)])
         .map_err(|it| it.to_string())?;
     let start = Instant::now();
-    while start.elapsed() < SNAPSHOT {
+    while start.elapsed() < SNAPSHOT_TIMEOUT {
         lanes
             .go_on(false, environment, log)
             .map_err(|it| it.to_string())?;
@@ -383,7 +379,7 @@ fn last_snapshot(
     }
     Err(format!(
         "the last snapshot was not taken within {} s",
-        SNAPSHOT.as_secs()
+        SNAPSHOT_TIMEOUT.as_secs()
     ))
 }
 
@@ -392,7 +388,7 @@ fn show(plan: &Plan) {
     for turn in &plan.faults {
         println!("  after {:>2} s  {}", turn.rest, turn.what);
     }
-    println!("rolls");
+    println!("changes");
     for turn in &plan.rolls {
         println!("  after {:>2} s  {}", turn.rest, turn.what);
     }
@@ -409,7 +405,7 @@ fn summarize(options: &Chaos, result: &RunResult, findings: &[Finding]) {
     } else {
         "FAILED"
     };
-    println!("\n{word}: chaos of seed {seed}, {minutes} min\n");
+    println!("\n{word}: chaos test with seed {seed}, {minutes} min\n");
     for finding in findings {
         println!("  because   {finding}");
     }
@@ -424,14 +420,14 @@ fn summarize(options: &Chaos, result: &RunResult, findings: &[Finding]) {
     println!("  faults    {}, {} skipped", done.len(), skipped.len());
     let rolls = |kind: &dyn Fn(&Roll) -> bool| result.rolls.iter().filter(|it| kind(it)).count();
     println!(
-        "  rolls     {} upgrades, {} ways back, {} scalings",
+        "  changes   {} upgrades, {} rollbacks, {} scaling operations",
         rolls(&|it| *it == Roll::Upgrade),
         rolls(&|it| *it == Roll::Rollback),
         rolls(&|it| matches!(it, Roll::Scale(_)))
     );
     let ended = |state: &str| result.tasks.iter().filter(|it| it.state == state).count();
     println!(
-        "  tasks     {} succeeded, {} failed, {} rejected, {} in all",
+        "  tasks     {} succeeded, {} failed, {} rejected, {} total",
         ended("Succeeded"),
         ended("Failed"),
         ended("Rejected"),
@@ -439,6 +435,6 @@ fn summarize(options: &Chaos, result: &RunResult, findings: &[Finding]) {
     );
     println!("  leaders   {} elections", account.leaders.len());
     if !findings.is_empty() {
-        println!("  again     cargo xtask chaos --seed {seed} --minutes {minutes}");
+        println!("  rerun     cargo xtask chaos --seed {seed} --minutes {minutes}");
     }
 }

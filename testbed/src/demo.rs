@@ -1,10 +1,9 @@
-//! `cargo xtask demo upgrade`: the operator takes a cluster under load from etcd 3.4.34 to 3.5.27 and
-//! back, for everybody to see.
+//! `cargo xtask demo upgrade`: the operator upgrades a cluster under load from etcd 3.4.34 to 3.5.27 and rolls it back.
 //!
-//! This page is the whole demo. `setup` is what it makes and removes again, `witnesses` are those who
-//! tell what happens (the API server, and the load in a pod of its own), `audit` counts what the
-//! operator wrote, `told` is how all that reads. What it adds up to is decided in `druid_core::rehearse::demo`.
-#![expect(clippy::print_stdout, reason = "what a developer command says")]
+//! This module drives the demo. `setup` creates and removes resources, `witnesses` collects events from the API server
+//! and the load generator, `audit` counts the operator's writes, and `wording` formats the output.
+//! `druid_core::rehearse::demo` decides the verdict.
+#![expect(clippy::print_stdout, reason = "output of a developer command")]
 
 mod audit;
 mod setup;
@@ -29,53 +28,51 @@ use crate::target;
 use setup::Setup;
 use witnesses::{Load, Witnesses};
 
-/// The members of `deploy/example.yaml`.
+/// The cluster size in `deploy/example.yaml`.
 const MEMBERS: usize = 3;
-/// How long a pass may take, from the switch of the gate on.
-const PASS: Duration = Duration::from_mins(4);
-/// How long members may take to be there.
-const CREATION: Duration = Duration::from_mins(2);
-/// How long the load may take to answer.
-const ANSWER: Duration = Duration::from_secs(90);
-/// How long the load runs before, between and after the passes, so that there is something to compare
-/// with.
+/// The timeout for an upgrade or rollback, counted from the feature gate change.
+const PASS_TIMEOUT: Duration = Duration::from_mins(4);
+/// The timeout for the members to become ready.
+const CREATE_TIMEOUT: Duration = Duration::from_mins(2);
+/// The timeout for a response from the load generator.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(90);
+/// How long the load runs before, between and after the passes to establish a baseline.
 const REST: Duration = Duration::from_secs(2);
 
-/// What to show.
+/// The available demos.
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Demo {
-    /// A cluster of three members under load goes from etcd 3.4.34 to 3.5.27 and back
+    /// Upgrade a three-member cluster under load from etcd 3.4.34 to 3.5.27, then roll back
     ///
-    /// In the cluster that is up (`cargo xtask cluster up`), or in your own (--kubeconfig). Installs the operator and makes its images
-    /// first if they are not there, and removes what it made in the end, in whatever way it ends.
-    /// Exits with 0 only if no acknowledged write was lost, all members ended up with the same data,
-    /// each was restarted once per direction, and the leader changed once per direction; with 2 if a
-    /// promise was broken, 1 if it could not be held, 130 if it was interrupted.
+    /// Uses the local cluster (`cargo xtask cluster up`) or your own (--kubeconfig). Builds the images and installs the
+    /// operator if necessary, and removes what it created even after a failure. Exits with code 0 if no acknowledged
+    /// write was lost, all members have the same data, and each direction took one restart per member and one leader
+    /// change. Exits with code 2 if one of these checks fails, 1 if the demo could not run, and 130 if it was
+    /// interrupted.
     Upgrade(Upgrade),
 }
 
-/// How to show it.
+/// Options of `cargo xtask demo upgrade`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Upgrade {
-    /// Write report.json, in the shape of that of a rehearsal, into this directory
+    /// Write report.json to this directory, in the format of `druid rehearse`
     #[arg(long, value_name = "DIRECTORY")]
     report: Option<PathBuf>,
     #[command(flatten)]
     cluster: target::Options,
-    /// Show it with this Etcd in place of deploy/example.yaml
+    /// Use this Etcd manifest instead of deploy/example.yaml
     ///
-    /// For instance with a bucket, which a cluster of several nodes needs. It has three members, a store and no TLS.
-    /// Its Secrets can be in the same file, as other documents.
+    /// Use this to configure an object store, which a multi-node cluster requires. The Etcd must have three members, a
+    /// backup store and no TLS. The file may contain its Secrets as additional documents.
     #[arg(long, value_name = "FILE")]
     etcd: Option<PathBuf>,
-    /// Install the operator with Helm, from charts/druid, if it is not there
+    /// Use the Helm chart in charts/druid if the operator must be installed
     #[arg(long)]
     chart: bool,
     #[command(flatten)]
     images: crate::install::Images,
 }
 
-/// Why it could not be held.
 #[derive(Debug, Error)]
 enum DemoError {
     #[error("interrupted")]
@@ -92,9 +89,11 @@ enum DemoError {
         phase: String,
         message: String,
     },
-    #[error("the load: {0}")]
+    #[error("load generator failed: {0}")]
     Load(String),
-    #[error("{0} ended; is the cluster still up (`cargo xtask cluster status`)?")]
+    #[error(
+        "lost the connection to {0}; check that the cluster is running with `cargo xtask cluster status`"
+    )]
     Silent(&'static str),
 }
 
@@ -102,15 +101,14 @@ fn seconds(duration: Duration) -> String {
     format!("{} s", duration.as_secs())
 }
 
-/// Shows it.
 pub(crate) fn run(demo: &Demo) -> Result<ExitCode, Box<dyn Error>> {
     let Demo::Upgrade(options) = demo;
     let mut witnesses = Witnesses::new(now())?;
     let mut setup = Setup::new(options.cluster.target(), Installer::chart(options.chart))?;
-    let held = hold(options, &mut setup, &mut witnesses);
-    println!("removing what was made");
+    let outcome = execute(options, &mut setup, &mut witnesses);
+    println!("cleaning up");
     let removed = setup.remove();
-    let report = match held {
+    let report = match outcome {
         Ok(report) => report,
         Err(error) => {
             if let Err(error) = removed {
@@ -138,13 +136,12 @@ fn say(line: &str) {
     println!("{line}");
 }
 
-/// The time now.
 #[expect(clippy::disallowed_methods, reason = "the clock of developer commands")]
 pub(crate) fn now() -> Timestamp {
     Timestamp::now()
 }
 
-/// What was done so far.
+/// The completed steps.
 struct DemoProgress {
     started: Timestamp,
     steps: Vec<Step>,
@@ -152,7 +149,7 @@ struct DemoProgress {
 }
 
 impl DemoProgress {
-    /// A step that began at some moment has ended well.
+    /// Records and prints a successful step.
     fn passed(&mut self, name: &str, began: Timestamp, detail: String) {
         let at_ms = since(self.started, began);
         let line = wording::line(since(self.started, now()), name);
@@ -173,13 +170,13 @@ fn since(from: Timestamp, to: Timestamp) -> u64 {
     u64::try_from(to.as_millisecond() - from.as_millisecond()).unwrap_or(0)
 }
 
-/// Everything, up to the report.
-fn hold(
+/// Runs all steps and builds the report.
+fn execute(
     options: &Upgrade,
     setup: &mut Setup,
     witnesses: &mut Witnesses,
 ) -> Result<Report, Box<dyn Error>> {
-    let mut story = DemoProgress {
+    let mut progress = DemoProgress {
         started: witnesses.started,
         steps: Vec::new(),
         marks: Vec::new(),
@@ -187,24 +184,24 @@ fn hold(
     let began = now();
     setup.install(&options.images)?;
     setup.create_namespace()?;
-    let detail = "UpgradeEtcdVersion is off".to_owned();
-    story.passed("operator", began, detail);
+    let detail = "UpgradeEtcdVersion is disabled".to_owned();
+    progress.passed("operator", began, detail);
 
     witnesses.watch(setup)?;
     let began = now();
-    setup.create_etcd(options.etcd.as_deref(), story.started)?;
-    let create_ms = witnesses.until_ready(began, MEMBERS, CREATION)?;
+    setup.create_etcd(options.etcd.as_deref(), progress.started)?;
+    let create_ms = witnesses.until_ready(began, MEMBERS, CREATE_TIMEOUT)?;
     let detail = format!(
         "{MEMBERS} members ready after {}",
         wording::seconds(create_ms)
     );
-    story.passed("create", began, detail);
+    progress.passed("create", began, detail);
 
     let began = now();
     let mut load = Load::start(setup, witnesses)?;
     witnesses.rest(REST)?;
-    let detail = "that of a rehearsal, from a pod".to_owned();
-    story.passed("load", began, detail);
+    let detail = "rehearsal workload running in a pod".to_owned();
+    progress.passed("load", began, detail);
 
     let mut passes = Vec::new();
     let mut snapshot = None;
@@ -213,7 +210,7 @@ fn hold(
         let done = one_pass(pass, gate, setup, witnesses, &mut load)?;
         let took = wording::seconds(since(done.switched, done.done));
         let detail = format!("{} -> {} in {took}", done.from, done.to);
-        story.passed(&pass.to_string(), began, detail);
+        progress.passed(&pass.to_string(), began, detail);
         snapshot = snapshot.or_else(|| snapshot_of(witnesses.etcd()));
         passes.push(done);
         witnesses.rest(REST)?;
@@ -221,7 +218,7 @@ fn hold(
     let began = now();
     let account = end(&mut load, witnesses)?;
     let writes = account.writes.acknowledged;
-    story.passed("check", began, format!("{writes} writes"));
+    progress.passed("check", began, format!("{writes} writes"));
     let ends = passes.iter().skip(1).map(|it| it.switched).chain([now()]);
     let windows: Vec<_> = passes.iter().map(|it| it.switched).zip(ends).collect();
     let writes = setup.audited(&windows)?;
@@ -231,19 +228,19 @@ fn hold(
     Ok(report(DemoObservations {
         druid: env!("CARGO_PKG_VERSION").to_owned(),
         command: "cargo xtask demo upgrade".to_owned(),
-        started: story.started,
+        started: progress.started,
         ended: now(),
         create_ms,
         passes,
         snapshot,
         account,
-        steps: story.steps,
-        marks: story.marks,
+        steps: progress.steps,
+        marks: progress.marks,
         log: witnesses.log().to_vec(),
     }))
 }
 
-/// Switches the gate, and waits until the operator says that it is done.
+/// Sets the feature gate and waits until the operator reports completion.
 fn one_pass(
     pass: Pass,
     gate: bool,
@@ -260,20 +257,20 @@ fn one_pass(
         wording::line(
             since(witnesses.started, now()),
             &format!(
-                "the gate UpgradeEtcdVersion goes {}",
-                if gate { "on" } else { "off" }
+                "{} the feature gate UpgradeEtcdVersion",
+                if gate { "enabling" } else { "disabling" }
             )
         )
     );
     let switched = now();
     setup.switch(gate)?;
-    let done = witnesses.until_upgraded(pass, to, PASS)?;
+    let done = witnesses.until_upgraded(pass, to, PASS_TIMEOUT)?;
     let ask = LoadRequest::Pass {
         from: switched,
         to: done,
         runs: to,
     };
-    let seen = match load.ask(&ask, witnesses, ANSWER)? {
+    let seen = match load.ask(&ask, witnesses, RESPONSE_TIMEOUT)? {
         LoadResponse::Passed(seen) => *seen,
         output @ (LoadResponse::Started
         | LoadResponse::Ended(_)
@@ -308,7 +305,7 @@ fn announce(seen: &ClientObservations, pass: Pass) {
 }
 
 fn end(load: &mut Load, witnesses: &mut Witnesses) -> Result<Account, DemoError> {
-    match load.ask(&LoadRequest::End, witnesses, ANSWER)? {
+    match load.ask(&LoadRequest::End, witnesses, RESPONSE_TIMEOUT)? {
         LoadResponse::Ended(account) => Ok(*account),
         output @ (LoadResponse::Started
         | LoadResponse::Passed(_)
@@ -323,11 +320,11 @@ fn unexpected(output: &LoadResponse) -> DemoError {
         LoadResponse::Started
         | LoadResponse::Passed(_)
         | LoadResponse::Ended(_)
-        | LoadResponse::Reread(_) => "it answered another question; please report this".to_owned(),
+        | LoadResponse::Reread(_) => "unexpected response; please report this".to_owned(),
     })
 }
 
-/// The snapshot that the status tells of.
+/// Returns the pre-upgrade snapshot recorded in the status.
 fn snapshot_of(etcd: &Value) -> Option<Snapshot> {
     let it = &etcd["status"]["upgrade"]["snapshot"];
     Some(Snapshot {

@@ -1,4 +1,4 @@
-//! What everything happens to: a node of its own, the operator, an object store, and an Etcd.
+//! The system under test: a dedicated node, the operator, an object store and an Etcd.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -18,43 +18,42 @@ use super::store::{BUCKET, Store};
 use crate::demo::now;
 use xtask::command::{Profile, build_druid, output};
 
-/// Its members in the beginning.
+/// The initial cluster size.
 pub(super) const MEMBERS: u32 = 3;
-/// Where volumes are, on the node.
+/// The directory of the persistent volumes on the node.
 pub(super) const VOLUMES: &str = "/tmp/hostpath_pv";
-/// The component that makes volumes.
 const PROVISIONER: &str = "kube-controller-manager";
-/// What all volumes have.
+/// Mount options of the tmpfs that all volumes share.
 const VOLUMES_SIZE: &str = "size=6g,mode=777";
-/// Where backups are.
+/// The backup store prefix.
 pub(super) const PREFIX: &str = "chaos--main";
-/// What fakes a clock, and its package in Debian.
+/// The library that skews the clock, and its Debian package.
 const FAKE_CLOCK: (&str, &str) = ("faketime/libfaketime.so.1", "libfaketime");
-/// The directory of the clock: on the node, and in the operator's container.
+/// The clock directory on the node and in the operator's container.
 const CLOCK: [&str; 2] = ["/node/clock", "/clock"];
-/// So many seconds ahead the clock is set once, to see that it is gone by.
+/// The offset, in seconds, used to verify that clock skew takes effect.
 const TRIED_AHEAD: i32 = 60;
-/// A Lease that is renewed every two seconds differs by less than this.
+/// The tolerance, in seconds, for the timestamp of a Lease that is renewed every two seconds.
 const CLOCK_NEAR: i64 = 20;
-/// How long it may take until it is gone by.
+/// How long a clock offset may take to appear in the Lease.
 const CLOCK_SET: Duration = Duration::from_secs(30);
 /// The operator's Lease.
 const LEASE: &str = "druid-leader-election";
 /// How long the operator and the members may take to be ready.
 const READY: Duration = Duration::from_mins(3);
-/// How long a request may take while the API server may be away.
+/// A short timeout, because the API server may be down.
 const REQUEST: &str = "--request-timeout=3s";
 
-/// All of it. It ends when it is dropped.
+/// The environment is torn down on drop.
 pub(super) struct Environment {
     pub(super) node: Node,
     pub(super) store: Store,
-    /// The druid on this machine.
+    /// The druid binary on the host.
     pub(super) druid: PathBuf,
 }
 
 impl Environment {
-    /// A node and a store that nobody uses yet.
+    /// Starts an empty node and object store.
     pub(super) fn start(druid: Option<&Path>, debug: bool) -> Result<Self, Box<dyn Error>> {
         let druid = match druid {
             Some(druid) => druid.to_owned(),
@@ -66,7 +65,7 @@ impl Environment {
         Ok(Self { node, store, druid })
     }
 
-    /// Makes the operator and the Etcd, and waits until all members are ready.
+    /// Creates the operator and the Etcd, and waits until all members are ready.
     pub(super) fn create(&mut self) -> Result<(), Box<dyn Error>> {
         self.prepare_node(&fake_clock()?)?;
         let archive = self.node.layout().directory().join("druid.tar");
@@ -81,12 +80,12 @@ impl Environment {
         self.await_members()
     }
 
-    /// Volumes of a limited size, and what fakes the operator's clock.
+    /// Mounts a size-limited file system for volumes and installs libfaketime.
     fn prepare_node(&mut self, fake_clock: &Path) -> Result<(), Box<dyn Error>> {
         self.on_node("mkdir", &["-p", "--mode=777", VOLUMES])?;
         let options = ["-t", "tmpfs", "-o", VOLUMES_SIZE, "tmpfs", VOLUMES];
         self.on_node("mount", &options)?;
-        // What makes volumes looks at the directory that it found.
+        // Restart the provisioner so that it sees the new mount.
         self.node
             .signal(PROVISIONER, rustix::process::Signal::KILL)?;
         self.node.start_again(PROVISIONER)?;
@@ -100,7 +99,7 @@ impl Environment {
         self.node.layout().directory().join("clock")
     }
 
-    /// Sets the operator's clock so many seconds ahead of the true one.
+    /// Sets the operator's clock offset in seconds.
     pub(super) fn set_clock(&self, ahead: i32) -> Result<(), Box<dyn Error>> {
         Ok(std::fs::write(
             self.clock().join("now"),
@@ -108,7 +107,7 @@ impl Environment {
         )?)
     }
 
-    /// The operator goes by the clock that is set: it says so in its Lease, which it renews.
+    /// Verifies that clock offsets show up in the renewal time of the operator's Lease.
     fn try_clock(&self) -> Result<(), Box<dyn Error>> {
         for set in [TRIED_AHEAD, 0] {
             self.set_clock(set)?;
@@ -116,7 +115,7 @@ impl Environment {
             loop {
                 let why = match self.operator_ahead() {
                     Ok(found) if (found - i64::from(set)).abs() < CLOCK_NEAR => break,
-                    Ok(found) => format!("its Lease is {found} s ahead, and {set} s were set"),
+                    Ok(found) => format!("its Lease is {found} s ahead, expected {set} s"),
                     Err(error) => error.to_string(),
                 };
                 if start.elapsed() > CLOCK_SET {
@@ -131,7 +130,7 @@ impl Environment {
         Ok(())
     }
 
-    /// By how many seconds the operator's Lease is ahead of us. It is renewed every two seconds.
+    /// Returns how many seconds the operator's Lease is ahead of the host's clock.
     fn operator_ahead(&self) -> Result<i64, Box<dyn Error>> {
         let mut kubectl = self.node.kubectl();
         kubectl.args(["--namespace", deploy::NAMESPACE, "get", "lease", LEASE]);
@@ -140,20 +139,19 @@ impl Environment {
         Ok(renewed.as_second() - now().as_second())
     }
 
-    /// Runs a program on the node. It has to succeed.
+    /// Runs a command on the node. Fails on a nonzero exit code.
     pub(super) fn on_node(&self, program: &str, args: &[&str]) -> Result<String, Box<dyn Error>> {
         let mut command = self.node.command(program);
         Ok(output(command.args(args).stdin(Stdio::null()))?)
     }
 
-    /// kubectl, about our namespace.
+    /// Runs kubectl in the test namespace.
     pub(super) fn kubectl(&self, args: &[&str]) -> Result<String, Box<dyn Error>> {
         let mut kubectl = self.node.kubectl();
         kubectl.args(["--namespace", NAMESPACE, REQUEST]).args(args);
         output_of(kubectl.stdin(Stdio::null()))
     }
 
-    /// Makes objects, or changes them to what they should be.
     pub(super) fn apply(&self, objects: &[Value]) -> Result<(), Box<dyn Error>> {
         let list = json!({ "apiVersion": "v1", "kind": "List", "items": objects });
         let mut kubectl = self.node.kubectl();
@@ -179,7 +177,7 @@ impl Environment {
         Err(String::from_utf8_lossy(&output.stderr).into_owned().into())
     }
 
-    /// All that there is to see; an error if the API server does not answer.
+    /// Lists the relevant objects. Fails if the API server does not respond.
     pub(super) fn observe(&self) -> Result<ObservedObjects, Box<dyn Error>> {
         let mut kubectl = self.node.kubectl();
         kubectl.args([
@@ -251,12 +249,12 @@ impl Environment {
         }
     }
 
-    /// Reads every byte of the backups. An error says what is wrong with them.
+    /// Verifies the full contents of the backups.
     pub(super) fn verify(&self) -> Result<String, Box<dyn Error>> {
         output_of(&mut self.on_backups("verify")?)
     }
 
-    /// A command of druid about the backups.
+    /// Prepares a druid command that accesses the backup store.
     pub(super) fn on_backups(&self, command: &str) -> Result<Command, Box<dyn Error>> {
         let mut druid = Command::new(&self.druid);
         druid
@@ -266,13 +264,13 @@ impl Environment {
         Ok(druid)
     }
 
-    /// Writes down what may tell why something went wrong.
+    /// Saves diagnostics to the report directory.
     pub(super) fn collect(&self, directory: &Path) {
         let kubectl = |args: &[&str], name: &str| {
             let mut kubectl = self.node.kubectl();
             let output = kubectl.args(args).stdin(Stdio::null()).output();
             if let Ok(output) = output {
-                // Half of it is better than nothing.
+                // Partial diagnostics are still useful.
                 let _ = std::fs::write(directory.join(name), output.stdout);
             }
         };
@@ -307,7 +305,7 @@ impl Environment {
     }
 }
 
-/// What a program printed. If it fails, what it complained of.
+/// Returns a command's stdout, or its stderr as the error.
 pub(super) fn output_of(command: &mut Command) -> Result<String, Box<dyn Error>> {
     let output = command
         .stdout(Stdio::piped())
@@ -320,7 +318,7 @@ pub(super) fn output_of(command: &mut Command) -> Result<String, Box<dyn Error>>
     Err(complaint.trim().to_owned().into())
 }
 
-/// Where the library that fakes a clock is. Installed if it is not there.
+/// Returns the path of libfaketime, installing it if necessary.
 fn fake_clock() -> Result<PathBuf, Box<dyn Error>> {
     let (library, package) = FAKE_CLOCK;
     debian::need(&format!("ls /usr/lib/*/{library}"), package)?;
@@ -330,8 +328,8 @@ fn fake_clock() -> Result<PathBuf, Box<dyn Error>> {
     found.ok_or_else(|| format!("{package} has no {library}").into())
 }
 
-/// The operator with a clock that can be set. Where it may run is told by its namespace, which does not
-/// let it have a directory of the node.
+/// Gives the operator an adjustable clock. This needs a host directory, which the namespace's Pod Security level would
+/// otherwise forbid.
 fn with_another_clock(mut objects: Vec<Value>) -> Vec<Value> {
     let [on_node, inside] = CLOCK;
     for object in &mut objects {

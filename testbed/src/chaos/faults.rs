@@ -1,4 +1,4 @@
-//! The lane of what goes wrong: one thing after the other, each until it is over.
+//! The fault lane: injects one fault at a time and undoes it before the next.
 
 use std::collections::VecDeque;
 use std::error::Error;
@@ -19,28 +19,25 @@ use super::plan::{Fault, Plan, Turn};
 use super::verdict::FaultResult;
 use xtask::command::output;
 
-/// How long a fault waits until it may happen.
+/// How long a fault may be postponed before it is skipped.
 const TIMEOUT: Duration = Duration::from_secs(90);
-/// The API server's component.
 const API_SERVER: &str = "kube-apiserver";
 
-/// What makes it good again.
+/// How to undo an ongoing fault.
 #[derive(Debug)]
 enum Undo {
-    /// A process goes on.
+    /// Send SIGCONT.
     Resume(Vec<Pid>),
-    /// Routes between these processes' networks and these addresses are taken off again.
+    /// Remove the blackhole routes to these addresses from the processes' network namespaces.
     Connect(Vec<(Pid, IpAddr)>),
-    /// The API server is started.
     StartApiServer,
-    /// It goes on.
     ResumeApiServer,
-    /// The store answers.
+    /// Make the object store available again.
     Store,
-    /// The operator's clock is right.
+    /// Reset the operator's clock.
     Clock,
-    /// There is room.
-    Room,
+    /// Free the disk space.
+    DiskSpace,
 }
 
 #[derive(Debug)]
@@ -50,16 +47,14 @@ enum State {
     Lasting(Undo, Instant),
 }
 
-/// The lane.
 pub(super) struct Faults {
     turns: VecDeque<Turn<Fault>>,
     state: State,
     last: Instant,
-    /// Every one that had its turn.
+    /// Every fault that was injected or skipped.
     pub(super) seen: Vec<FaultResult>,
 }
 
-/// A fault that cannot happen, and why.
 type InjectionError = Box<dyn Error>;
 
 impl Faults {
@@ -74,7 +69,7 @@ impl Faults {
         }
     }
 
-    /// Whether the API server is to be asked nothing.
+    /// Returns whether the current fault makes the API server unavailable.
     pub(super) fn hides_api_server(&self) -> bool {
         matches!(
             self.state,
@@ -82,12 +77,12 @@ impl Faults {
         )
     }
 
-    /// When the last one was over.
+    /// Returns when the last fault ended.
     pub(super) fn last(&self) -> Instant {
         self.last
     }
 
-    /// Goes on, if it is time.
+    /// Advances the lane if its next step is due.
     pub(super) fn go_on(
         &mut self,
         environment: &mut Environment,
@@ -127,13 +122,13 @@ impl Faults {
         seen: &ObservedObjects,
         log: &mut RunLog,
     ) {
-        match inflict(fault, environment, seen) {
-            Ok(cure) => {
+        match inject(fault, environment, seen) {
+            Ok(undo) => {
                 log.say(&format!("fault: {}", named(fault, seen)));
                 self.note(fault, None);
                 let seconds = Duration::from_secs(fault.seconds().unwrap_or(0).into());
-                match cure {
-                    Some(cure) => self.state = State::Lasting(cure, Instant::now() + seconds),
+                match undo {
+                    Some(undo) => self.state = State::Lasting(undo, Instant::now() + seconds),
                     None => self.rest(),
                 }
             }
@@ -142,7 +137,7 @@ impl Faults {
     }
 
     fn skip(&mut self, fault: Fault, why: &dyn std::fmt::Display, log: &mut RunLog) {
-        log.say(&format!("not done: {fault}: {why}"));
+        log.say(&format!("skipped: {fault}: {why}"));
         self.note(fault, Some(why.to_string()));
         self.rest();
     }
@@ -151,15 +146,15 @@ impl Faults {
         self.seen.push(FaultResult { fault, skipped });
     }
 
-    /// Makes good what lasts, if anything does.
+    /// Undoes the ongoing fault, if any.
     pub(super) fn end(
         &mut self,
         environment: &mut Environment,
         log: &mut RunLog,
     ) -> Result<(), Box<dyn Error>> {
-        if let State::Lasting(cure, _) = &self.state {
-            heal(cure, environment)?;
-            log.say("  that is over");
+        if let State::Lasting(undo, _) = &self.state {
+            heal(undo, environment)?;
+            log.say("  fault cleared");
         }
         self.rest();
         Ok(())
@@ -167,13 +162,13 @@ impl Faults {
 
     fn rest(&mut self) {
         self.last = Instant::now();
-        // Without another turn it is asked again then, and there is none.
+        // Once the plan is exhausted, the lane only idles.
         let rest = self.turns.front().map_or(60, |it| it.rest);
         self.state = State::Resting(self.last + Duration::from_secs(rest.into()));
     }
 }
 
-/// Which member that is, of those that there are now.
+/// Describes a fault, including the pod that its member number currently selects.
 fn named(fault: Fault, seen: &ObservedObjects) -> String {
     let ordinal = |number: u32| number % seen.replicas().max(1);
     match fault.member() {
@@ -182,14 +177,14 @@ fn named(fault: Fault, seen: &ObservedObjects) -> String {
     }
 }
 
-/// Its processes that run a program, with this first argument if there is one.
+/// Finds a pod's processes by binary name and, optionally, first argument.
 fn running(uid: &str, program: &str, argument: Option<&str>) -> Result<Vec<Pid>, InjectionError> {
     let its: Vec<_> = processes::of_pod(uid, program)
         .into_iter()
         .filter(|it| argument.is_none_or(|argument| processes::runs(*it, argument)))
         .collect();
     if its.is_empty() {
-        return Err("it does not run".into());
+        return Err("the process is not running".into());
     }
     Ok(its)
 }
@@ -200,17 +195,17 @@ fn signal(all: &[Pid], signal: Signal) {
     }
 }
 
-/// Lets it happen. What makes it good again, if it lasts.
-fn inflict(
+/// Injects a fault. Returns how to undo it unless it is instantaneous.
+fn inject(
     fault: Fault,
     environment: &Environment,
     seen: &ObservedObjects,
 ) -> Result<Option<Undo>, InjectionError> {
     let member = |number: u32| {
         let member = seen.member(number);
-        member.ok_or_else(|| InjectionError::from("it has no pod"))
+        member.ok_or_else(|| InjectionError::from("the member has no pod"))
     };
-    let cure = match fault {
+    let undo = match fault {
         Fault::KillMember { member: number } => {
             let uid = member(number)?.uid;
             signal(&running(&uid, "etcd", None)?, Signal::SIGKILL);
@@ -262,22 +257,22 @@ fn inflict(
         | Fault::HangApiServer { .. }
         | Fault::StoreBusy { .. }
         | Fault::StoreMute { .. }
-        | Fault::FullDisk { .. } => return inflict_around(fault, environment, seen),
+        | Fault::FullDisk { .. } => return inject_global(fault, environment, seen),
     };
-    Ok(cure)
+    Ok(undo)
 }
 
-/// What concerns no one member.
-fn inflict_around(
+/// Injects a fault that does not target a single member.
+fn inject_global(
     fault: Fault,
     environment: &Environment,
     seen: &ObservedObjects,
 ) -> Result<Option<Undo>, InjectionError> {
     use rustix::process::Signal as Whole;
-    let cure = match fault {
+    let undo = match fault {
         Fault::KillOperator => {
             let all = seen.operators();
-            let uid = all.first().ok_or("it has no pod")?;
+            let uid = all.first().ok_or("the operator has no pod")?;
             signal(&running(uid, "druid", Some("operator"))?, Signal::SIGKILL);
             None
         }
@@ -303,17 +298,17 @@ fn inflict_around(
         }
         Fault::FullDisk { .. } => {
             let of = format!("of={VOLUMES}/ballast");
-            // It fails when it has done what it is for.
+            // `dd` is expected to fail once the disk is full.
             let mut fill = environment.node.command("dd");
             fill.args(["if=/dev/zero", &of, "bs=1M"])
                 .stdin(Stdio::null());
             let output = fill.env("LC_ALL", "C").output()?;
             let text = String::from_utf8_lossy(&output.stderr);
             if !text.contains("No space left") {
-                heal_room(environment)?;
-                return Err(format!("they do not become full: {}", text.trim()).into());
+                free_disk_space(environment)?;
+                return Err(format!("cannot fill the volumes: {}", text.trim()).into());
             }
-            Some(Undo::Room)
+            Some(Undo::DiskSpace)
         }
         Fault::KillMember { .. }
         | Fault::HangMember { .. }
@@ -324,43 +319,49 @@ fn inflict_around(
         | Fault::Isolate { .. }
         | Fault::Part { .. } => None,
     };
-    Ok(cure)
+    Ok(undo)
 }
 
-/// Lets one pod's answers to others go nowhere, and what it asks them: all of them, or none.
+/// Drops a pod's traffic to `others`. Adds either all routes or none.
 fn part(it: &Member, others: &[Member]) -> Result<Vec<(Pid, IpAddr)>, InjectionError> {
-    // The pod's network is there as long as this process, whatever becomes of its containers.
-    let holds = *running(&it.uid, "pause", None)?.first().ok_or("no pod")?;
+    // The pause process keeps the pod's network namespace alive across container restarts.
+    let pause_pid = *running(&it.uid, "pause", None)?.first().ok_or("no pod")?;
     let addresses = others.iter().map(|other| other.ip);
     let addresses: Option<Vec<_>> = addresses.collect();
-    let addresses = addresses.ok_or("the other one has no address")?;
+    let addresses = addresses.ok_or("a peer has no IP address")?;
     for (created, ip) in addresses.iter().enumerate() {
-        if let Err(why) = route(holds, "add", *ip) {
+        if let Err(why) = route(pause_pid, "add", *ip) {
             for ip in &addresses[..created] {
-                route(holds, "del", *ip)?;
+                route(pause_pid, "del", *ip)?;
             }
             return Err(why);
         }
     }
-    Ok(addresses.into_iter().map(|ip| (holds, ip)).collect())
+    Ok(addresses.into_iter().map(|ip| (pause_pid, ip)).collect())
 }
 
-fn route(holds: Pid, verb: &str, ip: IpAddr) -> Result<(), InjectionError> {
+fn route(pause_pid: Pid, verb: &str, ip: IpAddr) -> Result<(), InjectionError> {
     let mut command = Command::new("nsenter");
-    command.args([&format!("--target={holds}"), "--net", "--", "ip", "route"]);
+    command.args([
+        &format!("--target={pause_pid}"),
+        "--net",
+        "--",
+        "ip",
+        "route",
+    ]);
     command.args([verb, "blackhole", &format!("{ip}/32")]);
     output(command.stdin(Stdio::null()))?;
     Ok(())
 }
 
-fn heal(cure: &Undo, environment: &mut Environment) -> Result<(), Box<dyn Error>> {
-    match cure {
+fn heal(undo: &Undo, environment: &mut Environment) -> Result<(), Box<dyn Error>> {
+    match undo {
         Undo::Resume(all) => signal(all, Signal::SIGCONT),
         Undo::Connect(all) => {
-            for (holds, ip) in all {
-                let healed = route(*holds, "del", *ip);
-                // The pod may be another one by now, with a network of its own.
-                if processes::is_there(*holds) {
+            for (pause_pid, ip) in all {
+                let healed = route(*pause_pid, "del", *ip);
+                // The pod may have been replaced, along with its network namespace.
+                if processes::is_there(*pause_pid) {
                     healed?;
                 }
             }
@@ -371,12 +372,12 @@ fn heal(cure: &Undo, environment: &mut Environment) -> Result<(), Box<dyn Error>
             .signal(API_SERVER, rustix::process::Signal::CONT)?,
         Undo::Store => environment.store.become_so(Mode::Up),
         Undo::Clock => environment.set_clock(0)?,
-        Undo::Room => heal_room(environment)?,
+        Undo::DiskSpace => free_disk_space(environment)?,
     }
     Ok(())
 }
 
-fn heal_room(environment: &Environment) -> Result<(), Box<dyn Error>> {
+fn free_disk_space(environment: &Environment) -> Result<(), Box<dyn Error>> {
     environment.on_node("rm", &["-f", &format!("{VOLUMES}/ballast")])?;
     Ok(())
 }

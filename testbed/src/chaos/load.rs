@@ -1,4 +1,4 @@
-//! The load: `druid load` on this machine, which finds members by the cluster's name server.
+//! Runs the load generator, `druid load`, on the host. It resolves members through the cluster's DNS server.
 
 use std::error::Error;
 use std::io::{BufRead as _, BufReader, Write as _};
@@ -13,14 +13,13 @@ use jiff::Timestamp;
 
 use super::observed::{ETCD, NAMESPACE};
 
-/// How long it may take to begin.
-const BEGINS: Duration = Duration::from_mins(1);
-/// How long it may take to judge all that it has written down.
-const JUDGES: Duration = Duration::from_mins(5);
-/// It runs where another name server is asked.
+const START_TIMEOUT: Duration = Duration::from_mins(1);
+/// The timeout for checking the recorded history.
+const CHECK_TIMEOUT: Duration = Duration::from_mins(5);
+/// Runs the load generator with a different DNS server.
 const WITH_NAMES: &str = r#"mount --bind "$1" /etc/resolv.conf; shift; exec "$@""#;
 
-/// One that runs until it is dropped.
+/// The load generator process, stopped on drop.
 pub(super) struct Load {
     child: Child,
     ask: ChildStdin,
@@ -28,7 +27,7 @@ pub(super) struct Load {
 }
 
 impl Load {
-    /// Puts it on the first members. `log`: where it says what nobody asked for.
+    /// Starts the load generator against the initial members.
     pub(super) fn start(
         druid: &Path,
         members: u32,
@@ -56,7 +55,7 @@ impl Load {
             .stderr(std::fs::File::create(directory.join("load.log"))?)
             .spawn()?;
         let (Some(ask), Some(output)) = (child.stdin.take(), child.stdout.take()) else {
-            return Err("the load has no pipes; please report this".into());
+            return Err("the load generator has no pipes; please report this".into());
         };
         let (sender, responses) = channel();
         std::thread::spawn(move || {
@@ -73,7 +72,7 @@ impl Load {
             ask,
             responses,
         };
-        match load.ask(&LoadRequest::Start, BEGINS)? {
+        match load.ask(&LoadRequest::Start, START_TIMEOUT)? {
             LoadResponse::Started => Ok(load),
             responses @ (LoadResponse::Passed(_)
             | LoadResponse::Ended(_)
@@ -87,14 +86,16 @@ impl Load {
         self.ask.flush()?;
         match self.responses.recv_timeout(within) {
             Ok(responses) => Ok(responses),
-            Err(RecvTimeoutError::Timeout) => {
-                Err(format!("the load does not answer within {} s", within.as_secs()).into())
-            }
-            Err(RecvTimeoutError::Disconnected) => Err("the load has ended".into()),
+            Err(RecvTimeoutError::Timeout) => Err(format!(
+                "the load generator did not respond within {} s",
+                within.as_secs()
+            )
+            .into()),
+            Err(RecvTimeoutError::Disconnected) => Err("the load generator exited".into()),
         }
     }
 
-    /// Why it could not go on, if it could not.
+    /// Returns the reason if the load generator has failed.
     pub(super) fn failed(&self) -> Option<String> {
         match self.responses.try_recv() {
             Ok(LoadResponse::Failed(why)) => Some(why),
@@ -104,14 +105,14 @@ impl Load {
                 | LoadResponse::Ended(_)
                 | LoadResponse::Reread(_)),
             ) => Some(other(&responses).to_string()),
-            Err(TryRecvError::Disconnected) => Some("it has ended".to_owned()),
+            Err(TryRecvError::Disconnected) => Some("the process exited".to_owned()),
             Err(TryRecvError::Empty) => None,
         }
     }
 
-    /// Stops all clients. What it came to; one that cannot say so has an account that says that.
+    /// Stops all clients and returns the results. A failure to obtain them is recorded as a violation.
     pub(super) fn stop(&mut self) -> Account {
-        let account = match self.ask(&LoadRequest::Stop, JUDGES) {
+        let account = match self.ask(&LoadRequest::Stop, CHECK_TIMEOUT) {
             Ok(LoadResponse::Ended(account)) => Ok(*account),
             Ok(
                 responses @ (LoadResponse::Started
@@ -124,10 +125,10 @@ impl Load {
         account.unwrap_or_else(|why| silent(&why.to_string()))
     }
 
-    /// After it was stopped: what of that another etcd does not hold.
+    /// Compares another etcd with the recorded writes and returns the differences. Call `stop` first.
     pub(super) fn reread(&mut self, url: &str) -> Result<Vec<String>, Box<dyn Error>> {
         let url = url.to_owned();
-        match self.ask(&LoadRequest::Reread { url }, JUDGES)? {
+        match self.ask(&LoadRequest::Reread { url }, CHECK_TIMEOUT)? {
             LoadResponse::Reread(broken) => Ok(broken),
             responses @ (LoadResponse::Started
             | LoadResponse::Passed(_)
@@ -137,29 +138,29 @@ impl Load {
     }
 }
 
-/// Nothing is known of what was written.
+/// Returns the account for a run without results.
 fn silent(why: &str) -> Account {
     Account {
-        broken: vec![format!("nothing is known of the writes: {why}")],
+        broken: vec![format!("write results are unavailable: {why}")],
         ..Account::default()
     }
 }
 
 fn other(responses: &LoadResponse) -> Box<dyn Error> {
     match responses {
-        LoadResponse::Failed(why) => format!("the load: {why}").into(),
+        LoadResponse::Failed(why) => format!("load generator failed: {why}").into(),
         LoadResponse::Started
         | LoadResponse::Passed(_)
         | LoadResponse::Ended(_)
         | LoadResponse::Reread(_) => {
-            "the load answered another question; please report this".into()
+            "unexpected response from the load generator; please report this".into()
         }
     }
 }
 
 impl Drop for Load {
     fn drop(&mut self) {
-        // If it has ended, that is what is wanted.
+        // The process may have exited already.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }

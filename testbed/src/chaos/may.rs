@@ -1,36 +1,34 @@
-//! Which fault has to wait.
+//! Decides whether a fault must be postponed.
 
 use thiserror::Error;
 
 use super::plan::Fault;
 
-/// A member, as it says itself.
+/// A member's self-reported health.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Health {
-    /// It answers, votes, knows a leader, and has applied all but what is on its way.
+    /// The member responds, votes, has a leader and has applied all but the in-flight entries.
     Well,
-    /// Not all of that.
     Unwell,
 }
 
 /// Why a fault has to wait.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub(crate) enum Postponed {
-    /// Another one is not well.
-    #[error("member {member} is not well, and what it has could be the only copy but one")]
+    #[error("member {member} is unhealthy, so destroying a volume could lose acknowledged writes")]
     Unwell { member: u32 },
-    #[error("{there} of {wanted} members are there")]
+    #[error("{there} of {wanted} members exist")]
     Missing { there: usize, wanted: usize },
 }
 
-/// Whether a fault may happen now, to `wanted` members of which these are there.
+/// Checks whether a fault may be injected into a cluster whose desired size is `wanted`.
 ///
-/// What stops a member may always happen: it comes back with what it has. What destroys its data may only
-/// while all are well. A write is acknowledged when most members have it; if one of these loses its
-/// volume while another is not there yet, the rest cannot make up for it, whatever an operator does.
+/// Stopping a member is always allowed, because it keeps its data. Destroying data requires all members to be healthy.
+/// A write is acknowledged once a quorum has it. If one of those members loses its volume while another member lags, no
+/// operator can guarantee that the write survives.
 ///
 /// # Errors
-/// It has to wait.
+/// The fault must be postponed.
 pub(crate) fn may(fault: Fault, wanted: usize, members: &[(u32, Health)]) -> Result<(), Postponed> {
     if !fault.destroys() {
         return Ok(());
@@ -50,7 +48,7 @@ mod tests {
     const LOSE: Fault = Fault::LoseVolume { member: 1 };
 
     #[test]
-    fn a_volume_is_lost_only_while_all_are_well() {
+    fn a_volume_is_lost_only_while_all_members_are_healthy() {
         let well = [(0, Health::Well), (1, Health::Well), (2, Health::Well)];
         assert_eq!(may(LOSE, 3, &well), Ok(()));
         let mut one = well;
@@ -64,7 +62,7 @@ mod tests {
     }
 
     #[test]
-    fn what_leaves_the_data_never_waits() {
+    fn non_destructive_faults_are_never_postponed() {
         let unwell = [(0, Health::Unwell)];
         for fault in [Fault::KillMember { member: 0 }, Fault::KillOperator] {
             assert_eq!(may(fault, 3, &unwell), Ok(()));

@@ -1,4 +1,4 @@
-//! What is seen of the cluster: what the API server says, and what members say themselves.
+//! The observed cluster state, from the API server and from the members.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::{IpAddr, SocketAddr, TcpStream};
@@ -9,14 +9,13 @@ use serde_json::Value;
 use super::may::Health;
 use super::verdict::TaskResult;
 
-/// How long a member may take to say how it is.
+/// The timeout for querying a member.
 const TIMEOUT: Duration = Duration::from_millis(700);
-/// So many entries are on their way to a member that is well.
-const ON_THEIR_WAY: f64 = 2_000.0;
-/// Where clients go.
+/// The number of entries by which a healthy member may lag.
+const MAX_LAG: f64 = 2_000.0;
 const CLIENT_PORT: u16 = 2379;
 
-/// Objects at one moment.
+/// The objects returned by one observation.
 #[derive(Clone, Debug, Default)]
 pub(super) struct ObservedObjects {
     pub(super) etcd: Value,
@@ -24,7 +23,7 @@ pub(super) struct ObservedObjects {
     pods: Vec<Value>,
 }
 
-/// A pod of a member.
+/// A member's pod.
 #[derive(Clone, Debug)]
 pub(super) struct Member {
     pub(super) ordinal: u32,
@@ -33,7 +32,6 @@ pub(super) struct Member {
 }
 
 impl Member {
-    /// The name of its pod.
     pub(super) fn name(&self) -> String {
         format!("{ETCD}-{}", self.ordinal)
     }
@@ -44,7 +42,7 @@ pub(super) fn text(value: &Value) -> &str {
 }
 
 impl ObservedObjects {
-    /// From a list of objects of several kinds and namespaces.
+    /// Extracts the relevant objects from a list of mixed kinds and namespaces.
     pub(super) fn of(list: &Value) -> Self {
         let mut seen = Self::default();
         for item in list["items"].as_array().into_iter().flatten() {
@@ -58,13 +56,13 @@ impl ObservedObjects {
         seen
     }
 
-    /// How many members somebody has asked for.
+    /// Returns the desired number of members.
     pub(super) fn replicas(&self) -> u32 {
         let replicas = self.etcd["spec"]["replicas"].as_u64();
         replicas.and_then(|it| u32::try_from(it).ok()).unwrap_or(0)
     }
 
-    /// The members that have a pod, in order.
+    /// Returns the members that have a pod, in order.
     pub(super) fn members(&self) -> Vec<Member> {
         let its = |pod: &&Value| text(&pod["metadata"]["namespace"]) == NAMESPACE;
         let mut members: Vec<_> = self
@@ -85,7 +83,7 @@ impl ObservedObjects {
         members
     }
 
-    /// The member that a plan means, if it has a pod.
+    /// Resolves a plan's member number, if that member has a pod.
     pub(super) fn member(&self, number: u32) -> Option<Member> {
         let ordinal = number % self.replicas().max(1);
         self.members().into_iter().find(|it| it.ordinal == ordinal)
@@ -101,7 +99,7 @@ impl ObservedObjects {
         self.pods.iter().filter(its).map(uid).collect()
     }
 
-    /// Asks the members themselves.
+    /// Queries each member's health directly.
     pub(super) fn health(&self) -> Vec<(u32, Health)> {
         let members = self.members();
         let answers: Vec<_> = members.iter().map(|it| it.ip.and_then(ask)).collect();
@@ -110,7 +108,7 @@ impl ObservedObjects {
         let judged = members.iter().zip(&answers).map(|(member, answer)| {
             let well = answer
                 .as_ref()
-                .is_some_and(|it| it.led && it.votes && it.applied + ON_THEIR_WAY >= farthest);
+                .is_some_and(|it| it.led && it.votes && it.applied + MAX_LAG >= farthest);
             let health = if well { Health::Well } else { Health::Unwell };
             (member.ordinal, health)
         });
@@ -124,11 +122,11 @@ impl ObservedObjects {
             .map_or("", |it| text(&it["status"]))
     }
 
-    /// Why not all is as it should be, by what the operator says.
+    /// Returns why the Etcd is not ready according to its status.
     pub(super) fn missing(&self) -> Option<String> {
         let status = &self.etcd["status"];
         if status["observedGeneration"] != self.etcd["metadata"]["generation"] {
-            return Some("the operator has not seen what is asked for".to_owned());
+            return Some("the operator has not observed the latest spec".to_owned());
         }
         let wanted = self.replicas();
         if status["readyReplicas"].as_u64() != Some(wanted.into()) {
@@ -145,12 +143,12 @@ impl ObservedObjects {
         None
     }
 
-    /// Everything about tasks that a verdict is made of.
+    /// Returns the task details that the verdict needs.
     pub(super) fn tasks(&self) -> Vec<TaskResult> {
         self.tasks.iter().map(task).collect()
     }
 
-    /// The state of a task; nothing if it is not there.
+    /// Returns the state of a task, or `None` if it does not exist.
     pub(super) fn state(&self, name: &str) -> Option<&str> {
         let mut all = self.tasks.iter();
         let task = all.find(|it| it["metadata"]["name"] == name)?;
@@ -175,19 +173,19 @@ fn task(task: &Value) -> TaskResult {
     }
 }
 
-/// Whether a task has come to its end.
+/// Returns whether a task state is terminal.
 pub(super) fn is_over(state: &str) -> bool {
     ["Succeeded", "Failed", "Rejected"].contains(&state)
 }
 
-/// What a member says of itself.
+/// A member's self-reported status.
 struct Answer {
     led: bool,
     votes: bool,
     applied: f64,
 }
 
-/// By its metrics: an etcd with a configuration file has no gateway for JSON.
+/// Reads the status from the metrics, because etcd has no JSON gateway when started with a configuration file.
 fn ask(ip: IpAddr) -> Option<Answer> {
     let address = SocketAddr::new(ip, CLIENT_PORT);
     let mut stream = TcpStream::connect_timeout(&address, TIMEOUT).ok()?;
@@ -198,7 +196,7 @@ fn ask(ip: IpAddr) -> Option<Answer> {
         if let Some((name, value)) = line.split_once(' ') {
             all.insert(name.to_owned(), value.parse::<f64>().unwrap_or(f64::NAN));
         }
-        // The last one that is asked for, in the order of names; the connection may stay open.
+        // Metrics are sorted by name, and this is the last one needed. The connection may stay open.
         if line.starts_with("etcd_server_proposals_applied_total ") {
             break;
         }
@@ -211,7 +209,6 @@ fn ask(ip: IpAddr) -> Option<Answer> {
     })
 }
 
-/// The namespace of all of it.
 pub(super) const NAMESPACE: &str = "chaos";
 
 pub(super) const ETCD: &str = "main";
@@ -237,7 +234,7 @@ mod tests {
         assert_eq!(with(json!({})).reason, None);
     }
 
-    /// One member of each release, killed when dropped.
+    /// One member per version, killed on drop.
     struct Etcd {
         child: std::process::Child,
         _directory: tempfile::TempDir,
@@ -255,7 +252,7 @@ mod tests {
         let programs = xtask::etcd::of_the_graph().unwrap();
         for (index, (_, program)) in programs.into_iter().enumerate() {
             let directory = tempfile::tempdir().unwrap();
-            // Addresses that nobody else has.
+            // No other test uses these addresses.
             let own = std::process::id().to_be_bytes();
             let ip = format!("127.{}.{}.{}", own[2] | 1, own[3], index + 2);
             let urls = [format!("http://{ip}:2379"), format!("http://{ip}:2380")];

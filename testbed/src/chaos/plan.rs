@@ -1,4 +1,4 @@
-//! What is done, in which order, with which pauses.
+//! Derives the sequence of faults, cluster changes and tasks from a seed.
 
 use std::fmt;
 
@@ -6,94 +6,48 @@ use serde::{Deserialize, Serialize};
 
 use druid_core::rehearse::oracle::next_random;
 
-/// Something that goes wrong. `member`: a number to be counted around the members that there are then.
+/// A fault to inject. `member` is taken modulo the cluster size at injection time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) enum Fault {
-    /// SIGKILL for its etcd.
-    KillMember {
-        /// Whose.
-        member: u32,
-    },
-    /// SIGSTOP for its etcd.
-    HangMember {
-        /// Whose.
-        member: u32,
-        /// For so many seconds.
-        seconds: u32,
-    },
-    /// SIGKILL for the process that started its etcd, the first of its container, which ends with it.
-    KillStarter {
-        /// Whose.
-        member: u32,
-    },
-    /// SIGKILL for its sidecar.
-    KillSidecar {
-        /// Whose.
-        member: u32,
-    },
-    /// Its pod is deleted, as an eviction does.
-    DeletePod {
-        /// Whose.
-        member: u32,
-    },
-    /// Its pod and its claim are deleted, and with them all that it has.
-    LoseVolume {
-        /// Whose.
-        member: u32,
-    },
-    /// It and all other members do not reach each other.
-    Isolate {
-        /// Which.
-        member: u32,
-        /// For so many seconds.
-        seconds: u32,
-    },
-    /// It and the next one do not reach each other.
-    Part {
-        /// Which.
-        member: u32,
-        /// For so many seconds.
-        seconds: u32,
-    },
-    /// SIGKILL for the operator.
+    /// Sends SIGKILL to etcd.
+    KillMember { member: u32 },
+    /// Sends SIGSTOP to etcd.
+    HangMember { member: u32, seconds: u32 },
+    /// Sends SIGKILL to `druid start-etcd`, which terminates the container.
+    KillStarter { member: u32 },
+    /// Sends SIGKILL to the sidecar.
+    KillSidecar { member: u32 },
+    /// Deletes the pod, as an eviction does.
+    DeletePod { member: u32 },
+    /// Deletes the pod and its PVC, which destroys the member's data.
+    LoseVolume { member: u32 },
+    /// Partitions the member from all other members.
+    Isolate { member: u32, seconds: u32 },
+    /// Partitions the member from the next member.
+    Part { member: u32, seconds: u32 },
+    /// Sends SIGKILL to the operator.
     KillOperator,
-    /// The operator's clock is so many seconds ahead.
+    /// Skews the operator's clock.
     SkewOperator {
-        /// So many; behind if negative.
+        /// The offset in seconds. Positive values are ahead.
         by: i32,
-        /// For so many seconds.
         seconds: u32,
     },
-    /// The API server is killed and started again.
-    RestartApiServer {
-        /// After so many seconds.
-        seconds: u32,
-    },
-    /// SIGSTOP for the API server.
-    HangApiServer {
-        /// For so many seconds.
-        seconds: u32,
-    },
-    /// The object store answers 503.
-    StoreBusy {
-        /// For so many seconds.
-        seconds: u32,
-    },
-    /// The object store accepts connections and says nothing.
-    StoreMute {
-        /// For so many seconds.
-        seconds: u32,
-    },
+    /// Kills the API server and restarts it after `seconds`.
+    RestartApiServer { seconds: u32 },
+    /// Sends SIGSTOP to the API server.
+    HangApiServer { seconds: u32 },
+    /// The object store returns 503.
+    StoreBusy { seconds: u32 },
+    /// The object store accepts connections but never responds.
+    StoreMute { seconds: u32 },
     /// The file system of all volumes is full.
-    FullDisk {
-        /// For so many seconds.
-        seconds: u32,
-    },
+    FullDisk { seconds: u32 },
 }
 
 impl Fault {
-    /// Whom it concerns, if that is a member.
+    /// Returns the targeted member, if any.
     pub(crate) fn member(self) -> Option<u32> {
         match self {
             Self::KillMember { member }
@@ -114,12 +68,12 @@ impl Fault {
         }
     }
 
-    /// Whether it takes from a member what it has: it does not come back with that.
+    /// Returns whether the fault destroys a member's data.
     pub(crate) fn destroys(self) -> bool {
         matches!(self, Self::LoseVolume { .. })
     }
 
-    /// For how long, seconds. Nothing if it is over as soon as it has happened.
+    /// Returns the duration in seconds, or `None` for an instantaneous fault.
     pub(crate) fn seconds(self) -> Option<u32> {
         match self {
             Self::HangMember { seconds, .. }
@@ -140,23 +94,23 @@ impl Fault {
         }
     }
 
-    /// Its kind, whomever it concerns and however long it lasts.
+    /// Describes the fault without its member and duration.
     pub(crate) fn kind(self) -> &'static str {
         match self {
             Self::KillMember { .. } => "etcd is killed",
             Self::HangMember { .. } => "etcd hangs",
-            Self::KillStarter { .. } => "what started etcd is killed",
+            Self::KillStarter { .. } => "start-etcd is killed",
             Self::KillSidecar { .. } => "a sidecar is killed",
             Self::DeletePod { .. } => "a pod is deleted",
             Self::LoseVolume { .. } => "a volume is lost",
-            Self::Isolate { .. } => "a member reaches no other one",
-            Self::Part { .. } => "two members do not reach each other",
+            Self::Isolate { .. } => "a member is isolated",
+            Self::Part { .. } => "two members are partitioned",
             Self::KillOperator => "the operator is killed",
-            Self::SkewOperator { .. } => "the operator's clock is wrong",
+            Self::SkewOperator { .. } => "the operator's clock is skewed",
             Self::RestartApiServer { .. } => "the API server is killed",
             Self::HangApiServer { .. } => "the API server hangs",
-            Self::StoreBusy { .. } => "the object store answers 503",
-            Self::StoreMute { .. } => "the object store says nothing",
+            Self::StoreBusy { .. } => "the object store returns 503",
+            Self::StoreMute { .. } => "the object store does not respond",
             Self::FullDisk { .. } => "the volumes are full",
         }
     }
@@ -170,49 +124,50 @@ impl fmt::Display for Fault {
                 write!(f, "etcd of member {member} hangs for {seconds} s")
             }
             Self::KillStarter { member } => {
-                write!(f, "what started etcd of member {member} is killed")
+                write!(f, "start-etcd of member {member} is killed")
             }
             Self::KillSidecar { member } => write!(f, "the sidecar of member {member} is killed"),
             Self::DeletePod { member } => write!(f, "the pod of member {member} is deleted"),
             Self::LoseVolume { member } => write!(f, "the volume of member {member} is lost"),
             Self::Isolate { member, seconds } => {
-                write!(f, "member {member} reaches no other one for {seconds} s")
+                write!(f, "member {member} is isolated for {seconds} s")
             }
             Self::Part { member, seconds } => write!(
                 f,
-                "member {member} and the next one do not reach each other for {seconds} s"
+                "member {member} is partitioned from the next member for {seconds} s"
             ),
             Self::KillOperator => f.write_str("the operator is killed"),
             Self::SkewOperator { by, seconds } => {
-                write!(f, "the clock of the operator is {by:+} s for {seconds} s")
+                write!(
+                    f,
+                    "the operator's clock is skewed by {by:+} s for {seconds} s"
+                )
             }
             Self::RestartApiServer { seconds } => write!(
                 f,
-                "the API server is killed and started again after {seconds} s"
+                "the API server is killed and restarted after {seconds} s"
             ),
             Self::HangApiServer { seconds } => {
                 write!(f, "the API server hangs for {seconds} s")
             }
             Self::StoreBusy { seconds } => {
-                write!(f, "the object store answers 503 for {seconds} s")
+                write!(f, "the object store returns 503 for {seconds} s")
             }
             Self::StoreMute { seconds } => {
-                write!(f, "the object store says nothing for {seconds} s")
+                write!(f, "the object store does not respond for {seconds} s")
             }
             Self::FullDisk { seconds } => write!(f, "the volumes are full for {seconds} s"),
         }
     }
 }
 
-/// A change of all members that somebody asks for.
+/// A requested change that affects all members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) enum Roll {
-    /// To the new release.
     Upgrade,
-    /// Back to the old one.
     Rollback,
-    /// To so many members.
+    /// Scales to this number of members.
     Scale(u32),
 }
 
@@ -226,17 +181,14 @@ impl fmt::Display for Roll {
     }
 }
 
-/// An `EtcdOpsTask` that somebody makes.
+/// An `EtcdOpsTask` to create.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) enum Task {
-    /// A full snapshot.
     FullSnapshot,
-    /// A delta snapshot.
     DeltaSnapshot,
-    /// Every member gives back the space that it does not use.
     Defragment,
-    /// The history is compacted, but for the last half minute, and every member defragmented.
+    /// Compacts all but the last 30 seconds of history, then defragments every member.
     CompactAndDefragment,
     /// The snapshots are compacted by a Job.
     CompactSnapshots,
@@ -249,42 +201,36 @@ impl fmt::Display for Task {
             Self::DeltaSnapshot => "delta snapshot",
             Self::Defragment => "defragmentation",
             Self::CompactAndDefragment => "compaction and defragmentation",
-            Self::CompactSnapshots => "compaction of the snapshots",
+            Self::CompactSnapshots => "snapshot compaction",
         })
     }
 }
 
-/// Something that is done after a pause.
+/// A step that follows a pause.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Turn<T> {
-    /// Seconds since the one before was over.
+    /// The pause after the previous step, in seconds.
     pub rest: u32,
-    /// What.
     pub what: T,
 }
 
-/// All of it: three lanes that know nothing of each other.
+/// Three independent lanes of steps.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Plan {
-    /// What it follows from.
     pub seed: u64,
-    /// For how long, minutes.
     pub minutes: u32,
-    /// What goes wrong.
     pub faults: Vec<Turn<Fault>>,
-    /// How often all members are changed, and how.
     pub rolls: Vec<Turn<Roll>>,
-    /// What is asked for beside that.
     pub tasks: Vec<Turn<Task>>,
 }
 
-/// After scaling out. The other way is not allowed.
+/// The cluster size after scaling out. Plans never scale in.
 const MEMBERS: u32 = 5;
-/// Every kind comes up once before one of them comes up again.
+/// Every kind of fault occurs once before any kind repeats.
 const KINDS: usize = 16;
 
 impl Plan {
-    /// Enough for so many minutes, and a little more.
+    /// Generates slightly more steps than fit into `minutes`.
     pub(crate) fn new(seed: u64, minutes: u32) -> Self {
         let seconds = minutes.max(1) * 60;
         let mut random = Random(seed ^ 0xfa01);
@@ -341,7 +287,7 @@ const ALL_TASKS: [Task; 5] = [
     Task::CompactSnapshots,
 ];
 
-/// One of [`KINDS`].
+/// Generates a fault of one of the [`KINDS`].
 fn fault(kind: usize, random: &mut Random) -> Fault {
     let member = random.between(0, 14);
     let seconds = random.between(2, 15);
@@ -361,7 +307,7 @@ fn fault(kind: usize, random: &mut Random) -> Fault {
         }
         9 => Fault::RestartApiServer { seconds },
         10 => Fault::HangApiServer { seconds },
-        // Longer than one answer may take, and than an attempt.
+        // Long enough to exceed both the response timeout and the attempt timeout.
         11 => Fault::StoreBusy {
             seconds: seconds * 3,
         },
@@ -377,14 +323,14 @@ fn fault(kind: usize, random: &mut Random) -> Fault {
 struct Random(u64);
 
 impl Random {
-    /// Both included.
+    /// Returns a random number between the inclusive bounds.
     fn between(&mut self, least: u32, most: u32) -> u32 {
         let faces = u64::from(most - least) + 1;
         let roll = next_random(&mut self.0) % faces;
         least + u32::try_from(roll).unwrap_or(0)
     }
 
-    /// The numbers below `count`, each once.
+    /// Returns a permutation of `0..count`.
     fn shuffled(&mut self, count: usize) -> Vec<usize> {
         let mut all: Vec<_> = (0..count).collect();
         all.sort_by_cached_key(|_| next_random(&mut self.0));
@@ -401,7 +347,7 @@ mod tests {
     fn a_seed_is_one_plan_and_another_seed_another() {
         assert_eq!(Plan::new(7, 20), Plan::new(7, 20));
         assert_ne!(Plan::new(7, 20).faults, Plan::new(8, 20).faults);
-        // A longer one begins like a shorter one.
+        // A shorter plan is a prefix of a longer plan.
         let (long, short) = (Plan::new(7, 20), Plan::new(7, 5));
         assert!(long.faults.starts_with(&short.faults));
         assert!(long.rolls.starts_with(&short.rolls));

@@ -1,4 +1,4 @@
-//! The two lanes of what people ask for: changes of all members, and tasks.
+//! The two lanes of user requests: cluster changes and tasks.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -12,9 +12,9 @@ use super::environment::Environment;
 use super::observed::{ETCD, NAMESPACE, ObservedObjects, is_over, text};
 use super::plan::{Plan, Roll, Task, Turn};
 
-/// A task is kept longer than anybody looks at it.
-const KEPT: u32 = 24 * 3600;
-/// Somebody who made a task makes another one after this time, whatever became of the first.
+/// The task TTL, long enough to outlast the run.
+const TASK_TTL_SECONDS: u32 = 24 * 3600;
+/// The next task is created after this time even if the previous task has not finished.
 const TIMEOUT: Duration = Duration::from_mins(4);
 
 enum State<T> {
@@ -28,7 +28,7 @@ fn after<T>(turns: &VecDeque<Turn<T>>) -> Instant {
     Instant::now() + Duration::from_secs(rest.into())
 }
 
-/// The lane of upgrades, ways back, and of scaling.
+/// The lane of upgrades, rollbacks and scaling.
 pub(super) struct Rolls {
     turns: VecDeque<Turn<Roll>>,
     state: State<Roll>,
@@ -50,7 +50,7 @@ impl Rolls {
         }
     }
 
-    /// Goes on, if it is time. `more`: asks for something new too.
+    /// Advances the lane. Requests a new change only if `more` is true.
     pub(super) fn go_on(
         &mut self,
         more: bool,
@@ -70,7 +70,7 @@ impl Rolls {
             State::Asking(roll) => {
                 let roll = *roll;
                 if patch(environment, &upgrade_spec(roll)).is_ok() {
-                    log.say(&format!("asked for: {roll}"));
+                    log.say(&format!("requested: {roll}"));
                     self.state = State::Asked(roll, Instant::now());
                 }
             }
@@ -88,7 +88,7 @@ impl Rolls {
         }
     }
 
-    /// Why it is not done, if something was asked for.
+    /// Returns why the requested change is unfinished, if there is one.
     pub(super) fn missing(&self, seen: &ObservedObjects) -> Option<String> {
         let (State::Asked(roll, _) | State::Asking(roll)) = &self.state else {
             return None;
@@ -98,7 +98,7 @@ impl Rolls {
         Some(format!("{roll} is not done: {phase}: {message}"))
     }
 
-    /// As a person does who is told of a halt and thinks that it can go on.
+    /// Acknowledges a halted upgrade, as an administrator would.
     fn acknowledge(&mut self, environment: &Environment, seen: &ObservedObjects, log: &mut RunLog) {
         let upgrade = &seen.etcd["status"]["upgrade"];
         let halted = ["Blocked", "RolledBack"].contains(&text(&upgrade["phase"]));
@@ -172,7 +172,7 @@ impl Tasks {
         }
     }
 
-    /// Goes on, if it is time. `more`: makes another one too.
+    /// Advances the lane. Creates a new task only if `more` is true.
     pub(super) fn go_on(
         &mut self,
         more: bool,
@@ -190,9 +190,9 @@ impl Tasks {
             }
             State::Resting(_) => {}
             State::Asking((task, name)) => {
-                // It may be there already: the answer may have been lost.
+                // The task may already exist if an earlier response was lost.
                 if environment.apply(&[object(*task, name)]).is_ok() {
-                    log.say(&format!("made: {name}, a {task}"));
+                    log.say(&format!("created: {name}, a {task}"));
                     self.state = State::Asked((*task, name.clone()), Instant::now());
                 }
             }
@@ -215,7 +215,7 @@ impl Tasks {
     }
 }
 
-/// The object of a task.
+/// Builds the `EtcdOpsTask` manifest.
 pub(super) fn object(task: Task, name: &str) -> Value {
     let config = match task {
         Task::FullSnapshot => json!({ "onDemandSnapshot": { "type": "full" } }),
@@ -229,6 +229,6 @@ pub(super) fn object(task: Task, name: &str) -> Value {
     json!({
         "apiVersion": "druid.gardener.cloud/v1alpha1", "kind": "EtcdOpsTask",
         "metadata": { "name": name, "namespace": NAMESPACE },
-        "spec": { "etcdName": ETCD, "ttlSecondsAfterFinished": KEPT, "config": config },
+        "spec": { "etcdName": ETCD, "ttlSecondsAfterFinished": TASK_TTL_SECONDS, "config": config },
     })
 }

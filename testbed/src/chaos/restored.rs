@@ -1,4 +1,4 @@
-//! An etcd on what the backups give in the end: does it hold what was acknowledged?
+//! Starts etcd from the final backups, to check that they contain every acknowledged write.
 
 use std::error::Error;
 use std::fs::File;
@@ -14,12 +14,10 @@ use testbed::cluster::ports;
 use super::environment::{Environment, output_of};
 use xtask::etcd;
 
-/// How long it may take until it serves.
-const SERVES: Duration = Duration::from_mins(1);
-/// How long one answer may take.
-const ANSWERS: Duration = Duration::from_secs(1);
+const START_TIMEOUT: Duration = Duration::from_mins(1);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A cluster of one member, which ends when this is dropped.
+/// A single-member cluster, stopped on drop.
 pub(super) struct Restored {
     child: Child,
     client: SocketAddr,
@@ -27,7 +25,7 @@ pub(super) struct Restored {
 }
 
 impl Restored {
-    /// Restores the newest backup, and starts the new release on it. `directory`: where it logs.
+    /// Restores the latest backup and starts the new etcd version on it, logging to `directory`.
     pub(super) fn start(
         environment: &Environment,
         directory: &Path,
@@ -45,7 +43,7 @@ impl Restored {
         output_of(&mut restore)?;
         let [_, (_, program)] = etcd::of_the_graph()?;
         let log = File::create(directory.join("restored-etcd.log"))?;
-        // It ends with us, in whatever way we end.
+        // etcd must exit with this process, even if this process is killed.
         let child = Command::new("setpriv")
             .args(["--pdeathsig", "KILL"])
             .arg(program)
@@ -69,7 +67,7 @@ impl Restored {
         Ok(restored)
     }
 
-    /// Where clients go.
+    /// Returns the client URL.
     pub(super) fn url(&self) -> String {
         format!("http://{}", self.client)
     }
@@ -78,11 +76,11 @@ impl Restored {
         let start = Instant::now();
         while !serves(self.client).unwrap_or(false) {
             if let Some(status) = self.child.try_wait()? {
-                return Err(format!("etcd has ended on what was restored: {status}").into());
+                return Err(format!("etcd exited on the restored data: {status}").into());
             }
-            if start.elapsed() > SERVES {
-                let seconds = SERVES.as_secs();
-                return Err(format!("etcd does not serve within {seconds} s").into());
+            if start.elapsed() > START_TIMEOUT {
+                let seconds = START_TIMEOUT.as_secs();
+                return Err(format!("etcd did not become ready within {seconds} s").into());
             }
             std::thread::sleep(Duration::from_millis(100));
         }
@@ -92,15 +90,15 @@ impl Restored {
 
 impl Drop for Restored {
     fn drop(&mut self) {
-        // If it has ended, that is what is wanted.
+        // The process may have exited already.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
 }
 
 fn serves(address: SocketAddr) -> std::io::Result<bool> {
-    let mut stream = TcpStream::connect_timeout(&address, ANSWERS)?;
-    stream.set_read_timeout(Some(ANSWERS))?;
+    let mut stream = TcpStream::connect_timeout(&address, REQUEST_TIMEOUT)?;
+    stream.set_read_timeout(Some(REQUEST_TIMEOUT))?;
     write!(stream, "GET /health HTTP/1.0\r\nHost: {address}\r\n\r\n")?;
     let mut answer = String::new();
     stream.read_to_string(&mut answer)?;

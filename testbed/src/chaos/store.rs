@@ -1,4 +1,4 @@
-//! The object store of the backups: a real one, behind a relay that can be busy or mute.
+//! The backup store: a real object store behind a proxy that can return 503 or stop responding.
 
 use std::error::Error;
 use std::fs::File;
@@ -14,10 +14,10 @@ use testbed::relay::{Mode, Relay};
 pub(super) const BUCKET: &str = "backups";
 const KEY: &str = "chaos";
 const SECRET: &str = "chaos-secret";
-/// How long the server may take to listen.
+/// The startup timeout.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// One that runs until it is dropped.
+/// The object store, stopped on drop.
 pub(super) struct Store {
     server: Child,
     address: SocketAddrV4,
@@ -26,7 +26,7 @@ pub(super) struct Store {
 }
 
 impl Store {
-    /// Starts it; pods reach the relay at an address of this machine.
+    /// Starts the store. Pods reach the proxy at an address of the host.
     pub(super) fn start(machine: Ipv4Addr) -> Result<Self, Box<dyn Error>> {
         let server = versitygw()?;
         let directory = tempfile::tempdir()?;
@@ -35,7 +35,7 @@ impl Store {
         let log = File::create(directory.path().join("log"))?;
         let [port] = ports::free()?;
         let address = SocketAddrV4::new(Ipv4Addr::LOCALHOST, port);
-        // It ends with us, in whatever way we end.
+        // The server must exit with this process, even if this process is killed.
         let server = Command::new("setpriv")
             .args(["--pdeathsig", "KILL"])
             .arg(server.get_program())
@@ -73,7 +73,7 @@ impl Store {
         self.relay.become_so(mode);
     }
 
-    /// The fields of a Secret of an S3 store, as pods reach it.
+    /// Returns the data of the S3 Secret for pods.
     pub(super) fn secret(&self) -> [(&'static str, String); 5] {
         Self::fields(&format!("http://{}", self.relay.address()))
     }
@@ -88,7 +88,7 @@ impl Store {
         ]
     }
 
-    /// A directory of credentials for a program on this machine, past the relay.
+    /// Returns a credentials directory for direct access from the host, without the proxy.
     pub(super) fn credentials(&self) -> Result<PathBuf, Box<dyn Error>> {
         let directory = self.directory.path().join("credentials");
         std::fs::create_dir_all(&directory)?;
@@ -105,7 +105,7 @@ impl Store {
 
 impl Drop for Store {
     fn drop(&mut self) {
-        // If it has ended, that is what is wanted.
+        // The process may have exited already.
         let _ = self.server.kill();
         let _ = self.server.wait();
     }

@@ -1,4 +1,4 @@
-//! What must be so when it is over.
+//! The invariants that must hold at the end of a run.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,95 +9,81 @@ use druid_core::rehearse::demo::Account;
 
 use super::plan::{Fault, Plan, Roll};
 
-/// From so many minutes on, each kind of fault that was planned has had its turn.
+/// A run of at least this many minutes must inject every planned kind of fault.
 const EVERY_KIND: u32 = 10;
 
-/// Something that must not be.
+/// A violated invariant.
 #[derive(Clone, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) enum Finding {
-    /// The worst.
     #[error("{0} acknowledged writes are lost")]
     Lost(u64),
-    /// An answer that no one store could have given.
     #[error("the history is not linearizable")]
     NotLinearizable,
-    /// It was not found out.
-    #[error("whether the history is linearizable was not decided")]
+    #[error("the linearizability check was inconclusive")]
     Undecided,
-    /// Members differ.
-    #[error("the members' data was not found equal")]
+    #[error("the members' data differs or could not be compared")]
     Unequal,
-    /// What the load says must not be.
+    /// A violation reported by the load generator.
     #[error("{0}")]
     Load(String),
-    /// It did not become whole again.
+    /// The cluster did not recover.
     #[error("{seconds} s after the last fault: {what}")]
     NotWhole { seconds: u64, what: String },
-    /// Nobody says why.
-    #[error("the task {name} is {state} and says no reason")]
+    #[error("the task {name} is {state} and reports no reason")]
     NoReason { name: String, state: String },
-    /// It never ends.
     #[error("the task {name} is still {state}: {reason}")]
     Stuck {
         name: String,
         state: String,
         reason: String,
     },
-    /// It cannot be known what became of it.
     #[error("the task {name} is gone, and was {state} when it was last seen")]
     Gone { name: String, state: String },
-    /// Backups are not what they should be.
-    #[error("the backups: {0}")]
+    #[error("backup check failed: {0}")]
     Backups(String),
-    /// What comes of them is not what was written.
+    /// The restored data differs from the acknowledged writes.
     #[error("restored from the backups: {0}")]
     Restored(String),
-    /// Nothing was put to the test.
-    #[error("a fault was planned and never took place: {kind}{}", last(why.as_ref()))]
+    #[error("a planned fault was never injected: {kind}{}", last(why.as_ref()))]
     NoFault {
         kind: String,
-        /// Why the last one that was to be was skipped; nothing if none had its turn.
+        /// Why the last attempt was skipped, or `None` if there was no attempt.
         why: Option<String>,
     },
-    /// Nothing was put to the test.
-    #[error("neither an upgrade nor a way back was done")]
+    #[error("no upgrade or rollback was completed")]
     NoRoll,
 }
 
 fn last(why: Option<&String>) -> String {
-    why.map_or_else(String::new, |why| format!(" (the last one: {why})"))
+    why.map_or_else(String::new, |why| format!(" (last attempt: {why})"))
 }
 
-/// A fault that had its turn.
+/// A fault that was injected or skipped.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct FaultResult {
-    /// What was to be.
     pub fault: Fault,
-    /// Why it was not.
+    /// Why the fault was skipped.
     pub skipped: Option<String>,
 }
 
-/// A task in the end.
+/// The last observed state of a task.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct TaskResult {
-    /// Its name.
     pub name: String,
-    /// Its state, as the status says it.
     pub state: String,
-    /// What the status says of why.
     pub reason: Option<String>,
-    /// Whether it has been deleted since.
+    /// Whether the task has since been deleted.
     pub gone: bool,
 }
 
-/// All tasks that there ever were.
+/// Every task observed during the run.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Tasks(BTreeMap<String, TaskResult>);
 
 impl Tasks {
-    /// Those that are there now.
+    /// Records the tasks that currently exist.
     pub(crate) fn observe(&mut self, now: Vec<TaskResult>) {
         for task in self.0.values_mut() {
             task.gone = true;
@@ -106,32 +92,30 @@ impl Tasks {
             .extend(now.into_iter().map(|it| (it.name.clone(), it)));
     }
 
-    /// Each as it was seen last.
+    /// Returns the last observed state of each task.
     pub(crate) fn all(&self) -> Vec<TaskResult> {
         self.0.values().cloned().collect()
     }
 }
 
-/// What was seen in the end.
+/// The observations that the verdict is based on.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct RunResult {
-    /// What the load came to, if it could say so.
+    /// The load generator's results.
     pub account: Account,
-    /// What is not whole, and so many seconds after the last fault.
+    /// If the cluster did not recover: the seconds since the last fault, and the reason.
     pub not_whole: Option<(u64, String)>,
-    /// All tasks that were seen, as they were last.
     pub tasks: Vec<TaskResult>,
-    /// What is wrong with the backups.
+    /// Why the final snapshot or backup verification failed.
     pub backups: Option<String>,
-    /// What is wrong with what was restored from them.
+    /// Problems found in the restored data.
     pub restored: Vec<String>,
-    /// Every fault that had its turn.
     pub faults: Vec<FaultResult>,
-    /// Every change of all members that was done.
+    /// The completed cluster changes.
     pub rolls: Vec<Roll>,
 }
 
-/// Everything that must not be.
+/// Returns all violated invariants.
 pub(crate) fn judge(plan: &Plan, result: &RunResult) -> Vec<Finding> {
     let account = &result.account;
     let mut findings = Vec::new();
@@ -157,7 +141,7 @@ pub(crate) fn judge(plan: &Plan, result: &RunResult) -> Vec<Finding> {
     findings
 }
 
-/// What of the chaos was none.
+/// Reports planned faults and changes that never happened.
 fn calm(plan: &Plan, result: &RunResult) -> Vec<Finding> {
     let turns = || result.faults.iter().map(|it| (it.fault.kind(), it));
     let happened = turns().filter(|(_, it)| it.skipped.is_none());
@@ -176,7 +160,7 @@ fn calm(plan: &Plan, result: &RunResult) -> Vec<Finding> {
     missing.filter(|_| long).chain(calm).collect()
 }
 
-/// A task has ended, and says why if it did not do what it was for.
+/// Checks that a task finished, and that it reports a reason unless it succeeded.
 fn task(task: &TaskResult) -> Option<Finding> {
     let (name, state) = (task.name.clone(), task.state.clone());
     match (state.as_str(), task.reason.clone()) {
@@ -259,11 +243,11 @@ mod tests {
             ),
             (
                 |it| it.account.linearizable = None,
-                "whether the history is linearizable was not decided",
+                "the linearizability check was inconclusive",
             ),
             (
                 |it| it.account.hash_kv.equal = None,
-                "the members' data was not found equal",
+                "the members' data differs or could not be compared",
             ),
             (|it| it.account.broken.push("a gap".to_owned()), "a gap"),
             (
@@ -272,11 +256,11 @@ mod tests {
             ),
             (
                 |it| it.tasks.push(seen("Failed", None)),
-                "the task t is Failed and says no reason",
+                "the task t is Failed and reports no reason",
             ),
             (
                 |it| it.tasks.push(seen("Pending", None)),
-                "the task t is Pending and says no reason",
+                "the task t is Pending and reports no reason",
             ),
             (
                 |it| it.tasks.push(seen("InProgress", Some("asks"))),
@@ -284,7 +268,7 @@ mod tests {
             ),
             (
                 |it| it.backups = Some("a hole".to_owned()),
-                "the backups: a hole",
+                "backup check failed: a hole",
             ),
             (
                 |it| it.restored.push("lost: a".to_owned()),
@@ -292,11 +276,11 @@ mod tests {
             ),
             (
                 |it| it.rolls = vec![Roll::Scale(5)],
-                "neither an upgrade nor a way back was done",
+                "no upgrade or rollback was completed",
             ),
             (
                 |it| it.faults.retain(|it| it.fault != Fault::KillOperator),
-                "a fault was planned and never took place: the operator is killed",
+                "a planned fault was never injected: the operator is killed",
             ),
         ];
         for (damage, expected) in table {
@@ -307,17 +291,17 @@ mod tests {
     }
 
     #[test]
-    fn a_kind_of_fault_that_was_always_skipped_is_told_with_the_last_reason() {
+    fn always_skipped_fault_is_reported_with_the_last_reason() {
         let mut result = good();
         for seen in &mut result.faults {
             if seen.fault == Fault::KillOperator {
                 seen.skipped = Some("it has no pod".to_owned());
             }
         }
-        let expected = "a fault was planned and never took place: the operator is killed (the last \
-            one: it has no pod)";
+        let expected = "a planned fault was never injected: the operator is killed (last \
+            attempt: it has no pod)";
         assert_eq!(output_of(&plan(), &result), [expected]);
-        // A short run does not come to everything.
+        // A short run need not cover every kind.
         assert_eq!(output_of(&Plan::new(1, EVERY_KIND - 1), &result), [""; 0]);
         // Once is enough.
         result.faults.push(FaultResult {

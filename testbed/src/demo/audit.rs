@@ -1,4 +1,4 @@
-//! What the operator wrote, from the API server's log of requests.
+//! Counts the operator's writes in the API server's audit log.
 
 use std::collections::BTreeMap;
 
@@ -8,10 +8,10 @@ use serde::Deserialize;
 /// The lease of the operator's leader election.
 const LEASE: &str = "druid-leader-election";
 
-/// How often something was written, by what it was, like `patch etcds/status`.
+/// Write counts by verb and resource, such as `patch etcds/status`.
 pub(super) type Counts = BTreeMap<String, u64>;
 
-/// A request, as far as it matters here.
+/// The relevant fields of an audit event.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Request {
@@ -42,8 +42,8 @@ struct Object {
     subresource: String,
 }
 
-/// Counts what `user` wrote in a namespace within each window, by what it was, from the lines of the
-/// log. Lines that are no requests are passed over: the last one may be half written.
+/// Counts the writes of `user` in a namespace for each time window. Invalid lines are skipped, because the last line
+/// may be incomplete.
 pub(super) fn count<'a>(
     lines: impl Iterator<Item = &'a str>,
     user: &str,

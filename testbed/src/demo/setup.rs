@@ -1,5 +1,5 @@
-//! What a demo makes, and removes again: the operator if it was not there, a namespace with an Etcd and
-//! the load, and the backups on the node.
+//! Creates and removes the demo's resources: the operator unless already installed, a namespace with an Etcd and the
+//! load generator, and the backups on the node.
 
 use std::error::Error;
 use std::path::{Path, PathBuf};
@@ -19,45 +19,39 @@ use crate::target::Target;
 use xtask::command::output;
 use xtask::root;
 
-/// Where everything is.
 const NAMESPACE: &str = "druid-demo";
-/// What says that it is ours.
+/// Marks the namespace as created by the demo.
 const LABEL: &str = "app.kubernetes.io/managed-by=cargo-xtask-demo";
 /// The name of the Etcd.
 pub(super) const ETCD: &str = "main";
 const LOAD: &str = "load";
-/// No demo takes longer, seconds: the load ends then, whatever became of who started it.
+/// The load generator stops after this many seconds, even if the demo was killed.
 const LONGEST: u32 = 900;
 const REQUEST: &str = "--request-timeout=20s";
 
-/// Why nothing is made.
 #[derive(Debug, Error)]
 enum SetupError {
     #[error(
-        "the cluster has other Etcds, which the gate would upgrade too: {}; delete them, or bring up \
+        "the feature gate would also upgrade other Etcds in this cluster: {}; delete them, or start \
          another cluster (`cargo xtask cluster up --name demo`, and --name demo here)",
         .0.join(", ")
     )]
     Others(Vec<String>),
-    #[error("there is a namespace {NAMESPACE}, and no demo made it; delete it")]
+    #[error("namespace {NAMESPACE} exists but was not created by the demo; delete it")]
     Namespace,
-    /// Another number of Etcds than one.
-    #[error("{} has {} Etcds; the demo is about one", .0.display(), .1)]
+    #[error("{} has {} Etcds; the demo requires exactly one", .0.display(), .1)]
     Etcds(PathBuf, u32),
-    /// The load asks three members.
-    #[error("{}: spec.replicas is not {MEMBERS}; the demo is about {MEMBERS} members", .0.display())]
+    #[error("{}: the demo requires spec.replicas to be {MEMBERS}", .0.display())]
     Replicas(PathBuf),
-    /// There would be no snapshot.
-    #[error("{}: no spec.backup.store; the demo is about the snapshot too", .0.display())]
+    #[error("{}: the demo requires spec.backup.store for the pre-upgrade snapshot", .0.display())]
     Store(PathBuf),
-    #[error("the operator does not run; what the cluster knows of it stands above")]
+    #[error("the operator is not running; see the diagnostics above")]
     NotReady,
-    /// It was not installed before.
     #[error("the operator is not installed; please report this")]
     NotInstalled,
 }
 
-/// What was made.
+/// Tracks the created resources for cleanup.
 pub(super) struct Setup {
     cluster: Target,
     by: Installer,
@@ -66,14 +60,14 @@ pub(super) struct Setup {
     bucket: Option<String>,
 }
 
-/// Those that the images are of: the old one and the new one.
+/// Returns the old and new etcd versions of the images.
 pub(super) fn releases() -> Result<[Version; 2], Box<dyn Error>> {
     let [old, new] = image::RELEASES;
     Ok([old.parse()?, new.parse()?])
 }
 
 impl Setup {
-    /// Nothing, in a cluster that is up.
+    /// Checks that the cluster is available. Creates nothing yet.
     pub(super) fn new(cluster: Target, by: Installer) -> Result<Self, Box<dyn Error>> {
         cluster.kubectl()?;
         Ok(Self {
@@ -85,7 +79,7 @@ impl Setup {
         })
     }
 
-    /// kubectl in the namespace of the demo. Nothing that it waits for comes from a keyboard.
+    /// Returns a non-interactive kubectl command for the demo's namespace.
     pub(super) fn kubectl(&self) -> Result<Command, Box<dyn Error>> {
         let mut kubectl = self.cluster.kubectl()?;
         kubectl
@@ -94,9 +88,9 @@ impl Setup {
         Ok(kubectl)
     }
 
-    /// Installs the operator with the gate off. `druid`: the binary to make images of.
+    /// Installs the operator with the feature gate disabled.
     pub(super) fn install(&mut self, images: &Images) -> Result<(), Box<dyn Error>> {
-        // Before the first thing is changed.
+        // Check before changing anything.
         let others = self.etcds()?;
         if !others.is_empty() {
             return Err(SetupError::Others(others).into());
@@ -114,7 +108,7 @@ impl Setup {
         Ok(())
     }
 
-    /// All Etcds but ours.
+    /// Lists the Etcds outside the demo's namespace.
     fn etcds(&self) -> Result<Vec<String>, Box<dyn Error>> {
         let mut kubectl = self.kubectl()?;
         kubectl.args(["get", "crd", "etcds.druid.gardener.cloud", "--output=name"]);
@@ -131,7 +125,7 @@ impl Setup {
         Ok(others.map(str::to_owned).collect())
     }
 
-    /// Makes the namespace. One that is left of a demo that was killed is removed first.
+    /// Creates the namespace, first removing one left by a killed demo.
     pub(super) fn create_namespace(&mut self) -> Result<(), Box<dyn Error>> {
         let find = |selector: &[&str]| -> Result<bool, Box<dyn Error>> {
             let mut kubectl = self.kubectl()?;
@@ -156,8 +150,7 @@ impl Setup {
         install::apply(&self.cluster, &[namespace])
     }
 
-    /// Makes the Etcd: that of `deploy/example.yaml`, with a directory of its own for backups, or what
-    /// is in a file.
+    /// Creates the Etcd from a file, or from `deploy/example.yaml` with a unique backup directory.
     pub(super) fn create_etcd(
         &mut self,
         file: Option<&Path>,
@@ -195,7 +188,7 @@ impl Setup {
         install::apply(&self.cluster, &objects)
     }
 
-    /// Makes the pod of the load, and returns the command that talks to it.
+    /// Creates the load generator's pod and returns the command that connects to it.
     pub(super) fn create_load(&self, started: Timestamp) -> Result<Command, Box<dyn Error>> {
         let members = (0..MEMBERS)
             .map(|it| format!("{ETCD}-{it}=http://{ETCD}-{it}.{ETCD}-peer.{NAMESPACE}.svc:2379"));
@@ -246,13 +239,13 @@ impl Setup {
         Ok(kubectl)
     }
 
-    /// Switches the gate: its configuration, and what makes the operator read it.
+    /// Sets the feature gate in the configuration and makes the operator read it.
     pub(super) fn switch(&self, gate: bool) -> Result<(), Box<dyn Error>> {
         let installed = self.installed.as_ref().ok_or(SetupError::NotInstalled)?;
         install::switch(&self.cluster, Some(gate), installed)
     }
 
-    /// What the operator wrote in our namespace, in each window, if that is written down anywhere.
+    /// Returns the operator's writes in the demo's namespace per window, if an audit log is available.
     pub(super) fn audited(
         &self,
         windows: &[(Timestamp, Timestamp)],
@@ -270,7 +263,7 @@ impl Setup {
         Ok(Some(audit::count(log.lines(), &user, NAMESPACE, windows)))
     }
 
-    /// Removes all of it. Goes on where something does not go, and says what did not.
+    /// Removes all created resources. Continues after failures and reports them.
     pub(super) fn remove(&mut self) -> Result<(), Box<dyn Error>> {
         let mut failed = Vec::new();
         let mut note = |done: Result<(), Box<dyn Error>>| {
@@ -285,7 +278,7 @@ impl Setup {
             return Ok(());
         }
         Err(format!(
-            "not everything was removed{}: {}",
+            "cleanup is incomplete{}: {}",
             match self.cluster {
                 Target::Ours(_) => ", `cargo xtask cluster down` removes the rest",
                 Target::Theirs { .. } => "",
@@ -295,7 +288,7 @@ impl Setup {
         .into())
     }
 
-    /// The Etcd first: what is its own is for the operator to remove.
+    /// Delete the Etcd first, so that the operator can remove the objects it owns.
     fn remove_namespace(&mut self) -> Result<(), Box<dyn Error>> {
         if !self.namespace {
             return Ok(());
@@ -324,7 +317,7 @@ impl Setup {
         Ok(())
     }
 
-    /// The operator is as it was before, or gone if it was not there.
+    /// Restores the operator's previous state, or uninstalls it if the demo installed it.
     fn restore(&mut self) -> Result<(), Box<dyn Error>> {
         let Some(installed) = self.installed.take() else {
             return Ok(());

@@ -1,6 +1,5 @@
-//! Those who tell what happens: the API server, asked by kubectl to say each change, and the load, a
-//! pod of our image that is asked and answers in lines of JSON. All they say comes in one after the
-//! other, and every wait has an end.
+//! Merges events from kubectl watches and from the load generator, a pod that exchanges JSON lines with the demo.
+//! Events are handled sequentially, and every wait has a timeout.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
@@ -24,21 +23,21 @@ use crate::interrupts;
 enum WitnessEvent {
     /// An object changed.
     Object(WatchedKind, Value),
-    /// The load said something.
+    /// The load generator responded.
     Load(LoadResponse),
-    /// Somebody says nothing any more.
+    /// An event source exited.
     Silent(&'static str),
-    /// A person wants it to end.
+    /// The user interrupted the demo.
     Interrupted,
 }
 
-/// What came of listening.
+/// The result of waiting for an event.
 enum Next {
     /// An object changed.
     Object,
-    /// The load said something.
+    /// The load generator responded.
     Load(LoadResponse),
-    /// Nothing, and it is time.
+    /// The deadline passed.
     Late,
 }
 
@@ -49,25 +48,25 @@ enum WatchedKind {
     Task,
 }
 
-/// A program that talks until it is dropped.
+/// A child process that is killed on drop.
 struct WatchProcess(Child);
 
 impl Drop for WatchProcess {
     fn drop(&mut self) {
-        // If it has ended, that is what is wanted.
+        // The process may have exited already.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
 }
 
-/// What has been heard so far.
+/// The state observed so far.
 pub(super) struct Witnesses {
     pub(super) started: Timestamp,
     sender: Sender<WitnessEvent>,
     receiver: Receiver<WitnessEvent>,
     processes: Vec<WatchProcess>,
     etcd: Value,
-    /// The pods of each member, by uid, and how often a container of each was started again.
+    /// The restart counts of each member's pods, by UID.
     pods: BTreeMap<String, BTreeMap<String, u64>>,
     /// Tasks that took a full snapshot.
     snapshots: BTreeSet<String>,
@@ -76,8 +75,7 @@ pub(super) struct Witnesses {
 }
 
 impl Witnesses {
-    /// Nobody yet but a person at the keyboard: from now on an interrupt is heard, and does not end
-    /// this process.
+    /// Installs the interrupt handler. From then on, an interrupt is an event and does not terminate the process.
     pub(super) fn new(started: Timestamp) -> Result<Self, Box<dyn Error>> {
         let (sender, receiver) = channel();
         let interrupted = sender.clone();
@@ -90,12 +88,12 @@ impl Witnesses {
             etcd: Value::Null,
             pods: BTreeMap::new(),
             snapshots: BTreeSet::new(),
-            reported: "nothing was heard of it".to_owned(),
+            reported: "no status was reported".to_owned(),
             log: Vec::new(),
         })
     }
 
-    /// Begins to listen to the API server.
+    /// Starts the watches.
     pub(super) fn watch(&mut self, setup: &Setup) -> Result<(), Box<dyn Error>> {
         for (what, kind) in [
             (WatchedKind::Etcd, "etcds"),
@@ -123,24 +121,23 @@ impl Witnesses {
                         return;
                     }
                 }
-                // Nobody listens any more, or is told.
+                // The receiver may have been dropped.
                 let _ = sender.send(WitnessEvent::Silent("the API server"));
             });
         }
         Ok(())
     }
 
-    /// The Etcd as it was seen last.
+    /// Returns the last observed Etcd.
     pub(super) fn etcd(&self) -> &Value {
         &self.etcd
     }
 
-    /// What was said.
     pub(super) fn log(&self) -> &[LogLine] {
         &self.log
     }
 
-    /// How often each member's pod was replaced, or a container in it started again.
+    /// Counts pod replacements and container restarts per member.
     pub(super) fn restarts(&self) -> BTreeMap<String, u64> {
         let restarts = |pods: &BTreeMap<String, u64>| {
             let replaced = pods.len().saturating_sub(1) as u64;
@@ -156,15 +153,14 @@ impl Witnesses {
         self.snapshots.len() as u64
     }
 
-    /// Listens for a while.
+    /// Handles events for the given duration.
     pub(super) fn rest(&mut self, time: Duration) -> Result<(), DemoError> {
         let until = Instant::now() + time;
         while !matches!(self.next(until)?, Next::Late) {}
         Ok(())
     }
 
-    /// Waits until all members are ready. Returns how long that took from the Etcd's creation on,
-    /// milliseconds.
+    /// Waits until all members are ready. Returns the milliseconds since the Etcd was created.
     pub(super) fn until_ready(
         &mut self,
         began: Timestamp,
@@ -178,7 +174,7 @@ impl Witnesses {
         })
     }
 
-    /// Waits until the status says that a pass is over. Returns the moment.
+    /// Waits until the status reports that the pass has finished, and returns that time.
     pub(super) fn until_upgraded(
         &mut self,
         pass: Pass,
@@ -208,7 +204,7 @@ impl Witnesses {
         }
     }
 
-    /// Waits until something is so, which is asked now and whenever something was heard.
+    /// Waits for a condition, checking it immediately and after every event.
     fn until<T>(
         &mut self,
         what: &'static str,
@@ -232,7 +228,7 @@ impl Witnesses {
         }
     }
 
-    /// The next thing that is heard, unless nothing is until a moment.
+    /// Waits for the next event or the deadline.
     fn next(&mut self, until: Instant) -> Result<Next, DemoError> {
         let time = until.saturating_duration_since(Instant::now());
         match self.receiver.recv_timeout(time) {
@@ -288,7 +284,7 @@ impl Witnesses {
         serde_json::from_value(self.etcd["status"]["upgrade"].clone()).ok()
     }
 
-    /// Says how far it is, if that is news.
+    /// Prints the progress if it has changed.
     fn show(&mut self) {
         let Some(text) = wording::upgrade(&self.etcd) else {
             return;
@@ -306,7 +302,7 @@ impl Witnesses {
     }
 }
 
-/// The number of a member, from the name of its pod.
+/// Parses a member's ordinal from its pod name.
 fn member(pod: &str) -> Option<u32> {
     pod.strip_prefix(ETCD)?.strip_prefix('-')?.parse().ok()
 }
@@ -319,14 +315,13 @@ fn spawn(kubectl: &mut Command) -> std::io::Result<Child> {
         .spawn()
 }
 
-/// The load, in its pod. It ends when it is told to, and when this is dropped.
+/// The load generator in its pod. It stops on request or on drop.
 pub(super) struct Load {
     ask: ChildStdin,
     _talker: WatchProcess,
 }
 
 impl Load {
-    /// Lets it begin.
     pub(super) fn start(
         setup: &mut Setup,
         witnesses: &mut Witnesses,
@@ -340,7 +335,7 @@ impl Load {
         let (input, output) = (child.stdin.take(), child.stdout.take());
         let talker = WatchProcess(child);
         let Some((ask, output)) = input.zip(output) else {
-            return Err(DemoError::Silent("the load").into());
+            return Err(DemoError::Silent("the load generator").into());
         };
         let sender = witnesses.sender.clone();
         std::thread::spawn(move || {
@@ -355,8 +350,8 @@ impl Load {
                     return;
                 }
             }
-            // Nobody listens any more, or is told.
-            let _ = sender.send(WitnessEvent::Silent("the load"));
+            // The receiver may have been dropped.
+            let _ = sender.send(WitnessEvent::Silent("the load generator"));
         });
         let mut load = Self {
             ask,
@@ -371,7 +366,7 @@ impl Load {
         }
     }
 
-    /// Asks it, and waits for the answer.
+    /// Sends a request and waits for the response.
     pub(super) fn ask(
         &mut self,
         ask: &LoadRequest,
@@ -382,7 +377,9 @@ impl Load {
         writeln!(self.ask, "{line}")
             .and_then(|()| self.ask.flush())
             .map_err(|error| DemoError::Load(error.to_string()))?;
-        witnesses.until("the load does not answer", within, |_, text| text.cloned())
+        witnesses.until("the load generator did not respond", within, |_, text| {
+            text.cloned()
+        })
     }
 }
 

@@ -1,4 +1,4 @@
-//! How a demo describes what happens.
+//! Formats the demo's progress lines and summary.
 
 use std::fmt::Write as _;
 
@@ -6,7 +6,7 @@ use druid_core::kubectl::{EtcdObject, Progress};
 use druid_core::rehearse::report::{Outcome, Pass, Report, Roll, Seconds};
 use serde_json::Value;
 
-/// Something that happened, with when.
+/// Prefixes a message with the elapsed time.
 pub(super) fn line(at_ms: u64, what: &str) -> String {
     format!("[{:>6}] {what}", seconds(at_ms))
 }
@@ -19,7 +19,7 @@ pub(super) fn seconds(ms: u64) -> String {
     format!("{}.{} s", ms / 1000, ms % 1000 / 100)
 }
 
-/// How far it is, on one line; nothing of an Etcd that was never upgraded.
+/// Formats upgrade progress on one line. Returns `None` if the Etcd was never upgraded.
 pub(super) fn upgrade(etcd: &Value) -> Option<String> {
     let progress = Progress::all([&EtcdObject::from(etcd.clone())]).pop()?;
     let phase = progress.phase.as_deref()?;
@@ -29,7 +29,6 @@ pub(super) fn upgrade(etcd: &Value) -> Option<String> {
     Some(format!("{direction:<8} {bar}  {phase:<10} {message}"))
 }
 
-/// The figures.
 pub(super) fn summary(report: &Report) -> String {
     let mut text = report.verdict() + "\n";
     if report.outcome != Outcome::Passed {
@@ -59,7 +58,7 @@ pub(super) fn summary(report: &Report) -> String {
     row(
         "watch",
         format!(
-            "{} events, {} missing, {} twice",
+            "{} events, {} missing, {} duplicated",
             watch.events, watch.missing, watch.duplicated
         ),
     );
@@ -77,7 +76,7 @@ pub(super) fn summary(report: &Report) -> String {
         match report.linearizable {
             Some(true) => "linearizable",
             Some(false) => "not linearizable",
-            None => "not decided",
+            None => "inconclusive",
         }
         .to_owned(),
     );
@@ -102,10 +101,10 @@ fn of_roll(roll: &Roll, writes: Option<u64>) -> String {
     } = roll;
     let s = |count: u64| if count == 1 { "" } else { "s" };
     let writes = writes.map_or_else(String::new, |writes| {
-        format!(", {writes} API writes of the operator")
+        format!(", {writes} API writes by the operator")
     });
     format!(
-        "{from} -> {to} in {} from the gate, longest write gap {longest_gap_ms} ms, \
+        "{from} -> {to} in {} after the feature gate change, longest write gap {longest_gap_ms} ms, \
          {leader_changes} leader change{}, {restarts} restart{}{writes}",
         seconds(*duration_ms),
         s(*leader_changes),
@@ -118,7 +117,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_tells_the_bar_the_phase_and_why() {
+    fn progress_line_shows_bar_phase_and_message() {
         let etcd = |status: Value| {
             serde_json::json!({
                 "apiVersion": "druid.gardener.cloud/v1alpha1", "kind": "Etcd",
