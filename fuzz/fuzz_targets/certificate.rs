@@ -1,4 +1,4 @@
-//! Certificates of Secrets: whatever the bytes, there is a date or a reason why not.
+//! Fuzzes the certificate parser: any input yields an expiry date or an error.
 #![no_main]
 
 use druid_core::certificate::not_after;

@@ -1,5 +1,5 @@
-//! A delta in pieces of any size: no panic, the same events however it is cut, and what is whole is
-//! written again as events that read the same.
+//! Fuzzes the delta snapshot parser: it never panics, the events do not depend on chunk boundaries, and an intact
+//! snapshot survives a round trip.
 #![no_main]
 
 use druid_core::backup::delta::{Decoder, DeltaDamage, Summary};

@@ -1,5 +1,4 @@
-//! The keys that a store lists: what is read is printed again byte for byte, and whatever the names,
-//! a chain has no hole.
+//! Fuzzes the object keys of a backup store: parsed names round-trip exactly, and a snapshot chain never has a gap.
 #![no_main]
 
 use druid_core::backup::listing::{Listing, Refusal};

@@ -1,5 +1,5 @@
-//! A `.snap` file: no panic, and no other reading of the bytes for a wrong checksum. The checksum
-//! would stop a fuzzer at the door, so the input is what it is of.
+//! Fuzzes the `.snap` parser: it never panics, and a wrong checksum never yields different contents. The input is the
+//! checksummed payload, because random files would rarely pass the checksum.
 #![no_main]
 
 use druid_core::etcd::data_dir::snap_file::decode;

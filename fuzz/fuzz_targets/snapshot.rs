@@ -1,5 +1,5 @@
-//! A snapshot file: no panic, no endless loop, whatever the bytes. The digest would stop a fuzzer at
-//! the door, so it is set right first.
+//! Fuzzes the snapshot parser for panics and infinite loops. The digest is corrected first, because random input would
+//! otherwise never get past it.
 #![no_main]
 
 use druid_core::etcd::snapshot_file;

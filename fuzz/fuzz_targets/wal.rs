@@ -1,6 +1,5 @@
-//! A write-ahead log in one or two segments: no panic, no endless loop, and what both readers find
-//! of it fits together. Checksums would stop a fuzzer at the first record, so with the first byte
-//! odd they are set right, as far as the frames can be read.
+//! Fuzzes a WAL of one or two segments: no panics, no infinite loops, and both readers agree. If the first byte is odd,
+//! the checksums of all readable frames are corrected so that the fuzzer gets past the first record.
 #![no_main]
 
 use std::io::Cursor;
@@ -9,15 +8,19 @@ use druid_core::etcd::data_dir::snap_file::Position;
 use druid_core::etcd::data_dir::wal_read::{SegmentName, Segments, overview, tail};
 use libfuzzer_sys::fuzz_target;
 
-/// The type of a record that begins a segment with the checksum of the one before.
+/// The record type that starts a segment with the previous segment's checksum.
 const CRC: u8 = 4;
 
-/// Gives each record whose fields are in etcd's order the checksum that it should have.
+/// Corrects the checksum of each record whose fields are in etcd's order.
 fn set_right(bytes: &mut [u8]) {
     let (mut at, mut sum) = (0, 0);
     while let Some(head) = bytes.get(at..at + 8) {
         let head = u64::from_le_bytes(head.try_into().unwrap_or_default());
-        let padding = if head >> 63 == 1 { (head >> 56 & 7) as usize } else { 0 };
+        let padding = if head >> 63 == 1 {
+            (head >> 56 & 7) as usize
+        } else {
+            0
+        };
         let length = (head & ((1 << 56) - 1)) as usize;
         let Some(end) = at.checked_add(8).and_then(|it| it.checked_add(length)) else {
             return;
@@ -25,7 +28,7 @@ fn set_right(bytes: &mut [u8]) {
         let Some(record) = bytes.get_mut(at + 8..end) else {
             return;
         };
-        // Type, checksum in any number of bytes, data.
+        // Type, checksum as a varint, data.
         let kind = match record {
             [0x08, kind, 0x10, ..] => *kind,
             _ => return,
@@ -61,16 +64,30 @@ fuzz_target!(|input: &[u8]| {
     if choice & 1 == 1 {
         set_right(&mut bytes);
     }
-    // The even bits above tell where the second segment begins.
+    // The remaining bits select where the second segment starts.
     let cut = match choice >> 1 {
         0 => bytes.len(),
         part => bytes.len() * usize::from(part) / 128,
     };
-    let first = SegmentName { number: 0, index: 0 };
-    let second = SegmentName { number: 1, index: 3 };
-    let names = if cut < bytes.len() { vec![second, first] } else { vec![first] };
+    let first = SegmentName {
+        number: 0,
+        index: 0,
+    };
+    let second = SegmentName {
+        number: 1,
+        index: 3,
+    };
+    let names = if cut < bytes.len() {
+        vec![second, first]
+    } else {
+        vec![first]
+    };
     let segments = Segments::new(names, |name| {
-        let part = if name == first { &bytes[..cut] } else { &bytes[cut..] };
+        let part = if name == first {
+            &bytes[..cut]
+        } else {
+            &bytes[cut..]
+        };
         Ok((Cursor::new(part), part.len() as u64))
     });
     let Ok(segments) = segments else {

@@ -1,4 +1,4 @@
-//! Prints where etcd 3.5.34 is.
+//! Prints the path of the etcd 3.5.34 binary.
 
 use std::process::ExitCode;
 

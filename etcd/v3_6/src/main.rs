@@ -1,4 +1,4 @@
-//! Prints where etcd 3.6.15 is.
+//! Prints the path of the etcd 3.6.15 binary.
 
 use std::process::ExitCode;
 

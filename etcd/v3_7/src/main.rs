@@ -1,4 +1,4 @@
-//! Prints where etcd 3.7.2 is.
+//! Prints the path of the etcd 3.7.2 binary.
 
 use std::process::ExitCode;
 
