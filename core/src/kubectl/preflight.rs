@@ -114,7 +114,13 @@ impl PreflightReport {
                 upgrade.enabled == Some(false) && upgrade.version.is_none(),
                 UpgradeBlocker::OptedOut,
             ),
-            (is_paused(etcd), UpgradeBlocker::Paused),
+            (
+                is_paused(etcd),
+                UpgradeBlocker::Paused {
+                    name: etcd.metadata.name.clone().unwrap_or_default(),
+                    namespace: etcd.metadata.namespace.clone().unwrap_or_default(),
+                },
+            ),
         ];
         let found = found.into_iter().filter(|(is, _)| *is);
         self.blockers.extend(found.map(|(_, blockers)| blockers));

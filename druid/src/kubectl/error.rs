@@ -22,10 +22,10 @@ pub(super) enum KubectlError {
     #[error("the kubeconfig has no context {name:?}; {}", choices(contexts))]
     NoContext { name: String, contexts: Vec<String> },
     #[error(
-        "a recovery stops all members of Etcd {0} and discards data that only the lost members had; to proceed: \
-         kubectl druid recover {0} --confirm"
+        "a recovery stops all members of Etcd {name} and discards data that only the lost members had; to proceed: \
+         kubectl druid recover {name} -n {namespace} --confirm"
     )]
-    Unconfirmed(String),
+    Unconfirmed { name: String, namespace: String },
     #[error(
         "ConfigMap {0} does not exist or has no config.yaml; specify the operator's namespace with \
          --operator-namespace, or its configuration file with --config"
@@ -151,7 +151,7 @@ impl KubectlError {
             Self::Unreachable { .. } | Self::Deadline { .. } => true,
             Self::Answer { code, .. } => *code == 429 || *code >= 500,
             Self::NoKubeconfig { .. }
-            | Self::Unconfirmed(_)
+            | Self::Unconfirmed { .. }
             | Self::NoOperatorConfig(_)
             | Self::OperatorConfigNoYaml(_)
             | Self::OperatorConfig(_)
@@ -187,5 +187,20 @@ fn choices(contexts: &[String]) -> String {
     match contexts {
         [] => "it defines no contexts: specify another file with --kubeconfig".to_owned(),
         some => format!("choose one with --context: {}", some.join(", ")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_suggested_recovery_names_the_namespace() {
+        let error = KubectlError::Unconfirmed {
+            name: "main".to_owned(),
+            namespace: "shoot".to_owned(),
+        };
+        let text = error.to_string();
+        assert!(text.ends_with("recover main -n shoot --confirm"), "{text}");
     }
 }

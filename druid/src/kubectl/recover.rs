@@ -11,7 +11,10 @@ pub(super) async fn run(cluster: &Cluster, args: &RecoverArgs) -> Result<(), Kub
     let (cluster, name) = cluster.for_etcd(&args.etcd.name);
     let etcd = cluster.etcd(&name).await?;
     if !args.confirm {
-        return Err(KubectlError::Unconfirmed(etcd.name));
+        return Err(KubectlError::Unconfirmed {
+            name: etcd.name,
+            namespace: etcd.namespace,
+        });
     }
     let wanted = Recover {
         allow_data_loss: args.allow_data_loss,

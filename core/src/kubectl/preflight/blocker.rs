@@ -19,7 +19,7 @@ pub enum UpgradeBlocker {
     #[error("enabled is false in spec.upgrade or in the annotation {UPGRADE_ANNOTATION}")]
     OptedOut,
     #[error("paused is true in spec.upgrade or in the annotation {UPGRADE_ANNOTATION}")]
-    Paused,
+    Paused { name: String, namespace: String },
     #[error("{0}")]
     Spec(SpecError),
     #[error("the Etcd has no status")]
@@ -49,8 +49,8 @@ pub enum UpgradeBlocker {
     NoStatefulSet(String),
     #[error("only {found} of {wanted} pods exist")]
     PodsMissing { found: usize, wanted: i64 },
-    #[error("pod {0} is not ready")]
-    PodNotReady(String),
+    #[error("pod {pod} is not ready")]
+    PodNotReady { pod: String, namespace: String },
     #[error("pod {0} is being deleted")]
     PodLeaving(String),
     #[error("members run {} and no upgrade is in progress", versions.join(" and "))]
@@ -92,7 +92,7 @@ impl Diagnostic for UpgradeBlocker {
             Self::Deleting => "Deleting",
             Self::Suspended => "Suspended",
             Self::OptedOut => "OptedOut",
-            Self::Paused => "Paused",
+            Self::Paused { .. } => "Paused",
             Self::Spec(problem) => problem.code(),
             Self::NoStatus => "NoStatus",
             Self::NoCondition(_) => "NoCondition",
@@ -102,7 +102,7 @@ impl Diagnostic for UpgradeBlocker {
             Self::Waiting { .. } => "Waiting",
             Self::NoStatefulSet(_) => "NoStatefulSet",
             Self::PodsMissing { .. } => "PodsMissing",
-            Self::PodNotReady(_) => "PodNotReady",
+            Self::PodNotReady { .. } => "PodNotReady",
             Self::PodLeaving(_) => "PodLeaving",
             Self::VersionsDiffer { .. } => "VersionsDiffer",
             Self::Unknown { .. } => "Unknown",
@@ -117,7 +117,9 @@ impl Diagnostic for UpgradeBlocker {
             }
             Self::Suspended => format!("remove the annotation {}", names::SUSPEND_RECONCILE),
             Self::OptedOut => "set enabled to true".to_owned(),
-            Self::Paused => "kubectl druid upgrade resume".to_owned(),
+            Self::Paused { name, namespace } => {
+                format!("kubectl druid upgrade resume {name} -n {namespace}")
+            }
             Self::Spec(problem) => problem.remedy(),
             Self::NoStatus | Self::NoCondition(_) => {
                 "check that the operator is running, and read its log for this Etcd".to_owned()
@@ -141,7 +143,9 @@ impl Diagnostic for UpgradeBlocker {
             Self::PodsMissing { .. } => {
                 "find the cause with kubectl describe statefulset".to_owned()
             }
-            Self::PodNotReady(pod) => format!("find the cause: kubectl describe pod {pod}"),
+            Self::PodNotReady { pod, namespace } => {
+                format!("find the cause: kubectl describe pod {pod} -n {namespace}")
+            }
             Self::PodLeaving(pod) => format!("wait until pod {pod} is recreated"),
             Self::VersionsDiffer { .. } => {
                 "wait for the operator to finish, or read its log for this Etcd".to_owned()

@@ -114,7 +114,10 @@ pub(super) fn blockers(
             let name = pod.metadata.name.clone().unwrap_or_default();
             match state(pod) {
                 PodState::Ready => {}
-                PodState::NotReady => found.push(UpgradeBlocker::PodNotReady(name)),
+                PodState::NotReady => found.push(UpgradeBlocker::PodNotReady {
+                    pod: name,
+                    namespace: inputs.etcd.namespace.clone(),
+                }),
                 PodState::Leaving => found.push(UpgradeBlocker::PodLeaving(name)),
             }
         }
