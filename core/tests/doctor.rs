@@ -989,3 +989,34 @@ fn control_characters_are_removed() {
     );
     assert!(!painted.contains("\u{1b}[2J"), "{painted:?}");
 }
+
+#[test]
+fn failed_maintenance_is_retried_with_the_same_operation() {
+    let retry = |config: Value| {
+        let config = json!({ "onDemandMaintenance": config });
+        let mut seen = healthy();
+        seen.tasks = found(json!([task("a", 60, &config, &state("Failed", "timeout"))]));
+        diagnose(&seen, now()).findings[0].remedy[0].command.clone()
+    };
+    for (config, expected) in [
+        (
+            json!({ "etcdDefragmentation": true }),
+            "kubectl druid defrag main -n shoot --wait",
+        ),
+        (
+            json!({ "etcdCompaction": true, "etcdDefragmentation": true }),
+            "kubectl druid compact main -n shoot --defrag --wait",
+        ),
+        (
+            json!({ "etcdCompaction": true, "compactionRevision": 7 }),
+            "kubectl druid compact main -n shoot --revision 7 --wait",
+        ),
+        (
+            json!({ "etcdCompaction": true, "compactionAge": "30s" }),
+            "kubectl druid compact main -n shoot --age 30s --wait",
+        ),
+    ] {
+        assert_eq!(retry(config).as_deref(), Some(expected));
+    }
+    assert_eq!(retry(json!({})), None);
+}

@@ -11,7 +11,7 @@ use super::table::{Cell, lines};
 use super::target::Key;
 use crate::api::{EtcdOpsTask, LastError, TaskResult, Time};
 use crate::lines::{Line, Lines};
-use crate::operator::ops_task::{State, Task};
+use crate::operator::ops_task::{Kind, Maintenance, Operation, State, Task};
 
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -30,6 +30,9 @@ pub struct TaskRow {
     pub errors: Vec<LastError>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub result: Option<TaskResult>,
+    /// The config of a valid maintenance task.
+    #[serde(skip)]
+    pub maintenance: Option<Maintenance>,
 }
 
 impl TaskRow {
@@ -61,8 +64,18 @@ impl TaskRow {
         let status = object.status.as_ref();
         let operation = status.and_then(|it| it.last_operation.as_ref());
         let created = object.metadata.creation_timestamp.as_ref();
+        let maintenance = if let Ok(Operation {
+            kind: Kind::Maintenance(it),
+            ..
+        }) = &task.wanted
+        {
+            Some(it.clone())
+        } else {
+            None
+        };
         Self {
             kind: task.kind(),
+            maintenance,
             namespace: task.namespace,
             name: task.name,
             etcd: task.etcd,

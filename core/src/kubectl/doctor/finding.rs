@@ -8,6 +8,7 @@ use crate::api::{Condition, Time};
 use crate::etcd::member::MemberName;
 use crate::etcd::version::{KnownBad, Version};
 use crate::kubectl::age::{age, length};
+use crate::operator::ops_task::Maintenance;
 use crate::operator::render::SpecError;
 use crate::problem::Severity;
 use crate::sidecar::recovery::Order;
@@ -162,6 +163,7 @@ pub enum Finding {
     TaskFailed {
         name: String,
         kind: &'static str,
+        maintenance: Option<Maintenance>,
         /// `Failed` or `Rejected`.
         state: String,
         says: String,

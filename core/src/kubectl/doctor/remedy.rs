@@ -4,8 +4,10 @@ use serde::Serialize;
 
 use super::finding::{Finding, OrderingTask};
 use crate::api::names;
+use crate::duration::GoDuration;
 use crate::etcd::cluster::AlarmKind;
 use crate::etcd::member::MemberId;
+use crate::operator::ops_task::{CompactionTarget, Maintenance};
 use crate::problem::Diagnostic as _;
 use crate::sidecar::recovery::{INSTRUCTION, Order, REPORT};
 use crate::upgrade::refusal::Refusal;
@@ -144,15 +146,32 @@ impl Target<'_> {
         ]
     }
 
-    fn task(self, name: &str, kind: &str) -> Vec<Act> {
-        let again = match kind {
-            "onDemandSnapshot" => self.druid("snapshot", "--full --wait"),
-            "onDemandSnapshotCompaction" => self.druid("snapshot", "--compacted --wait"),
-            "recoverFromQuorumLoss" => self.druid("recover", "--confirm --wait"),
-            _ => self.druid("defrag", "--wait"),
+    /// Returns the command that repeats a maintenance task. It keeps the target, because a compaction is irreversible.
+    fn maintenance(self, task: &Maintenance) -> String {
+        let target = match task.compact {
+            None => return self.druid("defrag", "--wait"),
+            Some(CompactionTarget::Covered) => String::new(),
+            Some(CompactionTarget::Revision(revision)) => format!("--revision {revision} "),
+            Some(CompactionTarget::Age(age)) => {
+                format!("--age {} ", GoDuration(age.unsigned_abs()))
+            }
+        };
+        let defrag = if task.defragment { "--defrag " } else { "" };
+        self.druid("compact", &format!("{target}{defrag}--wait"))
+    }
+
+    fn task(self, name: &str, kind: &str, maintenance: Option<&Maintenance>) -> Vec<Act> {
+        let command = match kind {
+            "onDemandSnapshot" => Some(self.druid("snapshot", "--full --wait")),
+            "onDemandSnapshotCompaction" => Some(self.druid("snapshot", "--compacted --wait")),
+            "recoverFromQuorumLoss" => Some(self.druid("recover", "--confirm --wait")),
+            _ => maintenance.map(|it| self.maintenance(it)),
         };
         vec![
-            run("fix the cause, then retry", again),
+            Act {
+                say: "fix the cause, then retry".to_owned(),
+                command,
+            },
             run(
                 "or delete the task",
                 self.kubectl(&format!("delete eot {name}")),
@@ -277,7 +296,7 @@ impl Finding {
             Self::RecoveryOrderUnreadable { member, .. } => {
                 vec![of.remove_instruction(member, "remove the instruction")]
             }
-            Self::TaskFailed { name, kind, .. } => of.task(name, kind),
+            Self::TaskFailed { name, kind, maintenance, .. } => of.task(name, kind, maintenance.as_ref()),
             Self::Volumes(_) => vec![run("list the warnings", of.kubectl(LIST_PVC_WARNINGS))],
             Self::UpgradeHalted { .. } => vec![
                 run(

@@ -35,6 +35,7 @@ pub(super) fn findings(rows: &[TaskRow], now: Timestamp) -> Vec<(Finding, Eviden
                 let finding = Finding::TaskFailed {
                     name: row.name.clone(),
                     kind: row.kind,
+                    maintenance: row.maintenance.clone(),
                     state: row.state.clone().unwrap_or_default().to_lowercase(),
                     says: row.says.clone(),
                 };
