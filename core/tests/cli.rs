@@ -114,8 +114,10 @@ fn with(name: &str, upgrade: Value) -> Value {
 }
 
 const ROLLING: &str = "updating main-1 from 3.4.34 to 3.5.27";
-const REFUSED: &str = "main-2 does not respond: connection refused: start it";
-const HALTED: &str = "three snapshots failed: check the backup store";
+const REFUSED: &str = "main-2 does not respond: connection refused: start main-2, or check its endpoint, \
+    certificates and network";
+const HALTED: &str =
+    "3 snapshots failed (last error: disk full); no member was restarted: fix the backup store";
 
 fn fleet() -> Vec<EtcdObject> {
     let mut paused = with(
@@ -145,14 +147,14 @@ fn fleet() -> Vec<EtcdObject> {
     let mut roll = upgrade(
         "Rolling",
         None,
-        "2 of 3 members are up to date",
+        "2 of 3 members run 3.5.27",
         ["done", "done", "old"],
     );
     roll["direction"] = json!("Roll");
     roll["from"] = json!("3.5.27");
     let mut foreign = with(
         "later",
-        upgrade("Teleporting", None, "on its way", ["old", "old", "old"]),
+        upgrade("Teleporting", None, "in progress", ["old", "old", "old"]),
     );
     foreign["metadata"]["namespace"] = json!("other");
     let unreadable = json!({
@@ -168,7 +170,7 @@ fn fleet() -> Vec<EtcdObject> {
         "BackupReady",
         "False",
         "BackupFailed",
-        "No delta for an hour",
+        "The latest delta snapshot is 1 h old",
     );
     [
         with(
@@ -333,7 +335,7 @@ fn preflight_lists_upgrade_blockers() {
         "BackupReady",
         "False",
         "BackupFailed",
-        "No delta for an hour",
+        "The latest delta snapshot is 1 h old",
     );
     bad["status"]["members"][2]["status"] = json!("NotReady");
     bad["metadata"]["generation"] = json!(2);
@@ -411,8 +413,8 @@ fn task_summary_reflects_the_status() {
     let of = |status: Value| TaskSummary::of(&task(&status));
     assert_eq!(of(Value::Null), TaskSummary::Unseen);
     assert_eq!(
-        of(json!({ "state": "Pending", "lastOperation": operation("Waits behind x") })),
-        TaskSummary::Going(Line::new("Pending: Waits behind x"))
+        of(json!({ "state": "Pending", "lastOperation": operation("Waiting for EtcdOpsTask x") })),
+        TaskSummary::Going(Line::new("Pending: Waiting for EtcdOpsTask x"))
     );
     let whole = json!({ "state": "Succeeded", "result": { "snapshot": {
         "name": "Full-00000000-00000101-1000.gz", "revision": 101, "size": 14, "sha256": "ab",
@@ -744,7 +746,7 @@ fn reconciliation_ends_on_success_or_permanent_error() {
     done.observed(&ReconciliationState::Done, 12);
     assert!(done.is_over() && !done.is_failed());
     let mut gone = triggered();
-    gone.record_error("it is gone".to_owned(), false, 3);
+    gone.record_error("the Etcd does not exist".to_owned(), false, 3);
     let mut silent = triggered();
     silent.record_error("no answer".to_owned(), true, 3);
     assert!(gone.is_over() && gone.is_failed() && !silent.is_over());

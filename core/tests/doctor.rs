@@ -430,13 +430,13 @@ fn unqueried_member_may_complete_the_quorum() {
         membership: Answered::Unknown("no answer".to_owned()),
         alarms: Answered::Unknown("no answer".to_owned()),
     });
-    seen.unasked = [(name(2), "its sidecar is another one".to_owned())].into();
+    seen.unasked = [(name(2), "the sidecar is not druid's sidecar".to_owned())].into();
     let report = diagnose(&seen, now());
     assert!(!codes(&report).contains(&"QuorumLost"), "{report:#?}");
     let of = |what: &str| report.unknown.iter().find(|it| it.what.contains(what));
     assert!(of("quorum").is_some(), "{report:#?}");
     let unasked = of("status of member main-2").unwrap();
-    assert_eq!(unasked.why, "its sidecar is another one");
+    assert_eq!(unasked.why, "the sidecar is not druid's sidecar");
 
     // A second member stops responding.
     if let Some(live) = &mut seen.live {

@@ -248,7 +248,9 @@ fn without_a_backup_there_is_nothing_to_restore() {
         created.text(now())
     );
 
-    let mut bare = seen(StoreReport::Silent("no store is configured".to_owned()));
+    let mut bare = seen(StoreReport::Silent(
+        "no backup store is configured".to_owned(),
+    ));
     if let Ok(etcd) = &mut bare.etcd.etcd {
         etcd.spec.backup.store = None;
     }

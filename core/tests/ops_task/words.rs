@@ -114,7 +114,7 @@ fn meanwhile() -> Vec<TaskFailure> {
         },
         TaskFailure::Unhealthy(text("main-1: it has no pod")),
         TaskFailure::Corrupt,
-        TaskFailure::Members(text("Secret ns/client is missing: create it")),
+        TaskFailure::Members(text("Secret ns/client does not exist; create it")),
         TaskFailure::Rolling,
         TaskFailure::Step {
             step: text("Defragmenting member main-1"),
