@@ -360,6 +360,7 @@ impl Shared {
         ));
         tasks.spawn(peer_urls::correct(
             clients(),
+            Arc::clone(&self.leases),
             self.source.clone(),
             args.use_etcd_wrapper,
             self.leadership.clone(),

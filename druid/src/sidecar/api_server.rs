@@ -1,5 +1,5 @@
-//! A minimal Kubernetes client that gets, patches and watches one Lease. A full client library would use more memory
-//! than the rest of the sidecar.
+//! A minimal Kubernetes client that gets, patches and watches one Lease, and reads one pod. A full client library would
+//! use more memory than the rest of the sidecar.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
@@ -112,6 +112,21 @@ impl ApiServer {
         self.send(Method::GET, name, Bytes::new(), deadline).await
     }
 
+    /// Returns a pod, or `None` if it cannot be read.
+    pub(crate) async fn pod(&self, name: &str, deadline: Duration) -> Option<Value> {
+        let url = format!(
+            "{}/api/v1/namespaces/{}/pods/{name}",
+            self.access.server, self.namespace
+        );
+        let request = self.request_to(&Method::GET, url, Bytes::new()).ok()?;
+        let http_client = self.http_client().ok()?;
+        let answer = http_client.send(request, deadline).await.ok()?;
+        if !answer.status.is_success() {
+            return None;
+        }
+        serde_json::from_slice(&answer.body).ok()
+    }
+
     /// Applies a merge patch to a Lease.
     pub(crate) async fn patch(
         &self,
@@ -170,6 +185,15 @@ impl ApiServer {
             "{}/apis/coordination.k8s.io/v1/namespaces/{}/leases{suffix}",
             self.access.server, self.namespace
         );
+        self.request_to(method, url, body)
+    }
+
+    fn request_to(
+        &self,
+        method: &Method,
+        url: String,
+        body: Bytes,
+    ) -> Result<Request<Full<Bytes>>, ApiError> {
         let mut request = Request::builder().method(method).uri(url);
         if method == Method::PATCH {
             request = request.header(CONTENT_TYPE, "application/merge-patch+json");

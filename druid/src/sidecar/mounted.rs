@@ -68,6 +68,10 @@ impl Source {
         })
     }
 
+    pub(super) fn pod_name(&self) -> Option<&str> {
+        self.pod.as_deref()
+    }
+
     /// Returns the unparsed file.
     pub(crate) fn text(&self) -> Result<String, MountedError> {
         crate::text::read(&self.path).map_err(|source| MountedError::Read {

@@ -5,21 +5,23 @@ use std::time::Duration;
 
 use http::Request;
 use http_body_util::Full;
+use serde_json::Value;
 use tokio::sync::watch;
 
 use super::clients::Clients;
 use super::leadership::Leadership;
+use super::leases::Leases;
 use super::mounted::Source;
 use crate::web::{HttpClient, Trust};
 
 const DEADLINE: Duration = Duration::from_secs(10);
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
-/// Where etcd-wrapper listens.
-const WRAPPER_PORT: u16 = 9095;
+const DEFAULT_WRAPPER_PORT: u16 = 9095;
 
 /// Applies the configured peer URLs once, after the member has a leader.
 pub(crate) async fn correct(
     clients: Arc<Clients>,
+    leases: Arc<Leases>,
     source: Source,
     restart: bool,
     mut leadership: watch::Receiver<Leadership>,
@@ -41,7 +43,7 @@ pub(crate) async fn correct(
     }
     if !restart {
         tracing::warn!("restart etcd so that it listens on its new peer URLs");
-    } else if let Err(why) = stop_etcd(&clients).await {
+    } else if let Err(why) = stop_etcd(&clients, wrapper_port(&leases, &source).await).await {
         tracing::error!(
             why,
             "restarting etcd failed; restart its container manually"
@@ -78,7 +80,30 @@ async fn correct_once(clients: &Clients, source: &Source) -> Result<bool, String
     Ok(true)
 }
 
-async fn stop_etcd(clients: &Clients) -> Result<(), String> {
+/// Reads the port of etcd-wrapper from this pod, because only the etcd container receives it as a flag.
+async fn wrapper_port(leases: &Leases, source: &Source) -> u16 {
+    if let Some((api, name)) = leases.api().zip(source.pod_name()) {
+        if let Some(pod) = api.pod(name, DEADLINE).await {
+            return wrapper_port_of(&pod).unwrap_or(DEFAULT_WRAPPER_PORT);
+        }
+        tracing::warn!(
+            pod = name,
+            "reading the pod failed; using the default etcd-wrapper port"
+        );
+    }
+    DEFAULT_WRAPPER_PORT
+}
+
+fn wrapper_port_of(pod: &Value) -> Option<u16> {
+    let containers = pod.pointer("/spec/containers")?.as_array()?.iter();
+    let mut args = containers
+        .filter_map(|it| it.get("args")?.as_array())
+        .flatten();
+    let port = args.find_map(|it| it.as_str()?.strip_prefix("--etcd-wrapper-port="))?;
+    port.parse().ok()
+}
+
+async fn stop_etcd(clients: &Clients, port: u16) -> Result<(), String> {
     let trust = match clients.ca() {
         Some(ca) => Trust::of_file(ca).map_err(|error| error.to_string())?,
         None => Trust::default(),
@@ -87,7 +112,7 @@ async fn stop_etcd(clients: &Clients) -> Result<(), String> {
     let endpoint = clients.local_endpoint();
     let base = endpoint.as_str();
     let host = base.rsplit_once(':').map_or(base, |(host, _)| host);
-    let request = Request::post(format!("{host}:{WRAPPER_PORT}/stop"))
+    let request = Request::post(format!("{host}:{port}/stop"))
         .body(Full::default())
         .map_err(|error| error.to_string())?;
     let answer = http_client
@@ -98,5 +123,23 @@ async fn stop_etcd(clients: &Clients) -> Result<(), String> {
         Ok(())
     } else {
         Err(format!("/stop returned {}", answer.status))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn the_wrapper_port_is_read_from_the_container_arguments() {
+        let pod =
+            |arg: &str| json!({ "spec": { "containers": [{}, { "args": ["start-etcd", arg] }] } });
+        assert_eq!(
+            wrapper_port_of(&pod("--etcd-wrapper-port=9195")),
+            Some(9195)
+        );
+        assert_eq!(wrapper_port_of(&pod("--etcd-client-port=2379")), None);
     }
 }
