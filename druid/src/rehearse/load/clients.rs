@@ -196,7 +196,7 @@ pub(super) async fn write(shared: Arc<Shared>, id: u16) {
             return;
         }
         let seat = shared.roster.pick(id.into());
-        if let (true, Some(key)) = (seq % DELETE_EVERY == DELETE_EVERY - 1, to_delete.take()) {
+        if let Some(key) = to_delete.take_if(|_| seq % DELETE_EVERY == DELETE_EVERY - 1) {
             session.delete(seat, &key).await;
             continue;
         }

@@ -53,6 +53,8 @@ async fn an_undisturbed_load_is_clean_and_its_judges_are_not_blind() {
     let findings = evidence.judge(BOUND);
     assert_clean(&findings);
     assert!(findings.writes.acknowledged > 500);
+    let mut writes = evidence.record.ledger.acknowledged.iter();
+    assert!(writes.any(|write| write.change == Change::Delete));
     assert!(findings.watch.events >= 3 * counters.acknowledged);
     assert_eq!(findings.fill.as_ref().unwrap().keys, 9_500);
     let gaps = evidence.record.gaps(window);
