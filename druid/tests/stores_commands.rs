@@ -137,7 +137,7 @@ fn failed_compaction_leaves_the_store_unchanged() {
         "{text}"
     );
     assert!(
-        last.ends_with("use --accept-loss to accept the data loss"),
+        last.ends_with("use `druid restore --accept-loss` to accept the data loss"),
         "{text}"
     );
     workdir.put(DELTA, &genuine(DELTA));

@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    #[ignore = "run by the test above, where files may not grow"]
+    #[ignore = "subprocess: run by the test above, where files may not grow"]
     async fn in_the_child_there_is_no_room() {
         let spool = std::env::var(CRAMPED).unwrap();
         let tried = genuine(Path::new(&spool)).restorable().await;

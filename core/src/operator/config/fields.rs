@@ -52,7 +52,7 @@ pub const FIELDS: [Field; 53] = [
     field(
         "controllers.compaction.concurrentSyncs",
         "3",
-        "The number of Etcds that are reconciled concurrently.",
+        "The number of Etcds that are reconciled concurrently. A value below 16 is raised to 16.",
     ),
     field(
         "controllers.compaction.enabled",
@@ -82,7 +82,7 @@ pub const FIELDS: [Field; 53] = [
     field(
         "controllers.etcd.concurrentSyncs",
         "3",
-        "The number of Etcds that are reconciled concurrently.",
+        "The number of Etcds that are reconciled concurrently. A value below 16 is raised to 16.",
     ),
     field(
         "controllers.etcd.disableEtcdServiceAccountAutomount",

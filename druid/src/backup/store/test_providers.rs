@@ -96,7 +96,7 @@ fn alibaba_does_what_every_store_does() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "run by the test above, which has a server"]
+#[ignore = "subprocess: run by the test above, which has a server"]
 async fn in_the_child_a_proxy_leads_to_alibaba() {
     let credentials = std::env::var(OSS).unwrap();
     let variable = "ALICLOUD_APPLICATION_CREDENTIALS".to_owned();

@@ -164,7 +164,7 @@ fn what_is_mounted_within_is_not_exchanged() {
 }
 
 #[test]
-#[ignore = "the test below runs it, in a process of its own"]
+#[ignore = "subprocess: the test below runs it, in a process of its own"]
 fn a_child_that_is_killed() {
     let dir = DataDir::new(Path::new(&std::env::var_os(WHERE).unwrap())).unwrap();
     let does = std::env::var(DOES).unwrap();

@@ -179,7 +179,7 @@ async fn hanging_api_server_times_out_and_is_retried() {
     leases.deadline = Duration::from_millis(100);
     let error = leases.delta("delta", None).await.unwrap_err().to_string();
     assert!(
-        error.ends_with("/leases/delta: no answer within 100ms"),
+        error.ends_with("/leases/delta: no response within 100ms"),
         "{error}"
     );
     let (sender, progress) = watch::channel(Progress {

@@ -185,7 +185,7 @@ fn full_disk_is_reported_and_leaves_no_file() {
 }
 
 #[tokio::test]
-#[ignore = "run by the test above, with a disk that is full"]
+#[ignore = "subprocess: run by the test above, with a disk that is full"]
 async fn in_the_child_a_disk_is_full() {
     let root = PathBuf::from(std::env::var(FULL_ROOT).unwrap());
     let store = Local::new(root.clone());
