@@ -31,7 +31,7 @@ pub use etcd::{
     AdditionalPeerUrls, AdvertisedUrls, Backup, CaReference, ClientService, Compression,
     CrossVersionObjectReference, Etcd, EtcdConfig, EtcdMember, EtcdSpec, EtcdStatus,
     ExistingCluster, ExistingMember, HaltRecord, JoinedCluster, JoinedMember, LeaderElection,
-    MOST_MEMBERS, MemberRecord, MemberUrls, PeerTls, ProblemRecord, ReplacementRecord,
+    MAX_MEMBERS, MemberRecord, MemberUrls, PeerTls, ProblemRecord, ReplacementRecord,
     RevisionRecord, SchedulingConstraints, SharedConfig, SnapshotCompaction, SnapshotRecord, Tls,
     Upgrade, UpgradeHistory, UpgradeMember, UpgradeRecord, UpgradeSnapshot, UpgradeStatus,
     UrlsOfMembers, WaitRecord,

@@ -10,4 +10,4 @@ pub use druid_upgrade::*;
 #[cfg(feature = "kubernetes")]
 pub use stored::{FieldDefect, StoredError};
 #[cfg(feature = "kubernetes")]
-pub use summary::{Event, ShownPhase, SnapshotTask, UpgradeSummary, shown};
+pub use summary::{Event, SnapshotTask, StatusPhase, UpgradeSummary, summarize};

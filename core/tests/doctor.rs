@@ -235,7 +235,7 @@ fn live() -> ClusterState {
 /// Returns the status of a member without a leader.
 fn alone() -> Status {
     Status {
-        leader: MemberId::NOBODY,
+        leader: MemberId::NONE,
         ready: Err("no leader".to_owned()),
         ..status(1)
     }

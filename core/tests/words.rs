@@ -50,7 +50,7 @@ fn refused_step(from: &str, to: &str) -> Refusal {
 
 fn refused_key() -> Refusal {
     let config = Config([("debug".to_owned(), "true".to_owned())].into());
-    config_keys::judge(&config, OLD, NEW).refusals.remove(0)
+    config_keys::evaluate(&config, OLD, NEW).refusals.remove(0)
 }
 
 fn refusals() -> Vec<Refusal> {
@@ -97,11 +97,11 @@ fn refusals() -> Vec<Refusal> {
             kind: AlarmKind::NoSpace,
         },
         Refusal::AlarmActive {
-            member: MemberId::NOBODY,
+            member: MemberId::NONE,
             kind: AlarmKind::Corrupt,
         },
         Refusal::AlarmActive {
-            member: MemberId::NOBODY,
+            member: MemberId::NONE,
             kind: AlarmKind::Unknown,
         },
         Refusal::HashMismatch {
@@ -328,7 +328,7 @@ fn messages_match_the_golden_file() {
         line(format!(
             "wait {} for a person: {}: {why}",
             why.code(),
-            why.is_for_a_person()
+            why.is_requested_pause()
         ));
     }
     for halt in halts() {

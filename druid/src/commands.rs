@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 
 use clap::{Args as _, CommandFactory as _, Parser, Subcommand};
-use druid_core::sidecar::argv::{Ignored, sift};
+use druid_core::sidecar::argv::{Ignored, remove_ignored};
 
 use crate::backup::commands;
 use crate::exit::USAGE;
@@ -177,7 +177,7 @@ fn command_line(all: Vec<OsString>) -> Result<(Vec<OsString>, Vec<String>), Stri
     let command = all.get(1).and_then(|name| name.to_str());
     let sifted = match command {
         Some("start-etcd") => return Ok((start_etcd::argv(all), Vec::new())),
-        Some("server") => sift(sidecar::argv(all)?, sidecar::ignored),
+        Some("server") => remove_ignored(sidecar::argv(all)?, sidecar::ignored),
         Some(name @ ("initialize" | "snapshot" | "restore" | "compact" | "copy")) => {
             let cli = Cli::command();
             let flags_of = |command| {
@@ -191,7 +191,7 @@ fn command_line(all: Vec<OsString>) -> Result<(Vec<OsString>, Vec<String>), Stri
             };
             let (own, of_server) = (flags_of(name), flags_of("server"));
             // etcdbrctl accepts most of its flags on every subcommand.
-            let sifted = sift(all, |flag| match own(flag) {
+            let sifted = remove_ignored(all, |flag| match own(flag) {
                 Some(_) => None,
                 None => of_server(flag).or_else(|| sidecar::ignored(flag)),
             });

@@ -682,12 +682,12 @@ fn what_happens_while_the_api_server_is_away_is_seen_afterwards() {
     there("statefulset/first");
     // All watches break: first by closed connections, then by stalled connections.
     for (round, away) in [Mode::Down, Mode::Mute].into_iter().enumerate() {
-        relay.become_so(away);
+        relay.set_mode(away);
         cluster.kubectl(&["--namespace=away", "delete", "service/first-client"]);
         let other = format!("other-{round}");
         cluster.apply(&[etcd(&other)]);
         std::thread::sleep(Duration::from_secs(2));
-        relay.become_so(Mode::Up);
+        relay.set_mode(Mode::Up);
         there("service/first-client");
         there(&format!("statefulset/{other}"));
     }

@@ -297,12 +297,12 @@ fn goes_there_and_back(server: &dyn Server, release: Release) {
 
 /// Simulates a store that is busy, then hangs, and finally responds.
 fn is_patient(store: &StoreAccess, relay: &Relay) {
-    relay.become_so(Mode::Busy);
+    relay.set_mode(Mode::Busy);
     let verify = begin(store.druid(&["verify"]));
     until("it was asked", || relay.refused() > 0);
-    relay.become_so(Mode::Mute);
+    relay.set_mode(Mode::Mute);
     std::thread::sleep(std::time::Duration::from_secs(1));
-    relay.become_so(Mode::Up);
+    relay.set_mode(Mode::Up);
     let output = verify.wait_with_output().unwrap();
     assert_eq!(output.status.code(), Some(0), "{}", stderr(&output));
 }

@@ -16,7 +16,7 @@ use druid_core::operator::Config;
 use druid_core::operator::config::FIELDS;
 use druid_core::operator::gates::Gate;
 use druid_core::operator::status::operation::{Code, Component};
-use druid_core::upgrade::ShownPhase;
+use druid_core::upgrade::StatusPhase;
 use serde_json::Value;
 
 use crate::monitoring::exported;
@@ -395,7 +395,7 @@ fn every_reason_is_described() {
     }
     text.push_str("\n## Upgrade phases (`status.upgrade.phase`)\n");
     head(&mut text, &["Phase", "Meaning", "Needs intervention"]);
-    for phase in ShownPhase::ALL {
+    for phase in StatusPhase::ALL {
         let halted = if phase.is_halted() { "yes" } else { "" };
         row(&mut text, &[&code(phase.word()), phase.meaning(), halted]);
     }

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use assert_cmd::cargo::cargo_bin;
 use druid_core::etcd::cluster::{Answer, Answered, ClusterState};
-use druid_core::sidecar::member::{joined, parse_answer};
+use druid_core::sidecar::member::{merge, parse_answer};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::json;
@@ -166,7 +166,7 @@ fn is_stopped(process: Pid) -> bool {
 fn said_of(member: &Pod) -> ClusterState {
     let reply = member.ask("/member");
     let reported = parse_answer(reply.status, reply.body.as_bytes()).unwrap();
-    joined([("main-0".into(), reported)].into()).unwrap()
+    merge([("main-0".into(), reported)].into()).unwrap()
 }
 
 fn is_silent(member: &Pod) {

@@ -331,7 +331,7 @@ fn api_server_outage_blocks_nothing() {
     put(member, "a", "1");
     ask(member, "/snapshot/delta");
 
-    relay.become_so(Mode::Up);
+    relay.set_mode(Mode::Up);
     let holder = format!("{}:Leader", identity(member));
     namespace.await_holder("a-0", &holder);
     let last = put(member, "a", "2");
@@ -340,16 +340,16 @@ fn api_server_outage_blocks_nothing() {
     assert_ne!(namespace.holder("a-full-snap"), "");
 
     // It goes away with its connections, and comes back.
-    relay.become_so(Mode::Down);
+    relay.set_mode(Mode::Down);
     let before = reported(member);
     until("it says so again", || reported(member) > before);
-    relay.become_so(Mode::Up);
+    relay.set_mode(Mode::Up);
     let last = put(member, "a", "3");
     ask(member, "/snapshot/delta");
     namespace.await_holder("a-delta-snap", &last.to_string());
 
     // A hanging API server delays neither snapshots nor the shutdown.
-    relay.become_so(Mode::Mute);
+    relay.set_mode(Mode::Mute);
     put(member, "a", "4");
     ask(member, "/snapshot/delta");
     let last = put(member, "a", "5");

@@ -107,7 +107,7 @@ fn s3_outage_is_reported_and_loses_nothing() {
     ask(member, "/snapshot/delta");
     assert_eq!(member.ask("/backup/healthz").status, 200);
 
-    relay.become_so(Mode::Busy);
+    relay.set_mode(Mode::Busy);
     put(member, "b", "2");
     let began = Instant::now();
     let reply = member.ask("/snapshot/delta");
@@ -126,11 +126,11 @@ fn s3_outage_is_reported_and_loses_nothing() {
             .body
             .contains("druid_backup_healthy 0\n")
     );
-    relay.become_so(Mode::Down);
+    relay.set_mode(Mode::Down);
     put(member, "c", "3");
     std::thread::sleep(Duration::from_millis(300));
 
-    relay.become_so(Mode::Up);
+    relay.set_mode(Mode::Up);
     let last = put(member, "d", "4");
     until("it is healthy again", || {
         // Null if the tries by itself were faster.

@@ -76,7 +76,7 @@ impl Relay {
     }
 
     /// Sets the mode and waits until it is in effect. A change closes all open connections.
-    pub fn become_so(&self, mode: Mode) {
+    pub fn set_mode(&self, mode: Mode) {
         locked(&self.shared).wanted = mode;
         let ended = || self.thread.as_ref().is_none_or(JoinHandle::is_finished);
         while locked(&self.shared).is != mode && !ended() {

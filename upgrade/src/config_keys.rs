@@ -238,7 +238,7 @@ pub struct Findings {
 }
 
 /// Checks that a configuration file works on both versions, so that a member can restart on either at any time.
-pub fn judge(config: &Config, from: Version, to: Version) -> Findings {
+pub fn evaluate(config: &Config, from: Version, to: Version) -> Findings {
     let mut found = Findings::default();
     let (Some(before), Some(after)) = (keys(from.minor), keys(to.minor)) else {
         let no_table = format!(
@@ -457,7 +457,7 @@ mod tests {
     }
 
     fn refused(config: &Config, from: Version, to: Version) -> Vec<String> {
-        let refusals = judge(config, from, to).refusals;
+        let refusals = evaluate(config, from, to).refusals;
         assert!(
             refusals
                 .iter()
@@ -471,8 +471,8 @@ mod tests {
 
     #[test]
     fn file_for_both_versions_passes_in_both_directions() {
-        assert_eq!(judge(&with(&[]), OLD, NEW), Findings::default());
-        assert_eq!(judge(&with(&[]), NEW, OLD), Findings::default());
+        assert_eq!(evaluate(&with(&[]), OLD, NEW), Findings::default());
+        assert_eq!(evaluate(&with(&[]), NEW, OLD), Findings::default());
     }
 
     #[test]
@@ -537,7 +537,7 @@ mod tests {
 
     #[test]
     fn a_key_that_only_the_target_knows_is_a_warning() {
-        let found = judge(&with(&[("v2-deprecation", "not-yet")]), OLD, NEW);
+        let found = evaluate(&with(&[("v2-deprecation", "not-yet")]), OLD, NEW);
         assert_eq!((found.refusals.len(), found.warnings.len()), (0, 1));
     }
 
@@ -563,25 +563,25 @@ mod tests {
         assert_eq!(refused(&without(&[FREELIST_3_5]), OLD, NEW), [FREELIST_3_4]);
         assert_eq!(refused(&without(&[FREELIST_3_4]), NEW, OLD), [FREELIST_3_5]);
         let unpinned = without(&[FREELIST_3_4, FREELIST_3_5]);
-        let across = judge(&unpinned, OLD, NEW);
+        let across = evaluate(&unpinned, OLD, NEW);
         assert_eq!((across.refusals.len(), across.warnings.len()), (0, 1));
-        let within = judge(&unpinned, NEW, Version::new(3, 5, 34));
+        let within = evaluate(&unpinned, NEW, Version::new(3, 5, 34));
         assert_eq!(within, Findings::default());
     }
 
     #[test]
     fn v2_data_is_a_warning_until_its_key_is_gone() {
         let on = with(&[("enable-v2", "true")]);
-        assert_eq!(judge(&on, OLD, NEW).warnings.len(), 1);
+        assert_eq!(evaluate(&on, OLD, NEW).warnings.len(), 1);
         let off = with(&[("enable-v2", "false")]);
-        assert!(judge(&off, OLD, NEW).warnings.is_empty());
-        let last = judge(&on, NEW, Version::new(3, 6, 15));
+        assert!(evaluate(&off, OLD, NEW).warnings.is_empty());
+        let last = evaluate(&on, NEW, Version::new(3, 6, 15));
         assert_eq!((last.refusals.len(), last.warnings.len()), (1, 0));
     }
 
     #[test]
     fn unsupported_minor_version_is_unknown() {
-        let found = judge(&with(&[]), NEW, Version::new(3, 8, 0));
+        let found = evaluate(&with(&[]), NEW, Version::new(3, 8, 0));
         assert_eq!((found.refusals.len(), found.unknowns.len()), (0, 1));
     }
 
@@ -598,7 +598,7 @@ mod tests {
         let (six, seven) = (Version::new(3, 6, 15), Version::new(3, 7, 2));
         let remedies = |key: &str, value: &str, from, to| -> Vec<_> {
             let config = Config([(key.to_owned(), value.to_owned())].into());
-            judge(&config, from, to)
+            evaluate(&config, from, to)
                 .refusals
                 .iter()
                 .map(Refusal::remedy)

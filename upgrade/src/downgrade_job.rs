@@ -4,7 +4,7 @@
 
 use super::{Act, Round, Step, WaitReason};
 use crate::etcd::cluster::Status;
-use crate::etcd::version::{Minor, takes_downgrade_job};
+use crate::etcd::version::{Minor, requires_downgrade_job};
 
 impl Round<'_> {
     /// Cancels the downgrade job of a rollback that was reversed. A job that druid did not start is left to the
@@ -16,7 +16,7 @@ impl Round<'_> {
             job.is_some_and(|job| job < to)
         });
         let has_leader = self.seen.etcd.leader().is_some();
-        if !is_obsolete || !has_leader || !self.record.inherited() {
+        if !is_obsolete || !has_leader || !self.record.continues_unfinished_attempt() {
             return None;
         }
         // Set the template first: after the cancellation, a pod on the earlier version could not read the data.
@@ -29,7 +29,7 @@ impl Round<'_> {
     pub(super) fn require_storage_version(&mut self) -> Option<Step> {
         let to = self.record.to.version.minor;
         let answers = || self.seen.etcd.answers();
-        let needs_migration = |status: &Status| takes_downgrade_job(status.version.minor, to);
+        let needs_migration = |status: &Status| requires_downgrade_job(status.version.minor, to);
         let is_version_held =
             answers().any(|(_, it)| it.version.minor == to || it.downgrade == Some(to));
         let is_migrated = |it: &Status| [it.cluster_version, it.storage_version] == [Some(to); 2];
@@ -52,13 +52,13 @@ impl Round<'_> {
     pub(super) fn is_storage_migrated(&self) -> bool {
         let [from, to] = [&self.record.from, &self.record.to].map(|it| it.version.minor);
         let mut running = self.seen.etcd.answers().map(|(_, it)| it.version.minor);
-        !takes_downgrade_job(from, to) || running.any(|minor| minor == to)
+        !requires_downgrade_job(from, to) || running.any(|minor| minor == to)
     }
 
     /// Whether this minor version can read the data at every cluster version that the members report.
     pub(super) fn can_read(&self, minor: Minor) -> bool {
         let answers = self.seen.etcd.answers();
         let mut cluster_versions = answers.filter_map(|(_, it)| it.cluster_version);
-        !cluster_versions.any(|it| takes_downgrade_job(it, minor))
+        !cluster_versions.any(|it| requires_downgrade_job(it, minor))
     }
 }

@@ -34,11 +34,12 @@ impl Round<'_> {
     pub(super) fn withdraw_template(&self, step: &Step) -> Option<Step> {
         let is_stopped = match step {
             Step::Refuse(_) => true,
-            Step::Wait(wait) => wait.why.is_for_a_person(),
+            Step::Wait(wait) => wait.why.is_requested_pause(),
             Step::Done | Step::Observe(_) | Step::Act(_) | Step::Halt(_) => false,
         };
         let old = self.record.from.version.min(self.record.to.version);
-        let is_upgrade = self.record.direction() == Direction::Upgrade || self.record.inherited();
+        let is_upgrade = self.record.direction() == Direction::Upgrade
+            || self.record.continues_unfinished_attempt();
         if !is_stopped
             || !is_upgrade
             || self.seen.template.version <= old
@@ -103,7 +104,10 @@ impl Round<'_> {
                 // With a leader and no replacement in progress, the ordinary rules restart the member.
                 let is_blocked = current.is_some() || self.seen.etcd.leader().is_none();
                 let may_revert = is_reverted || current.is_none() && self.is_storage_migrated();
-                record.inherited() && !self.want.policy.paused && is_blocked && may_revert
+                record.continues_unfinished_attempt()
+                    && !self.want.policy.paused
+                    && is_blocked
+                    && may_revert
             }
             (Some(_), _) | (None, Direction::Same) => false,
         };
@@ -141,6 +145,6 @@ impl Round<'_> {
     /// Returns the version that a member got from the template, or `None` if its image was changed manually.
     fn created_on(&self, member: &MemberName) -> Option<Version> {
         let created_from = self.seen.processes.get(member)?.member_template()?;
-        (created_from.template != TemplateHash::changed_by_hand()).then_some(created_from.version)
+        (created_from.template != TemplateHash::manually_changed()).then_some(created_from.version)
     }
 }

@@ -41,7 +41,7 @@ pub fn parse<'a>(words: impl IntoIterator<Item = &'a str>) -> Config {
 }
 
 /// Returns the flags and values that work on `from` and prevent `to` from starting.
-pub fn judge(flags: &Config, from: Version, to: Version) -> Vec<Refusal> {
+pub fn evaluate(flags: &Config, from: Version, to: Version) -> Vec<Refusal> {
     let removed = flags
         .0
         .keys()
@@ -90,7 +90,7 @@ mod tests {
     fn rejected_values_are_refused_and_renamed_flags_are_named_in_both_directions() {
         let remedies = |flag: &str, from, to| -> Vec<_> {
             let [from, to] = [from, to].map(|minor| Version::new(3, minor, 40));
-            let found = judge(&parse([flag]), from, to);
+            let found = evaluate(&parse([flag]), from, to);
             found.iter().map(Refusal::remedy).collect()
         };
         let remove = ["remove `v2-deprecation`"];
@@ -121,7 +121,7 @@ mod tests {
         let flags = parse(flags.split(' '));
         assert_eq!(flags.0["cert-file"], "/a");
         let remedies = |from, to| -> Vec<_> {
-            judge(&flags, from, to)
+            evaluate(&flags, from, to)
                 .iter()
                 .map(Refusal::remedy)
                 .collect()

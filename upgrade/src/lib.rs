@@ -239,7 +239,7 @@ impl Round<'_> {
         {
             self.record.mixed.get_or_insert(versions);
         }
-        if is_rollback && self.record.inherited() {
+        if is_rollback && self.record.continues_unfinished_attempt() {
             if let Err(step) = version::step(versions.0, versions.1) {
                 return Some(Step::Refuse(vec![Refusal::VersionStepUnsupported(step)]));
             }
@@ -247,7 +247,10 @@ impl Round<'_> {
             let request = preflight::PreflightRequest {
                 to: self.record.to.version,
                 config: None,
-                allowed_mixed: self.record.inherited().then_some(versions),
+                allowed_mixed: self
+                    .record
+                    .continues_unfinished_attempt()
+                    .then_some(versions),
             };
             let DeepReads::Preflight(reads) = &self.seen.deep_reads else {
                 let refusals = preflight::quick_refusals(&request, &self.seen.etcd);
@@ -257,7 +260,7 @@ impl Round<'_> {
                     Step::Refuse(refusals)
                 });
             };
-            let result = preflight::judge(&request, &self.seen.etcd, reads);
+            let result = preflight::evaluate(&request, &self.seen.etcd, reads);
             if wal_replay::forces_snapshot(&result.refusals, reads.forced_snapshots) {
                 return self
                     .wait_if_paused()
@@ -387,7 +390,7 @@ impl Round<'_> {
         };
         // The task ahead of a queued snapshot has its own timeout.
         let is_unbounded =
-            why.is_for_a_person() || matches!(why, WaitReason::SnapshotQueued { .. });
+            why.is_requested_pause() || matches!(why, WaitReason::SnapshotQueued { .. });
         let deadline = (!is_unbounded).then(|| since + limit);
         let overdue = deadline.is_some_and(|deadline| self.now > deadline);
         Step::Wait(Wait {

@@ -5,15 +5,19 @@ use super::preflight::{self, Preflight, PreflightRequest};
 use super::refusal::Refusal;
 use super::wal_replay;
 use crate::etcd::cluster::{ClusterState, PreflightReads};
-use crate::etcd::version::{Version, takes_downgrade_job};
+use crate::etcd::version::{Version, requires_downgrade_job};
 
-/// Runs [`preflight::judge`] and adds the checks that only `druid preflight` needs.
-pub fn judge(request: &PreflightRequest, etcd: &ClusterState, reads: &PreflightReads) -> Preflight {
+/// Runs [`preflight::evaluate`] and adds the checks that only `druid preflight` needs.
+pub fn evaluate(
+    request: &PreflightRequest,
+    etcd: &ClusterState,
+    reads: &PreflightReads,
+) -> Preflight {
     let newest = etcd.answers().map(|(_, it)| it.version).max();
-    if let Some(from) = newest.filter(|it| takes_downgrade_job(it.minor, request.to.minor)) {
+    if let Some(from) = newest.filter(|it| requires_downgrade_job(it.minor, request.to.minor)) {
         return judge_downgrade(from, request, etcd, reads);
     }
-    let mut result = preflight::judge(request, etcd, reads);
+    let mut result = preflight::evaluate(request, etcd, reads);
     if let (Some(from), None) = (result.from, &reads.write) {
         let warning = wal_replay::never_written(from, request.to, etcd);
         result.warnings.extend(warning);
@@ -36,7 +40,7 @@ fn judge_downgrade(
         allowed_mixed: is_held.then_some((from, request.to)),
         ..request.clone()
     };
-    let mut result = preflight::judge(&request, etcd, reads);
+    let mut result = preflight::evaluate(&request, etcd, reads);
     if is_enabled {
         let refusals = &mut result.refusals;
         refusals.retain(|it| !matches!(it, Refusal::DowngradeInProgress { .. }));

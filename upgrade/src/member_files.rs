@@ -20,7 +20,7 @@ const KEEPS_CONF_STATE: Minor = Minor::new(3, 5);
 const WITHOUT_V2: Minor = Minor::new(3, 6);
 
 /// Whether the preflight for this version step must read the members' data directories.
-pub fn matter(from: Version, to: Version) -> bool {
+pub fn are_required(from: Version, to: Version) -> bool {
     reaches_3_6(from, to) || reaches_3_7(from, to)
 }
 

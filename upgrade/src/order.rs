@@ -49,7 +49,9 @@ impl Round<'_> {
         let is_safe = match self.record.direction() {
             Direction::Upgrade => false,
             Direction::Downgrade => {
-                self.record.inherited() && self.are_others_healthy() && self.is_storage_migrated()
+                self.record.continues_unfinished_attempt()
+                    && self.are_others_healthy()
+                    && self.is_storage_migrated()
             }
             Direction::Same => is_down || is_single || self.are_others_healthy(),
         };

@@ -74,11 +74,15 @@ pub fn quick_refusals(request: &PreflightRequest, etcd: &ClusterState) -> Vec<Re
         files: BTreeMap::new(),
         forced_snapshots: ForcedSnapshots::default(),
     };
-    judge(request, etcd, &no_reads).refusals
+    evaluate(request, etcd, &no_reads).refusals
 }
 
 /// Runs all checks.
-pub fn judge(request: &PreflightRequest, etcd: &ClusterState, reads: &PreflightReads) -> Preflight {
+pub fn evaluate(
+    request: &PreflightRequest,
+    etcd: &ClusterState,
+    reads: &PreflightReads,
+) -> Preflight {
     let mut found = Preflight::default();
     if etcd.answers().next().is_none() {
         report_unreachable(etcd, &mut found);
@@ -102,7 +106,7 @@ pub fn judge(request: &PreflightRequest, etcd: &ClusterState, reads: &PreflightR
     check_verifier(direction, reads, &mut found);
     check_data_directories(request, from, etcd, reads, &mut found);
     if let Some(config) = &request.config {
-        let keys = config_keys::judge(config, from, request.to);
+        let keys = config_keys::evaluate(config, from, request.to);
         found.refusals.extend(keys.refusals);
         found.unknowns.extend(keys.unknowns);
         found.warnings.extend(keys.warnings);
@@ -290,7 +294,7 @@ fn check_leader(etcd: &ClusterState, reads: &PreflightReads, found: &mut Preflig
         Answered::Unknown(_) => etcd.members.len(),
     };
     let voters = statuses().filter(|status| !status.learner).count();
-    let why = if leaders.contains(&MemberId::NOBODY) {
+    let why = if leaders.contains(&MemberId::NONE) {
         "a member has no leader".to_owned()
     } else if leaders.len() > 1 {
         format!("the members report {} different leaders", leaders.len())

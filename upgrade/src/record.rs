@@ -223,7 +223,7 @@ impl Record {
     }
 
     /// Whether this attempt stays within the two versions on which an unfinished attempt has left members.
-    pub fn inherited(&self) -> bool {
+    pub fn continues_unfinished_attempt(&self) -> bool {
         let versions = [self.from.version, self.to.version];
         self.mixed
             .is_some_and(|(one, other)| versions.iter().all(|it| [one, other].contains(it)))

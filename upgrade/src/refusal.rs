@@ -170,7 +170,7 @@ fn absent_suffix(absent: &[String]) -> String {
 }
 
 fn member_suffix(member: MemberId) -> String {
-    if member == MemberId::NOBODY {
+    if member == MemberId::NONE {
         String::new()
     } else {
         format!(" on member {member}")

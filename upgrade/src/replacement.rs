@@ -11,7 +11,7 @@ use super::{
 use crate::Needs;
 use crate::etcd::cluster::{AlarmKind, Answered, DeepReads, Process};
 use crate::etcd::member_template::{MemberTemplate, TemplateHash};
-use crate::etcd::version::{Direction, takes_downgrade_job};
+use crate::etcd::version::{Direction, requires_downgrade_job};
 
 impl Round<'_> {
     /// Returns a step until the current replacement, if there is one, has been verified.
@@ -143,7 +143,7 @@ impl Round<'_> {
         let mut answers = self.seen.etcd.answers();
         let is_version_held = answers.any(|(_, it)| it.version.minor == previous);
         let is_crash_looping = matches!(process, Process::Failing { .. });
-        !takes_downgrade_job(next, previous)
+        !requires_downgrade_job(next, previous)
             || self.can_read(previous) && (is_version_held || is_crash_looping)
     }
 
@@ -154,7 +154,7 @@ impl Round<'_> {
         let has_unchanged_peer = others.any(|(name, process)| {
             *name != replacement.member && process.version() == Some(replacement.to.version)
         });
-        has_unchanged_peer && replacement.from.template == TemplateHash::changed_by_hand()
+        has_unchanged_peer && replacement.from.template == TemplateHash::manually_changed()
     }
 
     /// Under NOSPACE every write fails, so a failed probe write is no evidence against the restarted member.
@@ -201,7 +201,7 @@ impl Round<'_> {
             self.can_revert(&replacement, process) && !self.is_isolated_manual_change(&replacement);
         let is_reversed = self.record.to.version == replacement.from.version;
         let (previous, next) = (replacement.from.version.minor, replacement.to.version.minor);
-        let is_direct = !takes_downgrade_job(next, previous);
+        let is_direct = !requires_downgrade_job(next, previous);
         // Abort the restart if the target is the previous version again. A member that is being rolled back finishes
         // first unless it fails, because its revert would be an upgrade without a preflight or a snapshot.
         let may_abort = previous <= next || has_failed && can_revert;
@@ -221,7 +221,7 @@ impl Round<'_> {
             return self.restart_again(replacement, process);
         }
         // The storage version may have changed since the template was set for a revert.
-        let changes_storage = !is_direct || takes_downgrade_job(previous, next);
+        let changes_storage = !is_direct || requires_downgrade_job(previous, next);
         // A member that is to be reverted while its pod is absent returns on whatever the template has.
         if (changes_storage || is_reverting) && self.seen.template.version != expected.version {
             return Step::Act(Act::SetTemplate(expected.version));

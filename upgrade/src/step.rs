@@ -199,7 +199,7 @@ impl WaitReason {
     }
 
     /// Whether the wait is a requested pause or hold.
-    pub fn is_for_a_person(&self) -> bool {
+    pub fn is_requested_pause(&self) -> bool {
         match self {
             Self::Paused | Self::PausedAfter { .. } | Self::HeldLast { .. } => true,
             Self::PreflightUnknown(_)

@@ -556,7 +556,7 @@ fn member_reverted_by_a_target_change_gets_the_current_template() {
     assert_eq!(back.step, set(OLD));
     let failed = back.record.current.clone().and_then(|it| it.failed);
     assert_eq!(failed, Some(MemberProblem::TargetChanged));
-    assert!(back.record.inherited());
+    assert!(back.record.continues_unfinished_attempt());
     assert_eq!(back.record.direction(), Direction::Downgrade);
     seen.template = of(OLD, "b");
     assert_eq!(step(&want, &back.record, &seen), restart(3, 2));
@@ -613,7 +613,7 @@ fn broken_member_gets_the_template_before_the_preflight() {
         }),
         // The member is not outdated.
         (asks.clone(), |seen, _| {
-            seen.crash_loops(3, &of(OLD, "b"), 1)
+            seen.crash_loops(3, &of(OLD, "b"), 1);
         }),
         // The member may still be serving clients.
         (asks.clone(), |seen, _| {
@@ -822,14 +822,23 @@ fn unfinished_upgrade_is_inherited_across_template_changes() {
         ..between(&old, &new)
     };
     let back = decide(&wants(OLD, "b"), &record, &seen, NOW).record;
-    assert_eq!((&back.from, back.inherited()), (&new, true));
+    assert_eq!(
+        (&back.from, back.continues_unfinished_attempt()),
+        (&new, true)
+    );
     let forward = decide(&wants(NEW, "b"), &record, &seen, NOW).record;
-    assert_eq!((&forward.from, forward.inherited()), (&old, true));
+    assert_eq!(
+        (&forward.from, forward.continues_unfinished_attempt()),
+        (&old, true)
+    );
     // This also holds if the first member in name order is already upgraded.
     let mut seen = all(&old);
     seen.with_template(1, &new, 2);
     let forward = decide(&wants(NEW, "b"), &record, &seen, NOW).record;
-    assert_eq!((&forward.from, forward.inherited()), (&old, true));
+    assert_eq!(
+        (&forward.from, forward.continues_unfinished_attempt()),
+        (&old, true)
+    );
 }
 
 #[test]
@@ -844,13 +853,13 @@ fn mixed_versions_survive_same_version_updates() {
     assert_eq!(same.mixed, Some((OLD, NEW)));
     let back = decide(&wants(OLD, "b"), &same, &seen, NOW).record;
     assert_eq!(
-        (back.direction(), back.inherited()),
+        (back.direction(), back.continues_unfinished_attempt()),
         (Direction::Downgrade, true)
     );
     let third = Version::new(3, 5, 34);
     let onward = decide(&wants(third, "b"), &back, &seen, NOW).record;
     assert_eq!(
-        (onward.mixed, onward.inherited()),
+        (onward.mixed, onward.continues_unfinished_attempt()),
         (Some((OLD, NEW)), false)
     );
     // A same-version update never leaves mixed versions.
@@ -873,7 +882,7 @@ fn member_on_another_version_turns_the_update_into_a_version_change() {
     assert_eq!(next.record.direction(), Direction::Upgrade);
     assert_eq!(next.step, Step::Observe(Needs::Preflight));
     // The other members run the target, so the mixed versions are allowed.
-    assert!(next.record.inherited());
+    assert!(next.record.continues_unfinished_attempt());
     let halted = Record {
         halt: Some(Halt::Corrupt),
         ..record.clone()

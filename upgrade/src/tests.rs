@@ -449,7 +449,7 @@ fn a_member_that_leaves_the_target_begins_another_attempt() {
         (1, OLD, NEW)
     );
     // The other members run the target, so the mixed versions are allowed.
-    assert!(next.inherited());
+    assert!(next.continues_unfinished_attempt());
 }
 
 #[test]
@@ -479,7 +479,7 @@ fn unfinished_attempt_is_inherited_only_between_its_versions() {
         ..record
     };
     let back = decide(&want(OLD), &settled, &seen, NOW);
-    assert!(back.record.inherited());
+    assert!(back.record.continues_unfinished_attempt());
     assert_eq!(
         (back.record.from.version, back.record.to.version),
         (NEW, OLD)
@@ -487,7 +487,7 @@ fn unfinished_attempt_is_inherited_only_between_its_versions() {
     assert_eq!(back.step, Step::Act(Act::SetTemplate(OLD)));
     let third = Version::new(3, 5, 34);
     let other = decide(&want(third), &settled, &seen.clone().with_preflight(), NOW);
-    assert!(!other.record.inherited());
+    assert!(!other.record.continues_unfinished_attempt());
     let other = stopped(&want(third), &settled, &seen.clone().with_preflight());
     let Step::Refuse(refusals) = &other else {
         panic!("{other}")
@@ -499,7 +499,7 @@ fn unfinished_attempt_is_inherited_only_between_its_versions() {
         "{refusals:?}"
     );
     let forward = decide(&want(NEW), &back.record, &seen.with_preflight(), NOW);
-    assert!(forward.record.inherited());
+    assert!(forward.record.continues_unfinished_attempt());
     assert!(
         matches!(forward.step, Step::Act(Act::TakeSnapshot(_))),
         "{}",
@@ -534,7 +534,7 @@ fn reversed_rollback_does_not_bypass_the_upgrade_checks() {
 #[test]
 fn manually_changed_member_is_reverted_only_if_all_members_were_changed() {
     let (mut record, mut seen) = replacing(NEW, OLD);
-    record.current.as_mut().unwrap().from.template = TemplateHash::changed_by_hand();
+    record.current.as_mut().unwrap().from.template = TemplateHash::manually_changed();
     seen.silent(3);
     let record = decide(&want(OLD), &record, &seen, NOW).record;
     let late = NOW + SignedDuration::from_mins(3);
@@ -606,7 +606,7 @@ fn no_restart_unless_the_cluster_is_known_to_be_healthy() {
             s.processes.insert(name(2), failing);
         }),
         ("Unhealthy", |s| s.status(2).learner = true),
-        ("Unhealthy", |s| s.status(2).leader = MemberId::NOBODY),
+        ("Unhealthy", |s| s.status(2).leader = MemberId::NONE),
         ("Unhealthy", |s| s.status(2).ready = Err("no".to_owned())),
         ("Unhealthy", |s| s.status(2).raft_applied_index = 899),
         ("Unhealthy", |s| {
@@ -1214,7 +1214,7 @@ fn a_finished_attempt_leaves_nothing_to_inherit() {
         ..ready(OLD, NEW)
     };
     let back = decide(&want(OLD), &record, &seen(NEW), NOW);
-    assert!(!back.record.inherited());
+    assert!(!back.record.continues_unfinished_attempt());
     assert_eq!(back.step, Step::Observe(Needs::Preflight));
 }
 

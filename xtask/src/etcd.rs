@@ -31,7 +31,7 @@ fn known() -> Vec<&'static str> {
 }
 
 /// Returns the versions and paths of the binaries in the workspace's dependency graph.
-pub fn of_the_graph() -> Result<[(&'static str, PathBuf); 2], EtcdError> {
+pub fn workspace_binaries() -> Result<[(&'static str, PathBuf); 2], EtcdError> {
     let missing = |version, why: &dyn ToString| EtcdError::Platform {
         version,
         why: why.to_string(),
@@ -43,7 +43,7 @@ pub fn of_the_graph() -> Result<[(&'static str, PathBuf); 2], EtcdError> {
 
 /// Returns `--etcd=VERSION=PATH` for each binary in the workspace's dependency graph.
 pub fn flags() -> Result<Vec<String>, EtcdError> {
-    Ok(of_the_graph()?
+    Ok(workspace_binaries()?
         .iter()
         .map(|(version, path)| format!("--etcd={version}={}", path.display()))
         .collect())
@@ -70,7 +70,7 @@ pub fn path(version: &str) -> Result<PathBuf, EtcdError> {
         let mut run = cargo(["run", "--quiet", "--locked", "--manifest-path", manifest]);
         return Ok(PathBuf::from(command::output(&mut run)?.trim_end()));
     }
-    of_the_graph()?
+    workspace_binaries()?
         .into_iter()
         .find(|(known, _)| *known == version)
         .map(|(_, path)| path)
@@ -100,7 +100,7 @@ mod tests {
 
     #[test]
     fn each_binary_reports_its_version() {
-        for (version, path) in of_the_graph().unwrap() {
+        for (version, path) in workspace_binaries().unwrap() {
             let output = Command::new(path).arg("--version").output().unwrap();
             let text = String::from_utf8_lossy(&output.stdout).into_owned();
             assert!(

@@ -15,7 +15,7 @@ use serde_json::json;
 use thiserror::Error;
 
 use archive::{Content, Entry, Image, Layer};
-pub use etcd::{EtcdError, RELEASES, of_archives, of_tests};
+pub use etcd::{EtcdError, RELEASES, of_archives, vendored_etcd};
 
 /// The UID and GID that containers run as.
 const USER: u32 = 65532;
@@ -68,7 +68,7 @@ pub fn default_archive() -> PathBuf {
 
 /// Writes an archive with one test image per etcd version, using the vendored etcd binaries.
 pub fn druid(program: &Path, releases: &[&str], archive: &Path) -> Result<(), ImageError> {
-    let etcds = releases.iter().map(|it| Ok((*it, of_tests(it)?)));
+    let etcds = releases.iter().map(|it| Ok((*it, vendored_etcd(it)?)));
     let etcds = etcds.collect::<Result<Vec<_>, EtcdError>>()?;
     let mut config = config();
     if let Some(variables) = config["Env"].as_array_mut() {

@@ -60,7 +60,7 @@ pub(crate) fn run(options: &Image) -> Result<ExitCode, Box<dyn Error>> {
         let sha256 = options.sha256.get(index).map(String::as_str);
         let program = match &options.archives {
             Some(archives) => image::of_archives(release, sha256, archives, scratch.path()),
-            None => image::of_tests(release),
+            None => image::vendored_etcd(release),
         };
         program.map(|program| (*release, program))
     });

@@ -148,7 +148,7 @@ pub fn find(status: &EtcdStatus, kind: Kind) -> Option<&Condition> {
 
 /// Merges findings into the conditions. An `owned` condition without a finding is removed. Conditions of all other
 /// types are kept.
-pub(crate) fn put(status: &mut EtcdStatus, owned: &[Kind], found: Vec<Finding>, now: Timestamp) {
+pub(crate) fn merge(status: &mut EtcdStatus, owned: &[Kind], found: Vec<Finding>, now: Timestamp) {
     let mut written: Vec<_> = found
         .into_iter()
         .map(|finding| {
@@ -189,13 +189,13 @@ mod tests {
     fn timestamps_change_only_with_the_condition() {
         let mut status = EtcdStatus::default();
         let second = |second| Time::seconds(at(second)).0;
-        put(&mut status, &BY_STATUS, ready(Truth::True, "A"), at(1));
+        merge(&mut status, &BY_STATUS, ready(Truth::True, "A"), at(1));
         assert_eq!(times(&status), (second(1), second(1)));
-        put(&mut status, &BY_STATUS, ready(Truth::True, "A"), at(2));
+        merge(&mut status, &BY_STATUS, ready(Truth::True, "A"), at(2));
         assert_eq!(times(&status), (second(1), second(1)));
-        put(&mut status, &BY_STATUS, ready(Truth::True, "B"), at(3));
+        merge(&mut status, &BY_STATUS, ready(Truth::True, "B"), at(3));
         assert_eq!(times(&status), (second(1), second(3)));
-        put(&mut status, &BY_STATUS, ready(Truth::False, "B"), at(4));
+        merge(&mut status, &BY_STATUS, ready(Truth::False, "B"), at(4));
         assert_eq!(times(&status), (second(4), second(4)));
     }
 
@@ -217,7 +217,7 @@ mod tests {
             ]),
             ..EtcdStatus::default()
         };
-        put(&mut status, &BY_STATUS, ready(Truth::True, "A"), at(1));
+        merge(&mut status, &BY_STATUS, ready(Truth::True, "A"), at(1));
         let kinds: Vec<_> = status
             .conditions
             .iter()

@@ -238,7 +238,7 @@ pub struct VolumeRetention {
 }
 
 /// The maximum cluster size. Every write is replicated to all members, so etcd recommends at most 7.
-pub const MOST_MEMBERS: u16 = 9;
+pub const MAX_MEMBERS: u16 = 9;
 
 /// Configuration shared by etcd and the sidecar.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]

@@ -253,7 +253,7 @@ pub struct BackupCoverage {
 }
 
 /// Returns the coverage, or `None` if the store has no readable snapshot.
-pub fn claimed(listing: &Listing) -> Option<BackupCoverage> {
+pub fn coverage_by_name(listing: &Listing) -> Option<BackupCoverage> {
     let readable = listing.snapshots().iter().filter(|it| it.readable());
     readable
         .max_by_key(|it| (it.key.name.last(), it.key.name.created()))
@@ -422,8 +422,8 @@ mod tests {
 
     #[test]
     fn coverage_is_the_highest_readable_revision() {
-        let reach = claimed(&listing(&[FULL, A, B])).unwrap();
+        let reach = coverage_by_name(&listing(&[FULL, A, B])).unwrap();
         assert_eq!((reach.last.get(), reach.written.as_second()), (120, 30));
-        assert_eq!(claimed(&listing(&[])), None);
+        assert_eq!(coverage_by_name(&listing(&[])), None);
     }
 }

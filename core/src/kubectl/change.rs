@@ -8,7 +8,7 @@ use super::etcd_object::{annotation, is_acknowledged, is_paused};
 use super::target::{Key, qualified_name};
 use crate::api::upgrade_settings::{UPGRADE_ANNOTATION, upgrade_annotation_error};
 use crate::api::{Etcd, Upgrade, names};
-use crate::upgrade::ShownPhase;
+use crate::upgrade::StatusPhase;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ChangeRequest {
@@ -197,7 +197,7 @@ fn acknowledge(etcd: &Etcd) -> Result<PlannedChange, NotHalted> {
     let upgrade = etcd.status.as_ref().and_then(|it| it.upgrade.as_ref());
     let upgrade = upgrade.ok_or(NotHalted::Never)?;
     let phase = upgrade.phase.as_deref().ok_or(NotHalted::Never)?;
-    if !ShownPhase::read(phase).is_some_and(ShownPhase::is_halted) {
+    if !StatusPhase::read(phase).is_some_and(StatusPhase::is_halted) {
         return Err(NotHalted::Phase(phase.to_owned()));
     }
     let record = upgrade.record.as_ref().ok_or(NotHalted::NoRecord)?;

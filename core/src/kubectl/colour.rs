@@ -1,7 +1,7 @@
 //! Terminal colors.
 
 use crate::lines::Line;
-use crate::upgrade::ShownPhase;
+use crate::upgrade::StatusPhase;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Colours {
@@ -25,22 +25,22 @@ pub(crate) enum Tone {
 impl Tone {
     /// Returns the tone of an upgrade phase. An unknown phase is plain.
     pub(crate) fn of(phase: Option<&str>) -> Self {
-        match phase.and_then(ShownPhase::read) {
+        match phase.and_then(StatusPhase::read) {
             None => Self::Plain,
-            Some(ShownPhase::Succeeded) => Self::Good,
+            Some(StatusPhase::Succeeded) => Self::Good,
             Some(
-                ShownPhase::Preflight
-                | ShownPhase::Snapshot
-                | ShownPhase::Rolling
-                | ShownPhase::Finalizing,
+                StatusPhase::Preflight
+                | StatusPhase::Snapshot
+                | StatusPhase::Rolling
+                | StatusPhase::Finalizing,
             ) => Self::Busy,
             Some(
-                ShownPhase::PuttingBack
-                | ShownPhase::Refused
-                | ShownPhase::Waiting
-                | ShownPhase::Paused,
+                StatusPhase::PuttingBack
+                | StatusPhase::Refused
+                | StatusPhase::Waiting
+                | StatusPhase::Paused,
             ) => Self::Held,
-            Some(ShownPhase::RolledBack | ShownPhase::Blocked) => Self::Bad,
+            Some(StatusPhase::RolledBack | StatusPhase::Blocked) => Self::Bad,
         }
     }
 

@@ -19,7 +19,7 @@ use crate::lines::Lines;
 use crate::operator::render::Spec;
 use crate::operator::status::Lookup;
 use crate::problem::Diagnostic as _;
-use crate::upgrade::ShownPhase;
+use crate::upgrade::StatusPhase;
 
 #[derive(Clone, Debug)]
 pub struct PreflightInputs {
@@ -139,9 +139,9 @@ impl PreflightReport {
         };
         let text = |it: &Option<String>| it.clone().unwrap_or_default();
         let (reason, message) = (text(&upgrade.reason), text(&upgrade.message));
-        let blockers = match ShownPhase::read(&word) {
-            Some(ShownPhase::Refused) => UpgradeBlocker::Refused { reason, message },
-            Some(ShownPhase::RolledBack | ShownPhase::Blocked) => {
+        let blockers = match StatusPhase::read(&word) {
+            Some(StatusPhase::Refused) => UpgradeBlocker::Refused { reason, message },
+            Some(StatusPhase::RolledBack | StatusPhase::Blocked) => {
                 let attempt = upgrade.record.as_ref().map(|it| it.attempt);
                 if attempt.is_some_and(|it| is_acknowledged(etcd, it)) {
                     return;
@@ -153,20 +153,20 @@ impl PreflightReport {
                     namespace: self.namespace.clone(),
                 }
             }
-            Some(ShownPhase::Waiting) => UpgradeBlocker::Waiting { reason, message },
+            Some(StatusPhase::Waiting) => UpgradeBlocker::Waiting { reason, message },
             Some(
-                ShownPhase::Preflight
-                | ShownPhase::Snapshot
-                | ShownPhase::Rolling
-                | ShownPhase::Finalizing
-                | ShownPhase::PuttingBack
-                | ShownPhase::Paused,
+                StatusPhase::Preflight
+                | StatusPhase::Snapshot
+                | StatusPhase::Rolling
+                | StatusPhase::Finalizing
+                | StatusPhase::PuttingBack
+                | StatusPhase::Paused,
             )
             | None => {
                 self.under_way = Some(format!("{word}: {message}"));
                 return;
             }
-            Some(ShownPhase::Succeeded) => return,
+            Some(StatusPhase::Succeeded) => return,
         };
         self.blockers.push(blockers);
     }

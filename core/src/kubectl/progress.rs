@@ -12,7 +12,7 @@ use super::etcd_object::{EtcdObject, is_acknowledged, is_paused};
 use super::table::{Cell, lines};
 use crate::api::{Time, UpgradeMember, UpgradeSnapshot, UpgradeStatus};
 use crate::lines::{Line, Lines};
-use crate::upgrade::ShownPhase;
+use crate::upgrade::StatusPhase;
 
 const BAR_WIDTH: usize = 20;
 
@@ -102,9 +102,9 @@ impl Progress {
         } = upgrade.clone();
         let members = members.unwrap_or_default();
         let attempt = record.map(|it| it.attempt);
-        let shown = phase.as_deref().and_then(ShownPhase::read);
+        let shown = phase.as_deref().and_then(StatusPhase::read);
         Self {
-            halted: shown.is_some_and(ShownPhase::is_halted),
+            halted: shown.is_some_and(StatusPhase::is_halted),
             acknowledged: attempt.is_some_and(|it| is_acknowledged(etcd, it)),
             paused,
             attempt,
@@ -126,7 +126,7 @@ impl Progress {
         }
     }
 
-    fn is(&self, phase: ShownPhase) -> bool {
+    fn is(&self, phase: StatusPhase) -> bool {
         self.phase.as_deref() == Some(phase.word())
     }
 
@@ -151,7 +151,7 @@ impl Progress {
             ));
         }
         if let Some(message) = self.message.as_ref().filter(|it| !it.is_empty())
-            && !self.is(ShownPhase::Succeeded)
+            && !self.is(StatusPhase::Succeeded)
         {
             notes.push(match &self.reason {
                 Some(reason) => format!("{reason}: {message}"),

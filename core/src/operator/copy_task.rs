@@ -75,13 +75,13 @@ impl JobState {
     /// Classifies a Job. `task` is the UID of the task, and `accepts_loss` reflects its annotation.
     pub fn of(job: &Job, task: &str, accepts_loss: bool) -> Self {
         let uid = job.metadata.uid.clone().unwrap_or_default();
-        if !jobs::is_of(job, task) {
+        if !jobs::is_owned_by(job, task) {
             return Self::Foreign;
         }
         if job.metadata.deletion_timestamp.is_some() {
             return Self::Deleting;
         }
-        match jobs::ended(job) {
+        match jobs::outcome(job) {
             Some(how) if how.complete => Self::Ended { uid, how },
             Some(_) | None if accepts_loss && !copy_accepts_loss(job) => Self::Refused { uid },
             Some(how) => Self::Ended { uid, how },

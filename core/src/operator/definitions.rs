@@ -25,7 +25,7 @@ pub enum DefinitionProblem {
 
 impl DefinitionProblem {
     /// Returns whether the problem may be transient.
-    pub fn passes(self) -> bool {
+    pub fn is_transient(self) -> bool {
         match self {
             Self::NotYet { .. } | Self::NotDiscovered { .. } => true,
             Self::Missing { .. } | Self::NotServed { .. } => false,
@@ -55,7 +55,7 @@ pub const NEEDED: [RequiredDefinition; 2] = [
 ];
 
 /// Required only if the `EtcdCopyBackupsTask` controller is enabled.
-pub const NEEDED_FOR_COPIES: RequiredDefinition = RequiredDefinition {
+pub const COPY_TASK_CRD: RequiredDefinition = RequiredDefinition {
     name: "etcdcopybackupstasks.druid.gardener.cloud",
     kind: Kind::EtcdCopyBackupsTask,
     fields: &[],
@@ -118,7 +118,7 @@ mod tests {
 
     #[test]
     fn druid_crds_pass_the_check() {
-        for needed in NEEDED.into_iter().chain([NEEDED_FOR_COPIES]) {
+        for needed in NEEDED.into_iter().chain([COPY_TASK_CRD]) {
             let stored = stored(needed.kind);
             assert_eq!(stored["metadata"]["name"], needed.name);
             assert_eq!(needed.check(Some(&stored)), Ok(Vec::new()));
@@ -130,7 +130,7 @@ mod tests {
         let [etcds, tasks] = NEEDED;
         let problems_of = |needed: RequiredDefinition, stored: Option<&Value>| {
             let problem = needed.check(stored).unwrap_err();
-            (problem.to_string(), problem.passes())
+            (problem.to_string(), problem.is_transient())
         };
         let remedy = "druid crds | kubectl apply";
         let (missing, passes) = problems_of(tasks, None);
@@ -144,7 +144,12 @@ mod tests {
 
         let discovered = ["etcds".to_owned(), "etcdopstasks/status".to_owned()];
         assert_eq!(etcds.check_discovered(&discovered), Ok(()));
-        assert!(tasks.check_discovered(&discovered).unwrap_err().passes());
+        assert!(
+            tasks
+                .check_discovered(&discovered)
+                .unwrap_err()
+                .is_transient()
+        );
 
         let mut other = stored(Kind::Etcd);
         other["spec"]["versions"][0]["served"] = json!(false);

@@ -125,7 +125,7 @@ impl DeprecatedFlags {
     }
 
     /// Returns a warning for each flag that `--config` overrides.
-    pub fn beside_a_file(&self) -> Vec<ConfigWarning> {
+    pub fn ignored_flag_warnings(&self) -> Vec<ConfigWarning> {
         let rows = self.rows().into_iter();
         let given = rows.filter_map(|(flag, _, value)| value.map(|_| flag));
         let gates = self.feature_gates.as_ref().map(|_| GATES);

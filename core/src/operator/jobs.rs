@@ -17,7 +17,7 @@ pub struct JobOutcome {
 }
 
 /// Returns the outcome of a finished Job. By then, all of its pods have terminated.
-pub fn ended(job: &Job) -> Option<JobOutcome> {
+pub fn outcome(job: &Job) -> Option<JobOutcome> {
     let found = |kind: &str| condition(job, kind);
     let (complete, condition) = match (found("Complete"), found("Failed")) {
         (Some(it), _) => (true, it),
@@ -33,7 +33,7 @@ pub fn ended(job: &Job) -> Option<JobOutcome> {
 }
 
 /// Returns the start time, or the creation time if the Job has not started.
-pub fn began(job: &Job) -> Option<Timestamp> {
+pub fn start_time(job: &Job) -> Option<Timestamp> {
     let started = job.status.as_ref().and_then(|it| it.start_time.as_ref());
     let created = job.metadata.creation_timestamp.as_ref();
     started.or(created).map(|it| it.0)
@@ -67,7 +67,7 @@ pub fn purpose(job: &Job) -> JobPurpose {
 }
 
 /// Returns whether the object with this UID owns the Job.
-pub fn is_of(job: &Job, uid: &str) -> bool {
+pub fn is_owned_by(job: &Job, uid: &str) -> bool {
     let owners = job.metadata.owner_references.as_deref();
     owners.unwrap_or_default().iter().any(|it| it.uid == uid)
 }

@@ -30,12 +30,12 @@ use jiff::{SignedDuration, Timestamp};
 
 pub use answer::{
     Covered, Latest, Link, NotRestorable, Snapshot, SnapshotRequest, TaskOutput, chain, covered,
-    latest, newest, restorable, taken,
+    latest, newest, parse_snapshot_response, restorable,
 };
-pub use failure::{TaskFailure, no_may_pass};
+pub use failure::{TaskFailure, is_transient_status};
 pub use inputs::{
-    CA_VOLUME, Cluster, EtcdLookup, Queue, Queued, Sidecar, any_ca_keys, at_work, ca_certificates,
-    ca_secret, next_in_line, recovering, under_way,
+    CA_VOLUME, Cluster, EtcdLookup, Queue, Queued, Sidecar, any_ca_keys, ca_certificates,
+    ca_secret, next_in_line, recovering, task_operating_on_members, under_way,
 };
 pub use job::{JobState, job_of_task};
 pub use leading::{SidecarRole, answering, leading, pod_addresses};
@@ -308,7 +308,7 @@ impl Round<'_> {
                 if *attempt == 1 && failure.rejects() {
                     return Some(self.end(&Change::rejected(failure)));
                 }
-                let should_retry = failure.may_pass()
+                let should_retry = failure.is_transient()
                     && *attempt < self.limits.attempts
                     && next < later(started, operation.limit);
                 Some(if should_retry {

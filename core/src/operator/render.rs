@@ -60,7 +60,7 @@ pub use lease::{member_leases, snapshot_leases};
 pub(crate) use meta::of_etcd as owned_metadata;
 pub use meta::owner_labels;
 pub use objects::{Objects, Runtime, Services, objects};
-pub use ownership::{NotOwned, is_its_own};
+pub use ownership::{NotOwned, check_ownership};
 pub use problem::{Notice, SpecError, SpecErrors};
 pub use secrets::{
     CertificateReference, SecretReference, TLS_CERTIFICATE, certificates, missing_secrets,

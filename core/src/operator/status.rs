@@ -49,7 +49,7 @@ pub(crate) use quorum::NOT_CHECKED;
 use self::members::{Member, State};
 use self::timing::Timing;
 use crate::api::EtcdStatus;
-use crate::api::conditions::{BY_STATUS, Finding, Kind, Truth, find, put};
+use crate::api::conditions::{BY_STATUS, Finding, Kind, Truth, find, merge};
 use crate::api::names::{MANAGED_BY, MANAGER, PART_OF};
 
 /// The status to write, and how long it stays valid.
@@ -83,12 +83,12 @@ pub fn status(inputs: &StatusInputs, now: Timestamp) -> StatusUpdate {
     };
     let ready = |it: &Finding| it.kind == Kind::AllMembersReady && it.status == Truth::True.word();
     let all_ready = found.iter().any(ready);
-    put(&mut status, &BY_STATUS, found, now);
+    merge(&mut status, &BY_STATUS, found, now);
     joining::note(inputs, all_ready, &mut status, now);
     if (inputs.replicas > 0 || !inputs.source.is_empty())
         && let Some(scaled) = scaling::complete(inputs, all_ready)
     {
-        put(&mut status, &[scaled.kind], vec![scaled], now);
+        merge(&mut status, &[scaled.kind], vec![scaled], now);
     }
     pods::count(inputs, &mut status);
     if !inputs.addresses.is_empty() {

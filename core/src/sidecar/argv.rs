@@ -44,7 +44,7 @@ pub fn two_dashes(args: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
 }
 
 /// Removes ignored flags and their values. `ignored` receives a flag name without dashes.
-pub fn sift(
+pub fn remove_ignored(
     args: impl IntoIterator<Item = OsString>,
     ignored: impl Fn(&str) -> Option<Ignored>,
 ) -> FilteredArgs {
@@ -93,7 +93,7 @@ mod tests {
             "profile" => Some(Ignored::Alone),
             _ => None,
         };
-        let sifted = sift(
+        let sifted = remove_ignored(
             words("--name a --name=b --profile c --named d -p 1"),
             ignored,
         );

@@ -48,7 +48,7 @@ pub enum DefragmentScope {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Next {
     /// Transfer leadership, because the leader is the next member to defragment.
-    HandOver {
+    TransferLeadership {
         from: MemberId,
         to: MemberId,
     },
@@ -109,7 +109,7 @@ impl Round {
         };
         let successors = members.iter().filter(|it| it.votes && it.id != member.id);
         match successors.min_by_key(|it| (!self.done.contains(&it.id), it.id)) {
-            Some(successor) if member.leads => Next::HandOver {
+            Some(successor) if member.leads => Next::TransferLeadership {
                 from: member.id,
                 to: successor.id,
             },
@@ -127,7 +127,7 @@ impl Round {
 ///
 /// # Errors
 /// Returns the first blocker.
-pub fn well(seen: &ClusterState) -> Result<(), DefragmentBlocker> {
+pub fn require_healthy(seen: &ClusterState) -> Result<(), DefragmentBlocker> {
     if seen.has_alarm(AlarmKind::Corrupt) {
         return Err(DefragmentBlocker::Corrupt);
     }
@@ -163,7 +163,7 @@ pub fn well(seen: &ClusterState) -> Result<(), DefragmentBlocker> {
 ///
 /// # Errors
 /// Fails if the members run different versions.
-pub fn same_release(seen: &ClusterState) -> Result<(), DefragmentBlocker> {
+pub fn require_same_version(seen: &ClusterState) -> Result<(), DefragmentBlocker> {
     let versions: BTreeSet<_> = seen.answers().map(|(_, status)| status.version).collect();
     if versions.len() < 2 {
         return Ok(());
@@ -210,7 +210,7 @@ mod tests {
                     order.push(id.0);
                     round.done(id);
                 }
-                Next::HandOver { from, to } => {
+                Next::TransferLeadership { from, to } => {
                     assert_eq!((from.0, to.0, order.len()), (1, 2, 2));
                     for it in &mut members {
                         it.leads = it.id == to;
@@ -242,7 +242,7 @@ mod tests {
         let ours = [member(1, true, free), member(2, false, free)];
         let lost = [member(1, false, free), member(2, true, free)];
         let (own, other) = (MemberId(1), MemberId(2));
-        let hand_over = Next::HandOver {
+        let hand_over = Next::TransferLeadership {
             from: other,
             to: own,
         };
@@ -265,7 +265,7 @@ mod tests {
             member(3, false, 0),
         ];
         let (from, to) = (MemberId(1), MemberId(3));
-        assert_eq!(round.next(&members), Next::HandOver { from, to });
+        assert_eq!(round.next(&members), Next::TransferLeadership { from, to });
     }
 
     #[test]

@@ -47,13 +47,13 @@ pub struct StartInputs {
     pub instruction: LeaseInstruction,
     pub store: Store,
     /// Whether the backups continue the history of the local data. Required only if the store is ahead of the data.
-    pub continued: OnDemand<History>,
+    pub backup_history: OnDemand<History>,
     /// This member's status in the running cluster.
     pub cluster: Cluster,
     /// Whether any other member has ever run.
     pub others: PeerHistory,
     /// Whether `initial-cluster` lists more than one member.
-    pub several: bool,
+    pub is_multi_member: bool,
     /// The configured `initial-cluster-state`.
     pub origin: Origin,
     /// A member of the running cluster that `initial-cluster` does not list.
@@ -423,7 +423,7 @@ fn follow_recovery_order(inputs: &StartInputs) -> Result<Option<Decision>, Probe
     let (order, resumes) = match instruction.follow(inputs.memory.as_ref()) {
         InstructionAction::Done => return Ok(None),
         InstructionAction::Hold => return Ok(Some(hold(instruction))),
-        InstructionAction::Obey(order) => (order, false),
+        InstructionAction::Execute(order) => (order, false),
         InstructionAction::End(order) => (order, true),
     };
     let obey = |action| Some(Decision::Obey(order, action));
@@ -459,7 +459,7 @@ fn refuse_locked_database(inputs: &StartInputs) -> Result<Option<Decision>, Prob
 /// Checks this member against the member list of a multi-member cluster. The list is authoritative: a member that is
 /// not listed must join as a new member, even if its data is intact.
 fn check_membership(inputs: &StartInputs) -> Result<Option<Decision>, Probe> {
-    if !inputs.several {
+    if !inputs.is_multi_member {
         return Ok(None);
     }
     Ok(match (inputs.cluster, &inputs.data) {
@@ -502,7 +502,10 @@ fn keep_intact_data(inputs: &StartInputs) -> Result<Option<Decision>, Probe> {
 /// Replaces missing or corrupt data by rejoining the running cluster, which replicates its data to the member.
 fn rejoin_running_cluster(inputs: &StartInputs) -> Result<Option<Decision>, Probe> {
     let is_member = matches!(inputs.cluster, Cluster::Listed | Cluster::Added);
-    Ok((inputs.several && is_member).then(|| join_if_members_known(inputs, Action::Rejoin)))
+    Ok(
+        (inputs.is_multi_member && is_member)
+            .then(|| join_if_members_known(inputs, Action::Rejoin)),
+    )
 }
 
 /// Joins the cluster, or waits if the cluster has a member that `initial-cluster` does not list.
@@ -519,7 +522,7 @@ fn join_if_members_known(inputs: &StartInputs, action: Action) -> Decision {
 /// Waits indefinitely for the existing cluster that the member is configured to join. That cluster is the only valid
 /// source of data, so the member must not rebuild, restore or bootstrap.
 fn wait_for_existing_cluster(inputs: &StartInputs) -> Result<Option<Decision>, Probe> {
-    let joins_existing = inputs.several && inputs.origin == Origin::Existing;
+    let joins_existing = inputs.is_multi_member && inputs.origin == Origin::Existing;
     Ok(joins_existing.then_some(Decision::Wait(Wait::Source)))
 }
 
@@ -556,7 +559,7 @@ fn restore_backup(inputs: &StartInputs) -> Result<Option<Decision>, Probe> {
         Store::NotYet => return Err(Probe::Store),
         Store::None | Store::Empty => None,
         Store::Unknown(why) => refuse(Refusal::StoreUnknown { why: why.clone() }),
-        Store::Holds(_) if inputs.several => refuse(Refusal::NoQuorum { why }),
+        Store::Holds(_) if inputs.is_multi_member => refuse(Refusal::NoQuorum { why }),
         Store::Holds(_) => Some(Decision::Do(Action::Restore)),
     })
 }
@@ -571,7 +574,7 @@ fn refuse_data_loss(inputs: &StartInputs) -> Result<Option<Decision>, Probe> {
     if !broken && inputs.ran != RunHistory::Before {
         return Ok(None);
     }
-    Ok(if inputs.several {
+    Ok(if inputs.is_multi_member {
         refuse(Refusal::NoQuorum { why })
     } else if inputs.accept_empty_store {
         Some(Decision::Do(Action::Begin))
@@ -588,14 +591,14 @@ fn refuse_data_loss(inputs: &StartInputs) -> Result<Option<Decision>, Probe> {
 fn require_no_previous_cluster(inputs: &StartInputs) -> Result<Option<Decision>, Probe> {
     // A single member with a backup store takes a full snapshot when it first starts. An empty store therefore shows
     // that the member has never run, even if the Lease is unreadable.
-    let never_ran = !inputs.several && inputs.store == Store::Empty;
+    let never_ran = !inputs.is_multi_member && inputs.store == Store::Empty;
     if let RunHistory::Unknown(why) = &inputs.ran
         && !never_ran
     {
         let why = why.clone();
         return Ok(Some(Decision::Wait(Wait::Lease { why })));
     }
-    if !inputs.several {
+    if !inputs.is_multi_member {
         return Ok(None);
     }
     Ok(match &inputs.others {
@@ -643,7 +646,7 @@ fn assess_data(inputs: &StartInputs) -> Result<DataCondition, Probe> {
             deep,
         } => (*database, log, deep),
     };
-    if !inputs.several {
+    if !inputs.is_multi_member {
         match &inputs.store {
             Store::NotYet => return Err(Probe::Store),
             Store::None | Store::Empty => {}
@@ -652,7 +655,7 @@ fn assess_data(inputs: &StartInputs) -> Result<DataCondition, Probe> {
             Store::Holds(newest) => match log {
                 OnDemand::NotYet => return Err(Probe::Log),
                 OnDemand::Broken(why) => return Ok(DataCondition::Broken(why.clone())),
-                OnDemand::Found(reached) if reached < newest => match &inputs.continued {
+                OnDemand::Found(reached) if reached < newest => match &inputs.backup_history {
                     OnDemand::NotYet => return Err(Probe::History),
                     OnDemand::Broken(why) => return Ok(store_unavailable(why)),
                     OnDemand::Found(History::Same) => {
@@ -676,7 +679,7 @@ fn assess_data(inputs: &StartInputs) -> Result<DataCondition, Probe> {
     }
     // As in etcd-backup-restore, a multi-member cluster with a backup store skips the full validation.
     let requires_full_validation =
-        inputs.mode == Mode::Full && (!inputs.several || inputs.store == Store::None);
+        inputs.mode == Mode::Full && (!inputs.is_multi_member || inputs.store == Store::None);
     match deep {
         OnDemand::NotYet if requires_full_validation => Err(Probe::Deep),
         OnDemand::NotYet | OnDemand::Found(()) => Ok(DataCondition::Intact),
@@ -704,12 +707,12 @@ impl StartInputs {
         }
         match (instruction.follow(self.memory.as_ref()), decision) {
             (InstructionAction::Done, _) => Some(OrderProgress::Done),
-            (InstructionAction::Obey(_), Decision::Do(_)) => {
+            (InstructionAction::Execute(_), Decision::Do(_)) => {
                 let why = "the cluster responds, so this member stays in it".to_owned();
                 Some(OrderProgress::Failed { why })
             }
             (
-                InstructionAction::Hold | InstructionAction::Obey(_) | InstructionAction::End(_),
+                InstructionAction::Hold | InstructionAction::Execute(_) | InstructionAction::End(_),
                 _,
             ) => None,
         }

@@ -51,7 +51,7 @@ pub fn parse_answer(status: u16, body: &[u8]) -> Result<MemberAnswer, String> {
 }
 
 /// Merges the responses. Returns `None` if there are none.
-pub fn joined(message: BTreeMap<MemberName, MemberAnswer>) -> Option<ClusterState> {
+pub fn merge(message: BTreeMap<MemberName, MemberAnswer>) -> Option<ClusterState> {
     let mut all = message.into_iter();
     let (name, first) = all.next()?;
     let mut joined = ClusterState {
@@ -161,13 +161,13 @@ mod tests {
 
     #[test]
     fn merge_prefers_known_values() {
-        assert_eq!(joined(BTreeMap::new()), None);
+        assert_eq!(merge(BTreeMap::new()), None);
         let message = [
             (name("main-0"), over_http(&silent("first"))),
             (name("main-1"), over_http(&knowing(&[1]))),
             (name("main-2"), over_http(&silent("last"))),
         ];
-        let all = joined(message.into()).unwrap();
+        let all = merge(message.into()).unwrap();
         assert_eq!(all.membership, knowing(&[]).membership);
         assert_eq!(all.alarms, Answered::Known(vec![alarm(1)]));
         let names: Vec<_> = all.members.keys().map(|it| it.0.as_str()).collect();
@@ -184,7 +184,7 @@ mod tests {
             (name("main-0"), over_http(&knowing(&[1, 2]))),
             (name("main-1"), over_http(&knowing(&[2, 3]))),
         ];
-        let all = joined(message.into()).unwrap();
+        let all = merge(message.into()).unwrap();
         assert_eq!(
             all.alarms,
             Answered::Known(vec![alarm(1), alarm(2), alarm(3)])

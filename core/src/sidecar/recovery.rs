@@ -85,7 +85,7 @@ pub enum InstructionAction {
     /// Keep etcd stopped.
     Hold,
     /// Start executing the order.
-    Obey(Order),
+    Execute(Order),
     /// Complete an interrupted order, even if it has since been revoked.
     End(Order),
 }
@@ -225,7 +225,7 @@ impl Instruction {
             }
             (Some(memory), order) if memory.order == order => InstructionAction::Done,
             (None, Order::Hold) => InstructionAction::Hold,
-            (_, order) => InstructionAction::Obey(order),
+            (_, order) => InstructionAction::Execute(order),
         }
     }
 
@@ -276,7 +276,7 @@ impl Memory {
 
 impl Order {
     /// Returns whether the order creates a single-member cluster.
-    pub fn founds(self) -> bool {
+    pub fn creates_cluster(self) -> bool {
         match self {
             Self::Alone | Self::Restore => true,
             Self::Hold | Self::Join => false,
@@ -323,7 +323,7 @@ impl MemberData {
             term: raft_state.last.term,
             index: raft_state.last.index,
             revision,
-            recovered_by: recovered_by.filter(|it| it.order.founds()),
+            recovered_by: recovered_by.filter(|it| it.order.creates_cluster()),
         }
     }
 }
@@ -421,11 +421,11 @@ mod tests {
         let done = |order| of("t", order).begin(order).done();
         for order in [Order::Alone, Order::Restore, Order::Join] {
             let instruction = of("t", order);
-            assert_eq!(instruction.follow(None), InstructionAction::Obey(order));
+            assert_eq!(instruction.follow(None), InstructionAction::Execute(order));
             let before = of("before", order).begin(order).done();
             assert_eq!(
                 instruction.follow(Some(&before)),
-                InstructionAction::Obey(order)
+                InstructionAction::Execute(order)
             );
             assert_eq!(
                 instruction.follow(Some(&instruction.begin(order))),
@@ -446,7 +446,7 @@ mod tests {
         assert_eq!(of("t", Order::Hold).follow(None), InstructionAction::Hold);
         // The survivor was behind the backup.
         let restore = of("t", Order::Restore).follow(Some(&done(Order::Alone)));
-        assert_eq!(restore, InstructionAction::Obey(Order::Restore));
+        assert_eq!(restore, InstructionAction::Execute(Order::Restore));
         let for_another_pod = Instruction {
             pod: Some("p".to_owned()),
             ..of("t", Order::Join)

@@ -16,8 +16,8 @@ use jiff::Timestamp;
 pub use self::event::Event;
 use self::line::{Line, next_change_at};
 use self::parts::{members, snapshot, stored};
-pub use self::phase::ShownPhase;
-use crate::api::conditions::{Finding, Kind, Truth, put};
+pub use self::phase::StatusPhase;
+use crate::api::conditions::{Finding, Kind, Truth, merge};
 use crate::api::{EtcdStatus, Time, UpgradeStatus};
 use crate::etcd::cluster::Observation;
 use crate::etcd::version::Direction;
@@ -35,7 +35,7 @@ pub struct SnapshotTask {
 /// The user-facing state of an attempt.
 #[derive(Clone, Debug, PartialEq)]
 pub struct UpgradeSummary {
-    pub phase: ShownPhase,
+    pub phase: StatusPhase,
     /// The code of the current wait, refusal or halt.
     pub reason: Option<String>,
     /// The progress, or the problem and its remedy.
@@ -48,7 +48,7 @@ pub struct UpgradeSummary {
 }
 
 /// Summarizes a decision. `before` is the previous status. Returns `None` for a cluster that has had no attempt.
-pub fn shown(
+pub fn summarize(
     decision: &Decision,
     seen: &Observation,
     task: Option<&SnapshotTask>,
@@ -108,7 +108,7 @@ pub fn shown(
         members: Some(members(record, seen, before)),
         started_at: Some(Time::seconds(record.started)),
         finished_at: since(|before| before.finished_at.as_ref())
-            .filter(|_| line.phase == ShownPhase::Succeeded),
+            .filter(|_| line.phase == StatusPhase::Succeeded),
         last_transition_time: since(|before| before.last_transition_time.as_ref()),
         record: Some(stored(record, step)),
         ..UpgradeStatus::default()
@@ -126,7 +126,7 @@ pub fn shown(
 impl UpgradeSummary {
     /// Returns a summary for tests.
     #[cfg(test)]
-    pub(crate) fn example(phase: ShownPhase, message: &str) -> Self {
+    pub(crate) fn example(phase: StatusPhase, message: &str) -> Self {
         Self {
             phase,
             reason: None,
@@ -140,7 +140,7 @@ impl UpgradeSummary {
     /// Writes the summary and its condition to a status.
     pub fn apply(&self, status: &mut EtcdStatus, now: Timestamp) {
         let finding = self.finding();
-        put(status, &[finding.kind], vec![finding], now);
+        merge(status, &[finding.kind], vec![finding], now);
         let before = status.upgrade.take().unwrap_or_default();
         status.upgrade = Some(UpgradeStatus {
             revisions: before.revisions,
@@ -152,17 +152,17 @@ impl UpgradeSummary {
     /// Returns the `UpgradeComplete` condition.
     pub fn finding(&self) -> Finding {
         let truth = match self.phase {
-            ShownPhase::Succeeded => Truth::True,
-            ShownPhase::Preflight
-            | ShownPhase::Snapshot
-            | ShownPhase::Rolling
-            | ShownPhase::Finalizing
-            | ShownPhase::PuttingBack
-            | ShownPhase::RolledBack
-            | ShownPhase::Blocked
-            | ShownPhase::Refused
-            | ShownPhase::Waiting
-            | ShownPhase::Paused => Truth::False,
+            StatusPhase::Succeeded => Truth::True,
+            StatusPhase::Preflight
+            | StatusPhase::Snapshot
+            | StatusPhase::Rolling
+            | StatusPhase::Finalizing
+            | StatusPhase::PuttingBack
+            | StatusPhase::RolledBack
+            | StatusPhase::Blocked
+            | StatusPhase::Refused
+            | StatusPhase::Waiting
+            | StatusPhase::Paused => Truth::False,
         };
         let reason = self.reason.as_deref().unwrap_or(self.phase.word());
         Finding::new(Kind::UpgradeComplete, truth, reason, &*self.message)

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use druid_core::api::{Etcd, EtcdOpsTask};
 use druid_core::operator::ops_task::{
     Act, Attempt, Cluster, EtcdLookup, Kind, Limits, Progress, Queue, Queued, Task, TaskFailure,
-    TaskInputs, TaskOutput, Work, decide, taken,
+    TaskInputs, TaskOutput, Work, decide, parse_snapshot_response,
 };
 use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value, json};
@@ -59,7 +59,7 @@ fn answered(attempt: &Attempt, status: u16, body: &str) -> Result<TaskOutput, Ta
     let Kind::Snapshot(take) = attempt.operation.kind else {
         panic!("{attempt:?}");
     };
-    taken(take, status, body.as_bytes())
+    parse_snapshot_response(take, status, body.as_bytes())
 }
 
 /// Runs the decision until the task finishes or waits indefinitely.

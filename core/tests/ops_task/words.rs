@@ -178,7 +178,11 @@ fn after() -> Vec<TaskFailure> {
 fn every_failure_matches_its_golden_message() {
     let mut text = String::new();
     for problem in [before(), meanwhile(), without_quorum(), after()].concat() {
-        let again = if problem.may_pass() { "again" } else { "final" };
+        let again = if problem.is_transient() {
+            "again"
+        } else {
+            "final"
+        };
         let (code, message) = (problem.code(), problem.message());
         writeln!(text, "{code} {again}: {message}: {problem}").unwrap();
     }

@@ -30,7 +30,7 @@ pub(crate) struct Request {
     /// Whether the name gets the `.final` suffix.
     pub(crate) is_final: bool,
     /// The snapshot is skipped if etcd is still at this revision.
-    pub(crate) unless: Option<Revision>,
+    pub(crate) skip_at_revision: Option<Revision>,
     /// The overall timeout: `--etcd-snapshot-timeout`.
     pub(crate) timeout: Duration,
 }
@@ -100,7 +100,7 @@ pub(crate) async fn take(
     let until = Instant::now() + request.timeout;
     let begin = async {
         let named = revision(client).await?;
-        if request.unless == Some(named) {
+        if request.skip_at_revision == Some(named) {
             return Ok(None);
         }
         send_event(events, Event::FullNamed { named }).await;

@@ -86,7 +86,7 @@ impl Members {
     }
 
     /// Returns the cluster state by member name, or `None` if no endpoints were specified.
-    pub(crate) async fn asked(self, deadline: Duration) -> Option<ClusterState> {
+    pub(crate) async fn query(self, deadline: Duration) -> Option<ClusterState> {
         if self.0.is_empty() {
             return None;
         }

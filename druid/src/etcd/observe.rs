@@ -247,12 +247,12 @@ pub(crate) async fn hashes(
             Err(error) => return Hashes::Unknown(error.to_string()),
         };
         previous = Some(round.revision);
-        match (hashkv::judge(&round), silent) {
+        match (hashkv::evaluate(&round), silent) {
             (RoundResult::Done(Hashes::Equal { .. }), Some((name, _))) => {
                 return Hashes::Unknown(format!("{name} does not respond"));
             }
             (RoundResult::Done(hashes), _) => return hashes,
-            (RoundResult::Again(reason), _) => why = reason,
+            (RoundResult::Inconclusive(reason), _) => why = reason,
         }
         if is_permanent {
             break;

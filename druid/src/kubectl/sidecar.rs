@@ -14,7 +14,7 @@ use druid_core::operator::ops_task::{
     Latest, SidecarRole, TaskFailure, answering, chain, leading, restorable,
 };
 use druid_core::operator::render::Spec;
-use druid_core::sidecar::member::{joined, parse_answer};
+use druid_core::sidecar::member::{merge, parse_answer};
 use futures_util::future::join_all;
 use http::Request;
 use kube::Client;
@@ -48,7 +48,7 @@ impl Cluster {
         deadline: Duration,
         etcd: &EtcdObject,
     ) -> MemberAnswers {
-        if let Some(live) = named.asked(deadline).await {
+        if let Some(live) = named.query(deadline).await {
             return MemberAnswers {
                 live: Some(live),
                 unasked: BTreeMap::new(),
@@ -88,7 +88,7 @@ impl Cluster {
             }
         }
         MemberAnswers {
-            live: joined(answers),
+            live: merge(answers),
             unasked,
         }
     }

@@ -2,13 +2,13 @@
 
 use druid_core::api::Etcd;
 use druid_core::backoff::Backoff;
-use druid_core::operator::definitions::{DefinitionProblem, NEEDED, NEEDED_FOR_COPIES};
+use druid_core::operator::definitions::{COPY_TASK_CRD, DefinitionProblem, NEEDED};
 use kube::api::{Api, ApiResource, DynamicObject};
 use kube::core::GroupVersionKind;
 use kube::{Client, Resource as _};
 use thiserror::Error;
 
-use super::request::{ApiError, within};
+use super::request::{ApiError, with_timeout};
 
 const BACKOFF: Backoff = Backoff::from_millis(200, 5_000);
 
@@ -27,7 +27,7 @@ pub(super) async fn until_defined(client: &Client, copies: bool) -> Result<(), D
     loop {
         match check(client, copies).await {
             Ok(()) => return Ok(()),
-            Err(DefinitionsNotReady::SpecError(problem)) if !problem.passes() => {
+            Err(DefinitionsNotReady::SpecError(problem)) if !problem.is_transient() => {
                 return Err(problem);
             }
             Err(why) => tracing::warn!(%why, "waiting for the CRDs"),
@@ -40,10 +40,10 @@ pub(super) async fn until_defined(client: &Client, copies: bool) -> Result<(), D
 async fn check(client: &Client, copies: bool) -> Result<(), DefinitionsNotReady> {
     let kind = GroupVersionKind::gvk("apiextensions.k8s.io", "v1", "CustomResourceDefinition");
     let api = Api::<DynamicObject>::all_with(client.clone(), &ApiResource::from_gvk(&kind));
-    let copies = copies.then_some(NEEDED_FOR_COPIES);
+    let copies = copies.then_some(COPY_TASK_CRD);
     let (mut pruned, mut is_forbidden) = (Vec::new(), false);
     for needed in NEEDED.into_iter().chain(copies) {
-        match within("get a CRD", api.get_opt(needed.name)).await {
+        match with_timeout("get a CRD", api.get_opt(needed.name)).await {
             Err(error) if error.status() == Some(403) => {
                 is_forbidden = true;
                 needed.check_discovered(&discover(client).await?)?;
@@ -68,7 +68,7 @@ async fn check(client: &Client, copies: bool) -> Result<(), DefinitionsNotReady>
 /// Returns the plural names that our API group serves. Discovery needs no RBAC permission.
 async fn discover(client: &Client) -> Result<Vec<String>, ApiError> {
     let version = Etcd::api_version(&());
-    match within("API discovery", client.list_api_group_resources(&version)).await {
+    match with_timeout("API discovery", client.list_api_group_resources(&version)).await {
         Ok(list) => Ok(list.resources.into_iter().map(|it| it.name).collect()),
         Err(error) if error.status() == Some(404) => Ok(Vec::new()),
         Err(error) => Err(error),

@@ -12,7 +12,7 @@ use kube::api::{ObjectMeta, Patch, PatchParams, PostParams};
 use kube::runtime::events::{Event, EventType};
 use kube::{Api, Client, ResourceExt as _};
 
-use super::request::within;
+use super::request::with_timeout;
 use crate::clock;
 
 const MAX_MESSAGE_BYTES: usize = 1000;
@@ -68,7 +68,7 @@ impl EventRecorder {
                 api.create(&PostParams::default(), &event).await
             }
         };
-        match within("publish an Event", written).await {
+        match with_timeout("publish an Event", written).await {
             Ok(_) => drop(self.with_recent(|recent| recent.insert(key, event))),
             Err(error) => tracing::warn!(%error, "failed to publish an Event"),
         }

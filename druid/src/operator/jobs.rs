@@ -3,7 +3,7 @@
 use k8s_openapi::api::batch::v1::Job;
 use kube::api::{Api, DeleteParams, Preconditions};
 
-use super::request::{ApiError, gone_is_fine, within};
+use super::request::{ApiError, ignore_not_found, with_timeout};
 
 /// Deletes a Job and its pods. The UID protects a newer Job of the same name.
 pub(super) async fn delete(jobs: &Api<Job>, name: &str, uid: &str) -> Result<(), ApiError> {
@@ -12,6 +12,6 @@ pub(super) async fn delete(jobs: &Api<Job>, name: &str, uid: &str) -> Result<(),
         resource_version: None,
     };
     let params = DeleteParams::foreground().preconditions(only);
-    let deleted = within("delete the Job", jobs.delete(name, &params)).await;
-    gone_is_fine(deleted.map(drop))
+    let deleted = with_timeout("delete the Job", jobs.delete(name, &params)).await;
+    ignore_not_found(deleted.map(drop))
 }

@@ -9,7 +9,7 @@ use druid_core::operator::etcds::{SidecarConnection, sidecar_connection};
 use druid_core::operator::ops_task::ca_secret;
 use druid_core::operator::ops_task::{
     Sidecar, SidecarRole, SnapshotRequest, TaskFailure, TaskOutput, any_ca_keys, ca_certificates,
-    leading, pod_addresses, taken,
+    leading, parse_snapshot_response, pod_addresses,
 };
 use druid_core::operator::render::owner_labels;
 use druid_core::sidecar::relay::SidecarRequest;
@@ -24,13 +24,13 @@ use kube::Client;
 use kube::api::{Api, ListParams};
 
 use super::relay::{Channel, Relay, RelayError, Timer};
-use super::request::{ApiError, within};
+use super::request::{ApiError, with_timeout};
 use crate::web::{Answer, HttpClient, HttpError, Trust};
 
 /// The timeout for listing the latest snapshots.
-pub(super) const LISTING: Duration = Duration::from_secs(15);
+pub(super) const LIST_TIMEOUT: Duration = Duration::from_secs(15);
 /// Added to the timeout of a request, so that the caller's own timeout expires first and is the reported error.
-pub(super) const MARGIN: Duration = Duration::from_secs(1);
+pub(super) const TIMEOUT_MARGIN: Duration = Duration::from_secs(1);
 /// The timeout for querying whether a sidecar's member is the leader.
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(3);
 /// The timeout for probing the direct route.
@@ -89,7 +89,7 @@ impl SidecarClient {
             .await?)
     }
 
-    /// Requests a snapshot. The caller's own timeout must be [`MARGIN`] shorter than `deadline`.
+    /// Requests a snapshot. The caller's own timeout must be [`TIMEOUT_MARGIN`] shorter than `deadline`.
     pub(super) async fn take(
         &self,
         take: SnapshotRequest,
@@ -100,7 +100,7 @@ impl SidecarClient {
             SnapshotRequest::Delta => SidecarRequest::DeltaSnapshot,
         };
         let answer = self.request(request, deadline).await?;
-        taken(take, answer.status.as_u16(), &answer.body)
+        parse_snapshot_response(take, answer.status.as_u16(), &answer.body)
     }
 }
 
@@ -239,7 +239,7 @@ async fn stateful_set(
     etcd: &str,
 ) -> Result<StatefulSet, TaskFailure> {
     let api = Api::<StatefulSet>::namespaced(client.clone(), namespace);
-    let found = within("get the StatefulSet", api.get_opt(etcd)).await;
+    let found = with_timeout("get the StatefulSet", api.get_opt(etcd)).await;
     let found = found.map_err(|error| refused("StatefulSets", &error, TaskFailure::PodsUnknown))?;
     found.ok_or_else(|| {
         TaskFailure::PodsUnknown(format!("StatefulSet {namespace}/{etcd} does not exist"))
@@ -254,7 +254,7 @@ async fn pods(client: &Client, sidecar: &Sidecar) -> Result<Vec<Pod>, TaskFailur
     let labels: Vec<_> = labels.iter().map(|(k, v)| format!("{k}={v}")).collect();
     let params = ListParams::default().labels(&labels.join(","));
     let api = Api::<Pod>::namespaced(client.clone(), &sidecar.namespace);
-    let pods = within("list the pods", api.list(&params)).await;
+    let pods = with_timeout("list the pods", api.list(&params)).await;
     let pods = pods.map_err(|error| refused("pods", &error, TaskFailure::PodsUnknown))?;
     Ok(pods.items)
 }
@@ -330,7 +330,7 @@ async fn client_trusting(
     let keys = sidecar.ca_keys.clone().unwrap_or_else(any_ca_keys);
     let api = Api::<Secret>::namespaced(client.clone(), namespace);
     let read = async |name: &str| {
-        let secret = within("get the Secret", api.get_opt(name)).await;
+        let secret = with_timeout("get the Secret", api.get_opt(name)).await;
         let secret = secret.map_err(|error| refused("Secrets", &error, TaskFailure::CaUnknown))?;
         secret.ok_or_else(|| TaskFailure::CaSecret {
             secret: format!("{namespace}/{name}"),

@@ -13,7 +13,7 @@ use kube::api::PostParams;
 use kube::{Api, Client};
 use tokio::sync::watch;
 
-use crate::operator::request::{ApiError, within};
+use crate::operator::request::{ApiError, with_timeout};
 use crate::operator::store::Namespaces;
 
 const RECHECK: Backoff = Backoff::from_millis(2_000, 60_000);
@@ -119,7 +119,7 @@ pub(super) async fn review(
         ..SelfSubjectAccessReview::default()
     };
     let (api, params) = (Api::all(client.clone()), PostParams::default());
-    let answer = within(
+    let answer = with_timeout(
         "create a SelfSubjectAccessReview",
         api.create(&params, &review),
     )

@@ -23,7 +23,7 @@ use thiserror::Error;
 use tokio::time::Instant;
 use tracing::Instrument as _;
 
-use super::request::{ApiError, within};
+use super::request::{ApiError, with_timeout};
 use crate::etcd::transport::{Reply, Transport};
 use crate::etcd::{self, Client, Endpoint, Kind};
 use crate::sidecar::relay::nonce;
@@ -115,7 +115,9 @@ impl Relay {
         let labels: Vec<_> = labels.iter().map(|(k, v)| format!("{k}={v}")).collect();
         let params = ListParams::default().labels(&labels.join(","));
         let api = Api::namespaced(client.clone(), namespace);
-        let leases = within("list the Leases", api.list(&params)).await?.items;
+        let leases = with_timeout("list the Leases", api.list(&params))
+            .await?
+            .items;
         Ok(Self {
             api,
             timer,
@@ -217,7 +219,7 @@ impl Channel {
 
     async fn patch(&self, patch: Value) -> Result<(), RelayError> {
         let (params, patch) = (PatchParams::default(), Patch::Merge(patch));
-        let patched = within(
+        let patched = with_timeout(
             "patch the Lease",
             self.api.patch(&self.lease, &params, &patch),
         );
@@ -294,7 +296,7 @@ impl Exchange<'_> {
         loop {
             timer.sleep(pause).await;
             slept += pause;
-            let read = within("get the Lease", api.get(lease)).await;
+            let read = with_timeout("get the Lease", api.get(lease)).await;
             // The two differ only with a simulated timer.
             if started.elapsed().max(slept) > limit {
                 return Err(error);

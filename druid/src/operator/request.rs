@@ -62,7 +62,7 @@ fn chain(error: &dyn std::error::Error) -> String {
 }
 
 /// Awaits a request with a timeout. `what` names the operation in errors.
-pub(crate) async fn within<T>(
+pub(crate) async fn with_timeout<T>(
     what: &'static str,
     request: impl Future<Output = Result<T, kube::Error>>,
 ) -> Result<T, ApiError> {
@@ -77,7 +77,7 @@ pub(crate) async fn within<T>(
 }
 
 /// Treats 404 Not Found as success.
-pub(crate) fn gone_is_fine(answer: Result<(), ApiError>) -> Result<(), ApiError> {
+pub(crate) fn ignore_not_found(answer: Result<(), ApiError>) -> Result<(), ApiError> {
     match answer {
         Err(error) if error.status() == Some(404) => Ok(()),
         answer => answer,

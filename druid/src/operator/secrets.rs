@@ -15,7 +15,7 @@ use kube::core::DeserializeGuard;
 use kube::{Client, ResourceExt as _};
 use serde_json::json;
 
-use super::request::{ApiError, gone_is_fine, within};
+use super::request::{ApiError, ignore_not_found, with_timeout};
 use super::store::Namespaces;
 use super::workqueue::{self, Next};
 
@@ -64,8 +64,8 @@ async fn reconcile_namespace(client: &Client, namespace: &str) -> Result<(), Api
     let secrets: Api<Secret> = Api::namespaced(client.clone(), namespace);
     let all = ListParams::default();
     // List the Secrets first, so that the references are at least as recent as the Secrets.
-    let found = within("list the Secrets", secrets.list_metadata(&all)).await?;
-    let referring = within("list the Etcds", etcds.list(&all)).await?;
+    let found = with_timeout("list the Secrets", secrets.list_metadata(&all)).await?;
+    let referring = with_timeout("list the Etcds", etcds.list(&all)).await?;
     let seen: Vec<SecretMetadata> = found
         .items
         .iter()
@@ -95,6 +95,6 @@ async fn write(
     } });
     let (params, patch) = (PatchParams::default(), Patch::Merge(&patch));
     let written = api.patch_metadata(&change.name, &params, &patch);
-    let written = within("write the finalizers of a Secret", written).await;
-    gone_is_fine(written.map(drop))
+    let written = with_timeout("write the finalizers of a Secret", written).await;
+    ignore_not_found(written.map(drop))
 }

@@ -75,7 +75,7 @@ fn config(args: &Args) -> Result<LoadedConfig, SettingsError> {
         return Ok(flags.config()?);
     };
     let mut loaded = Config::read(yaml("--config", path)?)?;
-    loaded.warnings.extend(flags.beside_a_file());
+    loaded.warnings.extend(flags.ignored_flag_warnings());
     Ok(loaded)
 }
 

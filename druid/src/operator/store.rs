@@ -85,7 +85,7 @@ pub(crate) trait CachedObject: Clone + Send + Sync + 'static {
     fn etcd(&self, key: &ObjectKey) -> ObjectKey;
 
     /// Returns whether the change from `self` to `next` requires a reconcile.
-    fn matters(&self, next: &Self) -> bool;
+    fn needs_reconcile(&self, next: &Self) -> bool;
 
     /// Returns whether the two differ only in what others report in the object, and not in what the operator renders of
     /// it.
@@ -234,7 +234,7 @@ impl<F: CachedObject> Listener<F> {
         };
         drop(objects);
         let matters = match (&before, &next) {
-            (Some(before), Some(next)) => before.matters(next),
+            (Some(before), Some(next)) => before.needs_reconcile(next),
             (None, None) => false,
             (Some(_), None) | (None, Some(_)) => true,
         };
@@ -282,7 +282,7 @@ mod tests {
             key.clone()
         }
 
-        fn matters(&self, next: &Self) -> bool {
+        fn needs_reconcile(&self, next: &Self) -> bool {
             self != next && next.0 % 2 == 0
         }
     }

@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 use std::path::PathBuf;
 
 use clap::ValueEnum;
-use druid_core::etcd::version::{Version, way};
+use druid_core::etcd::version::{Version, upgrade_path};
 use druid_core::quantity::bytes;
 
 use super::faults::Fault;
@@ -156,7 +156,7 @@ pub(crate) enum StopAfter {
 impl Args {
     /// Returns the upgrade path after `--from`, ending with `--to`.
     pub(super) fn way(&self) -> Vec<Version> {
-        way(
+        upgrade_path(
             self.from,
             self.to,
             &offered(&self.etcd, self.etcd_dir.as_deref()),

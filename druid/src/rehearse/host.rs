@@ -70,7 +70,7 @@ impl Host {
         runs: Version,
         on_event: &mut (dyn FnMut(EngineEvent) + Send),
     ) -> Result<DecisionSummary, HostError> {
-        let data_dirs = if member_files::matter(runs, want.target.version) {
+        let data_dirs = if member_files::are_required(runs, want.target.version) {
             self.lab.data_dirs()
         } else {
             BTreeMap::new()

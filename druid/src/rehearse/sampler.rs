@@ -42,7 +42,7 @@ fn row(
         Some(_) => Role::Follower,
     };
     let state = match (status, process) {
-        (Some(status), _) if status.leader == MemberId::NOBODY => State::NotReady,
+        (Some(status), _) if status.leader == MemberId::NONE => State::NotReady,
         (Some(_), _) => State::Healthy,
         (None, Process::NotStarted { .. } | Process::Running { .. }) => State::Starting,
         (None, Process::Absent | Process::Failing { .. }) => State::Down,

@@ -106,7 +106,7 @@ impl From<&Step> for Kind {
             Step::Observe(_) => Self::Observes,
             Step::Act(act) => Self::Acts(act.clone()),
             Step::Wait(wait) => Self::Waits {
-                for_a_person: wait.why.is_for_a_person(),
+                for_a_person: wait.why.is_requested_pause(),
             },
             Step::Refuse(refusals) => Self::Refuses(
                 refusals

@@ -195,7 +195,7 @@ pub(crate) struct InitializeArgs {
 #[cfg(test)]
 mod tests {
     use clap::Parser;
-    use druid_core::sidecar::argv::sift;
+    use druid_core::sidecar::argv::remove_ignored;
 
     use super::*;
 
@@ -264,7 +264,7 @@ useEtcdWrapper: true
         for given in [&["--config-file", path][..], &[joined.as_str()]] {
             let line = [&["druid", "server", "--server-port=1"], given].concat();
             let line = super::super::argv(line.into_iter().map(Into::into).collect()).unwrap();
-            let sifted = sift(line.into_iter().skip(1), ignored);
+            let sifted = remove_ignored(line.into_iter().skip(1), ignored);
             assert_eq!(sifted.ignored, Vec::<String>::new());
             let args = Cli::try_parse_from(sifted.kept)
                 .map_err(|it| it.to_string())

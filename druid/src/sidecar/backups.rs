@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use druid_core::backup::history::{Fingerprint, History, object_covering};
 use druid_core::backup::listing::{Listing, Object};
-use druid_core::backup::restorable::{BaseChoice, Loss, claimed};
+use druid_core::backup::restorable::{BaseChoice, Loss, coverage_by_name};
 use druid_core::etcd::Revision;
 use druid_core::etcd::data_dir::{Identity, IdentityError, InitialCluster};
 use druid_core::sidecar::initialize::Store;
@@ -104,7 +104,7 @@ impl StoreBackups {
         create_dir(&self.spool)
             .map_err(|error| format!("--restoration-temp-snapshots-dir {error}"))?;
         let (store, at) = (&self.location.store, Some(happened.revision));
-        match read::happened(runtime, store, object, at, &self.spool) {
+        match read::fingerprint_at(runtime, store, object, at, &self.spool) {
             Ok(reported) => Ok(happened.compare(reported)),
             Err(ReadError::Damaged(why)) => {
                 tracing::warn!(object = %object.key, why, "snapshot is corrupt");
@@ -158,7 +158,7 @@ pub(crate) fn create_dir(directory: &Path) -> Result<(), String> {
 
 /// Derives the state of the store from its listing. A store with only unreadable snapshots is not empty.
 fn store_state(listing: &Listing) -> Store {
-    match (claimed(listing), listing.snapshots().len()) {
+    match (coverage_by_name(listing), listing.snapshots().len()) {
         (Some(reach), _) => Store::Holds(reach.last),
         (None, 0) => Store::Empty,
         (None, count) => Store::Unknown(format!("none of its {count} snapshots is readable")),

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use druid_core::etcd::member::MemberName;
 use druid_core::sidecar::defragment::{
-    Answered, DefragmentScope, Next, Round, may_continue, same_release, well,
+    Answered, DefragmentScope, Next, Round, may_continue, require_healthy, require_same_version,
 };
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
@@ -111,12 +111,12 @@ impl Defragmenter {
             }
             let id = match next {
                 Next::Finished => return Ok(()),
-                Next::Defragment(id) | Next::HandOver { from: id, .. } => id,
+                Next::Defragment(id) | Next::TransferLeadership { from: id, .. } => id,
             };
             let Some((before, client)) = members.into_iter().find(|(it, _)| it.id == id) else {
                 return Err(format!("member {id} is no longer in the cluster"));
             };
-            if let Next::HandOver { from, to } = next {
+            if let Next::TransferLeadership { from, to } = next {
                 let handed = client.move_leader(to, REQUEST_TIMEOUT).await;
                 handed.map_err(|error| error.to_string())?;
                 tracing::info!(%from, %to, "leadership transferred for defragmentation");
@@ -163,7 +163,7 @@ impl Defragmenter {
             members.push((MemberName(member.id.to_string()), client));
         }
         let seen = observe::etcd(&members, REQUEST_TIMEOUT).await;
-        let well = well(&seen).and_then(|()| same_release(&seen));
+        let well = require_healthy(&seen).and_then(|()| require_same_version(&seen));
         well.map_err(|blocker| blocker.to_string())?;
         let answered = |(name, client): (MemberName, Client)| {
             let status = seen.members.get(&name)?.status()?;

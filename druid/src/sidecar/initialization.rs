@@ -232,7 +232,7 @@ impl Parts {
                 Some(Probe::Rebuilt) => inputs.rebuilt = self.data.rebuilt().await.map_err(data)?,
                 Some(Probe::Store) => inputs.store = self.store().await,
                 Some(Probe::History) => {
-                    inputs.continued = self.compare_history(&inputs.data).await?;
+                    inputs.backup_history = self.compare_history(&inputs.data).await?;
                 }
                 Some(Probe::Cluster) => {
                     (inputs.cluster, inputs.unknown_member) =
@@ -274,10 +274,10 @@ impl Parts {
             ran,
             instruction,
             store: self.backups.as_ref().map_or(Store::None, |_| Store::NotYet),
-            continued: OnDemand::NotYet,
+            backup_history: OnDemand::NotYet,
             cluster: Cluster::NotYet,
             others: PeerHistory::NotYet,
-            several: config.file.several(),
+            is_multi_member: config.file.several(),
             origin: config.file.origin(),
             unknown_member: None,
             mode,

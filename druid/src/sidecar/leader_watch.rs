@@ -119,7 +119,7 @@ impl LeaderWatch {
 }
 
 fn leadership(status: &MemberStatus) -> Leadership {
-    if status.leader == MemberId::NOBODY {
+    if status.leader == MemberId::NONE {
         Leadership::Unknown
     } else if status.leader == status.id {
         Leadership::Leads

@@ -226,7 +226,7 @@ async fn renew_member_lease(
     let beat = Heartbeat {
         member: status.id,
         cluster: status.cluster,
-        leads: status.leader == status.id && status.id != MemberId::NOBODY,
+        leads: status.leader == status.id && status.id != MemberId::NONE,
         peer_urls,
     };
     let patch = lease::heartbeat(&beat, clock::now());

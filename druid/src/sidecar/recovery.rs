@@ -57,7 +57,7 @@ impl Parts {
         let memory = instruction.begin(order);
         let remember = |memory| async { self.data.remember(memory).await.map_err(InitError::Data) };
         // An order that creates a cluster must be completed after a crash, even if it is revoked in the meantime.
-        if order.founds() {
+        if order.creates_cluster() {
             remember(memory.clone()).await?;
         }
         self.act(action, config).await?;

@@ -184,7 +184,7 @@ async fn run_checks(inputs: &Inputs, args: &Args) -> (ClusterState, Preflight) {
     );
     let unread;
     (deep.files, unread) = read_data_directories(&args.data_dir, &seen.etcd);
-    let mut found = manual::judge(request, &seen.etcd, &deep);
+    let mut found = manual::evaluate(request, &seen.etcd, &deep);
     found.unknowns.extend(unread);
     found
         .warnings
@@ -196,9 +196,11 @@ async fn run_checks(inputs: &Inputs, args: &Args) -> (ClusterState, Preflight) {
                 .extend(config_keys::unchecked_warning(from, request.to));
         }
         if let Some(flags) = &inputs.flags {
-            found.refusals.extend(flags::judge(flags, from, request.to));
+            found
+                .refusals
+                .extend(flags::evaluate(flags, from, request.to));
         }
-        if member_files::matter(from, request.to) {
+        if member_files::are_required(from, request.to) {
             found.warnings.extend(member_files::unchecked_warning(
                 request.to,
                 &seen.etcd,

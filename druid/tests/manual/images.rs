@@ -122,7 +122,7 @@ fn image_examples_build_push_and_sign() {
     for release in image::RELEASES {
         let (druid, etcd) = (
             env!("CARGO_BIN_EXE_druid"),
-            image::of_tests(release).unwrap(),
+            image::vendored_etcd(release).unwrap(),
         );
         image::druid_files(Path::new(druid), &etcd, &here.join(release).join("image")).unwrap();
     }

@@ -12,7 +12,7 @@ use druid_core::operator::ops_task::{self, State, Task, TaskFailure, TaskOutput}
 use druid_core::operator::status::metrics::{EtcdMetrics, EtcdSeries};
 use druid_core::operator::webhook::metrics;
 use druid_core::sidecar::metrics::{Gauge, Metrics, Process};
-use druid_core::upgrade::ShownPhase;
+use druid_core::upgrade::StatusPhase;
 use jiff::Timestamp;
 use serde_json::json;
 
@@ -131,7 +131,7 @@ fn compactions() -> String {
 
 fn etcds(now: Timestamp) -> String {
     let mut metrics = EtcdMetrics::default();
-    for phase in ShownPhase::ALL {
+    for phase in StatusPhase::ALL {
         for status_is in ["True", "False", "Unknown"] {
             let condition = |kind: Kind| {
                 json!({

@@ -47,7 +47,7 @@ impl Cluster {
     /// Loads the image [`Self::image`] of `label`, with the etcd binary of `release` in it.
     pub fn load_mislabelled_image(&self, label: &str, release: &str) {
         let archive = self.layout().directory().join("mislabelled.tar");
-        let etcd = [(label, image::of_tests(release).unwrap())];
+        let etcd = [(label, image::vendored_etcd(release).unwrap())];
         image::druid_with(crate::druid_binary(), &etcd, &archive).unwrap();
         self.the_node().load(&archive).unwrap();
         std::fs::remove_file(archive).unwrap();

@@ -88,7 +88,7 @@ pub(crate) fn run(options: &Backup) -> Result<ExitCode, Box<dyn std::error::Erro
         None => tempfile::tempdir(),
     }
     .map_err(io("temporary directory"))?;
-    let [_, (_, etcd)] = etcd::of_the_graph()?;
+    let [_, (_, etcd)] = etcd::workspace_binaries()?;
     let bench = Bench {
         druid: build_druid(Profile::Release)?,
         etcd,

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use druid_core::api::names;
 use druid_core::operator::etcds::{BASE, NEXT};
-use druid_core::upgrade::ShownPhase;
+use druid_core::upgrade::StatusPhase;
 use serde_json::{Value, json};
 
 use super::DruidArg;
@@ -193,7 +193,7 @@ impl Run<'_> {
         self.bench.etcds.patch(halted, &acknowledged).await?;
         let clusters = &self.bench.clusters;
         self.until_all("upgraded", |number, it| {
-            it.upgrade_phase == ShownPhase::Succeeded.word() && clusters.get(number).runs(NEXT)
+            it.upgrade_phase == StatusPhase::Succeeded.word() && clusters.get(number).runs(NEXT)
         })
         .await?;
         let took = began.elapsed().as_secs();
@@ -233,7 +233,7 @@ impl Run<'_> {
 }
 
 fn is_halted(etcd: &Reported) -> bool {
-    ShownPhase::read(&etcd.upgrade_phase).is_some_and(ShownPhase::is_halted)
+    StatusPhase::read(&etcd.upgrade_phase).is_some_and(StatusPhase::is_halted)
 }
 
 fn per_etcd(requests: &Requests, etcds: usize) -> String {

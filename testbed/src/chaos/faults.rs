@@ -289,11 +289,11 @@ fn inject_global(
             Some(Undo::ResumeApiServer)
         }
         Fault::StoreBusy { .. } => {
-            environment.store.become_so(Mode::Busy);
+            environment.store.set_mode(Mode::Busy);
             Some(Undo::Store)
         }
         Fault::StoreMute { .. } => {
-            environment.store.become_so(Mode::Mute);
+            environment.store.set_mode(Mode::Mute);
             Some(Undo::Store)
         }
         Fault::FullDisk { .. } => {
@@ -370,7 +370,7 @@ fn heal(undo: &Undo, environment: &mut Environment) -> Result<(), Box<dyn Error>
         Undo::ResumeApiServer => environment
             .node
             .signal(API_SERVER, rustix::process::Signal::CONT)?,
-        Undo::Store => environment.store.become_so(Mode::Up),
+        Undo::Store => environment.store.set_mode(Mode::Up),
         Undo::Clock => environment.set_clock(0)?,
         Undo::DiskSpace => free_disk_space(environment)?,
     }

@@ -249,7 +249,7 @@ mod tests {
 
     #[test]
     fn a_member_says_how_it_is() {
-        let programs = xtask::etcd::of_the_graph().unwrap();
+        let programs = xtask::etcd::workspace_binaries().unwrap();
         for (index, (_, program)) in programs.into_iter().enumerate() {
             let directory = tempfile::tempdir().unwrap();
             // No other test uses these addresses.

@@ -41,7 +41,7 @@ impl Restored {
         let mut restore = environment.on_backups("restore")?;
         restore.arg("--data-dir").arg(&data).args(&cluster);
         output_of(&mut restore)?;
-        let [_, (_, program)] = etcd::of_the_graph()?;
+        let [_, (_, program)] = etcd::workspace_binaries()?;
         let log = File::create(directory.join("restored-etcd.log"))?;
         // etcd must exit with this process, even if this process is killed.
         let child = Command::new("setpriv")

@@ -69,8 +69,8 @@ impl Store {
         Ok(())
     }
 
-    pub(super) fn become_so(&self, mode: Mode) {
-        self.relay.become_so(mode);
+    pub(super) fn set_mode(&self, mode: Mode) {
+        self.relay.set_mode(mode);
     }
 
     /// Returns the data of the S3 Secret for pods.

@@ -16,7 +16,7 @@ use jiff::Timestamp;
 use serde_json::Value;
 
 use super::setup::{ETCD, Setup};
-use super::{ANSWER, DemoError, now, since, wording};
+use super::{DemoError, RESPONSE_TIMEOUT, now, since, wording};
 use crate::interrupts;
 
 /// What the watches and the load report.
@@ -357,7 +357,7 @@ impl Load {
             ask,
             _talker: talker,
         };
-        match load.ask(&LoadRequest::Start, witnesses, ANSWER)? {
+        match load.ask(&LoadRequest::Start, witnesses, RESPONSE_TIMEOUT)? {
             LoadResponse::Started => Ok(load),
             text @ (LoadResponse::Passed(_)
             | LoadResponse::Ended(_)

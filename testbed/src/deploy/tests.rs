@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use druid_core::api::{Etcd, names};
-use druid_core::operator::definitions::{NEEDED, NEEDED_FOR_COPIES};
+use druid_core::operator::definitions::{COPY_TASK_CRD, NEEDED};
 use druid_core::operator::images::ImageVector;
 use druid_core::operator::render::{
     BUCKETS, HostPaths, Release, RenderInputs, Settings, Spec, role_rules, stateful_set,
@@ -107,7 +107,7 @@ fn values_schema_matches_the_operator_configuration() {
 fn operator_can_read_the_crds_that_it_checks() {
     let crds: Vec<_> = NEEDED
         .iter()
-        .chain([&NEEDED_FOR_COPIES])
+        .chain([&COPY_TASK_CRD])
         .map(|it| it.name)
         .collect();
     assert!(rules().iter().any(|it| it["resourceNames"] == json!(crds)));

@@ -383,7 +383,7 @@ impl ClusterState {
         }
         let (leader, votes) = votes.into_iter().max_by_key(|(_, votes)| *votes)?;
         let quorum = self.members.len() / 2 + 1;
-        if leader == MemberId::NOBODY || votes < quorum {
+        if leader == MemberId::NONE || votes < quorum {
             return None;
         }
         self.answers()

@@ -31,11 +31,11 @@ pub struct Round {
 pub enum RoundResult {
     Done(Hashes),
     /// The round is inconclusive. Retry at a newer revision.
-    Again(String),
+    Inconclusive(String),
 }
 
 /// Compares the hashes of a round. Any two comparable hashes can prove a difference; equality requires all voters.
-pub fn judge(round: &Round) -> RoundResult {
+pub fn evaluate(round: &Round) -> RoundResult {
     let mut groups: BTreeMap<i64, BTreeMap<MemberName, u32>> = BTreeMap::new();
     let mut errors = Vec::new();
     for (member, answer) in &round.answers {
@@ -59,7 +59,7 @@ pub fn judge(round: &Round) -> RoundResult {
         });
     }
     if !errors.is_empty() {
-        return RoundResult::Again(errors.join("; "));
+        return RoundResult::Inconclusive(errors.join("; "));
     }
     let mut groups = groups.into_values();
     match (groups.next(), groups.next()) {
@@ -68,9 +68,9 @@ pub fn judge(round: &Round) -> RoundResult {
             hash: group.into_values().next().unwrap_or_default(),
         }),
         (Some(_), Some(_)) => {
-            RoundResult::Again("the members have different compact revisions".to_owned())
+            RoundResult::Inconclusive("the members have different compact revisions".to_owned())
         }
-        (None, _) => RoundResult::Again("no voter was queried".to_owned()),
+        (None, _) => RoundResult::Inconclusive("no voter was queried".to_owned()),
     }
 }
 
@@ -89,7 +89,7 @@ mod tests {
             }),
             Err(why) => Answered::Unknown((*why).to_owned()),
         };
-        judge(&Round {
+        evaluate(&Round {
             revision: 9,
             answers: answers
                 .iter()
@@ -99,7 +99,7 @@ mod tests {
     }
 
     fn is_inconclusive(verdict: &RoundResult) -> bool {
-        matches!(verdict, RoundResult::Again(_))
+        matches!(verdict, RoundResult::Inconclusive(_))
     }
 
     #[test]

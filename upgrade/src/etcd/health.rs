@@ -26,7 +26,7 @@ impl Status {
     fn unhealthy(&self) -> Option<Unhealthy> {
         if self.learner {
             Some(Unhealthy::Learner)
-        } else if self.leader == MemberId::NOBODY {
+        } else if self.leader == MemberId::NONE {
             Some(Unhealthy::NoLeader)
         } else {
             self.ready.clone().err().map(Unhealthy::NotReady)
@@ -77,7 +77,7 @@ mod tests {
         let not_ready = Unhealthy::NotReady("503".to_owned());
         assert_eq!(cluster.unhealthy(&status), Some(not_ready));
         assert!(!status.serves());
-        status.leader = MemberId::NOBODY;
+        status.leader = MemberId::NONE;
         assert_eq!(cluster.unhealthy(&status), Some(Unhealthy::NoLeader));
         if let Answered::Known(list) = &mut cluster.membership {
             list[1].learner = true;

@@ -28,7 +28,7 @@ pub struct MemberId(pub u64);
 
 impl MemberId {
     /// The ID that stands for no member, for example as the leader during an election.
-    pub const NOBODY: Self = Self(0);
+    pub const NONE: Self = Self(0);
 }
 
 impl fmt::Display for MemberId {

@@ -19,7 +19,7 @@ pub struct TemplateHash(pub String);
 
 impl TemplateHash {
     /// Returns the marker for a member whose image was changed manually. Stored records contain this value.
-    pub fn changed_by_hand() -> Self {
+    pub fn manually_changed() -> Self {
         Self("changed by hand".to_owned())
     }
 }

@@ -212,7 +212,7 @@ const fn hop(from: (u16, u16, u16), to: (u16, u16, u16), downgrade_job: bool) ->
 }
 
 /// Whether the step from `from` to `to` requires etcd's downgrade job.
-pub fn takes_downgrade_job(from: Minor, to: Minor) -> bool {
+pub fn requires_downgrade_job(from: Minor, to: Minor) -> bool {
     let mut hops = HOPS.iter();
     hops.any(|hop| hop.from == from && hop.to == to && hop.downgrade_job)
 }
@@ -557,7 +557,7 @@ pub fn step(from: Version, to: Version) -> Result<Direction, StepRefusal> {
 
 /// Returns the shortest path of reversible steps through the offered versions, including `to`, and prefers later
 /// versions. If there is no path, returns only `to`, for which [`step`] reports the reason.
-pub fn way(from: Version, to: Version, offered: &[Version]) -> Vec<Version> {
+pub fn upgrade_path(from: Version, to: Version, offered: &[Version]) -> Vec<Version> {
     let mut unvisited: BTreeSet<Version> = offered.iter().copied().chain([to]).collect();
     unvisited.remove(&from);
     let mut paths = VecDeque::from([Vec::new()]);
@@ -770,11 +770,11 @@ mod tests {
             ("3.5.34", "3.5.34", "3.5.34"),
             ("3.4.34", "3.8.0", "3.8.0"),
         ] {
-            let found = way(v(from), v(to), &offered).into_iter();
+            let found = upgrade_path(v(from), v(to), &offered).into_iter();
             let found: Vec<_> = found.map(|it| it.to_string()).collect();
             assert_eq!(found.join(" "), expected, "{from} -> {to}");
         }
-        assert_eq!(way(v("3.4.34"), v("3.6.15"), &[]), [v("3.6.15")]);
+        assert_eq!(upgrade_path(v("3.4.34"), v("3.6.15"), &[]), [v("3.6.15")]);
     }
 
     #[test]

@@ -81,7 +81,7 @@ fn sized(members: u64, from: Version, to: Version) -> Scenario {
 
 impl Scenario {
     fn judge(&self) -> Preflight {
-        judge(&self.ask, &self.etcd, &self.deep)
+        evaluate(&self.ask, &self.etcd, &self.deep)
     }
 
     fn codes(&self) -> Vec<&'static str> {
@@ -470,14 +470,14 @@ fn two_members_are_a_warning() {
 
 #[test]
 fn all_members_have_to_name_one_leader() {
-    for leader in [MemberId::NOBODY, MemberId(2)] {
+    for leader in [MemberId::NONE, MemberId(2)] {
         let mut scenario = healthy(OLD, NEW);
         scenario.member("m3").leader = leader;
         only(&scenario, "NoStableLeader");
     }
     let mut nobody = healthy(OLD, NEW);
     for name in ["m1", "m2", "m3"] {
-        nobody.member(name).leader = MemberId::NOBODY;
+        nobody.member(name).leader = MemberId::NONE;
     }
     only(&nobody, "NoStableLeader");
 }

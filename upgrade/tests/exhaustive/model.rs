@@ -683,8 +683,9 @@ impl ModelState {
 
     fn reset_audit_on_new_attempt(&mut self, record: &Record) {
         if record.attempt != self.audit.attempt {
-            let faults =
-                self.broken != Broken::Nothing || record.inherited() || record.current.is_some();
+            let faults = self.broken != Broken::Nothing
+                || record.continues_unfinished_attempt()
+                || record.current.is_some();
             let before = self.audit.clone();
             self.audit = Audit::new(record.attempt, faults);
             self.audit.disrupted = before.disrupted;

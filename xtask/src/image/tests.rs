@@ -137,7 +137,7 @@ fn image_binaries_run_in_a_chroot() {
     }
     let dir = tempfile::tempdir().unwrap();
     let root = dir.path().join("root");
-    druid_files(Path::new(PROGRAM), &of_tests("3.5.27").unwrap(), &root).unwrap();
+    druid_files(Path::new(PROGRAM), &vendored_etcd("3.5.27").unwrap(), &root).unwrap();
     for (program, argument, expected) in [
         ("druid", "/home", "nonroot"),
         ("etcd", "--version", "etcd Version: 3.5.27"),

@@ -146,7 +146,7 @@ impl InitialCluster {
         for (name, mut peer_urls) in urls_of {
             peer_urls.sort_unstable();
             let (id, name) = (member_id(&peer_urls, token), MemberName::from(name));
-            if id == MemberId::NOBODY {
+            if id == MemberId::NONE {
                 return Err(IdentityError::IdZero { name });
             }
             if let Some(first) = members.get(&id) {

@@ -51,7 +51,7 @@ const WIDE_CREDENTIALS_REMEDY: &str =
 
 /// Returns the same remedy as the upgrade preflight.
 fn alarm(kind: AlarmKind) -> String {
-    let member = MemberId::NOBODY;
+    let member = MemberId::NONE;
     Refusal::AlarmActive { member, kind }.remedy()
 }
 

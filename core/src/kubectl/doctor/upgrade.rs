@@ -2,7 +2,7 @@
 
 use super::finding::{EvidenceSource, Finding};
 use crate::kubectl::Progress;
-use crate::upgrade::ShownPhase;
+use crate::upgrade::StatusPhase;
 
 pub(super) fn findings(progress: &Progress) -> Vec<(Finding, EvidenceSource)> {
     let mut found = Vec::new();
@@ -14,33 +14,33 @@ pub(super) fn findings(progress: &Progress) -> Vec<(Finding, EvidenceSource)> {
         from: progress.waiting_since.clone(),
         to: progress.waiting_until.clone(),
     };
-    match progress.phase.as_deref().and_then(ShownPhase::read) {
-        Some(ShownPhase::RolledBack | ShownPhase::Blocked) if progress.acknowledged => {
+    match progress.phase.as_deref().and_then(StatusPhase::read) {
+        Some(StatusPhase::RolledBack | StatusPhase::Blocked) if progress.acknowledged => {
             found.push(Finding::Acknowledged);
         }
-        Some(ShownPhase::RolledBack | ShownPhase::Blocked) => {
+        Some(StatusPhase::RolledBack | StatusPhase::Blocked) => {
             found.push(Finding::UpgradeHalted { reason, message });
         }
-        Some(ShownPhase::Refused) => found.push(Finding::UpgradeRefused { reason, message }),
-        Some(ShownPhase::Waiting) => found.push(waiting(reason, message)),
+        Some(StatusPhase::Refused) => found.push(Finding::UpgradeRefused { reason, message }),
+        Some(StatusPhase::Waiting) => found.push(waiting(reason, message)),
         // An active phase can also be waiting.
         Some(
-            ShownPhase::Preflight
-            | ShownPhase::Snapshot
-            | ShownPhase::Rolling
-            | ShownPhase::Finalizing
-            | ShownPhase::PuttingBack,
+            StatusPhase::Preflight
+            | StatusPhase::Snapshot
+            | StatusPhase::Rolling
+            | StatusPhase::Finalizing
+            | StatusPhase::PuttingBack,
         ) if progress.waiting_since.is_some() => found.push(waiting(reason, message)),
         // A pause that the user requested is reported below.
-        Some(ShownPhase::Paused) if !progress.paused => found.push(waiting(reason, message)),
+        Some(StatusPhase::Paused) if !progress.paused => found.push(waiting(reason, message)),
         Some(
-            ShownPhase::Preflight
-            | ShownPhase::Snapshot
-            | ShownPhase::Rolling
-            | ShownPhase::Finalizing
-            | ShownPhase::Succeeded
-            | ShownPhase::PuttingBack
-            | ShownPhase::Paused,
+            StatusPhase::Preflight
+            | StatusPhase::Snapshot
+            | StatusPhase::Rolling
+            | StatusPhase::Finalizing
+            | StatusPhase::Succeeded
+            | StatusPhase::PuttingBack
+            | StatusPhase::Paused,
         )
         | None => {}
     }
@@ -56,5 +56,5 @@ pub(super) fn findings(progress: &Progress) -> Vec<(Finding, EvidenceSource)> {
 /// Returns whether an unfinished upgrade explains mixed member versions.
 pub(super) fn is_under_way(progress: &Progress) -> bool {
     let phase = progress.phase.as_deref();
-    phase.is_some() && phase != Some(ShownPhase::Succeeded.word())
+    phase.is_some() && phase != Some(StatusPhase::Succeeded.word())
 }

@@ -13,7 +13,7 @@ use crate::kubectl::colour::Tone;
 use crate::kubectl::image;
 use crate::kubectl::table::Cell;
 use crate::operator::status::Lookup;
-use crate::upgrade::ShownPhase;
+use crate::upgrade::StatusPhase;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub(super) struct Member {
@@ -144,7 +144,7 @@ fn unknown(what: &'static str, why: &str) -> UpgradeBlocker {
 fn is_settled(etcd: &Etcd) -> bool {
     let upgrade = etcd.status.as_ref().and_then(|it| it.upgrade.as_ref());
     let phase = upgrade.and_then(|it| it.phase.as_deref());
-    phase.is_none() || phase == Some(ShownPhase::Succeeded.word())
+    phase.is_none() || phase == Some(StatusPhase::Succeeded.word())
 }
 
 /// Returns the StatefulSet's pods. Job pods also have the Etcd's labels.

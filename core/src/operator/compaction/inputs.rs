@@ -173,14 +173,14 @@ impl JobState {
         if metadata.deletion_timestamp.is_some() {
             return Self::Deleting;
         }
-        if !jobs::is_of(job, etcd) {
-            return match (jobs::purpose(job), jobs::ended(job)) {
+        if !jobs::is_owned_by(job, etcd) {
+            return match (jobs::purpose(job), jobs::outcome(job)) {
                 (JobPurpose::Task, None) => Self::OfTask,
                 (JobPurpose::Task, Some(_)) => Self::LeftByTask { uid },
                 (JobPurpose::Etcd | JobPurpose::Other, _) => Self::Foreign,
             };
         }
-        let Some(ended) = jobs::ended(job) else {
+        let Some(ended) = jobs::outcome(job) else {
             return Self::Running { uid };
         };
         let is_owned = |pod: &&Pod| {

@@ -124,7 +124,8 @@ impl Catalog<'_> {
             Approval::OutsideRollout => !replaces_patch,
             Approval::Automatic | Approval::Granted => true,
         };
-        let has_restarted = unfinished.is_some_and(|it| it.touched || it.inherited());
+        let has_restarted =
+            unfinished.is_some_and(|it| it.touched || it.continues_unfinished_attempt());
         if is_approved || requested == current && !has_restarted {
             requested
         } else if last == current || self.image(last).is_ok() {

@@ -171,7 +171,7 @@ pub fn manually_changed_template(
     let changed = (another || missing()) && etcd(pod.spec.as_ref()) != etcd(template);
     changed.then(|| MemberTemplate {
         version: reported.unwrap_or(created),
-        template: TemplateHash::changed_by_hand(),
+        template: TemplateHash::manually_changed(),
     })
 }
 

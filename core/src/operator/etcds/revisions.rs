@@ -6,7 +6,7 @@ use super::template_hash;
 use crate::api::{EtcdSpec, RevisionRecord};
 pub use crate::etcd::member_template::MemberTemplate;
 use crate::etcd::member_template::TemplateHash;
-use crate::etcd::version::{Version, takes_downgrade_job};
+use crate::etcd::version::{Version, requires_downgrade_job};
 
 /// The template that each revision of the StatefulSet has.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -100,7 +100,7 @@ impl RevisionHistory {
     pub fn last_known_version(&self) -> Option<Version> {
         let all = || self.0.values().map(|it| it.version);
         let (earlier, later) = (all().min()?, all().max()?);
-        Some(if takes_downgrade_job(later.minor, earlier.minor) {
+        Some(if requires_downgrade_job(later.minor, earlier.minor) {
             later
         } else {
             earlier

@@ -7,7 +7,7 @@ use crate::etcd::member_template::MemberTemplate;
 use crate::etcd::version::{Direction, Version};
 use crate::operator::render::Spec;
 use crate::operator::rollout::Permit;
-use crate::upgrade::{Halt, Phase, Record, ShownPhase};
+use crate::upgrade::{Halt, Phase, Record, StatusPhase};
 
 /// A step that normally ends by itself, such as an image pull, counts as blocked once it is this long overdue.
 const SLOW_STEP: SignedDuration = SignedDuration::from_mins(5);
@@ -76,7 +76,7 @@ impl RollInputs<'_> {
         if !self.is_applied || spec.replicas == 0 || spec.suspended {
             return RollPlan::Hold;
         }
-        let updates_spec = self.permit == Permit::KeepRelease || self.is_spec_first(now);
+        let updates_spec = self.permit == Permit::KeepVersion || self.is_spec_first(now);
         let keeps_version = updates_spec || self.next == self.template.version;
         let is_updated = keeps_version && !self.has_outdated_pods();
         let is_done = record.phase == Phase::Done;
@@ -101,7 +101,7 @@ impl RollInputs<'_> {
         let continues_change = !is_done && record.direction() != Direction::Same;
         match self.permit {
             _ if updates_spec || keeps_version && !continues_change => RollPlan::UpdateSpec,
-            Permit::KeepRelease => RollPlan::UpdateSpec,
+            Permit::KeepVersion => RollPlan::UpdateSpec,
             Permit::Nothing => RollPlan::WaitForRollout,
             Permit::Snapshot => RollPlan::Prepare(self.next),
             Permit::Roll => RollPlan::ChangeVersion(self.next),
@@ -139,15 +139,15 @@ impl RollInputs<'_> {
         }
         let phase = self
             .status
-            .and_then(|it| ShownPhase::read(it.phase.as_deref()?));
+            .and_then(|it| StatusPhase::read(it.phase.as_deref()?));
         let deadline = self.status.and_then(|it| it.waiting_until.as_ref()?.at());
-        let grace = if phase == Some(ShownPhase::Waiting) {
+        let grace = if phase == Some(StatusPhase::Waiting) {
             SignedDuration::ZERO
         } else {
             SLOW_STEP
         };
         self.permit != Permit::Roll
-            || phase == Some(ShownPhase::Refused)
+            || phase == Some(StatusPhase::Refused)
             || deadline.is_some_and(|it| now.duration_since(it) > grace)
     }
 }

@@ -79,7 +79,7 @@ pub fn decide(inputs: &ScaleInInputs<'_>) -> Step {
             return Step::Done;
         }
         Answered::Known(_) | Answered::Unknown(_) if inputs.rolling => {
-            return Step::Wait(ScaleInBlocker::Roll);
+            return Step::Wait(ScaleInBlocker::RollingUpdate);
         }
         Answered::Unknown(why) => return Step::Wait(ScaleInBlocker::MembersUnknown(why.clone())),
         Answered::Known(listed) => listed,
@@ -116,7 +116,7 @@ fn require_no_alarms(inputs: &ScaleInInputs<'_>, _: &[Listed]) -> Option<Step> {
 fn require_healthy_remaining_members(inputs: &ScaleInInputs<'_>, _: &[Listed]) -> Option<Step> {
     let problem = |name: &MemberName| Some((name.clone(), inputs.seen.problem(name)?));
     let (member, problem) = inputs.stay.iter().find_map(problem)?;
-    Some(Step::Wait(ScaleInBlocker::Unwell { member, problem }))
+    Some(Step::Wait(ScaleInBlocker::Unhealthy { member, problem }))
 }
 
 /// Takes a full snapshot before redundancy is reduced. Unlike an upgrade, a scale-in does not wait for verification.
@@ -206,11 +206,11 @@ impl ScaleInBlocker {
             Self::DataDiffers(_) => Pace::Rarely,
             Self::Suspended
             | Self::Task(_)
-            | Self::Roll
+            | Self::RollingUpdate
             | Self::MembersUnknown(_)
             | Self::Nameless(_)
             | Self::Alarm(_)
-            | Self::Unwell { .. }
+            | Self::Unhealthy { .. }
             | Self::SnapshotTaking(_)
             | Self::SnapshotFailed { .. }
             | Self::NotComparable(_)

@@ -40,7 +40,7 @@ impl Catalog<'_> {
     /// Returns the target of the next rolling update, on the path from the version in the pod template to `target`.
     pub fn next_version(self, template: Version, target: Version, record: &Record) -> Version {
         let (from, to) = (record.from.version, record.to.version);
-        let has_started = record.touched || record.inherited() || to == template;
+        let has_started = record.touched || record.continues_unfinished_attempt() || to == template;
         // A version that is neither pinned nor offered has no pods, and is no longer wanted.
         let is_available = self.pinned.get(to).or(self.offered(to)).is_some();
         // A started attempt is finished or reversed, so that no cluster runs three versions.
@@ -57,7 +57,7 @@ impl Catalog<'_> {
         }
         let releases = self.releases;
         let offered: Vec<_> = releases.all().map(|it| releases.of(it).0).collect();
-        let path = version::way(template, target, &offered);
+        let path = version::upgrade_path(template, target, &offered);
         path.first().copied().unwrap_or(target)
     }
 }

@@ -71,7 +71,7 @@ impl<K: Clone + PartialEq> UpgradeSlots<K> {
 pub fn is_progressing(step: &Step, is_replacing: bool) -> bool {
     match step {
         Step::Observe(_) | Step::Act(_) => true,
-        Step::Wait(wait) => is_replacing || !wait.overdue && !wait.why.is_for_a_person(),
+        Step::Wait(wait) => is_replacing || !wait.overdue && !wait.why.is_requested_pause(),
         Step::Done | Step::Refuse(_) | Step::Halt(_) => false,
     }
 }

@@ -76,13 +76,13 @@ fn every_flag_maps_to_a_field() {
     assert_eq!(config.secret_workers.get(), 15);
     assert_eq!(config.protection.unwrap().operator.name, "b");
     assert!(config.gates.is_on(Gate::UpgradeEtcdVersion));
-    let beside = flags.beside_a_file();
+    let beside = flags.ignored_flag_warnings();
     assert_eq!(beside.len(), rows.len() + 1);
     assert_eq!(
         beside[1].to_string(),
         "--metrics-port has no effect: --config takes precedence"
     );
-    assert_eq!(DeprecatedFlags::default().beside_a_file(), []);
+    assert_eq!(DeprecatedFlags::default().ignored_flag_warnings(), []);
 }
 
 #[test]

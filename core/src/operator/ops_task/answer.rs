@@ -213,7 +213,7 @@ pub fn restorable(status: u16, body: &[u8]) -> Result<Covered, NotRestorable> {
 }
 
 /// Parses the response to a request for [`SnapshotRequest::path`].
-pub fn taken(
+pub fn parse_snapshot_response(
     request: SnapshotRequest,
     status: u16,
     body: &[u8],

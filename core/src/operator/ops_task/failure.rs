@@ -276,7 +276,7 @@ impl TaskFailure {
     }
 
     /// Returns whether the failure is transient, so that a retry within seconds may succeed.
-    pub fn may_pass(&self) -> bool {
+    pub fn is_transient(&self) -> bool {
         match self {
             Self::Unreached(_)
             | Self::PodsUnknown(_)
@@ -291,7 +291,7 @@ impl TaskFailure {
             | Self::Rolling
             | Self::Object { .. }
             | Self::Step { .. } => true,
-            Self::NotTaken { status, .. } => no_may_pass(*status),
+            Self::NotTaken { status, .. } => is_transient_status(*status),
             Self::EtcdMissing { .. }
             | Self::EtcdUnreadable(_)
             | Self::EtcdDeleting(_)
@@ -327,7 +327,7 @@ impl TaskFailure {
 
 /// Returns whether an HTTP error status is transient. A sidecar returns 405 while its member is not the leader, and a
 /// proxy returns 502, 503 or 504 while the sidecar restarts.
-pub fn no_may_pass(status: u16) -> bool {
+pub fn is_transient_status(status: u16) -> bool {
     matches!(status, 405 | 502 | 503 | 504)
 }
 

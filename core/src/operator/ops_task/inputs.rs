@@ -257,7 +257,10 @@ impl Task {
 }
 
 /// Returns the Etcd's running maintenance or recovery task, which has exclusive access to the members.
-pub fn at_work<'a>(etcd: &str, tasks: impl IntoIterator<Item = &'a Task>) -> Option<&'a str> {
+pub fn task_operating_on_members<'a>(
+    etcd: &str,
+    tasks: impl IntoIterator<Item = &'a Task>,
+) -> Option<&'a str> {
     let works = |task: &&Task| {
         let on_members = task.wanted.as_ref().is_ok_and(|it| match it.kind {
             Kind::Maintenance(_) | Kind::Recovery(_) => true,

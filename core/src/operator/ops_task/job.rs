@@ -51,13 +51,13 @@ impl JobState {
         if job.metadata.deletion_timestamp.is_some() {
             return Self::Deleting;
         }
-        if !jobs::is_of(job, &owner.uid) {
+        if !jobs::is_owned_by(job, &owner.uid) {
             return Self::of_another(job, now);
         }
-        match jobs::ended(job) {
+        match jobs::outcome(job) {
             None => Self::Running,
             Some(ended) if ended.complete => Self::Complete {
-                began: jobs::began(job).unwrap_or(now),
+                began: jobs::start_time(job).unwrap_or(now),
             },
             Some(ended) => {
                 let parts = [ended.reason, ended.message];
@@ -73,7 +73,7 @@ impl JobState {
             return Self::Foreign;
         }
         let uid = job.metadata.uid.clone().unwrap_or_default();
-        match jobs::ended(job) {
+        match jobs::outcome(job) {
             None => Self::Predecessor,
             Some(ended) => {
                 let report_timed_out = ended

@@ -177,7 +177,7 @@ mod tests {
             SidecarRole::Unknown("refused".to_owned()),
         ]);
         let problem = leading(&all).unwrap_err();
-        assert!(problem.may_pass());
+        assert!(problem.is_transient());
         let text = problem.to_string();
         assert!(text.contains("main-0 is not the leader"), "{text}");
         assert!(text.contains("main-1: refused"), "{text}");

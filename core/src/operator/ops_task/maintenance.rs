@@ -99,7 +99,7 @@ impl Maintenance {
         backups: &Backups,
         now: Timestamp,
     ) -> Result<Next, TaskFailure> {
-        defragment::well(cluster)?;
+        defragment::require_healthy(cluster)?;
         if let Some(target) = self.compact
             && result.compacted_revision.is_none()
         {
@@ -127,7 +127,7 @@ impl Maintenance {
             found.map_or_else(|| MemberName(id.to_string()), |(name, _)| name.clone())
         };
         Ok(match round.next(&statuses) {
-            defragment::Next::HandOver { from, to } => Next::HandOver {
+            defragment::Next::TransferLeadership { from, to } => Next::HandOver {
                 from: name_of(from),
                 to: name_of(to),
             },

@@ -717,14 +717,14 @@ fn maintenance_result_is_summarized() {
 #[test]
 fn finds_the_task_that_operates_on_members() {
     let begun = || maintenance(json!({ "state": "InProgress" }));
-    assert_eq!(at_work("e", &[begun()]), Some("t"));
-    assert_eq!(at_work("other", &[begun()]), None);
+    assert_eq!(task_operating_on_members("e", &[begun()]), Some("t"));
+    assert_eq!(task_operating_on_members("other", &[begun()]), None);
     let others = [
         maintenance(json!({})),
         maintenance(json!({ "state": "Succeeded" })),
         in_progress("2026-11-24T10:20:00Z", &[]),
     ];
-    assert_eq!(at_work("e", &others), None);
+    assert_eq!(task_operating_on_members("e", &others), None);
 }
 
 #[test]
@@ -754,7 +754,7 @@ fn coverage_is_read_from_the_latest_chain() {
         to: 11,
         next: "Incr-2".to_owned(),
     });
-    assert!(!hole.may_pass());
+    assert!(!hole.is_transient());
     assert_eq!(covers(200, &holed), Err(hole));
     for (status, body) in [
         (500, chain),
@@ -767,7 +767,7 @@ fn coverage_is_read_from_the_latest_chain() {
     ] {
         let problem = covers(status, &body).unwrap_err();
         assert_eq!(problem.code(), "ERR_COMPACTION_REVISION", "{body}");
-        assert!(problem.may_pass(), "{body}");
+        assert!(problem.is_transient(), "{body}");
     }
 }
 
@@ -796,7 +796,7 @@ fn deleted_task_cancels_its_attempt_first() {
 fn snapshot_response_must_match_the_request() {
     let full = |is_final| SnapshotRequest::Full { is_final };
     let of = |take: SnapshotRequest, status, body: &Value| {
-        taken(take, status, body.to_string().as_bytes())
+        parse_snapshot_response(take, status, body.to_string().as_bytes())
     };
     let message = json!({
         "kind": "Full", "snapName": "Full-1", "lastRevision": 7, "isFinal": false,
@@ -826,7 +826,7 @@ fn snapshot_response_must_match_the_request() {
         let problem = of(take, status, &body).unwrap_err();
         assert_eq!(problem.code(), code, "{take:?} {body}");
     }
-    let page = taken(full(false), 200, b"<html>\xff");
+    let page = parse_snapshot_response(full(false), 200, b"<html>\xff");
     assert!(page.unwrap_err().to_string().contains("spec.backup.port"));
 }
 
@@ -906,7 +906,7 @@ fn ca_is_read_from_the_live_stateful_set() {
     assert_eq!(ca_secret(&volumes(of_secret)), Ok("br-ca".to_owned()));
     let without = ca_secret(&volumes(json!([]))).unwrap_err();
     assert_eq!(without.code(), "ERR_GET_CA_SECRET");
-    assert!(without.may_pass() && without.to_string().contains("StatefulSet e"));
+    assert!(without.is_transient() && without.to_string().contains("StatefulSet e"));
     assert!(ca_secret(&StatefulSet::default()).is_err());
 
     let secret: Secret = serde_json::from_value(json!({
@@ -1104,11 +1104,11 @@ fn compacted_snapshot_must_be_new_unless_no_deltas_exist() {
     }
     let newest = "Full-1".to_owned();
     let none = TaskFailure::NotCompacted { newest, began };
-    assert!(!none.may_pass());
+    assert!(!none.is_transient());
     assert_eq!(result(&event(99, &[later])), Err(none));
     let empty = json!({ "fullSnapshot": null, "deltaSnapshots": null });
     let unknown = result(&empty.to_string()).unwrap_err();
-    assert!(unknown.may_pass(), "{unknown}");
+    assert!(unknown.is_transient(), "{unknown}");
 }
 
 #[test]

@@ -6,7 +6,7 @@ use k8s_openapi::api::rbac::v1::{PolicyRule, Role, RoleBinding, RoleRef, Subject
 use super::inputs::Settings;
 use super::meta;
 use super::spec::Spec;
-use crate::api::MOST_MEMBERS;
+use crate::api::MAX_MEMBERS;
 
 pub fn service_account(spec: &Spec, settings: &Settings) -> ServiceAccount {
     let identity = &spec.identity;
@@ -35,7 +35,7 @@ pub fn role(spec: &Spec) -> Role {
 /// grant access to every name.
 fn resource_names(spec: &Spec, resource: &str) -> Vec<String> {
     let identity = &spec.identity;
-    let members = 0..MOST_MEMBERS;
+    let members = 0..MAX_MEMBERS;
     match resource {
         "leases" => {
             let snapshots = [

@@ -24,7 +24,7 @@ pub enum NotOwned {
 
 /// Checks ownership by owner reference, or by labels if the object has no controller, as after an Etcd was deleted with
 /// orphaning.
-pub fn is_its_own(existing: &ObjectMeta, etcd: &Identity) -> Result<(), NotOwned> {
+pub fn check_ownership(existing: &ObjectMeta, etcd: &Identity) -> Result<(), NotOwned> {
     let owners = existing.owner_references.as_deref().unwrap_or_default();
     if let Some(owner) = owners.iter().find(|it| it.controller == Some(true)) {
         return if owner.uid == etcd.uid {
@@ -62,7 +62,7 @@ mod tests {
             namespace: "n".to_owned(),
             uid: "7".to_owned(),
         };
-        is_its_own(&object(metadata), &etcd)
+        check_ownership(&object(metadata), &etcd)
     }
 
     #[test]

@@ -35,7 +35,7 @@ impl Spec {
             wanted.etcd.quota.as_ref(),
             Quantity::binary(8 << 30),
         );
-        let most = i64::from(api::MOST_MEMBERS);
+        let most = i64::from(api::MAX_MEMBERS);
         let mut spec = Self {
             replicas: reader.number("spec.replicas", Some(wanted.replicas), 0, most, 0),
             runtime_components: !annotated(etcd, names::DISABLE_RUNTIME_COMPONENTS),

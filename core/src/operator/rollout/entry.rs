@@ -13,7 +13,7 @@ use crate::api::{Etcd, EtcdStatus, Time, UpgradeHistory, UpgradeStatus, names};
 use crate::duration::later;
 use crate::etcd::version::Version;
 use crate::operator::images::{BASE, NEXT};
-use crate::upgrade::{ShownPhase, WaitReason};
+use crate::upgrade::{StatusPhase, WaitReason};
 
 /// A pending Etcd gives up its turn once a member has not been ready for this long.
 const NOT_READY_LIMIT: SignedDuration = SignedDuration::from_mins(1);
@@ -235,7 +235,7 @@ impl Facts<'_> {
         if let Some(why) = skip_reason(self.etcd, self.upgrade) {
             return State::Skipped(why);
         }
-        let has_failed = |it: ShownPhase| it.is_halted() || it == ShownPhase::PuttingBack;
+        let has_failed = |it: StatusPhase| it.is_halted() || it == StatusPhase::PuttingBack;
         if self.is_upgrading() && phase(self.upgrade).is_some_and(has_failed) {
             State::Failed(self.message())
         } else if let Some(gap) = self.write_gap() {
@@ -258,7 +258,7 @@ impl Facts<'_> {
 
     fn is_unfinished(&self, direction: &str) -> bool {
         self.upgrade.direction.as_deref() == Some(direction)
-            && phase(self.upgrade) != Some(ShownPhase::Succeeded)
+            && phase(self.upgrade) != Some(StatusPhase::Succeeded)
     }
 
     fn is_upgrading(&self) -> bool {
@@ -423,7 +423,7 @@ fn skip_reason(etcd: &Etcd, upgrade: &UpgradeStatus) -> Option<&'static str> {
 
 fn refusal_reason(etcd: &Etcd, upgrade: &UpgradeStatus, target: Target) -> Option<String> {
     let status = etcd.status.as_ref()?;
-    if upgrade.phase.as_deref() == Some(ShownPhase::Refused.word()) {
+    if upgrade.phase.as_deref() == Some(StatusPhase::Refused.word()) {
         return upgrade.message.clone();
     }
     if let Some(failed) = status

@@ -8,7 +8,7 @@ use crate::api::conditions::{Kind, Truth, find};
 use crate::api::{EtcdStatus, Time, UpgradeHistory, UpgradeStatus};
 use crate::etcd::version::Version;
 use crate::operator::status::NOT_CHECKED;
-use crate::upgrade::ShownPhase;
+use crate::upgrade::StatusPhase;
 
 /// Carries the history over from the previous status, and adds what the new status shows.
 pub fn record_history(before: &EtcdStatus, after: &mut EtcdStatus, now: Timestamp) {
@@ -81,7 +81,7 @@ fn with_attempt(history: UpgradeHistory, attempt: &UpgradeStatus) -> UpgradeHist
 pub(super) fn was_healthy(status: &EtcdStatus) -> bool {
     let phase = status.upgrade.as_ref().and_then(phase);
     find(status, Kind::AllMembersReady).is_some_and(|it| it.status == Truth::True.word())
-        && !phase.is_some_and(ShownPhase::is_halted)
+        && !phase.is_some_and(StatusPhase::is_halted)
 }
 
 /// Since when the members have been running and healthy. Hibernation keeps the status of a condition and changes
@@ -91,8 +91,8 @@ pub(super) fn healthy_since(status: &EtcdStatus) -> Option<Timestamp> {
     ready.last_update_time.at().filter(|_| was_healthy(status))
 }
 
-pub(super) fn phase(upgrade: &UpgradeStatus) -> Option<ShownPhase> {
-    ShownPhase::read(upgrade.phase.as_deref()?)
+pub(super) fn phase(upgrade: &UpgradeStatus) -> Option<StatusPhase> {
+    StatusPhase::read(upgrade.phase.as_deref()?)
 }
 
 pub(super) fn version(text: Option<&str>) -> Option<Version> {

@@ -21,7 +21,7 @@ pub enum Permit {
     /// Run only the preflight and the snapshot.
     Snapshot,
     /// Apply spec changes on the running version.
-    KeepRelease,
+    KeepVersion,
     /// Leave the current attempt unchanged.
     Nothing,
 }
@@ -41,7 +41,7 @@ impl Turn {
         } else if is_upgrading {
             Permit::Nothing
         } else {
-            Permit::KeepRelease
+            Permit::KeepVersion
         }
     }
 }

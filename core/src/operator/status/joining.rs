@@ -3,7 +3,7 @@
 use jiff::Timestamp;
 
 use super::{StatusInputs, start_reports};
-use crate::api::conditions::{Finding, Kind, Truth, put};
+use crate::api::conditions::{Finding, Kind, Truth, merge};
 use crate::api::{EtcdStatus, JoinedCluster, Time};
 use crate::etcd::cluster::Answered;
 
@@ -57,5 +57,5 @@ pub(super) fn note(
             format!("Not all members have joined{why}"),
         )]
     };
-    put(status, &[kind], found, now);
+    merge(status, &[kind], found, now);
 }

@@ -12,7 +12,7 @@ use super::members::State;
 use crate::api::EtcdStatus;
 use crate::api::conditions::{Kind, find};
 use crate::exposition::{escaped, head};
-use crate::upgrade::ShownPhase;
+use crate::upgrade::StatusPhase;
 
 /// The metric values of one Etcd.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -187,7 +187,7 @@ impl Display for EtcdMetrics {
         let help = "1 if an Etcd's upgrade has halted and needs manual intervention, otherwise 0.";
         self.write_gauge(text, "druid_upgrade_halted", help, |it| {
             let phase = it.phase.as_deref()?;
-            let halted = ShownPhase::read(phase).is_some_and(ShownPhase::is_halted);
+            let halted = StatusPhase::read(phase).is_some_and(StatusPhase::is_halted);
             Some(u8::from(halted))
         })?;
         self.expiries(text)

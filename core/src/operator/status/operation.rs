@@ -9,7 +9,7 @@ use std::fmt;
 use jiff::Timestamp;
 
 use crate::api::{EtcdStatus, LastError, LastOperation, Time};
-use crate::upgrade::{ShownPhase, UpgradeSummary};
+use crate::upgrade::{StatusPhase, UpgradeSummary};
 
 /// The values of `lastOperation.type`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -256,16 +256,16 @@ impl Outcome {
         let Some(upgrade) = upgrade else { return rest };
         let message = upgrade.message.clone();
         match upgrade.phase {
-            ShownPhase::Succeeded => rest,
-            ShownPhase::Preflight
-            | ShownPhase::Snapshot
-            | ShownPhase::Rolling
-            | ShownPhase::Finalizing
-            | ShownPhase::PuttingBack => Self::Processing(Some(message)),
-            ShownPhase::Refused | ShownPhase::Waiting | ShownPhase::Paused => {
+            StatusPhase::Succeeded => rest,
+            StatusPhase::Preflight
+            | StatusPhase::Snapshot
+            | StatusPhase::Rolling
+            | StatusPhase::Finalizing
+            | StatusPhase::PuttingBack => Self::Processing(Some(message)),
+            StatusPhase::Refused | StatusPhase::Waiting | StatusPhase::Paused => {
                 Self::Waiting(message)
             }
-            ShownPhase::RolledBack | ShownPhase::Blocked => Self::Failed(vec![Failure {
+            StatusPhase::RolledBack | StatusPhase::Blocked => Self::Failed(vec![Failure {
                 code: Code::UpgradeHalted,
                 message,
                 cause: upgrade.reason.clone().unwrap_or_default(),

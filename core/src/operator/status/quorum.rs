@@ -96,7 +96,7 @@ fn by_answers(inputs: &StatusInputs, live: &ClusterState, timing: &mut Timing) -
     let quorum = usize::from(inputs.replicas) / 2 + 1;
     let few = live.answers().count() < quorum;
     let mut leaders = live.answers().map(|(_, status)| status.leader);
-    if few && leaders.all(|it| it == MemberId::NOBODY) || had_reason(inputs, LOST) {
+    if few && leaders.all(|it| it == MemberId::NONE) || had_reason(inputs, LOST) {
         return lost();
     }
     let since = before.filter(|_| had_reason(inputs, NO_LEADER));

@@ -16,7 +16,7 @@ pub enum ScaleInBlocker {
     #[error("EtcdOpsTask {0} is running on the members")]
     Task(String),
     #[error("an upgrade or another rolling update is in progress")]
-    Roll,
+    RollingUpdate,
     /// The member list, the alarms or the leader cannot be queried.
     #[error("cannot query the cluster's members: {0}")]
     MembersUnknown(String),
@@ -26,7 +26,7 @@ pub enum ScaleInBlocker {
     Alarm(AlarmKind),
     /// A remaining member is unhealthy.
     #[error("remaining member {member} {problem}")]
-    Unwell {
+    Unhealthy {
         member: MemberName,
         problem: MemberProblem,
     },
@@ -53,11 +53,11 @@ impl Diagnostic for ScaleInBlocker {
         match self {
             Self::Suspended => "Suspended",
             Self::Task(_) => "TaskAtWork",
-            Self::Roll => "PodsChange",
+            Self::RollingUpdate => "PodsChange",
             Self::MembersUnknown(_) => "MembersUnknown",
             Self::Nameless(_) => "MemberNeverStarted",
             Self::Alarm(_) => "AlarmActive",
-            Self::Unwell { .. } => "MemberUnwell",
+            Self::Unhealthy { .. } => "MemberUnwell",
             Self::SnapshotTaking(_) => "SnapshotTaking",
             Self::SnapshotFailed { .. } => "SnapshotFailed",
             Self::DataDiffers(_) => "DataDiffers",
@@ -70,7 +70,7 @@ impl Diagnostic for ScaleInBlocker {
         match self {
             Self::Suspended => format!("remove the annotation {}", names::SUSPEND_RECONCILE),
             Self::Task(_) => "wait for the task to finish, or delete it".to_owned(),
-            Self::Roll => {
+            Self::RollingUpdate => {
                 "wait for it to finish; `kubectl druid upgrade status` shows its progress".to_owned()
             }
             Self::MembersUnknown(_) => {
@@ -81,7 +81,7 @@ impl Diagnostic for ScaleInBlocker {
                 "check why its pod does not start, or run `etcdctl member remove {member}`"
             ),
             Self::Alarm(_) => "run `kubectl druid doctor` to see how to clear the alarm".to_owned(),
-            Self::Unwell { .. } => {
+            Self::Unhealthy { .. } => {
                 "check that its pod is running, or restore the previous spec.replicas".to_owned()
             }
             Self::SnapshotTaking(_) => "wait for the snapshot to finish".to_owned(),

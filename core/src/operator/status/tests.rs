@@ -395,7 +395,7 @@ fn a_resumed_cluster_has_not_lost_its_quorum() {
     inputs.previous = woken;
     let silent = || Answer::Silent("refused".to_owned());
     let mut lonely = answer(0);
-    lonely.leader = MemberId::NOBODY;
+    lonely.leader = MemberId::NONE;
     inputs.live = Some(live([Answer::Status(lonely), silent(), silent()]));
     let woken = status(&inputs, at(1001)).status;
     assert_eq!(

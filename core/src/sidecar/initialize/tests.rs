@@ -27,10 +27,10 @@ fn inputs() -> StartInputs {
         ran: RunHistory::Never,
         instruction: LeaseInstruction::Nothing,
         store: Store::None,
-        continued: OnDemand::Found(History::Same),
+        backup_history: OnDemand::Found(History::Same),
         cluster: Cluster::Silent,
         others: PeerHistory::NeverRan,
-        several: false,
+        is_multi_member: false,
         origin: Origin::New,
         unknown_member: None,
         mode: Mode::Full,
@@ -127,7 +127,7 @@ fn all_inputs() -> Vec<StartInputs> {
     vary(&|it| each(it, 3, &|it, n| it.rebuilt = rebuilt[n].clone()));
     vary(&|it| {
         each(it, 4, &|it, n| {
-            (it.several, it.accept_empty_store) = (n & 1 != 0, n & 2 != 0);
+            (it.is_multi_member, it.accept_empty_store) = (n & 1 != 0, n & 2 != 0);
         })
     });
     all
@@ -149,7 +149,9 @@ fn invariants_hold_for_every_combination() {
                 Action::Rebuild => {
                     had_data(&inputs) && inputs.rebuilt == OnDemand::Found(revision(55))
                 }
-                Action::Restore => !inputs.several && matches!(inputs.store, Store::Holds(_)),
+                Action::Restore => {
+                    !inputs.is_multi_member && matches!(inputs.store, Store::Holds(_))
+                }
                 Action::Begin => {
                     let nothing = !had_data(&inputs) && inputs.ran != RunHistory::Before;
                     let first = matches!(inputs.ran, RunHistory::Never | RunHistory::NotKept)
@@ -157,10 +159,10 @@ fn invariants_hold_for_every_combination() {
                         && !answers;
                     matches!(inputs.store, Store::None | Store::Empty)
                         && (nothing || inputs.accept_empty_store)
-                        && (!inputs.several || nothing && first)
+                        && (!inputs.is_multi_member || nothing && first)
                 }
-                Action::Follow => inputs.several && !had_data(&inputs) && answers,
-                Action::Join | Action::Rejoin => inputs.several && answers,
+                Action::Follow => inputs.is_multi_member && !had_data(&inputs) && answers,
+                Action::Join | Action::Rejoin => inputs.is_multi_member && answers,
                 Action::Alone => false,
             },
             Ok(Decision::Obey(..)) => false,
@@ -172,7 +174,7 @@ fn invariants_hold_for_every_combination() {
                 (Probe::Log | Probe::Deep, _) => false,
                 (Probe::Rebuilt, _) => inputs.rebuilt == OnDemand::NotYet,
                 (Probe::Store, _) => inputs.store == Store::NotYet,
-                (Probe::History, _) => inputs.continued == OnDemand::NotYet,
+                (Probe::History, _) => inputs.backup_history == OnDemand::NotYet,
                 (Probe::Cluster, _) => inputs.cluster == Cluster::NotYet,
                 (Probe::Others, _) => inputs.others == PeerHistory::NotYet,
             },
@@ -188,7 +190,7 @@ fn validated_data_that_is_not_behind_the_store_is_never_replaced() {
         let replaced = matches!(decide(&inputs), Ok(Decision::Do(it)) if it != Action::Keep);
         // The running cluster has all the data that these members could have.
         let no_voter = matches!(inputs.cluster, Cluster::NotListed | Cluster::Elsewhere);
-        assert_eq!(replaced, inputs.several && no_voter, "{inputs:?}");
+        assert_eq!(replaced, inputs.is_multi_member && no_voter, "{inputs:?}");
     }
 }
 
@@ -275,7 +277,7 @@ fn backups_of_another_history_do_not_replace_the_data() {
         decide(&StartInputs {
             data: readable(OnDemand::Found(revision(50)), deep),
             store: Store::Holds(revision(60)),
-            continued,
+            backup_history: continued,
             ..inputs()
         })
     };
@@ -340,7 +342,7 @@ fn one_of_three(
         store,
         cluster,
         ran,
-        several: true,
+        is_multi_member: true,
         mode: Mode::Sanity,
         ..inputs()
     })
@@ -440,7 +442,7 @@ fn recovery_order_takes_precedence() {
             instruction: instruction(order),
             cluster,
             memory,
-            several: true,
+            is_multi_member: true,
             ..inputs()
         };
         let decision = decide(&it).unwrap();
@@ -527,7 +529,7 @@ fn leaving_member_starts_until_removed_and_does_not_rejoin() {
             data: readable(OnDemand::NotYet, OnDemand::Found(())),
             instruction: instruction.clone(),
             cluster,
-            several: true,
+            is_multi_member: true,
             ..inputs()
         });
         assert_eq!(decided, Ok(next));

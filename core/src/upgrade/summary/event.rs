@@ -1,6 +1,6 @@
 //! Events about an upgrade. Each Event costs an API write, so only significant transitions emit one.
 
-use super::{ShownPhase, UpgradeSummary};
+use super::{StatusPhase, UpgradeSummary};
 use crate::api::UpgradeStatus;
 
 /// An Event about an Etcd.
@@ -23,20 +23,20 @@ impl UpgradeSummary {
         let message = before.and_then(|before| before.message.as_ref());
         let began = has_begun(&self.status) && !before.is_some_and(has_begun);
         let (happened, warning, what) = match self.phase {
-            ShownPhase::Succeeded => (entered, false, "Succeeded"),
-            ShownPhase::PuttingBack => (entered, true, "MemberFailed"),
-            ShownPhase::RolledBack => (entered, true, "RolledBack"),
-            ShownPhase::Blocked => (entered, true, "Halted"),
-            ShownPhase::Refused => (entered || other_reason, true, "Refused"),
-            ShownPhase::Paused => (entered || other_reason, false, "Paused"),
-            ShownPhase::Waiting if self.overdue => {
+            StatusPhase::Succeeded => (entered, false, "Succeeded"),
+            StatusPhase::PuttingBack => (entered, true, "MemberFailed"),
+            StatusPhase::RolledBack => (entered, true, "RolledBack"),
+            StatusPhase::Blocked => (entered, true, "Halted"),
+            StatusPhase::Refused => (entered || other_reason, true, "Refused"),
+            StatusPhase::Paused => (entered || other_reason, false, "Paused"),
+            StatusPhase::Waiting if self.overdue => {
                 (message != Some(&self.message), true, "Overdue")
             }
-            ShownPhase::Waiting
-            | ShownPhase::Preflight
-            | ShownPhase::Snapshot
-            | ShownPhase::Rolling
-            | ShownPhase::Finalizing => (began, false, "Started"),
+            StatusPhase::Waiting
+            | StatusPhase::Preflight
+            | StatusPhase::Snapshot
+            | StatusPhase::Rolling
+            | StatusPhase::Finalizing => (began, false, "Started"),
         };
         let direction = self.status.direction.as_deref().unwrap_or_default();
         let of = |it: &Option<String>| it.clone().unwrap_or_default();

@@ -2,7 +2,7 @@
 
 use jiff::{SignedDuration, Timestamp};
 
-use super::{ShownPhase, steady};
+use super::{StatusPhase, steady};
 use crate::api::UpgradeStatus;
 use crate::api::names::ACKNOWLEDGE_HALT;
 use crate::etcd::cluster::Observation;
@@ -14,14 +14,14 @@ use crate::upgrade::{Phase, Record, Step, Wait, WaitReason};
 const SLOW_WAIT_THRESHOLD: SignedDuration = SignedDuration::from_secs(15);
 
 pub(super) struct Line {
-    pub(super) phase: ShownPhase,
+    pub(super) phase: StatusPhase,
     pub(super) reason: Option<String>,
     pub(super) message: String,
 }
 
 impl Line {
     pub(super) fn of(record: &Record, step: &Step, seen: &Observation, now: Timestamp) -> Self {
-        let phase = ShownPhase::from(record.phase);
+        let phase = StatusPhase::from(record.phase);
         let line = |phase, reason: &str, message| Self {
             phase,
             reason: Some(reason.to_owned()),
@@ -47,10 +47,10 @@ impl Line {
                 }
             }
             Step::Wait(wait) => {
-                let phase = if wait.why.is_for_a_person() {
-                    ShownPhase::Paused
+                let phase = if wait.why.is_requested_pause() {
+                    StatusPhase::Paused
                 } else {
-                    ShownPhase::Waiting
+                    StatusPhase::Waiting
                 };
                 line(phase, wait.why.code(), steady::wait(wait))
             }
@@ -60,7 +60,7 @@ impl Line {
                     .iter()
                     .map(|it| format!("{}: {}", steady::refusal(it), it.remedy()))
                     .collect();
-                line(ShownPhase::Refused, code, text.join("; "))
+                line(StatusPhase::Refused, code, text.join("; "))
             }
             Step::Halt(halt) => {
                 let (remedy, attempt) = (halt.remedy(), record.attempt);
@@ -75,7 +75,7 @@ impl Line {
     /// Reads the line from the previous status.
     pub(super) fn from_status(before: &UpgradeStatus) -> Option<Self> {
         Some(Self {
-            phase: ShownPhase::read(before.phase.as_deref()?)?,
+            phase: StatusPhase::read(before.phase.as_deref()?)?,
             reason: before.reason.clone(),
             message: before.message.clone()?,
         })

@@ -4,7 +4,7 @@ use crate::upgrade::Phase;
 
 /// The record's [`Phase`], or the refusal, wait or pause that interrupts it. See [`Self::meaning`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum ShownPhase {
+pub enum StatusPhase {
     Preflight,
     Snapshot,
     Rolling,
@@ -18,7 +18,7 @@ pub enum ShownPhase {
     Paused,
 }
 
-impl ShownPhase {
+impl StatusPhase {
     pub const ALL: [Self; 11] = [
         Self::Preflight,
         Self::Snapshot,
@@ -89,7 +89,7 @@ impl ShownPhase {
     }
 }
 
-impl From<Phase> for ShownPhase {
+impl From<Phase> for StatusPhase {
     fn from(phase: Phase) -> Self {
         match phase {
             Phase::Preflight => Self::Preflight,

@@ -56,7 +56,7 @@ impl Walk {
         self.observe_once();
         let decision = decide(&self.want, &self.record, &self.seen, self.now);
         let before = self.reported.last().cloned();
-        let reported = shown(&decision, &self.seen, None, before.as_ref(), self.now);
+        let reported = summarize(&decision, &self.seen, None, before.as_ref(), self.now);
         if let Some(reported) = reported {
             let events = reported.event(before.as_ref());
             self.events.extend(events.map(|event| event.reason));
@@ -239,7 +239,7 @@ fn cluster_without_an_attempt_has_no_summary() {
         &seen(OLD),
         NOW,
     );
-    assert_eq!(shown(&decision, &seen(OLD), None, None, NOW), None);
+    assert_eq!(summarize(&decision, &seen(OLD), None, None, NOW), None);
 }
 
 #[test]
@@ -296,7 +296,7 @@ fn halt_message_contains_the_remedy() {
         record: walk.record.clone(),
         step: Step::Halt(walk.record.halt.clone().unwrap()),
     };
-    let reported = shown(&decision, &walk.seen, None, Some(last), after(9)).unwrap();
+    let reported = summarize(&decision, &walk.seen, None, Some(last), after(9)).unwrap();
     assert!(reported.phase.is_halted());
     reported.apply(&mut status, after(9));
     let condition = &status.conditions.as_ref().unwrap()[0];
@@ -314,14 +314,14 @@ fn slow_member_is_reported_with_its_problem() {
     seen.silent(3);
     let told_at = |seconds, before: Option<&UpgradeStatus>| {
         let decision = decide(&want(NEW), &record, &seen, after(seconds));
-        shown(&decision, &seen, None, before, after(seconds)).unwrap()
+        summarize(&decision, &seen, None, before, after(seconds)).unwrap()
     };
     let early = told_at(14, None);
-    assert_eq!((early.phase, &early.reason), (ShownPhase::Rolling, &None));
+    assert_eq!((early.phase, &early.reason), (StatusPhase::Rolling, &None));
     assert_eq!(early.message, "m3 is being updated from 3.4.34 to 3.5.27");
     assert_eq!(early.next_change, Some(after(15)));
     let late = told_at(15, Some(&early.status));
-    assert_eq!(late.phase, ShownPhase::Rolling);
+    assert_eq!(late.phase, StatusPhase::Rolling);
     assert_eq!(late.reason.as_deref(), Some("ComingUp"));
     assert_eq!(
         late.message,
@@ -353,7 +353,7 @@ fn revert_and_its_halt_emit_warnings() {
             incarnation: 2,
         }),
     };
-    let reported = shown(&decision, &seen, None, None, NOW).unwrap();
+    let reported = summarize(&decision, &seen, None, None, NOW).unwrap();
     assert_eq!(
         reported.message,
         "m3 is being reverted to 3.4.34: it is crash-looping: bad flag"
@@ -377,7 +377,7 @@ fn revert_and_its_halt_emit_warnings() {
         record,
         step: Step::Halt(halt),
     };
-    let back = shown(&decision, &seen, None, Some(&reported.status), NOW).unwrap();
+    let back = summarize(&decision, &seen, None, Some(&reported.status), NOW).unwrap();
     assert_eq!(back.finding().reason, "PutBack");
     assert_eq!(
         back.event(Some(&reported.status)).unwrap().reason,
@@ -393,7 +393,7 @@ fn wait_is_reported_with_its_reason() {
     let (mut record, mut seen) = (ready(OLD, NEW), seen(OLD));
     let reported = |want: &DesiredState, record: &Record, seen: &Observation, seconds| {
         let decision = decide(want, record, seen, after(seconds));
-        shown(&decision, seen, None, None, after(seconds)).unwrap()
+        summarize(&decision, seen, None, None, after(seconds)).unwrap()
     };
     let paused = DesiredState {
         policy: Policy {
@@ -403,7 +403,7 @@ fn wait_is_reported_with_its_reason() {
         ..want(NEW)
     };
     let shown = reported(&paused, &record, &seen, 0);
-    assert_eq!(shown.phase, ShownPhase::Paused);
+    assert_eq!(shown.phase, StatusPhase::Paused);
     assert_eq!(
         shown.message,
         "paused: set spec.upgrade.paused to false to resume"
@@ -413,7 +413,7 @@ fn wait_is_reported_with_its_reason() {
     seen.silent(2);
     record.touched = true;
     let shown = reported(&want(NEW), &record, &seen, 0);
-    assert_eq!(shown.phase, ShownPhase::Waiting);
+    assert_eq!(shown.phase, StatusPhase::Waiting);
     assert_eq!(shown.reason.as_deref(), Some("Unhealthy"));
     assert_eq!(shown.message, "m2 does not respond: refused");
     assert_eq!(shown.event(None).unwrap().reason, "UpgradeStarted");
@@ -446,21 +446,21 @@ fn deleted_snapshot_task_stays_in_the_status() {
         name: "e-upgrade-1-try-1".to_owned(),
         object: Some("v2/Full-0-50".to_owned()),
     };
-    let reported = shown(&decision, &seen, Some(&task), None, NOW).unwrap();
+    let reported = summarize(&decision, &seen, Some(&task), None, NOW).unwrap();
     let snapshot = reported.status.snapshot.clone().unwrap();
     assert_eq!(snapshot.name.as_deref(), Some("v2/Full-0-50"));
     assert_eq!(snapshot.size, Some(77));
     seen.snapshot = SnapshotWork::Absent;
-    let again = shown(&decision, &seen, None, Some(&reported.status), after(9)).unwrap();
+    let again = summarize(&decision, &seen, None, Some(&reported.status), after(9)).unwrap();
     assert_eq!(again.status, reported.status);
 }
 
 #[test]
 fn phase_names_round_trip() {
-    for phase in ShownPhase::ALL {
-        assert_eq!(ShownPhase::read(phase.word()), Some(phase));
+    for phase in StatusPhase::ALL {
+        assert_eq!(StatusPhase::read(phase.word()), Some(phase));
     }
-    assert_eq!(ShownPhase::read("Levitating"), None);
+    assert_eq!(StatusPhase::read("Levitating"), None);
 }
 
 /// A change to the cluster between two observations.
@@ -604,7 +604,7 @@ proptest! {
             let Some(reported) = walk.reported.last().cloned() else { continue };
             let decision = Decision { record: walk.record.clone(), step: step.clone() };
             let grown = grown(&walk.seen);
-            let again = shown(&decision, &grown, None, Some(&reported), walk.now).unwrap();
+            let again = summarize(&decision, &grown, None, Some(&reported), walk.now).unwrap();
             prop_assert_eq!(&again.status, &reported);
             prop_assert_eq!(again.event(Some(&reported)), None);
             // A repeated decision does not change the summary either.
@@ -612,7 +612,7 @@ proptest! {
                 walk.observe_once();
                 let decision = decide(&walk.want, &walk.record, &grown, walk.now);
                 if decision.step == step {
-                    let again = shown(&decision, &grown, None, Some(&reported), walk.now).unwrap();
+                    let again = summarize(&decision, &grown, None, Some(&reported), walk.now).unwrap();
                     prop_assert_eq!(&again.status, &reported);
                     if let Some(next) = again.next_change {
                         prop_assert!(next > walk.now);
@@ -620,7 +620,7 @@ proptest! {
                         let decision = decide(&walk.want, &walk.record, &grown, just_before);
                         if decision.step == step {
                             let again =
-                                shown(&decision, &grown, None, Some(&reported), just_before).unwrap();
+                                summarize(&decision, &grown, None, Some(&reported), just_before).unwrap();
                             prop_assert_eq!(&again.status, &reported);
                         }
                     }

@@ -195,7 +195,7 @@ async fn take_once(args: &Args, once: Once) -> Result<Option<Object>, Error> {
                 packing: options.packing,
                 threads: options.threads,
                 is_final: args.r#final,
-                unless: None,
+                skip_at_revision: None,
                 timeout: options.snapshot_timeout,
             };
             // Dropping the sender would cancel the snapshot.

@@ -5,7 +5,7 @@ use std::num::NonZeroU32;
 use std::path::PathBuf;
 
 use druid_core::backup::replay::Plan;
-use druid_core::backup::restorable::claimed;
+use druid_core::backup::restorable::coverage_by_name;
 use druid_core::etcd::bolt::{self, WalkError};
 use druid_core::etcd::data_dir::Identity;
 use druid_core::etcd::data_dir::database::{RowDamage, Rows};
@@ -76,7 +76,7 @@ pub(crate) fn restore(
     let copy = copy.map_err(|it| RestoreDirError::ReadBack(it.to_string()))?;
     read_back(copy, &replayed)?;
     // Record the revisions that were deliberately omitted, or the sidecar would restore them at startup.
-    let newest = claimed(source.listing).map(|it| it.last);
+    let newest = coverage_by_name(source.listing).map(|it| it.last);
     if let Some(newest) = newest.filter(|it| *it > replayed.report.revision) {
         building.leave_in_store(newest)?;
     }

@@ -253,7 +253,7 @@ pub(crate) fn delta(
 
 /// Verifies an object and returns the fingerprint of revision `at`, by default its last revision. Returns `None` if the
 /// object lacks those events. A full snapshot requires space in `directory`.
-pub(crate) fn happened(
+pub(crate) fn fingerprint_at(
     runtime: &Handle,
     store: &Arc<dyn Store>,
     object: &Object,

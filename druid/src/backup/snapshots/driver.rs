@@ -27,7 +27,7 @@ use crate::backup::capture::history::of_etcd;
 use crate::backup::capture::{self, Capture, CaptureEvent, Command, SealedFile};
 use crate::backup::collect::{self, Round};
 use crate::backup::full::{self, FullError};
-use crate::backup::restore::read::{ReadError, happened};
+use crate::backup::restore::read::{ReadError, fingerprint_at};
 use crate::backup::schedule::CronSchedule;
 use crate::backup::store::{ErrorKind, Store, StoreError};
 use crate::backup::upload::upload;
@@ -477,7 +477,7 @@ impl Driver {
             packing: self.options.packing,
             threads: self.options.threads,
             is_final,
-            unless: skip_at_revision,
+            skip_at_revision: skip_at_revision,
             timeout: self.options.snapshot_timeout,
         };
         let held = self.capture.as_ref().map(|(_, capture)| capture.hold());
@@ -563,7 +563,7 @@ async fn history(
         return Ok((History::Unknown, None));
     };
     let (runtime, store, object) = (Handle::current(), Arc::clone(store), end.clone());
-    let read = spawn_blocking(move || happened(&runtime, &store, &object, None, &directory));
+    let read = spawn_blocking(move || fingerprint_at(&runtime, &store, &object, None, &directory));
     let fingerprint = match tokio::time::timeout(STORE_TIMEOUT, read).await {
         Ok(Ok(Ok(fingerprint))) => fingerprint,
         Ok(Ok(Err(ReadError::Store(error)))) => return Err(error.to_string()),

@@ -75,11 +75,7 @@ async fn a_member_that_hangs_costs_its_deadline_and_hides_nothing() {
     let seen = survey(&members, D).await;
     assert_eq!(seen.etcd.answers().count(), 3);
     assert_eq!(seen.etcd.alarms, Answered::Known(Vec::new()));
-    assert!(
-        seen.listed
-            .iter()
-            .all(|member| member.id != MemberId::NOBODY)
-    );
+    assert!(seen.listed.iter().all(|member| member.id != MemberId::NONE));
 
     let leader = seen.etcd.leader().unwrap().clone();
     let hung = members
@@ -119,7 +115,7 @@ async fn a_member_that_hangs_costs_its_deadline_and_hides_nothing() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_busy_cluster_can_be_compared_and_is_not_called_behind() {
-    use druid_core::upgrade::preflight::{PreflightRequest, PreflightVerdict, judge};
+    use druid_core::upgrade::preflight::{PreflightRequest, PreflightVerdict, evaluate};
     // A disk that stalls for half a second would cost the leader his place, and an upgrade is
     // rightly refused then. Here it is the load alone that must not lead to a refusal.
     let patient = ["--heartbeat-interval=100", "--election-timeout=10000"].map(str::to_owned);
@@ -146,7 +142,7 @@ async fn a_busy_cluster_can_be_compared_and_is_not_called_behind() {
         let seen = survey(&members, deadline).await;
         let before = seen.etcd.revision();
         let deep = deep(&members, &seen, deadline, false).await;
-        let found = judge(&ask, &seen.etcd, &deep);
+        let found = evaluate(&ask, &seen.etcd, &deep);
         assert_eq!(found.verdict(), PreflightVerdict::Allowed, "{found:?}");
         let after = etcd(&members, deadline).await.revision();
         eprintln!("{} writes in a second", after - before);

@@ -21,7 +21,7 @@ use crate::clock::now;
 use crate::operator::etcds::{Cluster, warning};
 use crate::operator::jobs;
 use crate::operator::object_key::ObjectKey;
-use crate::operator::request::{ApiError, within};
+use crate::operator::request::{ApiError, with_timeout};
 use crate::operator::workqueue::Next;
 
 /// The `action` of the controller's Events.
@@ -130,8 +130,8 @@ impl Context {
         let leases: Api<Lease> = Api::namespaced(self.apis.client.clone(), &of.namespace);
         let (full, delta) = (of.full_snapshot_lease(), of.delta_snapshot_lease());
         let (full, delta, job, tasks) = tokio::try_join!(
-            within("get a Lease", leases.get_opt(&full)),
-            within("get a Lease", leases.get_opt(&delta)),
+            with_timeout("get a Lease", leases.get_opt(&full)),
+            with_timeout("get a Lease", leases.get_opt(&delta)),
             self.job(key, of),
             self.apis.tasks(&of.namespace),
         )?;
@@ -150,7 +150,8 @@ impl Context {
 
     /// Fetches the Job. For a finished Job, also fetches the pods, which show the cause of a failure.
     async fn job(&self, key: &ObjectKey, of: &Identity) -> Result<JobState, ApiError> {
-        let found = within("get the Job", self.jobs(of).get_opt(&of.compaction_job())).await?;
+        let found =
+            with_timeout("get the Job", self.jobs(of).get_opt(&of.compaction_job())).await?;
         let Some(job) = found else {
             return Ok(JobState::None);
         };
@@ -251,7 +252,7 @@ impl Context {
             .await
         {
             Ok(job) => job,
-            Err(why) if why.may_pass() => {
+            Err(why) if why.is_transient() => {
                 let (namespace, name) = (&of.namespace, &of.name);
                 tracing::warn!(namespace, name, %why, "cannot create the compaction Job; retrying");
                 return Ok(Next::Failed);
@@ -260,7 +261,7 @@ impl Context {
         };
         let params = PostParams::default();
         let jobs = self.jobs(of);
-        match within("create the Job", jobs.create(&params, &job)).await {
+        match with_timeout("create the Job", jobs.create(&params, &job)).await {
             Ok(_) => {
                 self.publish_event(etcd, of, &Notice::job_created(of, events))
                     .await;

@@ -11,7 +11,7 @@ use kube::Client;
 use tokio::task::AbortHandle;
 use tracing::Instrument as _;
 
-use crate::operator::leading::{self, MARGIN, Sidecars};
+use crate::operator::leading::{self, Sidecars, TIMEOUT_MARGIN};
 use crate::operator::object_key::ObjectKey;
 use crate::operator::workqueue;
 
@@ -129,7 +129,7 @@ pub(super) async fn full_snapshot(
     let request = async {
         let leading = leading::find(&client, &sidecars, &backed.sidecar).await?;
         let take = SnapshotRequest::Full { is_final: false };
-        leading.take(take, limit + MARGIN).await
+        leading.take(take, limit + TIMEOUT_MARGIN).await
     };
     let answer = tokio::time::timeout(limit, request).await;
     answer.unwrap_or(Err(TaskFailure::TimedOut(backed.snapshot_limit)))

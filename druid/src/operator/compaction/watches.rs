@@ -92,7 +92,7 @@ impl CachedObject for WatchedLease {
         key.sibling(&self.etcd)
     }
 
-    fn matters(&self, next: &Self) -> bool {
+    fn needs_reconcile(&self, next: &Self) -> bool {
         self != next
     }
 }
@@ -128,7 +128,7 @@ impl CachedObject for WatchedJob {
         key.sibling(&self.etcd)
     }
 
-    fn matters(&self, next: &Self) -> bool {
+    fn needs_reconcile(&self, next: &Self) -> bool {
         self != next
     }
 }

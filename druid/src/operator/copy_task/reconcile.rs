@@ -21,7 +21,7 @@ use crate::clock::now;
 use crate::operator::etcds::{changes, warning};
 use crate::operator::jobs;
 use crate::operator::object_key::ObjectKey;
-use crate::operator::request::{ApiError, gone_is_fine, within};
+use crate::operator::request::{ApiError, ignore_not_found, with_timeout};
 use crate::operator::workqueue::Next;
 
 /// The requeue delay after a concurrent creation of the Job.
@@ -36,7 +36,7 @@ pub(super) async fn reconcile(context: &Context, key: &ObjectKey) -> Next {
 }
 
 async fn try_reconcile(context: &Context, key: &ObjectKey) -> Result<Next, ApiError> {
-    let found = within("get the task", context.tasks(key).get_opt(&key.name)).await?;
+    let found = with_timeout("get the task", context.tasks(key).get_opt(&key.name)).await?;
     let task = match found {
         None => return Ok(Next::Gone),
         Some(DeserializeGuard(Ok(task))) => task,
@@ -55,7 +55,7 @@ async fn try_reconcile(context: &Context, key: &ObjectKey) -> Result<Next, ApiEr
     };
     let jobs: Api<Job> = Api::namespaced(context.client.clone(), &key.namespace);
     let name = copy_job_name(&key.name);
-    let job = within("get the Job", jobs.get_opt(&name)).await?;
+    let job = with_timeout("get the Job", jobs.get_opt(&name)).await?;
     let uid = task.uid().unwrap_or_default();
     let job = job.map_or(JobState::None, |it| {
         JobState::of(&it, &uid, accepts_loss(&task.metadata))
@@ -101,7 +101,7 @@ impl Context {
         let api: Api<Secret> = Api::namespaced(self.client.clone(), &key.namespace);
         let (mut present, mut paths) = (BTreeSet::new(), self.host_paths.clone());
         for reference in spec.secrets() {
-            let found = within("get a Secret", api.get_opt(&reference.name)).await?;
+            let found = with_timeout("get a Secret", api.get_opt(&reference.name)).await?;
             if let Some(secret) = found {
                 paths.add(&reference.name, &secret);
                 present.insert(reference.name);
@@ -143,7 +143,7 @@ impl Context {
         let api: Api<EtcdCopyBackupsTask> = Api::namespaced(self.client.clone(), &key.namespace);
         let (params, patch) = (PatchParams::default(), Patch::Merge(&patch));
         let written = api.patch_status(&key.name, &params, &patch);
-        within("write the status", written).await
+        with_timeout("write the status", written).await
     }
 
     async fn set_finalizer(
@@ -166,7 +166,11 @@ impl Context {
         let (params, patch) = (PatchParams::default(), Patch::Merge(&patch));
         let tasks = self.tasks(key);
         let written = tasks.patch(&key.name, &params, &patch);
-        gone_is_fine(within("write the finalizers", written).await.map(drop))?;
+        ignore_not_found(
+            with_timeout("write the finalizers", written)
+                .await
+                .map(drop),
+        )?;
         Ok(Next::AwaitChange)
     }
 
@@ -183,7 +187,7 @@ impl Context {
         };
         let jobs: Api<Job> = Api::namespaced(self.client.clone(), &key.namespace);
         let params = PostParams::default();
-        match within("create the Job", jobs.create(&params, &job)).await {
+        match with_timeout("create the Job", jobs.create(&params, &job)).await {
             Ok(_) => {
                 self.publish_event(task, &Notice::job_created(&spec.job()))
                     .await;

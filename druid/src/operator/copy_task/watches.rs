@@ -55,7 +55,7 @@ impl CachedObject for WatchedTask {
         key.clone()
     }
 
-    fn matters(&self, next: &Self) -> bool {
+    fn needs_reconcile(&self, next: &Self) -> bool {
         self != next
     }
 }
@@ -87,7 +87,7 @@ impl CachedObject for WatchedJob {
         key.sibling(&self.task)
     }
 
-    fn matters(&self, next: &Self) -> bool {
+    fn needs_reconcile(&self, next: &Self) -> bool {
         self != next
     }
 }

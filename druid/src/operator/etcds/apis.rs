@@ -28,7 +28,7 @@ use serde_json::{Value, json};
 use crate::clock::now;
 use crate::operator::events::EventRecorder;
 use crate::operator::object_key::ObjectKey;
-use crate::operator::request::{ApiError, gone_is_fine, within};
+use crate::operator::request::{ApiError, ignore_not_found, with_timeout};
 use crate::operator::watch::without_managed_fields;
 
 /// The field manager for server-side apply.
@@ -78,7 +78,7 @@ impl Apis {
         K: Resource<Scope = NamespaceResourceScope, DynamicType = ()>,
         K: Clone + std::fmt::Debug + DeserializeOwned,
     {
-        let found = within(what, self.of::<K>(namespace).get_opt(name)).await?;
+        let found = with_timeout(what, self.of::<K>(namespace).get_opt(name)).await?;
         Ok(found.map(without_managed_fields))
     }
 
@@ -124,10 +124,10 @@ impl Apis {
         let written = if new.metadata.resource_version.is_some() {
             let (name, params) = (new.name_any(), PatchParams::default());
             let patch = Patch::Merge(new);
-            within("patch the ConfigMap", api.patch(&name, &params, &patch)).await
+            with_timeout("patch the ConfigMap", api.patch(&name, &params, &patch)).await
         } else {
             let params = PostParams::default();
-            within("create the ConfigMap", api.create(&params, new)).await
+            with_timeout("create the ConfigMap", api.create(&params, new)).await
         };
         written.map(without_managed_fields)
     }
@@ -166,7 +166,9 @@ impl Apis {
             format!("involvedObject.kind=PersistentVolumeClaim,involvedObject.name={name}");
         let params = ListParams::default().fields(&fields);
         let api = self.of::<CoreEvent>(namespace);
-        Ok(within("list the Events", api.list(&params)).await?.items)
+        Ok(with_timeout("list the Events", api.list(&params))
+            .await?
+            .items)
     }
 
     pub(super) async fn task(
@@ -181,7 +183,7 @@ impl Apis {
     /// Lists the tasks of a namespace, skipping those that cannot be parsed.
     pub(in crate::operator) async fn tasks(&self, namespace: &str) -> Result<Vec<Task>, ApiError> {
         let api = self.of::<DeserializeGuard<EtcdOpsTask>>(namespace);
-        let found = within("list the EtcdOpsTasks", api.list(&ListParams::default())).await?;
+        let found = with_timeout("list the EtcdOpsTasks", api.list(&ListParams::default())).await?;
         let read = found.items.iter().filter_map(|it| it.0.as_ref().ok());
         Ok(read.map(Task::of).collect())
     }
@@ -204,7 +206,7 @@ impl Apis {
         let labels: Vec<_> = labels.iter().map(|(k, v)| format!("{k}={v}")).collect();
         let params = ListParams::default().labels(&labels.join(","));
         let api = self.of::<K>(&etcd.namespace);
-        let found = within(what, api.list(&params)).await?;
+        let found = with_timeout(what, api.list(&params)).await?;
         Ok(found.into_iter().map(without_managed_fields).collect())
     }
 
@@ -244,7 +246,7 @@ impl Apis {
     ) -> Result<Vec<String>, ApiError> {
         let params = ListParams::default().labels(&format!("kubernetes.io/service-name={service}"));
         let api = self.of::<EndpointSlice>(namespace);
-        let slices = within("list the EndpointSlices", api.list(&params)).await?;
+        let slices = with_timeout("list the EndpointSlices", api.list(&params)).await?;
         let endpoints = slices.items.into_iter().flat_map(|it| it.endpoints);
         let ready = endpoints.filter(|it| {
             let conditions = it.conditions.as_ref();
@@ -263,7 +265,7 @@ impl Apis {
         kind: &ApiResource,
         name: &str,
     ) -> Result<Option<DynamicObject>, ApiError> {
-        within("get an object", self.any(namespace, kind).get_opt(name)).await
+        with_timeout("get an object", self.any(namespace, kind).get_opt(name)).await
     }
 
     /// Applies an object with a precondition: it must still have `existing_uid`, or not exist if that is `None`.
@@ -285,7 +287,7 @@ impl Apis {
         let api = self.any(namespace, kind);
         let patch = Patch::Apply(&rendered);
         let applied = api.patch(name, &params, &patch);
-        within("apply an object", applied).await.map(drop)
+        with_timeout("apply an object", applied).await.map(drop)
     }
 
     /// Sends a merge patch. A resource version in the patch acts as a precondition.
@@ -303,7 +305,7 @@ impl Apis {
         let api = self.any(namespace, kind);
         let patch = Patch::Merge(patch);
         let changed = api.patch(name, &params, &patch);
-        within("patch an object", changed).await.map(drop)
+        with_timeout("patch an object", changed).await.map(drop)
     }
 
     /// Deletes an object. The UID precondition protects a newer object of the same name.
@@ -320,8 +322,8 @@ impl Apis {
         let params = DeleteParams::background().preconditions(only);
         let api = self.any(namespace, kind);
         let name = object.name_any();
-        let deleted = within("delete an object", api.delete(&name, &params)).await;
-        gone_is_fine(deleted.map(drop))
+        let deleted = with_timeout("delete an object", api.delete(&name, &params)).await;
+        ignore_not_found(deleted.map(drop))
     }
 
     /// Deletes a typed object, like [`Self::delete_child`].
@@ -344,7 +346,7 @@ impl Apis {
         };
         let params = DeleteParams::default().preconditions(as_seen);
         let api = self.of::<Pod>(&pod.namespace().unwrap_or_default());
-        match within("delete the pod", api.delete(&pod.name_any(), &params)).await {
+        match with_timeout("delete the pod", api.delete(&pod.name_any(), &params)).await {
             Ok(_) => Ok(true),
             Err(error) if error.status() == Some(404) => Ok(false),
             Err(error) => Err(error),
@@ -363,7 +365,7 @@ impl Apis {
             ..params
         };
         let api = self.of::<Pod>(&pod.namespace().unwrap_or_default());
-        within(
+        with_timeout(
             "patch the pod",
             api.patch(&pod.name_any(), &params, &Patch::Strategic(patch)),
         )
@@ -375,7 +377,7 @@ impl Apis {
         namespace: &str,
         name: &str,
     ) -> Result<ControllerRevision, ApiError> {
-        within(
+        with_timeout(
             "get the ControllerRevision",
             self.of::<ControllerRevision>(namespace).get(name),
         )
@@ -389,7 +391,7 @@ impl Apis {
             .get::<Job>("get the Job", &namespace, &job.name_any())
             .await?
         else {
-            let created = within(
+            let created = with_timeout(
                 "create the Job",
                 self.of::<Job>(&namespace)
                     .create(&PostParams::default(), job),
@@ -401,7 +403,7 @@ impl Apis {
             "batch.kubernetes.io/controller-uid={}",
             job.uid().unwrap_or_default()
         );
-        let pods = within(
+        let pods = with_timeout(
             "list the pods",
             self.of::<Pod>(&namespace)
                 .list(&ListParams::default().labels(&selector)),
@@ -418,7 +420,7 @@ impl Apis {
             field_manager: Some(MANAGER.to_owned()),
             ..PostParams::default()
         };
-        match within("create the EtcdOpsTask", api.create(&params, task)).await {
+        match with_timeout("create the EtcdOpsTask", api.create(&params, task)).await {
             Err(error) if error.status() == Some(409) => Ok(()),
             created => created.map(drop),
         }
@@ -439,7 +441,8 @@ impl Apis {
         let api = self.of::<Etcd>(&etcd.namespace().unwrap_or_default());
         let (name, params) = (etcd.name_any(), PatchParams::default());
         let patch = Patch::Merge(&patch);
-        let written = within("write the status", api.patch_status(&name, &params, &patch)).await;
+        let written =
+            with_timeout("write the status", api.patch_status(&name, &params, &patch)).await;
         written.map(without_managed_fields)
     }
 
@@ -453,7 +456,7 @@ impl Apis {
         let patch = json!({ "metadata": metadata });
         let api = self.of::<Etcd>(&etcd.namespace().unwrap_or_default());
         let (name, params) = (etcd.name_any(), PatchParams::default());
-        within(
+        with_timeout(
             "write the metadata",
             api.patch(&name, &params, &Patch::Merge(&patch)),
         )

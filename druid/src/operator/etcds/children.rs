@@ -1,7 +1,7 @@
 //! Creates the objects that an Etcd owns, and corrects their drift from the rendered state.
 
 use druid_core::operator::render::{
-    Difference, Identity, Objects, applicable, before_apply, is_its_own, stored,
+    Difference, Identity, Objects, applicable, before_apply, check_ownership, stored,
 };
 use druid_core::operator::status::operation::{Code, Component, Failure};
 use futures_util::future::join_all;
@@ -200,7 +200,7 @@ pub(super) async fn sync_one(
     };
     let (mut first, mut rendered) = (None, child.rendered.clone());
     if let Some(existing) = &existing {
-        if let Err(foreign) = is_its_own(&existing.metadata, owner.etcd) {
+        if let Err(foreign) = check_ownership(&existing.metadata, owner.etcd) {
             return failed(foreign.to_string());
         }
         if existing.metadata.deletion_timestamp.is_some() {

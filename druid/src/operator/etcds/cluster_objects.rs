@@ -9,7 +9,7 @@ use druid_core::etcd::member_template::{MemberTemplate, TemplateHash};
 use druid_core::etcd::version::Version;
 use druid_core::operator::etcds::{self, RevisionHistory, manually_changed_template, process};
 use druid_core::operator::render::Spec;
-use druid_core::operator::render::is_its_own;
+use druid_core::operator::render::check_ownership;
 use druid_core::quantity::Quantity;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::Pod;
@@ -46,7 +46,7 @@ pub(super) async fn cluster_objects(
         apis.pods(key),
         apis.ready_addresses(&key.namespace, &service),
     )?;
-    let set = set.filter(|it| is_its_own(&it.metadata, &spec.identity).is_ok());
+    let set = set.filter(|it| check_ownership(&it.metadata, &spec.identity).is_ok());
     let uid = set
         .as_ref()
         .and_then(kube::ResourceExt::uid)

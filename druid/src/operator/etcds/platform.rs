@@ -11,7 +11,7 @@ use druid_core::etcd::version::Version;
 use druid_core::operator::etcds::{snapshot_task, snapshot_work, task_name};
 use druid_core::operator::ops_task::Cluster;
 use druid_core::operator::status::operation::Component;
-use druid_core::upgrade::{Act, Decision, Needs, Record, SnapshotTask, member_files, shown};
+use druid_core::upgrade::{Act, Decision, Needs, Record, SnapshotTask, member_files, summarize};
 
 use super::cache::UnwrittenRecord;
 use super::children;
@@ -67,7 +67,7 @@ impl Platform for PodPlatform<'_, '_> {
             .status
             .as_ref()
             .and_then(|it| it.upgrade.as_ref());
-        let shown = shown(
+        let shown = summarize(
             decision,
             seen,
             self.reconcile.observed.snapshot_task.as_ref(),
@@ -278,7 +278,7 @@ impl Reconcile<'_> {
     async fn member_files(&self) -> BTreeMap<MemberName, Answered<MemberFiles>> {
         if !self
             .current_record()
-            .is_ok_and(|it| member_files::matter(it.from.version, it.to.version))
+            .is_ok_and(|it| member_files::are_required(it.from.version, it.to.version))
         {
             return BTreeMap::new();
         }

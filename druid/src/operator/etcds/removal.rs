@@ -11,7 +11,7 @@ use super::apis::Apis;
 use super::children::kinds;
 use crate::clock::now;
 use crate::operator::object_key::ObjectKey;
-use crate::operator::request::{ApiError, gone_is_fine, within};
+use crate::operator::request::{ApiError, ignore_not_found, with_timeout};
 
 /// With this finalizer, Kubernetes keeps the dependents of a deleted object.
 const ORPHAN: &str = "orphan";
@@ -73,7 +73,7 @@ pub(super) async fn remove(
         "resourceVersion": metadata.resource_version, "finalizers": rest,
     } });
     let changed = apis.change(&key.namespace, &kind, &key.name, &patch);
-    gone_is_fine(changed.await).map(|()| true)
+    ignore_not_found(changed.await).map(|()| true)
 }
 
 /// Deletes the objects that the Etcd owns. Returns how many still existed.
@@ -85,7 +85,7 @@ async fn remove_children(apis: &Apis, key: &ObjectKey, uid: &str) -> Result<usiz
     for (_, kind) in kinds() {
         let api: Api<kube::api::DynamicObject> =
             Api::namespaced_with(apis.client.clone(), &key.namespace, &kind);
-        let found = within("list objects", api.list(&params)).await?;
+        let found = with_timeout("list objects", api.list(&params)).await?;
         for object in found.items {
             let ours = object.owner_references().iter().any(|it| it.uid == uid);
             if !ours {

@@ -9,7 +9,7 @@ use druid_core::etcd::version::{Direction, Version};
 use druid_core::operator::etcds::{
     Pace, ReadinessUpdate, RollInputs, RollPlan, UpgradeProgress, is_progressing, stranded,
 };
-use druid_core::operator::ops_task::{at_work, recovering};
+use druid_core::operator::ops_task::{recovering, task_operating_on_members};
 use druid_core::operator::rollout::{Permit, Turn};
 use druid_core::upgrade::member_files::Repair;
 use druid_core::upgrade::refusal::Refusal;
@@ -436,7 +436,7 @@ impl Reconcile<'_> {
         let task = if is_replacing {
             recovering(&self.key.name, &tasks)
         } else {
-            at_work(&self.key.name, &tasks)
+            task_operating_on_members(&self.key.name, &tasks)
         };
         let Some(task) = task else { return Ok(false) };
         let why = format!("EtcdOpsTask {task} is running on the members");

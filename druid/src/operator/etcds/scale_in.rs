@@ -5,12 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow::{self, Break, Continue};
 
 use druid_core::api::conditions::{Kind, find};
-use druid_core::api::{self, MOST_MEMBERS};
+use druid_core::api::{self, MAX_MEMBERS};
 use druid_core::etcd::cluster::{Answer, Answered, DeepReads, Listed, Observation};
 use druid_core::etcd::member::{MemberId, MemberName};
 use druid_core::operator::etcds::scale_in::{ScaleInBlocker, ScaleInInputs, Step, decide};
 use druid_core::operator::etcds::{Pace, snapshot_task};
-use druid_core::operator::ops_task::at_work;
+use druid_core::operator::ops_task::task_operating_on_members;
 use druid_core::operator::render::Spec;
 use druid_core::operator::status::ScaleIn;
 use druid_core::sidecar::lease::Membership;
@@ -126,12 +126,12 @@ impl Reconcile<'_> {
         if members == 0 {
             return (
                 source.kept.iter().map(name).collect(),
-                own(0..MOST_MEMBERS).collect(),
+                own(0..MAX_MEMBERS).collect(),
             );
         }
         (
             own(0..members).collect(),
-            own(members..MOST_MEMBERS)
+            own(members..MAX_MEMBERS)
                 .chain(source.dropped.iter().map(name))
                 .collect(),
         )
@@ -143,7 +143,7 @@ impl Reconcile<'_> {
         members: u16,
     ) -> Result<(Step, Vec<(MemberName, MemberClient)>), ReconcileError> {
         let tasks = self.context.apis.tasks(&self.key.namespace).await?;
-        let task = at_work(&self.key.name, &tasks).map(str::to_owned);
+        let task = task_operating_on_members(&self.key.name, &tasks).map(str::to_owned);
         let name = self.snapshot_name();
         let mut seen = self.observation(&name, &Needs::Nothing).await?;
         let mut clients = Box::pin(self.with_source(&mut seen)).await;
@@ -212,7 +212,7 @@ impl Reconcile<'_> {
                     it.contains(&host) || advertised.is_some_and(|more| more.urls.contains(it))
                 })
             };
-            let ordinal = (0..MOST_MEMBERS).find(is_at);
+            let ordinal = (0..MAX_MEMBERS).find(is_at);
             let line = listed.iter_mut().find(|it| it.id == member.id);
             if let (Some(ordinal), Some(line)) = (ordinal, line) {
                 line.name = MemberName(self.desired.spec.member(ordinal));
@@ -318,7 +318,7 @@ impl Reconcile<'_> {
         let mut all = BTreeMap::new();
         for lease in self.context.apis.leases(self.key).await? {
             let name = lease.name_any();
-            let ordinal = (0..MOST_MEMBERS).find(|it| self.desired.spec.member(*it) == name);
+            let ordinal = (0..MAX_MEMBERS).find(|it| self.desired.spec.member(*it) == name);
             all.extend(ordinal.map(|it| (it, lease)));
         }
         Ok(all)

@@ -6,7 +6,7 @@ use std::time::Duration;
 use druid_core::api::TaskSnapshot;
 use druid_core::etcd::cluster::{Answered, SnapshotWork, Verifier};
 use druid_core::etcd::member_files::MemberFiles;
-use druid_core::operator::ops_task::{Limits, Sidecar, TaskFailure, no_may_pass};
+use druid_core::operator::ops_task::{Limits, Sidecar, TaskFailure, is_transient_status};
 use druid_core::sidecar::relay::SidecarRequest;
 use druid_core::upgrade::refusal::Refusal;
 use futures_util::future::join_all;
@@ -196,8 +196,8 @@ impl VerifyError {
 
     fn is_transient(&self) -> bool {
         match self {
-            Self::Unreachable(problem) => problem.may_pass(),
-            Self::Status(status, _) => no_may_pass(*status),
+            Self::Unreachable(problem) => problem.is_transient(),
+            Self::Status(status, _) => is_transient_status(*status),
             Self::InvalidResponse(_) => false,
         }
     }

@@ -2,7 +2,7 @@
 
 use druid_core::api::{Etcd, EtcdStatus};
 use druid_core::operator::etcds::state::{InvalidState, State, config_map_name};
-use druid_core::operator::render::{Identity, NotOwned, is_its_own};
+use druid_core::operator::render::{Identity, NotOwned, check_ownership};
 use kube::api::ObjectMeta;
 use thiserror::Error;
 
@@ -102,7 +102,7 @@ impl StateStore {
         if state != self.stored {
             let mut config_map = state.config_map(identity, &as_stored)?;
             if let Some(existing) = &self.config_map {
-                is_its_own(existing, identity)
+                check_ownership(existing, identity)
                     .map_err(|why| StateError::NotOwned(config_map_name(&identity.name), why))?;
                 let version = &mut config_map.metadata.resource_version;
                 version.clone_from(&existing.resource_version);

@@ -240,7 +240,7 @@ impl Reconcile<'_> {
             .collect();
         for lease in apis.leases(self.key).await? {
             if !wanted.contains(&lease.name_any())
-                && render::is_its_own(&lease.metadata, identity).is_ok()
+                && render::check_ownership(&lease.metadata, identity).is_ok()
             {
                 apis.delete(&lease).await?;
             }

@@ -153,7 +153,7 @@ impl CachedObject for WatchedEtcd {
         key.clone()
     }
 
-    fn matters(&self, next: &Self) -> bool {
+    fn needs_reconcile(&self, next: &Self) -> bool {
         self.written != next.written
     }
 }
@@ -201,7 +201,7 @@ impl CachedObject for WatchedChild {
         key.sibling(&self.etcd)
     }
 
-    fn matters(&self, next: &Self) -> bool {
+    fn needs_reconcile(&self, next: &Self) -> bool {
         self != next
     }
 }
@@ -291,7 +291,7 @@ impl CachedObject for WatchedLease {
         key.sibling(&self.etcd)
     }
 
-    fn matters(&self, next: &Self) -> bool {
+    fn needs_reconcile(&self, next: &Self) -> bool {
         let paused = match (self.renewed, next.renewed) {
             // Slightly below the threshold, to allow for the latency of the renewal.
             (Some(before), Some(after)) => after.duration_since(before) > self.unknown / 12 * 11,
@@ -331,7 +331,7 @@ impl CachedObject for WatchedTask {
         key.sibling(&self.etcd)
     }
 
-    fn matters(&self, next: &Self) -> bool {
+    fn needs_reconcile(&self, next: &Self) -> bool {
         self != next
     }
 }
@@ -388,7 +388,7 @@ mod tests {
                 let lease = serde_json::from_value(lease).unwrap();
                 WatchedLease::of((SignedDuration::from_secs(unknown), lease)).unwrap().1
             });
-            before.matters(&after)
+            before.needs_reconcile(&after)
         };
         assert!(!matters(60, 30) && matters(60, 58));
         assert!(!matters(600, 120) && matters(20, 30));

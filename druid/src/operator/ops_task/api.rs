@@ -18,7 +18,7 @@ use super::{Counts, Object, Settings};
 use crate::clock::now;
 use crate::operator::events::EventRecorder;
 use crate::operator::permissions;
-use crate::operator::request::{ApiError, gone_is_fine, within};
+use crate::operator::request::{ApiError, ignore_not_found, with_timeout};
 use crate::operator::store::api;
 
 /// The reporting controller in Events, identical to etcd-druid's.
@@ -60,11 +60,12 @@ impl Apis {
     /// Fetches the Etcd and its state from the API server, bypassing all caches.
     pub(super) async fn etcd(&self, namespace: &str, name: &str) -> Result<EtcdLookup, ApiError> {
         let api: Api<DeserializeGuard<Etcd>> = Api::namespaced(self.client.clone(), namespace);
-        match within("get the Etcd", api.get(name)).await {
+        match with_timeout("get the Etcd", api.get(name)).await {
             Ok(DeserializeGuard(Ok(mut etcd))) => {
                 let config_maps = Api::<ConfigMap>::namespaced(self.client.clone(), namespace);
                 let name = state::config_map_name(name);
-                let stored = within("get the state ConfigMap", config_maps.get_opt(&name)).await?;
+                let stored =
+                    with_timeout("get the state ConfigMap", config_maps.get_opt(&name)).await?;
                 state::restore(&mut etcd, stored.as_ref());
                 Ok(EtcdLookup::Found(Cluster::of(&etcd)))
             }
@@ -108,7 +109,7 @@ impl Apis {
         let params = PatchParams::default();
         let patch = Patch::Merge(&patch);
         let written = api.patch_status(&name, &params, &patch);
-        within("write the status", written).await.map(drop)
+        with_timeout("write the status", written).await.map(drop)
     }
 
     pub(super) async fn add_finalizer(&self, object: &Object) -> Result<(), ApiError> {
@@ -120,7 +121,7 @@ impl Apis {
     pub(super) async fn remove_finalizer(&self, object: &Object) -> Result<(), ApiError> {
         let mut finalizers = object.meta().finalizers.clone().unwrap_or_default();
         finalizers.retain(|it| it != names::OPS_TASK_FINALIZER);
-        gone_is_fine(self.finalizers(object, &json!(finalizers)).await)
+        ignore_not_found(self.finalizers(object, &json!(finalizers)).await)
     }
 
     async fn finalizers(&self, object: &Object, finalizers: &Value) -> Result<(), ApiError> {
@@ -131,7 +132,7 @@ impl Apis {
         } });
         let params = PatchParams::default();
         let patch = Patch::Merge(&patch);
-        within("write the finalizers", api.patch(&name, &params, &patch))
+        with_timeout("write the finalizers", api.patch(&name, &params, &patch))
             .await
             .map(drop)
     }
@@ -144,8 +145,8 @@ impl Apis {
             resource_version: object.meta().resource_version.clone(),
         };
         let params = DeleteParams::default().preconditions(as_seen);
-        let deleted = within("delete the task", api.delete(&name, &params)).await;
-        gone_is_fine(deleted.map(drop))
+        let deleted = with_timeout("delete the task", api.delete(&name, &params)).await;
+        ignore_not_found(deleted.map(drop))
     }
 
     /// Publishes an Event on a best-effort basis.

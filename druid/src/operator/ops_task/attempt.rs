@@ -11,7 +11,7 @@ use super::api::Apis;
 use super::running_tasks::ProgressReporter;
 use super::{compaction, maintain, recover};
 use crate::clock::now;
-use crate::operator::leading::{self, LISTING, MARGIN, Sidecars};
+use crate::operator::leading::{self, LIST_TIMEOUT, Sidecars, TIMEOUT_MARGIN};
 
 /// Runs the operation until it finishes or the attempt's deadline passes.
 pub(super) async fn attempt(
@@ -55,7 +55,9 @@ async fn snapshot(
 ) -> Result<TaskOutput, TaskFailure> {
     let leading = leading::find(&apis.client, sidecars, &attempt.sidecar).await?;
     if let Some(since) = attempt.newer_than {
-        let answer = leading.latest(LISTING.min(remaining + MARGIN)).await?;
+        let answer = leading
+            .latest(LIST_TIMEOUT.min(remaining + TIMEOUT_MARGIN))
+            .await?;
         let status = answer.status.as_u16();
         if let Some(snapshot) = latest(take, since, status, &answer.body) {
             return Ok(TaskOutput::Taken(snapshot));
@@ -64,5 +66,5 @@ async fn snapshot(
     if !attempt.take {
         return Err(TaskFailure::TimedOut(attempt.limit));
     }
-    leading.take(take, remaining + MARGIN).await
+    leading.take(take, remaining + TIMEOUT_MARGIN).await
 }

@@ -18,8 +18,8 @@ use super::running_tasks::ProgressReporter;
 use crate::clock::now;
 use crate::operator::etcds::Cluster;
 use crate::operator::jobs;
-use crate::operator::leading::{self, LISTING, Sidecars};
-use crate::operator::request::{ApiError, within};
+use crate::operator::leading::{self, LIST_TIMEOUT, Sidecars};
+use crate::operator::request::{ApiError, with_timeout};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -46,7 +46,7 @@ pub(super) async fn attempt(
         why: error.to_string(),
     };
     loop {
-        let found = within("get the Job", api.get_opt(&name)).await;
+        let found = with_timeout("get the Job", api.get_opt(&name)).await;
         let state = found
             .map_err(unknown)?
             .map(|it| JobState::of(&it, &attempt.owner, now()));
@@ -54,7 +54,7 @@ pub(super) async fn attempt(
         match state {
             None => {
                 let params = PostParams::default();
-                let created = within("create the Job", api.create(&params, &job)).await;
+                let created = with_timeout("create the Job", api.create(&params, &job)).await;
                 match created {
                     Ok(_) => {}
                     // The Job was created concurrently. The next iteration checks its owner.
@@ -107,10 +107,10 @@ async fn compacted_snapshot(
         "no sidecar has an address".to_owned(),
     ));
     for sidecar in all.into_values().flatten() {
-        let answer = sidecar.latest(LISTING).await;
+        let answer = sidecar.latest(LIST_TIMEOUT).await;
         result = answer.and_then(|it| newest(began, it.status.as_u16(), &it.body));
         match &result {
-            Err(problem) if problem.may_pass() => {}
+            Err(problem) if problem.is_transient() => {}
             Ok(_) | Err(_) => break,
         }
     }

@@ -19,7 +19,7 @@ use crate::clock::now;
 use crate::etcd::transport::call;
 use crate::etcd::{self, Compactions, Kind};
 use crate::operator::etcds::Cluster;
-use crate::operator::leading::{self, LISTING, Sidecars};
+use crate::operator::leading::{self, LIST_TIMEOUT, Sidecars};
 use crate::operator::relay::MemberClient;
 
 /// The timeout of inexpensive etcd requests.
@@ -80,7 +80,7 @@ async fn backups(
     attempt: &Attempt,
 ) -> Result<Vec<Covered>, TaskFailure> {
     let leading = leading::find(&apis.client, sidecars, &attempt.sidecar).await?;
-    let answer = leading.latest(LISTING).await?;
+    let answer = leading.latest(LIST_TIMEOUT).await?;
     covered(answer.status.as_u16(), &answer.body)
 }
 

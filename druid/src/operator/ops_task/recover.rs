@@ -59,7 +59,7 @@ pub(super) async fn attempt(
         match Box::pin(work.step()).await {
             Ok(Some(done)) => return Ok(done),
             Ok(None) => failures = 0,
-            Err(problem) if problem.may_pass() && failures < MAX_CONSECUTIVE_FAILURES => {
+            Err(problem) if problem.is_transient() && failures < MAX_CONSECUTIVE_FAILURES => {
                 tracing::warn!(trouble = %problem, "recovery step failed; retrying");
                 failures += 1;
                 sleep(POLL_INTERVAL).await;

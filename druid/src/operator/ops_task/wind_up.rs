@@ -15,7 +15,7 @@ use super::api::Apis;
 use super::recover::serving;
 use crate::clock::now;
 use crate::operator::etcds::Cluster;
-use crate::operator::request::{ApiError, within};
+use crate::operator::request::{ApiError, with_timeout};
 
 /// The timeout of a linearizable read.
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
@@ -83,15 +83,15 @@ async fn report_cleanup(
 /// scale-out.
 async fn finish_cleanup(apis: &Apis, object: &Object, task: &Task) -> Result<bool, TaskFailure> {
     let api: Api<Lease> = Api::namespaced(apis.client.clone(), &task.namespace);
-    let leases = within("list the Leases", api.list(&ListParams::default())).await;
+    let leases = with_timeout("list the Leases", api.list(&ListParams::default())).await;
     for lease in leases.map_err(|error| failed(&error))?.items {
         let objects = MemberResources::of(None, None, Some(&lease));
         let instruction = objects.instruction_of(&task.uid).map(|it| it.order);
-        if instruction.is_some_and(|it| it == Order::Hold || it.founds()) {
+        if instruction.is_some_and(|it| it == Order::Hold || it.creates_cluster()) {
             let removal = Instruction::patch(None, objects.version.as_deref());
             let (params, patch) = (PatchParams::default(), Patch::Merge(&removal));
             let name = lease.name_any();
-            let patched = within("change a Lease", api.patch(&name, &params, &patch));
+            let patched = with_timeout("change a Lease", api.patch(&name, &params, &patch));
             patched.await.map_err(|error| failed(&error))?;
         }
     }

@@ -22,7 +22,7 @@ use thiserror::Error;
 use tokio::sync::watch;
 
 use super::Counts;
-use crate::operator::request::{ApiError, within};
+use crate::operator::request::{ApiError, with_timeout};
 use crate::web::serve::{self, Answer, Service};
 
 /// The timeout of a verdict, below the API server's 10 s.
@@ -152,7 +152,7 @@ impl Webhook {
 
     async fn stateful_set(&self, item: &Item) -> Result<Option<Object>, AnswerError> {
         let api: Api<StatefulSet> = Api::namespaced(self.client.clone(), &item.namespace);
-        let found = within("get the StatefulSet", api.get_metadata_opt(&item.name)).await;
+        let found = with_timeout("get the StatefulSet", api.get_metadata_opt(&item.name)).await;
         let found = found.map_err(|source| AnswerError::LookUp {
             of: "the StatefulSet",
             item: item.to_string(),
@@ -168,7 +168,7 @@ impl Webhook {
     ) -> Result<Option<ProtectedEtcd>, AnswerError> {
         let client = self.client.clone();
         let api: Api<DynamicObject> = Api::namespaced_with(client, &request.namespace, &self.etcds);
-        let found = within("get the Etcd", api.get_opt(name)).await;
+        let found = with_timeout("get the Etcd", api.get_opt(name)).await;
         let found = found.map_err(|source| AnswerError::LookUp {
             of: "its Etcd",
             item: item(request),

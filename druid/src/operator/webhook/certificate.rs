@@ -24,7 +24,7 @@ use tokio_rustls::TlsAcceptor;
 
 use super::{Settings, callers, pair};
 use crate::clock;
-use crate::operator::request::{ApiError, within};
+use crate::operator::request::{ApiError, with_timeout};
 
 /// The requeue delay after a write. The watch event usually arrives sooner.
 const REQUEUE_AFTER_WRITE: Duration = Duration::from_millis(500);
@@ -140,9 +140,9 @@ impl CertificateRenewer {
     async fn reconcile(&mut self) -> Result<Duration, RenewalError> {
         let (api, name) = (&self.configurations, &self.settings.configuration);
         let call = "read the ValidatingWebhookConfiguration of the webhook";
-        let configuration = within(call, api.get_opt(name)).await?;
+        let configuration = with_timeout(call, api.get_opt(name)).await?;
         let call = "read the Secret with the certificate of the webhook";
-        let secret = within(call, self.secrets.get_opt(&self.settings.secret)).await?;
+        let secret = with_timeout(call, self.secrets.get_opt(&self.settings.secret)).await?;
         let now = clock::now();
         let callers = configuration.as_ref().map(callers::callers);
         let callers = callers.unwrap_or_default();
@@ -270,11 +270,11 @@ impl CertificateRenewer {
         if secret.is_some() {
             let (params, patch) = (PatchParams::default(), Patch::Merge(&object));
             let patched = self.secrets.patch_metadata(name, &params, &patch);
-            within("write the certificate of the webhook", patched).await?;
+            with_timeout("write the certificate of the webhook", patched).await?;
         } else {
             let params = PostParams::default();
             let created = self.secrets.create(&params, &object);
-            within("create the Secret with the webhook's certificate", created).await?;
+            with_timeout("create the Secret with the webhook's certificate", created).await?;
         }
         tracing::info!(secret = name, "issued a webhook certificate: {why}");
         Ok(())
@@ -290,7 +290,7 @@ impl CertificateRenewer {
         let patched = callers::with_ca_bundle(configuration, trusted);
         let params = PostParams::default();
         let replaced = self.configurations.replace(name, &params, &patched);
-        within("update the CA bundle of the webhook", replaced).await?;
+        with_timeout("update the CA bundle of the webhook", replaced).await?;
         let authorities = trusted.len();
         tracing::info!(authorities, "updated the CA bundle of the webhook");
         Ok(())

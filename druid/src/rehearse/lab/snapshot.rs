@@ -141,7 +141,7 @@ impl Snapshots {
             // The members need the rest of the machine.
             threads: 1,
             is_final: false,
-            unless: None,
+            skip_at_revision: None,
             timeout: TIMEOUT,
         };
         // Nobody listens to how far it is, and nobody stops it.

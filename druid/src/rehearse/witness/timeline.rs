@@ -106,7 +106,7 @@ pub(crate) fn leader(answers: &Answers) -> Option<&MemberName> {
         .map(|status| status.leader)
         .collect();
     let leads = |id: MemberId| {
-        id != MemberId::NOBODY
+        id != MemberId::NONE
             && named.iter().filter(|named| **named == id).count() > answers.len() / 2
     };
     let (name, _) = answers

@@ -108,7 +108,8 @@ fn refused_flags_and_gates_match_the_etcd_binaries() {
     for ((from, before), (to, after)) in all.iter().zip(&all[1..]) {
         // 3.7 has removed v2 discovery, but its help still lists the flags.
         for flag in flags_in(before).filter(|it| !it.starts_with("discovery")) {
-            let refused = flags::judge(&flags::parse([format!("--{flag}").as_str()]), *from, *to);
+            let refused =
+                flags::evaluate(&flags::parse([format!("--{flag}").as_str()]), *from, *to);
             assert_eq!(
                 refused.is_empty(),
                 flags_in(after).any(|it| it == flag),

@@ -128,7 +128,7 @@ impl Files {
             }
             // The files may be only partly updated. Keeping the old stamps makes the next check retry.
             Err(error) => {
-                tracing::warn!(%error, "server certificate reload failed; keeping the previous one")
+                tracing::warn!(%error, "server certificate reload failed; keeping the previous one");
             }
         }
     }

@@ -212,7 +212,7 @@ impl ModelState {
     /// While an upgrade is refused, paused or held, no eviction may upgrade a member.
     pub(super) fn check_stopped(&self, step: &Step) -> Result<(), String> {
         let is_stopped = matches!(step, Step::Refuse(_))
-            || matches!(step, Step::Wait(wait) if wait.why.is_for_a_person());
+            || matches!(step, Step::Wait(wait) if wait.why.is_requested_pause());
         let cluster = &self.cluster;
         let would_upgrade =
             |it: &Member| it.state == State::Up && it.pod.version < cluster.template.version;

@@ -29,7 +29,7 @@ impl PodTemplate {
 
     pub(crate) fn member_template(self) -> MemberTemplate {
         let template = match self.template {
-            Self::REWRITTEN => TemplateHash::changed_by_hand(),
+            Self::REWRITTEN => TemplateHash::manually_changed(),
             number => TemplateHash(number.to_string()),
         };
         MemberTemplate {
@@ -184,7 +184,7 @@ impl Cluster {
             cluster_version: Some(self.version.minor),
             leader: self
                 .leader
-                .map_or(MemberId::NOBODY, |leader| MemberId(leader as u64 + 1)),
+                .map_or(MemberId::NONE, |leader| MemberId(leader as u64 + 1)),
             term: 1,
             raft_index: 100,
             raft_applied_index: 100,

@@ -157,7 +157,7 @@ fn the_rollout_limits_how_far_an_upgrade_goes() {
         updated(|it| it.permit = Permit::Snapshot),
         RollPlan::Prepare(NEXT)
     );
-    let keep = |it: &mut Case| it.permit = Permit::KeepRelease;
+    let keep = |it: &mut Case| it.permit = Permit::KeepVersion;
     assert_eq!(plan(&[Case::finish, keep]), RollPlan::UpdateSpec);
     assert_eq!(
         plan(&[Case::finish, Case::update_pods, keep]),

@@ -132,11 +132,11 @@ fn requires_all_members_to_be_healthy() {
         (|all| all[2].ready = Err("r".to_owned()), "e-2: r"),
         (|all| all[1].learner = true, "e-1 is a learner"),
         (
-            |all| all[2].leader = MemberId::NOBODY,
+            |all| all[2].leader = MemberId::NONE,
             "e-2 does not know the leader",
         ),
         (
-            |all| all.iter_mut().for_each(|it| it.leader = MemberId::NOBODY),
+            |all| all.iter_mut().for_each(|it| it.leader = MemberId::NONE),
             "there is no leader that a majority agrees on",
         ),
         (
@@ -172,12 +172,12 @@ fn requires_all_members_to_be_healthy() {
     ] {
         let problem = next(&DEFRAGMENT, &TaskResult::default(), &seen).unwrap_err();
         assert_eq!(problem, TaskFailure::Unhealthy(why.to_owned()));
-        assert!(problem.may_pass());
+        assert!(problem.is_transient());
     }
     let corrupt = alarmed(AlarmKind::Corrupt, |_| {});
     let problem = next(&DEFRAGMENT, &TaskResult::default(), &corrupt).unwrap_err();
     assert_eq!(problem, TaskFailure::Corrupt);
-    assert!(!problem.may_pass());
+    assert!(!problem.is_transient());
 }
 
 fn alarmed(kind: AlarmKind, change: impl FnOnce(&mut [Status; 3])) -> ClusterState {
@@ -317,7 +317,7 @@ fn rejects_backups_that_are_ahead_of_the_cluster() {
         let next = asked.next(&TaskResult::default(), &well_seen(), &ahead, at(NOW));
         let (covered, present) = (101, 100);
         let refused = TaskFailure::OtherHistory { covered, present };
-        assert!(!refused.may_pass());
+        assert!(!refused.is_transient());
         assert_eq!(next, Err(refused), "{reach:?}");
     }
 }
@@ -344,10 +344,10 @@ fn every_step_has_a_description() {
 
 #[test]
 fn sidecar_skips_defragmentation_during_an_upgrade() {
-    use crate::sidecar::defragment::same_release;
+    use crate::sidecar::defragment::require_same_version;
 
-    assert!(same_release(&well_seen()).is_ok());
+    assert!(require_same_version(&well_seen()).is_ok());
     let rolled = seen(|all| all[2].version = Version::new(3, 4, 34));
-    let why = same_release(&rolled).unwrap_err().to_string();
+    let why = require_same_version(&rolled).unwrap_err().to_string();
     assert!(why.contains("3.4.34 and 3.5.27"), "{why}");
 }

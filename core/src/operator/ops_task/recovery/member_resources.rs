@@ -72,7 +72,7 @@ impl MemberResources {
         instruction
             .revokes
             .or(Some(instruction.order))
-            .filter(|it| it.founds())
+            .filter(|it| it.creates_cluster())
     }
 
     /// Returns the progress that the sidecar reports for the current instruction of `task`.

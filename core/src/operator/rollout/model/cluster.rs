@@ -3,7 +3,7 @@
 use jiff::{SignedDuration, Timestamp};
 use serde_json::json;
 
-use crate::api::conditions::{Finding, Kind, Truth, find, put};
+use crate::api::conditions::{Finding, Kind, Truth, find, merge};
 use crate::api::{Etcd, RevisionRecord, Upgrade};
 use crate::etcd::member_template::MemberTemplate;
 use crate::etcd::version::Version;
@@ -11,7 +11,9 @@ use crate::operator::rollout::{Permit, Turn, record_history};
 use crate::operator::status::NOT_CHECKED;
 use crate::operator::status::operation::{Operation, OperationKind, Outcome};
 use crate::upgrade::refusal::Refusal;
-use crate::upgrade::{Decision, Halt, MemberProblem, Phase, Record, Step, Wait, WaitReason, shown};
+use crate::upgrade::{
+    Decision, Halt, MemberProblem, Phase, Record, Step, Wait, WaitReason, summarize,
+};
 use druid_upgrade::examples::{NOW, name, seen};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -116,7 +118,7 @@ impl Cluster {
         if self.is_hibernated() || is_blocked || permit == Permit::Nothing {
             return None;
         }
-        let to = if permit == Permit::KeepRelease {
+        let to = if permit == Permit::KeepVersion {
             has
         } else {
             next
@@ -190,7 +192,7 @@ impl Cluster {
             .filter(|(code, _)| code == why.code());
         let since = waiting.map_or(now, |(_, since)| since);
         self.record.waiting = Some((why.code().to_owned(), since));
-        let deadline = (!why.is_for_a_person()).then(|| since + SignedDuration::from_mins(3));
+        let deadline = (!why.is_requested_pause()).then(|| since + SignedDuration::from_mins(3));
         let overdue = deadline.is_some_and(|it| now > it);
         Step::Wait(Wait {
             why,
@@ -218,13 +220,13 @@ impl Cluster {
         if let Some(last) = find(&before, ready.kind).filter(|_| self.is_hibernated()) {
             (ready.status, ready.reason) = (last.status.clone(), NOT_CHECKED.to_owned());
         }
-        put(&mut status, &[ready.kind], vec![ready], now);
+        merge(&mut status, &[ready.kind], vec![ready], now);
         let summary = step.and_then(|step| {
             let decision = Decision {
                 record: self.record.clone(),
                 step,
             };
-            shown(
+            summarize(
                 &decision,
                 &seen(self.members[0]),
                 None,

@@ -118,28 +118,28 @@ fn unknown_values_are_not_parsed() {
 fn success_is_reported_after_the_last_member_is_updated() {
     let shown = |phase| UpgradeSummary::example(phase, "m");
     let behind = || Some("e-0 has to be updated".to_owned());
-    let of = |upgrade: Option<ShownPhase>, behind| {
+    let of = |upgrade: Option<StatusPhase>, behind| {
         let upgrade = upgrade.map(shown);
         Outcome::reconciled(Vec::new(), upgrade.as_ref(), behind)
     };
     assert_eq!(of(None, None), Outcome::Succeeded);
     assert_eq!(of(None, behind()), Outcome::Processing(behind()));
-    for phase in ShownPhase::ALL {
+    for phase in StatusPhase::ALL {
         let expected = match phase {
-            ShownPhase::Succeeded => OperationState::Succeeded,
-            ShownPhase::Preflight
-            | ShownPhase::Snapshot
-            | ShownPhase::Rolling
-            | ShownPhase::Finalizing
-            | ShownPhase::PuttingBack => OperationState::Processing,
-            ShownPhase::RolledBack | ShownPhase::Blocked => OperationState::Error,
-            ShownPhase::Refused | ShownPhase::Waiting | ShownPhase::Paused => {
+            StatusPhase::Succeeded => OperationState::Succeeded,
+            StatusPhase::Preflight
+            | StatusPhase::Snapshot
+            | StatusPhase::Rolling
+            | StatusPhase::Finalizing
+            | StatusPhase::PuttingBack => OperationState::Processing,
+            StatusPhase::RolledBack | StatusPhase::Blocked => OperationState::Error,
+            StatusPhase::Refused | StatusPhase::Waiting | StatusPhase::Paused => {
                 OperationState::Requeue
             }
         };
         assert_eq!(of(Some(phase), None).state(), expected, "{phase:?}");
     }
-    let succeeded = shown(ShownPhase::Succeeded);
+    let succeeded = shown(StatusPhase::Succeeded);
     let outcome = Outcome::reconciled(vec![failure("a")], Some(&succeeded), None);
     assert_eq!(outcome.state(), OperationState::Error);
 }

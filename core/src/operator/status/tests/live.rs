@@ -8,7 +8,7 @@ fn serving(ordinal: u64) -> Answer {
 
 fn leaderless(ordinal: u64) -> Answer {
     Answer::Status(Status {
-        leader: MemberId::NOBODY,
+        leader: MemberId::NONE,
         ready: Err("no leader".to_owned()),
         ..answer(ordinal)
     })

@@ -15,7 +15,7 @@ use druid_core::etcd::cluster::{
 };
 use druid_core::etcd::member::{MemberId, MemberName};
 use druid_core::etcd::member_files::{ConfState, MemberFiles};
-use druid_core::etcd::version::{Minor, Version, takes_downgrade_job};
+use druid_core::etcd::version::{Minor, Version, requires_downgrade_job};
 use druid_core::operator::etcds::{BASE, NEXT};
 use druid_core::operator::rollout::Policy;
 use druid_core::sidecar::lease::LEAVES;
@@ -498,7 +498,7 @@ impl FakeCluster {
             return;
         };
         if let Some(agreed) = self.agreed.get(etcd).copied()
-            && (takes_downgrade_job(agreed, version.minor)
+            && (requires_downgrade_job(agreed, version.minor)
                 || agreed.minor.abs_diff(version.minor.minor) > 1)
         {
             self.breaks(format!(
@@ -702,7 +702,7 @@ impl Members {
         let etcd = etcd_of(members);
         let leader = cluster.leader(&etcd).cloned();
         let number = |pod: &String| MemberId(cluster.members[pod].number);
-        let leads = leader.as_ref().map_or(MemberId::NOBODY, number);
+        let leads = leader.as_ref().map_or(MemberId::NONE, number);
         let answer = |(name, tls): &(MemberName, Option<bool>)| {
             let member = cluster.members.get(&name.0).filter(|_| cluster.up(&name.0));
             let Some(member) = member.filter(|it| {

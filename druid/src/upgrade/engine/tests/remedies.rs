@@ -122,7 +122,7 @@ impl Upgrade {
     /// Runs until only the policy holds the upgrade.
     async fn expect_allowed(&mut self) {
         self.run_until(|it| {
-            matches!(it, Step::Wait(wait) if wait.why.is_for_a_person()).then_some(())
+            matches!(it, Step::Wait(wait) if wait.why.is_requested_pause()).then_some(())
         })
         .await;
     }

@@ -249,25 +249,25 @@ impl ModelState {
                 member.runs = Some(as_remembered(member.memory.as_ref()));
                 OrderProgress::Done
             }
-            Some(InstructionAction::Obey(Order::Join) | InstructionAction::End(Order::Join))
+            Some(InstructionAction::Execute(Order::Join) | InstructionAction::End(Order::Join))
                 if !serves =>
             {
                 return;
             }
-            Some(InstructionAction::Obey(Order::Join) | InstructionAction::End(Order::Join)) => {
+            Some(InstructionAction::Execute(Order::Join) | InstructionAction::End(Order::Join)) => {
                 let instruction = instruction.clone().unwrap();
                 member.memory = Some(instruction.begin(Order::Join).done());
                 member.runs = Some(Running::Joined);
                 OrderProgress::Done
             }
-            Some(InstructionAction::Obey(order) | InstructionAction::End(order))
+            Some(InstructionAction::Execute(order) | InstructionAction::End(order))
                 if !member.midway =>
             {
                 member.memory = Some(instruction.unwrap().begin(order));
                 member.midway = true;
                 return;
             }
-            Some(InstructionAction::Obey(_) | InstructionAction::End(_)) => {
+            Some(InstructionAction::Execute(_) | InstructionAction::End(_)) => {
                 member.memory = member.memory.take().map(Memory::done);
                 member.midway = false;
                 member.runs = Some(Running::Founded);
@@ -307,11 +307,17 @@ impl ModelState {
     #[track_caller]
     fn holds_together(&self) {
         for (at, member) in self.members.iter().enumerate() {
-            let founds = member.memory.as_ref().is_some_and(|it| it.order.founds());
+            let founds = member
+                .memory
+                .as_ref()
+                .is_some_and(|it| it.order.creates_cluster());
             let other = &self.members[1 - at];
             let beside = other.runs == Some(Running::Old);
             assert!(!(founds && beside), "two clusters: {self:#?}");
-            let both = other.memory.as_ref().is_some_and(|it| it.order.founds());
+            let both = other
+                .memory
+                .as_ref()
+                .is_some_and(|it| it.order.creates_cluster());
             assert!(!(founds && both), "two seeds: {self:#?}");
         }
     }
