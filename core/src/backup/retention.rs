@@ -111,6 +111,28 @@ pub fn decide(listing: &Listing, policy: &Policy, now: Timestamp) -> Vec<Deletio
     expired_deltas.chain(expired_fulls).collect()
 }
 
+/// Returns the snapshots that may be deleted although a restore ignores the `excluded` keys: those that have expired if
+/// excluded snapshots do not count, and the excluded snapshots before the newest full snapshot that a restore can use.
+pub fn deletable_despite_exclusions(
+    listing: &Listing,
+    excluded: &BTreeSet<&str>,
+    policy: &Policy,
+    now: Timestamp,
+) -> BTreeSet<Key> {
+    let is_excluded = |key: &Key| excluded.contains(key.to_string().as_str());
+    let usable = listing.without(is_excluded);
+    let Some(base) = usable.bases().find(|it| it.readable()) else {
+        return BTreeSet::new();
+    };
+    let keys = listing.snapshots().iter().map(|it| &it.key);
+    let superseded = keys.filter(|it| is_excluded(it) && it.name.last() < base.key.name.last());
+    let expired = decide(&usable, policy, now).into_iter();
+    expired
+        .map(|it| it.key)
+        .chain(superseded.cloned())
+        .collect()
+}
+
 fn created_at(object: &Object) -> Timestamp {
     object.key.name.created().time()
 }

@@ -53,7 +53,9 @@ pub(crate) async fn collect(
         .any(|it| !is_immutable(&listed, &it.to_string(), now))
     {
         listed = store.marked(&prefix.to_list(), listed).await?;
-        let deletable = deletable_with_marks(&listing, &listed, policy, now);
+        let excluded = listed.iter().filter(|it| it.excluded);
+        let excluded: BTreeSet<&str> = excluded.map(|it| it.key.as_str()).collect();
+        let deletable = retention::deletable_despite_exclusions(&listing, &excluded, policy, now);
         snapshots.retain(|it| deletable.contains(it));
     }
     // This listing includes excluded snapshots, whose parts would otherwise look orphaned.
@@ -87,30 +89,6 @@ pub(crate) async fn collect(
         }
     }
     Ok(round)
-}
-
-/// Returns the snapshots that have expired if excluded snapshots do not count, and the excluded snapshots that precede
-/// the newest full snapshot that a restore can use.
-fn deletable_with_marks(
-    listing: &Listing,
-    listed: &[Listed],
-    policy: &Policy,
-    now: Timestamp,
-) -> BTreeSet<Key> {
-    let excluded = listed.iter().filter(|it| it.excluded);
-    let excluded: BTreeSet<&str> = excluded.map(|it| it.key.as_str()).collect();
-    let is_excluded = |key: &Key| excluded.contains(key.to_string().as_str());
-    let usable = listing.without(is_excluded);
-    let Some(base) = usable.bases().find(|it| it.readable()) else {
-        return BTreeSet::new();
-    };
-    let keys = listing.snapshots().iter().map(|it| &it.key);
-    let superseded = keys.filter(|it| is_excluded(it) && it.name.last() < base.key.name.last());
-    let expired = retention::decide(&usable, policy, now).into_iter();
-    expired
-        .map(|it| it.key)
-        .chain(superseded.cloned())
-        .collect()
 }
 
 fn is_immutable(listed: &[Listed], key: &str, now: Timestamp) -> bool {
