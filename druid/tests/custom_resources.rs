@@ -180,7 +180,7 @@ async fn with_conditions(etcds: &Api<DynamicObject>, conditions: &[Value]) -> Va
     serde_json::to_value(written).unwrap()
 }
 
-/// Sends an object; what is stored, or what was answered.
+/// Creates an object. Returns the stored object or the error response.
 async fn create(client: &Client, namespace: &str, object: &Value) -> Result<Value, Value> {
     let api = resources(client, namespace, object["kind"].as_str().unwrap());
     let object: DynamicObject = serde_json::from_value(object.clone()).unwrap();
@@ -204,7 +204,7 @@ fn said(error: &Error) -> Value {
     json!({ "code": status.code, "message": status.message, "causes": causes.unwrap_or_default() })
 }
 
-/// Each with what the answer has to contain.
+/// Each case lists the text expected in the response.
 #[tokio::test]
 async fn additional_validation_rules_are_enforced() {
     let cluster = Cluster::shared();
@@ -259,9 +259,9 @@ async fn additional_validation_rules_are_enforced() {
                 "etcd.spec.backup.garbageCollectionPeriod must be greater than etcd.spec.backup.deltaSnapshotPeriod",
             ),
         ),
-        // Whoever reads it has to be prepared.
+        // Clients must handle this value.
         (json!({ "port": 2_147_483_648_i64 }), None),
-        // Left out, by that.
+        // Null omits the field.
         (json!({ "port": null }), None),
         (json!({ "deltaSnapshotMemoryLimit": 104_857_600 }), None),
     ] {

@@ -287,7 +287,7 @@ fn a_delta_leaves_the_store_intact() {
     println!("{} changes", steps.len());
 }
 
-/// The command writes nothing, and tidies nothing up, if all is there.
+/// The command neither writes nor cleans up if the store is up to date.
 fn finish_delta(store: &Path, command: &mut Command, traced: &Traced) {
     let all_there = files(store)
         .keys()
@@ -311,7 +311,7 @@ fn garbage_collection_leaves_the_newest_chain_intact() {
         }
     }
     let revision = live.write(1) - 1;
-    // What an upload of another provider left, long ago.
+    // An old leftover from another provider's upload.
     let part = store.join("v2/Full-00000000-00000007-1700000000.gz/0000000001");
     fs::create_dir(part.parent().unwrap()).unwrap();
     fs::write(&part, "part").unwrap();
@@ -335,7 +335,7 @@ fn garbage_collection_leaves_the_newest_chain_intact() {
         put_back(&store, &all);
         let traced = trace(&live.snapshot(&flags), &store, |step| {
             match question(step) {
-                // Only what goes to the disk is left.
+                // Only syncing to disk remains.
                 Continuation::Go if step.call == Call::Sync && done() => Continuation::Terminate,
                 then @ (Continuation::Go | Continuation::Kill | Continuation::Terminate) => then,
             }

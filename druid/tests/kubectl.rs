@@ -273,7 +273,7 @@ async fn namespace_and_context_come_from_the_kubeconfig_as_for_kubectl() {
     // kubectl skips missing files.
     let listed = format!("/nonexistent/config:{file}");
     assert_eq!(names(&[], &listed), "context-a");
-    // The file that is named wins.
+    // The explicit file takes precedence.
     assert_eq!(names(&["--kubeconfig", file], "/nonexistent"), "context-a");
 
     let home = dir.path().join("home");
@@ -386,7 +386,7 @@ async fn missing_objects_and_permissions_are_reported() {
     config["users"][0]["user"] = json!({ "token": token });
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("config");
-    // Relative paths in it are relative to where it is.
+    // Paths are relative to the kubeconfig's directory.
     let ca = std::fs::read(cluster.ca()).unwrap();
     std::fs::write(dir.path().join("ca.crt"), ca).unwrap();
     let of = &mut config["clusters"][0]["cluster"];
@@ -463,7 +463,7 @@ async fn an_upgrade_is_shown_paused_resumed_and_acknowledged() {
     assert_eq!(resumed["spec"]["upgrade"], json!({ "paused": false }));
 }
 
-/// A child that ends with the test.
+/// A child process that is killed when the test ends.
 struct Running {
     child: Child,
     lines: Receiver<String>,
@@ -1004,7 +1004,7 @@ async fn restore_plan_falls_back_to_leases() {
     assert_eq!(yaml["revision"], json!({ "known": 120 }));
 }
 
-/// An annotation that is stored.
+/// Returns a stored annotation.
 async fn annotation(client: &Client, namespace: &str, etcd: &str, name: &str) -> Value {
     let stored = stored(client, namespace, etcd).await;
     stored["metadata"]["annotations"][format!("druid.gardener.cloud/{name}")].clone()
@@ -1548,7 +1548,7 @@ fn succeeds_of(command: &mut Command) -> String {
     out
 }
 
-/// Gives the one member of an Etcd URLs that are reached from outside its Kubernetes.
+/// Gives the only member URLs that are reachable from outside its Kubernetes cluster.
 fn exposed(member: &str, host: &str) -> Value {
     let urls = |port: u16| {
         let members = json!([{ "name": member, "urls": [format!("http://{host}:{port}")] }]);

@@ -186,7 +186,7 @@ impl Client {
         let bearer = self.token.as_ref().map_or(String::new(), |token| {
             format!("Authorization: Bearer {token}\r\n")
         });
-        // HTTP 1.0: the answer ends with the connection.
+        // HTTP 1.0: the response ends when the connection closes.
         let length = body.len();
         write!(
             stream,

@@ -54,7 +54,7 @@ struct Operator {
 }
 
 impl Operator {
-    /// With a lease of 3 s in the namespace.
+    /// Starts the operator with a 3 s Lease in the namespace.
     fn start(kubeconfig: &Path, namespace: &str, pod: &str) -> Self {
         let election =
             "{ enabled: true, leaseDuration: 3s, renewDeadline: 2s, retryPeriod: 200ms }";
@@ -65,7 +65,7 @@ impl Operator {
         Self::with(kubeconfig, namespace, pod, election, "")
     }
 
-    /// With more controllers.
+    /// Starts the operator with additional controllers.
     fn with(kubeconfig: &Path, namespace: &str, pod: &str, election: &str, more: &str) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let free = TcpListener::bind(("127.0.0.1", 0)).unwrap();
@@ -83,7 +83,7 @@ impl Operator {
             .arg(config)
             .args(["--namespace", namespace])
             .env("POD_NAME", pod)
-            // Of several, the first one is where it runs.
+            // The operator runs in the first namespace.
             .env("POD_NAMESPACE", namespace.split(',').next().unwrap())
             .stderr(log)
             .spawn()
@@ -91,7 +91,7 @@ impl Operator {
         Self { child, port, dir }
     }
 
-    /// Status and body, if it answers.
+    /// Returns the status and body, if the operator responds.
     fn get(&self, path: &str) -> Option<(u16, String)> {
         let answer = http_get(&format!("http://127.0.0.1:{}", self.port), path)?;
         let (head, body) = answer.split_once("\r\n\r\n")?;
@@ -153,7 +153,7 @@ fn holder(cluster: &Cluster, namespace: &str) -> String {
     cluster.kubectl(&[&of[..], &path].concat())
 }
 
-/// Applies our definitions, once for each cluster.
+/// Applies the CRDs once per cluster.
 fn define(cluster: &Cluster) {
     let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
     let runtime = tokio::runtime::Runtime::new().unwrap();
@@ -230,7 +230,7 @@ fn errors_in_deprecated_flags_name_the_flag() {
     ] {
         assert!(text.contains(part), "{part}\n{text}");
     }
-    // One that no flag is called is no command line at all.
+    // An unknown flag is a usage error.
     let output = druid(None).arg("--etcd-worker=1").output().unwrap();
     assert_eq!(output.status.code(), Some(64));
 }
@@ -640,7 +640,7 @@ fn with_the_roles_of_the_chart_it_works_in_their_namespaces_and_leaves_others_al
     assert!(!operator.log().iter().any(refused), "{:#?}", operator.log());
 }
 
-/// The administrator's, at another address.
+/// Writes an admin kubeconfig with a different server address.
 fn kubeconfig_at(cluster: &Cluster, dir: &TempDir, port: u16) -> PathBuf {
     let kubeconfig = json!({
         "apiVersion": "v1", "kind": "Config", "current-context": "c",
@@ -720,7 +720,7 @@ fn a_leader_that_loses_the_lease_restarts_on_standby() {
     let starts = |it: &Value| it["message"] == "operator starting";
     assert_eq!(log[..lost].iter().filter(|it| starts(it)).count(), 1);
     assert_eq!(log[lost..].iter().filter(|it| starts(it)).count(), 1);
-    // The thief renews it no more.
+    // The other holder stops renewing the Lease.
     operator.is("ok: leader");
     assert_eq!(holder(&cluster, "lost"), "mine");
     // The process is the same, and still handles signals.
@@ -755,7 +755,7 @@ mod timing {
         assert_eq!(a.ended(), None);
         let took = b.is("ok: leader");
         println!("takes over {took:?} after the leader was killed");
-        // Not before the lease of the dead one is over.
+        // The killed leader's Lease must expire first.
         assert!(took > Duration::from_secs(2), "{took:?}");
         assert_eq!(holder(&cluster, "two"), "b");
         cluster.apply(&[task("two", "second")]);

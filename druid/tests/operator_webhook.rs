@@ -300,7 +300,7 @@ const DRY: &str = "--dry-run=server";
 const CHANGE: [&str; 2] = ["changed=yes", DRY];
 
 #[test]
-fn the_operator_makes_changes_and_deletes_what_nobody_else_may() {
+fn only_the_operator_may_modify_managed_resources() {
     let fixture = Fixture::shared();
     fixture.etcd("operated", "a");
     let created = eventually("all is made", || {
@@ -407,7 +407,7 @@ fn labels_scales_and_claims_are_no_way_around_it() {
 }
 
 #[test]
-fn the_etcd_says_who_else_may() {
+fn etcd_resource_controls_who_else_is_allowed() {
     let fixture = Fixture::shared();
     fixture.etcd("apart", "c");
     let service = |name| {
@@ -469,7 +469,7 @@ fn the_etcd_says_who_else_may() {
     fixture.allows("system:serviceaccount:druid-system:druid", "apart", &delete);
 }
 
-/// For the operator.
+/// Checks that exempt users must wait for the operator.
 fn the_exempt_wait(fixture: &Fixture, change: &[&str], delete: &[&str]) {
     let last = |state: &str| {
         let last = json!({ "status": { "lastOperation": {
@@ -625,7 +625,7 @@ fn members(fixture: &Fixture, name: &str, port: u16) {
 
 /// Clients send nothing, send half a request, or never read, while an Etcd's members send endless responses.
 #[test]
-fn a_thousand_connections_that_are_held_silence_nobody() {
+fn a_thousand_open_connections_do_not_block_requests() {
     let fixture = Fixture::shared();
     fixture.etcd("operated", "held");
     let of = [
@@ -659,7 +659,7 @@ fn a_thousand_connections_that_are_held_silence_nobody() {
     ];
     let hold = |it: usize| {
         let mut held = TcpStream::connect(("127.0.0.1", ports[it % 4])).unwrap();
-        // It may be closed by now, for others.
+        // The server may have closed the connection to admit others.
         let _ = held.write_all(says[it % 3].as_bytes());
         held
     };

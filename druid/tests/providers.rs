@@ -29,7 +29,7 @@ trait Server {
     /// `host:port`.
     fn address(&self) -> String;
     fn at(&self, address: &str) -> StoreAccess;
-    /// What must not be there besides the snapshots of the store, as they are listed.
+    /// Returns unexpected leftovers other than the listed snapshots.
     fn left(&self, _listed: &[String]) -> Vec<String> {
         Vec::new()
     }
@@ -70,7 +70,7 @@ impl Server for Google {
 
     fn at(&self, address: &str) -> StoreAccess {
         let mut flags = endpoint(&format!("http://{address}"));
-        // It does not know uploads in parts.
+        // This server does not support multipart uploads.
         flags.push("--min-chunk-size=67108864".to_owned());
         StoreAccess {
             scheme: "gcs",
@@ -202,12 +202,12 @@ fn open_uploads(server: &S3Server) -> Vec<String> {
 }
 
 impl StoreAccess {
-    /// `druid VERB STORE`, reaching it so.
+    /// Builds `druid VERB STORE` for this store.
     fn druid(&self, verb: &[&str]) -> Command {
         self.druid_below("etcd-main", verb)
     }
 
-    /// The same for another prefix.
+    /// Builds the command for another prefix.
     fn druid_below(&self, prefix: &str, verb: &[&str]) -> Command {
         let mut command = druid(verb);
         command
@@ -222,7 +222,7 @@ impl StoreAccess {
         json(&succeed(command.args(["--endpoints", url])))
     }
 
-    /// The names of what is listed.
+    /// Returns the listed snapshot names.
     fn listed(&self) -> Vec<String> {
         let output = json(&succeed(&mut self.druid(&["inspect", "--output=json"])));
         let snapshots = output["snapshots"].as_array().unwrap();

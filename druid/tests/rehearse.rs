@@ -9,13 +9,13 @@ use test_support::rehearsal::{RehearsalRun, no_orphans, rehearse, rehearse_in};
 const OLD: Version = Version::new(3, 4, 34);
 const NEW: Version = Version::new(3, 5, 27);
 
-/// Holds the rehearsal of a command of the manual.
+/// Runs a rehearsal command from the manual.
 fn documented(command: &str) -> RehearsalRun {
     let words = arguments(command);
     rehearse(&words.iter().skip(1).map(String::as_str).collect::<Vec<_>>())
 }
 
-/// What holds whatever was done to it.
+/// Checks the invariants that hold under every fault.
 fn nothing_was_lost(report: &Report) {
     assert!(report.writes.acknowledged > 50, "{:?}", report.writes);
     assert_eq!(report.writes.lost, 0);
@@ -25,7 +25,7 @@ fn nothing_was_lost(report: &Report) {
     assert_eq!(report.broken_promises(), Vec::<String>::new());
 }
 
-/// A run that went up, back and, if asked, up again; every member once each way.
+/// Checks an upgrade, a rollback and an optional second upgrade, each restarting every member once.
 fn passed(rehearsal: &RehearsalRun, passes: &[Pass]) -> Report {
     let report = rehearsal.report();
     assert_eq!(
@@ -54,7 +54,7 @@ const ALL: &[Pass] = &[Pass::Upgrade, Pass::Rollback, Pass::UpgradeAgain];
 
 #[test]
 fn three_members_go_up_back_and_up_again() {
-    // Every rehearsal here is given a place for its report.
+    // The test harness already sets the report path.
     let instead = [("--report report", "--seed 7 --writes-per-second 450")];
     let rehearsal = documented(&example("rehearsal.md", "--report", &instead));
     let report = passed(&rehearsal, ALL);
@@ -78,7 +78,7 @@ fn one_member_goes_up_back_and_up_again() {
     passed(&rehearse(&["--keys", "500", "--members", "1"]), ALL);
 }
 
-/// Has the etcds after 3.5.27, under the names that `--etcd-dir` wants.
+/// Returns a directory with the etcd versions after 3.5.27, named as `--etcd-dir` requires.
 fn later_releases() -> tempfile::TempDir {
     let directory = tempfile::tempdir().expect("a directory");
     for release in ["3.5.34", "3.6.15", "3.7.2"] {
@@ -89,7 +89,7 @@ fn later_releases() -> tempfile::TempDir {
     directory
 }
 
-/// One series at a time, and back the same way with etcd's own downgrade job where there is one.
+/// Upgrades one minor version at a time, then rolls back, using etcd's downgrade job where available.
 fn there_and_back(way: &[Version], command: &str) {
     let rehearsal = documented(&format!("{command} --keys=500 --stop-after=rollback"));
     let report = rehearsal.report();
@@ -118,7 +118,7 @@ fn three_members_go_to_3_6_and_back() {
 }
 
 #[test]
-fn one_member_takes_a_backup_through_every_series_and_back() {
+fn restored_member_upgrades_through_every_minor_version_and_rolls_back() {
     let etcds = later_releases();
     let instead = [
         ("--from 3.5.34", "--members 1 --from 3.4.34"),
@@ -279,7 +279,7 @@ fn a_damaged_backup_is_refused_by_the_name_of_the_object() {
     }
 }
 
-/// A run that must not begin.
+/// Checks that the upgrade is refused.
 fn refused(fault: &str, code: &str, runs: Version) {
     let rehearsal = rehearse(&["--keys", "500", "--fault", fault]);
     let report = rehearsal.report();
@@ -307,7 +307,7 @@ fn refused(fault: &str, code: &str, runs: Version) {
         report.rolls.iter().map(|roll| roll.restarts).sum::<u64>(),
         0
     );
-    // Nobody writes after the fault, and what the rehearsal restarts for it is none of the upgrade's.
+    // There are no writes after the fault, and restarts that inject it do not count toward the upgrade.
     assert_eq!(
         (report.writes.longest_gap_ms, report.writes.gaps_over_100ms),
         (0, 0)
@@ -392,7 +392,7 @@ fn snapshots_that_are_damaged_halt() {
 }
 
 #[test]
-fn a_release_that_does_not_start_is_put_back() {
+fn version_that_does_not_start_is_reverted() {
     let rehearsal = rehearse(&["--keys", "500", "--fault", "bad-image"]);
     let report = rehearsal.report();
     assert_eq!(
@@ -413,7 +413,7 @@ fn a_release_that_does_not_start_is_put_back() {
 }
 
 #[test]
-fn the_last_one_is_held_and_the_way_back_is_open() {
+fn last_member_is_held_and_rollback_is_possible() {
     let run = ["--keys", "500", "--hold-last", "--stop-after", "rollback"];
     let rehearsal = rehearse(&run);
     let report = rehearsal.report();

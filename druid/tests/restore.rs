@@ -194,7 +194,7 @@ fn the_file_of_etcdctl_snapshot_save_is_restored() {
     );
     let restored = run(&[&restore[..], &["--skip-hash-check"]].concat());
     assert_eq!(json(&restored)["revision"], 101, "{restored:?}");
-    // As k3s packs one.
+    // k3s compresses snapshots as ZIP files.
     fs::write(workdir.path("snapshot.zip"), b"PK\x03\x04").unwrap();
     let packed = run(&["inspect", &workdir.text("snapshot.zip")]);
     assert!(stderr(&packed).contains("`unzip`"), "{packed:?}");
@@ -215,7 +215,7 @@ fn the_file_of_etcdctl_snapshot_save_is_restored() {
     }
 }
 
-/// As etcdbrctl does it before etcd starts, with its flags.
+/// Uses the flags of `etcdbrctl initialize`.
 #[test]
 fn initialize_restores_a_member_without_data_and_leaves_one_that_has_it() {
     let workdir = Workdir::genuine();
@@ -418,7 +418,7 @@ fn permission_error_is_not_reported_as_corruption() {
     }
 }
 
-/// One clear line, and the data directory is the old one.
+/// Checks for a one-line error and an unchanged data directory.
 fn nothing_was_replaced(workdir: &Workdir, output: &Output, expected: &[&str]) {
     assert_eq!(output.status.code(), Some(1), "{output:?}");
     let text = stderr(output);
@@ -433,7 +433,7 @@ fn a_file_that_may_not_grow_replaces_nothing() {
     assert!(workdir.restore(&[]).status.success());
     let old = tree(&workdir.path("volume/data"));
     large(&workdir, 3000);
-    // Of 512 bytes each. The base does not fit, then the database does not, then the log does not.
+    // Blocks of 512 bytes. The limits are too small for the full snapshot, the database and the WAL, respectively.
     for blocks in [100, 8000, 100_000] {
         let restore = workdir.restore_command(&[]);
         let mut limited = Command::new("sh");
@@ -549,7 +549,7 @@ fn an_etcd_that_was_never_written_to_is_backed_up_and_restored() {
         assert_eq!(verified.status.code(), Some(0), "{verified:?}");
         let text = stdout(&verified);
         assert!(text.contains("Restorable up to revision 1"), "{text}");
-        // It is of the same second, and takes nothing away.
+        // The new snapshot has the same timestamp and must not replace another.
         let compacted = run(&["compact", &store, "--output=json"]);
         assert_eq!(json(&compacted)["revision"], 1, "{compacted:?}");
         assert_eq!(fs::read_dir(workdir.path("store/v2")).unwrap().count(), 2);

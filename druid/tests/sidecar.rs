@@ -153,7 +153,7 @@ fn the_paths_answer_as_etcd_backup_restore_does() {
     until("it does not lead", || !member.leads());
 }
 
-/// On a busy machine threads go on for a while after the signal.
+/// On a busy machine, threads keep running briefly after the signal.
 fn is_stopped(process: Pid) -> bool {
     let mut threads = fs::read_dir(format!("/proc/{process}/task")).unwrap();
     threads.all(|it| {
@@ -249,7 +249,7 @@ fn foreign_volume_is_refused_and_left_unchanged() {
     assert!(log.contains("the volume belongs to other"), "{log}");
     assert_eq!(fs::read(&guard).unwrap(), b"other");
     assert!(!member.data_dir().exists());
-    // The remedy that it names works.
+    // The suggested remedy works.
     fs::remove_file(&guard).unwrap();
     assert_eq!(member.initialise("full"), "Successful");
     assert_eq!(fs::read(&guard).unwrap(), b"ns");

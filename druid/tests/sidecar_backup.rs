@@ -197,7 +197,7 @@ fn shutdown_together_with_etcd_uploads_pending_revisions() {
     await_based(member);
     put(member, "a", "1");
     let last = put(member, "a", "2");
-    // What the watch has brought is not lost with etcd.
+    // Events already received from the watch survive the loss of etcd.
     std::thread::sleep(Duration::from_millis(500));
     member.signal_etcd(Signal::SIGTERM);
     let took = terminate_server(member);
@@ -240,7 +240,7 @@ fn an_empty_listing_deletes_nothing() {
     put(member, "a", "1");
     let expected = everything(member);
     kill_all(member);
-    // Good data and a store that is elsewhere: the data stays.
+    // Intact data and a missing store: the data is kept.
     let elsewhere = member.home.join("elsewhere");
     fs::rename(member.home.join("bkp"), &elsewhere).unwrap();
     member.start();
@@ -249,7 +249,7 @@ fn an_empty_listing_deletes_nothing() {
     assert!(moved_aside(member).is_empty());
     await_based(member);
     kill_all(member);
-    // Broken data and a store that lists nothing: it is left as it is, and etcd does not start.
+    // Corrupt data and an empty store: the data is unchanged, and etcd does not start.
     fs::remove_dir_all(member.home.join("bkp")).unwrap();
     let database = member.data_dir().join("member/snap/db");
     let mut damaged = fs::read(&database).unwrap();
@@ -259,7 +259,7 @@ fn an_empty_listing_deletes_nothing() {
     assert_eq!(member.initialise("full"), "Failed");
     assert!(fs::read(&database).unwrap() == damaged);
     assert!(moved_aside(member).is_empty());
-    // The store is back: so is the data.
+    // Once the store is available, the data is restored.
     fs::rename(&elsewhere, member.home.join("bkp")).unwrap();
     assert_eq!(member.initialise("full"), "Successful");
     assert_eq!(moved_aside(member).len(), 1);
@@ -300,7 +300,7 @@ fn invalid_flags_are_rejected_with_a_remedy() {
     }
 }
 
-/// The member that leads, once it is known.
+/// Waits for a leader and returns its index.
 fn leader(pods: &Pods) -> usize {
     let mut found = None;
     until("one leads", || {
@@ -342,7 +342,7 @@ fn new_leader_continues_the_snapshots() {
     let next = leader(&pods);
     assert_ne!(next, first);
     let last = put(&pods.members[next], "a", "2");
-    // Null if the one that is taken when the lead begins has it already.
+    // Null if the new leader's first snapshot already covers the write.
     ask(&pods.members[next], "/snapshot/delta");
     let latest = ask(&pods.members[next], "/snapshot/latest");
     let deltas = latest["deltaSnapshots"].as_array().unwrap();
@@ -395,7 +395,7 @@ fn verification_reads_the_entire_snapshot() {
     });
     assert_eq!(ask(member, &asked), expected);
     let mut flipped = stored.clone();
-    // In gzip's checksum, at the end. Another bit may say the same zeros in another way.
+    // Corrupt the gzip checksum. Flipping another bit could yield an equivalent encoding.
     flipped[stored.len() - 6] ^= 1;
     fs::write(&path, flipped).unwrap();
     let reply = member.ask(&asked);

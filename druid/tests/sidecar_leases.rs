@@ -23,7 +23,7 @@ use test_support::tcp_proxy::{Mode, relay};
 
 const TLS_ENABLED: &str = "member.etcd.gardener.cloud/tls-enabled";
 
-/// What an operator passes.
+/// The flags that the operator passes.
 const FLAGS: [&str; 5] = [
     "--enable-member-lease-renewal=true",
     "--k8s-heartbeat-duration=1s",
@@ -45,7 +45,7 @@ impl Namespace {
         Self { cluster, name }
     }
 
-    /// Makes leases that nobody holds, as the operator does.
+    /// Creates Leases without a holder, as the operator does.
     fn make(&self, names: &[&str], dir: &Path) {
         let lease = |name: &&str| {
             json!({"apiVersion": "coordination.k8s.io/v1", "kind": "Lease",
@@ -103,7 +103,7 @@ impl Namespace {
         audit.lines().filter(is_patch).count()
     }
 
-    /// Lets a service account do this to leases.
+    /// Grants a service account `verb` on Leases.
     fn allow(&self, account: &str, verb: &str) {
         let rule = "--resource=leases.coordination.k8s.io";
         let verbs = format!("--verb={verb}");
@@ -137,7 +137,7 @@ fn hexadecimal(number: &Value) -> String {
     format!("{number:x}")
 }
 
-/// `MEMBER:CLUSTER`, as etcd says.
+/// Returns `MEMBER:CLUSTER` as reported by etcd.
 fn identity(member: &Pod) -> String {
     let header = &call(member, "/v3/maintenance/status", &json!({}))["header"];
     let (id, cluster) = (&header["member_id"], &header["cluster_id"]);
@@ -277,7 +277,7 @@ fn forbidden_or_missing_lease_is_logged_and_renewed_once_available() {
     says(&["member Lease renewal failed", "a-0", "401"]);
     says(&["full snapshot Lease renewal failed", "a-full-snap", "401"]);
 
-    // The token is read again, as it is renewed; at first the account may do nothing.
+    // The token is reloaded on rotation. The account initially has no permissions.
     fs::write(dir.join("token"), cluster.token(namespace.name, "agent")).unwrap();
     says(&["member Lease renewal failed", "a-0", "403", "cannot patch"]);
     put(member, "a", "1");
@@ -339,7 +339,7 @@ fn api_server_outage_blocks_nothing() {
     namespace.await_holder("a-delta-snap", &last.to_string());
     assert_ne!(namespace.holder("a-full-snap"), "");
 
-    // It goes away with its connections, and comes back.
+    // The API server drops its connections and later recovers.
     relay.set_mode(Mode::Down);
     let before = reported(member);
     until("it says so again", || reported(member) > before);

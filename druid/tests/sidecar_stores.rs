@@ -30,7 +30,7 @@ fn with_s3(release: Release, server: &S3Server, url: &str, extra: &[&str]) -> Po
     pods
 }
 
-/// Writes, and loses the volume. What comes back is what was there.
+/// Writes data, deletes the volume, and checks the restored data.
 fn loses_its_volume(member: &mut Pod) {
     let expected = everything(member);
     kill_all(member);
@@ -68,8 +68,8 @@ fn s3_backup_is_restored_and_garbage_collected() {
         let delta = ask(member, "/snapshot/delta");
         put(member, "a", "1");
         let full = ask(member, "/snapshot/full");
-        // The older full snapshot and its delta go, and nothing else: the delta that ends where the newer one
-        // was taken stays with it.
+        // Only the older full snapshot and its delta are deleted. The delta that ends at the revision of the newer full
+        // snapshot is kept.
         let kept = full["snapName"].as_str().unwrap().to_owned();
         let last = |name: &str| name.split('-').nth(2).map(str::to_owned);
         assert_ne!(delta["snapName"], Value::Null);
@@ -133,7 +133,7 @@ fn s3_outage_is_reported_and_loses_nothing() {
     relay.set_mode(Mode::Up);
     let last = put(member, "d", "4");
     until("it is healthy again", || {
-        // Null if the tries by itself were faster.
+        // Null if an automatic retry succeeded first.
         get(member.sidecar, "/snapshot/delta").is_some()
             && is_covered(member, last)
             && member.ask("/backup/healthz").status == 200
@@ -157,7 +157,7 @@ fn etcd_with_authentication_is_backed_up_and_restored() {
         let last = put(member, "b", "2");
         assert_eq!(ask(member, "/snapshot/delta")["lastRevision"], last);
 
-        // etcd forgets who logged in when it starts again.
+        // Restarting etcd invalidates authentication tokens.
         let etcd = Pid::from_raw(member.etcd_pid());
         kill(etcd, Signal::SIGKILL).unwrap();
         member.etcd_ended();

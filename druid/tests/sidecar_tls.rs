@@ -28,12 +28,12 @@ fn issue(ca: &Authority, dir: &Path, name: &str) -> (PathBuf, PathBuf) {
     (cert_file, key_file)
 }
 
-/// The whole answer, if this CA vouches for the server.
+/// Returns the full response if the server certificate is signed by `ca`.
 fn https(ca: &Authority, port: u16, path: &str) -> Option<String> {
     exchange(ca, None, port, &format!("GET {path}"), "")
 }
 
-/// With a certificate of our own, if there is one.
+/// Sends a request with an optional client certificate.
 fn exchange(
     ca: &Authority,
     own: Option<&(PathBuf, PathBuf)>,
@@ -70,12 +70,12 @@ fn exchange(
     )
     .ok()?;
     let mut text = String::new();
-    // A server that hangs up without saying goodbye has still answered.
+    // The response is valid even without a clean TLS shutdown.
     let _ = stream.read_to_string(&mut text);
     (!text.is_empty()).then_some(text)
 }
 
-/// Calls etcd in the name of the certificate that the sidecar has, too.
+/// Calls etcd with the sidecar's client certificate.
 fn call(pods: &Pods, ca: &Authority, path: &str, body: &Value) -> Value {
     let dir = pods.dir.path();
     let own = (dir.join("client.crt"), dir.join("client.key"));
@@ -93,7 +93,7 @@ fn call(pods: &Pods, ca: &Authority, path: &str, body: &Value) -> Value {
     serde_json::from_str(body).unwrap_or_else(|error| panic!("{error}: {reply}"))
 }
 
-/// Writes, and takes a delta with it. Returns all that is there then.
+/// Writes a key and takes a delta snapshot. Returns all data.
 fn back_up(pods: &Pods, ca: &Authority, sidecar_ca: &Authority, key: &str) -> Value {
     let put = call(
         pods,
@@ -124,7 +124,7 @@ fn await_leading(member: &Pod, etcd_ca: &Authority, sidecar_ca: &Authority) {
     });
 }
 
-/// A member that is set up and does not run yet, and who vouches for etcd and for its sidecar.
+/// Returns a member that is not yet started, and the CAs of etcd and the sidecar.
 fn set_up(release: Release) -> (Pods, Authority, Authority) {
     let mut pods = Pods::new(release, 1);
     let dir = pods.dir.path().to_owned();
@@ -223,7 +223,7 @@ fn tls_works_across_certificate_renewal_and_a_restore() {
         assert_eq!(member.etcd_ended().code(), Some(0));
         assert_eq!(member.marked().as_deref(), Some("terminated"));
 
-        // The volume is lost, and what is in the store comes back.
+        // After volume loss, the data is restored from the store.
         member.kill();
         fs::remove_dir_all(member.data_dir()).unwrap();
         fs::write(dir.join("sidecar-ca.crt"), &new_ca.pem).unwrap();

@@ -130,7 +130,7 @@ fn the_flags_of_etcdbrctl_are_taken_and_those_without_an_effect_named() {
     let output = succeed(&mut druid(&[
         "snapshot",
         "--storage-provider=Local",
-        // Of two the last one counts.
+        // The last occurrence of a flag takes precedence.
         "--store-container=/nowhere",
         &container,
         &endpoints,
@@ -149,10 +149,10 @@ fn the_flags_of_etcdbrctl_are_taken_and_those_without_an_effect_named() {
     assert_eq!(verified(&live.store())["restore"]["revision"], 301);
 }
 
-/// What etcd would send at once, if it were not asked for parts.
+/// Without fragmentation, etcd would send the backlog in one response.
 #[test]
 fn backlog_of_large_values_uses_bounded_memory() {
-    /// kB. 100 MB are asked for; what is read of the program itself does not count.
+    /// The limit in kB for a 100 MB backlog, excluding mapped pages of the binary.
     const MOST: u64 = 32 << 10;
     let live = Live::start(Release::V3_5_27);
     live.once("full");

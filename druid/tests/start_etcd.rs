@@ -10,7 +10,7 @@ use test_support::etcd::Release::{V3_4_34, V3_5_27};
 use test_support::etcd::{Release, until};
 use test_support::sidecar::{Pods, get, is_alive, send};
 
-/// Until a linearizable read through a bare etcd succeeds.
+/// Measures the time until a standalone etcd serves a linearizable read.
 fn bare(release: Release) -> Duration {
     let pods = Pods::new(release, 1);
     let member = &pods.members[0];
@@ -101,7 +101,7 @@ fn unexpected_exit_passes_on_the_code_and_leaves_no_marker() {
     nix::sys::signal::kill(pid, Signal::SIGKILL).unwrap();
     assert_eq!(member.etcd_ended().code(), Some(137));
     assert_eq!(member.marked(), None);
-    // The port is taken: etcd itself refuses, and says 1.
+    // The port is in use, so etcd exits with code 1.
     let _taken = std::net::TcpListener::bind(("127.0.0.1", member.peer)).unwrap();
     member.start_etcd();
     assert_eq!(member.etcd_ended().code(), Some(1));

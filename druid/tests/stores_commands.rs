@@ -37,7 +37,7 @@ fn compacted_snapshot_matches_a_compacted_cluster() {
         for n in 3..9 {
             gateway::delete(url, &format!("k{n}"));
         }
-        // What is deleted at the last revision is still there for those who watch from it.
+        // A deletion at the last revision remains visible to watches from that revision.
         let revision = gateway::delete(url, "k10");
         live.once("delta");
         let before = files(&live.store());
@@ -86,7 +86,7 @@ fn compact_reports_its_result_and_overwrites_nothing() {
         text.contains(": revision 102, 101 of 101 rows kept, "),
         "{text}"
     );
-    // Within a second, too, each is another one, and begins with the one before.
+    // Even within one second, each snapshot is distinct and based on the previous one.
     let mut base = text
         .split(' ')
         .nth(6)
@@ -212,7 +212,7 @@ fn objects(root: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     files
 }
 
-/// Which file each one is: another one if it was written again.
+/// Returns each file's inode, which changes when the file is rewritten.
 fn inodes(root: &Path) -> BTreeMap<PathBuf, u64> {
     let paths = objects(root).into_keys();
     paths
@@ -247,7 +247,7 @@ fn a_store_is_copied_as_it_is_and_nothing_twice() {
     assert_eq!(report, expected);
     assert_eq!(inodes(&to), second);
     assert_eq!(verified(&to)["restore"]["revision"], 225);
-    // Into itself: all is there.
+    // Copying a store to itself is a no-op.
     let report = json(&succeed(&mut copy(&from, &from, &["--output=json"])));
     assert_eq!(report["present"], 4);
 }
@@ -257,7 +257,7 @@ fn destination_in_use_is_refused() {
     let workdir = Workdir::genuine();
     let (from, to) = (workdir.path("store"), workdir.path("to"));
     succeed(&mut copy(&from, &to, &[]));
-    // It went on from the copy, and the source did, too.
+    // Source and destination diverge after the copy.
     let copied_last = verified(&to)["restore"]["revision"].as_i64().unwrap();
     let own = format!("v2/Full-00000000-{:08}-1900000000.gz", copied_last + 1);
     fs::copy(to.join("v2").join(FULL), to.join(&own)).unwrap();
@@ -270,12 +270,12 @@ fn destination_in_use_is_refused() {
         assert!(text.contains(part), "{part}: {text}");
     }
     assert!(files(&to) == before, "nothing was written or deleted");
-    // It may be lost, and is not asked for again.
+    // The loss needs to be accepted only once.
     succeed(&mut copy(&from, &to, &["--accept-loss"]));
     large(&workdir, 300);
     succeed(&mut copy(&from, &to, &[]));
 
-    // A store of others, whatever its revisions are.
+    // Another cluster's store, regardless of its revisions.
     let other = workdir.path("other");
     fs::create_dir_all(other.join("v2")).unwrap();
     let name = "v2/Full-00000000-00000002-1000000000.gz";
@@ -298,7 +298,7 @@ fn copy_resumes_after_garbage_collection_at_the_source() {
     let report = json(&succeed(&mut copy(&from, &to, &["--output=json"])));
     assert_eq!(copied(&report).len(), 2, "{report}");
     assert_eq!(verified(&to)["restore"]["revision"], 225);
-    // And back, though it has what the other one no longer has.
+    // Copy back, although the original store has snapshots that the copy no longer has.
     let report = json(&succeed(&mut copy(&to, &from, &["--output=json"])));
     assert_eq!(copied(&report).len(), 2, "{report}");
 }
@@ -430,7 +430,7 @@ fn copy_errors_include_a_remedy() {
         );
     }
 
-    // An empty source is copied, but hardly meant.
+    // An empty source is accepted, but is probably a mistake.
     let empty = workdir.path("volume");
     let text = stdout(&succeed(&mut copy(&empty, &to, &[])));
     assert!(
@@ -474,7 +474,7 @@ fn a_store_goes_to_s3_and_comes_back() {
     let up = || {
         let mut command = s3(&["copy", "--output=json"]);
         command.args(local("source-", &from)).args(bucket(""));
-        // Left out, it would be that of the destination.
+        // The default is the destination's prefix.
         command.arg("--source-store-prefix=/");
         command
     };

@@ -195,7 +195,7 @@ impl<'a> Tracer<'a> {
         }
     }
 
-    /// What a thread is about to change; `None` if nothing, or if it has done so.
+    /// Returns the thread's pending change, or `None` if there is none.
     fn step(&mut self, thread: Pid) -> Option<Step> {
         // The thread may have been killed in the meantime.
         let info = ptrace::syscall_info(thread).ok()?;

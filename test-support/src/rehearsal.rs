@@ -23,15 +23,15 @@ pub fn new() -> String {
     etcd35::etcd_bin_path().unwrap().display().to_string()
 }
 
-/// A rehearsal that has been held.
+/// A completed rehearsal.
 pub struct RehearsalRun {
     pub code: i32,
-    /// Everything that it said.
+    /// The complete output.
     pub text: String,
     reports: TempDir,
 }
 
-/// Holds one with these words, and checks that nothing is left of it.
+/// Runs a rehearsal with these arguments and checks that it cleans up.
 pub fn rehearse(words: &[&str]) -> RehearsalRun {
     rehearse_in(
         None,
@@ -80,7 +80,7 @@ impl RehearsalRun {
         serde_json::from_str(&self.file("report.json")).unwrap()
     }
 
-    /// How many lines have these words in them.
+    /// Counts the lines that contain `words`.
     pub fn count(&self, words: &str) -> usize {
         self.text
             .lines()
@@ -88,15 +88,15 @@ impl RehearsalRun {
             .count()
     }
 
-    /// Every act, once.
+    /// Returns each action once.
     pub fn acts(&self) -> Vec<String> {
         let log = self.report().log.into_iter().map(|line| line.text);
         let acts: std::collections::BTreeSet<String> = log.filter(|text| is_act(text)).collect();
         acts.into_iter().collect()
     }
 
-    /// The acts of each step, with the members named by the order in which the step restarts them:
-    /// that depends on who leads, and nothing else does.
+    /// Returns the actions of each step. Members are named by restart order, so the result does not depend on
+    /// which member is the leader.
     pub fn transcript(&self) -> String {
         let report = self.report();
         let mut lines: Vec<(u64, String)> = report
@@ -202,7 +202,7 @@ impl Drop for Running {
     }
 }
 
-/// No process has anything to do with this directory, soon.
+/// Waits until no process references `dir`.
 pub fn no_orphans(dir: &Path) {
     let deadline = Instant::now() + Duration::from_secs(5);
     loop {

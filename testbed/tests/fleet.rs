@@ -14,13 +14,13 @@ fn a_bad_image_stops_a_fleet_and_a_good_one_reaches_all_in_waves() {
         .output()
         .unwrap();
     let [table, errors] = [output.stdout, output.stderr].map(|it| String::from_utf8(it).unwrap());
-    if errors.contains("no network namespace can be made") {
+    if errors.contains("cannot create a network namespace") {
         return test_support::skip(errors);
     }
     assert!(output.status.success(), "{table}{errors}");
     for row in [
         "Etcds that were touched, and are put back | 1 |",
-        "every Lease is renewed once | 0 writes",
+        "every Lease renewed once | 0 writes",
         "all are upgraded, in waves of 1, 1, 2,",
     ] {
         assert!(table.contains(row), "{row} is not in {table}");

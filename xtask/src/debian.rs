@@ -112,7 +112,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_last_line_says_why_a_program_failed() {
+    fn last_line_is_the_failure_reason() {
         assert!(run("sh", &["-c", "exit 0"]).is_ok());
         let why = run("sh", &["-c", "echo one >&2; echo two >&2; exit 7"]).unwrap_err();
         assert_eq!(why, "two");

@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn the_report_goes_where_the_user_says() {
+    fn report_path_is_configurable() {
         for (args, expected) in [
             (&["--members", "5"][..], false),
             (&["--report", "x"], true),

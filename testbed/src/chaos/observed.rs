@@ -219,7 +219,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn a_task_says_its_last_error_or_what_it_does() {
+    fn task_reports_its_last_error_or_operation() {
         let with = |status: Value| task(&json!({ "metadata": { "name": "t" }, "status": status }));
         let failed = with(json!({
             "state": "Failed",
@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_says_how_it_is() {
+    fn member_reports_its_state() {
         let programs = xtask::etcd::workspace_binaries().unwrap();
         for (index, (_, program)) in programs.into_iter().enumerate() {
             let directory = tempfile::tempdir().unwrap();

@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_ports_are_different_and_nobody_listens_on_them() {
+    fn ports_are_distinct_and_unused() {
         let ports: [u16; 8] = free().unwrap();
         let held: Vec<_> = ports
             .iter()

@@ -317,7 +317,7 @@ mod tests {
     }
 
     #[test]
-    fn a_process_ends_with_its_leash() {
+    fn process_exits_with_its_leash() {
         let (_dir, mut leash, it) = leashed_sleeper();
         leash.kill().unwrap();
         assert!(ends(&it));
@@ -325,7 +325,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leash_ends_with_its_process() {
+    fn leash_exits_with_its_process() {
         let (_dir, mut leash, it) = leashed_sleeper();
         it.kill("sleeper").unwrap();
         assert!(!leash.wait().unwrap().success());

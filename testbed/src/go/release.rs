@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn a_module_says_which_go_it_needs() {
+    fn module_declares_its_required_go_version() {
         assert_eq!(needed("module x\n\ngo 1.24.0\n"), Some(24));
         assert_eq!(needed("module x\n\ngo 1.26\n"), Some(26));
         assert_eq!(needed("module x\n"), None);

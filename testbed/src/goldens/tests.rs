@@ -1,3 +1,5 @@
+//! Tests of the comparison with the objects that etcd-druid renders.
+
 #![allow(clippy::unwrap_used, reason = "a test that cannot read fails")]
 
 use std::collections::BTreeSet;

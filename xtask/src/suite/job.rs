@@ -1,4 +1,4 @@
-//! What the check runs beside one another: the tests of one program, or of one of its modules, in one process.
+//! A unit of parallel test execution: the tests of one binary, or of one of its modules, in one process.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -10,15 +10,14 @@ use xtask::command::{CommandError, output};
 
 use super::build::{self, Executable};
 
-/// Files that are in memory. Tests sync thousands of small ones, and would wait minutes for the disk.
+/// An in-memory file system. Tests sync thousands of small files, which takes minutes on a disk.
 const MEMORY: &str = "/dev/shm";
 
-/// More than they ever have at once.
+/// Required free space, above the peak usage of the tests.
 const ROOM: u64 = 8 << 30;
 
-/// Runs a program, and all that it starts, so that timers may be 2 ms late and whoever wakes up waits for his turn.
-/// Dozens of Go programs wake up thousands of times a second, and each time would take a processor from another.
-/// Where the machine cannot do that, the program runs all the same.
+/// Runs a process tree with 2 ms of timer slack and no wakeup preemption, where supported. Dozens of Go processes wake
+/// up thousands of times per second and would otherwise preempt each other.
 const FEWER_SWITCHES: &str =
     r#"echo 2000000 > /proc/$$/timerslack_ns; chrt --batch --pid 0 $$; exec "$@""#;
 
@@ -28,19 +27,19 @@ const LARGE_PAGES: &str =
 
 /// The tests that share a node and its operator.
 const ON_A_NODE: &str = "operator_node";
-/// Those that need the operator for themselves. They get a node of their own.
+/// Tests that require exclusive use of the operator. They get their own node.
 const ALONE: &str = "operator_node alone";
-/// The unit tests that have no clock, and so can yield to those that have.
+/// Unit tests without timeouts, which can run at low priority.
 const SIMULATION: &str = "simulation";
 /// The module name of ignored tests that only `--full` runs.
 const SLOW: &str = "slow";
-/// What builds and installs the object stores that others start.
+/// The job that builds and installs the object stores for other jobs.
 const STORES: &str = "stores_installed";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Job {
     executable: Executable,
-    /// What these tests are called among those of their package.
+    /// The name of this test group within its package.
     part: String,
     tests: Vec<String>,
     /// Whether these are the slow tests of the part.
@@ -83,36 +82,35 @@ impl Job {
         words.join(" ")
     }
 
-    /// What repeats it.
+    /// Returns the command that reruns the job.
     pub(crate) fn again(&self) -> String {
         let full = if self.is_slow { " --full" } else { "" };
         format!("cargo xtask test{full} '{}'", self.name())
     }
 
-    /// Whether it waits for nobody and has no deadlines, and so can yield to what has. Decisions are made without
-    /// a clock, and so are their tests.
+    /// Returns whether the job is CPU-bound and has no timeouts, so that it can run at low priority.
     pub(crate) fn only_computes(&self) -> bool {
         ["druid-etcd-core", "druid-upgrade"].contains(&self.executable.package.as_str())
             || [SIMULATION, STORES].contains(&self.part.as_str())
     }
 
-    /// Whether it begins with a node, and needs nothing of what it will need later.
+    /// Returns whether the job starts a node first, which delays its peak load.
     fn has_a_node(&self) -> bool {
         [ON_A_NODE, ALONE].contains(&self.part.as_str())
     }
 
-    /// Whether it is about what a kill leaves on a file system. Nodes have their volumes on a disk in any case.
+    /// Returns whether the job tests file system state after a kill. Node volumes are always on disk.
     fn needs_a_disk(&self) -> bool {
         self.part == "kill"
     }
 
-    /// Whether it starts dozens, none of which is to find its volume full.
+    /// Returns whether the job starts dozens of etcd processes, which all require free space.
     pub(crate) fn starts_many_etcds(&self) -> bool {
         let parts = ["(program)", "preflight", "providers", "rehearse"];
         self.executable.package == "druid" && parts.contains(&self.part.as_str())
     }
 
-    /// What it takes of the machine once it is busy. A node runs several clusters, and looks idle between them.
+    /// Returns the job's peak load. A node runs several clusters and appears idle between them.
     pub(crate) fn weight(&self) -> usize {
         if self.has_a_node() {
             2
@@ -121,23 +119,23 @@ impl Job {
         }
     }
 
-    /// How much longer than others it is given to show how much it needs, before another one is started.
+    /// Returns the extra time for the job's load to build up before another job starts.
     pub(crate) fn time_to_settle(&self) -> Duration {
         Duration::from_secs(if self.has_a_node() { 45 } else { 0 })
     }
 
-    /// How many tests at once: with more of them, three members of etcd each, pods miss their deadlines. Of those
-    /// that are alone, the second one waits for the operator, and keeps the node from being made anew.
+    /// Returns the number of concurrent tests. With more, pods time out. Among exclusive tests, the second waits for
+    /// the operator and keeps the node from being recreated.
     fn threads(&self) -> usize {
         if self.part == ON_A_NODE { 3 } else { 2 }
     }
 
-    /// The same, with these tests only.
+    /// Restricts the job to `tests`.
     pub(crate) fn only(self, tests: Vec<String>) -> Self {
         Self { tests, ..self }
     }
 
-    /// `in_turn`: one test after the other.
+    /// Builds the command. With `in_turn`, tests run sequentially.
     pub(crate) fn command(&self, in_turn: bool) -> Command {
         let before: &[&str] = match (self.only_computes(), in_turn) {
             (true, _) => &["nice", "-n", "10"],
@@ -149,10 +147,10 @@ impl Job {
         if !self.needs_a_disk() && has_room(Path::new(MEMORY)) {
             command.env("TMPDIR", MEMORY);
         }
-        // A change is judged by the same cases as the one before. Whoever runs a test by hand searches others.
+        // A fixed seed tests every change with the same cases. Manual runs explore other cases.
         command.env("PROPTEST_RNG_SEED", "1");
         command.env(xtask::CROWDED, "1");
-        // Dozens of Go programs share the processors, and each would spin on all of them in search of work.
+        // Dozens of Go processes share the CPUs, and each scheduler would spin on all of them.
         command.env("GOMAXPROCS", "1");
         if self.only_computes() {
             command.env("GLIBC_TUNABLES", LARGE_PAGES);
@@ -169,7 +167,7 @@ impl Job {
     }
 }
 
-/// With which others a test is run.
+/// Returns the group that a test runs in.
 fn part<'a>(executable: &'a Executable, test: &'a str) -> &'a str {
     let target = &executable.target;
     let modules: Vec<_> = test.split("::").collect();
@@ -185,7 +183,7 @@ fn part<'a>(executable: &'a Executable, test: &'a str) -> &'a str {
 }
 
 fn has_room(directory: &Path) -> bool {
-    // Tests run programs that they have put there.
+    // Tests execute binaries from this directory.
     rustix::fs::statvfs(directory).is_ok_and(|it| {
         it.f_bavail * it.f_frsize > ROOM && !it.f_flag.contains(StatVfsMountFlags::NOEXEC)
     })
@@ -215,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn a_program_is_called_as_its_package_and_its_file() {
+    fn binary_is_named_after_its_package_and_file() {
         let of = |kind, name| names(&jobs("druid-etcd-core", kind, name, &["a::b", "c"]));
         assert_eq!(of("lib", "druid_core"), ["druid-etcd-core"]);
         assert_eq!(of("test", "wire"), ["druid-etcd-core wire"]);

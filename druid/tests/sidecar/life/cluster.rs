@@ -29,10 +29,10 @@ pub(crate) struct TestCluster {
     pub(super) writer: Writer,
     pub(super) size: usize,
     pub(super) stored: bool,
-    /// Whether its pod is to run.
+    /// Whether each pod should be running.
     pub(super) on: [bool; 3],
     hangs: [bool; 3],
-    /// Whether its volume has what it should.
+    /// Whether each volume is intact.
     pub(super) intact: [bool; 3],
     /// How many recoveries there were.
     pub(super) tasks: usize,
@@ -107,7 +107,7 @@ impl TestCluster {
         for (at, step) in steps.iter().enumerate() {
             let done = self.take(*step);
             done.map_err(|why| format!("{why} at step {at}, {step:?}"))?;
-            // Something is written in between, if anybody serves.
+            // Allow some writes, if any member is serving.
             self.pass(3);
         }
         self.check().map_err(|why| format!("{why} at the end"))?;
@@ -165,7 +165,7 @@ impl TestCluster {
         self.run_kubelet();
     }
 
-    /// Starts the containers of pods that run and have ended, as a kubelet does.
+    /// Restarts exited containers of running pods, like a kubelet.
     pub(super) fn run_kubelet(&mut self) {
         for (member, on) in self.pods.members.iter_mut().zip(self.on) {
             let over = |child: &mut Option<Child>| {
@@ -187,13 +187,13 @@ impl TestCluster {
         let member = &mut self.pods.members[member];
         let etcd = children(member.etcd.as_ref());
         member.kill();
-        // It dies with what has started it, a moment later.
+        // etcd exits shortly after its parent.
         while etcd.iter().any(|it| is_alive(it.as_raw()) && !is_dead(*it)) {
             std::thread::sleep(Duration::from_millis(5));
         }
     }
 
-    /// Asks both containers to end, and kills them if they do not soon.
+    /// Terminates both containers, and kills them after a grace period.
     pub(super) fn stop(&mut self, member: usize) {
         self.hang(member, false);
         let pod = &mut self.pods.members[member];
@@ -238,7 +238,7 @@ impl TestCluster {
         self.intact[member] = false;
     }
 
-    /// What was acknowledged stays, in the others or in the backup: there has to be one of the two.
+    /// Simulates volume loss. Acknowledged writes must survive on other members or in the backup.
     fn lose(&mut self, member: usize) -> Result<(), String> {
         let others = (0..self.size)
             .filter(|it| *it != member && self.intact[*it])
@@ -261,7 +261,7 @@ impl TestCluster {
         Ok(())
     }
 
-    /// How far the names in the store reach.
+    /// Returns the last backed-up revision according to the snapshot names.
     pub(super) fn covered(&self) -> Option<i64> {
         let (store, away) = (self.pods.dir.path().join("bkp"), self.away());
         let store = if away.exists() { away } else { store };
@@ -286,7 +286,7 @@ impl TestCluster {
         }
     }
 
-    /// By the leader, whenever it answers.
+    /// Requests a snapshot from the leader.
     fn snapshot(&self, path: &'static str) {
         let sidecars: Vec<_> = self.pods.members.iter().map(|it| it.sidecar).collect();
         std::thread::spawn(move || {
@@ -330,7 +330,7 @@ impl TestCluster {
         Ok(())
     }
 
-    /// Each member has all that was acknowledged. A busy machine may need several tries to say so.
+    /// Checks that each member has all acknowledged writes. Retries, because the machine may be busy.
     fn compare(&mut self) -> Result<(), String> {
         let mut there = Vec::new();
         self.until("all can be read", |it| {
@@ -458,7 +458,7 @@ fn is_dead(process: Pid) -> bool {
     stat(process.as_raw()).is_none_or(|(state, _)| state == "Z")
 }
 
-/// What `start-etcd` has started.
+/// Returns the child processes of `start-etcd`.
 fn children(parent: Option<&Child>) -> Vec<Pid> {
     let Some(parent) = parent.map(pid) else {
         return Vec::new();

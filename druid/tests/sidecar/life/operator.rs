@@ -5,9 +5,9 @@ use druid_core::sidecar::recovery::{Instruction, MemberData, Order, OrderProgres
 use super::cluster::TestCluster;
 
 impl TestCluster {
-    /// One member becomes three. `late`: who starts last.
+    /// Scales out to three members. Member `late` starts last.
     pub(super) fn grow(&mut self, late: usize) -> Result<(), String> {
-        // Three members that have nothing do not restore a backup by themselves.
+        // Three empty members do not restore a backup automatically.
         if !self.intact[0] {
             self.check()?;
         }
@@ -28,10 +28,10 @@ impl TestCluster {
         Ok(())
     }
 
-    /// Three members become one: they hibernate, the first wakes alone, and is made a cluster of its own.
+    /// Scales in: hibernates, then resumes the first member as a single-member cluster.
     pub(super) fn shrink(&mut self) -> Result<(), String> {
         self.writer.pause(true);
-        // It has everything then.
+        // Ensures that the first member has all writes.
         self.check()?;
         self.each(Self::kill);
         for member in [1, 2] {
@@ -110,7 +110,7 @@ impl TestCluster {
         Some(Report::of(&self.leases.of(&format!("a-{member}")))?.course)
     }
 
-    /// Term, index and revision of what it has.
+    /// Returns the term, index and revision of a member's data.
     fn holds(&self, member: usize) -> Result<(u64, u64, i64), String> {
         match self.course(member) {
             Some(OrderProgress::Holds { data }) => Ok(match data {

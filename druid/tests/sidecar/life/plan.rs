@@ -8,15 +8,15 @@ use test_support::etcd::Release::{self, V3_4_34, V3_5_27};
 /// One step of a scenario. Member indexes wrap around at the current cluster size.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Step {
-    /// Its node is gone: all of the pod is killed, and stays away.
+    /// Simulates node loss: kills the pod without restarting it.
     Kill(usize),
-    /// Its pod is deleted, and does not come back yet.
+    /// Deletes the pod without recreating it.
     Stop(usize),
-    /// Its pod comes back, or what hangs goes on.
+    /// Starts the pod, or resumes it if it hangs.
     Start(usize),
     /// `kill -9` for one container, which is started again.
     KillEtcd(usize),
-    /// The same.
+    /// Kills the sidecar container, which is restarted.
     KillSidecar(usize),
     /// All of the pod hangs.
     Hang(usize),
@@ -24,13 +24,13 @@ pub(crate) enum Step {
     Lose(usize),
     /// Requests a full snapshot without waiting for it.
     Full,
-    /// The same for a delta.
+    /// Takes a delta snapshot.
     Delta,
     /// Whether the store can be reached.
     Store(bool),
-    /// Whether the API server can.
+    /// Whether the API server is reachable.
     Api(bool),
-    /// All pods go, and come back.
+    /// Stops and restarts all pods.
     Hibernate,
     /// One member becomes three, this one starting last; or three become one.
     Scale(usize),
@@ -42,7 +42,7 @@ pub(crate) enum Step {
     Check,
 }
 
-/// All that follows from a seed.
+/// The scenario generated from a seed.
 #[derive(Clone, Debug)]
 pub(crate) struct Life {
     pub(crate) release: Release,
@@ -93,7 +93,7 @@ fn step(random: &mut SmallRng) -> Step {
     }
 }
 
-/// Leaves out halves, then quarters, at last single steps, as long as the rest fails.
+/// Shrinks a failing sequence by removing ever smaller chunks of steps.
 pub(crate) fn shortest(mut steps: Vec<Step>, fails: impl Fn(&[Step]) -> bool) -> Vec<Step> {
     let mut part = steps.len().div_ceil(2);
     while part > 0 {

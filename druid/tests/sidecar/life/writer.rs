@@ -12,16 +12,16 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
-/// Between two writes.
+/// The interval between writes.
 const PAUSE: Duration = Duration::from_millis(15);
-/// So many one after the other.
+/// The number of consecutive writes.
 const WRITES: u64 = 5;
-/// For an answer to a write.
+/// The write timeout.
 const ANSWER: Duration = Duration::from_millis(500);
-/// For all keys.
+/// The timeout for reading all keys.
 const READ: Duration = Duration::from_secs(5);
 
-/// What has to be there.
+/// The writes that must not be lost.
 #[derive(Debug, Default)]
 pub(crate) struct Acknowledged {
     /// The number of the write that made each revision. Its key is that number.
@@ -60,7 +60,7 @@ impl Writer {
                     return;
                 }
                 let mut acknowledged = locked(&its);
-                // Who serves does so several times, and nobody waits for who does not.
+                // Write repeatedly to a responsive member, and skip unresponsive members.
                 for more in 0..WRITES {
                     let goes_on = !its.paused.load(Ordering::SeqCst);
                     if !goes_on || !acknowledged.write(port, number * WRITES + more) {
@@ -75,19 +75,19 @@ impl Writer {
         }
     }
 
-    /// What was acknowledged so far. Nothing is written while that is looked at.
+    /// Returns the acknowledged writes. Writing is blocked while the guard is held.
     pub(crate) fn acknowledged(&self) -> MutexGuard<'_, Acknowledged> {
         locked(&self.shared)
     }
 
-    /// Once it returns, nothing is under way. Returns how it was.
+    /// Pauses or resumes writing after any in-flight write. Returns the previous state.
     pub(crate) fn pause(&self, paused: bool) -> bool {
         let before = self.shared.paused.swap(paused, Ordering::SeqCst);
         drop(self.acknowledged());
         before
     }
 
-    /// What is newer is lost with the consent of its user.
+    /// Records accepted data loss after revision `last`.
     pub(crate) fn lose_after(&self, last: i64) {
         self.acknowledged()
             .writes
@@ -136,7 +136,7 @@ impl Acknowledged {
         true
     }
 
-    /// Whether all is among these keys.
+    /// Checks that these keys include every acknowledged write.
     pub(crate) fn all_in(&self, there: &BTreeSet<String>) -> Result<(), String> {
         let missing: Vec<_> = self
             .writes
