@@ -19,9 +19,9 @@ fn a_bad_image_stops_a_fleet_and_a_good_one_reaches_all_in_waves() {
     }
     assert!(output.status.success(), "{table}{errors}");
     for row in [
-        "Etcds that were touched, and are put back | 1 |",
+        "Etcds affected and reverted | 1 |",
         "every Lease renewed once | 0 writes",
-        "all are upgraded, in waves of 1, 1, 2,",
+        "upgrade all Etcds in waves of 1, 1, 2,",
     ] {
         assert!(table.contains(row), "{row} is not in {table}");
     }
