@@ -656,7 +656,7 @@ fn kubeconfig_at(cluster: &Cluster, dir: &TempDir, port: u16) -> PathBuf {
 }
 
 #[test]
-fn what_happens_while_the_api_server_is_away_is_seen_afterwards() {
+fn changes_during_an_api_server_outage_are_observed_afterwards() {
     let cluster = Cluster::shared();
     define(&cluster);
     cluster.kubectl(&["create", "namespace", "away"]);

@@ -356,7 +356,7 @@ fn only_the_operator_may_modify_managed_resources() {
 }
 
 #[test]
-fn labels_scales_and_claims_are_no_way_around_it() {
+fn labels_scaling_and_pvcs_do_not_bypass_the_webhook() {
     let fixture = Fixture::shared();
     fixture.etcd("apart", "b");
     let mut set = labelled("apps/v1", "StatefulSet", "b", "b");
@@ -495,7 +495,7 @@ fn the_exempt_wait(fixture: &Fixture, change: &[&str], delete: &[&str]) {
 }
 
 #[test]
-fn a_replica_that_ends_leaves_the_other_to_answer_and_files_are_read_again() {
+fn remaining_replica_responds_and_files_are_reloaded() {
     let fixture = Fixture::new();
     fixture.etcd("apart", "d");
     fixture.apply("apart", vec![map("d", "d")]);

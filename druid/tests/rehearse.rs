@@ -244,7 +244,7 @@ fn a_backup_goes_up_back_and_up_again_and_its_keys_survive() {
 }
 
 #[test]
-fn a_backup_is_rehearsed_with_as_many_keys_more_as_asked_for() {
+fn backup_is_rehearsed_with_the_requested_extra_keys() {
     let run = ["--from-store", STORE, "--keys", "200", "--members", "1"];
     let rehearsal = rehearse(&[&run[..], &["--stop-after", "upgrade"]].concat());
     let report = passed(&rehearsal, &ALL[..1]);
@@ -438,7 +438,7 @@ fn last_member_is_held_and_rollback_is_possible() {
 }
 
 #[test]
-fn it_pauses_after_as_many_as_asked() {
+fn upgrade_pauses_after_the_requested_member_count() {
     let run = [
         "--keys",
         "500",

@@ -123,7 +123,7 @@ fn snapshots_are_taken_until_shutdown() {
 }
 
 #[test]
-fn the_flags_of_etcdbrctl_are_taken_and_those_without_an_effect_named() {
+fn etcdbrctl_flags_are_accepted_and_ignored_flags_are_reported() {
     let live = Live::start(Release::V3_4_34);
     let container = format!("--store-container={}", live.workdir.text("store"));
     let endpoints = format!("--endpoints={0},{0}", live.url());

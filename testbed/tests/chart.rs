@@ -538,7 +538,7 @@ const UNSUPPORTED: [(&str, &str); 7] = [
 ];
 
 #[test]
-fn values_of_etcd_druids_chart_are_taken_or_refused_with_a_remedy() {
+fn etcd_druid_chart_values_are_accepted_or_rejected_with_a_remedy() {
     let path = testbed::root().join("testbed/tests/data/etcd-druid-values.yaml");
     let mut values: Value =
         serde_saphyr::from_str(&std::fs::read_to_string(path).unwrap()).unwrap();

@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_place_that_can_be_written_to_is_taken() {
+    fn first_writable_directory_is_used() {
         let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join("file");
         fs::write(&file, "").unwrap();

@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_as_it_should_be_is_no_finding() {
+    fn expected_state_produces_no_finding() {
         let mut result = good();
         result.tasks = vec![
             seen("Succeeded", None),

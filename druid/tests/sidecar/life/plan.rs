@@ -113,7 +113,7 @@ pub(crate) fn shortest(mut steps: Vec<Step>, fails: impl Fn(&[Step]) -> bool) ->
 }
 
 #[test]
-fn the_shortest_sequence_has_only_what_it_fails_for() {
+fn shrinking_keeps_only_the_steps_that_cause_the_failure() {
     let steps = Life::of(1, 200).steps;
     assert_eq!(steps, Life::of(1, 200).steps);
     let position = |steps: &[Step], wanted| steps.iter().position(|it| *it == wanted);
