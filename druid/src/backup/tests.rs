@@ -1,3 +1,5 @@
+//! Tests for `backup`.
+
 mod bucket;
 mod collecting;
 mod measure;
@@ -113,7 +115,7 @@ impl Fixture {
         self.handle.latest().await.unwrap().0
     }
 
-    /// Until the first full snapshot is there.
+    /// Waits for the first full snapshot.
     async fn based(&self) {
         let mut state = self.handle.state();
         let based = state.wait_for(|it| it.base.is_some());
@@ -362,7 +364,7 @@ async fn watch_resumes_without_a_gap_after_an_etcd_restart() {
     }
     fixture.cluster.restart(0, Release::V3_5_27);
     let last = put(&fixture.etcd, "a", "3").await;
-    // What the request that was given up has begun may have stored it already.
+    // The canceled request may already have stored the delta.
     let answer = fixture.handle.delta(TIMEOUT).await;
     assert!(!matches!(answer, Answer::Refused(_)), "{answer:?}");
     let stored = fixture.listing().await;
@@ -444,7 +446,7 @@ async fn spool_is_split_at_a_full_snapshot() {
     fixture.based().await;
     put(&fixture.etcd, "a", "1").await;
     let last = put(&fixture.etcd, "a", "2").await;
-    // Nothing more is written, and nobody asks for a delta.
+    // No further writes or delta requests follow.
     let full = taken(fixture.handle.full(false, TIMEOUT).await);
     let mut state = fixture.handle.state();
     let cut = state.wait_for(|it| it.newest_delta.is_some());

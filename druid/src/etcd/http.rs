@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn a_metric_is_found_by_its_whole_name() {
+    fn metric_is_matched_by_its_full_name() {
         let body = b"# TYPE a gauge\nab 3\na{x=\"1\"} 4\na 2.147483648e+09\n";
         assert_eq!(metric(body, "a"), Some(2_147_483_648));
         assert_eq!(metric(body, "ab"), Some(3));

@@ -1,3 +1,5 @@
+//! Tests for `etcd`.
+
 use std::net::TcpListener;
 use std::path::Path;
 use std::time::Instant;
@@ -551,7 +553,7 @@ async fn mutual_tls_works_on_3_5() {
 }
 
 #[tokio::test]
-async fn https_to_a_member_without_tls_says_so() {
+async fn https_to_a_member_without_tls_is_diagnosed() {
     let dir = tempfile::tempdir().unwrap();
     let tls = Ca::new().issue(dir.path(), "any").read().unwrap();
     let cluster = Cluster::start(&[Release::V3_5_27]);

@@ -73,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn both_files_are_written_whole_and_replace_older_ones() {
+    fn both_files_are_complete_and_replace_older_files() {
         let directory = tempfile::tempdir().unwrap();
         let inner = directory.path().join("a/b");
         write(&small(), &inner).unwrap();

@@ -1,3 +1,5 @@
+//! Tests for `backup::codec`.
+
 use std::io::{Read, Write};
 
 use druid_core::backup::codec::Codec;

@@ -10,13 +10,9 @@ use crate::web::certificates::Unreadable;
 pub(crate) enum Account {
     /// S3, ECS or OCS.
     S3(Box<S3Account>),
-    /// Azure.
     Abs(AbsAccount),
-    /// Google.
     Gcs(GcsAccount),
-    /// OpenStack.
     Swift(SwiftAccount),
-    /// Alibaba.
     Oss(OssAccount),
 }
 

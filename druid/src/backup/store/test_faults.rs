@@ -42,7 +42,7 @@ pub(crate) struct ReceivedRequest<'a> {
 
 type Rule = Arc<dyn Fn(ReceivedRequest<'_>) -> Act + Send + Sync>;
 
-/// The proxy, and what was asked of it.
+/// A proxy that records requests.
 pub(crate) struct Proxy {
     address: SocketAddr,
     seen: Arc<Mutex<Vec<String>>>,
@@ -138,7 +138,7 @@ async fn serve(
         Act::Pass => usize::MAX,
         Act::Cut(bytes) => bytes,
         Act::Hang => {
-            // Until the client has had enough.
+            // Wait until the client disconnects.
             client.read_u8().await?;
             return Ok(());
         }

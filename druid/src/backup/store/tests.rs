@@ -88,14 +88,14 @@ pub(super) struct ProviderQuirks {
     pub(super) empty: Option<u64>,
 }
 
-/// As S3 has it.
+/// The behavior of S3.
 pub(super) const USUAL: ProviderQuirks = ProviderQuirks {
     page: 1000,
     backslash: true,
     empty: Some(0),
 };
 
-/// Everything that the trait promises.
+/// Checks the contract of the trait.
 pub(super) async fn behaves(store: Arc<dyn Store>, ways: ProviderQuirks) {
     nothing_is_there(&*store).await;
     ranges(&*store).await;

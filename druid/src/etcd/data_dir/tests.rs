@@ -1,3 +1,5 @@
+//! Tests for `etcd::data_dir`.
+
 use std::collections::BTreeMap;
 use std::io::Write as _;
 use std::os::unix::fs::{PermissionsExt as _, symlink};
@@ -17,7 +19,7 @@ use super::build::StagedDataDir;
 use super::volume::{SAFE_GUARD, volume};
 use super::*;
 
-/// How many steps a child lives for.
+/// The number of steps before the child is killed.
 const LIVES: &str = "DRUID_TEST_LIVES";
 const DOES: &str = "DRUID_TEST_DOES";
 const WHERE: &str = "DRUID_TEST_WHERE";
@@ -360,7 +362,7 @@ fn only_abandoned_builds_are_removed() {
 }
 
 #[test]
-fn a_directory_that_cannot_be_replaced_says_why() {
+fn failed_directory_replacement_reports_the_cause() {
     let temp = tempfile::tempdir().unwrap();
     let file = temp.path().join("file");
     fs::write(&file, "").unwrap();
@@ -460,7 +462,7 @@ fn inspection_classifies_the_directory() {
     assert!(why.starts_with("the database is at revision "), "{why}");
     assert!(why.ends_with(", but there is no WAL"), "{why}");
 
-    // A log that is not the database's.
+    // A WAL that does not match the database.
     let wal = wal_dir(&dir.path).join("0000000000000000-0000000000000000.wal");
     fs::write(&wal, restore_wal(&identity())).unwrap();
     let Data::Readable {

@@ -1,3 +1,5 @@
+//! Tests for `etcd::observe`.
+
 use std::time::Instant;
 
 use druid_core::etcd::cluster::Status;

@@ -58,7 +58,7 @@ async fn one_leads_until_it_ends_and_then_another() {
     assert!(a.leads() && !b.leads() && !a.election.task.is_finished());
     a.stop.send_replace(true);
     assert_eq!(a.ended().await, ElectionEnd::Stopped);
-    // It was given back; nobody waits for it to run out.
+    // The Lease was released, so the successor does not wait for it to expire.
     assert!(b.until_it_leads().await < Duration::from_millis(2500));
 }
 

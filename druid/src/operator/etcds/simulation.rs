@@ -485,7 +485,7 @@ impl Simulation {
             Action::Die(writes) => self.operator.connection.die_after(writes),
             Action::Hang(requests, more) => {
                 self.operator.connection.hang_after(requests);
-                // It is known by its line who hangs.
+                // The connection identifies the operator that hangs.
                 self.operator.connection.goes_on_with(more);
             }
             Action::Image(action) => self.perform_image_action(action),
@@ -825,7 +825,7 @@ async fn play(seed: u64, events: &[Event]) -> Result<u32, String> {
         }
         it.perform(*action);
     }
-    // What is slow may take longer than anybody waits for what is not.
+    // Slow volumes and snapshots may exceed the usual timeout.
     let slow = |it: &FakeCluster| it.volumes_from.max(it.snapshots_from);
     let end_faults = (at + seconds(90)).max(slow(&it.cluster()) + seconds(30));
     while it.now < end_faults {

@@ -1,3 +1,5 @@
+//! Tests for `operator::relay`.
+
 use std::fmt;
 
 use druid_core::sidecar::relay::{Action, Annotations, PREFIX, Responder};

@@ -138,7 +138,7 @@ fn starts(lab: &Lab, wanted: Cause) -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_gets_the_template_only_when_told_to() {
+async fn member_gets_the_template_only_on_request() {
     let lab = Lab::start(spec(Size::Three, V34)).await.unwrap();
     for member in 0..3 {
         assert!(get(&lab, member, "/health").await.contains("true"));
@@ -188,7 +188,7 @@ async fn a_member_gets_the_template_only_when_told_to() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_stop_on_the_way_up_and_back_is_clean() {
+async fn every_stop_during_upgrade_and_rollback_is_clean() {
     let lab = Lab::start(spec(Size::One, V34)).await.unwrap();
     for (incarnation, version) in [(2, V35), (3, V34), (4, V35)] {
         lab.set_template(version).await.unwrap();
@@ -218,7 +218,7 @@ async fn every_stop_on_the_way_up_and_back_is_clean() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_release_that_cannot_start_fails_with_its_last_words_and_can_be_put_back() {
+async fn failed_start_reports_its_output_and_can_be_reverted() {
     let broken = Spec {
         broken: Some(V35),
         ..spec(Size::One, V34)

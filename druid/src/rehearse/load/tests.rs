@@ -120,7 +120,7 @@ impl Drop for Cluster {
 }
 
 #[tokio::test]
-async fn a_load_with_nobody_to_talk_to_does_not_start() {
+async fn load_does_not_start_without_a_reachable_member() {
     let spec = LoadSpec::with_seed(1);
     let none = Load::start(Vec::new(), spec, Instant::now()).await;
     assert!(matches!(none, Err(Error::NoMembers)));

@@ -1,3 +1,5 @@
+//! Tests for `web::serve`.
+
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream as Std;
 use std::time::Instant;

@@ -40,7 +40,7 @@ fn a_base_that_is_newer_than_its_name_is_restored() {
         .put("Incr-00000021-00000032-120.gz", &gz(&history.delta(21, 32)))
         .put("Incr-00000033-00000040-130.gz", &gz(&history.delta(33, 40)));
     has_all(&fixture, &history);
-    // Newer even than all deltas, and with a hole that is below what it holds.
+    // The base is newer than all deltas, and the gap is below its revision.
     let fixture = Fixture::new();
     fixture
         .put(BASE, &gz(&history.full(40, &[])))
@@ -223,7 +223,7 @@ fn names_have_more_than_eight_digits_when_the_revision_has() {
     };
     encoder.push(&event, &mut delta).unwrap();
     encoder.finish(&mut delta).unwrap();
-    // By the letters of the names this old one would be the newest.
+    // In lexical order, this old snapshot would be the newest.
     let old = History::puts(99);
     fixture
         .put("Full-00000000-00000099-50.gz", &gz(&old.full(99, &[])))

@@ -1,3 +1,5 @@
+//! Tests for `backup::store::credentials`.
+
 use std::fs;
 
 use tempfile::TempDir;

@@ -1,3 +1,5 @@
+//! Tests for `backup::store::flags`.
+
 use std::fs;
 use std::sync::Arc;
 

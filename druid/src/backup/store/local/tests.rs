@@ -1,3 +1,5 @@
+//! Tests for `backup::store::local`.
+
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, symlink};
 use std::process::Command;
 

@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_bucket_is_told_from_a_missing_object() {
+    fn missing_bucket_is_distinguished_from_missing_object() {
         let no_bucket = Some(ErrorKind::NoContainer("backups".to_owned()));
         assert_eq!(kind_of(404, &xml("NoSuchBucket", "x")), no_bucket);
         assert_eq!(kind_of(404, &xml("ContainerNotFound", "x")), no_bucket);
@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_says_what_the_store_said_on_one_line() {
+    fn refusal_quotes_the_response_on_one_line() {
         let body = xml("SignatureDoesNotMatch", "The request\n signature");
         assert_eq!(
             kind_of(403, &body),

@@ -96,7 +96,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_deletion_that_failed_says_so_in_an_answer_of_success() {
+    fn failed_deletion_is_detected_in_a_success_response() {
         let done = br#"  {"Number Not Found": 1, "Response Status": "200 OK", "Response Body": "",
             "Number Deleted": 3, "Errors": []}"#;
         assert_eq!(outcome(done), Ok(()));

@@ -28,15 +28,15 @@ pub(super) struct ApiConnection {
 #[derive(Default)]
 struct State {
     writes: Vec<String>,
-    /// So many writes until it dies.
+    /// Writes left before the operator crashes.
     dies: Option<u8>,
-    /// So many requests until it hangs.
+    /// Requests left before the operator hangs.
     hangs: Option<u8>,
     /// Or it hangs at the next request with this method for this kind.
     hangs_at: Option<(Method, &'static str)>,
-    /// So many requests that it makes after that.
+    /// Requests allowed after the hang.
     more: u8,
-    /// So many requests until it ends.
+    /// Requests left before the operator exits.
     ends: Option<u8>,
     refused: u8,
     hung: bool,

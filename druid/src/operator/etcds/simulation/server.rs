@@ -10,7 +10,6 @@ use serde_json::{Map, Value, json};
 /// Kind, in the plural, and name.
 pub(super) type Key = (String, String);
 
-/// What is stored.
 #[derive(Default)]
 pub(super) struct Server {
     pub(super) objects: BTreeMap<Key, Value>,
@@ -33,7 +32,6 @@ pub(super) struct Server {
     pub(super) webhook_tolerations: Option<Value>,
 }
 
-/// What is asked for.
 #[derive(Debug)]
 pub(super) struct Request {
     pub(super) method: http::Method,
@@ -236,7 +234,7 @@ impl Server {
         }
     }
 
-    /// It is gone, and what belongs to it goes.
+    /// Removes an object and deletes its dependents.
     pub(super) fn remove(&mut self, key: &Key, now: Timestamp) {
         let Some(object) = self.objects.remove(key) else {
             return;

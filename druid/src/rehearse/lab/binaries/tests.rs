@@ -1,3 +1,5 @@
+//! Tests for `rehearse::lab::binaries`.
+
 use super::super::tests::{V34, V35, both};
 use super::*;
 
@@ -133,7 +135,7 @@ const GIVES: &str =
     "printf '#!/bin/sh\necho etcd Version: 3.5.27\n' > $1/etcd-3.5.27; chmod +x $1/*.27";
 
 #[tokio::test]
-async fn the_copies_are_for_want_of_anything_else_and_go_when_nobody_needs_them() {
+async fn copies_are_a_fallback_and_are_removed_when_unused() {
     let (dir, search) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let path = || vec![search.path().to_owned()];
     script(search.path(), "etcd", &says("3.4.34"), 0o755);
@@ -155,7 +157,7 @@ async fn the_copies_are_for_want_of_anything_else_and_go_when_nobody_needs_them(
 }
 
 #[tokio::test]
-async fn copies_that_cannot_be_unpacked_or_run_are_told_of_with_a_remedy() {
+async fn unusable_copies_are_reported_with_a_remedy() {
     let (dir, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let nowhere = Binaries {
         copies: Some(Copies::new("x".into(), dir.path().join("missing"))),

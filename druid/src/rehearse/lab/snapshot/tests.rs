@@ -1,3 +1,5 @@
+//! Tests for `rehearse::lab::snapshot`.
+
 use std::os::unix::fs::PermissionsExt as _;
 
 use druid_core::etcd::cluster::SnapshotWork;
@@ -89,7 +91,7 @@ async fn a_genuine_snapshot_is_taken_once_and_verified_and_a_changed_byte_is_fou
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_take_that_fails_says_why_and_leaves_no_file() {
+async fn failed_snapshot_reports_the_cause_and_leaves_no_file() {
     let lab = Lab::start(spec(Size::One, V35)).await.unwrap();
     let url = lab.client_urls().into_values().next().unwrap();
     let dir = tempfile::tempdir().unwrap();

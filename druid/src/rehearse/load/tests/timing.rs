@@ -194,7 +194,7 @@ async fn a_killed_leader_costs_time_and_nothing_else() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_roll_to_the_next_series_and_back_is_clean() {
+async fn minor_upgrade_and_rollback_are_clean() {
     let mut cluster = Cluster::start(3).await;
     for at in 0..3 {
         cluster.arguments[at].push("--initial-cluster-state=existing".to_owned());

@@ -291,7 +291,7 @@ fn an_invalid_state_config_map_stops_the_reconcile_and_is_reported() {
 }
 
 #[test]
-fn a_rollout_says_that_it_needs_our_crds() {
+fn a_rollout_reports_that_it_requires_our_crds() {
     under_gardener(async |it| {
         it.deployment.gate = None;
         it.perform(Action::Rollout(0, 10));
