@@ -393,7 +393,7 @@ mod tests {
     }
 
     #[test]
-    fn each_promise_that_was_broken_is_told() {
+    fn each_violated_guarantee_is_reported() {
         type Break = fn(&mut DemoObservations);
         let table: &[(Break, &str)] = &[
             (

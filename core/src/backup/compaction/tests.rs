@@ -1,3 +1,5 @@
+//! Tests for `backup::compaction`.
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 

@@ -1,3 +1,5 @@
+//! Tests for `backup::delta`.
+
 use proptest::prelude::*;
 use sha2::{Digest as _, Sha256};
 

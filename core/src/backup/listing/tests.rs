@@ -1,3 +1,5 @@
+//! Tests for `backup::listing`.
+
 use proptest::prelude::*;
 
 use super::*;

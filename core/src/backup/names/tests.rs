@@ -1,3 +1,5 @@
+//! Tests for `backup::names`.
+
 use proptest::prelude::*;
 
 use super::*;

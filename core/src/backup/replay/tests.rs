@@ -1,3 +1,5 @@
+//! Tests for `backup::replay`.
+
 use std::collections::BTreeSet;
 use std::convert::Infallible;
 

@@ -1,3 +1,5 @@
+//! Tests for `backup::retention`.
+
 use proptest::prelude::*;
 
 use super::*;

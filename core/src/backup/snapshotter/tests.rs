@@ -1,3 +1,5 @@
+//! Tests for `backup::snapshotter`.
+
 mod model;
 mod rules;
 

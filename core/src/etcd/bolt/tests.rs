@@ -1,3 +1,5 @@
+//! Tests for `etcd::bolt`.
+
 use std::convert::Infallible;
 
 use proptest::prelude::*;

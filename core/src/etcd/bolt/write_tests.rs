@@ -1,3 +1,5 @@
+//! Write tests for `etcd::bolt`.
+
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 

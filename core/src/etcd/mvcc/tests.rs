@@ -1,3 +1,5 @@
+//! Tests for `etcd::mvcc`.
+
 use proptest::prelude::*;
 
 use super::*;
@@ -84,7 +86,7 @@ fn fields_of_a_later_version_are_passed_over_and_damage_is_not() {
 }
 
 #[test]
-fn alarms_are_told_apart() {
+fn alarms_are_distinguished() {
     let of = |member, kind| Ok(Alarm { member, kind });
     assert_eq!(
         Alarm::decode(b"\x08\x05\x10\x01"),

@@ -1,3 +1,5 @@
+//! Tests for `etcd::snapshot_file`.
+
 use std::convert::Infallible;
 
 use proptest::prelude::*;

@@ -1,3 +1,5 @@
+//! Tests for `kubectl::rollout`.
+
 use jiff::SignedDuration;
 use serde_json::{Value, json};
 

@@ -1,3 +1,5 @@
+//! Tests for `operator::config`.
+
 #![allow(clippy::too_many_lines, reason = "tables of cases")]
 
 use serde_json::json;

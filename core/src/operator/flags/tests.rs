@@ -1,3 +1,5 @@
+//! Tests for `operator::flags`.
+
 use super::super::gates::Gate;
 use super::*;
 

@@ -1,3 +1,5 @@
+//! Tests for `operator::render`.
+
 #![allow(clippy::unwrap_used, reason = "a test that cannot read fails")]
 
 use k8s_openapi::api::core::v1::PodTemplateSpec;

@@ -1,3 +1,5 @@
+//! Tests for `operator::status`.
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::{SignedDuration, Timestamp};

@@ -329,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn every_fault_is_told() {
+    fn every_fault_is_reported() {
         let mut record = record();
         record.stale.push(StaleRead {
             client: 3,

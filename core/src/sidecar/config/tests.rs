@@ -1,3 +1,5 @@
+//! Tests for `sidecar::config`.
+
 use serde_json::json;
 
 use super::*;

@@ -1,3 +1,5 @@
+//! Tests for `sidecar::initialize`.
+
 use super::*;
 
 fn revision(number: i64) -> Revision {

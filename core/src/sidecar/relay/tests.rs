@@ -1,3 +1,5 @@
+//! Tests for `sidecar::relay`.
+
 use super::*;
 use crate::etcd::member::MemberId;
 use crate::sidecar::lease::{Heartbeat, heartbeat};

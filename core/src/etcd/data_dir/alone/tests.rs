@@ -1,3 +1,5 @@
+//! Tests for `etcd::data_dir::alone`.
+
 use std::io::Cursor;
 
 use super::super::InitialCluster;

@@ -1,3 +1,5 @@
+//! Tests for `etcd::data_dir::identity`.
+
 use super::*;
 
 const THREE: &str = "m0=http://127.0.0.1:1000,m1=http://127.0.0.1:1001,m2=http://127.0.0.1:1002";

@@ -1,3 +1,5 @@
+//! Tests for `etcd::data_dir::rebuild`.
+
 use super::super::wal::entry;
 use super::super::wal_read::{Segments, overview, tail};
 use super::*;

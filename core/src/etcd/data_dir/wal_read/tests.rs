@@ -1,3 +1,5 @@
+//! Tests for `etcd::data_dir::wal_read`.
+
 use std::collections::BTreeMap;
 use std::io::Cursor;
 

@@ -1,3 +1,5 @@
+//! Tests for `operator::etcds::image_check`.
+
 use serde_json::{Value, json};
 
 use super::*;

@@ -1,3 +1,5 @@
+//! Tests for `operator::etcds::in_place`.
+
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Pod;
 use serde::de::DeserializeOwned;

@@ -1,3 +1,5 @@
+//! Tests for `operator::etcds::readiness_update`.
+
 use serde_json::json;
 
 use super::*;

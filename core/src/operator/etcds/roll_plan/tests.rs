@@ -1,3 +1,5 @@
+//! Tests for `operator::etcds::roll_plan`.
+
 use serde_json::json;
 
 use super::*;

@@ -1,3 +1,5 @@
+//! Tests for `operator::etcds::scale_in`.
+
 use super::*;
 use crate::etcd::cluster::AlarmKind;
 use crate::problem::Diagnostic as _;

@@ -1,3 +1,5 @@
+//! Tests for `operator::etcds::state`.
+
 use jiff::Timestamp;
 use serde_json::json;
 

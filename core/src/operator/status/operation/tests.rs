@@ -1,3 +1,5 @@
+//! Tests for `operator::status::operation`.
+
 use super::*;
 
 fn at(second: i64) -> Timestamp {

@@ -1,3 +1,5 @@
+//! Tests for `rehearse::oracle::linearizability`.
+
 use proptest::prelude::*;
 
 use super::*;
@@ -106,7 +108,7 @@ fn two_readers_cannot_see_two_writes_in_opposite_orders() {
 }
 
 #[test]
-fn a_value_that_nobody_wrote_is_found() {
+fn a_value_that_was_never_written_is_detected() {
     let impossible = read(2, 3, Some(C));
     rejects(&[write(0, 1, A), impossible], impossible);
     // Nor from a write that has not begun yet.
@@ -248,7 +250,7 @@ the last of 3 operations up to its return:
 }
 
 #[test]
-fn a_search_that_is_too_large_says_so() {
+fn an_oversized_search_is_reported() {
     // Twenty writes at once, and a read of something else that has to be refuted.
     let mut history: Vec<_> = (0..20)
         .map(|seq| write(0, 100, Tag { writer: 9, seq }))
