@@ -81,7 +81,7 @@ mod tests {
 
     /// Only root can change the owner, so other users keep their own IDs.
     #[test]
-    fn everything_under_a_path_changes_hands_and_no_link_is_followed() {
+    fn chown_is_recursive_and_follows_no_links() {
         let dir = tempfile::tempdir().unwrap();
         let root = dir.path().join("bucket");
         std::fs::create_dir_all(root.join("a/b")).unwrap();

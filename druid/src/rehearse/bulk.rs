@@ -75,7 +75,7 @@ pub(crate) async fn run(args: Args) -> ExitCode {
         }
         Err(error) => (format!("druid bulk: {error}"), ExitCode::FAILURE),
     };
-    // Nobody reads it: the exit code still tells.
+    // If stdout is closed, the exit code still reports the result.
     let _ = crate::output::say(Line::new(words));
     code
 }

@@ -39,7 +39,6 @@ pub(crate) enum HostError {
     Lab(#[from] LabError),
 }
 
-/// The lab's side.
 pub(super) struct Host {
     pub(super) lab: Arc<Lab>,
     pub(super) clients: Vec<(MemberName, Client)>,
@@ -48,7 +47,7 @@ pub(super) struct Host {
     pub(super) kill_engine: bool,
 }
 
-/// What the engine reports during a roll.
+/// An event that the engine reports during a rolling update.
 #[derive(Clone, Copy)]
 pub(super) enum EngineEvent<'a> {
     Said(&'a DecisionSummary),

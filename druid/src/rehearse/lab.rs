@@ -22,7 +22,7 @@ pub(crate) mod tests;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// A panic elsewhere leaves plain values behind, which are still true.
+/// Ignores poisoning: the guarded values remain valid after a panic.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -16,7 +16,7 @@ use super::wire::{DecisionSummary, Kind};
 use super::{Rehearsal, limits};
 use crate::clock;
 
-/// How long the naive roll waits for a member.
+/// How long the naive rolling update waits for a member.
 const NAIVE_TIMEOUT: Duration = Duration::from_mins(1);
 
 pub(super) struct PassEnd {

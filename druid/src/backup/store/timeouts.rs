@@ -43,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pauses_double_up_to_the_longest_and_then_there_are_no_more_tries() {
+    fn backoff_doubles_up_to_the_limit_and_retries_end() {
         let timeouts = Timeouts {
             tries: 6,
             backoff: Backoff::from_millis(1_000, 4_000),

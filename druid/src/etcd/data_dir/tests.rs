@@ -395,7 +395,7 @@ fn failed_directory_replacement_reports_the_cause() {
 }
 
 #[test]
-fn a_symbolic_link_stands_for_what_it_leads_to() {
+fn symbolic_link_is_resolved() {
     let temp = tempfile::tempdir().unwrap();
     let volume = temp.path().join("volume");
     fs::create_dir_all(volume.join("etcd")).unwrap();

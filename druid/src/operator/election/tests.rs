@@ -48,7 +48,7 @@ impl One {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn one_leads_until_it_ends_and_then_another() {
+async fn leadership_moves_when_the_leader_exits() {
     let cluster = Cluster::shared();
     let mut a = one(&cluster, "handed-over", "a").await;
     a.until_it_leads().await;
@@ -63,7 +63,7 @@ async fn one_leads_until_it_ends_and_then_another() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_lease_of_one_that_was_killed_is_taken_when_it_has_run_out() {
+async fn lease_of_a_killed_leader_is_acquired_after_expiry() {
     let cluster = Cluster::shared();
     let mut a = one(&cluster, "killed", "a").await;
     a.until_it_leads().await;
@@ -78,7 +78,7 @@ async fn the_lease_of_one_that_was_killed_is_taken_when_it_has_run_out() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn one_whose_lease_was_taken_ends() {
+async fn leader_stops_after_losing_its_lease() {
     let cluster = Cluster::shared();
     let mut a = one(&cluster, "taken", "a").await;
     a.until_it_leads().await;
@@ -93,7 +93,7 @@ async fn one_whose_lease_was_taken_ends() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn one_that_cannot_reach_the_api_server_ends_before_its_lease_does() {
+async fn disconnected_leader_stops_before_its_lease_expires() {
     let cluster = Cluster::start();
     let mut a = one(&cluster, "lost", "a").await;
     a.until_it_leads().await;

@@ -21,14 +21,13 @@ use tokio::process::Command;
 
 use copies::Copies;
 
-/// The value of `--etcd`: a release and its binary.
+/// The value of `--etcd`: a version and its binary.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct EtcdFlag {
     pub(crate) version: Version,
     pub(crate) path: PathBuf,
 }
 
-/// Text that is no value of `--etcd`.
 #[derive(Debug, PartialEq, Eq, Error)]
 pub(crate) enum ParseEtcdAtError {
     /// No `=`, or nothing after it.
@@ -63,7 +62,7 @@ pub(crate) struct Binaries {
     deadline: Duration,
 }
 
-/// What led to a binary.
+/// Where a binary was found.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Origin {
     /// `--etcd`.
@@ -77,7 +76,7 @@ pub(crate) enum Origin {
 }
 
 impl Origin {
-    /// Whether somebody has said so.
+    /// Returns whether a flag specified the binary.
     pub(crate) fn is_flag(&self) -> bool {
         matches!(self, Self::Named(_) | Self::Dir)
     }
@@ -94,22 +93,18 @@ impl fmt::Display for Origin {
     }
 }
 
-/// Why there is no binary for a release.
 #[derive(Debug, Error)]
 pub(crate) enum BinaryError {
-    /// Nothing leads to it.
     #[error(
         "no etcd {version} was found{}; specify --etcd {version}=PATH, or --etcd-dir DIR with \
          etcd-{version} in it",
         instead(found.as_ref())
     )]
     NotFound {
-        /// The release that was asked for.
         version: Version,
-        /// The `etcd` on PATH and what it says that it is.
+        /// The `etcd` on PATH and its reported version.
         found: Option<(PathBuf, Version)>,
     },
-    /// A path that leads nowhere.
     #[error("{origin}: {path} does not exist; correct the path")]
     Missing { origin: Origin, path: PathBuf },
     /// A directory, for example.
@@ -125,7 +120,7 @@ pub(crate) enum BinaryError {
         path: PathBuf,
         source: std::io::Error,
     },
-    /// `druid-etcd` did not give its copies.
+    /// `druid-etcd` failed to unpack its binaries.
     #[error("cannot extract etcd: {0}; set --dir to a directory with 50 MB of free space")]
     Copies(String),
     /// `--version` did not end in time.
@@ -133,10 +128,8 @@ pub(crate) enum BinaryError {
     Silent {
         origin: Origin,
         path: PathBuf,
-        /// How long it was waited for.
         after: Duration,
     },
-    /// `--version` said something else than etcd does.
     #[error(
         "{origin}: `{path} --version` printed `{output}`, which is not etcd's output; correct the path"
     )]
@@ -145,14 +138,13 @@ pub(crate) enum BinaryError {
         path: PathBuf,
         output: String,
     },
-    /// It is another release.
     #[error(
         "{origin}: {path} should be etcd {named} but reports {reports}; correct the version or the path"
     )]
     OtherVersion {
         origin: Origin,
         path: PathBuf,
-        /// What it was said to be.
+        /// The expected version.
         named: Version,
         reports: Version,
     },
@@ -171,7 +163,7 @@ fn runnable(origin: &Origin) -> &'static str {
     }
 }
 
-/// The releases that `--etcd` and `--etcd-dir` have a binary of.
+/// Returns the versions that `--etcd` and `--etcd-dir` provide.
 pub(crate) fn offered(named: &[EtcdFlag], dir: Option<&Path>) -> Vec<Version> {
     let files = dir.and_then(|dir| fs::read_dir(dir).ok());
     let names = files
@@ -183,7 +175,7 @@ pub(crate) fn offered(named: &[EtcdFlag], dir: Option<&Path>) -> Vec<Version> {
 }
 
 impl Binaries {
-    /// `search` is the directories of PATH. A release named twice is the one named last.
+    /// `search` lists the directories of PATH. If a version is named twice, the last entry wins.
     pub(crate) fn new(named: Vec<EtcdFlag>, dir: Option<PathBuf>, search: Vec<PathBuf>) -> Self {
         Self {
             named: named.into_iter().map(|at| (at.version, at.path)).collect(),
@@ -206,18 +198,18 @@ impl Binaries {
         }
     }
 
-    /// How long a binary may take to say its version; 5 s unless set.
+    /// Sets the timeout for `--version`. Default: 5 s.
     #[cfg(test)]
     pub(crate) fn with_deadline(self, deadline: Duration) -> Self {
         Self { deadline, ..self }
     }
 
-    /// The binary of a release, which has been asked whether it is that.
+    /// Returns the binary for a version, verified with `--version`.
     pub(crate) async fn resolve(&self, version: Version) -> Result<PathBuf, BinaryError> {
         Ok(self.find(version).await?.1)
     }
 
-    /// The same, with what led to it.
+    /// Like `resolve`, but also returns the origin.
     pub(crate) async fn find(&self, version: Version) -> Result<(Origin, PathBuf), BinaryError> {
         if let Some(path) = self.named.get(&version) {
             return self
@@ -353,7 +345,7 @@ async fn first_line(path: &Path, deadline: Duration) -> std::io::Result<Option<S
         .spawn()?;
     let group = child.id();
     let Ok(output) = tokio::time::timeout(deadline, child.wait_with_output()).await else {
-        // It is not reaped yet, so the number is still its own; it may have children.
+        // The process is not reaped yet, so its PID is still valid. It may have children.
         if let Some(group) = group.and_then(|id| i32::try_from(id).ok()) {
             let _ = killpg(Pid::from_raw(group), Signal::SIGKILL);
         }

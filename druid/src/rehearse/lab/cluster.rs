@@ -41,13 +41,11 @@ pub(crate) enum Size {
     Five,
 }
 
-/// Text that is no size.
 #[derive(Debug, PartialEq, Eq, Error)]
 #[error("unsupported cluster size `{0}`; choose 1, 3 or 5")]
 pub(crate) struct ParseSizeError(String);
 
 impl Size {
-    /// As a number.
     pub(crate) fn count(self) -> usize {
         match self {
             Self::One => 1,
@@ -76,38 +74,30 @@ impl fmt::Display for Size {
     }
 }
 
-/// What to build.
 #[derive(Clone, Debug)]
 pub(crate) struct Spec {
     pub(crate) members: Size,
-    /// What they run, and the first template.
+    /// The initial version of the members and the template.
     pub(crate) version: Version,
-    /// Where releases come from.
     pub(crate) binaries: Binaries,
     /// How this program starts itself as a shim.
     pub(crate) shim: Shim,
     /// Where to make the directory; the system's place for temporary files if `None`.
     pub(crate) parent: Option<PathBuf>,
-    /// The fault `bad-image`: a release that exits at its start.
+    /// The fault `bad-image`: a version that exits on startup.
     pub(crate) broken: Option<Version>,
-    /// The configuration.
     pub(crate) tuning: Tuning,
-    /// What it begins with; nothing if `None`.
+    /// The backup to restore. `None` starts an empty cluster.
     pub(crate) seed: Option<Seed>,
 }
 
-/// Why the lab does not do what it was told.
 #[derive(Debug, Error)]
 pub(crate) enum LabError {
     #[error(transparent)]
     Binary(#[from] BinaryError),
     /// The directory cannot be made or written.
     #[error("{path}: {source}; set --dir to a writable directory")]
-    Directory {
-        /// What was to be made or written.
-        path: PathBuf,
-        source: io::Error,
-    },
+    Directory { path: PathBuf, source: io::Error },
     /// The disk is full, or nearly so.
     #[error("{path}: the disk is full; free {} MiB, or set --dir to a directory on another disk", need >> 20)]
     DiskFull {
@@ -132,19 +122,14 @@ pub(crate) enum LabError {
         member: MemberName,
         last_words: String,
     },
-    /// They run and do not become a cluster.
+    /// The members run but did not form a cluster.
     #[error("the members were not healthy within {} s: {silent}; is this machine overloaded?", after.as_secs())]
-    NotFormed {
-        /// How long it was waited for.
-        after: Duration,
-        silent: String,
-    },
+    NotFormed { after: Duration, silent: String },
     #[error("member {member} does not exist in the rehearsal cluster")]
     NoSuchMember { member: MemberName },
-    /// A second member of a name.
     #[error("member {member} already exists in the rehearsal cluster; choose another name")]
     NameTaken { member: MemberName },
-    /// What it was to begin with cannot be had.
+    /// The initial restore failed.
     #[error(transparent)]
     Seed(SeedError),
     #[error(transparent)]
@@ -168,7 +153,6 @@ pub(crate) struct NewMember {
 }
 
 impl NewMember {
-    /// Where it will answer clients.
     #[cfg(test)]
     pub(crate) fn client(&self) -> std::net::SocketAddrV4 {
         self.addresses.client
@@ -190,7 +174,7 @@ pub(crate) struct Lab {
     strays: Mutex<BTreeMap<MemberName, Member>>,
     snapshots: Snapshots,
     seeded: Option<Seeded>,
-    /// Last, so that the directory goes when nobody writes into it any more.
+    /// Declared last, so that the directory is removed after all writers have stopped.
     dir: WorkDir,
 }
 
@@ -393,7 +377,6 @@ impl Lab {
         Err(LabError::MemberEnds { member, last_words })
     }
 
-    /// The directory that everything is in.
     pub(crate) fn dir(&self) -> &Path {
         self.dir.path()
     }
@@ -407,12 +390,11 @@ impl Lab {
         &self.snapshots
     }
 
-    /// What the founders were made from, if not from nothing.
+    /// Returns the result of the initial restore, if any.
     pub(crate) fn seeded(&self) -> Option<&Seeded> {
         self.seeded.as_ref()
     }
 
-    /// What happened so far.
     pub(crate) fn events(&self) -> Vec<Event> {
         self.shared.events.all()
     }
@@ -440,7 +422,7 @@ impl Lab {
             .collect()
     }
 
-    /// The number of each process that there is, strays too.
+    /// Returns all PIDs, including those of stray members.
     #[cfg_attr(not(test), expect(dead_code, reason = "only tests ask for it so far"))]
     pub(crate) fn pids(&self) -> BTreeMap<MemberName, u32> {
         let strays = lock(&self.strays);
@@ -451,18 +433,18 @@ impl Lab {
             .collect()
     }
 
-    /// What the next demanded restart brings.
+    /// Returns the template for the next requested restart.
     pub(crate) fn template(&self) -> MemberTemplate {
         lock(&self.shared.template).member_template.clone()
     }
 
-    /// Changes all of it but the release; touches no process.
+    /// Changes the template except for its version. Restarts no process.
     #[cfg(test)]
     pub(crate) fn ask_for(&self, template: TemplateHash) {
         lock(&self.shared.template).member_template.template = template;
     }
 
-    /// Changes the release of it; touches no process.
+    /// Changes the template's version. Restarts no process.
     pub(crate) async fn set_template(&self, version: Version) -> Result<(), LabError> {
         if self.template().version == version {
             return Ok(());
@@ -495,13 +477,13 @@ impl Lab {
         Ok(self.member(name)?.restart(expected_incarnation).await?)
     }
 
-    /// SIGKILL; it comes back by itself.
+    /// Sends SIGKILL. The supervisor restarts the member.
     pub(crate) fn kill(&self, name: &MemberName) -> Result<(), LabError> {
         self.member(name)?.signal(Signal::SIGKILL);
         Ok(())
     }
 
-    /// SIGSTOP: it stays a member and says nothing.
+    /// Sends SIGSTOP. The member stays in the cluster but does not respond.
     pub(crate) fn pause(&self, name: &MemberName) -> Result<(), LabError> {
         self.member(name)?.signal(Signal::SIGSTOP);
         Ok(())
@@ -545,7 +527,7 @@ impl Lab {
         })
     }
 
-    /// Starts it, as the template's release. Does not wait for it.
+    /// Starts the member with the template's version, without waiting.
     pub(crate) fn add_member_process(&self, new: NewMember) -> Result<(), LabError> {
         let NewMember {
             name,
@@ -592,7 +574,7 @@ impl Drop for Lab {
     }
 }
 
-/// The members that it begins with, and the ports that are held for them.
+/// Returns the initial members and their reserved ports.
 fn founders(
     held: Vec<ReservedPorts>,
 ) -> Result<BTreeMap<MemberName, (Addresses, ReservedPorts)>, LabError> {
@@ -605,7 +587,7 @@ fn founders(
     held.into_iter().enumerate().map(founder).collect()
 }
 
-/// Replaces it as a whole: a member may be about to read it.
+/// Replaces the file atomically, because a member may be about to read it.
 fn write(config: &Config<'_>, path: &Path) -> Result<(), LabError> {
     let draft = path.with_extension("new");
     let text = config

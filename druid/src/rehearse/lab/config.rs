@@ -9,19 +9,17 @@ use serde::Serialize;
 
 use super::ports::Addresses;
 
-/// Part of what the numbers of the members and of the cluster come from.
+/// An input to the member and cluster IDs.
 pub(super) const TOKEN: &str = "druid-rehearsal";
 
-/// What may be chosen.
 #[derive(Clone, Debug)]
 pub(crate) struct Tuning {
     /// Applied entries between two raft snapshots.
     pub(crate) snapshot_count: u64,
     /// The largest size of the database, bytes.
     pub(crate) quota_backend_bytes: u64,
-    /// Between two heartbeats of the leader.
     pub(crate) heartbeat: Duration,
-    /// How long a follower waits for one before it stands for election.
+    /// The election timeout.
     pub(crate) election: Duration,
     /// Whether a member compares its data with the others' before it serves.
     pub(crate) initial_corrupt_check: bool,
@@ -39,13 +37,12 @@ impl Default for Tuning {
     }
 }
 
-/// How a member comes to its cluster.
 #[derive(Clone, Copy, Debug, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum InitialClusterState {
-    /// It is one of the founders.
+    /// The member bootstraps a new cluster.
     New,
-    /// It was added to the member list of a running one.
+    /// The member joins a running cluster.
     Existing,
 }
 

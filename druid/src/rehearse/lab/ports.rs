@@ -13,7 +13,7 @@ use std::io;
 use std::net::{Ipv4Addr, SocketAddrV4, TcpListener, UdpSocket};
 use std::ops::Range;
 
-/// The two ports of a member. Dropping it lets them go.
+/// The two ports of a member, released on drop.
 #[derive(Debug)]
 pub(crate) struct ReservedPorts {
     client: TcpListener,
@@ -21,13 +21,12 @@ pub(crate) struct ReservedPorts {
     claims: PortClaims,
 }
 
-/// As long as it is there, no other rehearsal takes the ports of a member.
+/// Keeps other rehearsals from taking a member's ports until dropped.
 #[derive(Debug)]
 pub(crate) struct PortClaims {
     _sockets: Vec<UdpSocket>,
 }
 
-/// The addresses of a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Addresses {
     /// Where clients connect.
@@ -37,12 +36,10 @@ pub(crate) struct Addresses {
 }
 
 impl Addresses {
-    /// As etcd writes it.
     pub(crate) fn client_url(&self) -> String {
         format!("http://{}", self.client)
     }
 
-    /// As etcd writes it.
     pub(crate) fn peer_url(&self) -> String {
         format!("http://{}", self.peer)
     }
@@ -100,7 +97,7 @@ const TRIES: usize = 200;
 fn bind_one(range: &Range<u16>) -> io::Result<(TcpListener, UdpSocket)> {
     let size = u64::from(range.end - range.start);
     for attempt in 0..TRIES {
-        // Anywhere: whoever looks for a port at the same time should look elsewhere.
+        // A random offset avoids collisions with concurrent searches.
         let offset = RandomState::new().hash_one(attempt) % size;
         let port = range.start + u16::try_from(offset).unwrap_or(0);
         if let Ok(bound) = bind(port) {

@@ -23,32 +23,29 @@ use crate::etcd::shim::Shim;
 /// How to start a process.
 #[derive(Clone, Debug)]
 pub(crate) struct Launch {
-    /// What it goes through.
     pub(crate) shim: Shim,
     /// The etcd binary.
     pub(crate) program: PathBuf,
-    /// Set to make it exit at once.
+    /// Makes the process exit immediately.
     pub(crate) broken: bool,
-    /// Its configuration file.
     pub(crate) config: PathBuf,
-    /// Where its output is added.
+    /// The file that output is appended to.
     pub(crate) log: PathBuf,
 }
 
 /// A process that was started. It may have ended.
 #[derive(Debug)]
 pub(crate) struct Process {
-    /// Its number, also after its end.
     pub(crate) pid: u32,
     log: PathBuf,
     log_start: u64,
-    /// `None` once it is reaped: the number may then be another's.
+    /// `None` once the process is reaped, because the PID may be reused.
     target: Mutex<Option<Pid>>,
     ended: watch::Receiver<Option<ExitStatus>>,
 }
 
 impl Process {
-    /// Starts one. Blocks for the time of a fork.
+    /// Starts a process. Blocks during the fork.
     fn start(launch: &Launch) -> io::Result<Arc<Self>> {
         let mut log = OpenOptions::new()
             .create(true)
@@ -78,7 +75,7 @@ impl Process {
                     ended,
                 });
                 let _ = sender.send(Ok(Arc::clone(&process)));
-                // Reaping frees the number, and must not happen while somebody sends a signal.
+                // Reaping frees the PID, so it must not race with sending a signal.
                 let flags = WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT;
                 while waitid(Id::Pid(pid), flags) == Err(Errno::EINTR) {}
                 *lock(&process.target) = None;
@@ -96,7 +93,7 @@ impl Process {
         }
     }
 
-    /// Waits for its end.
+    /// Waits for the process to exit.
     pub(crate) async fn ended(&self) -> ExitStatus {
         let mut ended = self.ended.clone();
         match ended.wait_for(Option::is_some).await {
@@ -110,7 +107,7 @@ impl Process {
         self.ended.borrow().is_some()
     }
 
-    /// The last line that it wrote.
+    /// Returns the last relevant log line.
     pub(crate) fn last_words(&self) -> String {
         last_line(&self.log, self.log_start).unwrap_or_default()
     }
@@ -193,7 +190,7 @@ struct Table {
 }
 
 impl Processes {
-    /// Starts one, unless the lab is being torn down.
+    /// Starts a process, unless the lab is shutting down.
     pub(crate) fn start(&self, launch: &Launch) -> io::Result<Arc<Process>> {
         let mut table = lock(&self.0);
         if table.closed {

@@ -21,10 +21,9 @@ use crate::backup::store::location::Location;
 use crate::clock;
 use crate::etcd::data_dir::{DataDir, DataDirError};
 
-/// A store, and what of it is wanted.
+/// The backup to restore from.
 #[derive(Clone, Debug)]
 pub(crate) struct Seed {
-    /// The store.
     pub(crate) location: Location,
     pub(crate) listing: Arc<Listing>,
     /// With which full snapshot to begin.
@@ -33,18 +32,16 @@ pub(crate) struct Seed {
     pub(crate) loss: Loss,
 }
 
-/// What the founders were made from.
+/// The result of the initial restore.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Seeded {
-    /// The chain, and what came of it.
     pub(crate) replayed: Replayed,
-    /// The objects that were passed over, and what is wrong with each; others had what they had.
+    /// The corrupt objects that were skipped, with their errors. Other objects covered their revisions.
     pub(crate) damaged: Vec<(String, String)>,
     /// How long the first founder took, milliseconds. The others get a copy of its database.
     pub(crate) restore_ms: u64,
 }
 
-/// Why there is no founder.
 #[derive(Debug, Error)]
 pub(crate) enum SeedError {
     /// The chain cannot be restored.
@@ -59,7 +56,7 @@ pub(crate) enum SeedError {
         path: std::path::PathBuf,
         source: io::Error,
     },
-    /// The lab's own member list makes no sense.
+    /// The lab's member list is invalid.
     #[error("invalid member list: {0}; please report this bug")]
     Identity(#[from] IdentityError),
     /// The thread that restores ended early.
@@ -68,7 +65,6 @@ pub(crate) enum SeedError {
 }
 
 impl SeedError {
-    /// Whether there was no room.
     pub(super) fn is_full_disk(&self) -> bool {
         let full = |source: &io::Error| source.kind() == io::ErrorKind::StorageFull;
         match self {
@@ -167,7 +163,7 @@ impl Seed {
     }
 }
 
-/// The same database for another member: it says who the members are, and not whose it is.
+/// Copies the database to another member. It lists all members but does not identify its owner.
 fn copy(from: &DataDir, identity: &Identity, to: &DataDir) -> Result<(), SeedError> {
     let building = to.begin()?;
     let path = from.database();

@@ -27,7 +27,7 @@ use crate::backup::store::local::Local;
 use crate::backup::store::location::Location;
 use crate::etcd::Client;
 
-/// How long one may take in all.
+/// The total timeout for a snapshot.
 const TIMEOUT: Duration = Duration::from_mins(5);
 
 /// The snapshots of a rehearsal. Clones share everything.
@@ -39,7 +39,7 @@ struct Inner {
     /// The store, which is made by the first snapshot.
     root: PathBuf,
     store: Arc<dyn Store>,
-    /// Where one has room while it is verified.
+    /// Scratch space for verification.
     dir: PathBuf,
     works: Mutex<BTreeMap<String, SnapshotWork>>,
     taken: Mutex<BTreeMap<String, Object>>,
@@ -72,13 +72,12 @@ impl Snapshots {
         self.0.corrupt.store(true, Ordering::Relaxed);
     }
 
-    /// How a snapshot stands.
+    /// Returns the state of a snapshot.
     pub(crate) fn work(&self, name: &str) -> SnapshotWork {
         lock(&self.0.works).get(name).cloned().unwrap_or_default()
     }
 
-    /// Begins to take it of the member that `of` comes to. A name that was asked for before is that
-    /// snapshot, whatever became of it, and nobody is asked.
+    /// Starts a snapshot of the member that `of` resolves to. Does nothing if the name was already requested.
     pub(crate) fn take(
         &self,
         name: &str,
@@ -144,7 +143,7 @@ impl Snapshots {
             skip_at_revision: None,
             timeout: TIMEOUT,
         };
-        // Nobody listens to how far it is, and nobody stops it.
+        // Progress is ignored, and verification is never canceled.
         let (say, _) = mpsc::channel(1);
         let (_go_on, cancel) = oneshot::channel();
         let taken = full::take(&request, &client, &self.0.store, &say, cancel).await;
@@ -179,7 +178,7 @@ impl Snapshots {
     }
 }
 
-/// Each has a prefix of its own, so that two of one revision and second are two.
+/// Returns a prefix per snapshot, so that snapshots of the same revision and second do not collide.
 fn prefix(name: &str) -> Result<Prefix, String> {
     Prefix::parse(name).map_err(|error| error.to_string())
 }

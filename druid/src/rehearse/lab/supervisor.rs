@@ -31,12 +31,11 @@ pub(crate) const GRACE: Duration = Duration::from_secs(8);
 pub(crate) const SETTLED: Duration = Duration::from_secs(5);
 const BACKOFF: Backoff = Backoff::from_millis(200, 2_000);
 
-/// What a member is made from, and the binary of its release.
+/// A member template and the binary for its version.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Image {
-    /// The release. The rest of the template changes nothing here.
+    /// Only the version affects the process.
     pub(crate) member_template: MemberTemplate,
-    /// The binary.
     pub(crate) program: PathBuf,
 }
 
@@ -44,29 +43,23 @@ pub(crate) struct Image {
 #[derive(Clone, Debug)]
 pub(crate) struct Plan {
     pub(crate) name: MemberName,
-    /// What its processes go through.
     pub(crate) shim: Shim,
-    /// The release that exits at its start.
+    /// The version that exits on startup.
     pub(crate) broken: Option<Version>,
-    /// Its configuration file.
     pub(crate) config: PathBuf,
     pub(crate) log: PathBuf,
-    /// Its data directory.
     pub(crate) data: PathBuf,
 }
 
 /// What all supervisors share.
 #[derive(Clone, Debug)]
 pub(crate) struct Shared {
-    /// What the next demanded restart brings.
+    /// The template for the next requested restart.
     pub(crate) template: Arc<Mutex<Image>>,
-    /// Every process.
     pub(crate) processes: Arc<Processes>,
-    /// What happened.
     pub(crate) events: Events,
 }
 
-/// Why a member does not do what it was told.
 #[derive(Debug, Error)]
 pub(crate) enum MemberError {
     /// It is not the incarnation that the caller has seen.
@@ -75,11 +68,10 @@ pub(crate) enum MemberError {
     )]
     Conflict {
         member: MemberName,
-        /// What the caller has seen.
         expected: u64,
         actual: u64,
     },
-    /// It is held down or not running, so the wish makes no sense.
+    /// The member is held down or not running.
     #[error("{member} is not running; release it or wait for it first")]
     NotRunning { member: MemberName },
     /// Its database could not be changed.
@@ -151,12 +143,10 @@ impl Supervisor {
         }
     }
 
-    /// Its state now.
     pub(crate) fn process(&self) -> cluster::Process {
         self.seen.borrow().process.clone()
     }
 
-    /// The number of its process, if there is one.
     pub(crate) fn pid(&self) -> Option<u32> {
         self.seen.borrow().pid
     }
@@ -173,12 +163,12 @@ impl Supervisor {
         let _ = self.commands.send(SupervisorCommand::Signal(signal));
     }
 
-    /// Stops it and keeps it stopped. Returns when it is down.
+    /// Stops the member and keeps it stopped. Returns once it is down.
     pub(crate) async fn hold_down(&self) -> Result<(), MemberError> {
         self.request(SupervisorCommand::Hold).await
     }
 
-    /// Ends [`Supervisor::hold_down`]: the same release again.
+    /// Ends [`Supervisor::hold_down`] and starts the same version.
     pub(crate) async fn release(&self) -> Result<(), MemberError> {
         self.request(SupervisorCommand::Release).await
     }
@@ -189,7 +179,7 @@ impl Supervisor {
         self.request(SupervisorCommand::Flip).await
     }
 
-    /// Begins to stop it for good. What is returned is ready when it is down.
+    /// Starts the final shutdown. The receiver resolves once the member is down.
     pub(crate) fn begin_end(&self) -> oneshot::Receiver<Result<(), MemberError>> {
         self.ask(SupervisorCommand::End)
     }
@@ -222,7 +212,7 @@ struct Member {
     image: Image,
     shared: Shared,
     incarnation: u64,
-    /// How often it has ended by itself since it was last settled.
+    /// Unexpected exits since the member last settled.
     exits: u32,
     last_words: String,
     phase: Phase,
@@ -231,12 +221,10 @@ struct Member {
 }
 
 enum Phase {
-    /// It runs.
     Up {
         process: Arc<Process>,
         settled: Instant,
     },
-    /// It has been told to end.
     Stopping {
         process: Arc<Process>,
         kill_at: Option<Instant>,
@@ -246,7 +234,7 @@ enum Phase {
     Waiting { until: Instant },
     /// It stays down.
     Held,
-    /// It never comes back.
+    /// Permanently stopped.
     Over,
 }
 
@@ -266,7 +254,7 @@ impl Member {
         loop {
             seen.send_replace(self.seen());
             for (reply, answer) in self.answers.drain(..) {
-                // Whoever asked may have gone away.
+                // The caller may have dropped the receiver.
                 let _ = reply.send(answer);
             }
             if matches!(self.phase, Phase::Over) {
@@ -351,7 +339,7 @@ impl Member {
         }
     }
 
-    /// It ended by itself, or could not even begin.
+    /// Handles an unexpected exit or a failed start.
     fn failed(&mut self, how: &str, last_words: String) {
         self.shared.events.push(EventKind::Exited {
             member: self.plan.name.clone(),
@@ -394,7 +382,7 @@ impl Member {
         }
     }
 
-    /// It is down as wished.
+    /// Continues after a requested stop.
     fn carry_on(&mut self, then: AfterExit) {
         match then {
             AfterExit::Restart => {
@@ -497,7 +485,7 @@ impl Member {
         match std::mem::replace(&mut self.phase, Phase::Held) {
             Phase::Up { process, .. } => {
                 process.signal(Signal::SIGTERM);
-                // A process that was paused must first go on to be able to end.
+                // A paused process must resume before it can exit.
                 process.signal(Signal::SIGCONT);
                 self.phase = Phase::Stopping {
                     process,

@@ -517,7 +517,7 @@ async fn a_directory_that_cannot_be_made_is_named() {
 }
 
 #[tokio::test]
-async fn a_broken_first_release_is_reported_with_its_last_words() {
+async fn broken_initial_version_is_reported_with_its_output() {
     let broken = Spec {
         broken: Some(V34),
         ..spec(Size::One, V34)

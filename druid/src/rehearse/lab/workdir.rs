@@ -20,11 +20,11 @@ pub(crate) struct WorkDir {
 }
 
 impl WorkDir {
-    /// Makes one, and removes those that killed labs have left.
+    /// Creates a directory and removes those left by killed labs.
     pub(crate) fn new(parent: &Path) -> io::Result<Self> {
         sweep(parent);
         let dir = tempfile::Builder::new().prefix(PREFIX).tempdir_in(parent)?;
-        // Locked before it has its name: nobody finds it without its lock.
+        // Lock before renaming, so that the file is never visible unlocked.
         let unnamed = dir.path().join("lock.new");
         let lock = File::create_new(&unnamed)?;
         lock.lock()?;
@@ -36,7 +36,7 @@ impl WorkDir {
         self.dir.path()
     }
 
-    /// Leaves it where it is, for ever.
+    /// Keeps the directory permanently.
     pub(crate) fn keep(&mut self) {
         // A lock that cannot be removed costs only what was to be kept.
         let _ = fs::remove_file(self.path().join(LOCK));

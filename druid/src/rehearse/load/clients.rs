@@ -22,7 +22,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(10);
 /// How long half of all operations on registers go to the same one.
 const HOT_NS: u64 = 250_000_000;
 
-/// A client: its number, its luck and its pace.
+/// A client's ID, random number generator and pacing.
 struct Session {
     shared: Arc<Shared>,
     id: u16,
@@ -238,7 +238,7 @@ pub(super) async fn use_registers(shared: Arc<Shared>, id: u16) {
     }
 }
 
-/// Half of the time the one that all clients are after, so that they meet.
+/// Picks a register: half of the time the shared hot one, to cause contention.
 fn register(session: &mut Session, registers: u16) -> u16 {
     let registers = registers.max(1);
     if session.rng.random() {

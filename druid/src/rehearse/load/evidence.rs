@@ -27,7 +27,7 @@ const TRIES: u32 = 5;
 /// About how many bytes a page may have.
 const PAGE: usize = 1 << 20;
 
-/// Everything up to now; `reported` is when the load was told to stop, if it was.
+/// Gathers the evidence so far. `reported` is the time of the stop request, if any.
 pub(super) async fn gather(
     shared: &Shared,
     filled: Option<&Filled>,

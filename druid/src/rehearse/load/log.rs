@@ -12,14 +12,13 @@ use druid_core::rehearse::oracle::{Change, Key, Tag};
 use super::LoadSpec;
 use super::roster::Roster;
 
-/// How a load goes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Counters {
     /// Writes acknowledged.
     pub(crate) acknowledged: u64,
     /// Writes that certainly were not done.
     pub(crate) failed: u64,
-    /// Writes that nobody knows of.
+    /// Writes with an unknown outcome.
     pub(crate) ambiguous: u64,
     /// Linearizable reads answered.
     pub(crate) reads: u64,
@@ -27,7 +26,7 @@ pub(crate) struct Counters {
     pub(crate) events: u64,
     /// How often a watcher had to open a new stream.
     pub(crate) reconnects: u64,
-    /// How many members the clients turn to; the others failed them.
+    /// The number of members that the clients consider available.
     pub(crate) members_up: usize,
     /// How long the last acknowledged write took, microseconds.
     pub(crate) write_latency_us: u64,
@@ -69,20 +68,22 @@ impl Effect {
     }
 }
 
-/// How an operation went.
+/// The outcome of an operation.
 #[derive(Debug)]
 pub(super) enum Answer {
     /// The write was done.
-    Done { revision: i64 },
+    Done {
+        revision: i64,
+    },
     /// The compare-and-swap found something else.
-    Refused { found: Option<Tag> },
+    Refused {
+        found: Option<Tag>,
+    },
     /// What a read of a register found.
     Found(Option<Tag>),
     /// A read of another key; what was wrong with it, if anything.
     Checked(Option<StaleRead>),
-    /// It was not done.
     Failed,
-    /// Nobody knows.
     Unknown,
 }
 
@@ -137,7 +138,7 @@ impl Log {
         self.lock().running.insert(client, running);
     }
 
-    /// It ended at `now`.
+    /// Records the end of an operation.
     pub(super) fn end(&self, client: u16, answer: Answer, now: u64) {
         let mut inner = self.lock();
         if let Some(running) = inner.running.remove(&client) {
@@ -161,7 +162,7 @@ impl Log {
         inner.record.watchers[index].events.extend(events);
     }
 
-    /// A watcher was told that nothing up to a revision is still to come.
+    /// Records that a watcher has received all events up to a revision.
     pub(super) fn reached(&self, watcher: u16, revision: i64) {
         let reached = &mut self.lock().reached[usize::from(watcher)];
         *reached = (*reached).max(revision);
@@ -213,7 +214,7 @@ impl Log {
     }
 }
 
-/// Nobody knows whether it was, or will be, done.
+/// Records an operation with an unknown outcome.
 fn unanswered(record: &mut Record, client: u16, running: &Running) {
     let Some(effect) = running.effect else {
         return;

@@ -13,7 +13,6 @@ use crate::etcd::Client;
 /// How often a member that failed is asked whether it is back.
 const PROBE_INTERVAL: Duration = Duration::from_millis(100);
 
-/// How long it may take to say so.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// The members in a fixed order.
@@ -51,8 +50,7 @@ impl Roster {
         self.seats.iter().filter(up).count()
     }
 
-    /// The preferred member, counted around the table, or the next one after it that is up. If
-    /// none is, the preferred one.
+    /// Returns the first available member from `preferred` on, wrapping around, or else the preferred member.
     pub(super) fn pick(&self, preferred: usize) -> &RosterMember {
         let seats = self.seats.len();
         let order = (0..seats).map(|step| &self.seats[(preferred + step) % seats]);
@@ -65,7 +63,7 @@ impl Roster {
 }
 
 impl RosterMember {
-    /// Nobody turns to it until it answers again.
+    /// Excludes the member until it responds again.
     pub(super) fn failed(&self) {
         self.up.store(false, Ordering::Relaxed);
     }

@@ -8,10 +8,10 @@ use druid_core::rehearse::oracle::{Change, Key, LOAD_PREFIX, Tag, watch};
 use super::{Shared, TIMEOUT};
 use crate::etcd::{Error, Event, Kind, Watch};
 
-/// How long a stream may be silent before it is asked where it is.
+/// How long a stream may be idle before a progress request.
 const QUIET: Duration = Duration::from_millis(200);
 
-/// How many such questions may stay unanswered.
+/// The limit of unanswered progress requests.
 const UNANSWERED: u32 = 5;
 
 /// How long a stream is kept. etcd without TLS, asked to stop, waits up to 7 s for its streams to
@@ -34,7 +34,7 @@ pub(super) async fn run(shared: Arc<Shared>, index: u16, after: i64) {
         shared.log.reconnects(index);
         if let Err(error) = ended {
             seat.failed();
-            // Only a hole in what was seen is left to go on from; the missing events will be told.
+            // Resume after the gap. The missing events are reported later.
             if let Kind::Compacted(Some(first)) = error.kind {
                 next = next.max(first);
             }

@@ -543,7 +543,7 @@ mod tests {
     }
 
     #[test]
-    fn plain_lines_say_what_changed_and_nothing_twice() {
+    fn plain_output_reports_each_change_once() {
         let out = Shared::default();
         let ui = Ui {
             began: Instant::now(),
@@ -610,7 +610,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_words_begin_with_the_verdict_and_name_each_remedy() {
+    fn summary_starts_with_the_verdict_and_lists_each_remedy() {
         let mut report = small();
         assert!(summary(&report, None).starts_with("Passed: a cluster of 3 members"));
         report.outcome = Outcome::Failed;

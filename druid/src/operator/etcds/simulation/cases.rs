@@ -807,7 +807,7 @@ fn the_next_of_a_wave_has_its_snapshot_before_its_turn() {
 }
 
 #[test]
-fn an_approval_in_the_middle_of_a_roll_is_not_lost() {
+fn an_approval_during_a_rolling_update_is_not_lost() {
     rustls_provider();
     let events = [
         (1, Action::Upgrade(0, true)),
@@ -893,7 +893,7 @@ fn members_removed_just_before_hibernation_can_rejoin() {
 }
 
 #[test]
-fn a_stateful_set_that_is_deleted_between_two_rolls_is_made_with_the_release_of_the_first() {
+fn a_stateful_set_deleted_between_rolling_updates_gets_the_version_of_the_first() {
     let (far, pause) = (Action::Series(0, 6), Action::Pause(0, true));
     replay(
         8519,
@@ -911,7 +911,7 @@ fn a_manual_image_change_is_reverted_when_the_upgrade_is_canceled() {
 }
 
 #[test]
-fn members_that_are_wanted_back_join_although_a_roll_has_begun_since_they_left() {
+fn removed_members_rejoin_although_a_rolling_update_has_started() {
     let events = [
         (1000, Action::Upgrade(0, true)),
         (0, Action::Node(Node::IgnoresPatches)),

@@ -23,7 +23,7 @@ pub(in crate::operator) enum SnapshotBehavior {
     TakesInSilence(Duration),
     /// Never.
     Hangs,
-    /// Otherwise.
+    /// With this status and body.
     Says(u16, &'static str),
 }
 
@@ -88,7 +88,7 @@ impl Scripted {
         }
     }
 
-    /// Its member leads from now on, or does not.
+    /// Sets whether the member is the leader.
     pub(in crate::operator) fn leads(&self, so: bool) {
         self.script.leads.store(so, Ordering::SeqCst);
     }
@@ -119,7 +119,7 @@ impl Scripted {
         self.script.under_way.load(Ordering::SeqCst)
     }
 
-    /// How many there were at most at once.
+    /// Returns the peak number of concurrent snapshots.
     pub(super) fn at_once(&self) -> usize {
         self.script.at_once.load(Ordering::SeqCst)
     }

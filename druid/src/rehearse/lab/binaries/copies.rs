@@ -12,10 +12,9 @@ use tokio::sync::OnceCell;
 use super::BinaryError;
 use crate::rehearse::lab::workdir::WorkDir;
 
-/// The program that has them.
+/// The binary that bundles the etcd binaries.
 pub(super) const PROGRAM: &str = "druid-etcd";
 
-/// Where they are, packed and unpacked.
 #[derive(Clone, Debug)]
 pub(super) struct Copies {
     program: PathBuf,
@@ -24,7 +23,7 @@ pub(super) struct Copies {
 }
 
 impl Copies {
-    /// Those that were installed with this program, if any were. They are unpacked below `parent`.
+    /// Finds the etcd binaries installed with this binary. They are unpacked under `parent`.
     pub(super) fn beside_this_program(parent: PathBuf) -> Option<Self> {
         // Under a name such as kubectl-druid it is a link.
         let this = env::current_exe().ok()?.canonicalize().ok()?;

@@ -23,7 +23,7 @@ fn named(path: &Path) -> Binaries {
 }
 
 #[tokio::test]
-async fn the_genuine_releases_are_what_they_say() {
+async fn real_binaries_report_their_versions() {
     for version in [V34, V35] {
         both().resolve(version).await.unwrap();
     }

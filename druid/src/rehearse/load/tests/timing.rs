@@ -22,7 +22,7 @@ fn assert_clean(findings: &Findings) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_undisturbed_load_is_clean_and_its_judges_are_not_blind() {
+async fn undisturbed_load_is_clean_and_checks_detect_violations() {
     let cluster = Cluster::start(3).await;
     let origin = Instant::now();
     let spec = FillSpec {
@@ -207,7 +207,7 @@ async fn minor_upgrade_and_rollback_are_clean() {
         etcd34::etcd_bin_path().unwrap(),
         etcd35::etcd_bin_path().unwrap(),
     );
-    // The third stays behind, so that the cluster version does and the way back is a plain swap.
+    // The third member is not upgraded, so the cluster version stays and a rollback only swaps binaries.
     for (etcd, at) in [(&new, 0), (&new, 1), (&old, 0)] {
         let from = load.now();
         cluster.end(at, Signal::SIGTERM);
