@@ -2,7 +2,6 @@
 
 mod bucket;
 mod collecting;
-mod measure;
 pub(crate) mod store;
 
 use std::collections::BTreeMap;

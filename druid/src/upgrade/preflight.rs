@@ -40,7 +40,7 @@ Examples:
 
 Exit codes:
    0  allowed
-   1  a check could not be made
+   1  a check could not be completed
    3  refused; each blocker is listed with its remedy
   64  invalid command line
 

@@ -477,7 +477,7 @@ impl Driver {
             packing: self.options.packing,
             threads: self.options.threads,
             is_final,
-            skip_at_revision: skip_at_revision,
+            skip_at_revision,
             timeout: self.options.snapshot_timeout,
         };
         let held = self.capture.as_ref().map(|(_, capture)| capture.hold());

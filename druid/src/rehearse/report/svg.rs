@@ -154,7 +154,7 @@ impl Picture<'_> {
                     classes.get(&span.version).map_or("v3", String::as_str),
                     "runs",
                 ),
-                UpDown::Down => ("down, version", "down, becoming"),
+                UpDown::Down => ("is-down", "down, version"),
             };
             let version = span.version;
             self.put(format_args!(

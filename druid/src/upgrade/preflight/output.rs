@@ -108,7 +108,7 @@ impl Report {
                 count => format!("REFUSED: {step}, {count} blockers"),
             },
             PreflightVerdict::Unknown => {
-                format!("UNKNOWN: {step}, some checks could not be made")
+                format!("UNKNOWN: {step}, some checks could not be completed")
             }
         }
     }

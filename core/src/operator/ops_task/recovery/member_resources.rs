@@ -53,8 +53,7 @@ impl MemberResources {
                 ..RemovableObject::of(&it.metadata)
             }),
             claim: claim.map(|it| RemovableObject::of(&it.metadata)),
-            lost: (phase == Some("the PVC has lost its volume"))
-                .then(|| "its claim has lost its volume".to_owned()),
+            lost: (phase == Some("Lost")).then(|| "the PVC has lost its volume".to_owned()),
             instruction: Instruction::of(&lease).ok().flatten(),
             report: Report::of(&lease),
             version,
