@@ -117,8 +117,8 @@ mod tests {
     }
 
     #[test]
-    fn both_forms_of_a_date_are_read() {
-        // Until 2049 years have two digits.
+    fn parses_both_date_encodings() {
+        // Dates up to 2049 are encoded with two-digit years.
         assert_eq!(not_after(&der(EARLY)), Ok(at("2026-12-09T17:46:59Z")));
         assert_eq!(not_after(&der(LATE)), Ok(at("2109-01-18T17:47:00Z")));
     }
@@ -162,7 +162,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_bytes_make_it_panic(at in 0..200_usize, byte: u8, cut in 0..400_usize) {
+        fn arbitrary_input_does_not_panic(at in 0..200_usize, byte: u8, cut in 0..400_usize) {
             let mut bytes = der(EARLY);
             if let Some(it) = bytes.get_mut(at) {
                 *it = byte;

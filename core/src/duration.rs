@@ -124,7 +124,7 @@ impl fmt::Display for GoDuration {
     }
 }
 
-/// `value / unit` without trailing zeros.
+/// Formats `value / unit` without trailing zeros.
 fn decimal(value: u128, unit: u128) -> String {
     let places = unit.ilog10() as usize;
     let whole = value / unit;

@@ -45,7 +45,7 @@ pub(crate) fn escaped(label: &str) -> String {
 /// A histogram of durations.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Histogram {
-    /// Upper bounds of the buckets, seconds.
+    /// The upper bounds of the buckets, in seconds.
     bounds: &'static [f64],
     /// Non-cumulative counts per bucket. The last bucket is `+Inf`.
     counts: Vec<u64>,

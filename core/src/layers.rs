@@ -77,7 +77,7 @@ fn no_layer_uses_one_above_it() {
 }
 
 #[test]
-fn what_a_file_uses_is_read_from_its_imports_and_its_code() {
+fn dependencies_are_found_in_imports_and_code() {
     let text = "use crate::etcd::Client;\n// crate::kubectl\n    crate::upgrade::decide(it)\n\n\
                 #[cfg(test)]\nmod tests {\n    use crate::rehearse;\n}\n";
     assert_eq!(used(text), ["etcd", "upgrade"]);

@@ -190,7 +190,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_line_is_one_line_of_text_whatever_is_in_it(text in "(\\PC|\\pC|[\r\n\u{1b}\u{9b}\u{202e}\u{2028}])*") {
+        fn any_input_is_sanitized_to_one_line(text in "(\\PC|\\pC|[\r\n\u{1b}\u{9b}\u{202e}\u{2028}])*") {
             let line = Line::new(&text);
             prop_assert!(!line.contains(is_command));
             let lines = Lines::from(line);
@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn text_stays_as_it_is() {
+    fn plain_text_is_unchanged() {
         for text in [
             "https://host/a@b?c=d@e",
             "https://[::1]:2379/a@b",
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn no_cut_leaves_a_part_of_a_password() {
+    fn truncation_never_leaks_part_of_a_password() {
         let text = "at https://user:XXXX@host";
         assert_eq!(excerpt(text, 2), "at");
         assert!((0..text.len()).all(|it| !excerpt(text, it).contains('X')));

@@ -11,7 +11,7 @@ use thiserror::Error;
 /// A quantity with nine decimal places, and its original suffix format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Quantity {
-    /// Billionths.
+    /// The value in units of 10^-9.
     nanos: i128,
     format: Format,
 }
@@ -171,7 +171,7 @@ fn scale(suffix: &str) -> Option<(Format, Scale)> {
     Some((Format::Exponent, Scale::Decimal(exponent.parse().ok()?)))
 }
 
-/// `whole.fraction` times the scale, in billionths, rounded up; capped where it does not fit.
+/// Returns `whole.fraction` times the scale in units of 10^-9, rounded up. Saturates on overflow.
 fn scaled(whole: &str, fraction: &str, scale: Scale) -> i128 {
     let digits = format!("{whole}{fraction}");
     let digits = digits.trim_start_matches('0');
@@ -250,7 +250,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sizes_are_read_as_people_write_them() {
+    fn parses_human_readable_sizes() {
         for (text, size) in [
             ("8589934592", Some(8 << 30)),
             ("8Gi", Some(8 << 30)),
@@ -276,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn quantities_are_rounded_and_written_as_the_api_machinery_does() {
+    fn rounding_and_formatting_match_apimachinery() {
         for (text, value, written) in [
             ("0", 0, "0"),
             ("8Gi", 8_589_934_592, "8Gi"),

@@ -37,7 +37,7 @@ pub fn unmarked(bytes: Vec<u8>) -> Vec<u8> {
 pub fn decode(bytes: Vec<u8>) -> Result<String, NotText> {
     let text = String::from_utf8(unmarked(bytes))
         .map_err(|error| NotText::Other(error.utf8_error().valid_up_to()))?;
-    // Latin text in UTF-16 is valid UTF-8, and half of it is zeros.
+    // Latin text in UTF-16 is also valid UTF-8, with every other byte zero.
     if text.contains('\0') {
         return Err(NotText::Unmarked);
     }
@@ -82,7 +82,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_text_is_the_same_however_it_is_saved(text in "[^\0\u{feff}]*") {
+        fn all_encodings_decode_to_the_same_text(text in "[^\0\u{feff}]*") {
             let wide = |unit: fn(u16) -> [u8; 2]| {
                 let units = std::iter::once(0xfeff).chain(text.encode_utf16());
                 units.flat_map(unit).collect::<Vec<u8>>()
@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn a_boolean_is_read_as_go_and_people_write_it() {
+    fn parses_go_and_common_boolean_spellings() {
         for (text, read) in [
             ("true", Some(true)),
             ("True", Some(true)),

@@ -262,7 +262,7 @@ fn observed(etcd: Value) -> PreflightInputs {
 }
 
 #[test]
-fn a_list_is_a_line_for_each_etcd() {
+fn list_prints_one_line_per_etcd() {
     let sets = [
         stateful_set("never", "x/etcd-wrapper:v0.6.2"),
         stateful_set("bad", "registry/etcd:v3.5.21"),

@@ -32,7 +32,7 @@ fn golden(name: &str, text: &str) {
     assert_eq!(text, golden, "UPDATE_GOLDEN=1 rewrites {path}");
 }
 
-/// The page and the JSON of one state.
+/// Compares the text and JSON output of a report with the golden files.
 fn goldens(name: &str, report: &Report) {
     golden(
         &format!("doctor-{name}.txt"),
@@ -686,7 +686,7 @@ fn certificate_severity_rises_toward_expiry() {
 }
 
 #[test]
-fn a_task_that_failed_counts_until_the_same_succeeds() {
+fn failed_task_is_reported_until_the_same_operation_succeeds() {
     let of = |tasks: Value| {
         let mut seen = healthy();
         seen.tasks = found(tasks);

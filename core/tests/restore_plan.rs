@@ -163,7 +163,7 @@ fn plan_shows_size_duration_and_data_loss() {
 }
 
 #[test]
-fn the_estimate_is_the_rate_that_was_measured() {
+fn estimate_uses_the_measured_rate() {
     let benchmarks = include_str!("../../BENCHMARKS.md");
     let row = "| restore, 50 k + 188 k events, 226 MB packed | 1.20 s, 32 MiB RSS |";
     assert!(
@@ -197,7 +197,7 @@ fn the_estimate_is_the_rate_that_was_measured() {
 }
 
 #[test]
-fn deltas_after_a_hole_are_not_counted() {
+fn deltas_after_a_gap_are_not_counted() {
     let holed = [(104_001, 104_500), (104_601, 104_988)];
     let created = plan(
         &seen(StoreReport::Listed(read(&reported(&holed, SIZE)))),
@@ -271,7 +271,7 @@ fn without_a_backup_there_is_nothing_to_restore() {
 }
 
 #[test]
-fn the_commands_fit_the_cluster_and_its_store() {
+fn commands_match_the_cluster_and_its_store() {
     let mut message = String::new();
     for replicas in [1, 3] {
         let mut seen = seen(StoreReport::Listed(read(&reported(&DELTAS, SIZE))));

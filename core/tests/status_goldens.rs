@@ -26,7 +26,7 @@ const BEHIND: [&str; 2] = [
     "scenarios/backup-store-removed-later",
 ];
 
-/// Where the reason of a condition is not the same on purpose.
+/// Cases in which a condition's reason intentionally differs from etcd-druid's.
 const OTHERWISE: [(&str, &str, &str); 1] = [
     // Only one of two members has registered.
     (
@@ -36,7 +36,7 @@ const OTHERWISE: [(&str, &str, &str); 1] = [
     ),
 ];
 
-/// Where a lease was not renewed just now: how long ago, in seconds.
+/// The Lease age in seconds, for cases in which a Lease was not just renewed.
 const AGES: [(&str, i64); 3] = [
     ("affinity-topology-1", 120),
     ("affinity-topology-2", 600),
@@ -158,7 +158,7 @@ fn member_leases(leases: &BTreeMap<String, Value>) -> BTreeMap<MemberName, Membe
         .collect()
 }
 
-/// There was no class `fast`.
+/// Returns the PVC warnings. The storage class `fast` did not exist in the captured cluster.
 fn claims(etcd: &Etcd, name: &str, replicas: u16) -> BTreeMap<String, Vec<ClaimWarning>> {
     let mounted = etcd.spec.volume_claim_template.as_deref().unwrap_or(name);
     let warning = ClaimWarning {
@@ -182,7 +182,7 @@ fn pods(name: &str, count: u16) -> BTreeMap<String, Pod> {
         .collect()
 }
 
-/// What etcd-druid knew when it wrote the status.
+/// Reconstructs the inputs from which etcd-druid computed the status.
 fn inputs_of(case: &str, folder: &Path, etcd: &Etcd) -> StatusInputs {
     let name = etcd.metadata.name.clone().unwrap();
     let leases = leases(case, folder, &name);
@@ -238,7 +238,7 @@ fn members(status: &EtcdStatus) -> Vec<EtcdMember> {
     members
 }
 
-/// Without ages and counts, and in the order of claims.
+/// Normalizes a message by removing ages and counts and sorting by PVC.
 fn steady(message: &str) -> String {
     let mut claims: Vec<String> = message
         .split("; Warning")
@@ -302,7 +302,7 @@ fn compare(case: &str, golden: &EtcdStatus, ours: &EtcdStatus) {
 }
 
 #[test]
-fn every_status_that_etcd_druid_wrote_is_ours_for_the_same_facts() {
+fn status_matches_etcd_druid_for_the_same_inputs() {
     let mut compared = 0;
     for series in ["gate-off", "gate-on", "scenarios"] {
         for folder in std::fs::read_dir(goldens().join(series)).unwrap() {
@@ -337,7 +337,7 @@ fn every_status_that_etcd_druid_wrote_is_ours_for_the_same_facts() {
     assert!(compared > 100, "{compared}");
 }
 
-/// What was written before the cluster was hibernated.
+/// Adds the status from before the hibernation to the inputs.
 fn awake_before(inputs: StatusInputs) -> StatusInputs {
     let awake = StatusInputs {
         replicas: 3,

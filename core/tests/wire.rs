@@ -32,7 +32,7 @@ fn there_and_back<T: DeserializeOwned + Serialize>(stored: &Value, what: &Path) 
 }
 
 #[test]
-fn every_object_of_etcd_druid_is_read_and_written_back_unchanged() {
+fn etcd_druid_objects_round_trip() {
     let goldens = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/etcd-druid-output");
     let mut files = Vec::new();
     files_under(&goldens, &mut files);
@@ -64,7 +64,7 @@ fn every_object_of_etcd_druid_is_read_and_written_back_unchanged() {
 }
 
 #[test]
-fn an_odd_object_is_read_too() {
+fn unusual_object_deserializes() {
     let etcd = json!({
         "apiVersion": "druid.gardener.cloud/v1alpha1", "kind": "Etcd",
         "metadata": { "name": "odd" },
@@ -98,7 +98,7 @@ fn an_odd_object_is_read_too() {
     assert_eq!(read.spec.ttl_seconds_after_finished.0, 3600);
 }
 
-/// Types, bounds, defaults and the messages of rules, each with its field.
+/// Collects the types, bounds, defaults and validation messages of each field.
 fn facts(field: &str, schema: &Value, found: &mut BTreeSet<String>) {
     for (key, value) in schema.as_object().unwrap() {
         match (key.as_str(), value) {
@@ -129,7 +129,7 @@ fn facts(field: &str, schema: &Value, found: &mut BTreeSet<String>) {
 }
 
 #[test]
-fn an_etcd_has_every_field_that_etcd_druid_s_has_with_the_same_bounds() {
+fn etcd_schema_has_all_etcd_druid_fields_and_bounds() {
     let definition = Kind::Etcd.definition().unwrap();
     let schema = &definition["spec"]["versions"][0]["schema"]["openAPIV3Schema"];
     let mut ours = BTreeSet::new();
@@ -153,9 +153,9 @@ const OTHERWISE: [&str; 5] = [
     " x-kubernetes-list-",
     " x-kubernetes-map-type ",
     " default ",
-    // Rules with other messages.
+    // Validation rules whose messages differ.
     "field cannot be added or removed dynamically",
-    // Of Kubernetes 1.35.
+    // Added in Kubernetes 1.35.
     ".podCertificate.userAnnotations",
 ];
 

@@ -13,7 +13,7 @@ use crate::refusal::Refusal;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Config(pub BTreeMap<String, String>);
 
-/// In 3.4 and later. 3.7 has dropped some of each table: see [`keys`].
+/// Keys in 3.4 and later. 3.7 removed some keys from each table; see [`keys`].
 const ALWAYS: &[&str] = &[
     "advertise-client-urls",
     "auth-token",
@@ -570,7 +570,7 @@ mod tests {
     }
 
     #[test]
-    fn v2_data_is_a_warning_until_its_key_is_gone() {
+    fn v2_data_warns_until_its_key_is_removed() {
         let on = with(&[("enable-v2", "true")]);
         assert_eq!(evaluate(&on, OLD, NEW).warnings.len(), 1);
         let off = with(&[("enable-v2", "false")]);

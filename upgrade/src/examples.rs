@@ -174,7 +174,7 @@ pub fn want(target: Version) -> DesiredState {
     }
 }
 
-/// An attempt that has passed its preflight and has its snapshot.
+/// Returns an attempt that has passed preflight and taken its snapshot.
 pub fn ready(from: Version, to: Version) -> Record {
     Record {
         attempt: 1,
@@ -195,7 +195,7 @@ pub fn ready(from: Version, to: Version) -> Record {
     }
 }
 
-/// An attempt that has restarted `m3`.
+/// Returns an attempt that has restarted `m3`.
 pub fn replacing(from: Version, to: Version) -> (Record, Observation) {
     let mut record = ready(from, to);
     record.touched = true;

@@ -20,7 +20,7 @@ const FLAGS_ONLY: &[(&str, u16, u16)] = &[
     ("socket-reuse-port", 5, 7),
 ];
 
-/// Reads `--name=value`, `--name value` and `--name`, with one dash or two.
+/// Parses `--name=value`, `--name value` and `--name`, with one or two dashes.
 pub fn parse<'a>(words: impl IntoIterator<Item = &'a str>) -> Config {
     let mut flags = Config::default();
     let mut words = words.into_iter().peekable();

@@ -81,7 +81,7 @@ fn all(member_template: &MemberTemplate) -> Observation {
     seen
 }
 
-/// An attempt that has passed its preflight.
+/// Returns an attempt that has passed preflight.
 fn between(from: &MemberTemplate, to: &MemberTemplate) -> Record {
     Record {
         from: from.clone(),
@@ -90,7 +90,7 @@ fn between(from: &MemberTemplate, to: &MemberTemplate) -> Record {
     }
 }
 
-/// An attempt that has restarted `m3`.
+/// Returns an attempt that has restarted `m3`.
 fn is_replacing(from: &MemberTemplate, to: &MemberTemplate) -> (Record, Observation) {
     let mut record = between(from, to);
     record.touched = true;
@@ -186,7 +186,7 @@ fn whole(mut seen: Observation, want: &DesiredState, mut record: Record) -> (Vec
 }
 
 #[test]
-fn another_template_takes_no_snapshot_and_restarts_the_leader_last() {
+fn template_change_skips_the_snapshot_and_restarts_the_leader_last() {
     let before = of(OLD, "a");
     let want = wants(OLD, "b");
     let (message, record) = whole(all(&before), &want, Record::new(before.clone(), NOW));

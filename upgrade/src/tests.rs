@@ -434,7 +434,7 @@ fn a_halt_stays_until_its_own_attempt_is_acknowledged() {
 }
 
 #[test]
-fn a_member_that_leaves_the_target_begins_another_attempt() {
+fn member_leaving_the_target_starts_a_new_attempt() {
     let mut drifted = seen(NEW);
     drifted.runs(2, OLD, 1);
     let next = decide(
@@ -1112,7 +1112,7 @@ fn completion_requires_healthy_members_and_the_cluster_version() {
 }
 
 #[test]
-fn a_wait_keeps_its_start_while_its_reason_stays() {
+fn wait_keeps_its_start_time_while_its_reason_is_unchanged() {
     let mut spoilt = seen(OLD);
     spoilt.silent(2);
     let limit = Limits::default().wait;
@@ -1206,7 +1206,7 @@ fn only_the_rollback_of_an_unfinished_upgrade_skips_the_preflight() {
 }
 
 #[test]
-fn a_finished_attempt_leaves_nothing_to_inherit() {
+fn finished_attempt_passes_no_state_to_the_next() {
     let record = Record {
         touched: true,
         mixed: Some((OLD, NEW)),

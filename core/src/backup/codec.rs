@@ -174,7 +174,7 @@ mod tests {
     const DATABASE: &[u8] = include_bytes!("../../tests/data/etcd-3.4.34.db");
 
     #[test]
-    fn suffixes_round_trip_and_case_counts() {
+    fn suffixes_round_trip_and_are_case_sensitive() {
         for codec in Codec::ALL {
             assert_eq!(Codec::of_suffix(codec.suffix()), Some(codec));
         }
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn the_bytes_of_every_codec_are_recognised() {
+    fn every_codec_is_detected_from_content() {
         assert_eq!(sniff(FULL), Magic::Packed(Codec::Gzip));
         assert_eq!(sniff(DELTA_LZW), Magic::Packed(Codec::Lzw));
         assert_eq!(sniff(DELTA_ZLIB), Magic::Packed(Codec::Zlib));
@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn every_level_of_zlib_is_recognised_and_a_broken_check_is_not() {
+    fn zlib_is_detected_at_every_level_and_requires_valid_check_bits() {
         for flags in [0x01, 0x5E, 0x9C, 0xDA] {
             assert_eq!(sniff(&[0x78, flags]), Magic::Packed(Codec::Zlib));
         }
@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn name_and_bytes_have_to_agree() {
+    fn suffix_must_match_content() {
         assert_eq!(check("x.gz", Codec::Gzip, FULL), Ok(()));
         assert_eq!(check("x.Z", Codec::Lzw, DELTA_LZW), Ok(()));
         assert_eq!(check("x.zlib", Codec::Zlib, DELTA_ZLIB), Ok(()));

@@ -21,9 +21,9 @@ use crate::etcd::mvcc::{RowKey, bucket, meta};
 pub struct Report {
     /// The latest revision, at which the database is now compacted.
     pub revision: Revision,
-    /// Rows of bucket `key` before.
+    /// The number of rows in bucket `key` before compaction.
     pub rows_before: u64,
-    /// Rows of bucket `key` after.
+    /// The number of rows in bucket `key` after compaction.
     pub rows: u64,
 }
 

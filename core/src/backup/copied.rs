@@ -60,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_list_is_found_by_its_key_and_reads_as_it_was_written() {
+    fn manifest_is_found_by_key_and_round_trips() {
         for prefix in ["", "a/b"] {
             let prefix = Prefix::parse(prefix).unwrap();
             let first = Number::after(None);

@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_stream_goes_first_and_each_in_the_order_of_its_restore() {
+    fn streams_are_copied_newest_first_each_in_restore_order() {
         let expected = vec![vec![to(NEW), to(A), to(B)], vec![to(OLD), to(OLD_DELTA)]];
         assert_eq!(planned(&[], Limits::default()), (expected, 0, 0));
     }
@@ -292,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn limits_leave_out_the_old() {
+    fn limits_exclude_old_backups() {
         let newest = vec![vec![to(NEW), to(A), to(B)]];
         let one = Limits {
             streams: Some(1),
@@ -322,7 +322,7 @@ mod tests {
         let its = ("Incr-00000111-00000115-115000.gz", 1);
         let existing = [NEW, A, its];
         assert_eq!(own_backups(&[NEW, A, B], &existing, ""), [its.0]);
-        // Whatever the source has done since.
+        // Later changes at the source do not affect the result.
         let later = ("Full-00000000-00000500-125000.gz", 1);
         assert_eq!(
             own_backups(&[later], &existing, &format!("{}\n{}", NEW.0, A.0)),
@@ -340,7 +340,7 @@ mod tests {
         let manifest = format!("{}\n{}\n{}\n", NEW.0, A.0, B.0);
         let later = ("Full-00000000-00000500-125000.gz", 1);
         assert!(own_backups(&[later], &[NEW, A, B], &manifest).is_empty());
-        // Without a list, too, if it is older than a copy.
+        // Without a manifest, snapshots that are older than a copied snapshot do not block either.
         assert!(own_backups(&[NEW, A], &[OLD, OLD_DELTA, NEW], "").is_empty());
         // The new manifest keeps the entries that still exist.
         let plan = plan_for(&[later], &[NEW, B], &manifest, Limits::default());

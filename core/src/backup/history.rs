@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn all_of_the_last_revision_counts_and_nothing_before() {
+    fn comparison_covers_exactly_the_last_revision() {
         let one = last(&[
             put(5, b"a", b"x", 1),
             put(6, b"a", b"y", 2),

@@ -16,7 +16,6 @@ pub struct Inventory {
     pub parts: usize,
     /// For each key that is not a snapshot, the reason why it was skipped.
     pub foreign: Vec<String>,
-    /// What a restore would do.
     pub restore: Restore,
     /// Anomalies that deserve attention.
     pub warnings: Vec<String>,
@@ -28,7 +27,7 @@ pub struct Snapshot {
     pub kind: SnapshotKind,
     /// The first revision; 0 for a full snapshot.
     pub start: i64,
-    /// The last revision, by name.
+    /// The last revision according to the object name.
     pub last: i64,
     /// When the upload started.
     pub created: Timestamp,
@@ -67,7 +66,7 @@ pub enum State {
     Damaged,
 }
 
-/// What a restore would do.
+/// The predicted outcome of a restore.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(tag = "possible", rename_all = "lowercase")]
 pub enum Restore {
@@ -112,7 +111,7 @@ impl Restore {
 /// Which snapshots were verified.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Read {
-    /// None: names and sizes only.
+    /// Only names and sizes are checked.
     Nothing,
     /// All: every snapshot that [`ReadSoFar`] does not list as corrupt is intact.
     Everything,

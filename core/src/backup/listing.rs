@@ -15,7 +15,7 @@ use super::copied;
 use super::names::{Key, Kind, Name, NameError, Prefix, Suffix};
 use crate::etcd::Revision;
 
-/// An object as a store lists it.
+/// An entry in a backup store listing.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Object {
     pub key: Key,
@@ -339,7 +339,6 @@ pub struct Chain {
     pub to: Revision,
 }
 
-/// A delta of a chain.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Delta {
     pub object: Object,

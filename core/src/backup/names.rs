@@ -64,7 +64,7 @@ pub enum NameError {
 pub enum Field {
     Start,
     Last,
-    /// Seconds since 1970.
+    /// The Unix time in seconds.
     Time,
     Part,
 }
@@ -80,7 +80,7 @@ impl fmt::Display for Field {
     }
 }
 
-/// What an object covers.
+/// The snapshot type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
     /// Everything up to its last revision.
@@ -97,7 +97,7 @@ pub enum Suffix {
     Unknown(UnknownSuffix),
 }
 
-/// A suffix that names no [`Codec`], with its dot.
+/// A suffix that matches no [`Codec`], including the dot.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct UnknownSuffix(String);
 
@@ -305,10 +305,10 @@ impl fmt::Display for Prefix {
 pub enum Layout {
     /// One directory per full snapshot, named after its timestamp.
     V1 {
-        /// The directory's time.
+        /// The timestamp in the directory name.
         backup: UnixSeconds,
     },
-    /// Flat.
+    /// The current layout, without subdirectories.
     V2,
 }
 

@@ -44,7 +44,7 @@ impl Plan {
         }
     }
 
-    /// An hour.
+    /// The TTL in seconds (one hour) for leases whose TTL is unknown.
     pub const UNKNOWN_TTL: NonZeroU32 = NonZeroU32::MIN.saturating_add(3599);
 }
 

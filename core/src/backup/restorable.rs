@@ -341,7 +341,7 @@ mod tests {
     }
 
     #[test]
-    fn loss_is_refused_with_its_reason_and_accepted_only_when_asked() {
+    fn data_loss_requires_explicit_acceptance() {
         let refused = ask(&[FULL, A, B], &[B], Loss::Refused).unwrap_err();
         assert!(refused.contains(B) && refused.contains("cut"), "{refused}");
         assert!(
@@ -376,7 +376,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_base_nothing_is_restored_whatever_is_accepted() {
+    fn restore_requires_a_base_even_if_loss_is_accepted() {
         for loss in [Loss::Refused, Loss::Accepted] {
             let refused = ask(&[A, B], &[], loss).unwrap_err();
             assert!(refused.contains("no full snapshot"), "{refused}");
@@ -409,7 +409,7 @@ mod tests {
     }
 
     #[test]
-    fn a_base_that_holds_more_than_its_name_says_still_reaches_the_end() {
+    fn base_newer_than_its_name_restores_to_latest_revision() {
         let listing = listing(&[FULL, A, B]);
         let mut known = known(&listing, &[]);
         known.holds.insert(key(FULL), Revision::new(115).unwrap());

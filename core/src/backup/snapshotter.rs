@@ -252,7 +252,7 @@ pub enum Action {
     RenewLease(Lease),
     /// Run garbage collection.
     CollectGarbage,
-    /// Answer a request.
+    /// Respond to a request.
     Answer { id: u64, answer: Answer },
     /// Cancel all operations in progress, and drop the spool and all queued deltas.
     CancelAll,
@@ -323,7 +323,6 @@ pub struct Diverged {
     pub object: Box<Key>,
 }
 
-/// Why a full snapshot is taken.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FullSnapshotReason {
     /// The store has no full snapshot.

@@ -32,7 +32,6 @@ pub mod bucket {
     pub const ALARM: &[u8] = b"alarm";
     /// The members: id in hexadecimal without leading zeros, and JSON.
     pub const MEMBERS: &[u8] = b"members";
-    /// The members that were removed.
     pub const MEMBERS_REMOVED: &[u8] = b"members_removed";
     /// The cluster version and the downgrade state.
     pub const CLUSTER: &[u8] = b"cluster";
@@ -58,7 +57,7 @@ pub mod bucket {
 pub mod meta {
     /// The raft index of the last entry that was applied: `u64`, big-endian.
     pub const CONSISTENT_INDEX: &[u8] = b"consistent_index";
-    /// The term of that entry: `u64`, big-endian; since 3.5.
+    /// The term of the last applied entry: `u64`, big-endian; since 3.5.
     pub const TERM: &[u8] = b"term";
     /// The raft membership as JSON; since 3.5.
     pub const CONF_STATE: &[u8] = b"confState";

@@ -7,7 +7,7 @@ use std::fmt;
 pub struct Revision(i64);
 
 impl Revision {
-    /// The revision of a store to which nothing was ever written.
+    /// The initial revision of an empty store.
     pub const FIRST: Self = Self(1);
 
     /// Returns `None` for values below 1.

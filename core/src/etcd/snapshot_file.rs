@@ -77,12 +77,12 @@ impl<R> From<WalkError<R, SnapshotDamage>> for VerifyError<R> {
 
 /// The size of the trailing digest.
 const DIGEST: usize = 32;
-/// Sizes of pages are multiples of this.
+/// Every page size is a multiple of the sector size.
 const SECTOR: u64 = 512;
 /// The read size for hashing.
 const READ_BYTES: u64 = 1 << 18;
 
-/// Checks everything that can be checked without starting an etcd.
+/// Verifies a snapshot as far as possible without starting etcd.
 pub fn verify<S: ReadAt>(source: S) -> Result<SnapshotSummary, VerifyError<S::Error>> {
     let digested = digest(&source)?;
     summarize(source, digested)

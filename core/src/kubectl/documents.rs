@@ -95,7 +95,7 @@ mod tests {
     use crate::kubectl::ReconciliationState;
 
     #[test]
-    fn a_document_says_what_is_new_and_what_is_gone() {
+    fn document_reports_additions_and_removals() {
         let key = |name: &str| ("shoot".to_owned(), name.to_owned());
         let (mut a, b) = (
             Reconciliation::triggered(&key("a")),

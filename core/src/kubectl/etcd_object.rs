@@ -13,7 +13,7 @@ pub struct EtcdObject {
     pub namespace: String,
     pub name: String,
     pub created: Option<Timestamp>,
-    /// The object, or why it cannot be read.
+    /// The object, or its parse error.
     pub etcd: Result<Box<Etcd>, String>,
 }
 
@@ -61,7 +61,7 @@ pub(crate) fn annotation<'a>(etcd: &'a Etcd, name: &str) -> Option<&'a str> {
     all.get(name).map(String::as_str)
 }
 
-/// Whether the halt of this attempt has been acknowledged.
+/// Returns whether the halt of `attempt` has been acknowledged.
 pub(crate) fn is_acknowledged(etcd: &Etcd, attempt: i64) -> bool {
     annotation(etcd, names::ACKNOWLEDGE_HALT) == Some(attempt.to_string().as_str())
 }

@@ -44,7 +44,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_image_of_ours_tells_its_release_and_any_other_its_tag() {
+    fn druid_image_shows_its_version_and_other_images_their_tag() {
         let of = |image: &str| {
             let etcd = Container {
                 name: "etcd".to_owned(),

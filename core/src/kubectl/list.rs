@@ -32,7 +32,7 @@ pub struct Row {
     /// The phase of the current or most recent upgrade.
     pub upgrade: Option<String>,
     pub created: Option<Time>,
-    /// Why the object cannot be read, if it cannot.
+    /// The parse error, if the object is invalid.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unreadable: Option<String>,
 }

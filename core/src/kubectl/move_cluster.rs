@@ -322,7 +322,7 @@ mod tests {
     }
 
     #[test]
-    fn no_etcd_is_deleted_or_stopped_that_the_cluster_needs() {
+    fn required_etcd_is_never_deleted_or_stopped() {
         let source = source();
         assert_eq!(
             next(Goal::Back, &source, Some(&source)),

@@ -48,7 +48,7 @@ pub struct Progress {
     pub started_at: Option<Time>,
     pub finished_at: Option<Time>,
     pub last_transition_time: Option<Time>,
-    /// Why the object cannot be read, if it cannot.
+    /// The parse error, if the object is invalid.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unreadable: Option<String>,
 }

@@ -127,7 +127,7 @@ impl Reconciliation {
         self.ended = !is_transient;
     }
 
-    /// Whether there is nothing left to wait for.
+    /// Returns whether the caller can stop waiting.
     pub fn is_over(&self) -> bool {
         self.ended || self.completed == Some(true)
     }

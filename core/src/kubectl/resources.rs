@@ -90,12 +90,12 @@ impl Resource {
         self.names().group
     }
 
-    /// As in `kind: Pod`.
+    /// Returns the kind, such as `Pod`.
     pub fn kind(self) -> &'static str {
         self.names().kind
     }
 
-    /// As in `kubectl get pods`.
+    /// Returns the plural resource name, such as `pods`.
     pub fn plural(self) -> &'static str {
         self.names().plural
     }
@@ -284,7 +284,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_filter_is_read_as_kubectl_names_kinds() {
+    fn filter_accepts_kubectl_resource_names() {
         let of = |text: &str| text.parse::<Filter>().map(|it| Vec::from_iter(it.0));
         assert_eq!(of("all"), Ok(Resource::ALL.to_vec()));
         assert_eq!(
@@ -302,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_secret_holds_is_not_shown() {
+    fn secret_data_is_hidden() {
         let object = json!({
             "metadata": {
                 "name": "s", "managedFields": [1],

@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_may_have_its_namespace_before_it() {
+    fn name_accepts_a_namespace_prefix() {
         for bad in [
             "", "/", "a/", "/a", "a/b/c", "-A", "a b", "..", "../x", "Main",
         ] {

@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_that_cannot_renew_stops_before_another_may_begin() {
+    fn leader_that_cannot_renew_stops_before_takeover() {
         let (mut a, held) = leader("a", 0);
         assert_eq!(a.failed(at(9)), None);
         assert_eq!(a.failed(at(10)), Some(Step::Lost));

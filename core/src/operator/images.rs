@@ -10,7 +10,7 @@ use crate::operator::render::{Images, Release};
 
 /// The etcd version in `etcd-wrapper`, as in etcd-druid v0.37.1, unless the image vector declares another.
 pub const BASE: Version = Version::new(3, 4, 34);
-/// The same for `etcd-wrapper-next`.
+/// The etcd version in `etcd-wrapper-next`, unless the image vector declares another.
 pub const NEXT: Version = Version::new(3, 5, 27);
 
 /// A list of images by name.
@@ -338,7 +338,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_overrides_what_it_names_and_nothing_else() {
+    fn file_overrides_only_listed_images() {
         let file = json!({ "images": [
             { "name": "etcd-wrapper", "repository": "mirror/wrapper", "etcdVersion": "3.4.35" },
             { "name": "etcd-wrapper-next", "tag": "sha256:abc" },

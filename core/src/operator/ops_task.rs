@@ -93,7 +93,7 @@ pub struct TaskInputs<'a> {
     pub task: &'a Task,
     /// The task's Etcd, or `None` until [`Act::FetchEtcd`] has fetched it.
     pub etcd: Option<&'a EtcdLookup>,
-    /// The other tasks of that Etcd.
+    /// The other tasks for the same Etcd.
     pub others: &'a [Queued],
     /// The state of the task in this process.
     pub work: &'a Work,

@@ -14,138 +14,119 @@ use crate::rehearse::report::{
     WriteBucket, Writes,
 };
 
-/// A line to the load, in JSON.
+/// A request to the load generator, sent as one line of JSON.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum LoadRequest {
-    /// Begin.
     Start,
-    /// A pass over the members is over. What did you see, and are they well?
+    /// Report the client observations and check member health after a rolling update.
     Pass {
-        /// When it began.
         from: Timestamp,
-        /// When it ended.
         to: Timestamp,
-        /// What all members should run now.
+        /// The version that all members should now run.
         runs: Version,
     },
-    /// Stop, and say what it all came to.
+    /// Stop the load and report the results.
     End,
-    /// The same, and stay for [`LoadRequest::Reread`].
+    /// Like `End`, but keep the process running for [`LoadRequest::Reread`].
     Stop,
-    /// Does this etcd, which was made from the backups since, hold what was acknowledged?
+    /// Verify that an etcd restored from the backups contains the acknowledged writes.
     Reread {
-        /// Where it serves.
+        /// The client URL of the restored etcd.
         url: String,
     },
 }
 
-/// A line from the load, in JSON.
+/// A response from the load generator, sent as one line of JSON.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum LoadResponse {
-    /// Clients are at work.
     Started,
-    /// The answer to [`LoadRequest::Pass`].
+    /// The response to [`LoadRequest::Pass`].
     Passed(Box<ClientObservations>),
-    /// The answer to [`LoadRequest::End`] and [`LoadRequest::Stop`].
+    /// The response to [`LoadRequest::End`] and [`LoadRequest::Stop`].
     Ended(Box<Account>),
-    /// The answer to [`LoadRequest::Reread`]: everything that must not be, in words.
+    /// The response to [`LoadRequest::Reread`]: a description of each violation.
     Reread(Vec<String>),
-    /// It could not go on; the last answer too.
+    /// A fatal error. No further responses follow.
     Failed(String),
 }
 
-/// What clients saw of a pass.
+/// The client-side measurements of one rolling update.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClientObservations {
-    /// How long writing stood still.
     pub gaps: Gaps,
-    /// How often another member became leader.
     pub leader_changes: u64,
-    /// The comparison of all members' data after it.
+    /// The HashKV comparison after the rolling update.
     pub hash_kv: HashKv,
-    /// Everything that must not be, in words.
+    /// A description of each violated guarantee.
     pub broken: Vec<String>,
 }
 
-/// What a load came to. Times called `..._ms` count from the beginning of the demo.
+/// The results of a load run. Timestamps named `..._ms` are relative to the start of the demo.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Account {
-    /// What its choices followed from.
+    /// The seed of the random number generator.
     pub seed: u64,
-    /// Its writes; gaps are those of the whole time.
+    /// Write statistics. The gaps cover the entire run.
     pub writes: Writes,
-    /// Its watchers.
     pub watch: Watch,
-    /// Whether its history is linearizable, if that could be decided.
+    /// Whether the history is linearizable; `None` if undecided.
     pub linearizable: Option<bool>,
-    /// What it did.
     pub load: Load,
-    /// The comparison of all members' data, when nothing was written any more.
+    /// The HashKV comparison after all writes stopped.
     pub hash_kv: HashKv,
-    /// What members ran, and when they answered.
+    /// The version and availability of each member over time.
     pub members: Vec<Lane>,
-    /// Who led from when on.
+    /// The leadership history.
     pub leaders: Vec<LeaderSince>,
     /// Writes over time.
     pub series: Vec<WriteBucket>,
-    /// Everything that must not be, in words.
+    /// A description of each violated guarantee.
     pub broken: Vec<String>,
 }
 
-/// A pass as everybody saw it.
+/// The combined observations of one rolling update.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ObservedPass {
-    /// Which.
     pub pass: Pass,
-    /// From this release.
     pub from: Version,
-    /// To this release.
     pub to: Version,
-    /// The moment before the feature gate was switched.
+    /// The time just before the feature gate was changed.
     pub switched: Timestamp,
-    /// When the status of the Etcd said that it was done.
+    /// When the Etcd status reported completion.
     pub done: Timestamp,
-    /// What clients saw.
     pub seen: ClientObservations,
-    /// How often each member's pod was replaced, or a container in it started again.
+    /// The number of pod replacements and container restarts per member.
     pub restarts: BTreeMap<String, u64>,
-    /// What the operator wrote, if somebody counted; see [`OperatorWrites`].
+    /// The operator's API writes, if they were counted; see [`OperatorWrites`].
     pub operator_writes: Option<BTreeMap<String, u64>>,
-    /// Full snapshots that were taken for it.
+    /// The number of full snapshots taken for this rolling update.
     pub snapshots: u64,
 }
 
-/// Everything that a demo saw.
+/// The input for the demo's report.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DemoObservations {
-    /// The release of druid.
+    /// The druid version.
     pub druid: String,
-    /// What does the same again.
+    /// The command that reproduces the run.
     pub command: String,
-    /// When it began.
     pub started: Timestamp,
-    /// When it ended.
     pub ended: Timestamp,
-    /// From the Etcd given to the API server to all members ready, milliseconds.
+    /// The time from creating the Etcd until all members were ready.
     pub create_ms: u64,
-    /// Both passes.
     pub passes: Vec<ObservedPass>,
     /// The verified snapshot.
     pub snapshot: Option<Snapshot>,
-    /// What the load came to.
     pub account: Account,
-    /// What was done.
     pub steps: Vec<Step>,
-    /// Moments worth a name.
+    /// Labeled points on the timeline.
     pub marks: Vec<Mark>,
-    /// What was said.
     pub log: Vec<LogLine>,
 }
 
-/// Everything that must not be, in words; empty if every promise was kept. What an operator writes
-/// is told, and no promise.
+/// Describes each violated guarantee. The operator's API writes are reported but not checked.
 pub fn broken(observations: &DemoObservations) -> Vec<String> {
     let mut broken = Vec::new();
     for passed in &observations.passes {
@@ -185,7 +166,6 @@ pub fn broken(observations: &DemoObservations) -> Vec<String> {
     broken
 }
 
-/// The report.
 pub fn report(observations: DemoObservations) -> Report {
     let broken = broken(&observations);
     let (outcome, reason) = match broken.first() {
@@ -376,7 +356,7 @@ mod tests {
     }
 
     #[test]
-    fn a_demo_that_kept_all_promises_has_passed() {
+    fn demo_without_violations_passes() {
         let report = report(observations());
         assert_eq!(report.outcome, Outcome::Passed, "{}", report.reason);
         assert_eq!(report.broken_promises(), [""; 0]);

@@ -16,28 +16,26 @@ pub mod ledger;
 pub mod linearizability;
 pub mod watch;
 
-/// Everything that a rehearsal writes begins with this, be it load or filling.
+/// The prefix of all keys that a rehearsal writes, both load and prefilled data.
 pub const OWN_PREFIX: &str = "rehearse/";
 
-/// Everything that the load writes begins with this.
+/// The prefix of all keys that the load generator writes.
 pub const LOAD_PREFIX: &str = "rehearse/load/";
 
-/// A write's own value: no two writes of a load share one, so that a value names its write.
+/// A value that uniquely identifies one write of a load run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
 #[serde(into = "String")]
 pub struct Tag {
-    /// Which client wrote it.
     pub writer: u16,
-    /// Its how manieth write it was.
+    /// The writer's sequence number for this write.
     pub seq: u32,
 }
 
 impl Tag {
-    /// Who wrote bytes that no client of the load writes.
+    /// The writer ID for values that no load client wrote.
     pub const NOBODY: u16 = u16::MAX;
 
-    /// The bytes to store: the tag, and filler up to `size` bytes that follows from it. A `size`
-    /// smaller than the tag's text is not kept to.
+    /// Encodes the tag, padded to `size` bytes with filler derived from the tag. The tag is never truncated.
     pub fn encode(self, size: usize) -> Vec<u8> {
         let mut bytes = format!("{self} ").into_bytes();
         let missing = size.saturating_sub(bytes.len());
@@ -48,8 +46,8 @@ impl Tag {
         bytes
     }
 
-    /// The tag of stored bytes. Bytes that [`Tag::encode`] did not make, be it one of the filler,
-    /// have a tag of [`Tag::NOBODY`] with a checksum as its number.
+    /// Decodes a stored value. A value that [`Tag::encode`] did not produce, even if only the filler differs, yields
+    /// the writer [`Tag::NOBODY`] and a checksum as the sequence number.
     pub fn decode(bytes: &[u8]) -> Self {
         let text = bytes.split(|b| *b == b' ').next().unwrap_or_default();
         std::str::from_utf8(text)
@@ -79,7 +77,6 @@ impl From<Tag> for String {
     }
 }
 
-/// Text that is not a tag.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0:?} is not a tag such as w3#17")]
 pub struct NotATag(pub String);
@@ -97,7 +94,7 @@ impl FromStr for Tag {
             writer: writer.parse().map_err(|_| bad())?,
             seq: seq.parse().map_err(|_| bad())?,
         };
-        // One spelling per tag: `w+3#017` is not what a client wrote.
+        // Accept only the canonical form, because no client writes `w+3#017`.
         if tag.writer == Self::NOBODY || tag.to_string() != text {
             return Err(bad());
         }
@@ -108,16 +105,16 @@ impl FromStr for Tag {
 /// A key under [`LOAD_PREFIX`].
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Key {
-    /// Written once, by one client, and perhaps deleted by it later.
+    /// Written once by one client, which may later delete the key.
     Unique(Tag),
-    /// Written over and over by many clients.
+    /// Written repeatedly by many clients.
     Register(u16),
     /// A name that the load does not use.
     Foreign(Box<str>),
 }
 
 impl Key {
-    /// What the name of a stored key means.
+    /// Classifies a stored key by its name.
     pub fn parse(name: &[u8]) -> Self {
         let foreign = || Self::Foreign(String::from_utf8_lossy(name).into());
         let Some(rest) = std::str::from_utf8(name)
@@ -164,13 +161,11 @@ impl Serialize for Key {
     }
 }
 
-/// What a write does to its key.
+/// The effect of a write on its key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Change {
-    /// It gets this value.
     Put(Tag),
-    /// It goes away.
     Delete,
 }
 
@@ -183,7 +178,7 @@ impl fmt::Display for Change {
     }
 }
 
-/// `len` letters that follow from `seed` (splitmix64).
+/// Generates `len` pseudorandom letters from `seed` (splitmix64).
 pub(crate) fn filler(seed: u64, len: usize) -> Vec<u8> {
     let mut state = seed;
     let mut bytes = Vec::with_capacity(len + 8);
@@ -195,7 +190,7 @@ pub(crate) fn filler(seed: u64, len: usize) -> Vec<u8> {
     bytes
 }
 
-/// The next word of splitmix64.
+/// Returns the next output of splitmix64.
 pub fn next_random(state: &mut u64) -> u64 {
     *state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
     let mut word = *state;
@@ -204,7 +199,7 @@ pub fn next_random(state: &mut u64) -> u64 {
     word ^ (word >> 31)
 }
 
-/// FNV-1a.
+/// Computes the FNV-1a hash.
 fn checksum(bytes: &[u8]) -> u32 {
     bytes.iter().fold(0x811c_9dc5, |sum, byte| {
         (sum ^ u32::from(*byte)).wrapping_mul(0x0100_0193)
@@ -216,7 +211,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_tag_survives_storage_and_a_changed_byte_does_not_pass_for_it() {
+    fn tag_round_trips_and_detects_corruption() {
         for size in [0, 7, 64, 300] {
             let tag = Tag { writer: 3, seq: 17 };
             let bytes = tag.encode(size);
@@ -234,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_reads_back_and_other_names_are_foreign() {
+    fn keys_round_trip_and_unknown_names_are_foreign() {
         for key in [
             Key::Unique(Tag {
                 writer: 3,

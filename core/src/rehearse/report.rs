@@ -12,7 +12,7 @@ use crate::rehearse::oracle::findings::Findings;
 use crate::rehearse::oracle::gaps::Bucket;
 use crate::rehearse::oracle::linearizability::Linearizability;
 
-/// `report.json`. Times called `..._ms` count from `started`.
+/// The content of `report.json`. Timestamps named `..._ms` are relative to `started`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Report {
     /// The druid version that wrote the report.
@@ -26,7 +26,7 @@ pub struct Report {
     pub from: Version,
     /// The target etcd version.
     pub to: Version,
-    /// The faults that were injected, by their names.
+    /// The names of the injected faults.
     pub faults: Vec<String>,
     /// The seed of all random choices.
     pub seed: u64,
@@ -53,7 +53,6 @@ pub struct Report {
     /// Findings that need attention but do not block the upgrade.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<Problem>,
-    /// Each pass over the members.
     pub rolls: Vec<Roll>,
     pub load: Load,
     /// Set only when an operator performed the upgrade.
@@ -62,14 +61,13 @@ pub struct Report {
     /// Set only when an operator performed the upgrade.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub snapshots_taken: Option<u64>,
-    /// What the operator wrote to the API server for it.
+    /// The operator's writes to the API server.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub operator_writes: Option<OperatorWrites>,
     pub timeline: Timeline,
     pub log: Vec<LogLine>,
 }
 
-/// How a rehearsal ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Outcome {
@@ -96,7 +94,6 @@ pub struct Step {
     pub detail: String,
 }
 
-/// How a step ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum StepResult {
@@ -121,7 +118,7 @@ pub struct Writes {
     pub gaps_over_100ms: u64,
 }
 
-/// The watch stream, put together over its reconnects.
+/// Watch statistics, aggregated across reconnects.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Watch {
     pub events: u64,
@@ -132,13 +129,12 @@ pub struct Watch {
 /// The comparison of all members' data.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HashKv {
-    /// The revision that they were compared at; `None` if they never were.
+    /// The revision of the comparison; `None` if there was no comparison.
     pub revision: Option<i64>,
     /// `None` if the hashes could not be compared.
     pub equal: Option<bool>,
 }
 
-/// How often another member became leader.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeaderChanges {
     pub upgrade: u64,
@@ -159,10 +155,10 @@ pub struct Member {
 /// A verified snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Snapshot {
-    /// The last revision in it.
+    /// The last revision in the snapshot.
     pub revision: i64,
     pub bytes: u64,
-    /// Its digest, in hexadecimal.
+    /// The digest, in hexadecimal.
     pub sha256: String,
 }
 
@@ -172,21 +168,21 @@ pub struct Source {
     pub store: String,
     /// The full snapshot.
     pub base: String,
-    /// How many deltas were replayed on it.
+    /// The number of delta snapshots replayed.
     pub deltas: u64,
-    /// The revision of what was restored.
+    /// The restored revision.
     pub revision: i64,
     /// The number of live keys at `revision`.
     pub keys: u64,
-    /// The size of the database that the full snapshot was taken of, bytes.
+    /// The size of the full snapshot's source database.
     pub database_bytes: u64,
     /// The part of `database_bytes` that was in use.
     pub bytes_in_use: u64,
-    /// The size of the restored database, bytes.
+    /// The size of the restored database.
     pub restored_bytes: u64,
     /// How long the restore took, for one member.
     pub restore_ms: u64,
-    /// The comparison of its keys at the end of each pass with those at the start.
+    /// The comparison of the restored keys after each rolling update with their initial state.
     pub survived: Survived,
 }
 
@@ -195,15 +191,15 @@ pub struct Source {
 pub struct Survived {
     /// The number of keys at the start.
     pub keys: u64,
-    /// The SHA-256 of them with their values and revisions, in hexadecimal.
+    /// The SHA-256 of the keys with their values and revisions, in hexadecimal.
     pub sha256: String,
-    /// How often they were compared.
+    /// The number of comparisons.
     pub checks: u64,
-    /// Whether they were the same each time; `None` if they were never compared.
+    /// Whether every comparison matched; `None` if there was no comparison.
     pub same: Option<bool>,
 }
 
-/// One pass over the members.
+/// One rolling update.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Roll {
     pub direction: Pass,
@@ -214,13 +210,11 @@ pub struct Roll {
     pub duration_ms: u64,
     /// The longest time without an acknowledged write.
     pub longest_gap_ms: u64,
-    /// How many such times were longer than 100 ms.
+    /// The number of write gaps longer than 100 ms.
     pub gaps_over_100ms: u64,
     /// The total length of the gaps over 100 ms.
     pub gap_total_ms: u64,
-    /// How often another member became leader.
     pub leader_changes: u64,
-    /// How often a member was restarted.
     pub restarts: u64,
     /// Whether the pass stopped early on request (`--hold-last`, `--pause-after`).
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -240,7 +234,7 @@ pub enum Pass {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Load {
     pub writers: u64,
-    /// Linearizable reads that were answered.
+    /// The number of completed linearizable reads.
     pub reads: u64,
     /// Writes with an unknown outcome. They count as neither acknowledged nor lost.
     pub ambiguous_writes: u64,
@@ -248,7 +242,7 @@ pub struct Load {
     pub longest_stall_ms: u64,
 }
 
-/// How long an operator took. Seconds, to the millisecond.
+/// Operator timings in seconds, with millisecond precision.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Durations {
     /// From creating the Etcd until all members are ready.
@@ -259,7 +253,7 @@ pub struct Durations {
     pub rollback: Seconds,
 }
 
-/// A time, held in milliseconds and written in seconds.
+/// A duration, stored in milliseconds and serialized in seconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(from = "f64", into = "f64")]
 pub struct Seconds {
@@ -293,15 +287,14 @@ pub struct OperatorWrites {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Timeline {
-    /// What each member ran.
     pub members: Vec<Lane>,
     pub leaders: Vec<LeaderSince>,
-    /// Writes per 100 ms; a bucket without any may be left out.
+    /// Writes per 100 ms. Empty buckets may be omitted.
     pub writes: Vec<WriteBucket>,
     pub marks: Vec<Mark>,
 }
 
-/// What one member ran.
+/// The version and availability of one member over time.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lane {
     pub name: String,
@@ -309,18 +302,17 @@ pub struct Lane {
     pub spans: Vec<Span>,
 }
 
-/// A time in which a member's state did not change.
+/// An interval in which a member's state did not change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Span {
     /// The version that the member ran or was started with.
     pub version: Version,
-    /// Whether it answered.
     pub state: UpDown,
     pub from_ms: u64,
     pub to_ms: u64,
 }
 
-/// Whether a member answers.
+/// Whether a member responds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum UpDown {
@@ -381,7 +373,7 @@ impl From<&Bucket> for WriteBucket {
     }
 }
 
-/// [`Report::linearizable`] of a verdict.
+/// Converts a verdict to the value of [`Report::linearizable`].
 pub fn linearizable(verdict: &Linearizability) -> Option<bool> {
     match verdict {
         Linearizability::Linearizable => Some(true),
@@ -390,7 +382,7 @@ pub fn linearizable(verdict: &Linearizability) -> Option<bool> {
     }
 }
 
-/// The load of a record.
+/// Summarizes the load from the findings.
 pub fn load(writers: u16, findings: &Findings) -> Load {
     Load {
         writers: u64::from(writers),
@@ -514,7 +506,7 @@ impl Report {
         broken
     }
 
-    /// The verdict in one sentence: what was rehearsed, on how many members, with what result.
+    /// Returns a one-sentence summary of the rehearsal, the number of members and the result.
     pub fn verdict(&self) -> String {
         let members = match self.members.len() {
             1 => "a cluster of 1 member".to_owned(),
@@ -589,7 +581,7 @@ mod tests {
     }
 
     #[test]
-    fn a_backup_that_survived_breaks_no_promise_and_keeps_its_names() {
+    fn intact_backup_passes_and_has_stable_field_names() {
         let mut report = small();
         report.source = Some(source());
         report.warnings = vec![crate::rehearse::warnings::Warning::MetricsRemoved.problem()];
@@ -599,13 +591,13 @@ mod tests {
     }
 
     #[test]
-    fn the_file_keeps_its_names() {
+    fn json_field_names_are_stable() {
         let written = serde_json::to_string_pretty(&small()).unwrap() + "\n";
         assert_eq!(written, SMALL);
     }
 
     #[test]
-    fn a_clean_run_breaks_no_promise_and_says_its_route() {
+    fn clean_run_passes_and_reports_its_upgrade_path() {
         assert_eq!(small().broken_promises(), Vec::<String>::new());
         assert_eq!(
             small().verdict(),
@@ -616,7 +608,7 @@ mod tests {
     }
 
     #[test]
-    fn each_broken_promise_is_named() {
+    fn each_violation_is_reported() {
         type Break = fn(&mut Report);
         let table: &[(Break, &str)] = &[
             (
@@ -662,7 +654,7 @@ mod tests {
     }
 
     #[test]
-    fn outcomes_have_the_promised_names_and_exit_codes() {
+    fn outcome_names_and_exit_codes_are_stable() {
         let table = [
             (Outcome::Passed, "\"passed\"", 0),
             (Outcome::Failed, "\"failed\"", 2),
@@ -677,7 +669,7 @@ mod tests {
     }
 
     #[test]
-    fn a_moment_before_the_start_is_the_start() {
+    fn time_before_the_start_is_clamped() {
         let report = small();
         let before = Timestamp::from_millisecond(0).unwrap();
         assert_eq!(report.since_start_ms(before), 0);

@@ -14,7 +14,7 @@ pub struct Database {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Warning {
-    /// The database has nearly the size at which etcd refuses writes.
+    /// The database is close to its quota, at which etcd rejects writes.
     NearQuota {
         bytes: u64,
         quota: u64,
@@ -169,21 +169,21 @@ mod tests {
     }
 
     #[test]
-    fn a_database_is_near_its_quota_from_four_fifths_on() {
+    fn quota_warning_starts_at_80_percent() {
         assert_eq!(codes(799, 799, NEW, NEW), [""; 0]);
         assert_eq!(codes(800, 800, NEW, NEW), ["NearQuota"]);
         assert_eq!(codes(2000, 2000, NEW, NEW), ["NearQuota"]);
     }
 
     #[test]
-    fn free_space_counts_if_it_is_much_and_most_of_it() {
+    fn fragmentation_warning_requires_absolute_and_relative_thresholds() {
         assert_eq!(codes(200, 100, NEW, NEW), [""; 0]);
         assert_eq!(codes(200, 99, NEW, NEW), ["Fragmented"]);
         assert_eq!(codes(64, 1, NEW, NEW), [""; 0]);
     }
 
     #[test]
-    fn only_the_way_to_a_new_minor_release_removes_something() {
+    fn only_minor_upgrades_warn_about_removals() {
         let removed = ["FreelistType", "MetricsRemoved", "FlagsRemoved"];
         assert_eq!(codes(1, 1, OLD, NEW), removed);
         assert_eq!(codes(1, 1, NEW, OLD), [""; 0]);
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn each_says_what_was_found() {
+    fn warnings_include_their_findings() {
         let near = Warning::NearQuota {
             bytes: 900 * MIB,
             quota: 1000 * MIB,

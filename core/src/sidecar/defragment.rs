@@ -28,7 +28,7 @@ pub struct Answered {
     pub in_use: u64,
 }
 
-/// A round over all members.
+/// One defragmentation round over all members.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Round {
     scope: DefragmentScope,
@@ -44,7 +44,6 @@ pub enum DefragmentScope {
     All,
 }
 
-/// What to do next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Next {
     /// Transfer leadership, because the leader is the next member to defragment.
@@ -56,10 +55,9 @@ pub enum Next {
     Finished,
 }
 
-/// Why no member is defragmented now.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum DefragmentBlocker {
-    /// Members differ in their data.
+    /// The members' data is inconsistent.
     #[error("alarm CORRUPT is raised")]
     Corrupt,
     /// A member is unhealthy, its health is unknown, or an upgrade is in progress.
@@ -195,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn followers_come_first_and_the_leader_last_as_a_follower() {
+    fn leader_is_defragmented_last_after_leadership_transfer() {
         let free = 5 << 20;
         let mut members = [
             member(1, true, free),
@@ -223,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_without_another_voter_is_defragmented_as_it_is() {
+    fn sole_voter_is_defragmented_without_leadership_transfer() {
         let free = 5 << 20;
         let round = Round::new(DefragmentScope::Worthwhile);
         let alone = [member(1, true, free)];

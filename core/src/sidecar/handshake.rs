@@ -135,7 +135,7 @@ mod tests {
         for old in [Status::Successful, Status::Failed] {
             let mut handshake = Handshake::default();
             assert_eq!(handshake.on(old), Next::Begin);
-            // etcd-backup-restore ignores that and forgets the old result: it has to be asked again.
+            // etcd-backup-restore ignores the request and clears the old result, so the request must be repeated.
             handshake.begun();
             assert_eq!(handshake.on(Status::New), Next::Begin);
         }
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn pauses_grow_to_a_second_and_never_shrink() {
+    fn backoff_grows_monotonically_to_one_second() {
         let pauses: Vec<_> = (0..40).map(pause).collect();
         assert_eq!(pauses[0], Duration::from_millis(50));
         assert!(pauses.is_sorted());
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn a_status_is_one_of_four_words() {
+    fn status_has_four_valid_values() {
         for status in [
             Status::New,
             Status::Progress,

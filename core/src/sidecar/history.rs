@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_is_read_as_it_was_written() {
+    fn response_round_trips() {
         let PeerAnswer::History(history) = says("b", "ab", true) else {
             panic!("expected a history");
         };

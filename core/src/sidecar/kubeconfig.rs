@@ -14,7 +14,7 @@ pub enum DataOrFile {
     File(PathBuf),
 }
 
-/// How to reach the API server.
+/// The connection settings for the API server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Kubeconfig {
     /// The URL, without a trailing slash.
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn the_current_context_is_taken() {
+    fn uses_the_current_context() {
         let user = json!({"client-certificate": "/c", "client-key-data": "S0VZ"});
         let expected = Kubeconfig {
             server: "https://api:6443".to_owned(),
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_used_is_refused() {
+    fn unusable_kubeconfig_is_rejected() {
         let refused = |file: &Value| Kubeconfig::new(file).unwrap_err().to_string();
         assert!(refused(&json!({})).contains("current-context"));
         assert!(refused(&file(&json!({"exec": {}}))).contains("`exec`"));

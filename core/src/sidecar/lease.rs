@@ -152,7 +152,7 @@ pub fn delta(held: &LeaseState, newest: Option<Revision>, now: Timestamp) -> Val
     json!({ "spec": spec })
 }
 
-/// Kubernetes' `MicroTime`.
+/// Formats a timestamp as a Kubernetes `MicroTime`.
 fn micro_time(time: Timestamp) -> String {
     time.strftime("%Y-%m-%dT%H:%M:%S%.6fZ").to_string()
 }

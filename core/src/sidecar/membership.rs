@@ -17,7 +17,7 @@ pub struct Listed {
     pub client_urls: Vec<String>,
 }
 
-/// What is known of the other members.
+/// The observed state of the other members.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PeerState {
     /// No other member responds.
@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_is_found_by_its_name_or_by_the_address_it_was_added_for() {
+    fn member_is_found_by_name_or_peer_url() {
         let own = ["http://c:2380".to_owned()];
         let of = |members: &[Listed]| {
             member_status(

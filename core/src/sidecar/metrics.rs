@@ -29,7 +29,7 @@ pub enum Failure {
     Cancelled,
 }
 
-/// What was restored.
+/// The kind of restore.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Restore {
     /// A single member, from the backup store.
@@ -78,7 +78,7 @@ pub enum Counter {
 /// The resource usage of this process.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Process {
-    /// User and system time, seconds.
+    /// User plus system CPU time.
     pub cpu_seconds: f64,
     pub resident_bytes: u64,
     pub open_files: u64,
@@ -423,7 +423,7 @@ mod tests {
     const GOLDEN: &str = include_str!("metrics/golden.txt");
 
     #[test]
-    fn the_text_is_the_golden_one() {
+    fn exposition_matches_golden_file() {
         let mut metrics = Metrics::new(["http://a:2379"]);
         metrics.set(Gauge::LatestRevision(Kind::Full), 12_345_678.0);
         metrics.add(Counter::Collected(Kind::Full, true), 2);
@@ -457,7 +457,7 @@ mod tests {
     }
 
     #[test]
-    fn every_series_is_there_from_the_start_and_none_twice() {
+    fn all_series_are_initialized_and_unique() {
         let text = Metrics::new([]).text(Process::default());
         let mut series: Vec<_> = text
             .lines()
@@ -499,7 +499,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_label_may_not_contain_is_escaped() {
+    fn label_values_are_escaped() {
         let mut metrics = Metrics::default();
         metrics.defragmented("a\"b\\c\nd", true, Duration::ZERO);
         let text = metrics.text(Process::default());

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use crate::backup::listing::Object;
 use crate::backup::names::{Key, Kind, Layout, Prefix, Suffix};
 
-/// Go's zero time: "none".
+/// Go's zero time, which means "unset".
 const NEVER: &str = "0001-01-01T00:00:00Z";
 
 /// Describes one snapshot. `place` is the layout directory, such as `main/v2`. `sha256` is the object's digest in
@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn a_place_is_a_path_where_the_store_is_a_directory() {
+    fn location_is_a_path_for_a_local_store() {
         let prefix = Prefix::parse("main").unwrap();
         let of = |key: &str, root| place(&Key::parse(&prefix, key).unwrap(), &prefix, root);
         let full = "Full-00000000-00000101-1500000000";
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_null() {
+    fn missing_snapshots_serialize_as_null() {
         assert_eq!(
             latest(None, Vec::new()),
             json!({"fullSnapshot": null, "deltaSnapshots": null})

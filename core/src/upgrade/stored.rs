@@ -24,7 +24,7 @@ pub struct StoredError {
     pub what: FieldDefect,
 }
 
-/// What is wrong with a field of a stored record.
+/// Why a field of a stored record is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum FieldDefect {
     #[error("is missing")]

@@ -31,7 +31,7 @@ pub(crate) fn limits() -> Limits {
     }
 }
 
-/// The Etcd, ready or not.
+/// Returns an Etcd with the given readiness.
 fn cluster(ready: bool) -> &'static EtcdLookup {
     static BOTH: LazyLock<[EtcdLookup; 2]> = LazyLock::new(|| {
         ["False", "True"].map(|ready| {
@@ -109,9 +109,9 @@ impl Activity {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ReconcileFault {
     Well,
-    /// The process dies after the write.
+    /// The operator crashes after the write.
     DiesWritten,
-    /// The process dies after the act.
+    /// The operator crashes after the action.
     DiesActed,
 }
 
@@ -259,7 +259,7 @@ impl ModelState {
             }
             self.objects[index].status = Some(status);
             let settled = self.decided(index).status;
-            // Time passes in no decision but the next one.
+            // No time has passed, so repeating the decision must not write the status again.
             if !matches!(
                 decision.act,
                 Some(Act::Start(_) | Act::MarkRecorded | Act::Release)
@@ -303,7 +303,7 @@ impl ModelState {
         decision.requeue_at
     }
 
-    /// The API server takes a deletion. Without a finalizer the task is gone.
+    /// Deletes a task as the API server would: immediately, unless it has a finalizer.
     pub(crate) fn delete(&mut self, index: usize) {
         let object = &mut self.objects[index];
         object.deleting = true;
@@ -340,7 +340,7 @@ impl ModelState {
         self.newest().unwrap()
     }
 
-    /// Names have whole seconds.
+    /// Counts a snapshot that cannot be attributed to the task, because names have a resolution of one second.
     fn unheard(&mut self, index: usize) {
         let started = self.task(index).started().unwrap();
         let result = self.snapshots.last().unwrap();
@@ -359,7 +359,7 @@ impl ModelState {
         })
     }
 
-    /// An attempt comes to its end.
+    /// Completes the running attempt with the given outcome.
     pub(crate) fn meet(&mut self, index: usize, meets: AttemptFault) {
         let Activity::Tries(attempt) = self.works[index].clone() else {
             panic!("nothing is tried");

@@ -135,7 +135,7 @@ fn check(before: &ModelState, event: &Event, model: &ModelState) {
                 .parse()
                 .unwrap();
             assert!(model.snapshots.contains(&created), "{}", reported());
-            // Not before the task began.
+            // The snapshot must not predate the task.
             assert!(at(created) >= started, "{}", reported());
         }
         if is == Some(State::InProgress) && was != is {
@@ -147,7 +147,7 @@ fn check(before: &ModelState, event: &Event, model: &ModelState) {
     assert!(under_way <= 1, "two at once: {model:?}");
 }
 
-/// Without further faults everything ends, and the process holds nothing.
+/// Checks that without further faults every task finishes and the operator retains no state.
 fn ends(model: &ModelState) -> ModelState {
     let mut model = model.clone();
     for _ in 0..60 {

@@ -160,7 +160,7 @@ pub enum AlarmKind {
     /// The quota is exceeded, so only reads and deletes succeed.
     #[serde(rename = "NOSPACE")]
     NoSpace,
-    /// Members differ in their data.
+    /// The members' data is inconsistent.
     #[serde(rename = "CORRUPT")]
     Corrupt,
     /// An alarm type that this version of druid does not recognize.
@@ -196,7 +196,7 @@ pub enum DeepReads {
     },
 }
 
-/// What a preflight reads on demand.
+/// Preflight inputs that are read on demand.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PreflightReads {
     /// Whether the members hold the same data.
@@ -267,7 +267,7 @@ pub enum Switch {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Hashes {
-    /// All hold the same data.
+    /// All voters have the same data.
     Equal { revision: i64, hash: u32 },
     /// At least two voters hold different data.
     Different {

@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn equal_pairs_are_equal() {
+    fn equal_hashes_at_same_compaction_match() {
         let equal = RoundResult::Done(Hashes::Equal {
             revision: 9,
             hash: 7,
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn different_hashes_over_the_same_compaction_are_a_difference() {
+    fn different_hashes_at_same_compaction_mismatch() {
         let found = round(&[("a", Ok((7, 1))), ("b", Ok((8, 1))), ("c", Ok((7, 1)))]);
         let RoundResult::Done(Hashes::Different { revision, hashes }) = found else {
             panic!("{found:?}");
@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn different_hashes_over_different_compactions_prove_nothing() {
+    fn different_hashes_at_different_compactions_are_inconclusive() {
         assert!(is_inconclusive(&round(&[
             ("a", Ok((7, -1))),
             ("b", Ok((8, 5)))
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn equal_hashes_over_different_compactions_prove_nothing() {
+    fn equal_hashes_at_different_compactions_are_inconclusive() {
         assert!(is_inconclusive(&round(&[
             ("a", Ok((7, -1))),
             ("b", Ok((7, 5)))
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn a_difference_shows_although_others_cannot_be_compared() {
+    fn mismatch_is_detected_despite_incomparable_members() {
         let found = round(&[
             ("a", Ok((7, 1))),
             ("b", Ok((8, 1))),

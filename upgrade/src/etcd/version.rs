@@ -33,7 +33,6 @@ pub struct ParseVersionError {
 }
 
 impl Version {
-    /// `Version::new(3, 5, 27)` is 3.5.27.
     pub const fn new(major: u16, minor: u16, patch: u16) -> Self {
         Self {
             minor: Minor::new(major, minor),
@@ -43,7 +42,6 @@ impl Version {
 }
 
 impl Minor {
-    /// `Minor::new(3, 5)` is 3.5.
     pub const fn new(major: u16, minor: u16) -> Self {
         Self { major, minor }
     }
@@ -221,11 +219,11 @@ pub fn requires_downgrade_job(from: Minor, to: Minor) -> bool {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct KnownBad {
     pub minor: Minor,
-    /// The first bad patch.
+    /// The first affected patch version.
     pub first: u16,
-    /// The last bad patch.
+    /// The last affected patch version.
     pub last: u16,
-    /// What goes wrong, in one clause.
+    /// A one-clause description of the defect.
     pub what: &'static str,
     /// The number of the etcd issue.
     pub issue: u32,
@@ -371,7 +369,7 @@ const FAULTS: &[Fault] = &[
 pub struct KnownIssue {
     /// The first patch version with the fix.
     pub fixed_in: Version,
-    /// What goes wrong.
+    /// A description of the defect.
     pub what: &'static str,
 }
 
@@ -591,7 +589,7 @@ mod tests {
         text.parse().unwrap()
     }
 
-    /// The table of kubernetes/kubernetes, `feature_support_checker_test.go`, and beyond.
+    /// Extends the cases in `feature_support_checker_test.go` of kubernetes/kubernetes.
     #[test]
     fn consistent_lists_from_cache_require_a_minimum_patch() {
         for (version, works) in [
@@ -658,7 +656,7 @@ mod tests {
     }
 
     #[test]
-    fn the_table_of_steps_between_3_4_and_3_5() {
+    fn version_steps_between_3_4_and_3_5() {
         use Direction::{Downgrade, Same, Upgrade};
         steps(&[
             ("3.4.34", "3.5.27", Ok(Upgrade)),
@@ -708,7 +706,7 @@ mod tests {
     }
 
     #[test]
-    fn the_table_of_steps_from_3_5_on() {
+    fn version_steps_from_3_5_onward() {
         use Direction::{Downgrade, Upgrade};
         steps(&[
             (

@@ -43,7 +43,7 @@ fn listed(id: u64, name: &str) -> Listed {
     }
 }
 
-/// Three healthy members `m1` to `m3`; the first leads.
+/// Returns three healthy members, `m1` to `m3`, with `m1` as the leader.
 fn healthy(from: Version, to: Version) -> Scenario {
     sized(3, from, to)
 }
@@ -322,7 +322,7 @@ fn verdict_is_unknown_if_no_member_responds() {
 }
 
 #[test]
-fn a_member_that_was_not_given_is_named() {
+fn unspecified_member_is_reported() {
     let mut scenario = healthy(OLD, NEW);
     scenario.list().push(listed(4, "m4"));
     only(&scenario, "MemberCountMismatch");
@@ -336,7 +336,7 @@ fn a_member_that_was_not_given_is_named() {
 }
 
 #[test]
-fn a_member_given_twice_is_a_mismatch() {
+fn duplicate_member_is_a_mismatch() {
     let mut scenario = healthy(OLD, NEW);
     scenario.member("m3").id = MemberId(2);
     scenario.list()[2].name = "m9".into();
@@ -344,7 +344,7 @@ fn a_member_given_twice_is_a_mismatch() {
 }
 
 #[test]
-fn one_member_behind_two_addresses_is_a_mismatch_although_all_names_are_there() {
+fn one_member_behind_two_endpoints_is_a_mismatch_despite_matching_names() {
     let mut scenario = healthy(OLD, NEW);
     scenario.member("m3").id = MemberId(2);
     only(&scenario, "MemberCountMismatch");
@@ -398,7 +398,7 @@ fn members_named_by_endpoint_are_matched_by_id() {
 }
 
 #[test]
-fn an_unknown_member_list_is_unknown() {
+fn unavailable_member_list_is_inconclusive() {
     let mut scenario = healthy(OLD, NEW);
     scenario.etcd.membership = Answered::Unknown("no answer".to_owned());
     unknown(&scenario);
@@ -407,7 +407,7 @@ fn an_unknown_member_list_is_unknown() {
 }
 
 #[test]
-fn a_learner_is_refused_once_by_the_list_or_by_itself() {
+fn learner_is_reported_once_from_member_list_or_status() {
     let mut scenario = healthy(OLD, NEW);
     scenario.list()[1].learner = true;
     only(&scenario, "LearnerPresent");
@@ -419,7 +419,7 @@ fn a_learner_is_refused_once_by_the_list_or_by_itself() {
 }
 
 #[test]
-fn a_learner_does_not_count_for_a_majority() {
+fn learner_does_not_count_toward_quorum() {
     let mut scenario = sized(2, OLD, NEW);
     scenario.list()[1].learner = true;
     scenario.member("m2").learner = true;
@@ -469,7 +469,7 @@ fn two_members_are_a_warning() {
 }
 
 #[test]
-fn all_members_have_to_name_one_leader() {
+fn members_must_agree_on_the_leader() {
     for leader in [MemberId::NONE, MemberId(2)] {
         let mut scenario = healthy(OLD, NEW);
         scenario.member("m3").leader = leader;
@@ -483,7 +483,7 @@ fn all_members_have_to_name_one_leader() {
 }
 
 #[test]
-fn all_members_have_to_be_in_one_term() {
+fn members_must_agree_on_the_term() {
     let mut scenario = healthy(OLD, NEW);
     scenario.member("m3").term = 4;
     only(&scenario, "NoStableLeader");
@@ -576,7 +576,7 @@ fn only_nospace_allows_a_rollback() {
 }
 
 #[test]
-fn unknown_alarms_are_unknown() {
+fn unavailable_alarms_are_inconclusive() {
     let mut scenario = healthy(OLD, NEW);
     scenario.etcd.alarms = Answered::Unknown("no answer".to_owned());
     unknown(&scenario);
@@ -664,7 +664,7 @@ fn downgrade_job_is_refused_and_a_failed_query_is_unknown() {
 }
 
 #[test]
-fn a_probe_write_that_failed_is_unknown() {
+fn failed_probe_write_is_inconclusive() {
     let mut scenario = healthy(OLD, NEW);
     scenario.deep.write = Some(Answered::Known(()));
     allowed(&scenario);

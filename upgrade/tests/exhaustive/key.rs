@@ -96,7 +96,7 @@ impl Hasher for DoubleHash {
             self.word(u64::from_le_bytes(*word));
         }
         if !rest.is_empty() {
-            // A copy of unknown length would be a call of `memcpy` for each name.
+            // A variable-length copy would call `memcpy` for each name.
             let append = |word, byte: &u8| word << 8 | u64::from(*byte);
             self.word(rest.iter().rev().fold(0, append));
         }

@@ -230,7 +230,7 @@ fn members_diverge() {
 }
 
 #[test]
-fn alarms_come_and_go() {
+fn alarms_are_raised_and_cleared() {
     for members in [1, 3] {
         search(
             "alarms",
@@ -340,7 +340,7 @@ const TEMPLATE_CHANGES: [Change; 3] =
     [Change::Same, Change::UpAndTemplate, Change::DownAndTemplate];
 
 #[test]
-fn another_template_undisturbed() {
+fn template_change_undisturbed() {
     for members in [1, 3, 5] {
         for delayed_create in [false, true] {
             let plain = setup(members, Budget::default());
@@ -404,7 +404,7 @@ fn the_new_template_does_not_start() {
 
 /// The new template is the fix: members that fail, possibly all of them, stay down until they get it.
 #[test]
-fn the_old_template_does_not_start_any_more() {
+fn the_old_template_no_longer_starts() {
     for members in [1, 3] {
         let broken = Setup {
             broken: Broken::Template(0),
@@ -445,7 +445,7 @@ fn template_changes_with_alarms_and_diverged_data() {
 }
 
 #[test]
-fn everything_at_once() {
+fn all_faults_combined() {
     let faults = budget(|b| (b.fail, b.flip, b.leader, b.expire) = (1, 1, 1, 1));
     search(
         "everything but the snapshot",
@@ -457,7 +457,7 @@ fn everything_at_once() {
 }
 
 #[test]
-fn everything_at_once_and_templates() {
+fn all_faults_combined_with_template_changes() {
     let budgets = [
         budget(|b| (b.flip, b.template, b.stale) = (1, 1, 1)),
         budget(|b| (b.flip, b.template, b.fail) = (1, 1, 1)),
@@ -479,7 +479,7 @@ fn everything_at_once_and_templates() {
 /// Searches tens of millions of states. The other tests cover subsets of them on every run.
 #[test]
 #[ignore = "takes an hour and 8 GiB: run it after a change of the rules"]
-fn everything_at_once_at_length() {
+fn all_faults_combined_extended() {
     let at_once = budget(|b| (b.fail, b.flip, b.template, b.stale) = (1, 1, 1, 1));
     let delayed_create = Setup {
         backup: false,

@@ -72,7 +72,7 @@ fn compacted(file: &[u8]) -> (BTreeMap<Vec<u8>, Rows>, Report) {
 }
 
 #[test]
-fn the_last_put_of_every_live_key_is_kept_and_a_deletion_at_the_end() {
+fn keeps_last_put_of_live_keys_and_trailing_tombstone() {
     let rows = [
         row(2, 0, b"a", false),
         row(2, 1, b"b", false),

@@ -7,7 +7,7 @@ use super::*;
 enum Event {
     SourceFull,
     SourceDelta,
-    /// The source keeps its newest full snapshot and what came after it.
+    /// Garbage collection at the source keeps only the newest full snapshot and its deltas.
     SourceCollects,
     Copy,
     Full,

@@ -5,7 +5,6 @@ use sha2::{Digest as _, Sha256};
 
 use super::*;
 
-/// At least 1.
 fn rev(number: i64) -> Revision {
     Revision::new(number).unwrap()
 }
@@ -13,7 +12,7 @@ fn rev(number: i64) -> Revision {
 /// A decompressed delta written by etcd-backup-restore.
 const GENUINE: &[u8] =
     include_bytes!("../../../tests/data/backup/Incr-00000102-00000102-1795355046");
-/// Go's `encoding/json` of etcd 3.5.27's own event type: every shape of an event.
+/// Every event variant, encoded by Go's `encoding/json` from the event type of etcd 3.5.27.
 const GO: &[u8] = include_bytes!("../../../tests/data/backup/go-delta");
 
 /// Create revision, version, value, lease ID and lease TTL.
@@ -154,7 +153,7 @@ fn any_flipped_byte_or_truncation_is_detected() {
 const PUT: &str = r#"{"etcdEvent":{"kv":{"key":"YQ==","create_revision":2,"mod_revision":3,"version":1}},"time":"2026-01-02T03:04:05Z"}"#;
 
 #[test]
-fn fields_of_a_later_version_white_space_and_time_zones_are_read() {
+fn accepts_unknown_fields_whitespace_and_time_zones() {
     let json = format!(
         " [ {} , {}\n]\n",
         PUT.replace(
@@ -291,7 +290,7 @@ fn lease_ttl_is_only_encoded_next_to_the_event() {
     let expected = text.replace("\"}]", "\",\"leaseTTL\":60}]");
     assert_eq!(encode(&leased), sealed(&expected));
     assert_eq!(decode(&encode(&leased), 64, 1 << 20).unwrap().0, leased);
-    // Without a lease it means nothing.
+    // The TTL is ignored without a lease.
     leased[0].put.as_mut().unwrap().3 = 0;
     let none = encode(&leased);
     assert!(!String::from_utf8_lossy(&none).contains("leaseTTL"));
@@ -325,7 +324,7 @@ struct Read {
 }
 
 #[test]
-fn memory_is_bounded_by_the_limit_and_the_piece() {
+fn memory_is_bounded_by_limit_and_chunk_size() {
     let endless = [b"[{\"etcdEvent\":\"".to_vec(), vec![b'x'; 1 << 20]].concat();
     let mut decoder = Decoder::new(4096);
     let failed = endless.chunks(512).find_map(|piece| {

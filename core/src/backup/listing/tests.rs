@@ -10,7 +10,7 @@ fn listing(names: &[&str]) -> Listing {
     Listing::read(&prefix, keys.iter().map(|it| (it.as_str(), Some(100))))
 }
 
-/// The base, then each delta and what it is applied after.
+/// Returns the base, and each delta with the revision after which it applies.
 fn short(chain: &Chain) -> (String, Vec<(String, i64)>) {
     let delta = |it: &Delta| (it.object.key.name.to_string(), it.after.get());
     (
@@ -171,7 +171,7 @@ fn misplaced_snapshots_are_reported() {
 }
 
 #[test]
-fn an_unreadable_object_is_named_unless_another_covers_it() {
+fn unreadable_object_is_reported_unless_covered() {
     let error = listing(&["Full-00000000-00000101-1.zst", A])
         .newest()
         .unwrap_err();
@@ -209,7 +209,7 @@ fn an_unreadable_object_is_named_unless_another_covers_it() {
 }
 
 #[test]
-fn both_layouts_make_one_chain() {
+fn chain_spans_both_layouts() {
     let prefix = Prefix::parse("dev1").unwrap();
     let keys = [format!("dev1/v2/{A}"), format!("dev1/v1/Backup-1/{FULL}")];
     let chain = Listing::read(&prefix, keys.iter().map(|it| (it.as_str(), None))).newest();
@@ -217,7 +217,7 @@ fn both_layouts_make_one_chain() {
 }
 
 #[test]
-fn a_later_full_of_a_lower_revision_is_reported_if_it_is_much_later() {
+fn much_later_full_snapshot_with_lower_revision_is_reported() {
     let reset = "Full-00000000-00000007-3602.gz";
     let compacted = "Full-00000000-00000008-3601.gz";
     let listing = listing(&[FULL, reset, compacted, "Full-00000000-00000006-1.gz"]);
@@ -252,7 +252,7 @@ fn late_delta_below_a_full_snapshot_indicates_divergence() {
 proptest! {
     /// Checks the definition: a chain reaches R if every revision up to R is in some object.
     #[test]
-    fn a_chain_reaches_exactly_what_is_covered(
+    fn chain_ends_at_last_covered_revision(
         spans in prop::collection::vec((1_i64..30, 0_i64..8), 0..12),
         base in 1_i64..10,
     ) {
@@ -302,7 +302,7 @@ fn tail_ignores_gaps() {
         names(&listing(&[hole, A, older, FULL])),
         (full, vec![A.to_owned(), hole.to_owned()])
     );
-    // A delta and a full snapshot of one second.
+    // A delta and a full snapshot taken in the same second.
     let same = "Incr-00000102-00000110-7.gz";
     let at_once = "Full-00000000-00000110-7.gz";
     let full = Some(at_once.to_owned());

@@ -4,7 +4,6 @@ use proptest::prelude::*;
 
 use super::*;
 
-/// At least 1.
 fn rev(number: i64) -> Revision {
     Revision::new(number).unwrap()
 }
@@ -128,7 +127,7 @@ fn new_names_match_etcd_backup_restore() {
 }
 
 #[test]
-fn each_layout_is_read_below_its_prefix_only() {
+fn layouts_are_parsed_only_under_their_prefix() {
     let name = "Full-00000000-00000101-1795355041.gz";
     let read = |prefix: &str, key: &str| {
         let key = Key::parse(&Prefix::parse(prefix).unwrap(), key)?;
@@ -158,7 +157,7 @@ fn each_layout_is_read_below_its_prefix_only() {
 }
 
 #[test]
-fn prefixes_are_cleaned_and_dots_refused() {
+fn prefixes_are_normalized_and_dots_rejected() {
     for (flag, list) in [("", ""), ("/", "/"), ("a//b/", "a/b/"), ("/a", "/a/")] {
         assert_eq!(Prefix::parse(flag).unwrap().to_list(), list);
     }
@@ -170,7 +169,7 @@ fn prefixes_are_cleaned_and_dots_refused() {
 }
 
 #[test]
-fn every_other_name_is_refused_for_its_own_reason() {
+fn invalid_names_have_specific_errors() {
     let why = |name: &str| match Name::parse(name).unwrap_err() {
         NameError::Parts { .. } => "parts",
         NameError::Kind { .. } => "kind",

@@ -101,7 +101,7 @@ fn plan() -> Plan {
     }
 }
 
-/// A database with something in every bucket, at revision 5.
+/// Returns a database at revision 5 with rows in every bucket.
 fn base() -> Buckets {
     let named = |name: &[u8], rows: &[(&[u8], &[u8])]| {
         let rows = rows
@@ -192,10 +192,10 @@ fn only_the_old_cluster_identity_is_dropped() {
 }
 
 #[test]
-fn events_become_rows_in_the_order_of_their_revisions() {
+fn events_become_rows_in_revision_order() {
     let long = vec![b'k'; 5000];
     let first = [
-        // The base is newer than its name says.
+        // The base contains a later revision than its name indicates.
         put(b"a", 4, 0, None),
         put(b"a", 5, 0, None),
         put(b"a", 6, 0, None),
@@ -203,7 +203,7 @@ fn events_become_rows_in_the_order_of_their_revisions() {
         put(b"b", 7, 0, None),
         delete(&long, 7),
     ];
-    // Another writer's delta of the same time.
+    // An overlapping delta from another writer.
     let second = [put(b"b", 7, 0, None), put(b"c", 8, 0, None)];
     let (new, report) = replay(&base(), plan(), &[&first, &second]).unwrap();
     let record = |key, at| {
@@ -304,7 +304,7 @@ fn revision_bump_marks_earlier_revisions_compacted() {
 }
 
 #[test]
-fn a_base_that_etcd_would_not_start_with_is_refused() {
+fn base_unusable_by_etcd_is_rejected() {
     let error = |bucket: &str, key: &[u8], value: &[u8]| {
         let mut bad = base();
         let rows = bad.get_mut(bucket.as_bytes()).unwrap();
@@ -347,13 +347,13 @@ fn empty_cluster_is_a_valid_base() {
     assert_eq!(names, BTreeSet::from(bucket::ALL));
 }
 
-/// Changes of one revision each, as counts.
+/// Generates the number of changes in each revision.
 fn any_history() -> impl Strategy<Value = Vec<usize>> {
     prop::collection::vec(1..4_usize, 1..30)
 }
 
 proptest! {
-    /// However a history is cut into a base and deltas that may overlap, the database is the same.
+    /// Every split of a history into a base and possibly overlapping deltas yields the same database.
     #[test]
     fn result_is_independent_of_snapshot_boundaries(
         history in any_history(),

@@ -5,7 +5,7 @@ use super::{BRANCH, ELEMENT, HEADER, LEAF};
 /// The count is a `u16`, whose maximum has a special meaning on other page types.
 const MOST_ELEMENTS: usize = 65534;
 
-/// The pages that are written.
+/// The output pages.
 #[derive(Debug)]
 pub(super) struct Pages {
     pub(super) size: usize,
@@ -28,7 +28,6 @@ impl Pages {
 #[derive(Debug)]
 pub(super) struct Tree {
     levels: Vec<Node>,
-    /// The last key.
     pub(super) last: Vec<u8>,
     flags: u32,
 }
@@ -118,7 +117,7 @@ impl<'a> Item<'a> {
     }
 }
 
-/// A page before it is written.
+/// A page under construction.
 #[derive(Debug)]
 pub(super) struct Node {
     kind: u16,
@@ -186,7 +185,7 @@ impl Node {
                 out.extend(key.to_le_bytes());
                 out.extend(child.to_le_bytes());
             }
-            // The next element is nearer to its data.
+            // Positions are relative to their element, so subtract the size of one element.
             position = position + key + value - length(ELEMENT);
         }
         out.extend_from_slice(&self.data);

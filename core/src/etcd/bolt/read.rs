@@ -121,7 +121,7 @@ pub struct Reader<S> {
 struct Bucket {
     name: Vec<u8>,
     body: Body,
-    /// Whether the pages of its tree are claimed.
+    /// Whether the bucket's pages have been marked as in use.
     visited: bool,
 }
 
@@ -130,7 +130,7 @@ enum Body {
     Tree {
         root: u64,
     },
-    /// A leaf page inside the value, which is on this page.
+    /// An inline bucket, whose leaf page is embedded in a value on the given page.
     Inline {
         page: u64,
         at: u64,
@@ -139,7 +139,7 @@ enum Body {
 }
 
 impl<S: ReadAt> Reader<S> {
-    /// Reads the metas and the names of the buckets.
+    /// Reads the meta pages and the bucket names.
     pub fn open<V>(source: S) -> Result<Self, WalkError<S::Error, V>> {
         let meta = Meta::latest(&source).map_err(WalkError::Read)?;
         let meta = meta.ok_or(BoltDamage::NoMeta)?;
@@ -179,7 +179,7 @@ impl<S: ReadAt> Reader<S> {
         (self.claimed.count + metas).saturating_mul(self.meta.page_size as u64)
     }
 
-    /// Visits the rows of one bucket in the order of their keys; none if there is no such bucket.
+    /// Visits the rows of a bucket in key order. A missing bucket is treated as empty.
     pub fn rows<V>(
         &mut self,
         bucket: &[u8],
@@ -373,7 +373,7 @@ enum LastElement {
 /// This exceeds the largest raft message, and so any row. A larger page is corrupt and is not allocated.
 const LARGEST_PAGE: usize = 1 << 30;
 
-/// The first bytes of a buffer that only grows.
+/// Returns the first `length` bytes of `buffer`, growing the buffer if necessary.
 fn filled(buffer: &mut Vec<u8>, length: usize) -> &mut [u8] {
     if buffer.len() < length {
         buffer.resize(length, 0);
@@ -381,8 +381,7 @@ fn filled(buffer: &mut Vec<u8>, length: usize) -> &mut [u8] {
     buffer.get_mut(..length).unwrap_or_default()
 }
 
-/// A bucket's value begins with the page of its tree and a sequence number; page 0 means that the
-/// rest of the value is itself a leaf page.
+/// Parses a bucket value: a root page and a sequence number. Root 0 means that an inline leaf page follows.
 fn bucket_body(element: &Element<'_>) -> Result<Body, BoltDamage> {
     let Element { page, number, .. } = *element;
     let root = u64_at(element.value, 0);
@@ -444,13 +443,13 @@ impl Pages {
 struct Meta {
     page_size: usize,
     root: u64,
-    /// The first page that was never in use; the file may be longer.
+    /// The high-water mark: the first page that was never allocated. The file may be longer.
     pages: u64,
     txid: u64,
 }
 
 impl Meta {
-    /// Bytes up to the last page that was ever in use.
+    /// Returns the size in bytes up to the high-water mark.
     fn length(&self) -> u64 {
         self.pages.saturating_mul(self.page_size as u64)
     }

@@ -8,7 +8,7 @@ use super::*;
 
 const PAGE: usize = 4096;
 
-/// A file of two metas and the pages given, of which the first is the root of the buckets.
+/// Builds a file of two meta pages followed by `pages`. The first of `pages` is the root bucket.
 fn file(pages: &[Vec<u8>]) -> Vec<u8> {
     let mut bytes = Vec::new();
     for txid in [2, 3] {
@@ -82,7 +82,7 @@ fn inline(rows: &[(&[u8], &[u8])]) -> Vec<u8> {
     [bucket(0).to_vec(), leaf(0, 0, rows)].concat()
 }
 
-/// Bucket `big` has a branch and two leaves, bucket `small` stands in its element.
+/// Returns valid pages: bucket `big` has a branch and two leaves, and bucket `small` is inline.
 fn sound() -> Vec<Vec<u8>> {
     let small = inline(&[(b"x", b"inline")]);
     vec![
@@ -126,9 +126,9 @@ fn the_checksum_is_fnv_1a() {
 }
 
 #[test]
-fn the_later_valid_meta_counts() {
+fn newest_valid_meta_page_is_used() {
     let mut bytes = file(&sound());
-    // The later one, of page 1, leads to an empty database.
+    // Point the newer meta page (page 1) at an empty database.
     let root = PAGE + HEADER + 16;
     bytes[root..root + 8].copy_from_slice(&6_u64.to_le_bytes());
     bytes[PAGE + HEADER + 40] = 7;
@@ -137,7 +137,7 @@ fn the_later_valid_meta_counts() {
     bytes.extend(leaf(6, 0, &[]));
     bytes.resize(7 * PAGE, 0);
     assert_eq!(rows(&bytes), Ok(Vec::new()));
-    // Without it the earlier one serves, and the other way round.
+    // If either meta page is corrupt, the other is used.
     let mut earlier = bytes.clone();
     earlier[root] ^= 1;
     assert_eq!(rows(&earlier).map(|rows| rows.len()), Ok(4));
@@ -146,7 +146,7 @@ fn the_later_valid_meta_counts() {
     assert_eq!(rows(&later), Ok(Vec::new()));
 }
 
-/// Bytes of one page replaced.
+/// Returns the valid file with some bytes of one page replaced.
 fn with(page: usize, at: usize, new: &[u8]) -> Vec<u8> {
     let mut bytes = file(&sound());
     let at = page * PAGE + at;
@@ -162,7 +162,7 @@ fn with_page(number: usize, page: Vec<u8>) -> Vec<u8> {
 
 #[test]
 #[expect(clippy::too_many_lines, reason = "one line per damage")]
-fn every_damage_is_named_with_its_page() {
+fn corruption_is_reported_with_its_page() {
     let whole = file(&sound());
     let no_meta = [&[0; 2 * PAGE], &whole[2 * PAGE..]].concat();
     let (size, short) = (6 * PAGE as u64, 5 * PAGE as u64);
@@ -303,7 +303,7 @@ fn every_damage_is_named_with_its_page() {
 }
 
 #[test]
-fn a_row_larger_than_a_page_is_read_over_its_overflow_pages() {
+fn large_row_is_read_across_overflow_pages() {
     let large = vec![b'v'; 2 * PAGE];
     let mut page = leaf(4, 0, &[(b"a", &large)]);
     page[12] = 2;
@@ -311,7 +311,7 @@ fn a_row_larger_than_a_page_is_read_over_its_overflow_pages() {
     pages[1] = branch(3, &[(b"a", 4), (b"c", 7)]);
     pages[2] = page;
     pages[3] = leaf(7, 0, &[(b"c", b"3")]);
-    // Two pages of overflow lie between page 4 and the next, which is 7.
+    // Page 4 has two overflow pages, so the next page is 7.
     let mut bytes = file(&pages);
     for meta in [0, PAGE] {
         bytes[meta + HEADER + 40] = 8;
@@ -323,7 +323,7 @@ fn a_row_larger_than_a_page_is_read_over_its_overflow_pages() {
 }
 
 #[test]
-fn one_bucket_is_visited_alone_and_again() {
+fn single_bucket_can_be_visited_repeatedly() {
     let bytes = file(&sound());
     let mut reader = Reader::open::<Infallible>(bytes.as_slice()).unwrap();
     assert_eq!(reader.names(), [b"big".to_vec(), b"small".to_vec()]);
@@ -344,7 +344,7 @@ fn one_bucket_is_visited_alone_and_again() {
 }
 
 #[test]
-fn a_page_of_two_buckets_is_found() {
+fn page_shared_by_two_buckets_is_detected() {
     let mut pages = sound();
     pages[0] = leaf(
         2,
@@ -356,7 +356,7 @@ fn a_page_of_two_buckets_is_found() {
 }
 
 #[test]
-fn a_visitor_that_had_enough_ends_the_walk() {
+fn visitor_can_abort_the_walk() {
     let bytes = file(&sound());
     let mut seen = 0;
     let walked = walk(bytes.as_slice(), |row| {
@@ -371,7 +371,7 @@ fn a_visitor_that_had_enough_ends_the_walk() {
     assert_eq!(seen, 2);
 }
 
-/// A source that has fewer bytes than it said, as a file that somebody cuts meanwhile.
+/// A source that is shorter than its reported length, like a file that is truncated during the read.
 struct Shrunk(Vec<u8>);
 
 impl ReadAt for Shrunk {
@@ -387,7 +387,7 @@ impl ReadAt for Shrunk {
 }
 
 #[test]
-fn a_source_that_cannot_be_read_ends_the_walk() {
+fn read_error_aborts_the_walk() {
     let bytes = file(&sound())[..5 * PAGE].to_vec();
     let walked = walk(Shrunk(bytes), |_| Ok::<(), Infallible>(()));
     let (offset, length) = (5 * PAGE as u64, PAGE as u64);
@@ -400,9 +400,9 @@ fn a_source_that_cannot_be_read_ends_the_walk() {
     );
 }
 
-/// As deep as the file is long: no recursion may be needed.
+/// A tree can be as deep as the file has pages, so the reader must not recurse.
 #[test]
-fn a_chain_of_pages_as_long_as_the_file_is_followed() {
+fn deep_tree_does_not_overflow_the_stack() {
     let deep = 50_000;
     let mut pages = vec![leaf(2, IS_BUCKET, &[(b"big", &bucket(3))])];
     pages.extend((3..deep).map(|id| branch(id, &[(b"a", id + 1)])));
@@ -412,7 +412,7 @@ fn a_chain_of_pages_as_long_as_the_file_is_followed() {
 
 proptest! {
     #[test]
-    fn nothing_panics_whatever_the_bytes(
+    fn corrupt_bytes_do_not_panic(
         changes in prop::collection::vec((0..6 * PAGE, any::<u8>()), 1..8),
         length in 0..=6 * PAGE,
     ) {
@@ -420,14 +420,14 @@ proptest! {
         for (at, byte) in changes {
             bytes[at] = byte;
         }
-        // Either is fine; a panic is not.
+        // Any result is acceptable as long as the reader does not panic.
         let _ = rows(&bytes[..length]);
         let _ = rows(&bytes);
     }
 
-    /// Headers and elements are a small part of a file; here nothing else is changed.
+    /// Mutates only headers and elements, because random changes to a file rarely hit them.
     #[test]
-    fn nothing_panics_whatever_the_headers(
+    fn corrupt_headers_do_not_panic(
         changes in prop::collection::vec((2..6_usize, 0..56_usize, any::<u8>()), 1..4),
     ) {
         let mut bytes = file(&sound());

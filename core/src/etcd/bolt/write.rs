@@ -7,7 +7,6 @@ use super::grow::{Item, Pages, Tree, header, length};
 use super::read::RootRows;
 use super::{FORMAT, HEADER, IS_BUCKET, MAGIC, META, META_PAGE, NO_FREELIST, fnv1a};
 
-/// Why a row was not written.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum WriteError {
     #[error("a row was written before any bucket was started")]
@@ -54,7 +53,7 @@ pub trait Sink {
     /// Ends the previous bucket and starts a new one. Buckets may come in any order.
     fn bucket(&mut self, name: &[u8]) -> Result<(), Self::Error>;
 
-    /// Appends a row to the bucket. Keys ascend.
+    /// Appends a row to the bucket. Keys must be in ascending order.
     fn row(&mut self, key: &[u8], value: &[u8]) -> Result<(), Self::Error>;
 }
 
@@ -68,7 +67,7 @@ pub struct Writer {
     current: Option<(Vec<u8>, Tree)>,
 }
 
-/// The end of a database.
+/// The final output that completes a database file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finish {
     /// The two meta pages. The file is not a valid database until they are written at offset 0.

@@ -22,7 +22,7 @@ fn write(rows: &Rows, page_size: PageSize) -> Vec<u8> {
         Ok::<(), Infallible>(())
     });
     writer.at_least = 10_000;
-    // Not in the order of their names.
+    // Buckets may be written in any order.
     for (name, rows) in rows.iter().rev() {
         writer.bucket(name).unwrap();
         for (key, value) in rows {
@@ -51,13 +51,13 @@ fn rows_and_bytes_in_use(file: &[u8]) -> (Rows, u64) {
 
 fn read(file: &[u8]) -> Rows {
     let (rows, in_use) = rows_and_bytes_in_use(file);
-    // Nothing is written that nothing refers to.
+    // The file has no unreferenced pages.
     assert_eq!(in_use, file.len() as u64);
     rows
 }
 
 #[test]
-fn an_empty_database_has_the_metas_that_were_proven_with_etcd() {
+fn empty_database_matches_meta_pages_verified_with_etcd() {
     let file = write(&Rows::new(), PageSize::DEFAULT);
     assert_eq!(file.len(), 3 * 4096);
     let sum = |page: usize| file[page * 4096 + 72..page * 4096 + 80].to_vec();
@@ -67,7 +67,7 @@ fn an_empty_database_has_the_metas_that_were_proven_with_etcd() {
 }
 
 #[test]
-fn one_inline_bucket_is_written_as_was_proven_with_etcd() {
+fn inline_bucket_matches_bytes_verified_with_etcd() {
     let row = (b"consistent_index".to_vec(), 1_u64.to_be_bytes().to_vec());
     let rows = Rows::from([(b"meta".to_vec(), [row].into())]);
     let file = write(&rows, PageSize::DEFAULT);
@@ -77,7 +77,7 @@ fn one_inline_bucket_is_written_as_was_proven_with_etcd() {
 }
 
 #[test]
-fn a_bucket_stands_in_its_element_up_to_a_quarter_of_a_page() {
+fn bucket_is_inline_up_to_a_quarter_page() {
     for (value, pages) in [(1024 - 16 - 16 - 1, 3), (1024 - 16 - 16, 4)] {
         let rows = Rows::from([(b"b".to_vec(), [(b"k".to_vec(), vec![b'v'; value])].into())]);
         let file = write(&rows, PageSize::DEFAULT);
@@ -88,13 +88,13 @@ fn a_bucket_stands_in_its_element_up_to_a_quarter_of_a_page() {
 
 #[test]
 fn a_leaf_ends_where_the_next_row_would_overflow() {
-    // Four rows of 1 KiB with their elements are too long for a page, three are not.
+    // A page fits three 1 KiB rows with their elements, but not four.
     let rows = (0..9_u8).map(|key| (vec![key], vec![key; 1024]));
     let rows = Rows::from([(b"key".to_vec(), rows.collect())]);
     let file = write(&rows, PageSize::DEFAULT);
-    // Metas, leaves, their branch, the root.
+    // Two meta pages, three leaves, one branch and the root.
     assert_eq!(file.len(), (2 + 3 + 1 + 1) * 4096);
-    // What a long row leaves of its last page is used.
+    // The remaining space in the last page of a long row is used.
     let long = [
         (b"a".to_vec(), vec![0; 5000]),
         (b"b".to_vec(), vec![0; 3000]),
@@ -104,7 +104,7 @@ fn a_leaf_ends_where_the_next_row_would_overflow() {
 }
 
 #[test]
-fn more_rows_than_a_page_can_count_are_written() {
+fn row_count_may_exceed_page_element_limit() {
     let rows = (0..70_000_u32).map(|key| (key.to_be_bytes().to_vec(), Vec::new()));
     let rows = Rows::from([(b"key".to_vec(), rows.collect())]);
     for page_size in [size(1024), size(65536)] {
@@ -113,7 +113,7 @@ fn more_rows_than_a_page_can_count_are_written() {
 }
 
 #[test]
-fn keys_as_long_as_they_may_be_make_a_tree_of_many_levels() {
+fn maximum_length_keys_produce_a_deep_tree() {
     let key = |last: u8| [vec![b'k'; LONGEST - 1], vec![last]].concat();
     let rows = (0..40).map(|last| (key(last), vec![last]));
     let rows = Rows::from([(key(7), rows.collect()), (key(8), BTreeMap::new())]);
@@ -124,7 +124,7 @@ fn keys_as_long_as_they_may_be_make_a_tree_of_many_levels() {
 const LONGEST: usize = 32768;
 
 #[test]
-fn what_bbolt_would_not_take_is_refused() {
+fn input_invalid_for_bbolt_is_rejected() {
     let bucket = || String::from("b");
     let mut writer = Writer::new(PageSize::DEFAULT);
     assert_eq!(writer.row(b"k", b""), Err(WriteError::NoBucket));
@@ -150,7 +150,7 @@ fn what_bbolt_would_not_take_is_refused() {
 }
 
 #[test]
-fn a_taker_that_fails_ends_it() {
+fn output_error_aborts_the_write() {
     let mut writer = StreamingWriter::new(PageSize::DEFAULT, |_: &mut Vec<u8>| Err("disk full"));
     writer.at_least = 1;
     writer.bucket(b"b").unwrap();
@@ -179,13 +179,13 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 64, ..ProptestConfig::default() })]
 
     #[test]
-    fn what_is_written_is_read(rows in any_rows(), power in 0..7_u32) {
+    fn database_round_trips(rows in any_rows(), power in 0..7_u32) {
         prop_assert_eq!(read(&write(&rows, size(1024 << power))), rows);
     }
 }
 
 #[test]
-fn the_last_key_is_found_without_the_others() {
+fn last_key_is_found_without_a_scan() {
     let many = (0..5_000_u32).map(|key| (key.to_be_bytes().to_vec(), vec![b'v'; 90]));
     let rows = Rows::from([
         (b"many".to_vec(), many.collect()),
@@ -202,7 +202,7 @@ fn the_last_key_is_found_without_the_others() {
         assert_eq!(last(&mut reader, b"none"), None);
         assert_eq!(last(&mut reader, b"absent"), None);
     }
-    // What was met by it is not met twice by a visit.
+    // A later walk must not report the pages read by the lookup as referenced twice.
     let mut count = 0;
     let visit = |_: Row<'_>| {
         count += 1;

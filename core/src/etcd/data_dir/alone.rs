@@ -38,7 +38,7 @@ pub struct RaftState {
     pub cluster: ClusterId,
     /// The last entry, committed or not.
     pub last: Position,
-    /// Whether this member has a vote.
+    /// Whether this member is a voter.
     pub votes: bool,
     others: BTreeSet<MemberId>,
     state: HardState,

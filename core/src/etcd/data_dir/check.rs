@@ -60,7 +60,7 @@ mod tests {
     }
 
     #[test]
-    fn the_log_has_to_begin_before_and_end_after_what_was_applied() {
+    fn wal_must_cover_the_applied_index() {
         // Entries 11 to 14; 13 does not write.
         let log = Tail::new(10, 12, vec![true, true, false, true]);
         for (index, expected) in [

@@ -13,7 +13,7 @@ pub struct Database {
     pub revision: Revision,
     /// The index of the last applied raft entry, or 0.
     pub applied: u64,
-    /// The term of that entry, as 3.5 and later write it.
+    /// The term of the last applied entry, written by etcd 3.5 and later.
     pub term: u64,
     /// The storage version, which 3.6 and later write.
     pub storage_version: Option<Minor>,
@@ -105,7 +105,7 @@ impl Rows {
     }
 }
 
-/// A compaction of a store to which nothing was written leaves a mark of revision 0 or 1.
+/// Parses a revision. Compacting a store that was never written leaves a marker with revision 0 or 1.
 fn revision(row: &[u8]) -> Option<Revision> {
     match RowKey::parse(row) {
         Some(key) => Some(key.main()),
@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn genuine_databases_are_read() {
+    fn reads_databases_written_by_etcd() {
         let old = facts(include_bytes!("../../../tests/data/etcd-3.4.34.db"));
         let new = facts(include_bytes!("../../../tests/data/etcd-3.5.27.db"));
         for database in [old, new] {
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_of_rows_and_marks_of_compactions_is_the_revision() {
+    fn revision_is_maximum_of_rows_and_compaction_markers() {
         let row = |main: u64| [&main.to_be_bytes()[..], b"_", &[0; 8]].concat();
         let mut rows = Rows::default();
         assert!(rows.clone().done().is_fresh());
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn a_malformed_row_is_named() {
+    fn malformed_row_is_reported() {
         for (bucket, key, message) in [
             (
                 &b"key"[..],

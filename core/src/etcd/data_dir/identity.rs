@@ -47,12 +47,12 @@ pub struct Identity {
 const CLUSTER: &str = "--initial-cluster";
 const ADVERTISE: &str = "--initial-advertise-peer-urls";
 
-/// What is wrong with the flags.
+/// An error in the bootstrap flags.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum IdentityError {
     #[error("{flag} is empty; specify {}", example(flag))]
     Empty { flag: &'static str },
-    /// A part without a name or without a URL.
+    /// An entry lacks a name or a URL.
     #[error("{CLUSTER}: `{part}` is not NAME=URL; use a value such as m0=http://10.0.0.1:2380")]
     Shape { part: String },
     #[error("{flag}: `{url}` {why}; use SCHEME://HOST:PORT, for example http://10.0.0.1:2380")]
@@ -100,7 +100,7 @@ pub enum BadUrl {
     Scheme,
     #[error("has a path or a trailing slash")]
     Path,
-    /// `?`, `#` or `@`.
+    /// The URL contains `?`, `#` or `@`.
     #[error("has a query, a fragment or a user")]
     Extra,
     /// An IPv6 address has to be in brackets.
@@ -124,8 +124,8 @@ fn names(members: &[MemberName]) -> String {
 }
 
 impl InitialCluster {
-    /// Reads `--initial-cluster` (`NAME=URL,NAME=URL`; a name that is repeated has several URLs) with
-    /// `--initial-cluster-token`. The order of the parts does not matter.
+    /// Parses `--initial-cluster` (`NAME=URL,NAME=URL`) and `--initial-cluster-token`. A repeated name gives the member
+    /// several URLs. The order of the entries is irrelevant.
     pub fn parse(initial_cluster: &str, token: &str) -> Result<Self, IdentityError> {
         let mut urls_of: BTreeMap<&str, Vec<String>> = BTreeMap::new();
         let mut seen = BTreeSet::new();
@@ -241,7 +241,7 @@ fn parts(flag: &str) -> impl Iterator<Item = &str> {
         .filter(|part| !part.is_empty())
 }
 
-/// The first 8 bytes of the SHA-1 over the sorted URLs and the token.
+/// Returns the first 8 bytes of the SHA-1 of the sorted URLs and the token.
 fn member_id(sorted_urls: &[String], token: &str) -> MemberId {
     let mut hash = Sha1::new();
     for url in sorted_urls {

@@ -94,9 +94,9 @@ fn has_user_data(v2_store: &[u8]) -> bool {
         return true;
     };
     root.children().any(|(name, node)| match name.as_str() {
-        // The members.
+        // Membership data.
         "0" => false,
-        // The directories of users and roles stay when all of these are deleted.
+        // The user and role directories remain after their last entry is deleted.
         "2" => node.children().any(|(_, it)| it.has_children()),
         _ => node.has_children(),
     })
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_and_users_count_and_what_etcd_keeps_for_itself_does_not() {
+    fn v2_data_includes_keys_and_users_but_not_internal_nodes() {
         for (path, counts) in [
             ("0/members/a", false),
             ("1", false),

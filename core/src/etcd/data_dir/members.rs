@@ -27,7 +27,7 @@ pub fn json(member: &NewMember) -> String {
         name,
         peer_urls,
     } = member;
-    // Strings and a number: this cannot fail.
+    // Serializing strings and a number cannot fail.
     serde_json::to_string(&Json {
         id: id.0,
         peer_urls,
@@ -73,8 +73,8 @@ pub fn member(key: &[u8], value: &[u8]) -> Option<NewMember> {
     })
 }
 
-/// All rows of bucket `members` of a restored database, in ascending order of their keys. The
-/// buckets `members_removed` and `cluster` have none.
+/// Returns the rows of bucket `members` for a restored database, in key order. The buckets `members_removed` and
+/// `cluster` stay empty.
 pub fn rows(cluster: &InitialCluster) -> Vec<Row> {
     let row = |member: &NewMember| {
         let key = member.id.to_string().into_bytes();
@@ -115,7 +115,7 @@ pub(super) fn v2_tree(cluster: &InitialCluster) -> String {
     json!({ "Root": root }).to_string()
 }
 
-/// A node of the tree; `children` is null in one that has a value.
+/// Builds a v2 store node. `children` is null for a node with a value.
 fn node(path: &str, index: u64, value: &str, children: &Value) -> Value {
     json!({
         "Path": path,
@@ -132,7 +132,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rows_have_unpadded_keys_in_order_and_the_fields_in_etcds() {
+    fn rows_have_sorted_unpadded_keys_and_etcd_field_order() {
         let flag = "b=http://127.0.0.1:2,a=http://127.0.0.1:1,c=http://127.0.0.1:3,c=http://h:3";
         let cluster = InitialCluster::parse(flag, "tok").unwrap();
         let rows = rows(&cluster);
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn the_tree_has_directories_down_to_the_urls() {
+    fn v2_store_nests_directories_down_to_the_urls() {
         let cluster = InitialCluster::parse("default=http://localhost:2380", "etcd-cluster");
         let tree: Value = serde_json::from_str(&v2_tree(&cluster.unwrap())).unwrap();
         let member = "/Root/Children/0/Children/members/Children/8e9e05c52164694d";

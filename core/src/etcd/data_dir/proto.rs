@@ -1,6 +1,6 @@
 //! Writes the protocol-buffer messages of etcd's files.
 
-/// A message that is being written. Zeros are written too, unlike in the rows of a database.
+/// A message builder. Unlike the encoder for database rows, it also writes zero values.
 #[derive(Debug, Default)]
 pub(super) struct Message(Vec<u8>);
 
@@ -37,7 +37,7 @@ mod tests {
     use crate::etcd::mvcc::wire::Fields;
 
     #[test]
-    fn what_is_written_is_read_again() {
+    fn message_round_trips() {
         let message = Message::default().number(1, 0).number(100, u64::MAX);
         let message = message.bytes(3, b"x").bytes(4, b"").done();
         let mut fields = Fields::of(&message);

@@ -144,7 +144,7 @@ pub fn position_of_name(name: &str) -> Option<Position> {
     Some(Position { term, index })
 }
 
-/// Two numbers of 16 lower-case hexadecimal digits and a dash between them.
+/// Parses two numbers of 16 lowercase hexadecimal digits, separated by a dash.
 pub(super) fn two_numbers(text: &str) -> Option<(u64, u64)> {
     let (first, second) = text.split_once('-')?;
     Some((number(first)?, number(second)?))
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_is_read_again_and_agrees_with_its_name() {
+    fn snap_file_round_trips_and_matches_its_name() {
         let (name, file) = restored();
         assert_eq!(name, "0000000000000001-0000000000000003.snap");
         let position = Position { term: 1, index: 3 };
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn those_that_etcd_wrote_are_read() {
+    fn reads_snap_files_written_by_etcd() {
         for file in [
             &include_bytes!("../../../tests/data/data_dir/etcd-3.4.34.snap")[..],
             include_bytes!("../../../tests/data/data_dir/etcd-3.5.27.snap"),
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn other_names_are_none() {
+    fn invalid_file_names_are_rejected() {
         for name in [
             "0000000000000001-0000000000000003.snap.db",
             "0000000000000001-0000000000000003.snap.broken",
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn every_changed_byte_and_every_cut_is_seen() {
+    fn corruption_and_truncation_are_detected() {
         let (_, file) = restored();
         for at in 0..file.len() {
             assert!(decode(&file[..at]).is_err(), "cut at {at}");
@@ -220,12 +220,12 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_bytes_are_read_or_refused(bytes: Vec<u8>) {
+        fn arbitrary_input_does_not_panic(bytes: Vec<u8>) {
             let _ = decode(&bytes);
         }
 
         #[test]
-        fn any_data_with_a_checksum_is_read_or_refused(data: Vec<u8>) {
+        fn arbitrary_data_with_valid_checksum_does_not_panic(data: Vec<u8>) {
             let file = Message::default().number(1, u64::from(crc32c::crc32c(&data)));
             let _ = decode(&file.bytes(2, &data).done());
         }

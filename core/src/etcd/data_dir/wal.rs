@@ -9,7 +9,7 @@ use super::proto::Message;
 /// The size to which etcd preallocates a segment. Zeros follow the last record.
 pub const SEGMENT_BYTES: u64 = 64_000_000;
 
-/// Kinds of records.
+/// WAL record types.
 pub(super) mod kind {
     pub(in crate::etcd::data_dir) const METADATA: u64 = 1;
     pub(in crate::etcd::data_dir) const ENTRY: u64 = 2;
@@ -18,7 +18,7 @@ pub(super) mod kind {
     pub(in crate::etcd::data_dir) const SNAPSHOT: u64 = 5;
 }
 
-/// Kinds of entries.
+/// Raft entry types.
 pub(super) mod entry {
     pub(in crate::etcd::data_dir) const NORMAL: u64 = 0;
     pub(in crate::etcd::data_dir) const CONF_CHANGE: u64 = 1;
@@ -28,7 +28,7 @@ pub(super) mod entry {
 /// Records are padded to a multiple of this.
 pub(super) const ALIGN: usize = 8;
 
-/// The file name of a segment: its number, and the index of the first entry that may be in it.
+/// Returns the file name of a segment, given its sequence number and the first entry index that it may contain.
 pub fn segment_name(number: u64, index: u64) -> String {
     format!("{number:016x}-{index:016x}.wal")
 }
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn the_log_is_that_of_the_genuine_tools() {
+    fn wal_matches_output_of_etcd_tools() {
         let url = "http://localhost:2380";
         let one = restored(&format!("default={url}"), "etcd-cluster", "default", url);
         assert_eq!(one.len(), 288);

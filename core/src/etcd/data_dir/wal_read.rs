@@ -29,7 +29,7 @@ use records::{Next, Segment};
 /// The parsed file name of a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SegmentName {
-    /// Counted from 0.
+    /// The zero-based sequence number.
     pub number: u64,
     /// The index of the first entry that the segment may contain.
     pub index: u64,
@@ -68,7 +68,7 @@ pub struct HardState {
     pub term: u64,
     /// The member that received the vote in this term.
     pub vote: u64,
-    /// The last entry that is known to be committed. More may be.
+    /// The last entry known to be committed. Later entries may also be committed.
     pub commit: u64,
 }
 
@@ -85,7 +85,7 @@ pub struct Overview {
 }
 
 impl Overview {
-    /// Whether etcd would start from a `.snap` file of this position: it is recorded and committed.
+    /// Returns whether etcd would start from a `.snap` file at `position`, which must be recorded and committed.
     pub fn may_start_from(&self, position: Position) -> bool {
         position.index <= self.state.commit && self.snapshots.contains(&position)
     }
@@ -188,7 +188,7 @@ impl<F> Segments<F> {
     }
 }
 
-/// Visits every record of the segments with the entries after `start`.
+/// Visits every record in the segments that contain entries after `start`.
 pub(super) fn visit_after<R, F>(
     segments: &Segments<F>,
     start: Position,

@@ -42,17 +42,16 @@ impl RowKey {
         })
     }
 
-    /// The revision.
+    /// Returns the main revision.
     pub fn main(self) -> Revision {
         self.main
     }
 
-    /// The position among the changes of the revision.
+    /// Returns the position of the change within its revision.
     pub fn sub(self) -> i64 {
         self.sub
     }
 
-    /// Whether the key was deleted.
     pub fn is_tombstone(self) -> bool {
         self.tombstone
     }

@@ -9,7 +9,7 @@ fn row_key(main: i64, sub: u32, tombstone: bool) -> RowKey {
 }
 
 #[test]
-fn a_row_is_printed_as_etcd_prints_it() {
+fn row_encoding_matches_etcd() {
     let key = row_key(2, 0, false);
     let expected = [0, 0, 0, 0, 0, 0, 0, 2, 0x5f, 0, 0, 0, 0, 0, 0, 0, 0];
     assert_eq!(key.bytes().as_ref(), expected);
@@ -29,7 +29,7 @@ fn a_row_is_printed_as_etcd_prints_it() {
 }
 
 #[test]
-fn revisions_have_one_form() {
+fn revision_encoding_is_canonical() {
     let put = [0, 0, 0, 0, 0, 0, 1, 2, b'_', 0, 0, 0, 0, 0, 0, 0, 3];
     let deletion = [&put[..], b"t"].concat();
     assert_eq!(RowKey::parse(&put), Some(row_key(258, 3, false)));
@@ -50,7 +50,7 @@ fn revisions_have_one_form() {
 }
 
 #[test]
-fn a_mark_without_anything_is_a_row() {
+fn default_key_value_encodes_to_no_bytes() {
     assert_eq!(KeyValue::decode(b""), Ok(KeyValue::default()));
     let mut out = Vec::new();
     KeyValue::default().encode(&mut out);
@@ -58,7 +58,7 @@ fn a_mark_without_anything_is_a_row() {
 }
 
 #[test]
-fn fields_of_a_later_version_are_passed_over_and_damage_is_not() {
+fn unknown_fields_are_skipped_and_corruption_is_rejected() {
     let later = b"\x0a\x01a\x78\x05\x39\0\0\0\0\0\0\0\0\x3d\0\0\0\0\x42\x02xx\x18\x02";
     let found = KeyValue::decode(later).unwrap();
     assert_eq!((found.key, found.mod_revision), (&b"a"[..], 2));
@@ -104,7 +104,7 @@ fn alarms_are_distinguished() {
 }
 
 #[test]
-fn a_mark_of_a_compaction_is_a_revision() {
+fn compaction_marker_parses_as_revision() {
     let key = row_key(9, 0, false).bytes();
     for mark in [meta::SCHEDULED_COMPACTION, meta::FINISHED_COMPACTION] {
         assert_eq!(compaction_mark(mark, key.as_ref()), Revision::new(9));
@@ -115,13 +115,13 @@ fn a_mark_of_a_compaction_is_a_revision() {
 
 proptest! {
     #[test]
-    fn what_is_printed_is_parsed(main in 1..=i64::MAX, sub: u32, tombstone: bool) {
+    fn row_key_round_trips(main in 1..=i64::MAX, sub: u32, tombstone: bool) {
         let key = row_key(main, sub, tombstone);
         prop_assert_eq!(RowKey::parse(key.bytes().as_ref()), Some(key));
     }
 
     #[test]
-    fn what_is_encoded_is_decoded(
+    fn key_value_round_trips(
         key in prop::collection::vec(any::<u8>(), 0..300),
         value in prop::collection::vec(any::<u8>(), 0..300),
         numbers: [i64; 4],
@@ -139,7 +139,7 @@ proptest! {
     }
 
     #[test]
-    fn no_bytes_make_it_panic(bytes in prop::collection::vec(any::<u8>(), 0..60)) {
+    fn arbitrary_input_does_not_panic(bytes in prop::collection::vec(any::<u8>(), 0..60)) {
         let _ = KeyValue::decode(&bytes);
         let _ = Lease::decode(&bytes);
         let _ = Alarm::decode(&bytes);

@@ -7,8 +7,7 @@ use proptest::prelude::*;
 use super::*;
 use crate::etcd::bolt::{PageSize, Sink as _, Writer, walk};
 
-/// Snapshots of genuine members: 150 puts and 10 deletions, and a compaction at revision 40 that
-/// removed nothing.
+/// Snapshots from real etcd members: 150 puts, 10 deletions, and a compaction at revision 40 that removed nothing.
 const OF_34: &[u8] = include_bytes!("../../../tests/data/etcd-3.4.34.db");
 const OF_35: &[u8] = include_bytes!("../../../tests/data/etcd-3.5.27.db");
 
@@ -19,7 +18,7 @@ fn verify(file: &[u8]) -> Result<SnapshotSummary, SnapshotDamage> {
     })
 }
 
-/// Where the value of the last row that is wanted begins, and how long its key is.
+/// Returns the value offset and the key length of the last matching row.
 fn find(wanted: impl Fn(&Row<'_>) -> bool) -> (usize, usize) {
     let mut found = None;
     walk(Database::of(OF_35), |row| {
@@ -32,7 +31,7 @@ fn find(wanted: impl Fn(&Row<'_>) -> bool) -> (usize, usize) {
     found.unwrap()
 }
 
-/// The same database with a digest that fits, as if the damage had been there when it was taken.
+/// Recomputes the digest, as if the database had been corrupt before the snapshot was taken.
 fn resealed(mut file: Vec<u8>) -> Vec<u8> {
     file.truncate(file.len() - DIGEST);
     let digest = Sha256::digest(&file);
@@ -67,7 +66,7 @@ fn truncation_is_detected_by_size() {
 }
 
 #[test]
-fn damage_from_before_the_digest_is_found_in_the_structure() {
+fn structural_corruption_is_detected_despite_valid_digest() {
     let mut file = OF_35.to_vec();
     file[16] ^= 1;
     file[4096 + 16] ^= 1;
@@ -78,7 +77,7 @@ fn damage_from_before_the_digest_is_found_in_the_structure() {
 }
 
 #[test]
-fn the_mark_of_a_compaction_counts_as_a_revision() {
+fn compaction_marker_counts_as_a_revision() {
     let (mark, _) = find(|row| row.key == b"finishedCompactRev");
     let mut file = OF_35.to_vec();
     file[mark + 6] = 1;
@@ -86,9 +85,9 @@ fn the_mark_of_a_compaction_counts_as_a_revision() {
 }
 
 #[test]
-fn a_row_that_is_no_revision_is_shown() {
+fn invalid_revision_key_is_reported() {
     let (value_at, key_length) = find(|row| row.bucket == b"key");
-    // The key lies directly before the value: 8 bytes, `_`, 8 bytes, `t`.
+    // The key directly precedes the value: 8 bytes, `_`, 8 bytes, `t`.
     let mut file = OF_35.to_vec();
     file[value_at - key_length + 8] = b'-';
     let damage = verify(&resealed(file)).unwrap_err();
@@ -99,7 +98,7 @@ fn a_row_that_is_no_revision_is_shown() {
 }
 
 #[test]
-fn a_snapshot_is_checked_as_it_arrives_in_pieces_of_any_size() {
+fn streaming_verification_accepts_any_chunk_size() {
     let summary = verify(OF_34).unwrap();
     for piece in [1, 31, 32, 33, 4096, OF_34.len()] {
         let of = |file: &[u8]| {
@@ -136,7 +135,7 @@ fn written(buckets: &[&[u8]]) -> Vec<u8> {
 }
 
 #[test]
-fn a_cluster_that_nothing_was_written_to_is_at_the_first_revision() {
+fn empty_cluster_is_at_the_first_revision() {
     let summary = verify(&written(&[b"key", b"meta"])).unwrap();
     assert_eq!((summary.revision, summary.total_keys), (1, 0));
     let other = verify(&written(&[b"keys"]));
@@ -153,7 +152,7 @@ fn free_pages_are_not_counted_as_in_use() {
 
 proptest! {
     #[test]
-    fn no_changed_byte_goes_unnoticed(at in 0..OF_35.len(), flip in 1..=u8::MAX) {
+    fn any_changed_byte_is_detected(at in 0..OF_35.len(), flip in 1..=u8::MAX) {
         let mut file = OF_35.to_vec();
         file[at] ^= flip;
         let found = matches!(verify(&file), Err(SnapshotDamage::Digest { .. }));
@@ -161,12 +160,12 @@ proptest! {
     }
 
     #[test]
-    fn no_cut_goes_unnoticed(length in 0..OF_35.len()) {
+    fn any_truncation_is_detected(length in 0..OF_35.len()) {
         prop_assert!(verify(&OF_35[..length]).is_err());
     }
 
     #[test]
-    fn a_digest_that_fits_makes_nothing_panic(
+    fn corruption_with_valid_digest_does_not_panic(
         changes in prop::collection::vec((0..OF_34.len() - DIGEST, any::<u8>()), 1..20),
     ) {
         let mut file = OF_34.to_vec();

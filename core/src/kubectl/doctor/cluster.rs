@@ -22,7 +22,7 @@ pub struct Cluster {
     pub cluster_version: Answered<String>,
     pub alarms: Answered<Vec<String>>,
     pub revision: Answered<i64>,
-    /// Whether kube-apiserver can answer consistent lists from its cache.
+    /// Whether kube-apiserver can serve consistent lists from its cache.
     pub consistent_list_from_cache: Answered<bool>,
 }
 

@@ -65,7 +65,7 @@ fn operator() -> Act {
 }
 
 impl Target<'_> {
-    /// `kubectl druid VERB NAME -n NAMESPACE FLAGS`.
+    /// Formats `kubectl druid VERB NAME -n NAMESPACE FLAGS`.
     fn druid(self, verb: &str, flags: &str) -> String {
         let Self { namespace, name } = self;
         let command = format!("kubectl druid {verb} {name} -n {namespace} {flags}");

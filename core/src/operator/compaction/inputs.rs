@@ -27,7 +27,6 @@ pub enum Subject {
     Backed(Box<BackedUpEtcd>),
 }
 
-/// An Etcd with backups.
 #[derive(Clone, Debug, PartialEq)]
 pub struct BackedUpEtcd {
     pub identity: Identity,

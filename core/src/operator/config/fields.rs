@@ -308,7 +308,7 @@ mod tests {
         }
     }
 
-    /// A setting that is documented and does nothing is worse than none.
+    /// A documented setting without any effect would mislead users.
     #[test]
     fn every_setting_is_used() {
         let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR"));
@@ -326,14 +326,14 @@ mod tests {
                 next.is_none_or(|it| !it.is_alphanumeric() && it != '_' && it != '(')
             })
         };
-        // What has a space in its name is no field.
+        // Names that contain a space are not fields.
         let fields = fields.filter(|(name, _)| !name.contains(' '));
         let idle: Vec<_> = fields.filter(|(name, _)| !used(name)).collect();
         assert_eq!(idle, []);
     }
 
     #[test]
-    fn every_field_that_is_read_is_described_and_no_other() {
+    fn documented_fields_match_parsed_fields() {
         let mut read = BTreeSet::new();
         paths("", &Config::schema(), &mut read);
         let described: Vec<_> = FIELDS.iter().map(|it| it.path.to_owned()).collect();

@@ -97,7 +97,7 @@ fn defaults_match_etcd_druid() {
     assert_eq!(read(empty), expected);
 }
 
-/// Each field once.
+/// Returns a configuration that sets every field.
 fn everything() -> Value {
     json!({
         "clientConnection": {"qps": 12.5, "burst": 20, "contentType": "application/json"},
@@ -213,14 +213,14 @@ fn paths(of: &Value, schema: bool, above: &str, into: &mut BTreeSet<String>) {
 }
 
 #[test]
-fn the_schema_has_each_field_and_no_other() {
+fn schema_has_exactly_the_known_fields() {
     let (mut message, mut known) = (BTreeSet::new(), BTreeSet::new());
     paths(&everything(), false, "", &mut message);
     // This field and `serviceAccountInfo` are mutually exclusive.
     let protection = ".webhooks.etcdComponentProtection";
     message.insert(format!("{protection}.reconcilerServiceAccountFQDN"));
     message.insert(".clientConnection.acceptContentTypes".to_owned());
-    // The tests of `rollout` read these.
+    // The `rollout` tests cover these fields.
     let rollout = [
         "waves",
         "windows",
@@ -446,7 +446,7 @@ fn probable_mistakes_cause_warnings() {
             json!({"clientConnection": {"acceptContentTypes": "application/vnd.kubernetes.protobuf"}}),
             "clientConnection.acceptContentTypes has no effect: the operator always uses JSON",
         ),
-        // As etcd-druid's own chart writes it.
+        // The form rendered by etcd-druid's chart.
         (
             json!({"clientConnection": {"acceptContentType": "application/json"}}),
             "clientConnection.acceptContentType is misspelled; use clientConnection.acceptContentTypes",

@@ -124,7 +124,7 @@ fn only_a_failed_task_recreates_its_deleted_job() {
     for job in [JobState::None, JobState::Foreign, JobState::Deleting] {
         assert_eq!(decided(&local(&done), &[], &job), nothing);
     }
-    // Another spec.
+    // The status belongs to a different generation.
     let older = json!({ "observedGeneration": 2, "conditions": [condition("Succeeded", -9)] });
     let (_, _, act) = decided(&local(&older), &[], &JobState::None);
     assert_eq!(act, "CreateJob copy-worker");

@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_pod_without_a_node_waits_for_its_claim() {
+    fn only_an_unscheduled_pod_waits_for_its_pvc() {
         assert_eq!(
             unscheduled_claims([&pod(None)]),
             ["data-e-0".to_owned()].into()
@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn a_claim_grows_and_never_becomes_smaller() {
+    fn pvc_expands_but_never_shrinks() {
         let claim = |size: &str| {
             serde_json::from_value(json!({
                 "metadata": { "name": "main-main-0", "resourceVersion": "7" },
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn a_claim_is_bound_when_it_says_so() {
+    fn pvc_is_bound_according_to_its_status() {
         for (status, bound) in [
             (json!({ "phase": "Bound" }), true),
             (json!({ "phase": "Pending" }), false),
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn warnings_are_read_however_they_were_written() {
+    fn warnings_are_parsed_from_every_event_format() {
         let read = |event: Value| {
             let mut event = event;
             event["involvedObject"] = json!({});

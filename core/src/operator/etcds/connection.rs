@@ -97,7 +97,7 @@ mod tests {
         HostPaths, Images, Release, RenderInputs, Settings, Spec, objects,
     };
 
-    /// A pod as it is made from an Etcd.
+    /// Renders a pod from the given Etcd settings.
     fn pod(etcd: &serde_json::Value, backup: &serde_json::Value) -> Pod {
         pod_with(&Settings::default(), etcd, backup)
     }

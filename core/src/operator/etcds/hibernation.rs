@@ -27,7 +27,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn members_that_have_registered_are_counted_and_no_other_leases() {
+    fn only_leases_of_registered_members_are_counted() {
         let etcd = json!({
             "metadata": { "name": "main", "namespace": "n", "uid": "u" },
             "spec": { "replicas": 1, "labels": {}, "etcd": {}, "backup": {} },

@@ -274,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn the_faster_of_two_paces_counts() {
+    fn faster_pace_wins() {
         let all = [
             Pace::Soon,
             Pace::Often,

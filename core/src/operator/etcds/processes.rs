@@ -303,7 +303,7 @@ mod tests {
         };
         assert_eq!(of("theirs:2", "", Some(new)), Some(new));
         assert_eq!(of("theirs:2", "ErrImagePull", None), Some(old));
-        // A webhook takes all images from a mirror.
+        // A webhook rewrites all images to use a mirror.
         assert_eq!(of("mirror/ours:1", "", Some(old)), None);
         assert_eq!(of("mirror/ours:1", "", None), None);
         // The image vector declares the wrong version.
@@ -311,7 +311,7 @@ mod tests {
     }
 
     #[test]
-    fn a_container_that_runs_is_no_failure_however_often_it_was_started() {
+    fn running_container_is_not_failed_regardless_of_restarts() {
         let running = json!({ "running": {} });
         let process = of(&json!([container("etcd", 4, &running)]));
         assert_eq!(failing(&process), None);
@@ -346,7 +346,7 @@ mod tests {
         let message = "its pod cannot be scheduled: 0/1 nodes are available".to_owned();
         assert_eq!(why(&full), Some(message));
         assert_eq!(why(&never(&json!({ "running": {} }))), None);
-        // It ran before.
+        // The container has run before.
         let again = json!({ "containerStatuses": [container("etcd", 0, &creating)] });
         assert_eq!(why(&again), None);
     }
@@ -390,7 +390,7 @@ mod tests {
     }
 
     #[test]
-    fn another_pod_is_another_incarnation() {
+    fn new_pod_is_a_new_incarnation() {
         let mut other = pod(&json!({}));
         let first = incarnation(&other);
         assert_eq!(first, incarnation(&pod(&json!({}))));

@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn the_version_in_an_image_is_ours_or_in_its_tag() {
+    fn version_comes_from_known_image_or_tag() {
         let of = |image: &str| releases().version_in(image).map(|it| it.to_string());
         let next = images(2).etcd;
         assert_eq!(of(&next).as_deref(), Some("3.5.27"));

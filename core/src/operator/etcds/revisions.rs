@@ -8,7 +8,7 @@ pub use crate::etcd::member_template::MemberTemplate;
 use crate::etcd::member_template::TemplateHash;
 use crate::etcd::version::{Version, requires_downgrade_job};
 
-/// The template that each revision of the StatefulSet has.
+/// The member template of each StatefulSet revision.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RevisionHistory(pub BTreeMap<String, MemberTemplate>);
 
@@ -33,7 +33,7 @@ impl RevisionHistory {
         written.collect()
     }
 
-    /// Records the template of the newest revision, and forgets revisions that no pod has.
+    /// Records the template of the newest revision, and drops revisions that no pod uses.
     pub fn note<'a>(
         &mut self,
         newest: &str,
@@ -118,7 +118,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn without_a_stateful_set_the_earlier_release_counts() {
+    fn earlier_version_applies_without_a_stateful_set() {
         let mut revisions = RevisionHistory::default();
         assert_eq!(revisions.last_known_version(), None);
         let (old, new) = (Version::new(3, 4, 34), Version::new(3, 5, 27));
@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn revisions_are_kept_as_long_as_a_pod_is_of_them() {
+    fn revisions_are_kept_while_a_pod_uses_them() {
         let mut revisions = RevisionHistory::default();
         let member_template = |patch| MemberTemplate::plain(Version::new(3, 4, patch));
         revisions.note("a", member_template(1), ["a"].into_iter());

@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn the_task_is_named_for_its_etcd_and_its_attempt_and_goes_with_the_etcd() {
+    fn task_is_named_after_etcd_and_attempt_and_owned_by_the_etcd() {
         let task = snapshot_task(&identity(), "upgrade-1-try-2");
         let name = task.metadata.name.as_deref();
         assert_eq!(name, Some("main-upgrade-1-try-2"));
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn every_state_of_the_task_is_one_of_the_work() {
+    fn every_task_state_maps_to_a_work_state() {
         assert_eq!(snapshot_work(None, "u").0, SnapshotWork::Absent);
         assert_eq!(after(Value::Null), SnapshotWork::Taking);
         for state in ["InProgress", "Odd"] {
@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn a_task_of_another_etcd_never_counts() {
+    fn task_of_another_etcd_is_ignored() {
         let mut task = snapshot_task(&identity(), "upgrade-1-try-1");
         task.status = serde_json::from_value(json!({
             "state": "Succeeded", "result": { "snapshot": { "name": "Full-1", "revision": 7 } },

@@ -130,7 +130,7 @@ mod tests {
             (vec![SidecarRole::Follows, silent()], None),
             (vec![SidecarRole::of(404)], None),
             (vec![], None),
-            // Each took over from the other, or thinks so.
+            // Both sidecars report leadership.
             (
                 vec![SidecarRole::Leads, SidecarRole::Leads, SidecarRole::Follows],
                 None,

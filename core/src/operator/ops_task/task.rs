@@ -48,7 +48,6 @@ pub struct Operation {
     pub limit: SignedDuration,
 }
 
-/// The kinds of operations.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// Takes a full or delta snapshot.

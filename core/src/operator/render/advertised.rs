@@ -126,7 +126,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_url_has_a_host_and_a_port_and_nothing_else() {
+    fn url_must_have_only_host_and_port() {
         for good in ["https://a.b:2380", "http://10.0.0.1:1", "http://[::1]:2380"] {
             assert!(is_valid_url(good), "{good}");
         }

@@ -129,7 +129,7 @@ fn arguments(spec: &Spec, pods: &Pods, store: &Store, inputs: &RenderInputs<'_>)
     all.0
 }
 
-/// A Local store is mounted here whether it has a bucket or not.
+/// Returns the store's volume mount. The Job mounts a Local store even if no bucket is set.
 fn store_mount(store: &Store, pods: &Pods) -> Option<VolumeMount> {
     match &store.provider {
         Provider::Unset | Provider::Ecs { .. } => None,

@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_difference_is_found_where_it_is() {
+    fn differences_are_reported_with_their_paths() {
         let one = json!({ "a": [1, { "b/c": 2 }], "d": {}, "same": [1], "gone": null });
         let other = json!({ "a": [1, { "b/c": 3 }, 4], "d": [], "same": [1] });
         let found: Vec<String> = compare(&one, &other)

@@ -194,7 +194,7 @@ fn is_integer(text: &str) -> bool {
         && u64::from_str_radix(digits, radix).is_ok()
 }
 
-/// `12`, `1.5`, `.5`, `1e+3`; an exponent needs its sign.
+/// Matches floats such as `12`, `1.5`, `.5` and `1e+3`. An exponent requires a sign.
 fn is_float(text: &str) -> bool {
     let rest = text.strip_prefix(['+', '-']).unwrap_or(text);
     let (mantissa, exponent) = match rest.find(['e', 'E']) {
@@ -228,7 +228,7 @@ fn is_base_60(text: &str) -> bool {
         })
 }
 
-/// `2026-11-24`, with or without a time after it.
+/// Matches dates such as `2026-11-24`, optionally followed by a time.
 fn is_date(text: &str) -> bool {
     let (date, time) = match text.find(['T', 't', ' ']) {
         Some(at) => (&text[..at], Some(text[at + 1..].trim_start())),
@@ -275,7 +275,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_text_is_quoted_where_go_quotes_it() {
+    fn string_quoting_matches_go() {
         for (text, written) in [
             ("30m", "30m"),
             ("1000", "\"1000\""),
@@ -323,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_are_sorted_as_go_sorts_them() {
+    fn key_order_matches_go() {
         for (one, other) in [
             ("a-2", "a-10"),
             ("a-9", "a-10"),
@@ -342,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn mappings_and_lists_are_laid_out_as_go_lays_them_out() {
+    fn mapping_and_list_layout_matches_go() {
         let text = |it: &str| Yaml::from(it);
         let mapping = |pairs: Vec<(&str, Yaml)>| {
             let pairs = pairs

@@ -56,7 +56,7 @@ pub fn image_check_job(
         pull_secrets
     ]);
     let digest = Sha256::digest(inputs.to_string());
-    // The name becomes a label, which has 63 characters at most.
+    // The name is used as a label value, which is limited to 63 characters.
     let name = format!("{:.45}-images-{}", identity.name, hex(&digest[..5]));
     // With the Etcd's labels, its Services and disruption budget would select the pod as a member.
     let labels = Some([(names::COMPONENT.to_owned(), IMAGE_CHECK.to_owned())].into());

@@ -1,4 +1,4 @@
-//! The metadata that every object has.
+//! Metadata common to all rendered objects.
 
 use std::collections::BTreeMap;
 

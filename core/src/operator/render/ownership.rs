@@ -66,7 +66,7 @@ mod tests {
     }
 
     #[test]
-    fn an_object_is_the_etcds_by_its_controller_or_else_by_both_labels() {
+    fn ownership_uses_controller_reference_then_both_labels() {
         let labels = |manager: &str, of: &str| json!({ "app.kubernetes.io/managed-by": manager, "app.kubernetes.io/part-of": of });
         let owner = |uid: &str, controls: bool| json!([{ "apiVersion": "v", "kind": "Etcd", "name": "other", "uid": uid, "controller": controls }]);
         let ours = labels("etcd-druid", "main");

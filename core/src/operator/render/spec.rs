@@ -176,7 +176,7 @@ pub struct Pods {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum User {
-    /// 65532.
+    /// UID 65532.
     Nonroot,
     Root,
 }
@@ -300,7 +300,7 @@ impl Spec {
         spec
     }
 
-    /// Whether an upgrade begins with a snapshot.
+    /// Returns whether an upgrade starts with a snapshot.
     pub fn takes_snapshot_first(&self) -> bool {
         self.has_store && self.snapshot_first
     }

@@ -43,7 +43,7 @@ const MAPPINGS: [&str; 6] = [
     "requests",
 ];
 
-/// Empty lists, and some empty mappings, are not stored.
+/// Removes the empty lists and mappings that the API server does not store.
 fn without_empty(value: &mut Value) {
     match value {
         Value::Object(object) => {
@@ -117,7 +117,7 @@ fn defaults<const N: usize>(object: &mut Map<String, Value>, all: [(&str, Value)
     }
 }
 
-/// Every object in a list.
+/// Iterates over the objects in a list.
 fn each<'a>(
     object: &'a mut Map<String, Value>,
     key: &str,

@@ -19,7 +19,7 @@ fn etcd() -> Value {
     })
 }
 
-/// An Etcd with some values set, by JSON pointer.
+/// Returns an Etcd with values set at the given JSON pointers.
 fn with(changes: &[(&str, Value)]) -> api::Etcd {
     let mut etcd = etcd();
     for (path, value) in changes {
@@ -56,7 +56,6 @@ fn render<T>(
     render(spec, &inputs)
 }
 
-/// Code and field of every problem.
 fn codes_and_fields(problems: &SpecErrors) -> Vec<(&'static str, &'static str)> {
     let all = problems.0.iter();
     all.map(|it| (it.code(), it.field())).collect()
@@ -127,7 +126,7 @@ fn invalid_spec_is_rejected_with_every_field() {
         let text = problems.to_string();
         assert!(text.contains(&problems.0[0].remedy()), "{text}");
     }
-    // And all at once.
+    // Multiple problems are reported together.
     let both = [
         ("/spec/replicas", json!(-1)),
         ("/spec/etcd/metrics", json!("all")),
@@ -421,7 +420,7 @@ fn probable_mistakes_cause_notices() {
 }
 
 #[test]
-fn a_member_with_a_prefix_has_its_additional_addresses() {
+fn prefixed_member_gets_its_additional_urls() {
     let urls = json!([{ "memberName": "src-main-1", "urls": ["http://a:1", "http://b:2"] }]);
     let spec = spec(&[
         ("/spec/memberNamePrefix", json!("src")),
@@ -438,7 +437,7 @@ fn a_member_with_a_prefix_has_its_additional_addresses() {
     assert!(!theirs.data.unwrap()["etcd.conf.yaml"].contains("http://a:1"));
 }
 
-/// The configuration that is rendered.
+/// Returns the rendered etcd configuration.
 fn file(changes: &[(&str, Value)]) -> String {
     let map = config_map(&spec(changes), Release::Base);
     map.data.unwrap()["etcd.conf.yaml"].clone()
@@ -487,7 +486,7 @@ fn additional_urls_follow_or_replace_the_pod_url() {
 }
 
 #[test]
-fn a_url_that_etcd_does_not_start_with_is_refused() {
+fn url_invalid_for_etcd_is_rejected() {
     let members = json!([{ "name": "main-0", "urls": ["http://a"] }]);
     let urls = (
         "/spec/etcd/additionalAdvertisedURLs/clientURLs/members",
@@ -649,7 +648,7 @@ fn external_members_get_leases_config_and_template() {
 }
 
 #[test]
-fn members_of_a_cluster_that_is_joined_are_in_the_configuration_until_they_have_left() {
+fn source_members_stay_in_the_configuration_until_removed() {
     let members = json!([{ "name": "a-0", "peerUrls": ["http://a:2"] }]);
     let asked = (
         "/spec/etcd/bootstrapWithExistingCluster",
@@ -690,12 +689,12 @@ fn annotation_skips_the_snapshot_before_an_upgrade() {
 }
 
 #[test]
-fn the_digest_is_of_json_as_go_writes_it() {
+fn digest_uses_go_json_encoding() {
     let config_map = k8s_openapi::api::core::v1::ConfigMap {
         data: Some([("etcd.conf.yaml".to_owned(), "a<b>&\"\u{2028}\n".to_owned())].into()),
         ..Default::default()
     };
-    // Of {"etcd.conf.yaml":"a\u003cb\u003e\u0026\"\u2028\n"}
+    // The SHA-256 of {"etcd.conf.yaml":"a\u003cb\u003e\u0026\"\u2028\n"}
     let expected = "e7ab4e26e6505d5d9fd4b8b164467248f6605490d1cbe462617723d20b74c125";
     assert_eq!(checksum(&config_map), expected);
 }
@@ -765,7 +764,7 @@ fn invalid_copy_task_is_rejected_with_every_field() {
 }
 
 #[test]
-fn every_secret_is_found_that_an_etcd_refers_to() {
+fn finds_all_referenced_secrets() {
     let tls = |of: &str| {
         json!({
             "tlsCASecretRef": { "name": format!("{of}-ca") },
@@ -807,7 +806,7 @@ fn every_secret_is_found_that_an_etcd_refers_to() {
 }
 
 #[test]
-fn every_place_with_certificates_is_found_once() {
+fn each_certificate_location_is_listed_once() {
     let tls = |of: &str| {
         json!({
             "tlsCASecretRef": { "name": format!("{of}-ca"), "dataKey": "bundle.crt" },
@@ -836,7 +835,7 @@ fn every_place_with_certificates_is_found_once() {
 }
 
 #[test]
-fn a_disruption_budget_counts_members_and_no_pods_of_jobs() {
+fn disruption_budget_excludes_job_pods() {
     let store = json!({ "prefix": "p", "provider": "Local", "container": "c" });
     let spec = spec(&[("/spec/backup/store", store)]);
     let budget = disruption_budget(&spec).spec.unwrap();

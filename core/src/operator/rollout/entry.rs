@@ -29,7 +29,7 @@ pub struct Target {
     pub series: Option<Version>,
     /// The version that the feature gate selects, if it is enabled.
     pub gate: Option<Version>,
-    /// Whether a changed spec needs no approval.
+    /// Whether spec changes are applied without approval.
     pub auto_reconcile: bool,
 }
 

@@ -12,7 +12,7 @@ use super::turn::Turn;
 use crate::api::Etcd;
 use crate::api::names::EXCLUDE_FROM_ROLLOUT;
 
-/// A rollout at one moment.
+/// The state of a rollout at a point in time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Schedule<K> {
     /// The first wave with an Etcd that is pending or being upgraded.

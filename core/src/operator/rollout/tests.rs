@@ -169,7 +169,7 @@ fn excessive_write_gap_counts_until_the_etcd_is_paused() {
     assert_eq!(state(501, true), State::Skipped("it is paused"));
 }
 
-/// Two waves of two, each Etcd in every state.
+/// Covers every combination of states for two waves of two Etcds.
 #[test]
 fn no_etcd_starts_out_of_turn_or_waits_without_a_cause() {
     let waves = json!([{ "name": "a", "atATime": 1 }, { "name": "b", "atATime": "50%" }]);

@@ -76,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn two_and_three_parts_name_a_member_and_nothing_else_does() {
+    fn identity_requires_two_or_three_parts() {
         let short = of("a1:Leader");
         let found = Identity::of(&short).unwrap();
         assert_eq!(

@@ -197,9 +197,9 @@ impl StatefulSet {
 /// A pod of the StatefulSet.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Pod {
-    /// Its label `controller-revision-hash`.
+    /// The `controller-revision-hash` label.
     pub revision: Option<String>,
-    /// Its condition `ContainersReady`.
+    /// The `ContainersReady` condition.
     pub containers_ready: bool,
 }
 

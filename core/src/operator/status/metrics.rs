@@ -294,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn each_name_has_one_block_however_many_etcds_there_are() {
+    fn each_metric_has_one_block_for_all_etcds() {
         let mut metrics = EtcdMetrics::default();
         for name in ["a", "b"] {
             metrics.set_etcd("n", name, EtcdSeries::new(&status(), 1), None);

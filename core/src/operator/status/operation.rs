@@ -150,7 +150,7 @@ impl Component {
     }
 }
 
-/// The stable name of an error. Prints as `ERR_SYNC_STATEFULSET`.
+/// A stable error code, such as `ERR_SYNC_STATEFULSET`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Code {
     /// An object could not be read.
@@ -159,7 +159,6 @@ pub enum Code {
     Sync(Component),
     /// An object could not be removed.
     Delete(Component),
-    /// An upgrade has halted.
     UpgradeHalted,
     /// The operator lacks an RBAC permission that it requires.
     Forbidden,

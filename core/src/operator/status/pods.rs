@@ -111,7 +111,7 @@ fn current(inputs: &StatusInputs, set: &StatefulSet, pod: &str) -> u16 {
         .into()
 }
 
-/// Puts the reference and the counters into the status.
+/// Sets the StatefulSet reference and the replica counts in the status.
 pub(super) fn count(inputs: &StatusInputs, status: &mut EtcdStatus) {
     let counted = |count: u16| (count > 0).then_some(Int32(count.into()));
     let set = match &inputs.stateful_set {

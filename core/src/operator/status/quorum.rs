@@ -72,7 +72,7 @@ fn by_leases(inputs: &StatusInputs, members: &[Member]) -> Finding {
         let message = "Too few members are known to determine whether the majority is ready";
         unknown("TooFewMembersInStatus", message)
     } else if had_reason(inputs, NOT_CHECKED) || had_reason(inputs, NOT_FORMED) {
-        // The leases are from before the cluster was hibernated.
+        // The Leases predate the hibernation.
         not_formed()
     } else {
         lost()

@@ -101,7 +101,7 @@ fn answer(ordinal: u64) -> Status {
     }
 }
 
-/// What they answer: how each one is.
+/// Builds the cluster state from the members' responses.
 fn live(answers: [Answer; 3]) -> ClusterState {
     let serves = answers
         .iter()
@@ -144,7 +144,7 @@ fn a_blocked_start_is_reported_with_its_reason() {
     let mut inputs = inputs();
     let lease = inputs.leases.get_mut(&MemberName("e-1".to_owned()));
     lease.unwrap().start = Some("the disk is full".to_owned());
-    // It runs by now.
+    // The member has started in the meantime.
     assert_eq!(not_started(&status(&inputs, at(0)).status), None);
     let late = status(&inputs, at(10_000)).status;
     assert_eq!(not_started(&late), Some("e-1: the disk is full"));
@@ -223,7 +223,7 @@ fn quorum_is_based_on_the_desired_members() {
 type Change<'a> = &'a dyn Fn(&mut StatusInputs);
 
 #[test]
-fn pods_are_updated_if_their_own_revision_says_so() {
+fn updated_count_uses_pod_revisions() {
     let of = |change: Change<'_>| {
         let mut inputs = inputs();
         change(&mut inputs);
@@ -344,7 +344,7 @@ fn unknown_members_do_not_count_for_the_cluster_id() {
 }
 
 #[test]
-fn names_of_members_have_the_prefix_and_names_of_pods_have_not() {
+fn prefix_applies_to_member_names_but_not_pod_names() {
     let mut inputs = inputs();
     inputs.member_prefix = Some("p".to_owned());
     inputs.leases = std::mem::take(&mut inputs.leases)
@@ -388,7 +388,7 @@ fn a_resumed_cluster_has_not_lost_its_quorum() {
     inputs.replicas = 0;
     inputs.previous = status(&inputs, at(500)).status;
     inputs.replicas = 3;
-    // The leases are as they were before.
+    // The Leases are unchanged.
     let woken = status(&inputs, at(1000)).status;
     assert_eq!(
         condition(&woken, Kind::Ready),
@@ -407,7 +407,7 @@ fn a_resumed_cluster_has_not_lost_its_quorum() {
 }
 
 #[test]
-fn scaling_is_over_when_the_new_members_are_ready() {
+fn scaling_completes_when_new_members_are_ready() {
     let reported = |inputs: &StatusInputs| {
         let status = status(inputs, at(1)).status;
         let condition = find(&status, Kind::ScaleOperationComplete);
@@ -424,7 +424,7 @@ fn scaling_is_over_when_the_new_members_are_ready() {
     let last = inputs.leases.remove(&MemberName("e-2".to_owned()));
     let (status, begun) = reported(&inputs);
     assert_eq!(begun, message("False", "ScalingOut"));
-    // Their pods are asked for, and one has not come.
+    // The StatefulSet is scaled out, but one member is still missing.
     inputs.previous = status;
     set(&mut inputs).wanted = 3;
     let (status, under_way) = reported(&inputs);

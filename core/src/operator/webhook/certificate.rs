@@ -108,7 +108,6 @@ pub struct Caller {
     pub trusts: Vec<Authority>,
 }
 
-/// Why a certificate is renewed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RenewalReason {
     Missing,

@@ -56,7 +56,6 @@ impl Default for WebhookMetrics {
 }
 
 impl WebhookMetrics {
-    /// Counts a request.
     pub fn count(&mut self, end: End) {
         *self.requests.entry(end).or_default() += 1;
     }

@@ -440,7 +440,7 @@ fn compaction_job_is_protected_but_copy_job_is_not() {
         assert_eq!(asked(DRUID).among(&[]), allowed(AllowReason::Operator));
         assert_eq!(asked(EXEMPT).with(etcd()), allowed(AllowReason::Exempt));
     }
-    // What the Job controller writes.
+    // A status update by the Job controller.
     let status = TestRequest {
         of: ("batch", "jobs", "status"),
         ..TestRequest::default()
@@ -469,7 +469,7 @@ fn compaction_job_is_protected_but_copy_job_is_not() {
 }
 
 #[test]
-fn a_scale_is_judged_by_the_stateful_set_that_is_scaled() {
+fn scale_request_is_checked_against_its_stateful_set() {
     let asked = TestRequest {
         of: SCALE,
         old: foreign(),

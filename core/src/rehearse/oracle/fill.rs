@@ -8,47 +8,43 @@ use serde::Serialize;
 
 use super::filler;
 
-/// Everything that the filling writes begins with this.
+/// The prefix of all prefilled keys.
 pub const FILL_PREFIX: &str = "rehearse/fill/";
 
 /// How many leases the leased keys share.
 pub const LEASES: usize = 8;
 
-/// How long those leases live, seconds. They must outlive the run.
+/// The TTL of the shared leases, in seconds. The leases must outlive the run.
 pub const LEASE_TTL: i64 = 6 * 3_600;
 
-/// What to fill a cluster with. Of every 20 keys, two get two more revisions after the first, two
-/// have a lease and one is deleted again.
+/// The data to prefill a cluster with. Of every 20 keys, two are overwritten twice, two have a lease and one is
+/// deleted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FillSpec {
-    /// How many keys to write, those that are deleted again included.
+    /// The number of keys to write, including keys that are later deleted.
     pub keys: u32,
-    /// The size of each value, bytes.
+    /// The size of each value, in bytes.
     pub value_size: usize,
-    /// Where the values come from.
     pub seed: u64,
 }
 
-/// What becomes of a key.
+/// The write pattern of a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// It is written once.
     Once,
-    /// It is written three times.
+    /// Written three times.
     Rewritten,
-    /// It is written once, with the lease of this index below [`LEASES`].
+    /// Written once, with the lease at this index (less than [`LEASES`]).
     Leased(usize),
-    /// It is written and deleted.
+    /// Written, then deleted.
     Deleted,
 }
 
 impl FillSpec {
-    /// The name of a key.
     pub fn key(&self, number: u32) -> String {
         format!("{FILL_PREFIX}{number:08}")
     }
 
-    /// What becomes of it.
     pub fn kind(&self, number: u32) -> Kind {
         match number % 20 {
             3 | 13 => Kind::Rewritten,
@@ -58,7 +54,7 @@ impl FillSpec {
         }
     }
 
-    /// How often it is written.
+    /// Returns how many times the key is written.
     pub fn writes(&self, number: u32) -> u32 {
         match self.kind(number) {
             Kind::Rewritten => 3,
@@ -66,7 +62,7 @@ impl FillSpec {
         }
     }
 
-    /// The value of its `write`-th write, from 0.
+    /// Returns the value for the key's write with the zero-based index `write`.
     pub fn value(&self, number: u32, write: u32) -> Vec<u8> {
         let place = u64::from(number) << 8 | u64::from(write);
         filler(
@@ -76,43 +72,38 @@ impl FillSpec {
     }
 }
 
-/// What was filled in.
+/// The record of a completed prefill.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Filled {
-    /// What was asked for.
     pub spec: FillSpec,
-    /// The leases, by the index that [`Kind::Leased`] speaks of.
+    /// The lease IDs, indexed by [`Kind::Leased`].
     pub leases: Vec<i64>,
-    /// The revision of every key's last write, by its number.
+    /// The revision of each key's last write, indexed by key number.
     pub revisions: Vec<i64>,
 }
 
-/// A key as a read returns it.
+/// A key as read from etcd.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StoredKey {
-    /// Its value.
     pub value: Vec<u8>,
-    /// Its `mod_revision`.
+    /// The `mod_revision`.
     pub revision: i64,
-    /// How often it was written.
+    /// The number of writes to the key.
     pub version: i64,
-    /// Its lease; 0 is none.
+    /// The lease ID, or 0 for none.
     pub lease: i64,
 }
 
-/// What is wrong with a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum KeyMismatch {
-    /// It is not there.
     Gone,
-    /// Its value is another.
     Value,
-    /// Its revision or its count of writes is another.
+    /// The revision or the version differs.
     Revision,
-    /// Its lease is another or none.
+    /// The lease differs or is missing.
     Lease,
-    /// It should not be there.
+    /// The key should not exist.
     NotGone,
 }
 
@@ -128,32 +119,31 @@ impl fmt::Display for KeyMismatch {
     }
 }
 
-/// What the comparison of the filled data with the store found.
+/// The result of comparing the prefilled data with the store.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct FillFindings {
-    /// How many keys must be there.
+    /// The expected number of keys.
     pub keys: u32,
-    /// The keys that are not as they were, and how.
+    /// The mismatches by key.
     pub wrong: BTreeMap<String, KeyMismatch>,
-    /// The leases that are gone.
     pub leases_gone: Vec<i64>,
 }
 
 impl FillFindings {
-    /// Set if everything is as it was.
+    /// Returns whether all prefilled data is intact.
     pub fn is_complete(&self) -> bool {
         self.wrong.is_empty() && self.leases_gone.is_empty()
     }
 }
 
 impl Filled {
-    /// How many keys must be there.
+    /// Returns the expected number of keys.
     pub fn present(&self) -> u32 {
         let deleted = |number: &u32| self.spec.kind(*number) == Kind::Deleted;
         self.spec.keys - u32::try_from((0..self.spec.keys).filter(deleted).count()).unwrap_or(0)
     }
 
-    /// Compares with everything under [`FILL_PREFIX`] and the leases that are alive.
+    /// Compares the prefilled data with the keys stored under [`FILL_PREFIX`] and the live leases.
     pub fn verify(&self, mut stored: BTreeMap<String, StoredKey>, alive: &[i64]) -> FillFindings {
         let mut findings = FillFindings {
             keys: self.present(),
@@ -247,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_filled_in_is_complete() {
+    fn intact_prefilled_data_passes() {
         let (filled, stored) = filled();
         assert_eq!(filled.present(), 38);
         assert_eq!(stored.len(), 38);
@@ -256,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn every_kind_of_damage_is_named() {
+    fn every_kind_of_mismatch_is_reported() {
         let (filled, whole) = filled();
         let damaged = |damage: &dyn Fn(&mut BTreeMap<String, StoredKey>)| {
             let mut stored = whole.clone();
@@ -298,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lease_that_is_gone_is_named() {
+    fn missing_lease_is_reported() {
         let (filled, stored) = filled();
         let findings = filled.verify(stored, &filled.leases[1..]);
         assert_eq!(findings.leases_gone, [100]);

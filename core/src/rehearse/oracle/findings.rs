@@ -12,123 +12,110 @@ use super::watch::{self, WatchFindings, Watcher};
 use crate::etcd::member::MemberName;
 use crate::rehearse::oracle::linearizability::{self, Linearizability, Operation};
 
-/// A linearizable read of a key that had been acknowledged before the read was sent, and did not
-/// find it.
+/// A linearizable read that missed a write acknowledged before the read was sent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct StaleRead {
-    /// Whose read.
     pub client: u16,
-    /// Of what.
     pub key: Key,
-    /// The revision that the key was acknowledged with.
+    /// The revision of the acknowledged write.
     pub revision: i64,
-    /// What the read found.
     pub found: Option<KeyState>,
-    /// When it was sent, nanoseconds.
+    /// When the read was sent, in nanoseconds.
     pub call: u64,
 }
 
-/// What a load did and saw up to some moment.
+/// The operations and observations of a load run up to a cutoff time.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Record {
-    /// The clients below this number do nothing but write.
+    /// The number of write-only clients, which have the lowest IDs.
     pub writers: u16,
-    /// What was written. A write that was under way at that moment is doubtful.
+    /// All writes. A write in flight at the cutoff is indeterminate.
     pub ledger: Ledger,
-    /// Writes that certainly were not done.
+    /// The number of writes that definitely failed.
     pub failed: u64,
-    /// What was done to the registers.
+    /// The operations on the registers.
     pub history: Vec<Operation>,
-    /// Linearizable reads that were answered, of registers and others.
+    /// The number of completed linearizable reads, of registers and other keys.
     pub reads: u64,
-    /// Those of them that were wrong on their own; registers are judged by their history.
+    /// Reads that are provably stale in isolation. Register reads are checked through `history`.
     pub stale: Vec<StaleRead>,
-    /// What the watchers received.
     pub watchers: Vec<Watcher>,
-    /// When the load began, nanoseconds.
+    /// When the load started, in nanoseconds.
     pub began: u64,
-    /// When it was told to stop, or else that moment, nanoseconds.
+    /// When the stop was requested, or otherwise the cutoff, in nanoseconds.
     pub ended: u64,
 }
 
-/// A record and what to hold against it. The order in which it is gathered matters: first
-/// `until` by a linearizable read, then every watcher reaches it, then the record is taken; the
-/// contents are read at that very revision, at any time.
+/// A record and the cluster state to verify it against. The collection order matters: get `until` with a linearizable
+/// read, wait for every watcher to reach that revision, then take the record. The contents can be read at any time, at
+/// exactly that revision.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Evidence {
-    /// What the load did.
     pub record: Record,
-    /// The revision of the store to judge at.
+    /// The revision to verify at.
     pub until: i64,
-    /// What each member holds at that revision.
+    /// Each member's data at revision `until`.
     pub contents: BTreeMap<MemberName, Contents>,
-    /// The members that could not be asked, and why.
+    /// The error for each member that could not be read.
     pub unread: BTreeMap<MemberName, String>,
-    /// The data that was there before the load, if it was looked at.
+    /// The findings for the prefilled data, if it was checked.
     pub fill: Option<FillFindings>,
 }
 
-/// What the writes came to.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Writes {
-    /// Acknowledged by etcd.
     pub acknowledged: u64,
-    /// Acknowledged and gone: must be 0.
+    /// The number of acknowledged writes that are missing. Must be 0.
     pub lost: u64,
-    /// Which those are, for each member that misses them.
+    /// The lost writes, listed once per affected member.
     pub losses: Vec<Loss>,
-    /// Keys that hold what nobody wrote: must be none.
+    /// Keys with a value that no client wrote. Must be empty.
     pub unwritten: Vec<(Key, KeyState)>,
-    /// Without an answer: done or not.
+    /// The number of writes with an unknown outcome.
     pub ambiguous: u64,
-    /// Certainly not done.
+    /// The number of writes that definitely failed.
     pub failed: u64,
-    /// Over the whole run.
+    /// The write gaps over the entire run.
     #[serde(flatten)]
     pub gaps: Gaps,
 }
 
-/// What the reads came to.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Reads {
-    /// Answered.
     pub answered: u64,
-    /// Wrong: must be none.
+    /// Must be empty.
     pub stale: Vec<StaleRead>,
 }
 
-/// Everything that can be said of a record.
+/// The results of all checks on a record.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Findings {
-    /// Of the writes.
     pub writes: Writes,
-    /// Of the reads.
     pub reads: Reads,
-    /// Of the watchers.
     pub watch: WatchFindings,
-    /// Of the history of the registers.
+    /// The verdict on the register history.
     pub linearizable: Linearizability,
-    /// How many operations that history has.
+    /// The number of operations in the register history.
     pub operations: usize,
     /// The members whose contents were compared.
     pub members_read: Vec<MemberName>,
-    /// Those that could not be asked, and why.
+    /// The error for each member that could not be read.
     pub members_unread: BTreeMap<MemberName, String>,
-    /// Of the data that was there before the load, if it was looked at.
+    /// The findings for the prefilled data, if it was checked.
     pub fill: Option<FillFindings>,
     /// Writes over time.
     pub series: Vec<Bucket>,
 }
 
 impl Record {
-    /// How long writing stood still within a window, one roll for instance.
+    /// Measures the write gaps within a window, such as one rolling update.
     pub fn gaps(&self, window: Window) -> Gaps {
         gaps::measure(&self.ledger.acknowledged, self.writers, window)
     }
 }
 
 impl Evidence {
-    /// Says what can be said. `bound` is for [`linearizability::check`].
+    /// Runs all checks. `bound` is passed to [`linearizability::check`].
     pub fn judge(&self, bound: u64) -> Findings {
         let record = &self.record;
         let ledger = self.ledger();
@@ -172,7 +159,7 @@ impl Evidence {
         (losses, unwritten.into_iter().collect())
     }
 
-    /// What had happened by the revision that is judged at.
+    /// Returns the ledger without the acknowledged writes after revision `until`.
     fn ledger(&self) -> Ledger {
         let mut ledger = self.record.ledger.clone();
         ledger
@@ -191,7 +178,7 @@ impl Evidence {
 }
 
 impl Findings {
-    /// Everything that must not be, in words; empty if all is well.
+    /// Describes each violated guarantee.
     pub fn faults(&self) -> Vec<String> {
         let mut faults: Vec<String> = Vec::new();
         faults.extend(
@@ -374,7 +361,7 @@ mod tests {
     }
 
     #[test]
-    fn what_came_after_the_revision_that_is_judged_at_does_not_count() {
+    fn changes_after_the_verified_revision_are_ignored() {
         let mut record = record();
         let later = Tag { writer: 0, seq: 2 };
         let mut write = record.ledger.acknowledged[0].clone();
@@ -396,7 +383,7 @@ mod tests {
     }
 
     #[test]
-    fn a_loss_on_one_member_is_one_and_nobody_to_ask_is_a_fault() {
+    fn loss_on_one_member_and_no_readable_member_are_faults() {
         let mut evidence = evidence(record(), Contents::from([(KEY, HELD)]));
         evidence.contents.insert("m2".into(), Contents::new());
         evidence.contents.insert("m3".into(), Contents::new());

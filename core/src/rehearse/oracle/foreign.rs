@@ -3,24 +3,22 @@
 use crate::etcd::snapshot_file::hex;
 use sha2::{Digest as _, Sha256};
 
-/// A key as a read returns it.
+/// A key as read from etcd.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ExistingKey<'a> {
-    /// Its name.
     pub key: &'a [u8],
-    /// Its value.
     pub value: &'a [u8],
-    /// The revision that made it.
+    /// The `create_revision`.
     pub created: i64,
-    /// The revision of its last change.
+    /// The `mod_revision`.
     pub changed: i64,
-    /// How often it was written.
+    /// The number of writes to the key.
     pub version: i64,
-    /// Its lease; 0 is none.
+    /// The lease ID, or 0 for none.
     pub lease: i64,
 }
 
-/// All of them, in the order of their names.
+/// Computes a digest of keys, which must be added in key order.
 #[derive(Clone, Debug, Default)]
 pub struct KeyDigester {
     all: u64,
@@ -28,19 +26,18 @@ pub struct KeyDigester {
     digest: Sha256,
 }
 
-/// What it came to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyDigest {
-    /// All keys.
+    /// The total number of keys.
     pub all: u64,
-    /// Those without a lease.
+    /// The number of keys without a lease.
     pub keys: u64,
-    /// The SHA-256 of those, in hexadecimal.
+    /// The SHA-256 of the keys without a lease, in hexadecimal.
     pub sha256: String,
 }
 
 impl KeyDigester {
-    /// The next one. One that has a lease is counted and not compared: it may be gone next time.
+    /// Adds the next key. A key with a lease is counted but not hashed, because it may expire.
     pub fn add(&mut self, it: ExistingKey<'_>) {
         self.all += 1;
         if it.lease != 0 {
@@ -48,7 +45,7 @@ impl KeyDigester {
         }
         self.counted += 1;
         for bytes in [it.key, it.value] {
-            // With its length, so that a byte cannot move from one to the next unseen.
+            // The length prefix makes the field boundaries unambiguous.
             self.digest.update((bytes.len() as u64).to_be_bytes());
             self.digest.update(bytes);
         }
@@ -57,7 +54,6 @@ impl KeyDigester {
         }
     }
 
-    /// What all came to.
     pub fn finish(self) -> KeyDigest {
         let digest = self.digest.finalize();
         KeyDigest {
@@ -90,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn every_change_of_a_key_shows() {
+    fn any_key_change_alters_the_digest() {
         let whole = count(&[KEY]);
         assert_eq!((whole.all, whole.keys), (1, 1));
         assert_eq!(count(&[KEY]), whole);

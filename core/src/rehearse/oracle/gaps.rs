@@ -19,58 +19,51 @@ pub const LONG_GAP_MS: u64 = 100;
 /// The width of a [`Bucket`].
 pub const BUCKET_MS: u64 = 100;
 
-/// A stretch of time, nanoseconds; its end is not part of it.
+/// A half-open time interval, in nanoseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub struct Window {
-    /// When it begins.
     pub from: u64,
-    /// When it ends.
     pub to: u64,
 }
 
-/// How long writing stood still within a window. Milliseconds are rounded up.
+/// Write gap statistics for a window. Milliseconds are rounded up.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Gaps {
-    /// Writes acknowledged within it.
+    /// The number of writes acknowledged within the window.
     pub acknowledged: u64,
-    /// The longest gap.
     pub longest_gap_ms: u64,
-    /// When it began, since the load's origin.
+    /// The start of the longest gap, relative to the load's time origin.
     pub longest_gap_at_ms: u64,
     /// How many gaps were longer than [`LONG_GAP_MS`].
     pub gaps_over_100ms: u64,
-    /// The sum of those.
+    /// The total duration of the gaps longer than [`LONG_GAP_MS`].
     pub gaps_over_100ms_total_ms: u64,
     /// The longest stall of a client.
     pub longest_stall_ms: u64,
-    /// How long the writes took that were acknowledged.
+    /// The latency of acknowledged writes.
     pub latency: Latency,
 }
 
-/// Times from sending a write to its acknowledgement, microseconds.
+/// The time from sending a write to its acknowledgement, in microseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Latency {
-    /// Half took no longer.
     pub p50_us: u64,
-    /// 99 of 100 took no longer.
     pub p99_us: u64,
-    /// None took longer.
     pub max_us: u64,
 }
 
-/// What happened in a tenth of a second, for a chart.
+/// Write statistics for a 100 ms interval of a chart.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Bucket {
-    /// When it begins, since the load's origin.
+    /// The start of the interval, relative to the load's time origin.
     pub at_ms: u64,
-    /// Writes acknowledged.
     pub acknowledged: u32,
-    /// The longest time that one of them took; 0 if there was none.
+    /// The highest write latency, or 0 if there were no writes.
     pub max_latency_us: u64,
 }
 
-/// Measures `writes`, in any order, within `window`. Stalls are measured for the clients numbered
-/// below `clients`, those that do nothing but write.
+/// Measures `writes`, which may be unsorted, within `window`. Stalls are measured for the write-only clients, whose IDs
+/// are below `clients`.
 pub fn measure(writes: &[Acknowledged], clients: u16, window: Window) -> Gaps {
     let mut within: Vec<&Acknowledged> = writes
         .iter()
@@ -111,7 +104,7 @@ pub fn measure(writes: &[Acknowledged], clients: u16, window: Window) -> Gaps {
     gaps
 }
 
-/// One bucket after the other, from the origin to `until`.
+/// Returns consecutive buckets from the time origin to `until`.
 pub fn series(writes: &[Acknowledged], until: u64) -> Vec<Bucket> {
     let width = BUCKET_MS * MS;
     let mut buckets: Vec<Bucket> = (0..until.div_ceil(width))
@@ -131,7 +124,7 @@ pub fn series(writes: &[Acknowledged], until: u64) -> Vec<Bucket> {
     buckets
 }
 
-/// The stretches between sorted `times` within the window, and between them and its edges.
+/// Returns the intervals into which the sorted `times` divide the window.
 fn silences(times: &[u64], window: Window) -> Vec<(u64, u64)> {
     let ends = times.iter().copied().chain([window.to.max(window.from)]);
     let mut from = window.from;
@@ -181,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn a_gap_is_everybodys_silence_and_a_stall_is_one_writers() {
+    fn gaps_span_all_writers_and_stalls_are_per_writer() {
         let mut writes: Vec<_> = (0..100)
             .map(|at| acknowledged(0, at * 10, at * 10 + 5))
             .collect();
@@ -192,9 +185,9 @@ mod tests {
         assert_eq!(gaps.longest_stall_ms, 895);
         assert_eq!(gaps.latency.p50_us, 5_000);
         assert_eq!(gaps.latency.max_us, 890_000);
-        // Writer 1 is not one of those that only write: its silence is no stall.
+        // Writer 1 is not a write-only client, so its idle time is not a stall.
         assert_eq!(measure(&writes, 1, window(0, 1_000)).longest_stall_ms, 10);
-        // One that never gets through stalls all along.
+        // A client without a successful write stalls for the entire window.
         assert_eq!(
             measure(&writes, 3, window(0, 1_000)).longest_stall_ms,
             1_000
@@ -202,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn the_edges_of_the_window_count_and_what_is_outside_does_not() {
+    fn gaps_are_clipped_to_the_window() {
         let writes = [
             acknowledged(0, 90, 95),
             acknowledged(0, 250, 260),
@@ -229,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn a_chart_has_a_bucket_for_every_tenth_of_a_second() {
+    fn series_has_one_bucket_per_100_ms() {
         let writes = [
             acknowledged(0, 0, 10),
             acknowledged(0, 20, 99),

@@ -11,67 +11,55 @@ use crate::etcd::member::MemberName;
 /// A write that etcd acknowledged.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Acknowledged {
-    /// Which client wrote it.
     pub writer: u16,
-    /// What it wrote to.
     pub key: Key,
-    /// What it did to it.
     pub change: Change,
-    /// The store's revision that the answer gave it.
+    /// The store revision in the response.
     pub revision: i64,
-    /// When it was sent, nanoseconds.
+    /// When the write was sent, in nanoseconds.
     pub call: u64,
-    /// When the answer came, nanoseconds.
+    /// When the response arrived, in nanoseconds.
     pub ack: u64,
 }
 
-/// A write that got no answer, or one that leaves open whether it was done: it may be there or
-/// may come yet.
+/// A write with no response or an inconclusive response. It may have been applied, or may be applied later.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct IndeterminateWrite {
-    /// Which client wrote it.
     pub writer: u16,
-    /// What it wrote to.
     pub key: Key,
-    /// What it would have done to it.
     pub change: Change,
-    /// When it was sent, nanoseconds.
+    /// When the write was sent, in nanoseconds.
     pub call: u64,
 }
 
 /// Every write of a load that may be in the store.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Ledger {
-    /// Those that must be.
+    /// Writes that must have been applied.
     pub acknowledged: Vec<Acknowledged>,
-    /// Those that may be.
+    /// Writes that may have been applied.
     pub doubtful: Vec<IndeterminateWrite>,
 }
 
-/// What a key holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub struct KeyState {
-    /// Its value.
     pub tag: Tag,
-    /// Its `mod_revision`.
+    /// The `mod_revision`.
     pub revision: i64,
 }
 
-/// Everything under [`super::LOAD_PREFIX`] at one revision, as one member holds it.
+/// One member's keys under [`super::LOAD_PREFIX`] at one revision.
 pub type Contents = BTreeMap<Key, KeyState>;
 
-/// An acknowledged write that is not there any more.
+/// An acknowledged write that is missing from a member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Loss {
-    /// Which member was asked.
     pub member: MemberName,
-    /// Where it should be.
     pub key: Key,
     /// The last acknowledged change of that key.
     pub expected: Change,
-    /// The revision that etcd acknowledged it with.
+    /// The revision of the acknowledged change.
     pub revision: i64,
-    /// What is there instead.
     pub found: Option<KeyState>,
 }
 
@@ -95,16 +83,15 @@ impl fmt::Display for Loss {
     }
 }
 
-/// What the comparison of a ledger with the store found.
+/// The result of comparing a ledger with the store.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct LedgerFindings {
-    /// Acknowledged writes that are gone.
     pub lost: Vec<Loss>,
-    /// Keys that hold what no client wrote, and what they hold.
+    /// Keys with a value that no client wrote.
     pub unwritten: Vec<(Key, KeyState)>,
 }
 
-/// What the ledger says of one key.
+/// The ledger entries for one key.
 #[derive(Default)]
 struct Account {
     last: Option<(i64, Change)>,
@@ -112,8 +99,8 @@ struct Account {
 }
 
 impl Ledger {
-    /// Compares with what a member holds. A key must hold its last acknowledged write, or one of
-    /// a later revision that got no answer.
+    /// Compares the ledger with a member's data. Each key must reflect its last acknowledged write, or an indeterminate
+    /// write at a later revision.
     pub fn verify(&self, member: &MemberName, contents: &Contents) -> LedgerFindings {
         let accounts = self.accounts();
         let mut kept = LedgerFindings::default();
@@ -242,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_acknowledged_write_must_be_there() {
+    fn last_acknowledged_write_must_be_present() {
         let puts = [
             acknowledged(Change::Put(tag(2)), 20),
             acknowledged(Change::Put(tag(1)), 10),
@@ -257,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unanswered_write_may_be_there_or_not_but_only_later_and_with_its_value() {
+    fn indeterminate_write_is_optional_but_must_be_later_and_match() {
         let put = [acknowledged(Change::Put(tag(1)), 10)];
         let lost = [doubtful(Change::Put(tag(2)))];
         assert_eq!(judged(&put, &lost, Some((1, 10))), (0, 0));
@@ -271,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_deleted_stays_away() {
+    fn deleted_key_must_stay_deleted() {
         let gone = [
             acknowledged(Change::Put(tag(1)), 10),
             acknowledged(Change::Delete, 11),
@@ -284,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stranger_is_reported_and_a_loss_has_a_name() {
+    fn unexpected_keys_and_losses_are_reported() {
         let held = KeyState {
             tag: tag(1),
             revision: 3,

@@ -1,18 +1,17 @@
 //! Checks that a history is linearizable: each key behaves like an atomic register, and each operation takes effect
 //! between its call and its return.
 //!
-//! The search is Wing and Gong's in Lowe's just-in-time form, key by key (a history is
-//! linearizable if and only if that of each key is): it walks the history in the order of time and
-//! keeps every explanation of what happened so far, an explanation being the register's value and
-//! which of the running operations have already taken effect. At each return those explanations
-//! stay in which that operation can have taken effect. If none is left, no order explains the
-//! history up to there.
+//! The search is Lowe's just-in-time variant of the Wing and Gong algorithm. It runs per key, because a history is
+//! linearizable if and only if each key's history is. It processes the history chronologically and tracks every
+//! possible *explanation*: a register value and the set of in-flight operations that have taken effect. When an
+//! operation returns, only the explanations in which it can have taken effect are kept. If none remains, the history is
+//! not linearizable.
 //!
-//! Three things keep the explanations few, and none loses one that matters:
-//! * a running read takes effect as soon as the register has its value: that rules nothing out;
-//! * a write whose outcome is unknown takes effect only right before something that sees its value:
-//!   with nobody to see it, it can as well never have happened;
-//! * of two explanations that differ only in such writes spent, the one that spent fewer remains.
+//! Three optimizations limit the number of explanations without affecting the result:
+//! * An in-flight read takes effect as soon as the register has its value, which excludes no ordering.
+//! * An indeterminate write takes effect only immediately before an operation that observes its value. An unobserved
+//!   write is equivalent to a write that never happened.
+//! * If two explanations differ only in the indeterminate writes they consumed, the one that consumed fewer is kept.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -25,7 +24,7 @@ mod search;
 #[cfg(test)]
 mod tests;
 
-/// How many explanations per key [`check`] may look at before it gives up; a second or two.
+/// The maximum number of explanations per key that [`check`] explores, which takes one to two seconds.
 pub const BOUND: u64 = 4_000_000;
 
 /// How many operations of a failing history a [`Witness`] shows.
@@ -34,13 +33,11 @@ const SHOWN: usize = 16;
 /// One operation of one client on one register.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub struct Operation {
-    /// Who did it.
     pub client: u16,
-    /// On which register; it reads as absent before the first write.
+    /// The register, which reads as absent before its first write.
     pub register: u16,
-    /// When it was sent, nanoseconds.
+    /// When the request was sent, in nanoseconds.
     pub call: u64,
-    /// What is known of the rest.
     pub end: End,
 }
 
@@ -48,93 +45,75 @@ pub struct Operation {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum End {
-    /// Answered.
     Known {
-        /// When the answer came, nanoseconds. Something that is called at this very instant counts
-        /// as concurrent.
+        /// When the response arrived, in nanoseconds. An operation called at the same instant counts as concurrent.
         returned: u64,
-        /// What it did.
         action: Action,
     },
-    /// The client cannot know whether it was done: it may take effect at any time after the call,
-    /// or never.
+    /// The outcome is indeterminate: the operation may take effect at any time after the call, or never.
     Unknown(Intent),
 }
 
-/// What an answered operation did.
+/// The effect of a completed operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Action {
-    /// It set the value.
     Write(Tag),
-    /// It found this, or nothing.
+    /// A read returned this value; `None` if the key was absent.
     Read(Option<Tag>),
-    /// A compare-and-swap found what it expected and set the new value.
+    /// A compare-and-swap found the expected value and set the new value.
     Swapped {
-        /// What was there.
         expect: Option<Tag>,
-        /// What is there now.
         new: Tag,
     },
-    /// A compare-and-swap found something else than it expected and changed nothing.
+    /// A compare-and-swap found an unexpected value and changed nothing.
     Refused {
-        /// What should have been there.
         expect: Option<Tag>,
-        /// What was.
         found: Option<Tag>,
     },
 }
 
-/// What an unanswered operation would do. An unanswered read would do nothing and is not recorded.
+/// The intended effect of an indeterminate operation. Reads without a response have no effect and are not recorded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Intent {
-    /// Set the value.
     Write(Tag),
-    /// Set the new value if the expected one is there.
+    /// A compare-and-swap.
     Swap {
-        /// What would have to be there.
         expect: Option<Tag>,
-        /// What would be there afterwards.
         new: Tag,
     },
 }
 
-/// The answer to whether a history is linearizable.
+/// The result of a linearizability check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Linearizability {
-    /// Some order explains it.
     Linearizable,
-    /// No order does.
     NotLinearizable(Box<Witness>),
-    /// The bound was reached first. That says nothing about the history.
+    /// The search reached its bound, so the result is inconclusive.
     Undecided {
-        /// Where.
         register: u16,
-        /// After how many explanations.
+        /// The number of explanations explored.
         after: u64,
     },
 }
 
-/// Why a history is not linearizable.
+/// A counterexample to linearizability.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Witness {
-    /// On which register.
     pub register: u16,
-    /// The operation whose answer nothing explains: the history up to its return is the shortest
-    /// one that is not linearizable.
+    /// The operation whose response no ordering explains. Its return ends the shortest non-linearizable prefix.
     pub culprit: Operation,
-    /// What the register can have held right before that return, its running operations aside.
+    /// The possible register values just before the culprit returned, ignoring in-flight operations.
     pub possible: Vec<Option<Tag>>,
-    /// How many operations were called up to that return.
+    /// The number of operations called before the culprit returned.
     pub called: usize,
-    /// The last of them in the order of their calls, and before these the ones that wrote what the
-    /// culprit saw.
+    /// The most recent operations in call order, preceded by the writes of the value that the culprit observed.
     pub last: Vec<Operation>,
 }
 
-/// Whether `history`, in any order, is linearizable. Looks at no more than `bound` explanations
-/// per register, normally [`BOUND`].
+/// Checks whether `history`, which may be unsorted, is linearizable. Explores at most `bound` explanations per
+/// register, normally [`BOUND`].
 pub fn check(history: &[Operation], bound: u64) -> Linearizability {
     let mut registers: BTreeMap<u16, Vec<Operation>> = BTreeMap::new();
     for operation in history {
@@ -152,7 +131,7 @@ pub fn check(history: &[Operation], bound: u64) -> Linearizability {
                     operations, culprit, possible,
                 )));
             }
-            // Another register may still show that the history is wrong.
+            // Another register may still reveal a violation.
             search::Outcome::TooMany { after } => {
                 verdict = Linearizability::Undecided { register, after };
             }

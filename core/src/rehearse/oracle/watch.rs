@@ -11,61 +11,52 @@ use crate::etcd::member::MemberName;
 /// How many of each kind of fault are described.
 const DESCRIBED: usize = 10;
 
-/// One event as it arrived.
+/// A received watch event.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Event {
-    /// The key that changed.
     pub key: Key,
-    /// The revision that changed it.
     pub revision: i64,
-    /// How it changed.
     pub change: Change,
 }
 
-/// What one watcher of [`super::LOAD_PREFIX`] received, in the order of arrival.
+/// The events that one watcher of [`super::LOAD_PREFIX`] received, in arrival order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Watcher {
-    /// Which one.
     pub name: String,
-    /// It asked for everything after this revision.
+    /// The watch starts after this revision.
     pub after: i64,
-    /// What came.
     pub events: Vec<Event>,
-    /// How often it had to open a new stream.
     pub reconnects: u64,
 }
 
-/// What the watchers' events were found to be, summed over all watchers.
+/// The results of the watch checks, summed over all watchers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct WatchFindings {
-    /// How many watchers there were.
     pub watchers: usize,
-    /// How often a stream had to be opened anew.
     pub reconnects: u64,
     /// Events received.
     pub events: u64,
-    /// Writes that a watcher never heard of.
+    /// Writes for which a watcher received no event.
     pub missing: u64,
-    /// Events that came a second time.
     pub duplicated: u64,
-    /// Events that came after one of a later revision.
+    /// Events received after an event with a later revision.
     pub out_of_order: u64,
-    /// Events that no client's write explains.
+    /// Events that match no client's write.
     pub unwritten: u64,
-    /// The first few faults, in words.
+    /// Descriptions of the first few faults.
     pub faults: Vec<String>,
 }
 
 impl WatchFindings {
-    /// Set if every watcher saw everything once and in order, and nothing else.
+    /// Returns whether every watcher received exactly the expected events, once each and in order.
     pub fn is_complete(&self) -> bool {
         self.missing == 0 && self.duplicated == 0 && self.out_of_order == 0 && self.unwritten == 0
     }
 }
 
-/// Compares what came with what was written. Every watcher has waited for revision `until`;
-/// everything up to it must have come. A write that got no answer must have come if another
-/// watcher or what a member holds show that it was done.
+/// Compares the received events with the writes. Every watcher has waited for revision `until` and must have all events
+/// up to that revision. This includes an indeterminate write if another watcher or a member's data shows that it was
+/// applied.
 pub fn judge(
     watchers: &[Watcher],
     ledger: &Ledger,
@@ -96,7 +87,7 @@ fn expected<'a>(
         .iter()
         .map(|write| ((write.revision, &write.key), write.change))
         .collect();
-    // Each of these happened at one revision if at all.
+    // Each indeterminate write is applied at no more than one revision.
     let mut doubtful: BTreeSet<(&Key, Change)> = ledger
         .doubtful
         .iter()
@@ -177,7 +168,7 @@ mod tests {
         }
     }
 
-    /// Writes 1, 2, 3 were acknowledged at revisions 11, 12, 13; write 4 has no answer.
+    /// Returns a ledger with writes 1 to 3 acknowledged at revisions 11 to 13, and write 4 indeterminate.
     fn ledger() -> Ledger {
         let acknowledged = |seq: u32| Acknowledged {
             writer: 1,
@@ -223,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn everything_once_and_in_order_is_complete() {
+    fn exactly_once_ordered_delivery_passes() {
         let all = [event(1, 11), event(2, 12), event(3, 13)];
         assert_eq!(judged(&[&all], &Contents::new()), [3, 0, 0, 0, 0]);
         let with_doubtful = [event(1, 11), event(2, 12), event(3, 13), event(4, 14)];
@@ -231,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn each_fault_is_counted_as_itself() {
+    fn faults_are_counted_by_kind() {
         let gap = [event(1, 11), event(3, 13)];
         assert_eq!(judged(&[&gap], &Contents::new()), [2, 1, 0, 0, 0]);
         let again = [event(1, 11), event(2, 12), event(2, 12), event(3, 13)];
@@ -243,7 +234,7 @@ mod tests {
             judged(&[&unknown_member], &Contents::new()),
             [4, 0, 0, 0, 1]
         );
-        // The wrong value: the right one is not "missing" as well.
+        // An event with a wrong value is not also counted as missing.
         let mut wrong = [event(1, 11), event(2, 12), event(3, 13)];
         wrong[1].change = Change::Put(tag(9));
         assert_eq!(judged(&[&wrong], &Contents::new()), [3, 0, 0, 0, 1]);
@@ -257,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn what_lies_outside_the_watched_revisions_is_not_missed() {
+    fn writes_outside_the_watched_range_are_not_missing() {
         let all = Watcher {
             after: 11,
             events: vec![event(2, 12)],
@@ -268,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn a_doubtful_write_that_was_done_must_reach_everyone_once() {
+    fn applied_indeterminate_write_must_reach_every_watcher_once() {
         let with = [event(1, 11), event(2, 12), event(3, 13), event(4, 14)];
         let without = &with[..3];
         assert_eq!(judged(&[&with, without], &Contents::new()), [7, 1, 0, 0, 0]);

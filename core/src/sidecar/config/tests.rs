@@ -5,7 +5,7 @@ use serde_json::json;
 use super::*;
 use crate::etcd::member::MemberId;
 
-/// As etcd-druid mounts it, for members `a-0` and so on.
+/// Returns the configuration that etcd-druid mounts for members `a-0`, `a-1` and so on.
 fn file(members: usize) -> Value {
     let url = |i: usize, port: u16| format!("http://a-{i}.a-peer.ns.svc:{port}");
     let by_member = |port: u16| -> Map<String, Value> {
@@ -154,7 +154,7 @@ fn cluster_state_is_existing_only_for_an_added_member() {
         state(3, &PeerState::List(vec![listed(0, false), added])),
         "existing"
     );
-    // The late founder is named in the list.
+    // An initial member that starts late already has a name in the member list.
     let mut late = listed(1, false);
     late.client_urls.clear();
     assert_eq!(
@@ -169,7 +169,7 @@ fn cluster_state_is_existing_only_for_an_added_member() {
 }
 
 #[test]
-fn a_member_is_named_after_its_pod_with_a_prefix_if_there_is_one() {
+fn member_name_is_pod_name_with_optional_prefix() {
     let mut file = file(3);
     let plain = MountedConfig::new(file.clone()).unwrap();
     assert_eq!(plain.member("a-0"), Ok("a-0".into()));

@@ -41,7 +41,7 @@ enum Pod {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct Disk {
     cluster: usize,
-    /// Whether its cluster ever had a leader.
+    /// Whether the member's cluster ever had a leader.
     had_leader: bool,
     written: bool,
     damaged: bool,
@@ -51,7 +51,7 @@ struct Disk {
 struct Member {
     pod: Pod,
     disk: Option<Disk>,
-    /// Whether data with the write was moved aside on its volume.
+    /// Whether data containing the write was moved aside on the member's volume.
     aside: bool,
     /// Whether the Lease shows that the member has run.
     ran: bool,
@@ -106,7 +106,7 @@ struct ModelState {
     lags: bool,
     /// Whether the sidecars predate `/member/history`.
     old: bool,
-    /// How many volumes may still be lost or damaged.
+    /// How many volumes may still be lost or corrupted.
     faults: u8,
 }
 

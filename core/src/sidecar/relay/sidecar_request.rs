@@ -29,7 +29,7 @@ pub enum SidecarRequest {
     Verify(Option<String>),
     /// Takes a full snapshot.
     FullSnapshot {
-        /// Whether it is marked as the last one of its cluster.
+        /// Whether the snapshot is marked as the cluster's final snapshot.
         is_final: bool,
     },
     /// Takes a delta snapshot.

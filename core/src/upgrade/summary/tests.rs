@@ -574,7 +574,7 @@ fn happen(walk: &mut Walk, what: Disturbance) {
     }
 }
 
-/// The same cluster a moment later: everything that grows has grown.
+/// Returns the same cluster slightly later, with all counters advanced.
 fn grown(seen: &Observation) -> Observation {
     let mut seen = seen.clone();
     for number in 1..=3 {

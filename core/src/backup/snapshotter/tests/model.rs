@@ -115,7 +115,7 @@ struct ModelState {
     store: Vec<Object>,
     /// The content of each object. A full snapshot starts at revision 0.
     contents: BTreeMap<Key, Vec<Write>>,
-    /// What the store restores.
+    /// The writes that a restore from the store would yield.
     restored: Vec<Write>,
     /// The last revision read, and the last revision sealed or found in the store.
     ends: [Option<(i64, Write)>; 2],
@@ -321,7 +321,7 @@ impl ModelState {
         self.restored = restored;
     }
 
-    /// The writes of these revisions.
+    /// Returns the writes in a revision range.
     fn written(&self, start: i64, last: i64) -> Vec<Write> {
         let [start, last] = [start, last].map(|it| usize::try_from(it).unwrap());
         self.history.get(start..=last).unwrap_or_default().to_vec()
@@ -623,7 +623,7 @@ impl ModelState {
         }
     }
 
-    /// What the store restores.
+    /// Returns the latest restorable revision.
     fn reach(&self) -> Option<i64> {
         chain(&self.store).map(|it| it.to.get())
     }
@@ -647,7 +647,7 @@ impl ModelState {
         }
     }
 
-    /// Everything succeeds from now on.
+    /// Runs the model without further faults.
     fn settle(&mut self) {
         for _ in 0..4000 {
             if self.finished {
@@ -662,7 +662,7 @@ impl ModelState {
     }
 }
 
-/// What a restore would read.
+/// Returns the snapshot chain that a restore would read.
 fn chain(store: &[Object]) -> Option<Chain> {
     let keys: Vec<String> = store.iter().map(|it| it.key.to_string()).collect();
     let listed = keys.iter().map(|it| (it.as_str(), Some(100)));

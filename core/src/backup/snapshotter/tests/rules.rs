@@ -717,7 +717,7 @@ fn scheduled_full_snapshot_is_taken_without_changes() {
 #[test]
 fn backward_clock_jump_does_not_delay_timers() {
     let mut it = watching();
-    // A year ahead, and back.
+    // The clock jumps forward by a year, then back.
     let year = 365 * 86_400;
     it.on(Event::Tick, at(year), 0);
     it.on(Event::RevisionReceived(r(10)), at(year), 0);

@@ -37,7 +37,7 @@ fn of_three() -> (Vec<u8>, [MemberId; 3]) {
     (restore_wal(&identity), ids)
 }
 
-/// Adds records to a log whose last one is whole.
+/// Appends records to a WAL whose last record is intact.
 fn with(log: &[u8], records: &[(u64, Vec<u8>)]) -> Vec<u8> {
     let mut added = Records::after(raft_state(&one(log), START, &[]).unwrap().crc);
     for (kind, data) in records {
@@ -69,7 +69,7 @@ fn stored(id: MemberId, votes: bool) -> StoredMember {
 #[test]
 fn entire_wal_is_committed_and_peers_are_removed() {
     let (log, [own, b, c]) = of_three();
-    // Neither is known to be committed: the state says 3.
+    // Neither entry is known to be committed: the commit index is 3.
     let log = with(&log, &[put_at(1, 4), put_at(4, 5)]);
     let before = raft_state(&one(&log), START, &[]).unwrap();
     assert_eq!((before.member, before.votes), (own, true));

@@ -50,7 +50,7 @@ fn order_does_not_matter_and_a_repeated_name_has_several_urls() {
 }
 
 #[test]
-fn urls_that_etcd_takes() {
+fn accepts_urls_that_etcd_accepts() {
     for url in [
         "http://localhost:2380",
         "https://etcd-main-0.etcd-main-peer.default.svc:2380",
@@ -65,7 +65,7 @@ fn urls_that_etcd_takes() {
 }
 
 #[test]
-fn every_bad_url_is_refused_with_its_reason() {
+fn invalid_urls_have_specific_errors() {
     for (url, expected) in [
         ("localhost:2380", BadUrl::Scheme),
         ("ftp://a:1", BadUrl::Scheme),
@@ -103,7 +103,7 @@ fn every_bad_url_is_refused_with_its_reason() {
 }
 
 #[test]
-fn each_refusal_names_the_flag_and_the_remedy() {
+fn errors_include_flag_and_remedy() {
     let own = |name: &str, urls: &str| parse(THREE)?.member(&name.into(), urls).map(|_| ());
     let same = "http://127.0.0.1:1000";
     for (result, expected) in [
@@ -157,7 +157,7 @@ fn each_refusal_names_the_flag_and_the_remedy() {
 
 #[test]
 fn duplicate_member_id_is_rejected() {
-    // Sorted and joined, the texts of the two are the same.
+    // The sorted URLs of both members concatenate to the same string.
     let error = parse("a=http://x:1,a=http://y:2,b=http://x:1http://y:2").unwrap_err();
     assert!(
         matches!(

@@ -24,7 +24,7 @@ fn put(index: u64) -> Vec<u8> {
     entry.bytes(4, &request.done()).done()
 }
 
-/// A log of entries up to [`LAST`], and where the record of each begins.
+/// Returns a WAL with entries up to [`LAST`], and the offset of each entry's record.
 fn log() -> (Vec<u8>, Vec<usize>) {
     let mut log = Records::default();
     log.record(kind::CRC, &[]);
@@ -83,10 +83,10 @@ fn corruption_of_an_applied_entry_loses_nothing() {
     for applied in 1..=LAST {
         for entry in 0..applied {
             let mut damaged = whole.clone();
-            // In the value.
+            // Flip a bit in the value.
             damaged[begins[usize::try_from(entry).unwrap()] + 40] ^= 1;
             let rebuilt = rebuilt(&damaged, applied).unwrap();
-            // Nothing shows that no other entry was behind the last one.
+            // If the last entry is corrupt, the loss of later entries cannot be ruled out.
             assert_eq!(rebuilt.lost, entry + 1 == LAST, "{entry} of {applied}");
             assert_eq!(read(&rebuilt), (applied, LAST));
             let expected = 100 + i64::try_from(LAST - applied).unwrap();
@@ -124,7 +124,7 @@ fn zeroed_sector_does_not_end_the_wal() {
 }
 
 #[test]
-fn a_database_alone_is_enough() {
+fn rebuild_requires_only_the_database() {
     let found = Salvage::after(4).done(&database(4), &[own()]).unwrap();
     assert_eq!((found.lost, found.revision.get()), (true, 100));
 }

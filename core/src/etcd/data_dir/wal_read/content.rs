@@ -31,7 +31,7 @@ pub(in crate::etcd::data_dir) enum V2Origin {
     Client,
 }
 
-/// What an entry does to the member list.
+/// The effect of an entry on the member list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::etcd::data_dir) enum Members {
     Stay,

@@ -52,7 +52,6 @@ pub enum WalDamage {
     NoSnapshot(u64),
 }
 
-/// What is wrong with a record.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum BadRecord {
     #[error("the record is truncated, in a segment that is not the last")]

@@ -11,7 +11,7 @@ const SECTOR: u16 = 512;
 /// The size of the length field that precedes a record.
 const HEAD: u64 = 8;
 
-/// What comes next in a segment.
+/// The result of reading the next frame of a segment.
 pub(super) enum Next<'a> {
     Record { kind: u64, data: &'a [u8] },
     End,
@@ -19,7 +19,7 @@ pub(super) enum Next<'a> {
     Bad(BadRecord),
 }
 
-/// A segment that is being read.
+/// A reader for one WAL segment.
 pub(super) struct Segment<R> {
     bytes: BufReader<R>,
     length: u64,
@@ -81,7 +81,7 @@ impl<R: Read> Segment<R> {
             return Ok(self.wrong(BadRecord::Malformed));
         };
         if record.kind == kind::CRC {
-            // The first segment that is read begins in the middle of the chain.
+            // The first segment read may start in the middle of the CRC chain.
             let goes_on = self.crc == 0 || record.crc == u64::from(self.crc);
             match u32::try_from(record.crc) {
                 Ok(crc) if goes_on => self.crc = crc,
@@ -127,8 +127,8 @@ impl<R: Read> Segment<R> {
     }
 }
 
-/// Whether the part of a frame in some sector is all zeros. Sectors are counted from the start of
-/// the file, where the frame begins at `offset`.
+/// Returns whether the frame is all zeros within any one sector. Sectors are aligned to the start of the file, and
+/// `offset` is the frame's position in the file.
 fn has_empty_sector(frame: &[u8], offset: u64) -> bool {
     let sector = u64::from(SECTOR);
     let first = usize::try_from(sector - offset % sector).unwrap_or_default();

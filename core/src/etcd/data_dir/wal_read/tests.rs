@@ -65,7 +65,7 @@ fn damage(error: WalError) -> WalDamage {
     }
 }
 
-/// What is wrong, and where.
+/// Returns the offset and the defect of the corrupt record.
 fn bad(files: &Files) -> (u64, BadRecord) {
     let damage = damage(both(files, START).unwrap_err());
     let WalDamage::Record { offset, what, .. } = damage else {
@@ -74,7 +74,7 @@ fn bad(files: &Files) -> (u64, BadRecord) {
     (offset, what)
 }
 
-/// The beginnings of the frames, and the end of the last one.
+/// Returns the start offset of each frame, followed by the end offset of the last frame.
 fn frames(bytes: &[u8]) -> Vec<usize> {
     let mut at = 0;
     let mut frames = vec![0];
@@ -89,7 +89,7 @@ fn frames(bytes: &[u8]) -> Vec<usize> {
     }
 }
 
-/// A log written by hand, with the checksums that belong to it.
+/// A builder for WALs with valid checksums.
 #[derive(Default)]
 struct Log {
     bytes: Vec<u8>,
@@ -156,20 +156,20 @@ fn tail_of(log: &Log) -> Tail {
     both(&log.files(), START).unwrap().1
 }
 
-/// Each was made so: 30 puts, 3 deletes of a key, a transaction of two puts, a lease with a put and
-/// its revocation, a put, a compaction, a delete of nothing. The revision was 38 then.
+/// Each fixture records 30 puts, 3 single-key deletes, a transaction with two puts, a lease with a put and its
+/// revocation, a put, a compaction and a no-op delete. The final revision is 38.
 #[test]
-fn the_upper_bound_is_tight_for_logs_that_each_release_wrote() {
+fn revision_bound_is_tight_for_wals_of_each_version() {
     for (release, wal, snap) in GENUINE {
         let (overview, whole) = both(&one(wal), START).unwrap();
         assert_eq!(overview.end, End::Clean, "{release}");
         assert_eq!(overview.state.term, 2);
         assert_eq!(overview.snapshots, [START, Position { term: 2, index: 31 }]);
         let pending = whole.pending(0);
-        // From revision 1, and 1 for the delete of nothing.
+        // Revisions start at 1, and the no-op delete adds 1 to the bound.
         assert_eq!(pending.revisions, 38 - 1 + 1, "{release}");
         assert_eq!(pending.entries, whole.last_index());
-        // The commit of the last entry is written with the next one.
+        // The commit of an entry is only written together with the next entry.
         assert!(
             (1..=pending.entries).contains(&pending.committed),
             "{release}"
@@ -188,7 +188,7 @@ fn the_upper_bound_is_tight_for_logs_that_each_release_wrote() {
 }
 
 #[test]
-fn a_restored_log_is_read_again() {
+fn restored_wal_round_trips() {
     let flag = "a=http://a:1,b=http://b:1,c=http://c:1";
     let cluster = InitialCluster::parse(flag, "tok").unwrap();
     let identity = cluster.member(&"b".into(), "http://b:1").unwrap();
@@ -206,7 +206,7 @@ fn a_restored_log_is_read_again() {
 }
 
 #[test]
-fn an_entry_replaces_that_of_its_index_and_all_after_it() {
+fn entry_overwrites_same_and_later_indexes() {
     let log = Log::new().entry(1, 4).entry(2, 4).entry(3, 4).state(1);
     assert_eq!(tail_of(&log).pending(0).revisions, 3);
     // 7 is a compaction.
@@ -223,7 +223,7 @@ fn an_entry_replaces_that_of_its_index_and_all_after_it() {
 }
 
 #[test]
-fn each_request_adds_a_revision_or_none() {
+fn each_request_adds_at_most_one_revision() {
     let v2 = |method: &[u8]| {
         Message::default()
             .number(1, 9)
@@ -279,7 +279,7 @@ fn entries_have_no_gap_after_the_start() {
 }
 
 #[test]
-fn only_a_committed_and_recorded_position_is_a_start() {
+fn start_position_must_be_committed_and_recorded() {
     let log = Log::new().entry(1, 4).entry(2, 4).snapshot(1, 2).state(1);
     let position = Position { term: 1, index: 2 };
     let start = |log: &Log| {
@@ -296,7 +296,7 @@ fn only_a_committed_and_recorded_position_is_a_start() {
 }
 
 #[test]
-fn a_log_that_ends_anywhere_is_clean_between_records_and_torn_within_one() {
+fn truncation_is_clean_between_records_and_torn_within_a_record() {
     let wal = GENUINE[1].1;
     let frames = frames(wal);
     let (first, used) = (frames[2], *frames.last().unwrap());
@@ -318,11 +318,11 @@ fn a_log_that_ends_anywhere_is_clean_between_records_and_torn_within_one() {
 }
 
 #[test]
-fn no_flipped_bit_of_a_record_goes_unseen() {
+fn bit_flips_in_a_record_are_detected() {
     let wal = GENUINE[1].1;
     let frames = frames(wal);
     let whole = both(&one(wal), START).unwrap();
-    // Five records in the middle, with what stands before and after them as it was.
+    // Corrupt each of five records in the middle, leaving the surrounding records intact.
     for (start, end) in frames.iter().zip(&frames[1..]).skip(20).take(5) {
         for at in *start..*end {
             for bit in 0..8 {
@@ -330,12 +330,12 @@ fn no_flipped_bit_of_a_record_goes_unseen() {
                 flipped[at] ^= 1 << bit;
                 match both(&one(&flipped), START) {
                     Err(error) => drop(damage(error)),
-                    // Padding has no checksum, and four bits of its length mean nothing. A longer
-                    // record is cut by the end of the file.
+                    // Padding has no checksum, and four bits of its length are unused. A lengthened record is truncated
+                    // by the end of the file.
                     Ok(read) if read == whole => {
                         assert!(at + 8 > *end || (at == start + 7 && bit > 2), "{at} {bit}");
                     }
-                    // Nor has the kind, so that a state may be read as an entry.
+                    // The record type has no checksum either, so a state may be read as an entry.
                     Ok(_) if at == start + 9 => {}
                     Ok((overview, _)) => assert_ne!(overview.end, End::Clean, "{at} {bit}"),
                 }
@@ -345,7 +345,7 @@ fn no_flipped_bit_of_a_record_goes_unseen() {
 }
 
 #[test]
-fn a_wrong_record_is_torn_only_in_the_last_segment_and_with_an_empty_sector() {
+fn bad_record_is_torn_only_in_last_segment_with_an_empty_sector() {
     let value = vec![b'x'; 2_000];
     let log = Log::new().entry(1, 4);
     let before = log.bytes.len() as u64;
@@ -378,7 +378,7 @@ fn a_wrong_record_is_torn_only_in_the_last_segment_and_with_an_empty_sector() {
 }
 
 #[test]
-fn segments_go_on_where_the_one_before_them_ended() {
+fn segments_must_be_contiguous() {
     let first = Log::new().entry(1, 4).entry(2, 4).snapshot(1, 2).state(2);
     let crc = first.crc;
     let metadata = Message::default().number(1, 7).number(2, 8).done();
@@ -413,7 +413,7 @@ fn segments_go_on_where_the_one_before_them_ended() {
         (0, BadRecord::Checksum)
     );
 
-    // The first segment may have been removed: the second one stands alone.
+    // etcd may have purged the first segment, so the second must be readable on its own.
     let mut alone = files;
     alone.remove(&name(0, 0));
     let missing = WalDamage::SegmentsMissing {
@@ -434,7 +434,7 @@ fn segments_go_on_where_the_one_before_them_ended() {
 }
 
 #[test]
-fn what_no_release_writes_is_refused() {
+fn content_that_etcd_never_writes_is_rejected() {
     assert_eq!(
         damage(both(&one(b""), START).unwrap_err()),
         WalDamage::NoMetadata
@@ -451,7 +451,7 @@ fn what_no_release_writes_is_refused() {
 }
 
 #[test]
-fn what_cannot_be_read_is_no_damage() {
+fn read_error_is_not_corruption() {
     let segments = Segments::new(vec![FIRST], |_| {
         Err::<(Cursor<Vec<u8>>, u64), _>(io::Error::from(io::ErrorKind::PermissionDenied))
     });
@@ -460,7 +460,7 @@ fn what_cannot_be_read_is_no_damage() {
 }
 
 #[test]
-fn names_of_segments() {
+fn parses_segment_names() {
     let name = SegmentName {
         number: 10,
         index: 255,
@@ -480,7 +480,7 @@ fn names_of_segments() {
 
 proptest! {
     #[test]
-    fn changed_genuine_bytes_are_read_or_refused(
+    fn mutated_etcd_wal_does_not_panic(
         which in 0..3_usize,
         changes in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..20),
         cut in any::<prop::sample::Index>(),
@@ -505,9 +505,9 @@ proptest! {
         }
     }
 
-    /// The checksums are right, so that what is behind them is reached.
+    /// Uses valid checksums so that the input reaches the record parsers.
     #[test]
-    fn any_records_are_read_or_refused(
+    fn arbitrary_records_do_not_panic(
         records in prop::collection::vec((0..7_u64, prop::collection::vec(any::<u8>(), 0..24)), 0..20),
         indexes in prop::collection::vec(any::<u64>(), 0..4),
     ) {

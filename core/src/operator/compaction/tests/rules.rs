@@ -63,7 +63,7 @@ fn waits_while_leases_show_no_backlog() {
             Revision::None,
             "0 events since the last full snapshot, below the threshold of 100",
         ),
-        // The full one is newer.
+        // The full snapshot is newer.
         (
             Revision::At(500),
             Revision::At(100),

@@ -4,7 +4,6 @@ use thiserror::Error;
 
 use crate::problem::Diagnostic;
 
-/// Whether a pod can be patched.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Patchability {
     Ready,

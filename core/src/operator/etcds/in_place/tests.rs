@@ -42,7 +42,7 @@ fn code(patchability: &Patchability) -> &'static str {
 }
 
 #[test]
-fn only_a_pod_whose_images_alone_differ_is_patched() {
+fn pod_is_patched_only_for_image_only_changes() {
     let checked = |edit: fn(&mut Value, &mut Value)| {
         let mut pod = template("old");
         let mut set =
@@ -84,8 +84,7 @@ fn only_a_pod_whose_images_alone_differ_is_patched() {
 }
 
 #[test]
-fn a_patched_member_has_not_started_until_its_container_is_another_and_its_exits_count_from_there()
-{
+fn patched_member_starts_and_counts_exits_from_its_new_container() {
     let running = json!({ "running": {} });
     let before = pod("old", "first", 4, &running);
     let written = patch(&before, &read(template("new")), "revision", at(0));
@@ -166,7 +165,7 @@ fn a_pod_is_neither_patched_nor_replaced_while_its_node_pulls() {
 }
 
 #[test]
-fn kubelet_is_asked_once_for_the_new_configuration() {
+fn kubelet_config_refresh_is_requested_once() {
     let judged = |pod: &Pod, file: &str, after| {
         let (patchability, patch) = config::judge(
             pod,

@@ -27,7 +27,7 @@ enum DisabledGuard {
     Telling,
     /// An unreadable Lease counts as unmarked.
     Lease,
-    /// Members that join are configured as those of a new cluster.
+    /// Joining members are configured to bootstrap a new cluster.
     Origin,
     /// Members join regardless of the current member list.
     UnknownMembers,

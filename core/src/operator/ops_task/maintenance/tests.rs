@@ -49,7 +49,7 @@ fn seen(change: impl FnOnce(&mut [Status; 3])) -> ClusterState {
     }
 }
 
-/// Nothing is free.
+/// Leaves no free space in any member's database.
 fn use_all(all: &mut [Status; 3]) {
     for it in all {
         it.db_size_in_use = it.db_size;
@@ -215,7 +215,7 @@ fn clears_nospace_after_defragmentation_if_quota_has_headroom() {
     assert_eq!(next(&COMPACT, &result, &full(1)), Ok(Next::Finished));
 }
 
-/// Three snapshots, up to revision 80.
+/// Returns three snapshots that reach revision 80.
 fn chain() -> Backups {
     let created = |revision, time: &str| Covered {
         revision,

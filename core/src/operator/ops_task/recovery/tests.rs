@@ -394,7 +394,7 @@ fn member_ahead_of_the_backup_becomes_the_seed() {
 }
 
 #[test]
-fn the_backup_is_restored_if_no_member_reaches_it() {
+fn backup_is_restored_if_all_members_are_behind_it() {
     let holds = [data(2, 9, 90), MemberData::Nothing, MemberData::Nothing];
     let mut model = ModelState::of(&holds, restorable_to(100));
     let steps = model.run(&wanted(false, false), 0);
@@ -597,7 +597,7 @@ fn unreported_member_is_skipped_only_if_allowed_and_not_running() {
         } else {
             assert_eq!(late, Err(RecoveryBlocker::NoDataReport("m-1".to_owned())));
         }
-        // Its etcd may run.
+        // The member's etcd may be running.
         model.resources_of(1).pod = Some(held("new-1", true));
         let late = model.next(&wanted(allow, false), true);
         assert_eq!(late, Err(RecoveryBlocker::NoDataReport("m-1".to_owned())));
@@ -852,7 +852,7 @@ fn finishes_when_all_members_vote_serve_and_match() {
 #[test]
 fn lost_instructions_do_not_restart_the_recovery() {
     let mut model = joining();
-    // Leases are deleted, volumes are new.
+    // The Leases are deleted and the volumes are replaced.
     model.resources_of(1).instruction = None;
     model
         .holds

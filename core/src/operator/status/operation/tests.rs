@@ -56,7 +56,7 @@ fn descriptions_match_etcd_druid() {
 }
 
 #[test]
-fn no_two_codes_are_the_same() {
+fn codes_are_unique() {
     let of = |component| [Code::Get, Code::Sync, Code::Delete].map(|code| code(component));
     let codes = Component::ALL.into_iter().flat_map(of);
     let mut codes: Vec<_> = codes.map(|it| it.to_string()).collect();
@@ -81,7 +81,7 @@ fn unchanged_entries_keep_their_timestamps() {
         message.last_operation.as_ref().unwrap().description,
         "Etcd cluster reconciliation failed with ERR_SYNC_STATEFULSET. Operation will be retried."
     );
-    // The same error of another cause, and one that is known.
+    // A new cause gets a new timestamp, while the known error keeps its timestamp.
     let two = reconcile(Outcome::Failed(vec![failure("b"), failure("a")]));
     two.apply(&mut status, "run 3", at(3));
     let errors = status.last_errors.clone().unwrap();

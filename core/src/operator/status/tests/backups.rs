@@ -44,7 +44,7 @@ fn backup_ready(backup: Backup, second: i64) -> (String, Option<Timestamp>) {
 }
 
 #[test]
-fn both_leases_have_to_be_as_new_as_planned() {
+fn both_leases_must_be_renewed_on_schedule() {
     let undecided = "Unknown Cannot determine etcd backup status";
     let good = "True Snapshot backup succeeded";
     let early = "True Delta snapshot backup succeeded";
@@ -56,7 +56,7 @@ fn both_leases_have_to_be_as_new_as_planned() {
         (Some(0), None, 50, none_yet),
         (None, Some(0), 19, early),
         (None, Some(890), 899, early),
-        // The full snapshot of second 800 is not there at 900.
+        // The full snapshot due at second 800 is still missing at second 900.
         (None, Some(890), 900, undecided),
         (Some(0), Some(0), 19, good),
         (Some(0), Some(0), 20, undecided),
@@ -75,7 +75,7 @@ fn both_leases_have_to_be_as_new_as_planned() {
 }
 
 #[test]
-fn the_moments_are_known_before() {
+fn condition_change_times_are_predicted() {
     let of = |full, delta, second| {
         let backup = Backup::new(&plan(Some(10)), Some(lease(full)), Some(lease(delta)));
         backup_ready(backup, second).1
@@ -86,7 +86,7 @@ fn the_moments_are_known_before() {
 }
 
 #[test]
-fn without_a_period_the_sidecars_own_is_expected() {
+fn delta_period_defaults_to_the_sidecar_default() {
     let backup = Backup::new(&plan(None), Some(lease(Some(0))), Some(lease(Some(0))));
     assert!(backup_ready(backup.clone(), 39).0.starts_with("True"));
     assert!(backup_ready(backup.clone(), 40).0.starts_with("Unknown"));
@@ -102,7 +102,7 @@ fn without_deltas_full_snapshots_are_enough() {
 }
 
 #[test]
-fn without_a_schedule_there_is_one_a_day() {
+fn schedule_defaults_to_daily() {
     let daily = BackupPlan {
         schedule: None,
         ..plan(Some(10))
@@ -114,7 +114,7 @@ fn without_a_schedule_there_is_one_a_day() {
 }
 
 #[test]
-fn a_store_that_is_taken_away_takes_its_condition_with_it() {
+fn removing_the_store_removes_its_condition() {
     let mut inputs = inputs();
     inputs.backup = Some(Backup::new(
         &plan(None),

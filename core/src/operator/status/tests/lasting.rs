@@ -138,7 +138,7 @@ prop_compose! {
     }
 }
 
-/// The members and what is said, without times.
+/// Returns the status with its timestamps cleared.
 fn without_times(status: &EtcdStatus) -> EtcdStatus {
     let mut status = status.clone();
     for member in status.members.iter_mut().flatten() {
@@ -167,7 +167,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(300))]
 
     #[test]
-    fn a_status_holds_until_the_moment_that_it_names(inputs in any_inputs(), wait in 0..1000_i64) {
+    fn status_is_stable_until_its_expiry(inputs in any_inputs(), wait in 0..1000_i64) {
         let reported = status(&inputs, at(0));
         let inputs = StatusInputs { previous: reported.status.clone(), ..inputs };
         let again = status(&inputs, at(0));
@@ -182,7 +182,7 @@ proptest! {
     }
 
     #[test]
-    fn a_time_of_transition_is_that_of_another_status(inputs in any_inputs(), wait in 0..1000_i64) {
+    fn transition_time_changes_only_with_the_status(inputs in any_inputs(), wait in 0..1000_i64) {
         let before = status(&inputs, at(0)).status;
         let inputs = StatusInputs { previous: before.clone(), ..inputs };
         let after = status(&inputs, at(wait)).status;
@@ -207,7 +207,7 @@ proptest! {
         inputs.backup = None;
         let reported = status(&inputs, at(1)).status;
         inputs.previous = reported.clone();
-        // An election is known to last.
+        // An ongoing election may change the status as time passes.
         let election = find(&reported, Kind::Ready).is_some_and(|it| it.reason == "NoLeader");
         for (lease, renewal) in inputs.leases.values_mut().zip(renewals) {
             lease.renewed = lease.renewed.map(|_| at(renewal));
@@ -217,7 +217,7 @@ proptest! {
     }
 
     #[test]
-    fn what_was_said_before_does_not_change_what_leases_say(
+    fn previous_status_does_not_override_leases(
         inputs in any_inputs(),
         conditions in some_conditions(),
     ) {

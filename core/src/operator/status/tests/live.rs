@@ -14,7 +14,7 @@ fn leaderless(ordinal: u64) -> Answer {
     })
 }
 
-/// It still names the leader, and cannot read.
+/// Returns the response of a member that still reports a leader but cannot serve reads.
 fn stuck(ordinal: u64) -> Answer {
     Answer::Status(Status {
         ready: Err("timed out".to_owned()),
@@ -90,7 +90,7 @@ fn a_lost_quorum_stays_lost_until_a_member_serves() {
 }
 
 #[test]
-fn a_member_is_as_it_answers() {
+fn member_status_follows_its_response() {
     let mut inputs = was_ready();
     let learner = Answer::Status(Status {
         learner: true,
@@ -101,7 +101,7 @@ fn a_member_is_as_it_answers() {
         (silent(), ("NotReady", "NotAnswering")),
         (stuck(1), ("NotReady", "NotServing")),
         (learner, ("NotReady", "Learner")),
-        // It belongs to another cluster.
+        // The member belongs to another cluster.
         (serving(7), ("NotReady", "NotServing")),
     ] {
         inputs.live = Some(live([serving(0), second, serving(2)]));
@@ -114,7 +114,7 @@ fn a_member_is_as_it_answers() {
 }
 
 #[test]
-fn the_leader_is_the_one_that_leads_now() {
+fn roles_reflect_the_current_leader() {
     let mut inputs = was_ready();
     let of_other = |ordinal| {
         Answer::Status(Status {
@@ -130,7 +130,7 @@ fn the_leader_is_the_one_that_leads_now() {
         roles.collect::<Vec<_>>().join(" ")
     };
     assert_eq!(roles(&inputs.previous), "Member Member Leader");
-    // In an election it stays as it was, though the leases are older.
+    // During an election the previous roles are kept, although the Leases report older roles.
     inputs.live = Some(live([leaderless(0), leaderless(1), leaderless(2)]));
     assert_eq!(
         roles(&status(&inputs, at(2)).status),
@@ -144,7 +144,7 @@ fn the_leader_is_the_one_that_leads_now() {
 }
 
 #[test]
-fn a_member_that_serves_is_one_before_it_has_a_lease() {
+fn serving_member_is_listed_before_it_has_a_lease() {
     let mut inputs = inputs();
     inputs.leases.clear();
     inputs.live = Some(live([serving(0), serving(1), silent()]));
@@ -159,7 +159,7 @@ fn a_member_that_serves_is_one_before_it_has_a_lease() {
 }
 
 #[test]
-fn a_member_whose_sidecar_is_gone_is_not_ready_though_it_serves() {
+fn serving_member_without_sidecar_is_not_ready() {
     let mut inputs = was_ready();
     inputs.live = Some(live([serving(0), serving(1), serving(2)]));
     let status = status(&inputs, at(60)).status;

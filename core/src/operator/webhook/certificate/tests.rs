@@ -20,7 +20,7 @@ fn authority(der: u8, expires: i64) -> Authority {
     }
 }
 
-/// Number 1 expires at 900, number 2 at 1800, and so on.
+/// Returns a key pair that expires at second `900 * number`.
 fn pair(number: u8, bundle: &[u8]) -> Pair {
     let of = |number: u8| authority(number, 900 * i64::from(number));
     Pair {
@@ -128,7 +128,7 @@ fn previous_ca_is_trusted_until_it_expires() {
         next(&two, &[trusting], at(700), TERMS),
         Step::PublishCaBundle(both.clone())
     );
-    // In whatever order.
+    // The order is irrelevant.
     let trusting = caller(&[both[1].clone(), both[0].clone()]);
     let step = next(&two, std::slice::from_ref(&trusting), at(700), TERMS);
     assert_eq!(step, Step::WaitUntil(at(900)));

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, HashSet};
 use super::{Action, End, Intent, Operation};
 use crate::rehearse::oracle::Tag;
 
-/// What [`explain`] found.
+/// The result of [`explain`].
 pub(super) enum Outcome {
     Explained,
     Unexplained {
@@ -20,12 +20,12 @@ pub(super) enum Outcome {
 /// A register's value, as an index into [`Search::values`]; 0 is "absent".
 type Value = u32;
 
-/// Index of an answered operation among those running at a time; also its bit in `done`.
+/// The index of a determinate operation among those in flight, and its bit in `done`.
 type Slot = usize;
 
 const SLOTS: Slot = 128;
 
-/// What an operation does to a value.
+/// The effect of an operation on a value.
 #[derive(Clone, Copy)]
 enum Step {
     Read(Value),
@@ -34,12 +34,12 @@ enum Step {
         expect: Value,
         new: Value,
     },
-    /// A refusal that found what it expected: no register answers so.
+    /// A compare-and-swap that failed although it found the expected value, which is never valid.
     Never,
 }
 
 impl Step {
-    /// The value that it must find, if it looks.
+    /// Returns the value that the step must observe, if any.
     fn needs(self) -> Option<Value> {
         match self {
             Self::Read(value) | Self::Swap { expect: value, .. } => Some(value),
@@ -47,7 +47,7 @@ impl Step {
         }
     }
 
-    /// The value that it leaves, if it can be done in `state` and changes anything.
+    /// Returns the new value if the step writes and is applicable in `state`.
     fn sets(self, state: Value) -> Option<Value> {
         match self {
             Self::Write(new) => Some(new),
@@ -57,32 +57,32 @@ impl Step {
     }
 }
 
-/// An explanation of what happened so far.
+/// A possible state after the history processed so far.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 struct Explanation {
     state: Value,
-    /// The running answered operations that have taken effect, by slot.
+    /// The in-flight determinate operations that have taken effect, by slot.
     done: u128,
-    /// The unanswered ones that have, sorted.
+    /// The indeterminate operations that have taken effect, sorted.
     spent: Vec<usize>,
 }
 
 struct Search {
-    /// The answered operations that run now.
+    /// The determinate operations in flight.
     running: Vec<Option<Step>>,
-    /// The unanswered ones that may still matter: index and what they would do.
+    /// The index and effect of each indeterminate operation that is still relevant.
     open: Vec<(usize, Step)>,
-    /// Per value, how many operations that have not returned need to find it.
+    /// For each value, the number of operations that must observe it and have not yet returned.
     observers: Vec<u32>,
     explanations: Vec<Explanation>,
     visits: u64,
     bound: u64,
 }
 
-/// More explanations than the bound.
+/// The search exceeded its bound.
 struct TooMany;
 
-/// Whether some order explains the operations of one register.
+/// Searches for a linearization of the operations on one register.
 pub(super) fn explain(operations: &[Operation], bound: u64) -> Outcome {
     let (values, steps) = intern(operations);
     let mut search = Search {
@@ -134,7 +134,7 @@ pub(super) fn explain(operations: &[Operation], bound: u64) -> Outcome {
     Outcome::Explained
 }
 
-/// Numbers the values in the order of their first appearance and rewrites the operations in them.
+/// Numbers the values in order of first appearance and converts the operations to steps.
 fn intern(operations: &[Operation]) -> (Vec<Option<Tag>>, Vec<Step>) {
     let mut values = vec![None];
     let mut numbers: BTreeMap<Option<Tag>, Value> = BTreeMap::from([(None, 0)]);
@@ -166,7 +166,7 @@ fn intern(operations: &[Operation]) -> (Vec<Option<Tag>>, Vec<Step>) {
     (values, steps)
 }
 
-/// Calls (`false`) and returns (`true`) in the order of time; at one instant calls come first.
+/// Returns calls (`false`) and returns (`true`) in chronological order. Calls come first on a tie.
 fn moments(operations: &[Operation]) -> Vec<(bool, usize)> {
     let mut moments = Vec::with_capacity(operations.len() * 2);
     for (index, operation) in operations.iter().enumerate() {
@@ -206,7 +206,7 @@ impl Search {
         free
     }
 
-    /// An answered operation is called.
+    /// Handles the call of a determinate operation.
     fn enter(&mut self, slot: Slot, step: Step) {
         self.running[slot] = Some(step);
         if let Step::Read(value) = step {
@@ -218,7 +218,7 @@ impl Search {
         }
     }
 
-    /// An answered operation returns: it must have taken effect by now.
+    /// Handles the return of a determinate operation, which must have taken effect by now.
     fn leave(&mut self, slot: Slot, step: Step) -> Result<(), TooMany> {
         let bit = 1_u128 << slot;
         let mut seen = HashSet::new();
@@ -240,7 +240,7 @@ impl Search {
         Ok(())
     }
 
-    /// Adds to `found` every way to let running operations take effect, that of `target` last.
+    /// Adds to `found` every explanation reachable by applying in-flight operations, ending with `target`.
     fn extend(
         &mut self,
         from: Explanation,
@@ -248,7 +248,7 @@ impl Search {
         seen: &mut HashSet<(Explanation, bool)>,
         found: &mut Vec<Explanation>,
     ) -> Result<(), TooMany> {
-        // The flag: an unanswered write was the last to take effect and nothing saw it yet.
+        // The flag is set if the last step was an indeterminate write that is still unobserved.
         let mut todo = vec![(from, false)];
         while let Some((explanation, unseen)) = todo.pop() {
             if !seen.insert((explanation.clone(), unseen)) {
@@ -276,7 +276,7 @@ impl Search {
         Ok(())
     }
 
-    /// What one more answered write or swap leads to.
+    /// Returns the successors after one more determinate write or swap.
     fn answered_next(&self, from: &Explanation, must_see: bool) -> Vec<Explanation> {
         let mut next = Vec::new();
         for (slot, step) in self.running_in(from.done) {
@@ -296,7 +296,7 @@ impl Search {
         next
     }
 
-    /// What one more unanswered write or swap leads to, and whether nothing saw it yet.
+    /// Returns the successors after one more indeterminate write or swap, and whether each is still unobserved.
     fn unanswered_next(&self, from: &Explanation, must_see: bool) -> Vec<(Explanation, bool)> {
         let mut next = Vec::new();
         for (index, step) in &self.open {
@@ -332,14 +332,14 @@ impl Search {
             .filter_map(move |(slot, step)| (done & 1 << slot == 0).then_some((slot, (*step)?)))
     }
 
-    /// The running reads that find `state`, those that are done aside.
+    /// Returns the in-flight reads that observe `state`, excluding those in `done`.
     fn reads_of(&self, state: Value, done: u128) -> u128 {
         self.running_in(done)
             .filter(|(_, step)| matches!(step, Step::Read(value) if *value == state))
             .fold(0, |bits, (slot, _)| bits | 1 << slot)
     }
 
-    /// Whether a swap waits for `state`, the open operation `but` aside.
+    /// Returns whether a swap other than the open operation `but` expects `state`.
     fn is_needed(&self, state: Value, from: &Explanation, but: usize) -> bool {
         self.running_in(from.done)
             .any(|(_, step)| step.needs() == Some(state))
@@ -350,8 +350,7 @@ impl Search {
             })
     }
 
-    /// Drops the unanswered operations that nothing can see any more, and those that every
-    /// explanation has spent.
+    /// Drops the indeterminate operations that can no longer be observed or that every explanation has consumed.
     fn forget_settled(&mut self) {
         loop {
             let settled: Vec<(usize, Step)> = self
@@ -385,7 +384,7 @@ impl Search {
     }
 }
 
-/// Without those that spent more unanswered operations than another, all else equal.
+/// Removes explanations that consumed more indeterminate operations than an otherwise equal explanation.
 fn undominated(mut explanations: Vec<Explanation>) -> Vec<Explanation> {
     explanations.sort_unstable_by(|a, b| {
         (a.state, a.done, a.spent.len(), &a.spent).cmp(&(b.state, b.done, b.spent.len(), &b.spent))

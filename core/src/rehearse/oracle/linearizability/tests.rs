@@ -63,7 +63,7 @@ fn rejects(history: &[Operation], expected: Operation) {
 }
 
 #[test]
-fn an_empty_history_and_one_in_sequence_are_explained() {
+fn empty_and_sequential_histories_are_linearizable() {
     accepts(&[]);
     accepts(&[
         read(0, 1, None),
@@ -76,7 +76,7 @@ fn an_empty_history_and_one_in_sequence_are_explained() {
 }
 
 #[test]
-fn a_read_may_see_either_side_of_a_write_that_overlaps_it() {
+fn read_concurrent_with_write_may_see_old_or_new_value() {
     accepts(&[write(0, 10, A), read(1, 5, None), read(6, 9, Some(A))]);
     accepts(&[write(0, 10, A), read(1, 2, Some(A)), read(20, 30, Some(A))]);
 }
@@ -90,7 +90,7 @@ fn a_stale_read_is_found() {
 }
 
 #[test]
-fn a_read_that_goes_back_is_found() {
+fn non_monotonic_read_is_detected() {
     let back = read(5, 6, Some(A));
     rejects(
         &[write(0, 1, A), write(2, 20, B), read(3, 4, Some(B)), back],
@@ -111,7 +111,7 @@ fn two_readers_cannot_see_two_writes_in_opposite_orders() {
 fn a_value_that_was_never_written_is_detected() {
     let impossible = read(2, 3, Some(C));
     rejects(&[write(0, 1, A), impossible], impossible);
-    // Nor from a write that has not begun yet.
+    // A read cannot observe a write that has not started.
     let early = read(2, 3, Some(B));
     rejects(&[write(0, 1, A), early, write(4, 5, B)], early);
 }
@@ -127,7 +127,7 @@ fn a_lost_update_is_found() {
 }
 
 #[test]
-fn an_unanswered_write_may_be_seen_late_or_never() {
+fn indeterminate_write_may_be_seen_late_or_never() {
     let lost = unknown(4, 0, Intent::Write(B));
     accepts(&[lost, write(1, 2, A), read(3, 4, Some(A))]);
     accepts(&[
@@ -139,7 +139,7 @@ fn an_unanswered_write_may_be_seen_late_or_never() {
     ]);
     let back = read(7, 8, Some(A));
     rejects(&[lost, write(1, 2, A), read(5, 6, Some(B)), back], back);
-    // It takes effect once.
+    // The write takes effect at most once.
     let again = read(9, 10, Some(B));
     rejects(
         &[
@@ -152,13 +152,13 @@ fn an_unanswered_write_may_be_seen_late_or_never() {
         ],
         again,
     );
-    // And not before its call.
+    // The write cannot take effect before its call.
     let early = read(0, 1, Some(B));
     rejects(&[early, unknown(4, 2, Intent::Write(B))], early);
 }
 
 #[test]
-fn an_unanswered_swap_needs_what_it_expects() {
+fn indeterminate_swap_requires_its_expected_value() {
     let lost = unknown(
         4,
         0,
@@ -171,7 +171,7 @@ fn an_unanswered_swap_needs_what_it_expects() {
     accepts(&[lost, write(1, 2, C), read(3, 4, Some(C))]);
     let impossible = read(3, 4, Some(B));
     rejects(&[lost, write(1, 2, C), impossible], impossible);
-    // A chain of two that only the last read betrays.
+    // A chain of two operations that only the last read reveals.
     accepts(&[
         lost,
         unknown(
@@ -188,7 +188,7 @@ fn an_unanswered_swap_needs_what_it_expects() {
 }
 
 #[test]
-fn explanations_that_spent_different_writes_are_all_kept() {
+fn explanations_that_consumed_different_writes_are_kept() {
     const X: Tag = Tag { writer: 7, seq: 1 };
     const Z: Tag = Tag { writer: 7, seq: 2 };
     const W: Tag = Tag { writer: 7, seq: 3 };
@@ -196,7 +196,7 @@ fn explanations_that_spent_different_writes_are_all_kept() {
         expect: Some(expect),
         new,
     };
-    // All three set A. Only if the second is saved up can the last read be explained.
+    // All three set A. The last read is valid only if the second operation is deferred.
     accepts(&[
         write(0, 1, X),
         unknown(4, 2, swap(X, A)),
@@ -211,14 +211,14 @@ fn explanations_that_spent_different_writes_are_all_kept() {
 }
 
 #[test]
-fn operations_at_the_same_instant_are_concurrent_and_one_later_are_not() {
+fn operations_are_concurrent_at_equal_timestamps_but_not_later() {
     accepts(&[write(0, 5, A), write(5, 6, B), read(7, 8, Some(A))]);
     let stale = read(8, 9, Some(A));
     rejects(&[write(0, 5, A), write(6, 7, B), stale], stale);
 }
 
 #[test]
-fn registers_do_not_mix_and_the_bad_one_is_named() {
+fn registers_are_checked_and_reported_independently() {
     let elsewhere = |mut operation: Operation, register| {
         operation.register = register;
         operation
@@ -233,7 +233,7 @@ fn registers_do_not_mix_and_the_bad_one_is_named() {
 }
 
 #[test]
-fn a_witness_reads_well() {
+fn witness_is_human_readable() {
     let history = [write(0, 1_000_000, A), write(2_000_000, 2_500_000, B), {
         read(3_000_000, 3_000_001, Some(A))
     }];
@@ -251,7 +251,7 @@ the last of 3 operations up to its return:
 
 #[test]
 fn an_oversized_search_is_reported() {
-    // Twenty writes at once, and a read of something else that has to be refuted.
+    // Twenty concurrent writes, and a read of a different value that the search must refute.
     let mut history: Vec<_> = (0..20)
         .map(|seq| write(0, 100, Tag { writer: 9, seq }))
         .collect();
@@ -260,7 +260,7 @@ fn an_oversized_search_is_reported() {
         check(&history, 1_000),
         Linearizability::Undecided { register: 0, after } if after > 1_000
     ));
-    // More operations at once than there is room for.
+    // More concurrent operations than slots.
     let history: Vec<_> = (0..200)
         .map(|seq| write(0, 100, Tag { writer: 9, seq }))
         .collect();
@@ -268,7 +268,7 @@ fn an_oversized_search_is_reported() {
         check(&history, BOUND),
         Linearizability::Undecided { .. }
     ));
-    // An undecided register does not hide a wrong one.
+    // An undecided register does not hide a violation in another register.
     let mut both = history;
     both.extend([write(0, 1, A), read(2, 3, None)].map(|mut operation| {
         operation.register = 1;
@@ -280,7 +280,7 @@ fn an_oversized_search_is_reported() {
     ));
 }
 
-/// Whether some order explains the history: tries them all.
+/// Checks linearizability by trying every ordering.
 fn brute_force(history: &[Operation]) -> bool {
     fn go(left: &[Operation], state: Option<Tag>) -> bool {
         let first_return = left
@@ -319,13 +319,13 @@ fn brute_force(history: &[Operation]) -> bool {
     go(history, None)
 }
 
-/// A register that does one thing at a time, at times that it is given.
+/// Generates the history of a correct register that executes `plan` sequentially.
 fn sequential(plan: &[(u8, u8, u64, u64, bool)], unique: bool) -> Vec<Operation> {
     let mut state: Option<Tag> = None;
     let mut history = Vec::new();
     for (at, (kind, value, before, after, answered)) in plan.iter().enumerate() {
         let at = u64::try_from(at).unwrap();
-        // Takes effect at `at * 10`; the interval around it is what the client sees.
+        // The operation takes effect at `at * 10`, within the interval that the client observes.
         let (call, returned) = ((at * 10).saturating_sub(*before), at * 10 + after);
         let client = u16::try_from(at).unwrap();
         let new = if unique {
@@ -397,7 +397,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(1_000))]
 
     #[test]
-    fn what_a_real_register_did_is_explained(plan in plans(1..120, 35, 0.85), unique: bool) {
+    fn correct_register_history_is_linearizable(plan in plans(1..120, 35, 0.85), unique: bool) {
         let history = sequential(&plan, unique);
         prop_assert_eq!(check(&history, BOUND), Linearizability::Linearizable);
     }
@@ -425,7 +425,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(20_000))]
 
     #[test]
-    fn small_histories_of_every_kind_agree_with_trying_all_orders(
+    fn search_matches_brute_force_on_small_histories(
         plan in prop_oneof![plans(1..8, 25, 0.85), plans(3..10, 40, 0.4)],
         alter: Option<(prop::sample::Index, u8)>,
         unique: bool,
@@ -449,8 +449,8 @@ proptest! {
     }
 }
 
-/// A long history of `clients` clients on `registers` registers, each operation overlapping its
-/// neighbours; every fiftieth write has no answer and half of those are applied.
+/// Generates a long history in which each operation overlaps its neighbors. Every fiftieth write is indeterminate, and
+/// half of those are applied.
 fn long_history(count: u64, registers: u16, clients: u16) -> Vec<Operation> {
     let mut state = vec![None; usize::from(registers)];
     let mut random = 1;
@@ -499,7 +499,7 @@ fn long_history(count: u64, registers: u16, clients: u16) -> Vec<Operation> {
 fn hundreds_of_thousands_of_operations_are_checked() {
     let mut history = long_history(300_000, 20, 24);
     assert_eq!(check(&history, BOUND), Linearizability::Linearizable);
-    // One stale read in the midst of it.
+    // Inject one stale read into the history.
     let last = history
         .iter()
         .rposition(|o| {
@@ -528,7 +528,7 @@ fn hundreds_of_thousands_of_operations_are_checked() {
 }
 
 #[test]
-fn thousands_of_unanswered_writes_cost_no_more_than_they_are() {
+fn search_scales_to_thousands_of_indeterminate_writes() {
     let seen = Tag {
         writer: 7,
         seq: 1_500,

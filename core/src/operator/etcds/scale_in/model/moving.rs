@@ -44,7 +44,7 @@ impl Move {
         }
     }
 
-    /// `reached`: whether the member gets an answer from a cluster that serves.
+    /// Starts a member. `reached` is true if the member gets a response from a serving cluster.
     fn starts(mut self, at: usize, reached: bool, without: DisabledGuard) -> Result<Self, Fault> {
         let mut inputs = self.model.inputs(at, true, without);
         if at < self.own {
@@ -89,7 +89,7 @@ impl Move {
             Step::MoveLeader { to, .. } => self.model.leader = Some(number(&to)),
             Step::Remove(member) => {
                 let at = number(&member.name);
-                // The Leases of the source are out of the operator's reach.
+                // The operator cannot access the Leases of the source cluster.
                 (
                     self.model.members[at].role,
                     self.model.members[at].is_leaving,
