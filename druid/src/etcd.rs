@@ -381,7 +381,7 @@ impl Client {
         Ok(answer.ttl)
     }
 
-    /// Watches all keys with a prefix, from a revision on (0: from now).
+    /// Watches all keys with a prefix, starting at a revision. Revision 0 means the current one.
     pub(crate) async fn watch(
         &self,
         prefix: &[u8],

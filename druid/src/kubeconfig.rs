@@ -99,7 +99,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn nothing_of_a_kubeconfig_is_repeated() {
+    async fn errors_do_not_leak_kubeconfig_content() {
         let file = |user: &str| {
             format!(
                 "apiVersion: v1\nkind: Config\ncurrent-context: a\n\

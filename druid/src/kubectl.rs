@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn flags_of_the_connection_may_stand_anywhere() {
+    fn connection_flags_are_accepted_in_any_position() {
         let of = |line: &str| parse(line.split(' ').map(Into::into).collect()).unwrap();
         for line in [
             "kubectl-druid -n shoot --context c upgrade pause main",

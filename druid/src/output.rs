@@ -60,7 +60,7 @@ pub(crate) fn yaml(value: &impl Serialize) -> String {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn yaml_has_no_password_of_an_address() {
+    fn yaml_output_redacts_url_passwords() {
         assert!(!super::yaml(&["https://user:SECRET@host"]).contains("SECRET"));
     }
 }

@@ -64,7 +64,7 @@ use crate::units::{counted, duration};
 const DISK_RESERVE: u64 = 64 << 20;
 /// The leader checks every 5 s whether all members are downgraded.
 const JOB_ENDS_WITHIN: Duration = Duration::from_secs(15);
-/// How long the load runs before the first pass, so that there is something to compare with.
+/// How long the load runs before the first pass, to establish a baseline.
 const WARM_UP: Duration = Duration::from_secs(1);
 
 /// Returns the engine's timeouts. Local members start within about 2 s and are killed 8 s after a stop request, but a
@@ -82,7 +82,7 @@ pub(super) struct Rehearsal {
     seed: u64,
     journal: Journal,
     ui: Arc<Ui>,
-    /// The longest time without a write that was seen so far, milliseconds.
+    /// The longest write gap so far, in milliseconds.
     longest_gap: u64,
     host: Arc<Host>,
     sampler: MemberPoller,
@@ -92,7 +92,7 @@ pub(super) struct Rehearsal {
     filled: Option<Filled>,
     source: Option<Source>,
     warnings: Vec<Problem>,
-    /// What the cluster runs now.
+    /// The cluster's current version.
     runs: Version,
     /// Finished passes with their source and target versions.
     passes: Vec<(Pass, [Version; 2], PassEnd)>,

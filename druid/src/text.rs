@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn yaml_that_cannot_be_read_is_not_repeated() {
+    fn yaml_errors_do_not_leak_the_input() {
         for (text, place) in [
             ("a: b\npassword: SECRET: SECRET", "line 2"),
             ("a: *SECRET", "line 1"),

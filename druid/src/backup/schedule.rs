@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn slots_are_those_of_cron_in_utc() {
+    fn slots_follow_the_cron_schedule_in_utc() {
         let now = "2026-03-01T10:20:30Z";
         assert_eq!(next("0 */1 * * *", now), "2026-03-01T11:00:00Z");
         assert_eq!(
@@ -149,7 +149,7 @@ mod tests {
         assert_eq!(next("@every 1h30m", now), "2026-03-01T10:30:00Z");
         assert_eq!(next("@every 5m", now), "2026-03-01T10:25:00Z");
         assert_eq!(next("CRON_TZ=UTC 0 11 * * *", now), "2026-03-01T11:00:00Z");
-        // Both days are given: either will do. 2026-03-01 is a Sunday.
+        // If both day of month and day of week are set, either may match. 2026-03-01 is a Sunday.
         assert_eq!(next("0 0 15 * 1", now), "2026-03-02T00:00:00Z");
         assert_eq!(next("0 0 29 2 *", now), "2028-02-29T00:00:00Z");
     }
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn the_window_follows_the_fields() {
+    fn window_is_derived_from_the_cron_fields() {
         let now = "2026-03-01T10:20:30Z".parse().unwrap();
         for (text, hours) in [
             ("0 */1 * * *", 1),

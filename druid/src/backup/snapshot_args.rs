@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn defaults_are_those_of_etcd_backup_restore() {
+    fn defaults_match_etcd_backup_restore() {
         let args = read(&[]);
         let expected = Config {
             delta_period: Some(SignedDuration::from_secs(20)),
@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn short_periods_are_off_and_no_limit_is_the_default_one() {
+    fn short_periods_are_disabled_and_a_missing_limit_uses_the_default() {
         let args = read(&[
             "--delta-snapshot-period=900ms",
             "--garbage-collection-period=1s",
@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn policies_are_taken_as_they_are_or_refused_with_a_remedy() {
+    fn policies_are_accepted_unchanged_or_rejected_with_a_remedy() {
         let limited = ["--garbage-collection-policy=LimitBased", "--max-backups=2"];
         let limit = NonZeroUsize::new(2).unwrap();
         let policy = read(&limited).retention().unwrap();

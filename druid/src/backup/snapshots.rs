@@ -55,9 +55,9 @@ pub(crate) enum Leadership {
 /// The desired content of the snapshot Leases. Only the latest value matters; the consumer retries failed updates.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Leases {
-    /// `holderIdentity` and `renewTime` of the full lease.
+    /// `holderIdentity` and `renewTime` of the full snapshot Lease.
     pub(crate) full: Option<(Revision, Timestamp)>,
-    /// `holderIdentity` ("0" for none) and `renewTime` of the delta lease.
+    /// `holderIdentity` ("0" if there is no delta) and `renewTime` of the delta snapshot Lease.
     pub(crate) delta: Option<(Option<Revision>, Timestamp)>,
 }
 
@@ -68,7 +68,7 @@ pub(crate) enum Notice {
     Surveyed {
         /// The newest full snapshot.
         full: Option<Object>,
-        /// The deltas after it.
+        /// The delta snapshots after `full`.
         deltas: Vec<Object>,
     },
     /// Writing the spool failed, so its events must be read from etcd again.

@@ -114,7 +114,7 @@ pub(crate) struct StoreError {
 pub(crate) enum ErrorKind {
     #[error("the object does not exist")]
     NotFound,
-    /// There is no such bucket, container or directory.
+    /// The bucket, container or directory does not exist.
     #[error("the container {0:?} does not exist; create it, or check --store-container")]
     NoContainer(String),
     /// The credentials are invalid or lack permissions.

@@ -134,7 +134,7 @@ impl Fixture {
     }
 }
 
-/// What a chain holds of the writes after its base: the last value of each key.
+/// Replays the deltas of a chain and returns the last value of each key.
 fn replay(root: &TempDir, listing: &Listing) -> BTreeMap<Vec<u8>, Option<Vec<u8>>> {
     let chain = listing.newest().unwrap();
     let mut keys = BTreeMap::new();
@@ -216,7 +216,7 @@ async fn everything_acknowledged_is_in_the_chain(release: Release) {
         }
     );
 
-    // A full one while writes go on; the chain goes on from it.
+    // Take a full snapshot under write load. The chain continues from that snapshot.
     let (full, ()) = tokio::join!(fixture.handle.full(false, TIMEOUT), async {
         for i in 0..40 {
             put(&fixture.etcd, "during", &i.to_string()).await;
@@ -229,19 +229,19 @@ async fn everything_acknowledged_is_in_the_chain(release: Release) {
     assert_eq!((chain.base.key, chain.to.get()), (full, last));
     let keys = replay(&root, &listing);
     assert_eq!(keys[b"after".as_slice()].as_deref(), Some(&b"2"[..]));
-    // The older base is a chain to the end, too.
+    // The chain from the older base also reaches the last revision.
     let oldest = listing.bases().last().unwrap();
     let chain = listing.chain(oldest, oldest.key.name.last()).unwrap();
     assert_eq!(chain.to.get(), last);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn everything_acknowledged_is_in_the_chain_on_3_4() {
+async fn chain_contains_all_acknowledged_writes_on_3_4() {
     everything_acknowledged_is_in_the_chain(Release::V3_4_34).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn everything_acknowledged_is_in_the_chain_on_3_5() {
+async fn chain_contains_all_acknowledged_writes_on_3_5() {
     everything_acknowledged_is_in_the_chain(Release::V3_5_27).await;
 }
 
@@ -259,7 +259,7 @@ async fn last_writes_are_uploaded_at_shutdown() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_store_that_fails_loses_nothing_and_is_not_hammered() {
+async fn failing_store_is_retried_with_backoff_and_without_data_loss() {
     let fixture = Fixture::new(Release::V3_5_27, |options| {
         options.config.delta_limit = 4000;
     })
@@ -278,7 +278,7 @@ async fn a_store_that_fails_loses_nothing_and_is_not_hammered() {
     }
     tokio::time::sleep(Duration::from_secs(2)).await;
     let tries = fixture.failing.attempts.load(Ordering::SeqCst) - before;
-    // The first pauses are shorter than the half second that they grow to at least.
+    // The backoff grows to at least 500 ms, but the first delays are shorter.
     let most = 6 + 2 * began.elapsed().as_secs();
     assert!((2..=most.try_into().unwrap()).contains(&tries), "{tries}");
     let state = fixture.handle.state().borrow().clone();
@@ -297,7 +297,7 @@ async fn failed_full_snapshot_leaves_nothing_and_is_retried() {
     let fixture = Fixture::new(Release::V3_5_27, |_| {}).await;
     fixture.based().await;
     put(&fixture.etcd, "a", "1").await;
-    // That of the delta that is cut for it, too.
+    // Fail all uploads, including the delta snapshot that the full snapshot triggers.
     fixture.failing.writes.store(-1, Ordering::SeqCst);
     match fixture.handle.full(false, TIMEOUT).await {
         Answer::Refused(Denial::Failed(why)) => assert!(why.contains("503"), "{why}"),
@@ -317,7 +317,7 @@ async fn a_final_snapshot_is_not_repeated_at_the_same_revision() {
     let first = taken(fixture.handle.full(true, TIMEOUT).await);
     assert!(first.name.is_final());
     assert_eq!(taken(fixture.handle.full(true, TIMEOUT).await), first);
-    // The watch goes on after one that was not needed.
+    // The watch continues after a skipped snapshot.
     put(&fixture.etcd, "a", "2").await;
     let delta = taken(fixture.handle.delta(TIMEOUT).await);
     assert_eq!(delta.name.last().get(), 3);
@@ -327,7 +327,7 @@ async fn a_final_snapshot_is_not_repeated_at_the_same_revision() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_watch_that_was_compacted_away_is_followed_by_a_full_snapshot() {
+async fn compacted_watch_triggers_a_full_snapshot() {
     let fixture = Fixture::new(Release::V3_5_27, |_| {}).await;
     fixture.based().await;
     put(&fixture.etcd, "a", "1").await;
@@ -413,7 +413,7 @@ async fn etcd_behind_the_store_is_reported_and_not_backed_up() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_follower_takes_nothing() {
+async fn follower_takes_no_snapshots() {
     let fixture = Fixture::new(Release::V3_5_27, |_| {}).await;
     fixture.based().await;
     fixture.handle.lead(Leadership::Deposed).await;
@@ -433,7 +433,7 @@ async fn etcd_with_users_is_backed_up_with_name_and_password() {
     let etcd = etcd.with_login(Some(&login));
     let fixture = Fixture::through(cluster, etcd, tempfile::tempdir().unwrap(), |_| {}).await;
     fixture.based().await;
-    // The driver's client and this one share what they were given.
+    // This client shares its authentication state with the driver's client.
     put(&fixture.etcd, "a", "2").await;
     let delta = taken(fixture.handle.delta(TIMEOUT).await);
     assert_eq!(delta.name.last().get(), 3);
@@ -472,7 +472,7 @@ async fn chain_is_extended_only_by_the_same_history() {
     let (_, root, before) = fixture.stop().await;
     assert_eq!(before.bases().count(), 1);
 
-    // As many revisions and some more, of other writes.
+    // A different history that reaches a higher revision.
     let cluster = Cluster::start(&[Release::V3_5_27]);
     let etcd = Client::new(cluster.nodes[0].client_url.parse().unwrap(), None).unwrap();
     for i in 0..10 {

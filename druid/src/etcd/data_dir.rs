@@ -78,7 +78,7 @@ pub(crate) enum DataDirError {
         path.display()
     )]
     MountWithin { path: PathBuf },
-    /// `/`, or empty.
+    /// The path is `/` or empty.
     #[error("--data-dir {} cannot be a data directory; specify a directory on a volume", path.display())]
     NoName { path: PathBuf },
     #[error("{} is not a directory; move it away, or correct --data-dir", path.display())]

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use http::Uri;
 use thiserror::Error;
 
-/// `http://HOST:PORT` or `https://HOST:PORT`, of one member.
+/// A member's URL: `http://HOST:PORT` or `https://HOST:PORT`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Endpoint {
     tls: bool,
@@ -91,7 +91,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn urls_are_parsed_once_and_written_the_same_way() {
+    fn urls_are_normalized() {
         for (text, tls, written) in [
             ("http://127.0.0.1:2379", false, "http://127.0.0.1:2379"),
             (

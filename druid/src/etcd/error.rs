@@ -40,7 +40,7 @@ pub(crate) enum Kind {
     /// The TLS handshake failed, so the request was never sent.
     #[error("{0}")]
     Tls(String),
-    /// etcd gave up waiting for its own proposal, which may yet be applied.
+    /// etcd timed out waiting for its proposal, which may still be applied.
     #[error("etcd: {0}")]
     RequestTimedOut(String),
     /// The leader changed while the request waited.

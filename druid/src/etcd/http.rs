@@ -226,7 +226,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_compaction_is_over_when_one_has_ended_or_the_member_is_another_process() {
+    fn compaction_wait_ends_on_completion_or_member_restart() {
         let before = Compactions {
             ended: 3,
             started: 1_795_000_000,
@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn a_quota_below_zero_is_none_and_zero_is_the_default() {
+    fn negative_quota_is_unlimited_and_zero_is_the_default() {
         let of =
             |value: &str| quota_of(format!("etcd_server_quota_backend_bytes {value}\n").as_bytes());
         assert_eq!(of("-1"), Some(u64::MAX));

@@ -25,7 +25,6 @@ pub(crate) struct Shim {
     pub(crate) prefix: Vec<OsString>,
 }
 
-/// Why etcd was not started.
 #[derive(Debug, Error)]
 pub(crate) enum ShimError {
     #[error("{NAME} is an internal command: PARENT_PID (-- | --broken) PROGRAM [ARGUMENT...]")]
@@ -88,7 +87,7 @@ fn become_etcd(mut args: impl Iterator<Item = OsString>) -> Result<Infallible, S
     let mode = args.next().ok_or(ShimError::Usage)?;
     let program = PathBuf::from(args.next().ok_or(ShimError::Usage)?);
     set_pdeathsig(Signal::SIGKILL).map_err(ShimError::Prctl)?;
-    // A parent that died before the line above would never be noticed.
+    // Detect a parent that exited before the parent-death signal was set.
     if getppid().as_raw() != parent {
         return Err(ShimError::Orphan);
     }

@@ -120,7 +120,7 @@ async fn a_watch_delivers_in_order_and_reports_progress(etcd: &Client) {
     assert_eq!(gone.kind, Kind::Compacted(Some(last)));
 }
 
-/// etcd cuts what has piled up by size, in the middle of a transaction too.
+/// etcd splits a watch backlog by size, even within a transaction.
 async fn a_backlog_comes_in_parts_each_with_whole_revisions(etcd: &Client) {
     let value = vec![7; 400_000];
     let pairs = [b"big/a", b"big/b", b"big/c"].map(|key| (key.to_vec(), value.clone()));
@@ -234,7 +234,7 @@ async fn authentication_is_noticed(etcd: &Client) {
     assert!(!error.is_ambiguous());
 }
 
-/// Each with a client that has not logged in yet.
+/// Each call uses a client that has not authenticated yet.
 async fn calls_in_the_name_of_a_user_log_in(etcd: &Client) {
     let named = |password: &str| {
         let client = Client::new(etcd.endpoint().clone(), None).unwrap();
@@ -298,7 +298,7 @@ async fn every_call_works_on_3_5() {
 }
 
 #[tokio::test]
-async fn membership_and_leadership_change_hands() {
+async fn membership_changes_and_leadership_transfer_work() {
     let mut cluster = Cluster::start(&[Release::V3_4_34; 2]);
     let clients: Vec<_> = cluster
         .nodes
@@ -311,7 +311,7 @@ async fn membership_and_leadership_change_hands() {
     let learner = loop {
         match clients[0].member_add_learner(&urls, D).await {
             Ok(id) => break id,
-            // Members have to know each other for 5 s before etcd adds one.
+            // etcd adds a member only after all members have been connected for 5 s.
             Err(error) => assert_eq!(error.kind, Kind::Refused("unhealthy cluster".into())),
         }
         assert!(start.elapsed() < Duration::from_secs(15));
@@ -326,7 +326,7 @@ async fn membership_and_leadership_change_hands() {
         assert!(start.elapsed() < Duration::from_secs(15), "{error}");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
-    // It refuses to read until it has heard of its own promotion.
+    // The member rejects reads until it has applied its own promotion.
     let listed = loop {
         match third.member_list(D).await {
             Ok(listed) => break listed,
@@ -382,7 +382,7 @@ async fn downgrade_job_is_detected_without_starting_one() {
 }
 
 #[tokio::test]
-async fn a_half_open_endpoint_costs_its_deadline_and_no_more() {
+async fn half_open_endpoint_times_out_at_the_deadline() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let etcd = client(&format!("http://{}", listener.local_addr().unwrap()));
     let start = Instant::now();
@@ -409,7 +409,7 @@ async fn refused_connection_is_not_ambiguous() {
 }
 
 #[tokio::test]
-async fn a_member_that_dies_with_a_write_in_hand_is_ambiguous_and_can_come_back() {
+async fn crash_during_a_write_is_ambiguous_and_the_client_reconnects() {
     let (mut cluster, etcd) = one(Release::V3_5_27);
     etcd.put(b"a", b"b", None, D).await.unwrap();
     cluster.nodes[0].signal(Signal::SIGSTOP);
@@ -567,7 +567,7 @@ async fn https_to_a_member_without_tls_is_diagnosed() {
 }
 
 #[test]
-fn flags_that_do_not_fit_together_are_named() {
+fn incompatible_flags_are_reported() {
     let dir = tempfile::tempdir().unwrap();
     let tls = Ca::new().issue(dir.path(), "a");
     assert!(Tls::default().read().unwrap().is_none());
@@ -625,7 +625,7 @@ fn flags_that_do_not_fit_together_are_named() {
 }
 
 #[test]
-fn a_prefix_ends_where_the_next_begins() {
+fn prefix_range_ends_at_the_next_prefix() {
     assert_eq!(
         Keys::Prefix(b"a/").bounds(),
         (b"a/".to_vec(), b"a0".to_vec())

@@ -61,7 +61,7 @@ pub(crate) enum TlsError {
     },
     #[error("{what}: {why}")]
     Parse { what: String, why: Unreadable },
-    /// Certificate and key are not a pair, or TLS has no provider.
+    /// The certificate does not match the key, or no crypto provider is available.
     #[error("the client certificate and its key cannot be used: {0}")]
     Unusable(#[from] rustls::Error),
 }
@@ -73,7 +73,7 @@ impl fmt::Debug for TlsConfig {
 }
 
 impl Tls {
-    /// Reads the files. `None` if no flag is given.
+    /// Reads the files. Returns `None` if no flag is set.
     pub(crate) fn read(&self) -> Result<Option<TlsConfig>, TlsError> {
         let pair = match (&self.cert, &self.key) {
             (Some(cert), Some(key)) => Some((cert, key)),

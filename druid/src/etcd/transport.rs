@@ -202,7 +202,7 @@ fn http_hint(error: &Error) -> &'static str {
     }
 }
 
-/// The member list and the alarms of one member, both after a linearizable read on it.
+/// Returns a member's member list and alarms, after a linearizable read on that member.
 async fn membership(client: &Client, deadline: Duration) -> Result<Membership, Error> {
     let both = async {
         let listed = client.member_list(deadline).await?;

@@ -59,7 +59,7 @@ pub(crate) struct Range {
 /// The outcome of a compare-and-set.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Cas {
-    /// Whether the key had the expected value, and so has the new one now.
+    /// Whether the key had the expected value and was updated.
     pub(crate) succeeded: bool,
     /// The revision after the transaction.
     pub(crate) revision: i64,

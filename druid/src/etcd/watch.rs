@@ -10,7 +10,7 @@ use tonic::{Request, Response, Streaming};
 use super::error::{Error, Kind};
 use super::{Client, Keys, Kv, pb};
 
-/// An open watch. Dropping it closes it.
+/// An open watch, which is closed on drop.
 #[derive(Debug)]
 pub(crate) struct Watch {
     client: Client,
@@ -24,13 +24,12 @@ pub(crate) struct Watch {
 /// been delivered.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Batch {
-    /// The revision of the member's store when it sent this.
+    /// The member's store revision when it sent the batch.
     pub(crate) revision: i64,
-    /// In the order of their revisions.
+    /// Ordered by revision.
     pub(crate) events: Vec<Event>,
 }
 
-/// A change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Event {
     /// A key was written.
@@ -48,7 +47,6 @@ impl Event {
         }
     }
 
-    /// The revision of the change.
     pub(crate) fn mod_revision(&self) -> i64 {
         match self {
             Self::Put(kv) => kv.mod_revision,

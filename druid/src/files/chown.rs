@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn anything_else_is_refused_and_what_is_missing_is_named() {
+    fn unsupported_arguments_and_missing_paths_are_reported() {
         let nowhere = Path::new("/nowhere/at/all");
         for words in [
             &["-R"][..],

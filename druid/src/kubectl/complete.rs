@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn commands_flags_and_values_are_completed_where_they_may_stand() {
+    fn commands_flags_and_values_are_completed_in_valid_positions() {
         for (line, choices, last) in [
             ("do", &["doctor"][..], NO_FILES),
             ("upgrade st", &["status"], NO_FILES),
@@ -140,7 +140,7 @@ mod tests {
             ("doctor main -o ", &["text", "json", "yaml"], NO_FILES),
             ("doctor main --output j", &["json"], NO_FILES),
             ("list --output=json --all", &["--all-namespaces"], NO_FILES),
-            // Flags of the connection may stand anywhere.
+            // Connection flags are valid in any position.
             ("upgrade pause --kubec", &["--kubeconfig"], NO_FILES),
             ("upgrade pause --kubeconfig ", &[], FILES),
             ("-n do", &[], NO_FILES),
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn where_an_etcd_is_named_etcds_are_the_choices_wherever_they_are() {
+    fn etcd_arguments_are_completed_using_the_connection_flags() {
         for (line, begins, asks) in [
             ("doctor ma", "ma", ""),
             ("doctor ", "", ""),
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_word_all_commands_are_choices() {
+    fn empty_input_completes_to_all_commands() {
         let (all, _) = of("");
         let Choices::These(none) = choices(Plugin::command(), &[]) else {
             panic!("Etcds");

@@ -257,7 +257,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_in_place_of_a_patch_is_not_repeated() {
+    fn key_passed_as_a_patch_is_not_leaked() {
         let etcd = json!({ "metadata": {}, "spec": { "replicas": 1, "labels": {}, "etcd": {}, "backup": {} } });
         let why = patched(&serde_json::from_value(etcd).unwrap(), &json!("SECRET")).unwrap_err();
         assert!(!why.contains("SECRET"), "{why}");

@@ -57,7 +57,7 @@ pub(super) fn colours() -> Colours {
     }
 }
 
-/// Whether standard output is a terminal that can move its cursor.
+/// Returns whether standard output is a terminal that supports cursor movement.
 pub(super) fn is_live() -> bool {
     let dumb = std::env::var_os("TERM").is_none_or(|it| it == "dumb" || it.is_empty());
     io::stdout().is_terminal() && !dumb

@@ -27,7 +27,7 @@ pub(crate) struct Election {
     pub(crate) task: JoinHandle<ElectionEnd>,
 }
 
-/// Why an election is over.
+/// The reason why leader election ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ElectionEnd {
     /// A stop was requested, and the Lease was released.

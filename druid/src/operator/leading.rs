@@ -36,14 +36,14 @@ const HEALTH_TIMEOUT: Duration = Duration::from_secs(3);
 /// The timeout for probing the direct route.
 const ROUTE_PROBE: Duration = Duration::from_millis(1500);
 
-/// Where the sidecars of an Etcd are.
+/// How to locate the sidecars of an Etcd.
 #[derive(Clone, Debug)]
 pub(crate) enum Sidecars {
     /// In the Etcd's pods, which have to be listed first.
     Pods,
-    /// In these pods of this StatefulSet, which were read a moment ago.
+    /// From a recently read StatefulSet and its pods.
     Observed(Box<StatefulSet>, Vec<Pod>),
-    /// On ports of this machine, by namespace and Etcd.
+    /// From local ports, keyed by namespace and Etcd.
     #[cfg(test)]
     Loopback(super::ops_task::tests::Ports),
 }

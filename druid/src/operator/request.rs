@@ -6,7 +6,6 @@ use thiserror::Error;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Why a request failed.
 #[derive(Debug, Error)]
 pub(crate) enum ApiError {
     /// The API server rejected the request, or was unreachable.

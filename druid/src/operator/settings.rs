@@ -10,7 +10,7 @@ use thiserror::Error;
 
 use super::args::Args;
 
-/// The variable that names a file with an image vector.
+/// The environment variable with the path of an image vector file.
 const IMAGES: &str = "IMAGEVECTOR_OVERWRITE";
 
 #[derive(Debug)]

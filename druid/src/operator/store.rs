@@ -87,8 +87,8 @@ pub(crate) trait CachedObject: Clone + Send + Sync + 'static {
     /// Returns whether the change from `self` to `next` requires a reconcile.
     fn needs_reconcile(&self, next: &Self) -> bool;
 
-    /// Returns whether the two differ only in what others report in the object, and not in what the operator renders of
-    /// it.
+    /// Returns whether the two objects differ only in fields that other components report, and not in fields that the
+    /// operator renders.
     fn differs_only_in_reports(&self, _next: &Self) -> bool {
         false
     }
@@ -99,7 +99,7 @@ pub(crate) trait CachedObject: Clone + Send + Sync + 'static {
 pub(crate) struct Store<F> {
     /// One map per watch.
     stores: Vec<Objects<F>>,
-    /// How many watches have listed their objects.
+    /// The number of watches that have completed their initial list.
     synced: watch::Sender<usize>,
 }
 
@@ -126,7 +126,7 @@ impl<F: CachedObject> Store<F> {
     /// Waits until every watch has completed its initial list.
     pub(crate) async fn listed(&self) {
         let mut synced = self.synced.subscribe();
-        // This store holds the sender, so there is no error.
+        // This cannot fail, because the store holds the sender.
         let _ = synced.wait_for(|it| *it == self.stores.len()).await;
     }
 
@@ -267,7 +267,7 @@ mod tests {
 
     use super::*;
 
-    /// A number that matters if it is even.
+    /// A test object. Only even values trigger a reconcile.
     #[derive(Clone, Debug, PartialEq)]
     struct Number(i32);
 
@@ -354,7 +354,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_in_one_namespace_is_known_beside_what_is_in_another() {
+    async fn cache_combines_the_watches_of_several_namespaces() {
         let (changed, mut changes) = workqueue::channel();
         let listed = |name| [Event::Init, Event::InitApply((name, 2)), Event::InitDone];
         let watches = ["a", "b"].map(|it| stream::iter(listed(it).map(Ok)));
@@ -366,7 +366,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_what_the_first_listing_finds_is_not_known_to_have_changed() {
+    async fn only_initially_listed_objects_are_not_marked_as_changed() {
         let (changed, mut changes) = workqueue::channel();
         let listing = |number| {
             [
@@ -384,7 +384,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_listing_that_breaks_off_changes_nothing() {
+    async fn interrupted_list_leaves_the_cache_unchanged() {
         let (known, changes) = after(vec![
             Event::Init,
             Event::InitApply(("a", 2)),

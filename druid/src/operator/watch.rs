@@ -95,7 +95,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_object_loses_its_managed_fields_and_nothing_else() {
+    fn only_managed_fields_are_stripped() {
         let kept = json!({ "metadata": { "name": "a", "labels": { "b": "c" } }, "type": "Opaque" });
         let mut listed = kept.clone();
         listed["metadata"]["managedFields"] = json!([{ "manager": "somebody" }]);
@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn a_watch_of_metadata_asks_for_no_content() {
+    fn metadata_watch_requests_only_metadata() {
         assert!(Trimmed::<PartialObjectMeta<Secret>>::metadata_api());
         assert!(!Trimmed::<Secret>::metadata_api());
     }

@@ -21,7 +21,7 @@ tokio::task_local! {
 
 /// The delay before a failed reconcile is retried.
 pub(super) const BACKOFF: Backoff = Backoff::from_millis(250, 30_000);
-/// Changes within this time lead to one reconcile.
+/// Changes within this interval are coalesced into one reconcile.
 const DEBOUNCE: Duration = Duration::from_millis(20);
 /// Every n-th reconcile goes to the object that has been due the longest, so that urgent work starves no object.
 const OLDEST_EVERY: u64 = 4;
@@ -61,7 +61,6 @@ impl Next {
     }
 }
 
-/// How urgent the reconcile of an object is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Urgency {
     /// A member may be down until the reconcile has run.
@@ -345,7 +344,7 @@ mod tests {
         queue.put(changed("a"), now + FIRST, Urgency::Routine);
         assert_eq!(queue.take(now), Some(object_key("a")));
         assert_eq!((queue.take(now), queue.next()), (None, None));
-        // Changed while it is reconciled: once more after that.
+        // An object that changes during its reconcile is requeued.
         queue.put(changed("a"), now, Urgency::Routine);
         assert_eq!(queue.take(now), None);
         let later = Next::RequeueAfter(LONGEST);
@@ -356,7 +355,7 @@ mod tests {
     }
 
     #[test]
-    fn new_objects_go_first_and_none_is_dropped() {
+    fn new_objects_have_priority_and_none_is_dropped() {
         let (now, mut queue) = (Instant::now(), Queue::default());
         queue.known.insert(object_key("old"));
         queue.put(changed("old"), now, Urgency::Awaited);
@@ -370,7 +369,7 @@ mod tests {
     }
 
     #[test]
-    fn a_disrupted_cluster_goes_first() {
+    fn disrupted_cluster_has_priority() {
         let (now, mut queue) = (Instant::now(), Queue::default());
         queue.put(listed("a"), now, Urgency::Routine);
         queue.put(listed("b"), now, Urgency::Awaited);
@@ -383,9 +382,9 @@ mod tests {
     }
 
     #[test]
-    fn what_has_changed_goes_before_what_was_only_listed() {
+    fn changed_objects_precede_listed_objects() {
         let (now, mut queue) = (Instant::now(), Queue::default());
-        // The first listing of another kind finds it again.
+        // The initial list of another kind queues the object again.
         queue.known.insert(object_key("a"));
         for name in ["a", "b", "c"] {
             queue.put(listed(name), now, Urgency::Routine);
@@ -396,7 +395,7 @@ mod tests {
     }
 
     #[test]
-    fn ten_thousand_routine_ones_get_every_fourth_turn_beside_one_that_is_busy() {
+    fn routine_backlog_gets_every_fourth_turn_alongside_a_busy_object() {
         let (mut now, mut queue) = (Instant::now(), Queue::default());
         for number in 0..10_000 {
             queue.put(listed(&format!("{number:04}")), now, Urgency::Routine);
@@ -483,7 +482,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_kept_of_an_object_that_is_gone() {
+    fn deleted_object_leaves_no_state() {
         let (now, mut queue) = (Instant::now(), Queue::default());
         queue.put(changed("a"), now, Urgency::Awaited);
         for next in [Next::Failed, Next::Gone] {

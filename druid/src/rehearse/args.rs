@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn a_report_names_a_command_that_a_shell_reads_as_it_was_meant() {
+    fn reported_command_is_shell_quoted() {
         let line = [
             "--from-store",
             "/back ups/it's",

@@ -50,7 +50,7 @@ enum BulkError {
     Died(#[from] tokio::task::JoinError),
 }
 
-/// How long one write may take.
+/// The timeout for one write.
 const DEADLINE: Duration = Duration::from_secs(20);
 /// With one connection, its writer task would be the bottleneck.
 const CONNECTIONS: u64 = 4;

@@ -26,7 +26,7 @@ pub(crate) enum RehearseError {
     Fault(#[from] FaultError),
     #[error("{0}")]
     Host(#[from] HostError),
-    /// The cluster could not be filled, or read at the end.
+    /// The initial fill or the final read failed.
     #[error("{0}")]
     Load(#[from] load::Error),
     #[error("{0}")]

@@ -162,8 +162,7 @@ pub(super) async fn inject(
     Ok(())
 }
 
-/// etcd takes a new member only once all have been connected for 5 s (its strict check of
-/// reconfigurations).
+/// Adds a learner. etcd's strict reconfiguration check requires all members to be connected for 5 s first.
 async fn add_learner(client: &Client, peer_url: &str) -> Result<(), etcd::Error> {
     let give_up = tokio::time::Instant::now() + DEADLINE;
     loop {
@@ -178,7 +177,7 @@ async fn add_learner(client: &Client, peer_url: &str) -> Result<(), etcd::Error>
     }
 }
 
-/// A member that switches authentication on during a check of `/readyz` fails that check.
+/// Waits until all members require authentication. Enabling it during a `/readyz` check fails that check.
 async fn until_all_authenticate(clients: &[(MemberName, Client)]) {
     let give_up = tokio::time::Instant::now() + DEADLINE;
     for (_, client) in clients {
@@ -204,7 +203,7 @@ async fn until_all_answer(clients: &[(MemberName, Client)]) {
     }
 }
 
-/// Stops a member four fifths of the time, until the guard is dropped.
+/// Pauses a member 80% of the time until the guard is dropped.
 pub(super) fn slow(lab: &Arc<Lab>, member: MemberName) -> SlowMember {
     let at_work = lab.clone();
     let name = member.clone();
@@ -223,7 +222,6 @@ pub(super) fn slow(lab: &Arc<Lab>, member: MemberName) -> SlowMember {
     }
 }
 
-/// A member that is slowed down.
 pub(super) struct SlowMember {
     lab: Arc<Lab>,
     member: MemberName,

@@ -36,7 +36,7 @@ impl Journal {
         }
     }
 
-    /// A moment in milliseconds since the start.
+    /// Converts a timestamp to milliseconds since the start.
     pub(super) fn since(&self, moment: Timestamp) -> u64 {
         let since = moment.as_millisecond() - self.started.as_millisecond();
         u64::try_from(since).unwrap_or(0)
@@ -54,7 +54,7 @@ impl Journal {
         self.ui.step_started(name, total);
     }
 
-    /// The name of the step that is open.
+    /// Returns the name of the current step.
     pub(super) fn current(&self) -> Option<&str> {
         self.open.as_ref().map(|(name, _)| name.as_str())
     }
@@ -64,7 +64,7 @@ impl Journal {
         self.detail = detail;
     }
 
-    /// Ends the step that is open, if there is one.
+    /// Ends the current step, if any.
     pub(super) fn end(&mut self, result: StepResult) {
         let detail = std::mem::take(&mut self.detail);
         let Some((name, started)) = self.open.take() else {

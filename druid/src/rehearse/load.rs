@@ -33,10 +33,10 @@ pub(crate) use log::Counters;
 use log::Log;
 use roster::Roster;
 
-/// How long a client waits for an answer.
+/// The request timeout.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How long the load may take to start, to catch up, or to read what is there.
+/// The timeout for starting the load, for watchers to catch up, and for reading the data.
 const DEADLINE: Duration = Duration::from_secs(20);
 
 /// The default write rate.
@@ -60,28 +60,27 @@ impl Rate {
     }
 }
 
-/// What the load is made of. All rates are per second and client.
+/// The workload parameters. All rates are per second and per client.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct LoadSpec {
     /// Seeds the clients' choices, but not their timing.
     pub(crate) seed: u64,
-    /// Clients that write keys of their own, and delete one in 16 of them again.
+    /// Clients that write their own keys and later delete one in 16.
     pub(crate) writers: u16,
-    /// How many writes each of them tries.
+    /// The target rate of each writer.
     pub(crate) writes_per_second: u32,
     /// Clients that read, write and compare-and-swap the registers, on any member.
     pub(crate) register_clients: u16,
-    /// How many operations each of them tries; half are reads.
+    /// The target rate of each register client. Half of the operations are reads.
     pub(crate) register_operations_per_second: u32,
-    /// How many registers there are.
     pub(crate) registers: u16,
-    /// Clients that read what was just acknowledged, on any member.
+    /// Clients that read recently acknowledged keys from any member.
     pub(crate) readers: u16,
-    /// How many reads each of them tries.
+    /// The target rate of each reader.
     pub(crate) reads_per_second: u32,
-    /// Clients that watch everything; the first begins on the first member, and so on.
+    /// Clients that watch all keys. The first starts on the first member, and so on.
     pub(crate) watchers: u16,
-    /// Bytes of each value.
+    /// In bytes.
     pub(crate) value_size: usize,
 }
 
@@ -122,7 +121,6 @@ impl LoadSpec {
     }
 }
 
-/// Why the load could not be started, checked or filled in.
 #[derive(Debug, Error)]
 pub(crate) enum Error {
     #[error("the load generator has no members; specify at least one endpoint")]
@@ -137,7 +135,7 @@ pub(crate) enum Error {
         "{count} keys already exist under {prefix}; the load generator requires an empty prefix"
     )]
     NotEmpty { count: i64, prefix: &'static str },
-    /// A watcher lags so far behind that it cannot be judged.
+    /// A watcher lags too far behind to be checked.
     #[error(
         "watcher {name} is at revision {reached} of {until} after {waited:?}; is the machine overloaded?"
     )]
@@ -149,7 +147,7 @@ pub(crate) enum Error {
     },
     #[error("a load client failed: {0}; please report this bug")]
     ClientDied(tokio::task::JoinError),
-    /// Filling in data failed.
+    /// The initial fill failed.
     #[error("cannot fill the cluster ({what}): {why}")]
     Fill {
         what: String,
@@ -157,7 +155,7 @@ pub(crate) enum Error {
     },
 }
 
-/// What all clients of a load share.
+/// State shared by all clients of a load.
 #[derive(Debug)]
 struct Shared {
     spec: LoadSpec,
@@ -168,7 +166,7 @@ struct Shared {
 }
 
 impl Shared {
-    /// Nanoseconds since the origin.
+    /// Returns the nanoseconds since the origin.
     fn now(&self) -> u64 {
         u64::try_from(self.origin.elapsed().as_nanos()).unwrap_or(u64::MAX)
     }
@@ -231,7 +229,7 @@ impl Load {
         })
     }
 
-    /// Nanoseconds since the origin: the ends of a window to measure gaps in.
+    /// Returns the nanoseconds since the origin, for use as the bounds of a write gap window.
     pub(crate) fn now(&self) -> u64 {
         self.shared.now()
     }

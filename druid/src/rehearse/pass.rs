@@ -40,7 +40,7 @@ struct PassListener<'a> {
 }
 
 impl Rehearsal {
-    /// Lets the engine do a pass.
+    /// Runs one pass with the upgrade engine.
     pub(super) async fn pass(&mut self, pass: Pass, to: Version) -> Result<PassEnd, HostError> {
         let upgrade = pass != Pass::Rollback;
         // Holds apply only to the final target version, not to intermediate versions.
@@ -118,7 +118,7 @@ impl Rehearsal {
         (self.args.has(Fault::KillLeader).then_some(sender), task)
     }
 
-    /// Rolls as a StatefulSet does: the highest ordinal first, SIGTERM, wait for `/readyz`.
+    /// Imitates a StatefulSet rolling update: starts at the highest ordinal, sends SIGTERM, and waits for `/readyz`.
     pub(super) async fn naive_pass(
         &mut self,
         pass: Pass,
@@ -248,7 +248,7 @@ impl PassListener<'_> {
     }
 }
 
-/// What a pass means for its step.
+/// Converts the outcome of a pass to a step result.
 pub(super) fn result(kind: &Kind) -> StepResult {
     match kind {
         Kind::Done | Kind::Waits { .. } => StepResult::Passed,

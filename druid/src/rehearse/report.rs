@@ -12,10 +12,9 @@ use std::path::{Path, PathBuf};
 use druid_core::rehearse::report::Report;
 use thiserror::Error;
 
-/// Why a report could not be written.
 #[derive(Debug, Error)]
 pub(crate) enum WriteReportError {
-    /// The directory cannot be made.
+    /// The directory cannot be created.
     #[error("--report {}: cannot create the directory ({source}); specify a writable path", path.display())]
     Directory { path: PathBuf, source: io::Error },
     /// The file cannot be written.
@@ -25,17 +24,13 @@ pub(crate) enum WriteReportError {
     Json(#[from] serde_json::Error),
 }
 
-/// Where the two files are.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ReportPaths {
-    /// For programs.
     pub(crate) json: PathBuf,
-    /// For people.
     pub(crate) html: PathBuf,
 }
 
-/// Writes `report.json` and `report.html` into a directory, which is made if need be. A reader
-/// never sees half a file.
+/// Writes `report.json` and `report.html`, each atomically. Creates the directory if necessary.
 pub(crate) fn write(report: &Report, directory: &Path) -> Result<ReportPaths, WriteReportError> {
     std::fs::create_dir_all(directory).map_err(|source| WriteReportError::Directory {
         path: directory.to_owned(),
@@ -55,7 +50,7 @@ fn replace(path: &Path, content: &str) -> Result<(), WriteReportError> {
     std::fs::write(&draft, content)
         .and_then(|()| std::fs::rename(&draft, path))
         .map_err(|source| {
-            // What is left of it is worth nothing; that it cannot be removed changes nothing.
+            // Remove the partial file on a best-effort basis.
             let _ = std::fs::remove_file(&draft);
             WriteReportError::File {
                 path: path.to_owned(),
@@ -92,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn a_place_that_cannot_be_written_is_named() {
+    fn unwritable_path_is_reported() {
         let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join("file");
         std::fs::write(&file, "").unwrap();

@@ -1,4 +1,4 @@
-//! Watches the members from outside, for the live table and the report's timeline.
+//! Polls the members for the live table and the report's timeline.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use crate::rehearse::lab::cluster::Lab;
 use crate::rehearse::report::terminal::{MemberRow, Role, State, Ui};
 use crate::rehearse::witness::timeline::{Answers, MemberPoller, leader};
 
-/// Watches until it is dropped.
+/// Polls the members until the returned handle is dropped.
 pub(super) fn start(
     lab: Arc<Lab>,
     clients: Vec<(MemberName, Client)>,

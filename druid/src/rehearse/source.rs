@@ -23,12 +23,12 @@ use crate::etcd::observe::PROBE_KEY;
 use crate::etcd::{self, Client, Keys, Range, RangeOptions};
 use crate::rehearse::lab::seed::{Seed, Seeded};
 
-/// How long one page of keys may take.
+/// The timeout for reading one page of keys.
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// Attempts per page, rotating through the members.
 const TRIES: usize = 6;
 const RETRY_DELAY: Duration = Duration::from_millis(200);
-/// About how many bytes a page may have.
+/// The approximate page size, in bytes.
 const PAGE: u64 = 4 << 20;
 const MAX_PAGE_KEYS: u64 = 4096;
 /// The first page is small because values may be large.
@@ -40,7 +40,7 @@ pub(super) enum SourceError {
     At(#[from] StoreAtError),
     #[error("--from-store: {0}")]
     Store(#[from] StoreError),
-    /// Keys where the load writes.
+    /// The backup has keys under a prefix that the load uses.
     #[error(
         "the backup has {count} keys under {prefix}, a prefix reserved for rehearsals; use a backup that was \
          not taken from a rehearsal"
@@ -164,7 +164,7 @@ pub(super) async fn compare(
 /// Hashes all keys at one revision, except the rehearsal's own keys and the engine's probe key.
 async fn census(clients: &[(MemberName, Client)]) -> Result<KeyDigest, SourceError> {
     let own_end = [OWN_PREFIX.trim_end_matches('/').as_bytes(), b"0"].concat();
-    // An end of one zero byte is that of the whole key space.
+    // A range end of one zero byte means the end of the keyspace.
     let ranges = [
         (vec![0], OWN_PREFIX.as_bytes().to_vec()),
         (own_end, vec![0]),
@@ -206,7 +206,7 @@ async fn census(clients: &[(MemberName, Client)]) -> Result<KeyDigest, SourceErr
     Ok(census.finish())
 }
 
-/// Linearizable, so that no member can be behind.
+/// Reads one page. The read is linearizable, so it cannot return stale data.
 async fn page(
     clients: &[(MemberName, Client)],
     keys: Keys<'_>,

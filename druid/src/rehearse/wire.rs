@@ -32,19 +32,19 @@ pub(super) enum Request {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Reply {
-    /// The answer to `Plan`.
+    /// The response to `Plan`.
     Plan(Plan),
-    /// The answer to `Platform`.
+    /// The response to `Platform`.
     Platform(View),
     Done,
     Failed(String),
 }
 
-/// What the engine is to do.
+/// The instructions for the engine.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Plan {
     pub(super) want: DesiredState,
-    /// What the cluster runs if nothing was recorded yet.
+    /// The cluster's current template, used if no state is recorded yet.
     pub(super) runs: MemberTemplate,
     /// The client address of each member.
     pub(super) members: BTreeMap<MemberName, String>,
@@ -52,21 +52,21 @@ pub(super) struct Plan {
     pub(super) data_dirs: BTreeMap<MemberName, PathBuf>,
 }
 
-/// What the platform sees.
+/// The state that the platform observes.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct View {
-    /// What a member that is created now would be made from.
+    /// The template for newly created members.
     pub(super) template: MemberTemplate,
     pub(super) processes: BTreeMap<MemberName, Process>,
-    /// The snapshot that was asked for.
+    /// The state of the requested snapshot.
     pub(super) snapshot: SnapshotWork,
 }
 
-/// A decision, as the lab needs it.
+/// The parts of a decision that the lab needs.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct DecisionSummary {
     pub(super) record: Record,
-    /// The step in words.
+    /// A description of the step.
     pub(super) step: String,
     pub(super) kind: Kind,
 }
@@ -89,7 +89,7 @@ pub(super) enum Kind {
 }
 
 impl Kind {
-    /// Whether the engine has nothing more to do.
+    /// Returns whether the engine has finished.
     pub(super) fn is_final(&self) -> bool {
         match self {
             Self::Done | Self::Refuses(_) | Self::Halts(_) => true,

@@ -28,14 +28,13 @@ use crate::upgrade::repair::repair;
 /// The hidden first argument under which `main` runs the engine.
 pub(crate) const NAME: &str = "__rehearse-engine";
 
-/// How long one call to a member may take.
+/// The timeout for one request to a member.
 const DEADLINE: Duration = Duration::from_secs(2);
 /// The interval between observations.
 const PAUSE: Duration = Duration::from_millis(40);
 /// The delay after a failed action.
 const AFTER_FAILURE: Duration = Duration::from_millis(250);
 
-/// Why the engine ended early.
 #[derive(Debug, Error)]
 pub(crate) enum WorkerError {
     #[error("the rehearsal process does not respond")]
@@ -56,7 +55,7 @@ pub(crate) enum WorkerError {
     Act(String),
 }
 
-/// Runs the engine until the lab has nothing more for it.
+/// Runs the engine until the lab has no more work.
 pub(crate) async fn run(state: &Path) -> Result<(), WorkerError> {
     let mut lab = Lab::connect();
     let Reply::Plan(plan) = lab.ask(&Request::Plan).await? else {
@@ -133,7 +132,7 @@ fn store(path: &Path, record: &Record) -> Result<(), WorkerError> {
         .map_err(failed)
 }
 
-/// The lines to and from the lab.
+/// The line-based connection to the lab.
 struct Lab {
     answers: Lines<BufReader<Stdin>>,
     questions: Stdout,

@@ -325,7 +325,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn parameters_are_read_as_go_reads_them() {
+    fn parameters_are_parsed_as_in_go() {
         assert_eq!(mode("mode=sanity"), Mode::Sanity);
         for full in ["", "mode=full", "mode=", "mode=Sanity", "x=1&mod=sanity"] {
             assert_eq!(mode(full), Mode::Full, "{full}");

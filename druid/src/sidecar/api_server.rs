@@ -25,7 +25,7 @@ const WATCH_MARGIN: Duration = Duration::from_secs(10);
 /// No watch event is larger than the largest object that an API server stores.
 const MAX_EVENT_BYTES: usize = 4 << 20;
 
-/// Why a lease could not be read or written.
+/// A failure to read or write a Lease.
 #[derive(Debug, Error)]
 pub(crate) enum ApiError {
     #[error(transparent)]

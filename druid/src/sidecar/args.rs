@@ -254,7 +254,7 @@ useEtcdWrapper: true
 "#;
 
     #[test]
-    fn the_configuration_file_of_etcd_backup_restore_takes_the_place_of_all_flags() {
+    fn etcd_backup_restore_configuration_file_overrides_all_flags() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("config.yaml");
         let wide = std::iter::once(0xfeff).chain(FILE.encode_utf16());

@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn slots_are_those_of_cron() {
+    fn slots_follow_the_cron_schedule() {
         let at = "2026-11-24T05:30:00Z";
         assert_eq!(next("0 0 */3 * *", at), "2026-11-25T00:00:00Z");
         assert_eq!(next("*/5 * * * *", at), "2026-11-24T05:35:00Z");

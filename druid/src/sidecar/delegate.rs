@@ -271,7 +271,7 @@ mod tests {
         let (stop, stopped) = watch::channel(false);
         let serving = serve::serve(listener, Some(certificates), Arc::new(Leader), stopped);
         let served = tokio::spawn(serving);
-        // The CA of etcd is another one, here none at all.
+        // etcd does not share the sidecar's CA. Here, it has no TLS at all.
         let local = cluster.nodes[0].client_url.parse().unwrap();
         let tls = crate::etcd::Tls::default();
         let mut delegate = Delegate {

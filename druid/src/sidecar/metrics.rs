@@ -96,7 +96,7 @@ fn resident_bytes(status: &str) -> Option<u64> {
     kibibytes.checked_mul(1024)
 }
 
-/// Bytes received and sent by all interfaces but the loopback.
+/// Returns the bytes received and sent on all interfaces except loopback.
 fn network(dev: &str) -> (u64, u64) {
     let mut total = (0_u64, 0_u64);
     for line in dev.lines() {
@@ -122,7 +122,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_system_s_tables_are_read() {
+    fn proc_files_are_parsed() {
         let dev = "Inter-|   Receive  |  Transmit\n face |bytes packets\n    \
             lo: 5 1 0 0 0 0 0 0 5 1 0 0 0 0 0 0\n  eth0: 100 2 0 0 0 0 0 0 200 3 0 0 0 0 0 0\n";
         assert_eq!(network(dev), (100, 200));
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn this_process_has_memory_and_files() {
+    fn process_memory_and_open_files_are_reported() {
         let process = SharedMetrics::new([]).process();
         assert!(process.resident_bytes > 1 << 20 && process.open_files > 0);
     }

@@ -45,7 +45,7 @@ pub(crate) struct MemberConfig {
 }
 
 impl Source {
-    /// `path`: `ETCD_CONF`. `pod`: `POD_NAME`. `service`: `PEER_SERVICE`.
+    /// Takes the values of `ETCD_CONF` (`path`), `POD_NAME` (`pod`) and `PEER_SERVICE` (`service`).
     pub(crate) fn new(path: Option<PathBuf>, pod: Option<String>, service: Option<String>) -> Self {
         Self {
             path: path.unwrap_or_else(|| "/var/etcd/config/etcd.conf.yaml".into()),

@@ -37,7 +37,7 @@ pub(crate) fn nonce() -> Nonce {
     Nonce::new(half() << 64 | half())
 }
 
-/// Runs until it is dropped.
+/// Serves relayed requests until the future is dropped.
 pub(super) async fn serve(leases: Arc<Leases>, api: Arc<Api>) {
     let Some(server) = leases.api() else { return };
     let lease = loop {

@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_deleted_is_counted_by_kind() {
+    fn deleted_snapshots_are_counted_by_kind() {
         let mut metrics = Metrics::default();
         let round = Round {
             deleted: [(CollectedKind::Full, 2), (CollectedKind::Delta, 3)].into(),

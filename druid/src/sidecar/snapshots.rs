@@ -23,7 +23,7 @@ use crate::clock;
 /// The timeouts of snapshot operations.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Deadlines {
-    /// A full snapshot.
+    /// The timeout for a full snapshot.
     pub(crate) full: Duration,
     /// A delta snapshot or a listing.
     pub(crate) quick: Duration,

@@ -33,7 +33,6 @@ use ready::Probe;
 use settings::{Settings, SettingsError};
 use sidecar::Sidecar;
 
-/// Why etcd was not started.
 #[derive(Debug, Error)]
 enum StartError {
     #[error(transparent)]

@@ -152,7 +152,7 @@ mod tests {
 
     const FULL: &str = "Full-00000000-00000007-10.gz";
 
-    /// A store whose objects come only when the gate is open.
+    /// A store whose reads block until the gate is open.
     #[derive(Debug)]
     struct Gated {
         inner: Local,

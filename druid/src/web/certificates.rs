@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_may_show_the_very_certificate_that_is_trusted() {
+    fn server_may_present_the_trusted_certificate_itself() {
         let (_, _, trusted) = own(&["etcd.example"]);
         let (_, _, other) = own(&["etcd.example"]);
         let verifier = trust(std::slice::from_ref(&trusted)).unwrap();
@@ -256,7 +256,7 @@ mod tests {
             let verified = verifier.verify_server_cert(certificate, &[], &name, &[], now);
             verified.is_ok()
         };
-        // In the middle of 2026, and of 2027.
+        // Mid-2026 and mid-2027, in days since the Unix epoch.
         let (valid, expired) = (20_600, 20_965);
         assert!(takes(&trusted, "etcd.example", valid));
         assert!(!takes(&trusted, "etcd.example", expired));

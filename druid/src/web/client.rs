@@ -35,7 +35,7 @@ type BoxError = Box<dyn std::error::Error + Send + Sync>;
 /// The client's TLS configuration, in PEM.
 #[derive(Clone, Default)]
 pub(crate) struct Trust {
-    /// The certificates of the servers' CA.
+    /// The CA bundle that verifies servers.
     pub(crate) ca: Vec<u8>,
     /// The client certificate and its key.
     pub(crate) pair: Option<(Vec<u8>, Vec<u8>)>,

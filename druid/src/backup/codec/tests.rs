@@ -72,7 +72,7 @@ fn truncation_and_trailing_bytes_are_errors() {
 #[test]
 fn checksummed_codecs_detect_a_flipped_bit() {
     let plain = genuine("go-delta");
-    // The ten bytes of the header carry no content; nor do the unused bits at the end of deflate.
+    // Neither the 10-byte header nor the padding bits at the end of the deflate stream affect the content.
     for (codec, bytes, from) in [
         (Codec::Gzip, packed(Packing::Gzip, 2, &plain), 10),
         (Codec::Zlib, packed(Packing::Zlib, 0, &plain), 0),
@@ -88,7 +88,7 @@ fn checksummed_codecs_detect_a_flipped_bit() {
 }
 
 #[test]
-fn several_members_are_one_object() {
+fn gzip_members_are_concatenated() {
     let members = [
         packed(Packing::Gzip, 0, b"one "),
         packed(Packing::Gzip, 2, b"two"),

@@ -27,7 +27,7 @@ pub(crate) fn json(value: &impl Serialize) {
     let _ = output::document(&output::json(value));
 }
 
-/// Prints a line or several to standard output.
+/// Prints one or more lines to standard output.
 pub(crate) fn say(text: impl Into<Lines>) {
     // If stdout is closed, the exit code still reports the result.
     let _ = output::say(text);

@@ -122,7 +122,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_store_is_shown_with_what_a_restore_would_take() {
+    fn store_table_shows_the_restore_chain() {
         let listed = [
             ("p/v2/Full-00000000-00000101-1000.gz", Some(14_256_000)),
             ("p/v2/Incr-00000102-00000110-4000.gz", Some(900)),

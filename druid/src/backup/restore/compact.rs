@@ -43,7 +43,7 @@ pub(crate) enum CompactError {
     Compaction(String),
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// A clock before 1970.
+    /// The system clock is set before 1970.
     #[error("{0} is not valid in a snapshot name; correct the system clock")]
     Unnameable(Timestamp),
     #[error("{object} failed verification after the upload and was deleted: {why}")]

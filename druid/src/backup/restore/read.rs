@@ -183,7 +183,7 @@ pub(super) fn each_piece(
     }
 }
 
-/// Reads until the piece is full or the end is reached.
+/// Reads until the buffer is full or the input ends.
 pub(super) fn fill(from: &mut impl Read, piece: &mut [u8]) -> io::Result<usize> {
     let mut length = 0;
     while length < piece.len() {

@@ -165,7 +165,7 @@ fn revision(number: i64) -> Revision {
     Revision::new(number).unwrap()
 }
 
-/// What one revision does.
+/// The change made at one revision.
 #[derive(Clone)]
 enum Operation {
     Put(Vec<u8>, Vec<u8>, i64, Option<i64>),
@@ -180,12 +180,12 @@ fn leased(key: &str, lease: i64, ttl: Option<i64>) -> Vec<Operation> {
     vec![Operation::Put(key.into(), b"leased".to_vec(), lease, ttl)]
 }
 
-/// A history: what each revision from 2 on does. Snapshots of any part of it can be made.
+/// The operations of each revision, starting at revision 2. Generates snapshots for any revision range.
 #[derive(Default)]
 struct History(Vec<Vec<Operation>>);
 
 impl History {
-    /// Writes a key at each revision up to this one.
+    /// Creates a history with one put per revision, up to `last`.
     fn puts(last: i64) -> Self {
         Self(
             (2..=last)
@@ -198,7 +198,7 @@ impl History {
         1 + i64::try_from(self.0.len()).unwrap()
     }
 
-    /// Each event from one revision to another, and its number within its revision.
+    /// Visits each event in a revision range, with its index within its revision.
     fn events(&self, from: i64, to: i64, mut each: impl FnMut(u32, &Event<'_>)) {
         let mut living: BTreeMap<&[u8], (i64, i64)> = BTreeMap::new();
         for (at, changes) in (2..).zip(&self.0).take_while(|(at, _)| *at <= to) {
@@ -234,7 +234,7 @@ impl History {
         }
     }
 
-    /// The rows of bucket `key` up to a revision, as etcd has them.
+    /// Returns the rows of the `key` bucket up to a revision, as etcd stores them.
     fn rows(&self, to: i64) -> Rows {
         let mut rows = Rows::new();
         self.events(2, to, |sub, event| {

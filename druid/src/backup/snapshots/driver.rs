@@ -337,7 +337,7 @@ impl Driver {
     }
 
     fn notice(&self, notice: Notice) {
-        // There may be no reader.
+        // There may be no receiver.
         let _ = self.notices.send(notice);
     }
 
@@ -400,7 +400,7 @@ impl Driver {
                 tracing::debug!(%foreign, "skipped an object that is not a snapshot");
             }
             let (full, deltas) = listing.tail();
-            // There may be no reader.
+            // There may be no receiver.
             let _ = notices.send(Notice::Surveyed {
                 full: full.cloned(),
                 deltas: deltas.to_vec(),

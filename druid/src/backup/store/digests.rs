@@ -20,7 +20,7 @@ const PIECES: usize = 4;
 #[derive(Debug)]
 pub(crate) struct Digests {
     inner: Arc<dyn Store>,
-    /// Keys and SHA-256, the newest last.
+    /// Object keys and their SHA-256 digests, oldest first.
     known: Mutex<VecDeque<(String, String)>>,
 }
 
@@ -154,12 +154,12 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_digest_of_what_was_written_is_known_for_a_while() {
+    async fn digests_of_recent_uploads_are_cached() {
         let root = tempfile::tempdir().unwrap();
         let store = Digests::new(Arc::new(Local::new(root.path().to_owned())));
         let whole = put(&store, "p/a", vec![bytes("ab"), bytes("c"), Piece::End]).await;
         assert_eq!(whole, Ok(3));
-        // As `sha256sum` prints it.
+        // The output of `sha256sum`.
         let abc = "ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad";
         assert_eq!(store.of("p/a").as_deref(), Some(abc));
         assert_eq!(store.of("p/b"), None);

@@ -88,7 +88,7 @@ impl FromStr for ProviderFlag {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct StoreFlags {
     pub(crate) store_role: StoreRole,
-    /// `--storage-provider`; `None` for no store at all.
+    /// `--storage-provider`; `None` if no backup store is configured.
     pub(crate) provider: Option<Provider>,
     /// `--store-container`. If empty, the environment or the default applies.
     pub(crate) container: String,

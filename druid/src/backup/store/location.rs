@@ -20,7 +20,6 @@ use super::site::{Account, Site, SiteError};
 use super::timeouts::Timeouts;
 use super::{ErrorKind, Store, StoreError};
 
-/// Why a store cannot be opened.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub(crate) enum OpenError {
     #[error("no backup store specified: set --{0}storage-provider")]

@@ -57,7 +57,7 @@ mod tests {
     };
 
     #[test]
-    fn a_database_of_common_size_goes_up_in_the_smallest_parts() {
+    fn typical_database_is_uploaded_with_the_minimum_part_size() {
         let plan = Plan {
             part: 5 << 20,
             parallel: 1,
@@ -69,7 +69,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn there_are_never_more_parts_than_the_provider_takes(
+        fn part_count_stays_within_the_provider_limit(
             at_most in 0_u64..1 << 45, min_part in 0_u64..1 << 30, parts in 1_u64..20_000,
             parallel in 0_usize..64,
         ) {

@@ -54,7 +54,7 @@ impl ObjectReader {
         }
     }
 
-    /// Waits for the next range. `false` at the end.
+    /// Waits for the next range. Returns `false` at the end of the object.
     fn next(&mut self) -> Result<bool, StoreError> {
         let Some(answer) = self.ranges.blocking_recv() else {
             return Ok(false);

@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn new_credentials_are_used_and_broken_ones_are_not() {
+    async fn new_credentials_are_loaded_and_invalid_credentials_are_ignored() {
         let root = tempfile::tempdir().unwrap();
         let directory = root.path();
         write(directory, "accessKeyID", "a");

@@ -5,7 +5,6 @@ use thiserror::Error;
 use super::credentials::{AbsAccount, GcsAccount, OssAccount, S3Account, SwiftAccount};
 use crate::web::certificates::Unreadable;
 
-/// The account with a provider.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Account {
     /// S3, ECS or OCS.

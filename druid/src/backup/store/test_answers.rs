@@ -34,7 +34,7 @@ impl Scripted {
         let log = Arc::clone(&asked);
         let task = tokio::spawn(async move {
             while let Ok((client, _)) = listener.accept().await {
-                // A client that goes away ends it; the test looks at what was asked.
+                // Ignore client disconnects. The tests check the recorded requests.
                 let _ = serve(client, &answer, &log).await;
             }
         });
@@ -45,7 +45,7 @@ impl Scripted {
         self.asked.lock().unwrap().clone()
     }
 
-    /// A store there, with credentials in files of these names.
+    /// Opens a store on this server with the given credential files.
     fn location(&self, provider: Provider, variable: &str, files: &[(&str, &str)]) -> Location {
         let dir = tempfile::tempdir().unwrap();
         for (name, content) in files {
@@ -87,7 +87,7 @@ impl Drop for Scripted {
     }
 }
 
-/// One request, then the connection is closed.
+/// Serves one request and closes the connection.
 async fn serve(
     mut client: TcpStream,
     answer: impl Fn(&str, usize) -> Reply,
@@ -183,7 +183,7 @@ const MARKED: &str = "p/v2/Full-00000000-00000020-1700000100.gz";
 const TAG: &str = "<TagSet><Tag><Key>a</Key><Value>true</Value></Tag>\
     <Tag><Key>x-etcd-snapshot-exclude</Key><Value>true</Value></Tag></TagSet>";
 
-/// A version of an object.
+/// Renders the listing entry of an object version.
 fn version(key: &str, id: &str, day: u8) -> String {
     format!(
         "<Version><Key>{key}</Key><VersionId>{id}</VersionId><IsLatest>{}</IsLatest>\

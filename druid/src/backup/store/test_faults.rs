@@ -21,20 +21,20 @@ use super::{Body, ErrorKind, Piece};
 use druid_core::backoff::Backoff;
 use test_support::stores::{S3_SECRET, S3Server};
 
-/// What happens to a request.
+/// How the proxy handles a request.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Act {
-    /// The server answers it.
+    /// Forwards the request to the server.
     Pass,
-    /// It is answered here, with nothing but a status.
+    /// Responds with this status and an empty body.
     Status(u16),
-    /// It is never answered.
+    /// Never responds.
     Hang,
-    /// The server does it, and its answer is cut after so many bytes.
+    /// Forwards the request and truncates the response after this many bytes.
     Cut(usize),
 }
 
-/// One request: `PUT /backups/p/a?partNumber=1...`, and how often this very one came before.
+/// A request, such as `PUT /backups/p/a?partNumber=1...`, and the number of identical earlier requests.
 pub(crate) struct ReceivedRequest<'a> {
     pub(crate) line: &'a str,
     pub(crate) before: usize,
@@ -64,7 +64,7 @@ impl Proxy {
             while let Ok((client, _)) = listener.accept().await {
                 let (rule, log) = (Arc::clone(&rule), Arc::clone(&log));
                 tokio::spawn(async move {
-                    // A client that goes away ends it; the test looks at what was seen.
+                    // Ignore client disconnects. The tests check the recorded requests.
                     let _ = serve(client, upstream.into(), &rule, &log).await;
                 });
             }
@@ -84,7 +84,7 @@ impl Proxy {
         self.seen().iter().filter(|it| wanted(it)).count()
     }
 
-    /// A store behind it, with three quick tries.
+    /// Opens a store behind the proxy, with three attempts and a short backoff.
     pub(crate) fn location(&self, server: &S3Server, deadline: Duration) -> Location {
         let url = format!("http://{}", self.address);
         let env = server.variables_for(&url, S3_SECRET).into_iter().collect();
@@ -103,7 +103,7 @@ impl Drop for Proxy {
     }
 }
 
-/// One request, then the connection is closed.
+/// Serves one request and closes the connection.
 async fn serve(
     mut client: TcpStream,
     upstream: SocketAddr,
@@ -248,7 +248,7 @@ async fn denied_requests_are_not_retried() {
         assert!(matches!(error.kind, ErrorKind::Denied(_)), "{error}");
         assert!(!error.is_temporary());
     }
-    // The listing was tried once more without versions.
+    // The listing was retried once without versions.
     assert_eq!(proxy.seen().len(), errors.len() + 1);
 }
 
@@ -325,12 +325,12 @@ async fn download_resumes_after_a_dropped_connection() {
         reader.read_to_end(&mut read).map(|_| read)
     });
     assert!(read.await.unwrap().unwrap() == content);
-    // Three ranges, each three times, and nothing from the start again.
+    // Three ranges with three attempts each. The download never restarts from the beginning.
     assert_eq!(proxy.seen().len(), 9, "{:#?}", proxy.seen());
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_range_that_cannot_be_read_ends_the_reader_with_the_reason() {
+async fn unreadable_range_fails_the_reader_with_the_cause() {
     let server = S3Server::start();
     s3(&server, "p")
         .store
@@ -390,7 +390,7 @@ async fn an_upload_that_fails_leaves_neither_an_object_nor_parts() {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         };
-        // The time that its bytes are given is too long for a test.
+        // The upload's own size-based timeout is too long for a test.
         let timeouts = Duration::from_secs(if matches!(fault, Act::Hang) { 2 } else { 20 });
         let ended = tokio::select! {
             ended = tokio::time::timeout(timeouts, put) => ended,
@@ -436,7 +436,7 @@ async fn dropped_upload_is_aborted() {
     tokio::select! {
         ended = location.store.put("p/a", Body { pieces, at_most }) => panic!("{ended:?}"),
         () = async {
-            // The second part waits for a third, so that nothing is on its way when it ends.
+            // The second part is buffered until a third starts, so no request is in flight when the upload is dropped.
             sender.send(Piece::Bytes(noise(10 << 20, 4))).await.unwrap();
             while server.open_uploads().is_empty() {
                 tokio::time::sleep(Duration::from_millis(5)).await;
@@ -449,7 +449,7 @@ async fn dropped_upload_is_aborted() {
     assert_eq!(s3(&server, "p").store.list("").await.unwrap(), []);
 }
 
-/// Waits until the server has answered that an upload is aborted.
+/// Waits until the server confirms that an upload is aborted.
 async fn deleted(proxy: &Proxy) {
     let start = Instant::now();
     while proxy.count(|it| it.starts_with("DELETE")) == 0 {

@@ -37,7 +37,7 @@ async fn locked_object_is_read_in_its_original_version() {
     put(&*store, OLD, 1).await;
     put(&*store, NEW, 2).await;
     let until = clock::now().round(Unit::Second).unwrap() + SignedDuration::from_hours(24);
-    // This server locks objects by the rule of their bucket without saying so of each.
+    // This server applies the bucket's retention rule but does not report it per object.
     for key in [OLD, NEW] {
         server.ask("PUT", key, "retention=", &[], &retention(until));
         let found = store.head(key).await.unwrap().unwrap();
@@ -95,7 +95,7 @@ async fn garbage_collection_waits_for_the_lock_to_expire() {
         (0, 1),
         "{free:?}"
     );
-    // It is gone, not hidden: another client that reads versions finds none.
+    // The object is permanently deleted: another client that lists versions finds none.
     let left = s3(&server, "p").store.list("p/").await.unwrap();
     assert_eq!(
         left.iter().map(|it| it.key.as_str()).collect::<Vec<_>>(),

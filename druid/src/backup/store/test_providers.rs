@@ -36,7 +36,7 @@ fn open(provider: Provider, endpoint: &str, variables: Vec<(String, String)>) ->
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn azure_does_what_every_store_does() {
+async fn azure_passes_the_conformance_suite() {
     let Some(server) = AzureServer::start() else {
         return;
     };
@@ -46,24 +46,24 @@ async fn azure_does_what_every_store_does() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn google_does_what_every_store_does() {
+async fn google_passes_the_conformance_suite() {
     let server = GoogleServer::start();
     let endpoint = format!("http://{}", server.address());
     let mut flags = named(Provider::Gcs, &endpoint);
-    // It does not know uploads in parts.
+    // The emulator does not support multipart uploads.
     flags.min_chunk = 64 << 20;
     let location = flags.open(&Env::default()).unwrap();
     behaves(location.store, USUAL).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn swift_does_what_every_store_does() {
+async fn swift_passes_the_conformance_suite() {
     let Some(server) = OpenStack::start() else {
         return;
     };
     let location = open(Provider::Swift, "", server.variables(true));
     behaves(location.store, SWIFT).await;
-    // One object of several segments is still there; of those that were deleted no segment is.
+    // One segmented object remains. Deleted objects leave no segments behind.
     let mut segments = server.objects();
     segments.retain(|it| it.starts_with(".segments/"));
     let of_it = |it: &String| it.starts_with(".segments/b/v2/a");
@@ -73,11 +73,11 @@ async fn swift_does_what_every_store_does() {
     );
 }
 
-/// Where the credentials are, in the child of [`alibaba_does_what_every_store_does`].
+/// The variable that passes the credentials path to the child process of the Alibaba test.
 const OSS: &str = "DRUID_TEST_OSS";
 
 #[test]
-fn alibaba_does_what_every_store_does() {
+fn alibaba_passes_the_conformance_suite() {
     let server = AlibabaServer::start("");
     let variables = server.variables(true);
     let output = Command::new(std::env::current_exe().unwrap())

@@ -23,7 +23,7 @@ use test_support::stores::{S3_SECRET, S3Server};
 
 const MIB: usize = 1 << 20;
 
-/// Flags as they are when only these are given.
+/// Returns the default flags for a provider and prefix.
 pub(super) fn flags(provider: Provider, prefix: &str) -> StoreFlags {
     StoreFlags {
         store_role: StoreRole::Main,
@@ -36,14 +36,14 @@ pub(super) fn flags(provider: Provider, prefix: &str) -> StoreFlags {
     }
 }
 
-/// Each byte is different from its neighbours in a way that a lost or repeated part shows.
+/// Generates pseudorandom bytes, so that a lost or repeated part is detected.
 pub(super) fn noise(bytes: usize, seed: u64) -> Bytes {
     let mut noise = vec![0; bytes];
     SmallRng::seed_from_u64(seed).fill_bytes(&mut noise);
     noise.into()
 }
 
-/// A body in pieces of uneven sizes, and whether it comes to its end.
+/// Splits the content into pieces of uneven size. The body is complete only if `ends` is set.
 pub(super) fn body(content: &Bytes, ends: bool) -> Body {
     let (sender, pieces) = mpsc::channel(2);
     let mut rest = content.clone();
@@ -79,12 +79,11 @@ async fn keys(store: &dyn Store, prefix: &str) -> Vec<String> {
 /// Permitted differences between providers.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ProviderQuirks {
-    /// How many names are in a page of a listing.
+    /// The number of names per listing page.
     pub(super) page: usize,
-    /// Whether a name may have a backslash in it. To Azure it is a slash.
+    /// Whether names may contain a backslash. Azure treats it as a slash.
     pub(super) backslash: bool,
-    /// What a listing says of the size of an object without bytes. To Swift it may be a list of
-    /// segments.
+    /// The listed size of an empty object. On Swift, such an object may be a segment manifest.
     pub(super) empty: Option<u64>,
 }
 
@@ -133,7 +132,7 @@ async fn ranges(store: &dyn Store) {
     }
     let found = store.head("r/v2/a").await.unwrap().unwrap();
     assert_eq!((found.key.as_str(), found.bytes), ("r/v2/a", Some(1000)));
-    // Written again, it is the newer one.
+    // A second write replaces the object.
     let newer = noise(500, 2);
     put(store, "r/v2/a", &newer).await;
     assert_eq!(store.get("r/v2/a", 0..1000).await.unwrap(), newer);
@@ -192,7 +191,7 @@ async fn odd_keys(store: &dyn Store, backslash: bool) {
         store.delete(key).await.unwrap();
     }
     assert_eq!(keys(store, "o/").await, [""; 0]);
-    // What would be another object, or a file elsewhere, is none.
+    // Keys that would resolve to another object or to a file outside the store are invalid.
     for key in ["o/../a", "o//a", "", "o/", "o/./a", "../a"] {
         let refused = [
             store.put(key, body(&noise(1, 1), true)).await.unwrap_err(),
@@ -243,7 +242,7 @@ async fn abandoned(store: &dyn Store) {
         _ = waiting => panic!("it ended without an end"),
         () = feeding => {}
     }
-    // The end comes too late, or not at all.
+    // The end marker arrives too late or not at all.
     let _ = sender.send(Piece::End).await;
     tokio::time::sleep(Duration::from_secs(1)).await;
     assert_eq!(keys(store, "").await, [""; 0]);
@@ -268,7 +267,7 @@ async fn blocking(store: &Arc<dyn Store>) {
             assert!(read == content, "{} bytes", read.len());
             assert_eq!(reader.read(&mut [0; 10]).unwrap(), 0);
         }
-        // A size that the object does not have is an error, and stays one.
+        // A size mismatch is an error, and later reads fail too.
         let more = Some(content.len() as u64 + 1);
         let mut reader = ObjectReader::open(&runtime, Arc::clone(&store), key(), more);
         for _ in 0..2 {
@@ -276,7 +275,7 @@ async fn blocking(store: &Arc<dyn Store>) {
             let error = store_error(&error).unwrap();
             assert!(error.to_string().contains("cannot be read"), "{error}");
         }
-        // Dropped early, it is neither an object nor a hang.
+        // Dropping the reader early must not hang.
         drop(ObjectReader::open(
             &runtime,
             Arc::clone(&store),
@@ -298,7 +297,7 @@ async fn blocking(store: &Arc<dyn Store>) {
     work.await.unwrap();
 }
 
-/// More than a page of a listing.
+/// Checks a listing of more than one page.
 async fn many(store: &Arc<dyn Store>, many: usize) {
     let mut puts = tokio::task::JoinSet::new();
     for at in 0..many {
@@ -323,7 +322,7 @@ pub(super) fn s3(server: &S3Server, prefix: &str) -> Location {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_directory_does_what_every_store_does() {
+async fn local_store_passes_the_conformance_suite() {
     let home = TempDir::new().unwrap();
     let env: Env = [("HOME", home.path().to_str().unwrap())]
         .into_iter()
@@ -334,7 +333,7 @@ async fn a_directory_does_what_every_store_does() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_s3_server_does_what_every_store_does() {
+async fn s3_passes_the_conformance_suite() {
     let server = S3Server::start();
     behaves(s3(&server, "").store, USUAL).await;
     assert_eq!(server.open_uploads(), [""; 0].map(std::path::PathBuf::from));

@@ -63,7 +63,7 @@ mod tests {
     }
 
     #[test]
-    fn one_request_gives_up_within_the_stated_time() {
+    fn request_times_out_within_the_stated_limit() {
         let all: Duration = (1..)
             .map_while(|failed| Timeouts::default().pause(failed))
             .sum();

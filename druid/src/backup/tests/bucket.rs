@@ -52,7 +52,7 @@ async fn unresponsive_bucket_is_reported_and_retried_without_data_loss() {
         "{says}"
     );
     tokio::time::sleep(Duration::from_secs(2)).await;
-    // Three tries of 200 ms each time, and pauses of up to a second between.
+    // Each upload makes three attempts of 200 ms, with up to 1 s of backoff between uploads.
     let tries = proxy.count(|_| true) - before;
     assert!((3..=16).contains(&tries), "{tries}");
 

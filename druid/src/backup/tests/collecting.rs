@@ -14,7 +14,7 @@ fn now() -> Timestamp {
     "2026-03-01T12:00:00Z".parse().unwrap()
 }
 
-/// Eight full snapshots a day apart, each with a delta.
+/// Creates eight full snapshots a day apart, each with a delta snapshot.
 fn store() -> (TempDir, Failing) {
     let root = tempfile::tempdir().unwrap();
     let directory = root.path().join("p/v2");
@@ -59,7 +59,7 @@ async fn expired_snapshots_are_deleted_and_counted() {
 }
 
 #[tokio::test]
-async fn a_round_ends_after_five_errors_and_the_next_finds_the_rest() {
+async fn collection_stops_after_five_errors_and_resumes_in_the_next_round() {
     let (_root, store) = store();
     store.deletions.store(-1, Ordering::SeqCst);
     let failed = round(&store).await;

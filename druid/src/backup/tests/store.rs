@@ -17,7 +17,7 @@ pub(crate) struct Failing {
     pub(crate) writes: Arc<AtomicI64>,
     pub(crate) attempts: Arc<AtomicI64>,
     pub(crate) deletions: Arc<AtomicI64>,
-    /// What keys that contain this say of their retention.
+    /// Keys that contain this string are reported as immutable until this time.
     pub(crate) immutable: Option<(&'static str, Timestamp)>,
     /// Keys that contain one of these strings are excluded. `None` fails the request for the marks.
     pub(crate) excluded: Option<Vec<&'static str>>,
@@ -79,7 +79,7 @@ impl Store for Failing {
         }
         self.writes.fetch_sub(1, Ordering::SeqCst);
         Box::pin(async move {
-            // In the middle.
+            // Fail in the middle of the upload.
             body.pieces.recv().await;
             Err(unavailable("write", key))
         })

@@ -29,7 +29,7 @@ fn client(node: &Node) -> Client {
     Client::new(node.client_url.parse().unwrap(), None).unwrap()
 }
 
-/// A database and what it has to give.
+/// A database and its expected content.
 struct Source {
     database: Vec<u8>,
     hash: HashKv,
@@ -58,7 +58,7 @@ async fn source(release: Release) -> Source {
     while let Some(chunk) = snapshot.next(D).await.unwrap() {
         database.extend(chunk);
     }
-    // Its digest.
+    // Remove the trailing digest.
     database.truncate(database.len() - 32);
     Source {
         database,
@@ -67,7 +67,7 @@ async fn source(release: Release) -> Source {
     }
 }
 
-/// What is in a database, with the members of another cluster.
+/// Copies a database and replaces its membership with another cluster's.
 fn restored_database(database: &[u8], identity: &Identity) -> Vec<u8> {
     let mut buckets: std::collections::BTreeMap<Vec<u8>, Vec<members::Row>> = bucket::ALL
         .iter()
@@ -169,7 +169,7 @@ async fn they_start(release: Release, count: usize, source: &Source) {
         .collect();
     assert_eq!(listed, expected, "{release:?} of {count}");
 
-    // What is written after that goes in, and is there after a crash of all.
+    // New writes succeed and survive a crash of all members.
     let mut last = 0;
     for n in 0..20 {
         last = clients[n % count]
@@ -192,7 +192,7 @@ async fn they_start(release: Release, count: usize, source: &Source) {
         else {
             panic!("{release:?} of {count}: {inspection:?}");
         };
-        // A follower that was behind may lack the last ones.
+        // A lagging follower may lack the last writes.
         assert!(newest.get() <= last && newest.get() > source.hash.revision);
         assert!(count > 1 || newest.get() == last, "{release:?}: {newest}");
         assert_eq!(deep, OnDemand::Found(()));
@@ -223,7 +223,7 @@ async fn separately_restored_members_form_a_cluster_on_every_version() {
     }
 }
 
-/// The last segment of a member's log.
+/// Returns the last segment of a member's WAL.
 fn last_segment(dir: &DataDir) -> PathBuf {
     let names = fs::read_dir(wal_dir(&dir.path)).unwrap();
     let paths = names.map(|entry| entry.unwrap().path());
@@ -231,7 +231,7 @@ fn last_segment(dir: &DataDir) -> PathBuf {
     segments.max().unwrap()
 }
 
-/// How many bytes of a segment are in use.
+/// Returns the number of used bytes in a segment.
 fn used(path: &Path) -> usize {
     let bytes = fs::read(path).unwrap();
     bytes.iter().rposition(|byte| *byte != 0).unwrap() + 1
@@ -279,7 +279,7 @@ async fn torn_and_corrupt_wals_are_classified_as_by_etcd() {
         value.next_multiple_of(512) + 512,
     );
 
-    // One byte of the value: damage.
+    // A changed byte in the value is corruption.
     file.write_all_at(b"w", value as u64 + 7).unwrap();
     let OnDemand::Broken(why) = newest(&dir) else {
         panic!();
@@ -292,7 +292,7 @@ async fn torn_and_corrupt_wals_are_classified_as_by_etcd() {
         panic!();
     };
 
-    // A sector that never reached the disk: torn.
+    // A sector that never reached the disk is a torn write.
     file.write_all_at(&whole[value..value + 2_000], value as u64)
         .unwrap();
     assert_eq!(newest(&dir), OnDemand::Found(last));
@@ -312,7 +312,7 @@ async fn torn_and_corrupt_wals_are_classified_as_by_etcd() {
             assert_eq!(revision, newest.get());
             assert!(segment.with_extension("wal.broken").exists());
         }
-        // The database had been committed in the moment before the kill.
+        // The database was committed just before the kill.
         OnDemand::Broken(why) => {
             assert_eq!(database.get(), last);
             assert!(why.contains("the WAL is truncated"), "{why}");
@@ -399,7 +399,7 @@ async fn survivor_keeps_its_entire_wal() {
     }
 }
 
-/// A record that was being written when the machine stopped makes no difference.
+/// A record that was partially written during a machine crash is ignored.
 #[tokio::test]
 async fn survivor_with_a_torn_wal_is_converted() {
     let mut cluster = Cluster::start(&[Release::V3_5_27; 3]);
@@ -422,7 +422,7 @@ async fn survivor_with_a_torn_wal_is_converted() {
     assert!(found.is_some());
 }
 
-/// What is damaged of a log that the database has applied.
+/// The kind of corruption in a WAL that is already applied to the database.
 #[derive(Clone, Copy, Debug)]
 enum Damage {
     Value,
@@ -473,7 +473,7 @@ async fn rebuild_of_a_corrupt_wal_keeps_every_write() {
         for n in 0..100_u8 {
             etcd.put(&[b'k', n], b"v", None, D).await.unwrap();
         }
-        // By now the database has these.
+        // Wait until these writes are committed to the database.
         tokio::time::sleep(Duration::from_millis(300)).await;
         let mut last = etcd.put(b"late", b"v", None, D).await.unwrap();
         if matches!(damage, Damage::All) {
@@ -505,7 +505,7 @@ async fn rebuild_of_a_corrupt_wal_keeps_every_write() {
                 "{release:?} {damage:?}"
             );
         }
-        // What is written after that is there after a crash.
+        // New writes survive a crash.
         let next = etcd.put(b"new", b"v", None, D).await.unwrap();
         assert_eq!(next, last + 1);
         cluster.nodes[0].kill();

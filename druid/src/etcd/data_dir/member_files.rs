@@ -21,7 +21,7 @@ const MAX_RETRIES: usize = 3;
 const RETRY_INTERVAL: Duration = Duration::from_millis(130);
 
 impl DataDir {
-    /// Takes no lock, and changes nothing.
+    /// Reads the member's files without locking or modifying them.
     pub(crate) fn member_files(&self) -> Result<MemberFiles, String> {
         for _ in 0..MAX_RETRIES {
             if let Ok(files) = self.read_member_files() {

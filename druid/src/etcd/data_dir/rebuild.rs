@@ -16,7 +16,6 @@ use thiserror::Error;
 use super::inspect::{Depth, Stop, names, read_database, read_members};
 use super::{DataDir, DataDirError, database_of, step, wal_dir};
 
-/// Why a member was not rebuilt.
 #[derive(Debug, Error)]
 pub(crate) enum RebuildError {
     /// The database is also corrupt.

@@ -51,7 +51,7 @@ fn dir_in(temp: &TempDir) -> DataDir {
     DataDir::new(&temp.path().join("new.etcd")).unwrap()
 }
 
-/// Something that was there before.
+/// Creates a pre-existing data directory.
 fn make_old(dir: &DataDir) {
     fs::create_dir_all(snap_dir(&dir.path)).unwrap();
     fs::create_dir_all(wal_dir(&dir.path)).unwrap();
@@ -59,7 +59,7 @@ fn make_old(dir: &DataDir) {
     fs::write(wal_dir(&dir.path).join("log"), "old log").unwrap();
 }
 
-/// Every file with its length and its first bytes; empty if there is no directory.
+/// Returns the length and first bytes of every file, or an empty map if the directory does not exist.
 fn tree(path: &Path) -> BTreeMap<PathBuf, (u64, Vec<u8>)> {
     let mut tree = BTreeMap::new();
     let mut todo = vec![path.to_owned()];
@@ -90,12 +90,12 @@ fn beside(dir: &DataDir) -> Vec<String> {
 }
 
 #[test]
-fn the_member_of_a_data_directory_stands_for_all_of_it() {
+fn member_subdirectory_resolves_to_its_data_directory() {
     let temp = tempfile::tempdir().unwrap();
     let dir = dir_in(&temp);
     make_old(&dir);
     assert_eq!(DataDir::new(&dir.path.join(MEMBER)).unwrap(), dir);
-    // It may be the name of a data directory, too.
+    // A data directory may itself be named `member`.
     let named = temp.path().join(MEMBER);
     fs::create_dir(&named).unwrap();
     assert_eq!(DataDir::new(&named).unwrap().path, named);
@@ -128,9 +128,9 @@ fn restored_directory_keeps_the_previous_owner() {
     }
 }
 
-/// Members that are older or newer read them.
+/// Older and newer versions read these files.
 #[test]
-fn files_beside_a_data_directory_keep_their_names() {
+fn marker_file_names_are_stable() {
     let temp = tempfile::tempdir().unwrap();
     let dir = dir_in(&temp);
     let text = r#"{"task":"t","order":"Restore"}"#;
@@ -144,7 +144,7 @@ fn files_beside_a_data_directory_keep_their_names() {
 }
 
 #[test]
-fn what_is_mounted_within_is_not_exchanged() {
+fn nested_mount_points_are_not_swapped() {
     let temp = tempfile::tempdir().unwrap();
     let dir = dir_in(&temp);
     fs::create_dir(&dir.path).unwrap();
@@ -182,7 +182,7 @@ fn a_child_that_is_killed() {
     }
 }
 
-/// Runs it until it is killed at a step; whether it came to its end instead.
+/// Runs the child process until it is killed at a step. Returns `true` if it completed instead.
 fn run_child(does: &str, dir: &DataDir, lives: usize) -> bool {
     let status = Command::new(std::env::current_exe().unwrap())
         .args([
@@ -262,7 +262,7 @@ fn crash_at_any_step_leaves_the_old_or_the_new_directory_intact() {
 }
 
 #[test]
-fn modes_and_lengths_are_those_of_etcd() {
+fn file_modes_and_sizes_match_etcd() {
     let temp = tempfile::tempdir().unwrap();
     let dir = DataDir::new(&temp.path().join("volume/new.etcd")).unwrap();
     assert_eq!(build(&dir, b"db").swap_in(now()).unwrap(), None);
@@ -287,7 +287,7 @@ fn modes_and_lengths_are_those_of_etcd() {
 }
 
 #[test]
-fn what_is_moved_aside_is_kept_and_listed_in_order() {
+fn directories_moved_aside_are_kept_and_listed_in_order() {
     let temp = tempfile::tempdir().unwrap();
     let dir = dir_in(&temp);
     assert_eq!(dir.move_aside(now()).unwrap(), None);
@@ -303,7 +303,7 @@ fn what_is_moved_aside_is_kept_and_listed_in_order() {
             fs::remove_dir_all(&dir.path).unwrap();
         }
     }
-    // Not ours.
+    // Unrelated entries are kept.
     for name in [
         "new.etcd.before-x-1",
         "new.etcd.before-20260301T020304Z-0",
@@ -429,7 +429,7 @@ fn a_volume_has_one_owner() {
     }
     let foreign = volume(&dir, Some("shoot--b")).unwrap();
     assert_eq!(foreign, Volume::Foreign("shoot--a".to_owned()));
-    // A crash while the first owner was written.
+    // Simulate a crash while the first owner was being written.
     fs::write(&guard, "").unwrap();
     assert_eq!(volume(&dir, Some("shoot--b")).unwrap(), Volume::Ours);
     assert_eq!(volume(&dir, None).unwrap(), Volume::Ours);
@@ -497,7 +497,7 @@ fn inspection_classifies_the_directory() {
     };
     assert!(why.starts_with("database: "), "{why}");
 
-    // Without a database etcd replays its log.
+    // Without a database, etcd replays its WAL.
     for empty in [true, false] {
         if empty {
             fs::write(database_of(&dir.path), "").unwrap();
@@ -529,7 +529,7 @@ fn io_error_is_not_reported_as_corruption() {
     let temp = tempfile::tempdir().unwrap();
     let dir = dir_in(&temp);
     make_old(&dir);
-    // A directory in the place of a segment fails to be read whoever asks.
+    // A directory in place of a segment causes a read error even for root.
     fs::remove_file(database_of(&dir.path)).unwrap();
     fs::create_dir(wal_dir(&dir.path).join("0000000000000000-0000000000000000.wal")).unwrap();
     let error = dir.inspect(&[Probe::Log]).unwrap_err();

@@ -71,7 +71,7 @@ async fn equal_data_has_equal_hashes_across_versions_and_compactions() {
 }
 
 #[tokio::test]
-async fn a_member_that_hangs_costs_its_deadline_and_hides_nothing() {
+async fn hung_member_times_out_without_hiding_the_others() {
     let cluster = Cluster::start(&[Release::V3_5_27; 3]);
     let members = members(&cluster);
     let seen = survey(&members, D).await;
@@ -116,10 +116,10 @@ async fn a_member_that_hangs_costs_its_deadline_and_hides_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_busy_cluster_can_be_compared_and_is_not_called_behind() {
+async fn busy_cluster_is_comparable_and_not_reported_as_lagging() {
     use druid_core::upgrade::preflight::{PreflightRequest, PreflightVerdict, evaluate};
-    // A disk that stalls for half a second would cost the leader his place, and an upgrade is
-    // rightly refused then. Here it is the load alone that must not lead to a refusal.
+    // A 500 ms disk stall would cause a leader election, which correctly blocks an upgrade. This test checks only that
+    // load does not block it.
     let patient = ["--heartbeat-interval=100", "--election-timeout=10000"].map(str::to_owned);
     let cluster = Cluster::start_with(&[Release::V3_4_34; 3], "http", &patient);
     cluster.await_cluster_version("3.4");
@@ -157,7 +157,7 @@ async fn a_busy_cluster_can_be_compared_and_is_not_called_behind() {
 }
 
 #[test]
-fn the_larger_the_data_the_more_time_a_member_has_to_read_it() {
+fn read_timeout_grows_with_the_data_size() {
     let seen = |db_size| {
         let status = Status {
             id: MemberId(1),
@@ -203,7 +203,7 @@ impl Transport for Applying {
 }
 
 #[tokio::test]
-async fn skew_between_answers_is_no_lag_and_a_stuck_member_still_lags() {
+async fn response_skew_is_not_lag_but_a_stuck_member_lags() {
     let at = |index: u64| -> Status {
         serde_json::from_value(serde_json::json!({
             "id": MemberId(1), "version": "3.5.27", "leader": MemberId(1), "term": 1, "raft_index": index,
@@ -235,10 +235,10 @@ mod timing {
     use super::*;
 
     #[tokio::test]
-    async fn an_observation_costs_a_few_requests_to_each_member() {
+    async fn observation_sends_few_requests_per_member() {
         let cluster = Cluster::start(&[Release::V3_4_34; 3]);
         let members = members(&cluster);
-        // The quickest of each: whatever else runs on the machine only adds to them.
+        // Compare the minimum durations, because other load on the machine can only increase them.
         let (mut observation, mut one_each) = (Duration::MAX, Duration::MAX);
         for _ in 0..20 {
             let started = Instant::now();

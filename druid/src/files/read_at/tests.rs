@@ -22,7 +22,7 @@ const D: Duration = Duration::from_secs(10);
 
 type Rows = BTreeMap<Vec<u8>, Vec<u8>>;
 
-/// The rows of a bucket.
+/// Returns the rows of a bucket.
 fn rows(database: &FileAt, bucket: &str) -> Rows {
     let mut rows = Rows::new();
     walk(database, |row| {
@@ -47,7 +47,7 @@ impl One {
         Self { cluster, release }
     }
 
-    /// For the moment: a member that stops waits for its connections.
+    /// Returns a client. Drop it promptly, because a stopping member waits for open connections.
     fn client(&self) -> Client {
         let url = self.cluster.nodes[0].client_url.parse().unwrap();
         Client::new(url, None).unwrap()
@@ -57,7 +57,7 @@ impl One {
         self.cluster.nodes[0].data.join("member/snap/db")
     }
 
-    /// Stops it and copies its database.
+    /// Stops the member and copies its database.
     fn stop(&mut self, copy: &str) -> FileAt {
         self.cluster.nodes[0].stop();
         let path = self.cluster.nodes[0].data.join(copy);
@@ -69,14 +69,14 @@ impl One {
         self.cluster.restart(0, self.release);
     }
 
-    /// Starts it on another database.
+    /// Restarts the member with another database.
     fn restart_with(&mut self, mut writer: Writer) {
         let end = writer.finish();
         fs::write(self.path(), [&end.metas[..], writer.out()].concat()).unwrap();
         self.restart();
     }
 
-    /// Puts, deletions, transactions and leases. Returns the revision.
+    /// Runs puts, deletes, transactions and lease operations. Returns the revision.
     async fn load(&self, round: u8) -> i64 {
         let etcd = self.client();
         let lease = etcd.lease_grant(600, D).await.unwrap();
@@ -122,7 +122,7 @@ async fn compaction_without_etcd(release: Release, ends_with_a_deletion: bool) {
     one.client().compact(revision, true, D).await.unwrap();
     one.client().defragment(D).await.unwrap();
     let of_etcd = rows(&one.stop("after"), "key");
-    // Until then 3.5 gives the hash that it took before it compacted.
+    // Until it restarts, etcd 3.5 returns the hash that it computed before the compaction.
     one.restart();
     let hash = one.hash(revision).await;
     one.stop("again");
@@ -141,7 +141,7 @@ async fn compaction_without_etcd(release: Release, ends_with_a_deletion: bool) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_compaction_without_etcd_keeps_what_etcd_keeps() {
+async fn offline_compaction_matches_etcd() {
     for release in [Release::V3_4_34, Release::V3_5_27] {
         for ends_with_a_deletion in [true, false] {
             compaction_without_etcd(release, ends_with_a_deletion).await;
@@ -149,7 +149,7 @@ async fn a_compaction_without_etcd_keeps_what_etcd_keeps() {
     }
 }
 
-/// The rows after a revision, as a delta of the events that they are.
+/// Encodes the rows after a revision as a delta snapshot.
 fn delta(history: &Rows, after: i64) -> Vec<u8> {
     let (mut encoder, mut out) = (Encoder::new(), Vec::new());
     for (row, record) in history {
@@ -202,7 +202,7 @@ async fn replay_without_etcd(release: Release) {
     let mut writer = Writer::new(PageSize::DEFAULT);
     let mut replay = Replay::begin(&base, plan, &mut writer).unwrap();
     assert_eq!(replay.revision().get(), base_revision);
-    // The delta is of older events too.
+    // The delta also contains older events.
     let mut decoder = Decoder::new(Decoder::LIMIT);
     decoder.feed(&delta(&history, base_revision - 5));
     replay.delta();
@@ -219,7 +219,7 @@ async fn replay_without_etcd(release: Release) {
     assert_eq!(one.hash(revision).await, hash, "{release:?}");
     let restored = one.stop("restored");
     assert_eq!(rows(&restored, "key"), history);
-    // The lease of the second load is there as etcd has it; the one that was revoked too.
+    // The lease of the second load matches etcd's record. The revoked lease is also present.
     let leases = rows(&restored, "lease");
     for (id, lease) in rows(&live, "lease") {
         assert_eq!(leases.get(&id), Some(&lease));
@@ -228,7 +228,7 @@ async fn replay_without_etcd(release: Release) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_replay_without_etcd_makes_the_rows_that_etcd_made() {
+async fn offline_replay_produces_the_same_rows_as_etcd() {
     for release in [Release::V3_4_34, Release::V3_5_27] {
         replay_without_etcd(release).await;
     }

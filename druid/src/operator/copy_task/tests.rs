@@ -97,7 +97,7 @@ async fn task_creates_one_job_and_is_deleted_after_it() {
     );
     let api = ns.fixture.api::<EtcdCopyBackupsTask>();
     api.delete("copy", &DeleteParams::default()).await.unwrap();
-    // The Job goes first.
+    // The Job is deleted first.
     let name = "copy-worker";
     ns.when::<Job>(name, |it| !it["metadata"]["deletionTimestamp"].is_null())
         .await;

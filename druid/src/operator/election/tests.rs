@@ -53,7 +53,7 @@ async fn leadership_moves_when_the_leader_exits() {
     let mut a = one(&cluster, "handed-over", "a").await;
     a.until_it_leads().await;
     let mut b = one(&cluster, "handed-over", "b").await;
-    // Longer than the lease lasts: it is renewed.
+    // Wait longer than the lease duration to verify that the Lease is renewed.
     tokio::time::sleep(Duration::from_secs(5)).await;
     assert!(a.leads() && !b.leads() && !a.election.task.is_finished());
     a.stop.send_replace(true);

@@ -524,7 +524,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_patch_has_what_changed_and_nothing_else() {
+    fn patch_contains_only_changed_fields() {
         let before = json!({ "a": 1, "b": { "c": 2, "d": 3 }, "e": [1, 2] });
         let after = json!({ "a": 1, "b": { "c": 4 }, "e": [1], "f": { "g": 5 } });
         let patch = json!({ "b": { "c": 4, "d": null }, "e": [1], "f": { "g": 5 } });

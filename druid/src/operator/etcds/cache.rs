@@ -121,7 +121,7 @@ pub(super) struct WalPreparation {
 pub(super) struct Prepared {
     /// The StatefulSet generation for which the results are valid.
     pub(super) generation: Option<i64>,
-    /// By incarnation.
+    /// Keyed by pod incarnation.
     pub(super) pods: BTreeMap<u64, Patchability>,
     pub(super) since: Timestamp,
 }
@@ -129,7 +129,7 @@ pub(super) struct Prepared {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn an_idle_etcd_takes_little_room() {
+    fn idle_etcd_uses_little_memory() {
         let bytes = size_of::<super::ReconcileCache>();
         assert!(bytes <= 640, "{bytes}");
     }

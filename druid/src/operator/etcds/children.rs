@@ -345,7 +345,7 @@ mod tests {
 
     /// Creates these namespaces in a real API server, and returns a client.
     async fn client_with(namespaces: &[&str]) -> Client {
-        // Another test may have done so.
+        // Another test may have installed the provider already.
         let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
         let cluster = tokio::task::spawn_blocking(Cluster::shared).await.unwrap();
         for namespace in namespaces {
@@ -525,7 +525,7 @@ mod tests {
                     let (is, was) = (&healed["spec"][field], &first["spec"][field]);
                     assert_eq!(is, was, "{what}: {field} of {name}");
                 }
-                // Then nothing is written any more.
+                // The next reconcile writes nothing.
                 assert_eq!(heal().await.map(|it| it.cause), None, "{what}");
                 let still = read(&client, name).await;
                 let version = |it: &Value| it["metadata"]["resourceVersion"].clone();

@@ -143,7 +143,6 @@ struct CachedClient {
     client: Client,
 }
 
-/// The members that can be reached.
 #[derive(Debug, Default)]
 pub(super) struct ReachableMembers {
     pub(super) members: Vec<(MemberName, MemberClient)>,
@@ -251,7 +250,7 @@ mod tests {
     use super::super::simulation::{rustls_provider, secrets};
     use super::*;
 
-    /// What is in the Secrets after they were renewed.
+    /// Returns the content of the Secrets after a certificate renewal.
     fn renewed(tls: &ClientTls) -> Certificates {
         let secrets = secrets();
         let of = |name: &str| -> Secret {
@@ -263,7 +262,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_certificate_that_is_renewed_in_place_makes_new_clients_and_nothing_else_does() {
+    async fn only_certificate_renewal_recreates_clients() {
         rustls_provider();
         let volume =
             |name: &str, secret: &str| json!({ "name": name, "secret": { "secretName": secret } });

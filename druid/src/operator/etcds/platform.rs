@@ -24,7 +24,7 @@ use crate::operator::leading::Sidecars;
 use crate::operator::relay::MemberClient;
 use crate::upgrade::engine::Platform;
 
-/// A reconcile while the engine drives it.
+/// The upgrade engine's platform for the duration of one reconcile.
 pub(super) struct PodPlatform<'a, 'b> {
     pub(super) reconcile: &'a mut Reconcile<'b>,
     pub(super) progress: &'a mut Progress,

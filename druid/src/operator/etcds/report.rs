@@ -37,7 +37,7 @@ const DEFAULT_SNAPSHOT_TIMEOUT: SignedDuration = SignedDuration::from_mins(15);
 #[derive(Clone, Copy)]
 pub(super) struct Reported {
     pub(super) writing: StatusWrite,
-    /// When time alone changes the status.
+    /// The time at which the status changes even if no event occurs.
     pub(super) until: Option<Timestamp>,
     /// Like `until`, but assuming that the members keep renewing their Leases.
     pub(super) idle_until: Option<Timestamp>,

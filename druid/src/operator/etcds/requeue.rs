@@ -119,7 +119,7 @@ impl Reconcile<'_> {
             idle_until,
         } = reported;
         let pace = self.pace(progress);
-        // Without a step, the StatefulSet's controller may just be behind.
+        // If no step is pending, the StatefulSet controller may be lagging.
         if progress
             .step
             .as_ref()

@@ -26,7 +26,7 @@ const BUSY_RETRY_INTERVAL: Duration = Duration::from_secs(10);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const WAL_READ_TIMEOUT: Duration = Duration::from_mins(1);
 
-/// The sidecars of one Etcd, and where they are.
+/// The sidecars of one Etcd and their addresses.
 pub(super) struct EtcdSidecars<'a> {
     pub(super) client: &'a Client,
     pub(super) at: Sidecars,
@@ -273,7 +273,7 @@ mod tests {
         (Client::try_from(nobody).unwrap(), sidecar)
     }
 
-    /// What a sidecar that answers so is taken for.
+    /// Returns how the operator classifies a sidecar with this behavior.
     async fn taken_for(does: SnapshotBehavior, leads: bool) -> Answered<Verifier> {
         let (client, sidecar) = target();
         let scripted = Scripted::new(&[does]).await;
@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_sidecar_that_reads_another_snapshot_is_waited_for() {
+    async fn sidecar_busy_with_another_snapshot_is_awaited() {
         let (client, sidecar) = target();
         let mut does = vec![SnapshotBehavior::Says(503, "a backup is being unpacked"); 20];
         let read_again = r#"{"lastRevision":7,"sizeBytes":1,"sha256":"ab"}"#;
@@ -298,7 +298,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_sidecar_that_is_not_ours_is_known_without_a_snapshot() {
+    async fn foreign_sidecar_is_detected_without_a_snapshot() {
         let foreign = SnapshotBehavior::Says(404, "404 page not found");
         let foreign = taken_for(foreign, true).await;
         assert_eq!(foreign, Answered::Known(Verifier::Foreign));

@@ -59,11 +59,11 @@ const NOT_IN_GARDENER_ROLE: [(Method, &str); 5] = [
     (Method::DELETE, "persistentvolumeclaims"),
 ];
 
-/// A search ends when so many seeds have failed.
+/// A search stops after this many failed seeds.
 const ENOUGH_FAILURES: u32 = 5;
 
 thread_local! {
-    /// Whether this run prints what happens.
+    /// Whether this run prints a trace.
     static TRACES: Cell<bool> = const { Cell::new(false) };
 }
 
@@ -97,7 +97,7 @@ enum Action {
     DeletePod(usize, u16),
     ChangeImage(usize, u16),
     Fail(usize, u16),
-    /// For so many seconds.
+    /// Delays volumes for this many seconds.
     SlowVolumes(u16),
     /// Delays all snapshots for this long.
     Busy(u16),
@@ -111,7 +111,7 @@ enum Action {
     WatchOutage(u16),
     /// The API server rejects this many requests.
     ApiErrors(u8),
-    /// After so many writes.
+    /// The operator crashes after this many writes.
     Die(u8),
     /// The operator stalls after some requests while another takes over, and then sends some more.
     Hang(u8, u8),
@@ -137,17 +137,17 @@ impl Action {
     }
 }
 
-/// Something that happens so many milliseconds after what was before it.
+/// An action and its delay after the previous action, in milliseconds.
 type Event = (u32, Action);
 
-/// From this seed on, few kinds of action come in quick succession: of all kinds, three particular ones hardly ever meet,
-/// and whole seconds miss what lasts a moment.
+/// Starting at this seed, runs use a few kinds of action in quick succession. Drawing from all kinds rarely combines
+/// three specific actions, and delays of whole seconds miss short race windows.
 const FIRST_FOCUSED: u64 = 10_000;
 
 fn events(seed: u64) -> Vec<Event> {
     let mut rng = SmallRng::seed_from_u64(seed);
     let many = rng.random_range(2..7);
-    // Every fourth seed goes beyond the feature gate.
+    // Every fourth seed upgrades beyond the version that the feature gate selects.
     let far = seed % 4 == 3;
     let focused = seed >= FIRST_FOCUSED;
     let mut all = vec![(
@@ -162,7 +162,7 @@ fn events(seed: u64) -> Vec<Event> {
             Action::Upgrade(0, true)
         },
     )];
-    // Half of the seeds replace pods, for one reason or another, and every tenth waits for a pull.
+    // Half of the seeds force pod replacement for various reasons, and every tenth stalls an image pull.
     let faults = Node::FAULTS.iter().map(|it| it.0);
     let mut faults = faults.chain([Node::StallsPulls]);
     let fault = faults.nth(usize::try_from(seed % 10).unwrap());
@@ -256,7 +256,7 @@ fn upgrade_settings(etcd: &Value) -> Value {
 
 type Reconciling = Pin<Box<dyn Future<Output = Next>>>;
 
-/// One run of the operator.
+/// One operator process.
 struct Operator {
     context: Arc<Context>,
     changes: workqueue::Receiver,
@@ -269,7 +269,7 @@ struct Operator {
 }
 
 impl Operator {
-    /// Snapshots are given up after a minute, as nothing in here is large.
+    /// Starts an operator. The snapshot timeout is one minute, because simulated databases are small.
     fn start(cluster: &Arc<Mutex<FakeCluster>>, approved: bool, deployment: Deployment) -> Self {
         let connection = Arc::new(ApiConnection::new(Arc::clone(cluster)));
         let (queue, changes) = workqueue::channel();
@@ -597,9 +597,9 @@ impl Simulation {
         self.watch_outage = self.now;
     }
 
-    /// Until the next thing happens, and no later than `until`.
+    /// Advances the clock to the next event, or to `until` if that is earlier.
     async fn advance(&mut self, until: Timestamp) -> Result<(), String> {
-        // What follows from what was written last.
+        // Apply the effects of the latest writes first.
         self.cluster().advance(self.now);
         self.deliver_watch_events();
         let next = self.cluster().next();
@@ -661,7 +661,7 @@ impl Simulation {
         self.operator = Operator::start(&self.cluster, self.approved, self.deployment);
     }
 
-    /// What the watch of Leases knows, unless it tells nothing.
+    /// Returns the renewal time from the Lease watch, or `None` during a watch outage.
     fn renewed(&self, lease: &ObjectKey) -> Option<Timestamp> {
         let cluster = self.cluster();
         let lease = cluster.server.get("leases", &lease.name)?;
@@ -889,7 +889,7 @@ fn runtime() -> tokio::runtime::Runtime {
 }
 
 pub(super) fn rustls_provider() {
-    // Another test may have done so.
+    // Another test may have installed the provider already.
     let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
 }
 
@@ -897,13 +897,13 @@ fn run(seed: u64, events: &[Event]) -> Result<u32, String> {
     runtime().block_on(play(seed, events))
 }
 
-/// The shortest part of the sequence that fails as well, and why.
+/// Shrinks a failing sequence. Returns the minimal sequence and its failure as text.
 fn shortest(seed: u64, mut events: Vec<Event>, mut why: String) -> String {
     let mut at = 0;
     while at < events.len() {
         let mut fewer = events.clone();
         let (after, _) = fewer.remove(at);
-        // What comes after it comes no earlier.
+        // Preserve the timing of later events.
         if let Some(next) = fewer.get_mut(at) {
             next.0 += after;
         }

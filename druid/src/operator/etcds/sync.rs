@@ -168,7 +168,7 @@ impl Reconcile<'_> {
         hasher.finish()
     }
 
-    /// Compares each object with what is rendered, and writes those that differ.
+    /// Compares each object with its rendered form, and writes those that differ.
     async fn apply(
         &mut self,
         version: Version,

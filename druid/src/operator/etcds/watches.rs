@@ -44,7 +44,7 @@ pub(super) fn watch_etcds(context: &Arc<Context>) -> Store<WatchedEtcd> {
     listen(watches, &context.queue)
 }
 
-/// Watches everything that belongs to Etcds. Returns the cache of Leases.
+/// Watches the child objects of all Etcds. Returns the Lease cache.
 pub(super) fn watch_children(context: &Arc<Context>) -> Store<WatchedLease> {
     let (client, namespaces, queue) = (&context.apis.client, &context.namespaces, &context.queue);
     // Only the reconcile writes the state ConfigMap, so a change of it needs no further reconcile.
@@ -75,7 +75,7 @@ pub(super) fn watch_children(context: &Arc<Context>) -> Store<WatchedLease> {
             None => Api::all_with(client.clone(), &kind),
         });
         let events = apis.map(|it| watch(it, labelled.clone().page_size(UNTYPED_PAGE)));
-        // Every reconcile reads these two itself.
+        // Every reconcile reads these two kinds directly.
         let is_read = ["StatefulSet", "Pod"].contains(&kind.kind.as_str());
         drop(if is_read {
             listen::<WatchedChild, _>(events, queue)
@@ -258,7 +258,7 @@ pub(super) struct WatchedLease {
     ownership: u64,
     held: u64,
     pub(super) renewed: Option<Timestamp>,
-    /// At this age its member counts as unknown.
+    /// The Lease age at which the member's status becomes unknown.
     unknown: SignedDuration,
 }
 
@@ -344,7 +344,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_new_holder_of_a_lease_is_a_report_and_a_new_owner_is_a_change() {
+    async fn lease_holder_change_is_not_drift_but_owner_change_is() {
         let lease = |holder: &str, owner: &str| {
             let owners = json!([{ "apiVersion": "v1", "kind": "Etcd", "name": "e", "uid": owner }]);
             let metadata = json!({ "labels": { names::PART_OF: "e" }, "ownerReferences": owners });
@@ -370,7 +370,7 @@ mod tests {
     }
 
     #[test]
-    fn the_status_of_a_budget_is_no_drift_and_its_spec_is() {
+    fn pdb_status_change_is_not_drift_but_spec_change_is() {
         let budget = |least: u8, healthy: u8| {
             let it = json!({ "metadata": {}, "spec": { "minAvailable": least }, "status": { "currentHealthy": healthy } });
             content(&without_status(serde_json::from_value(it).unwrap()))
@@ -380,7 +380,7 @@ mod tests {
     }
 
     #[test]
-    fn a_renewal_matters_only_if_its_member_may_have_been_called_unknown() {
+    fn renewal_triggers_a_reconcile_only_if_the_member_may_be_unknown() {
         let matters = |unknown, after: i64| {
             let [before, after] = [0, after].map(|second| {
                 let renewed = format!("{:.6}", Timestamp::from_second(second).unwrap());

@@ -16,7 +16,7 @@ const DEADLINE: Duration = Duration::from_secs(2);
 
 type Members = Vec<(MemberName, MemberClient)>;
 
-/// Runs until it is dropped.
+/// Measures the write gap until dropped.
 #[derive(Debug)]
 pub(super) struct WriteGap {
     members: watch::Sender<Members>,

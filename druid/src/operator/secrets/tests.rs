@@ -81,7 +81,7 @@ where
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_secret_stays_as_long_as_an_etcd_refers_to_it_and_goes_after_that() {
+async fn secret_is_protected_only_while_an_etcd_references_it() {
     let ns = TestNamespace::new("secrets").await;
     etcd(&ns, "one", "late").await;
     etcd(&ns, "two", "early").await;

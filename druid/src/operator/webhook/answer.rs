@@ -30,7 +30,7 @@ const DEADLINE: Duration = Duration::from_secs(8);
 /// A review contains the old and the new object. The API server limits a request to 3 MiB.
 const MAX_BODY_BYTES: usize = 4 << 20;
 
-/// Why there is no verdict.
+/// A failure to reach an admission decision.
 #[derive(Debug, Error)]
 enum AnswerError {
     #[error("cannot validate the change to {item}: lookup of {of} failed: {source}")]

@@ -172,7 +172,7 @@ async fn until_asked(fixture: &Fixture) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn certificates_are_renewed_and_every_request_is_answered_meanwhile() {
+async fn certificates_are_renewed_without_failed_requests() {
     const NAME: &str = "rotation";
     let fixture = Fixture::new(NAME).await;
     protected(&fixture).await;
@@ -193,7 +193,7 @@ async fn certificates_are_renewed_and_every_request_is_answered_meanwhile() {
     let mut served = [BTreeSet::new(), BTreeSet::new()];
     let mut most = 0;
     let began = Instant::now();
-    // One is renewed after 8 s, and gone after 12 s; then so is the one after it.
+    // Each certificate is renewed after 8 s and removed after 12 s. Cover two such cycles.
     while began.elapsed() < Duration::from_secs(22) {
         let reply = said(&fixture).await;
         assert!(reply.contains("belongs to Etcd"), "{reply}");
@@ -205,7 +205,7 @@ async fn certificates_are_renewed_and_every_request_is_answered_meanwhile() {
         }
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
-    // The same of both, and each time one certificate for all, however many make it.
+    // Both replicas serve the same certificates. Concurrent renewals yield a single certificate.
     assert_eq!(served[0], served[1]);
     assert!((3..=4).contains(&served[0].len()), "{}", served[0].len());
     assert_eq!(most, 2);

@@ -30,10 +30,10 @@ pub(crate) struct EtcdFlag {
 
 #[derive(Debug, PartialEq, Eq, Error)]
 pub(crate) enum ParseEtcdAtError {
-    /// No `=`, or nothing after it.
+    /// The `=` or the path after it is missing.
     #[error("`{0}` is not VERSION=PATH; write for example 3.5.27=/usr/local/bin/etcd")]
     Shape(String),
-    /// The part before `=` is no version.
+    /// The part before `=` is not a valid version.
     #[error("{0}")]
     Version(#[from] ParseVersionError),
 }
@@ -52,7 +52,7 @@ impl FromStr for EtcdFlag {
     }
 }
 
-/// All places to look for etcd.
+/// The search locations for etcd binaries.
 #[derive(Clone, Debug)]
 pub(crate) struct Binaries {
     named: BTreeMap<Version, PathBuf>,
@@ -107,13 +107,12 @@ pub(crate) enum BinaryError {
     },
     #[error("{origin}: {path} does not exist; correct the path")]
     Missing { origin: Origin, path: PathBuf },
-    /// A directory, for example.
     #[error("{origin}: {path} is not a file; specify the path of the etcd binary itself")]
     NotAFile { origin: Origin, path: PathBuf },
-    /// A file without the permission to run it.
+    /// The file lacks execute permission.
     #[error("{origin}: {path} is not executable; run `chmod +x {path}`")]
     NotExecutable { origin: Origin, path: PathBuf },
-    /// The system would not run it: another architecture, for example.
+    /// Execution failed, for example because the binary is for another architecture.
     #[error("{origin}: {path} cannot be run: {source}; {}", runnable(origin))]
     NotRunnable {
         origin: Origin,
@@ -123,7 +122,7 @@ pub(crate) enum BinaryError {
     /// `druid-etcd` failed to unpack its binaries.
     #[error("cannot extract etcd: {0}; set --dir to a directory with 50 MB of free space")]
     Copies(String),
-    /// `--version` did not end in time.
+    /// `--version` timed out.
     #[error("{origin}: `{path} --version` did not respond within {} s; is it etcd?", after.as_secs_f64())]
     Silent {
         origin: Origin,
@@ -186,8 +185,8 @@ impl Binaries {
         }
     }
 
-    /// As on the command line: with the PATH of this process, and with what is installed beside it.
-    /// `parent` is where copies are unpacked if they are needed.
+    /// Combines the flags with PATH and the `druid-etcd` installed next to this binary. Bundled binaries are extracted
+    /// under `parent` on demand.
     pub(crate) fn from_flags(named: Vec<EtcdFlag>, dir: Option<PathBuf>, parent: PathBuf) -> Self {
         let search = env::var_os("PATH")
             .map(|path| env::split_paths(&path).collect())
@@ -327,12 +326,12 @@ impl Binaries {
     }
 }
 
-/// A path without a slash would be looked up in PATH when it is run.
+/// Makes a path absolute, because a path without a slash would be looked up in PATH.
 fn absolute(path: PathBuf) -> PathBuf {
     std::path::absolute(&path).unwrap_or(path)
 }
 
-/// The first line of `PATH --version`; `None` if it does not end in time.
+/// Returns the first line of the binary's `--version` output, or `None` on timeout.
 async fn first_line(path: &Path, deadline: Duration) -> std::io::Result<Option<String>> {
     let child = Command::new(path)
         .arg("--version")

@@ -30,14 +30,14 @@ use super::workdir::WorkDir;
 use super::{lock, probe};
 use crate::etcd::shim::Shim;
 
-/// How many members.
+/// The number of members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Size {
-    /// No fault tolerance, no mixed phase.
+    /// No fault tolerance and no mixed-version phase.
     One,
-    /// One may be down.
+    /// Tolerates one member failure.
     Three,
-    /// Two may be down.
+    /// Tolerates two member failures.
     Five,
 }
 
@@ -80,9 +80,9 @@ pub(crate) struct Spec {
     /// The initial version of the members and the template.
     pub(crate) version: Version,
     pub(crate) binaries: Binaries,
-    /// How this program starts itself as a shim.
+    /// How this binary re-executes itself as a shim.
     pub(crate) shim: Shim,
-    /// Where to make the directory; the system's place for temporary files if `None`.
+    /// The parent of the lab directory. Default: the system's temporary directory.
     pub(crate) parent: Option<PathBuf>,
     /// The fault `bad-image`: a version that exits on startup.
     pub(crate) broken: Option<Version>,
@@ -95,23 +95,23 @@ pub(crate) struct Spec {
 pub(crate) enum LabError {
     #[error(transparent)]
     Binary(#[from] BinaryError),
-    /// The directory cannot be made or written.
+    /// The directory cannot be created or written.
     #[error("{path}: {source}; set --dir to a writable directory")]
     Directory { path: PathBuf, source: io::Error },
-    /// The disk is full, or nearly so.
+    /// There is not enough free disk space.
     #[error("{path}: the disk is full; free {} MiB, or set --dir to a directory on another disk", need >> 20)]
     DiskFull {
         path: PathBuf,
-        /// Bytes that the members need for a start.
+        /// The bytes that the members require to start.
         need: u64,
     },
     #[error("no free port on 127.0.0.1: {source}; stop the processes that use the ports, or retry")]
     NoPort { source: io::Error },
-    /// Other programs took the ports, again and again.
+    /// Other processes took the ports on every attempt.
     #[error("{member}: another process took its port {times} times ({last_words}); retry")]
     PortTaken {
         member: MemberName,
-        /// How many times new ports were tried.
+        /// The number of attempts.
         times: u32,
         last_words: String,
     },
@@ -136,7 +136,7 @@ pub(crate) enum LabError {
     Member(#[from] MemberError),
 }
 
-/// A process and where it listens.
+/// A member's process and listen addresses.
 #[derive(Debug)]
 struct Member {
     addresses: Addresses,
@@ -144,7 +144,7 @@ struct Member {
     _claims: PortClaims,
 }
 
-/// A member that is not in the cluster yet; its ports are held.
+/// A member that has reserved ports but has not joined yet.
 #[derive(Debug)]
 pub(crate) struct NewMember {
     name: MemberName,
@@ -158,7 +158,7 @@ impl NewMember {
         self.addresses.client
     }
 
-    /// What to give to `MemberAdd`.
+    /// Returns the peer URL for `MemberAdd`.
     pub(crate) fn peer_url(&self) -> String {
         self.addresses.peer_url()
     }
@@ -170,7 +170,7 @@ pub(crate) struct Lab {
     spec: Spec,
     shared: Shared,
     members: BTreeMap<MemberName, Member>,
-    /// Processes that the platform knows nothing of.
+    /// Processes that the platform does not manage.
     strays: Mutex<BTreeMap<MemberName, Member>>,
     snapshots: Snapshots,
     seeded: Option<Seeded>,
@@ -178,11 +178,11 @@ pub(crate) struct Lab {
     dir: WorkDir,
 }
 
-/// How long members may take to become a cluster.
+/// The timeout for cluster bootstrap.
 const FORMING: Duration = Duration::from_secs(30);
-/// How often new ports are tried.
+/// The maximum number of port allocation attempts.
 const PORT_TRIES: u32 = 4;
-/// Two preallocated WAL segments, the database and some room for it.
+/// Two preallocated WAL segments, the database and some headroom.
 const DISK_PER_MEMBER: u64 = 160 << 20;
 
 impl Lab {
@@ -191,7 +191,7 @@ impl Lab {
         Self::start_on(spec, |_| ReservedPorts::pick()).await
     }
 
-    /// `pick` gives the ports of one member; its argument counts the attempts.
+    /// Starts the lab. `pick` takes the attempt number and returns the ports of one member.
     pub(super) async fn start_on(
         spec: Spec,
         pick: impl Fn(u32) -> io::Result<ReservedPorts>,
@@ -248,7 +248,7 @@ impl Lab {
             spec,
             dir,
         };
-        // Those that have data and start at once would each wait 7 s for the data of every other.
+        // Restored members that start together would each wait 7 s per peer in the initial corruption check.
         let tuning = Tuning {
             initial_corrupt_check: lab.seeded.is_none() && lab.spec.tuning.initial_corrupt_check,
             ..lab.spec.tuning.clone()
@@ -274,7 +274,7 @@ impl Lab {
         Ok(lab)
     }
 
-    /// Makes the member's directory and configuration file.
+    /// Creates the member's directory and configuration file.
     fn plan(
         &self,
         name: &MemberName,
@@ -293,13 +293,13 @@ impl Lab {
             data: home.join("data"),
         };
         let config = Config::new(name, &plan.data, addresses, cluster, joins, tuning);
-        // A founder's is there already if it was restored.
+        // The directory already exists if the member was restored.
         fs::create_dir_all(&home).map_err(|error| unwritable(&home, error))?;
         write(&config, &plan.config)?;
         Ok(plan)
     }
 
-    /// From the next start on, restored founders have the configuration that others began with.
+    /// Writes the regular configuration for restored members. It takes effect at their next start.
     fn configure(&self) -> Result<(), LabError> {
         if self.seeded.is_none() {
             return Ok(());
@@ -381,7 +381,7 @@ impl Lab {
         self.dir.path()
     }
 
-    /// Leaves the directory where it is when the lab ends.
+    /// Keeps the directory after the lab shuts down.
     pub(crate) fn keep(&mut self) {
         self.dir.keep();
     }
@@ -399,7 +399,6 @@ impl Lab {
         self.shared.events.all()
     }
 
-    /// Where clients reach the members.
     pub(crate) fn client_urls(&self) -> BTreeMap<MemberName, String> {
         self.urls(Addresses::client_url)
     }
@@ -414,7 +413,7 @@ impl Lab {
         self.members.iter().map(url).collect()
     }
 
-    /// What the platform sees of the members.
+    /// Returns the platform's view of the member processes.
     pub(crate) fn processes(&self) -> BTreeMap<MemberName, Process> {
         self.members
             .iter()
@@ -489,7 +488,7 @@ impl Lab {
         Ok(())
     }
 
-    /// SIGCONT.
+    /// Sends SIGCONT to a member.
     pub(crate) fn resume(&self, name: &MemberName) -> Result<(), LabError> {
         self.member(name)?.signal(Signal::SIGCONT);
         Ok(())
@@ -511,8 +510,8 @@ impl Lab {
         Ok(self.member(name)?.flip_byte().await?)
     }
 
-    /// Holds ports for one more member, which is not among those that the platform runs. Add its
-    /// peer URL to the member list, then call [`Lab::add_member_process`].
+    /// Reserves ports for an additional member that the platform does not manage. Add its peer URL to the member list,
+    /// then call [`Lab::add_member_process`].
     pub(crate) fn new_member(&self, name: MemberName) -> Result<NewMember, LabError> {
         if self.members.contains_key(&name) || lock(&self.strays).contains_key(&name) {
             return Err(LabError::NameTaken { member: name });
@@ -556,11 +555,11 @@ impl Lab {
         Ok(())
     }
 
-    /// Stops every process in order, and removes the directory unless it is kept.
+    /// Stops every process gracefully, and removes the directory unless it is kept.
     pub(crate) async fn shutdown(self) {
         let strays = std::mem::take(&mut *lock(&self.strays));
         let all: Vec<_> = self.members.values().chain(strays.values()).collect();
-        // Each ends in a task of its own: all at once, so that none waits for a quorum.
+        // Stop all members concurrently, so that none waits for a quorum.
         let ends = all.iter().map(|member| member.supervisor.begin_end());
         for end in ends.collect::<Vec<_>>() {
             let _ = end.await;
@@ -619,8 +618,8 @@ fn initial_cluster<'a>(members: impl Iterator<Item = (&'a MemberName, &'a Addres
 fn directory(spec: &Spec) -> Result<WorkDir, LabError> {
     let parent = spec.parent.clone().unwrap_or_else(std::env::temp_dir);
     let need = spec.members.count() as u64 * DISK_PER_MEMBER;
-    // Where the system cannot say how much is free, a full disk shows when it is written to; what
-    // has no blocks at all is no disk.
+    // Skip the check if free space is unknown or the file system reports no blocks. A full disk is then detected on
+    // write.
     if let Ok(disk) = nix::sys::statvfs::statvfs(&parent)
         && disk.blocks() > 0
     {

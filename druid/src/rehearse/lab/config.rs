@@ -16,7 +16,7 @@ pub(super) const TOKEN: &str = "druid-rehearsal";
 pub(crate) struct Tuning {
     /// Applied entries between two raft snapshots.
     pub(crate) snapshot_count: u64,
-    /// The largest size of the database, bytes.
+    /// The maximum database size, in bytes.
     pub(crate) quota_backend_bytes: u64,
     pub(crate) heartbeat: Duration,
     /// The election timeout.
@@ -72,9 +72,9 @@ pub(crate) struct Config<'a> {
     enable_grpc_gateway: bool,
     log_outputs: [&'static str; 1],
     pre_vote: bool,
-    /// 3.4 only; without it a 3.4 refuses to start where a 3.5 has been.
+    /// etcd 3.4 only. Required to start on data that etcd 3.5 has used.
     next_cluster_version_compatible: bool,
-    /// The two spellings of one key: a default that changed in 3.5 made databases grow.
+    /// Set under both spellings of the key, because the default changed in 3.5 and made databases grow.
     experimental_backend_bbolt_freelist_type: &'static str,
     backend_bbolt_freelist_type: &'static str,
     experimental_initial_corrupt_check: bool,
@@ -106,7 +106,7 @@ impl<'a> Config<'a> {
             quota_backend_bytes: tuning.quota_backend_bytes,
             logger: "zap",
             log_level: "info",
-            // Off by default when there is a file, on when there are flags.
+            // The gateway is enabled by default with flags, but not with a configuration file.
             enable_grpc_gateway: true,
             log_outputs: ["stderr"],
             pre_vote: true,
@@ -117,7 +117,7 @@ impl<'a> Config<'a> {
         }
     }
 
-    /// JSON, which is YAML: etcd reads the file as YAML.
+    /// Serializes to JSON, which etcd's YAML parser accepts.
     pub(crate) fn to_yaml(&self) -> serde_json::Result<String> {
         serde_json::to_string_pretty(self)
     }

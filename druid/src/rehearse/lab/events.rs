@@ -28,14 +28,14 @@ pub(crate) enum EventKind {
     Stopped {
         member: MemberName,
         version: Version,
-        /// How it ended.
+        /// A description of the exit status.
         how: String,
     },
-    /// A process ended by itself, or was killed by a fault.
+    /// A process exited on its own or was killed by a fault.
     Exited {
         member: MemberName,
         version: Version,
-        /// How it ended.
+        /// A description of the exit status.
         how: String,
         /// The last relevant log line.
         last_words: String,
@@ -47,17 +47,17 @@ pub(crate) enum EventKind {
 /// Why a process was started. Only `Demanded` is a requested restart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Cause {
-    /// The lab was built.
+    /// The lab was created.
     Created,
-    /// A restart was demanded.
+    /// A restart was requested.
     Demanded,
     /// The previous process exited unexpectedly.
     Recovery,
-    /// It had been stopped for a fault, and the fault is in place or over.
+    /// The member was stopped for a fault, which has now been injected or has ended.
     Fault,
 }
 
-/// The list, shared by all supervisors.
+/// The event log, shared by all supervisors.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Events(Arc<Mutex<Vec<Event>>>);
 

@@ -1,5 +1,5 @@
-//! The fault `diverged-member`: one byte of one value in a stopped member's database is changed.
-//! etcd does not notice; only a comparison of hashes does.
+//! The `diverged-member` fault: changes one byte of one value in a stopped member's database. Only a hash comparison
+//! detects the change.
 
 use std::convert::Infallible;
 use std::fs::OpenOptions;
@@ -13,21 +13,19 @@ use thiserror::Error;
 
 use crate::files::read_at::FileAt;
 
-/// Why nothing was changed.
 #[derive(Debug, Error)]
 pub(crate) enum FlipError {
     /// The file could not be read or written.
     #[error("{path}: {source}")]
     Io { path: PathBuf, source: io::Error },
-    /// The database cannot be understood.
+    /// The database cannot be parsed.
     #[error("{path}: {source}")]
     Damaged { path: PathBuf, source: BoltDamage },
     #[error("{path} holds no key with a value; write some first")]
     Nothing { path: PathBuf },
 }
 
-/// Changes the last byte of the newest value. The newest row is the one that no compaction removes
-/// before somebody looks.
+/// Changes the last byte of the newest value, which compaction cannot remove before the hash comparison.
 pub(crate) fn flip_one_value(data: &Path) -> Result<(), FlipError> {
     let path = data.join("member/snap/db");
     let io = |source| FlipError::Io {
@@ -53,7 +51,7 @@ pub(crate) fn flip_one_value(data: &Path) -> Result<(), FlipError> {
     file.sync_all().map_err(io)
 }
 
-/// Where the last byte of the newest non-empty value is.
+/// Returns the offset of the last byte of the newest non-empty value.
 fn newest_value(database: &FileAt) -> Result<Option<u64>, WalkError<io::Error, Infallible>> {
     let mut found = None;
     walk(database, |row: Row<'_>| {
@@ -68,7 +66,7 @@ fn newest_value(database: &FileAt) -> Result<Option<u64>, WalkError<io::Error, I
     Ok(found)
 }
 
-/// Where field 5, the user's value, of an `mvccpb.KeyValue` ends; `None` if it is absent or empty.
+/// Returns the end offset of field 5 (the value) of an `mvccpb.KeyValue`, or `None` if it is absent or empty.
 fn value_end(message: &[u8]) -> Option<usize> {
     const VARINT: u64 = 0;
     const BYTES: u64 = 2;

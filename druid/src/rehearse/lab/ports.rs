@@ -1,8 +1,7 @@
-//! Free ports on 127.0.0.1, held until shortly before they are used.
+//! Reserves free ports on 127.0.0.1 until shortly before they are used.
 //!
-//! They are taken from below the range that the kernel gives to outgoing connections. A member's
-//! port from within that range can be handed to a client while the member restarts: then it cannot
-//! listen again, and a client that reconnects to it can even end up connected to itself.
+//! Ports are chosen below the ephemeral range. The kernel could assign an ephemeral port to a client while the member
+//! restarts. The member could then not listen again, and a reconnecting client could even connect to itself.
 //!
 //! A restarting member's ports are unbound, so a concurrent rehearsal could take them and receive this rehearsal's
 //! writes. To prevent that, each rehearsal holds the UDP port of the same number as a lock.
@@ -29,9 +28,7 @@ pub(crate) struct PortClaims {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Addresses {
-    /// Where clients connect.
     pub(crate) client: SocketAddrV4,
-    /// Where members connect.
     pub(crate) peer: SocketAddrV4,
 }
 
@@ -46,7 +43,7 @@ impl Addresses {
 }
 
 impl ReservedPorts {
-    /// Two free ports.
+    /// Reserves two free ports.
     pub(crate) fn pick() -> io::Result<Self> {
         let range = below_ephemeral();
         let ((client, one), (peer, other)) = (bind_one(&range)?, bind_one(&range)?);
@@ -60,7 +57,7 @@ impl ReservedPorts {
         })
     }
 
-    /// Stops listening, so that the member can.
+    /// Closes the listeners so that the member can bind the ports.
     pub(crate) fn hand_over(self) -> PortClaims {
         self.claims
     }
@@ -77,7 +74,7 @@ impl ReservedPorts {
         })
     }
 
-    /// For a test that needs a port which is taken.
+    /// Wraps existing listeners, for tests that need a port conflict.
     #[cfg(test)]
     pub(crate) fn of(client: TcpListener, peer: TcpListener) -> Self {
         let claims = PortClaims {
@@ -91,7 +88,7 @@ impl ReservedPorts {
     }
 }
 
-/// How many ports are tried before the kernel is asked for any.
+/// The number of ports to try before falling back to a kernel-assigned port.
 const TRIES: usize = 200;
 
 fn bind_one(range: &Range<u16>) -> io::Result<(TcpListener, UdpSocket)> {
@@ -107,14 +104,15 @@ fn bind_one(range: &Range<u16>) -> io::Result<(TcpListener, UdpSocket)> {
     bind(0)
 }
 
-/// UDP first: even a moment of listening on the port of another rehearsal could keep its member from starting.
+/// Binds UDP first, because even briefly listening on another rehearsal's TCP port could prevent its member from
+/// starting.
 pub(super) fn bind(port: u16) -> io::Result<(TcpListener, UdpSocket)> {
     let claim = UdpSocket::bind((Ipv4Addr::LOCALHOST, port))?;
     Ok((TcpListener::bind(claim.local_addr()?)?, claim))
 }
 
-/// The unprivileged ports below those of outgoing connections; Linux's default if it is not told,
-/// or if there are next to none.
+/// Returns the unprivileged ports below the ephemeral range. Assumes the Linux default if that range is unknown or
+/// leaves too few ports.
 fn below_ephemeral() -> Range<u16> {
     const FIRST: u16 = 10_240;
     let first_ephemeral = fs::read_to_string("/proc/sys/net/ipv4/ip_local_port_range")

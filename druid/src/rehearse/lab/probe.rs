@@ -8,7 +8,7 @@ use crate::web::HttpClient;
 
 const DEADLINE: Duration = Duration::from_secs(1);
 
-/// The body of a 200 answer.
+/// Sends a GET request and returns the body of a 200 response.
 pub(crate) async fn get(address: SocketAddrV4, path: &str) -> io::Result<String> {
     let client = HttpClient::plain().map_err(io::Error::other)?;
     let answer = client
@@ -21,7 +21,7 @@ pub(crate) async fn get(address: SocketAddrV4, path: &str) -> io::Result<String>
     Ok(String::from_utf8_lossy(&answer.body).into_owned())
 }
 
-/// Whether a member can commit.
+/// Returns whether a member can commit.
 pub(crate) async fn healthy(address: SocketAddrV4) -> bool {
     get(address, "/health")
         .await

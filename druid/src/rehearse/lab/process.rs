@@ -33,7 +33,7 @@ pub(crate) struct Launch {
     pub(crate) log: PathBuf,
 }
 
-/// A process that was started. It may have ended.
+/// A spawned process, which may have exited.
 #[derive(Debug)]
 pub(crate) struct Process {
     pub(crate) pid: u32,
@@ -85,10 +85,10 @@ impl Process {
         started.recv().map_err(io::Error::other)?
     }
 
-    /// Sends a signal, unless it has ended.
+    /// Sends a signal unless the process has exited.
     pub(crate) fn signal(&self, signal: Signal) {
         if let Some(pid) = *lock(&self.target) {
-            // It can only have ended meanwhile.
+            // This fails only if the process has just exited.
             let _ = kill(pid, signal);
         }
     }
@@ -98,7 +98,7 @@ impl Process {
         let mut ended = self.ended.clone();
         match ended.wait_for(Option::is_some).await {
             Ok(status) => status.unwrap_or_default(),
-            // Its thread is gone, and with it the process.
+            // The spawning thread has exited, which kills the process.
             Err(_) => ExitStatus::from_raw(Signal::SIGKILL as i32),
         }
     }
@@ -124,7 +124,7 @@ fn command(launch: &Launch, log: File) -> io::Result<Command> {
         .stdin(Stdio::null())
         .stdout(log.try_clone()?)
         .stderr(log)
-        // Ctrl-C in the terminal is for us: we stop them in order.
+        // Keep Ctrl-C from reaching the members, so that the lab controls their shutdown.
         .process_group(0);
     for (name, _) in std::env::vars_os() {
         if name.to_string_lossy().starts_with("ETCD_") {
@@ -134,7 +134,7 @@ fn command(launch: &Launch, log: File) -> io::Result<Command> {
     Ok(command)
 }
 
-/// How a process ended, in words.
+/// Describes an exit status.
 pub(crate) fn describe(status: ExitStatus) -> String {
     match (status.code(), status.signal().map(Signal::try_from)) {
         (Some(code), _) => format!("exit status {code}"),
@@ -145,7 +145,7 @@ pub(crate) fn describe(status: ExitStatus) -> String {
 
 const TAIL: u64 = 64 * 1024;
 
-/// The last line that says why it ended; a stack trace may follow that. Else the last line.
+/// Returns the last log line that explains the exit, which may precede a stack trace. Falls back to the last line.
 fn last_line(path: &Path, from: u64) -> io::Result<String> {
     let mut file = File::open(path)?;
     let end = file.seek(SeekFrom::End(0))?;
@@ -166,7 +166,7 @@ fn is_fatal(line: &str) -> bool {
         || line.starts_with("{\"level\":\"panic\"")
 }
 
-/// etcd logs in JSON; the message and the error are what a person wants to see.
+/// Extracts the message and the error from a JSON log line of etcd.
 fn plain(line: &str) -> String {
     let Ok(entry) = serde_json::from_str::<serde_json::Value>(line) else {
         return line.to_owned();
@@ -179,7 +179,7 @@ fn plain(line: &str) -> String {
     }
 }
 
-/// Every process of a lab, so that all can be ended at once, whatever the state of the runtime.
+/// Tracks every process of a lab, so that all can be killed regardless of the state of the async runtime.
 #[derive(Debug, Default)]
 pub(crate) struct Processes(Mutex<Table>);
 
@@ -202,7 +202,7 @@ impl Processes {
         Ok(process)
     }
 
-    /// Starts no more, kills all, and waits (blocking) until they are gone or `timeout` is over.
+    /// Prevents new processes, kills the existing ones, and blocks until they exit or `timeout` expires.
     pub(crate) fn close(&self, timeout: Duration) {
         let running = {
             let mut table = lock(&self.0);

@@ -26,9 +26,9 @@ use crate::etcd::data_dir::{DataDir, DataDirError};
 pub(crate) struct Seed {
     pub(crate) location: Location,
     pub(crate) listing: Arc<Listing>,
-    /// With which full snapshot to begin.
+    /// The full snapshot to restore from.
     pub(crate) begin: BaseChoice,
-    /// Whether less than all may be restored.
+    /// Whether data loss is accepted.
     pub(crate) loss: Loss,
 }
 
@@ -38,7 +38,7 @@ pub(crate) struct Seeded {
     pub(crate) replayed: Replayed,
     /// The corrupt objects that were skipped, with their errors. Other objects covered their revisions.
     pub(crate) damaged: Vec<(String, String)>,
-    /// How long the first founder took, milliseconds. The others get a copy of its database.
+    /// The restore duration of the first member, in milliseconds. The other members get a copy of its database.
     pub(crate) restore_ms: u64,
 }
 
@@ -47,7 +47,7 @@ pub(crate) enum SeedError {
     /// The chain cannot be restored.
     #[error(transparent)]
     Restore(#[from] RestoreDirError),
-    /// A directory cannot be made.
+    /// A directory cannot be created.
     #[error(transparent)]
     DataDir(#[from] DataDirError),
     /// The database cannot be copied.
@@ -59,7 +59,7 @@ pub(crate) enum SeedError {
     /// The lab's member list is invalid.
     #[error("invalid member list: {0}; please report this bug")]
     Identity(#[from] IdentityError),
-    /// The thread that restores ended early.
+    /// The restore thread terminated early.
     #[error("the restore task failed: {0}; please report this bug")]
     Died(#[from] tokio::task::JoinError),
 }
@@ -78,9 +78,8 @@ impl SeedError {
 }
 
 impl Seed {
-    /// Makes the data directory `<dir>/<name>/data` of every founder, whose peer URLs are given. The
-    /// lab's directory goes along: whoever gives up meanwhile leaves it to the thread that writes
-    /// into it, which removes it when it ends.
+    /// Creates the data directory `<dir>/<name>/data` of every initial member. The restore thread owns the lab
+    /// directory while it writes, and removes the directory if the caller was canceled.
     pub(super) async fn plant(
         self,
         dir: WorkDir,

@@ -30,13 +30,13 @@ use crate::etcd::Client;
 /// The total timeout for a snapshot.
 const TIMEOUT: Duration = Duration::from_mins(5);
 
-/// The snapshots of a rehearsal. Clones share everything.
+/// The snapshots of a rehearsal. Clones share state.
 #[derive(Clone, Debug)]
 pub(crate) struct Snapshots(Arc<Inner>);
 
 #[derive(Debug)]
 struct Inner {
-    /// The store, which is made by the first snapshot.
+    /// The backup store, which the first snapshot creates.
     root: PathBuf,
     store: Arc<dyn Store>,
     /// Scratch space for verification.
@@ -48,7 +48,7 @@ struct Inner {
 }
 
 impl Snapshots {
-    /// Keeps them below a directory that exists.
+    /// Stores snapshots under an existing directory.
     pub(crate) fn new(dir: PathBuf) -> Self {
         let root = dir.join("snapshots");
         Self(Arc::new(Inner {
@@ -62,12 +62,12 @@ impl Snapshots {
         }))
     }
 
-    /// The fault `snapshot-fails`: from now on every take fails.
+    /// Injects `snapshot-fails`: every later snapshot fails.
     pub(crate) fn fail_takes(&self) {
         self.0.fail_takes.store(true, Ordering::Relaxed);
     }
 
-    /// The fault `snapshot-corrupt`: from now on one byte of every finished file is changed.
+    /// Injects `snapshot-corrupt`: one byte of every later snapshot is changed.
     pub(crate) fn corrupt_after_take(&self) {
         self.0.corrupt.store(true, Ordering::Relaxed);
     }
@@ -96,7 +96,7 @@ impl Snapshots {
         });
     }
 
-    /// Begins to verify it, if it is taken and that has not begun before.
+    /// Starts verifying a completed snapshot, unless verification has already started.
     pub(crate) fn verify(&self, name: &str) {
         if !self.advance(name, &SnapshotWork::Taken, SnapshotWork::Verifying) {
             return;
@@ -137,7 +137,7 @@ impl Snapshots {
         let request = full::Request {
             prefix: prefix(name)?,
             packing: Packing::Gzip,
-            // The members need the rest of the machine.
+            // Leave the remaining CPUs to the members.
             threads: 1,
             is_final: false,
             skip_at_revision: None,

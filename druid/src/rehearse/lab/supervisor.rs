@@ -23,9 +23,9 @@ use super::process::{Launch, Process, Processes, describe};
 use super::{flip, lock};
 use crate::etcd::shim::Shim;
 
-/// The time between SIGTERM and SIGKILL: more than the 7 s that etcd itself gives to the streams of
-/// its clients. 3.5.27 under load was seen to hang for good after that (`embed.Etcd.Close` waits for
-/// a serving goroutine that has not ended); killing it then is as safe as a crash.
+/// The time between SIGTERM and SIGKILL. It exceeds the 7 s that etcd waits for client streams. Under load, 3.5.27 can
+/// hang indefinitely after that, because `embed.Etcd.Close` waits for a serving goroutine. Killing it then is as safe
+/// as a crash.
 pub(crate) const GRACE: Duration = Duration::from_secs(8);
 /// A process that stays up for this long has recovered.
 pub(crate) const SETTLED: Duration = Duration::from_secs(5);
@@ -39,7 +39,7 @@ pub(crate) struct Image {
     pub(crate) program: PathBuf,
 }
 
-/// Everything that a supervisor needs to know of its member.
+/// The configuration of a supervised member.
 #[derive(Clone, Debug)]
 pub(crate) struct Plan {
     pub(crate) name: MemberName,
@@ -51,7 +51,7 @@ pub(crate) struct Plan {
     pub(crate) data: PathBuf,
 }
 
-/// What all supervisors share.
+/// State shared by all supervisors.
 #[derive(Clone, Debug)]
 pub(crate) struct Shared {
     /// The template for the next requested restart.
@@ -62,7 +62,7 @@ pub(crate) struct Shared {
 
 #[derive(Debug, Error)]
 pub(crate) enum MemberError {
-    /// It is not the incarnation that the caller has seen.
+    /// The member has restarted since the caller observed it.
     #[error(
         "{member} is now incarnation {actual}, not {expected}; observe the cluster again before acting"
     )]
@@ -74,13 +74,13 @@ pub(crate) enum MemberError {
     /// The member is held down or not running.
     #[error("{member} is not running; release it or wait for it first")]
     NotRunning { member: MemberName },
-    /// Its database could not be changed.
+    /// The member's database could not be modified.
     #[error("{member}: {source}")]
     Flip {
         member: MemberName,
         source: flip::FlipError,
     },
-    /// Its supervisor is gone: the lab is being torn down.
+    /// The supervisor has stopped because the lab is shutting down.
     #[error("{member} is being torn down with the lab; start a new rehearsal")]
     Gone { member: MemberName },
 }
@@ -96,7 +96,7 @@ enum SupervisorCommand {
     End(Reply),
 }
 
-/// The handle to a member's supervisor. Dropping it ends the supervisor, not the process.
+/// The handle to a member's supervisor. Dropping it stops the supervisor, but not the process.
 #[derive(Debug)]
 pub(crate) struct Supervisor {
     name: MemberName,
@@ -151,14 +151,14 @@ impl Supervisor {
         self.seen.borrow().pid
     }
 
-    /// SIGTERM, grace, SIGKILL, then the template's release. Returns when that is under way; a
-    /// second call for the same incarnation meanwhile is the same restart.
+    /// Restarts the member on the template's version, with SIGTERM and then SIGKILL after the grace period. Returns
+    /// once the restart is in progress. Until it completes, calls for the same incarnation are idempotent.
     pub(crate) async fn restart(&self, expected: u64) -> Result<(), MemberError> {
         self.request(|reply| SupervisorCommand::Restart { expected, reply })
             .await
     }
 
-    /// Sends a signal to its process. It does not matter if there is none.
+    /// Sends a signal to the member's process, if any.
     pub(crate) fn signal(&self, signal: Signal) {
         let _ = self.commands.send(SupervisorCommand::Signal(signal));
     }
@@ -173,8 +173,8 @@ impl Supervisor {
         self.request(SupervisorCommand::Release).await
     }
 
-    /// Stops it, changes one byte of one value in its database, starts it again. Returns when the
-    /// new process has begun.
+    /// Stops the member, changes one byte of one value in its database, and restarts it. Returns once the new process
+    /// has started.
     pub(crate) async fn flip_byte(&self) -> Result<(), MemberError> {
         self.request(SupervisorCommand::Flip).await
     }
@@ -189,7 +189,7 @@ impl Supervisor {
         request: impl FnOnce(Reply) -> SupervisorCommand,
     ) -> oneshot::Receiver<Result<(), MemberError>> {
         let (reply, answer) = oneshot::channel();
-        // If the task is gone, it has dropped the reply.
+        // If the task has exited, the reply channel is dropped, which the receiver detects.
         let _ = self.commands.send(request(reply));
         answer
     }
@@ -216,7 +216,7 @@ struct Member {
     exits: u32,
     last_words: String,
     phase: Phase,
-    /// Sent only after the state that they speak of has been published.
+    /// Replies that are deferred until the corresponding state is published.
     answers: Vec<(Reply, Result<(), MemberError>)>,
 }
 
@@ -230,9 +230,9 @@ enum Phase {
         kill_at: Option<Instant>,
         then: AfterExit,
     },
-    /// It ended by itself and is started again at this time.
+    /// The process exited on its own and restarts at this time.
     Waiting { until: Instant },
-    /// It stays down.
+    /// The member stays down until it is released.
     Held,
     /// Permanently stopped.
     Over,
@@ -314,7 +314,7 @@ impl Member {
         ProcessStatus { process, pid }
     }
 
-    /// Starts a process of the present image.
+    /// Starts a process with the current image.
     fn begin(&mut self, cause: Cause) {
         let launch = Launch {
             shim: self.plan.shim.clone(),
@@ -480,7 +480,8 @@ impl Member {
         Ok(())
     }
 
-    /// SIGTERM now, SIGKILL after the grace; what is being stopped gets a new aim.
+    /// Sends SIGTERM, and SIGKILL after the grace period. If the process is already stopping, only updates the action
+    /// that follows its exit.
     fn stop(&mut self, then: AfterExit) {
         match std::mem::replace(&mut self.phase, Phase::Held) {
             Phase::Up { process, .. } => {

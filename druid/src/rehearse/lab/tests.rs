@@ -29,7 +29,7 @@ use crate::etcd::shim::{Shim, shim};
 pub(crate) const V34: Version = Version::new(3, 4, 34);
 pub(super) const V35: Version = Version::new(3, 5, 27);
 
-/// Becomes etcd when the lab starts this binary as its shim.
+/// Executes etcd when the lab starts this binary as its shim.
 #[test]
 #[ignore = "subprocess: the shim through which the other tests start etcd"]
 fn shim_entry() {
@@ -97,7 +97,7 @@ async fn get(lab: &Lab, member: usize, path: &str) -> String {
     until(|| async move { probe::get(at, path).await.ok() }).await
 }
 
-/// Polls until there is something.
+/// Polls until the closure returns `Some`.
 pub(super) async fn until<T, F: Future<Output = Option<T>>>(mut look: impl FnMut() -> F) -> T {
     let found = timeout(Duration::from_secs(20), async {
         loop {
@@ -126,7 +126,7 @@ fn running(incarnation: u64, version: Version) -> Process {
 }
 
 fn alive(pid: u32) -> bool {
-    // A zombie is dead, though it has a directory.
+    // A zombie has exited but still has a `/proc` entry.
     fs::read_to_string(format!("/proc/{pid}/stat"))
         .is_ok_and(|stat| !stat.rsplit(')').next().unwrap().starts_with(" Z"))
 }
@@ -149,7 +149,7 @@ async fn member_gets_the_template_only_on_request() {
     sleep(Duration::from_millis(300)).await;
     assert_eq!(lab.pids(), before, "a template restarts nobody");
 
-    // Both calls speak of the same process: one restart.
+    // Both calls refer to the same incarnation, so the member restarts once.
     lab.restart(&name(1), 1).await.unwrap();
     lab.restart(&name(1), 1).await.unwrap();
     process(&lab, 1, |seen| *seen == running(2, V35)).await;
@@ -246,9 +246,9 @@ async fn failed_start_reports_its_output_and_can_be_reverted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_killed_member_comes_back_as_it_was() {
+async fn killed_member_restarts_on_the_same_version() {
     let lab = Lab::start(spec(Size::One, V34)).await.unwrap();
-    // The template is not for those that come back by themselves.
+    // An automatic restart does not apply the template.
     lab.set_template(V35).await.unwrap();
     let (before, killed) = (lab.pids(), Instant::now());
     lab.kill(&name(0)).unwrap();
@@ -299,7 +299,7 @@ async fn a_member_that_is_held_down_stays_down() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_flipped_byte_is_in_one_value_and_etcd_does_not_notice() {
+async fn flipped_byte_changes_one_value_undetected_by_etcd() {
     for version in [V34, V35] {
         let lab = Lab::start(spec(Size::One, version)).await.unwrap();
         let client = lab.client_urls()[&name(0)].clone();
@@ -326,7 +326,7 @@ async fn a_flipped_byte_makes_one_member_differ_from_the_others() {
     gateway::post(&clients[&name(0)], "/v3/kv/put", put)
         .await
         .unwrap();
-    // It may have acknowledged nothing itself yet: a linearizable read waits for that.
+    // The member may not have applied the write yet. A linearizable read waits until it has.
     gateway::post(&clients[&name(1)], "/v3/kv/range", r#"{"key":"Zm9v"}"#)
         .await
         .unwrap();
@@ -380,14 +380,14 @@ async fn a_dropped_lab_leaves_neither_process_nor_directory() {
     let dir = lab.dir().to_owned();
     lab.shutdown().await;
     assert!(dir.join("etcd-0/etcd.log").exists());
-    // The next lab does not take it for one that was left behind.
+    // The next lab does not treat the kept directory as abandoned.
     drop(Lab::start(spec(Size::One, V35)).await.unwrap());
     assert!(dir.exists());
     fs::remove_dir_all(dir).unwrap();
 }
 
 #[tokio::test]
-async fn a_start_that_is_given_up_midway_leaves_nothing() {
+async fn canceled_start_is_cleaned_up() {
     let parent = tempfile::tempdir().unwrap();
     let parented = Spec {
         parent: Some(parent.path().to_owned()),
@@ -398,7 +398,7 @@ async fn a_start_that_is_given_up_midway_leaves_nothing() {
     assert_eq!(fs::read_dir(parent.path()).unwrap().count(), 0);
 }
 
-/// Not a test: what `nothing_outlives_a_parent_that_is_killed` kills.
+/// Not a test: the child process that `nothing_outlives_a_parent_that_is_killed` kills.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "subprocess: runs a lab for another test to kill"]
 async fn lab_that_waits_to_be_killed() {
@@ -441,7 +441,7 @@ async fn nothing_outlives_a_parent_that_is_killed() {
     parent.wait().unwrap();
     assert_eq!(lived, 3);
     until(|| async { (!pids.iter().any(|pid| alive(*pid))).then_some(()) }).await;
-    // Its directory could not go with it; the next lab removes it, and never that of a living one.
+    // The killed lab left its directory behind. The next lab removes it, but keeps the directories of running labs.
     let labs = || fs::read_dir(dir.path()).unwrap().count();
     assert_eq!(labs(), 1);
     let (first, second) = (WorkDir::new(dir.path()), WorkDir::new(dir.path()));
@@ -467,9 +467,9 @@ fn taken() -> (TcpListener, u16) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_port_that_was_taken_meanwhile_is_replaced_and_at_last_reported() {
+async fn port_conflict_is_retried_and_eventually_reported() {
     let (_other, port) = taken();
-    // The same socket twice stands for a program that took the port after we looked.
+    // Using the same socket twice simulates another process taking the port after it was picked.
     let clash =
         |listener: &TcpListener| ReservedPorts::of(listener.try_clone().unwrap(), taken().0);
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
@@ -502,7 +502,7 @@ async fn a_port_that_was_taken_meanwhile_is_replaced_and_at_last_reported() {
 }
 
 #[tokio::test]
-async fn a_directory_that_cannot_be_made_is_named() {
+async fn directory_creation_error_names_the_path() {
     for parent in ["/nonexistent/place", "/proc", "/etc/hostname"] {
         let parented = Spec {
             parent: Some(parent.into()),

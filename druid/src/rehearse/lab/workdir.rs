@@ -8,11 +8,10 @@ use std::path::Path;
 use tempfile::TempDir;
 
 const PREFIX: &str = "druid-rehearsal-";
-/// A file that is locked while its lab lives. A directory without it is kept on purpose, or is not
-/// finished.
+/// A file that is locked while the lab runs. A directory without this file is deliberately kept or still being created.
 const LOCK: &str = "lock";
 
-/// A directory of its own, removed when this is dropped.
+/// A lab's working directory, which is removed on drop.
 #[derive(Debug)]
 pub(crate) struct WorkDir {
     dir: TempDir,
@@ -38,13 +37,13 @@ impl WorkDir {
 
     /// Keeps the directory permanently.
     pub(crate) fn keep(&mut self) {
-        // A lock that cannot be removed costs only what was to be kept.
+        // If this fails, the only consequence is that a later lab removes the directory.
         let _ = fs::remove_file(self.path().join(LOCK));
         self.dir.disable_cleanup(true);
     }
 }
 
-/// What cannot be read or removed is another user's, or another sweep's.
+/// Removes abandoned lab directories. Ignores errors, which are due to other users' directories or concurrent sweeps.
 fn sweep(parent: &Path) {
     let entries = fs::read_dir(parent).into_iter().flatten().flatten();
     for entry in entries.filter(|entry| entry.file_name().to_string_lossy().starts_with(PREFIX)) {

@@ -16,10 +16,9 @@ use super::roster::RosterMember;
 use super::{Shared, TIMEOUT};
 use crate::etcd::{Error, Keys, Kv};
 
-/// How long a client waits before it tries something else after a failure.
 const RETRY_DELAY: Duration = Duration::from_millis(10);
 
-/// How long half of all operations on registers go to the same one.
+/// How long one register stays hot, receiving half of all register operations.
 const HOT_NS: u64 = 250_000_000;
 
 /// A client's ID, random number generator and pacing.
@@ -36,7 +35,7 @@ impl Session {
         let seed = shared.spec.seed ^ u64::from(id).wrapping_mul(0x9e37_79b9_7f4a_7c15);
         let mut rng = SmallRng::seed_from_u64(seed);
         let interval = Duration::from_secs(1) / per_second.max(1);
-        // The clients' first turns are spread over one interval.
+        // Stagger the clients' first requests over one interval.
         let next = Instant::now() + interval.mul_f64(rng.random());
         Self {
             shared,
@@ -47,7 +46,7 @@ impl Session {
         }
     }
 
-    /// Waits for its next turn; false when there is none. Missed turns are not made up for.
+    /// Waits for the next tick. Returns `false` once the load stops. Missed ticks are skipped.
     async fn turn(&mut self) -> bool {
         tokio::time::sleep_until(self.next).await;
         self.next = (self.next + self.interval).max(Instant::now());
@@ -68,7 +67,7 @@ impl Session {
         self.shared.log.end(self.id, answer, now);
     }
 
-    /// The operation failed on `seat`: the next one goes elsewhere, and soon.
+    /// Records a failure on `seat`. The next operation goes to another member after a short delay.
     fn failed(&mut self, seat: &RosterMember, error: &Error) -> Answer {
         if error.is_retryable() || error.is_ambiguous() {
             seat.failed();
@@ -101,14 +100,14 @@ impl Session {
         let answer = seat.client.delete(Keys::One(name.as_bytes()), TIMEOUT);
         let answer = match answer.await {
             Ok((1.., revision)) => Answer::Done { revision },
-            // It was gone already: then its acknowledged write is lost, and will be found to be.
+            // The key was already missing, so an acknowledged write was lost. The final check reports the loss.
             Ok(_) => Answer::Failed,
             Err(error) => self.failed(seat, &error),
         };
         self.end(answer);
     }
 
-    /// Returns what the register holds now, if that is known.
+    /// Returns the register's current value, if known.
     async fn swap(
         &mut self,
         seat: &RosterMember,
@@ -139,7 +138,7 @@ impl Session {
         known
     }
 
-    /// Returns what the register holds now, if that is known.
+    /// Returns the register's current value, if known.
     async fn read(&mut self, seat: &RosterMember, key: &Key) -> Option<Option<Tag>> {
         let name = key.to_string();
         self.begin(key, None);
@@ -178,7 +177,7 @@ impl Session {
     }
 }
 
-/// What a stored key of the load holds.
+/// Decodes the state of a key that the load wrote.
 pub(super) fn held(kv: &Kv) -> KeyState {
     KeyState {
         tag: Tag::decode(&kv.value),
@@ -186,7 +185,7 @@ pub(super) fn held(kv: &Kv) -> KeyState {
     }
 }
 
-/// Writes keys of its own, one after the other, and deletes some of them again.
+/// Writes this client's keys sequentially and deletes some of them.
 pub(super) async fn write(shared: Arc<Shared>, id: u16) {
     let per_second = shared.spec.writes_per_second;
     let mut session = Session::new(Arc::clone(&shared), id, per_second);
@@ -249,7 +248,7 @@ fn register(session: &mut Session, registers: u16) -> u16 {
     }
 }
 
-/// Reads what was just acknowledged, on any member.
+/// Reads recently acknowledged keys from any member.
 pub(super) async fn read(shared: Arc<Shared>, id: u16) {
     let per_second = shared.spec.reads_per_second;
     let mut session = Session::new(Arc::clone(&shared), id, per_second);

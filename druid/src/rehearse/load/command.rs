@@ -129,7 +129,7 @@ pub(crate) async fn run(args: Args) -> ExitCode {
 }
 
 fn say(message: &LoadResponse) {
-    // Whoever does not read it is gone, and does not ask again.
+    // A write error means that the caller has exited and sends no more requests.
     let _ = serde_json::to_string(message).map(|line| writeln!(std::io::stdout(), "{line}"));
 }
 
@@ -172,7 +172,7 @@ async fn answer(args: Args) -> Result<(), LoadError> {
                 say(&LoadResponse::Reread(broken));
                 State::Stopped(Box::new(stopped))
             }
-            // It was told to stop before it began, or after it had stopped.
+            // The stop request arrived before the load started or after it stopped.
             (LoadRequest::End, State::Before | State::Stopped(_)) if line.is_none() => {
                 return Ok(());
             }

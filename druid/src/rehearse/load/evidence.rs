@@ -15,16 +15,15 @@ use super::roster::Roster;
 use super::{DEADLINE, Error, Shared};
 use crate::etcd::{self, Client, Keys, Kv, RangeOptions};
 
-/// How long one page of a read may take.
+/// The timeout for reading one page.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long to wait before asking again.
 const RETRY_DELAY: Duration = Duration::from_millis(20);
 
-/// How often a member is asked for what it holds.
+/// The maximum number of attempts to read a member's data.
 const TRIES: u32 = 5;
 
-/// About how many bytes a page may have.
+/// The approximate page size, in bytes.
 const PAGE: usize = 1 << 20;
 
 /// Gathers the evidence so far. `reported` is the time of the stop request, if any.
@@ -71,7 +70,7 @@ pub(super) async fn gather(
     Ok(evidence)
 }
 
-/// What another etcd holds at the revision of this evidence, in place of what members do.
+/// Replaces the members' data in the evidence with another etcd's data at the same revision.
 pub(super) async fn reread(evidence: Evidence, client: &Client, value_size: usize) -> Evidence {
     let (mut held, mut unread) = (BTreeMap::new(), BTreeMap::new());
     let name = MemberName::from("restored");
@@ -86,7 +85,7 @@ pub(super) async fn reread(evidence: Evidence, client: &Client, value_size: usiz
     }
 }
 
-/// The revision of the store, which holds nothing of the load's yet.
+/// Returns the store revision, and checks that no keys of the load exist yet.
 pub(super) async fn empty_at(roster: &Roster) -> Result<i64, Error> {
     let (count, revision) = current(roster).await?;
     if count > 0 {
@@ -96,8 +95,7 @@ pub(super) async fn empty_at(roster: &Roster) -> Result<i64, Error> {
     Ok(revision)
 }
 
-/// How many keys of the load there are and the revision of the store, by a linearizable read on
-/// whichever member answers.
+/// Returns the load's key count and the store revision, from a linearizable read on any member that responds.
 async fn current(roster: &Roster) -> Result<(i64, i64), Error> {
     let keys = Keys::Prefix(LOAD_PREFIX.as_bytes());
     let options = RangeOptions {
@@ -120,7 +118,7 @@ async fn current(roster: &Roster) -> Result<(i64, i64), Error> {
     }
 }
 
-/// Waits until every watcher has seen everything up to a revision.
+/// Waits until every watcher has received all events up to a revision.
 async fn catch_up(shared: &Shared, until: i64) -> Result<(), Error> {
     let give_up = Instant::now() + DEADLINE;
     while let Some((name, reached)) = shared.log.last_watcher() {
@@ -171,8 +169,8 @@ async fn verify(client: &Client, filled: &Filled, at: i64) -> Result<FillFinding
     Ok(filled.verify(stored, &alive))
 }
 
-/// Reads everything with a prefix as it was at a revision, page by page. Each page is a
-/// linearizable read, so that the member cannot be behind that revision.
+/// Reads all keys with a prefix at a revision, page by page. Each read is linearizable, so the member cannot lag behind
+/// that revision.
 async fn read_all(
     client: &Client,
     prefix: &str,
@@ -186,7 +184,7 @@ async fn read_all(
         ..RangeOptions::default()
     };
     let mut from = prefix.as_bytes().to_vec();
-    // All prefixes of ours end in a slash.
+    // All prefixes of the load end in a slash.
     let end = [prefix.trim_end_matches('/').as_bytes(), b"0"].concat();
     loop {
         let page = read_page(client, Keys::Range(&from, &end), options).await?;

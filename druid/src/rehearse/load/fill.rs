@@ -8,38 +8,37 @@ use tokio::task::JoinSet;
 use super::Error;
 use crate::etcd::{self, Client, Keys};
 
-/// How long one write may take.
+/// The timeout for one write.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How many of them are under way at once.
+/// The maximum number of concurrent writes.
 const AT_ONCE: usize = 32;
 
-/// At most so many keys in one transaction; etcd's own limit is 128.
+/// The maximum number of keys per transaction. etcd's limit is 128.
 const BATCH: usize = 100;
 
-/// And at most so many bytes; etcd's own limit is 1.5 MiB.
+/// The maximum size of a transaction. etcd's limit is 1.5 MiB.
 const BATCH_BYTES: usize = 512 << 10;
 
-/// A piece of the work. Pieces of one round touch different keys, so that their order does not
-/// matter.
+/// A unit of work. The jobs of one round use different keys, so their order does not matter.
 enum Job {
-    /// The writes of this number, from 0, of these keys, in one transaction.
+    /// Writes these keys in one transaction. `write` is the zero-based index of the write to each key.
     Batch { write: u32, keys: Vec<u32> },
-    /// The write of a leased key.
+    /// Writes a key with a lease.
     Leased { number: u32, lease: i64 },
-    /// The deletion of a key.
+    /// Deletes a key.
     Deleted(u32),
 }
 
-/// A job that is done: the last revision of these keys, and how many writes it took.
+/// The result of a job: its keys, their last revision and the number of writes.
 struct FilledBatch {
     keys: Vec<u32>,
     revision: i64,
     writes: u64,
 }
 
-/// Writes the data of `spec` through all the clients at once. Calls `progress` with the writes
-/// done and all writes.
+/// Writes the data of `spec` through all clients concurrently. Calls `progress` with the completed and total write
+/// counts.
 pub(crate) async fn fill(
     clients: &[Client],
     spec: FillSpec,
@@ -83,7 +82,7 @@ pub(crate) async fn fill(
     })
 }
 
-/// How many writes a key takes, its deletion included.
+/// Returns the number of writes to a key, including its deletion.
 fn writes(spec: FillSpec, number: u32) -> u64 {
     match spec.kind(number) {
         Kind::Once | Kind::Leased(_) => 1,
@@ -92,7 +91,7 @@ fn writes(spec: FillSpec, number: u32) -> u64 {
     }
 }
 
-/// What has to be done, each round after the one before it.
+/// Returns the jobs, grouped into rounds that must run in order.
 fn rounds(spec: FillSpec, leases: &[i64]) -> Vec<Vec<Job>> {
     let most = (0..spec.keys).map(|number| spec.writes(number)).max();
     let mut rounds: Vec<_> = (0..most.unwrap_or(0))

@@ -16,34 +16,33 @@ use super::roster::Roster;
 pub(crate) struct Counters {
     /// Writes acknowledged.
     pub(crate) acknowledged: u64,
-    /// Writes that certainly were not done.
+    /// Writes that were definitely not applied.
     pub(crate) failed: u64,
     /// Writes with an unknown outcome.
     pub(crate) ambiguous: u64,
-    /// Linearizable reads answered.
+    /// Successful linearizable reads.
     pub(crate) reads: u64,
     /// Events received, by all watchers.
     pub(crate) events: u64,
-    /// How often a watcher had to open a new stream.
+    /// The number of times that a watcher had to reopen its stream.
     pub(crate) reconnects: u64,
     /// The number of members that the clients consider available.
     pub(crate) members_up: usize,
-    /// How long the last acknowledged write took, microseconds.
+    /// The latency of the last acknowledged write, in microseconds.
     pub(crate) write_latency_us: u64,
-    /// How long ago that was, microseconds: the gap in writing that is open now.
+    /// The current write gap, in microseconds.
     pub(crate) since_last_write_us: u64,
 }
 
-/// An operation that was sent.
+/// An in-flight operation.
 #[derive(Clone, Debug)]
 pub(super) struct Running {
     pub(super) key: Key,
     pub(super) call: u64,
-    /// What it does, unless it reads.
+    /// `None` for a read.
     pub(super) effect: Option<Effect>,
 }
 
-/// What a write does.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Effect {
     Put(Tag),
@@ -71,17 +70,17 @@ impl Effect {
 /// The outcome of an operation.
 #[derive(Debug)]
 pub(super) enum Answer {
-    /// The write was done.
+    /// The write was applied.
     Done {
         revision: i64,
     },
-    /// The compare-and-swap found something else.
+    /// The compare-and-swap found an unexpected value.
     Refused {
         found: Option<Tag>,
     },
-    /// What a read of a register found.
+    /// The result of a register read.
     Found(Option<Tag>),
-    /// A read of another key; what was wrong with it, if anything.
+    /// The result of reading any other key: the violation, if any.
     Checked(Option<StaleRead>),
     Failed,
     Unknown,
@@ -95,11 +94,11 @@ pub(super) struct Log {
 #[derive(Debug)]
 struct Inner {
     record: Record,
-    /// By client.
+    /// Keyed by client.
     running: BTreeMap<u16, Running>,
     /// The last acknowledged key of each writer that is not to be deleted, and its revision.
     recent: Vec<Option<(Tag, i64)>>,
-    /// Up to which revision each watcher has seen everything.
+    /// The revision up to which each watcher has received all events.
     reached: Vec<i64>,
     events: u64,
 }
@@ -127,13 +126,13 @@ impl Log {
         }
     }
 
-    /// A client that panicked with the lock held cannot have left half an entry: every entry is
-    /// one push, and `stop` reports the panic.
+    /// Ignores lock poisoning. Every entry is a single push, so a panic cannot leave a partial entry, and `stop`
+    /// reports the panic.
     fn lock(&self) -> MutexGuard<'_, Inner> {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A client is about to send an operation.
+    /// Records an operation before the client sends it.
     pub(super) fn begin(&self, client: u16, running: Running) {
         self.lock().running.insert(client, running);
     }
@@ -146,12 +145,12 @@ impl Log {
         }
     }
 
-    /// A key that was acknowledged just now.
+    /// Returns a recently acknowledged key.
     pub(super) fn recent(&self, writer: usize) -> Option<(Tag, i64)> {
         self.lock().recent.get(writer).copied().flatten()
     }
 
-    /// Events that came to a watcher.
+    /// Records the events that a watcher received.
     pub(super) fn saw(&self, watcher: u16, events: Vec<Event>) {
         let mut inner = self.lock();
         let index = usize::from(watcher);
@@ -168,12 +167,12 @@ impl Log {
         *reached = (*reached).max(revision);
     }
 
-    /// A watcher had to open a new stream.
+    /// Records that a watcher reopened its stream.
     pub(super) fn reconnects(&self, watcher: u16) {
         self.lock().record.watchers[usize::from(watcher)].reconnects += 1;
     }
 
-    /// The watcher that is furthest behind, and where it is.
+    /// Returns the slowest watcher and its revision.
     pub(super) fn last_watcher(&self) -> Option<(String, i64)> {
         let inner = self.lock();
         let watchers = inner.record.watchers.iter().map(|w| w.name.clone());
@@ -200,7 +199,7 @@ impl Log {
         }
     }
 
-    /// Everything up to this moment. What is under way has no answer yet.
+    /// Returns the record so far. In-flight operations have no response yet.
     pub(super) fn cut(&self, ended: u64) -> Record {
         let (mut record, running) = {
             let inner = self.lock();
@@ -267,7 +266,7 @@ impl Inner {
                 unanswered(record, client, &running);
                 None
             }
-            // A read that failed, and what a client of ours never answers.
+            // A failed read, or a combination that the clients never produce.
             (_, None | Some(Effect::Put(_) | Effect::Delete | Effect::Swap { .. })) => None,
         };
         if let (Key::Register(register), Some(action)) = (running.key, action) {
@@ -308,13 +307,13 @@ impl Inner {
     }
 }
 
-/// Of this many writes of a writer, one deletes what an earlier one of them wrote.
+/// In each group of this many writes, a writer deletes one key that it wrote earlier.
 pub(super) const DELETE_EVERY: u32 = 16;
 
-/// Which of them is deleted.
+/// The index of the deleted key within its group.
 const DELETED: u32 = 7;
 
-/// Whether its writer will delete a key.
+/// Returns whether the key's writer will delete it.
 pub(super) fn is_deleted_later(tag: Tag) -> bool {
     tag.seq % DELETE_EVERY == DELETED
 }

@@ -10,7 +10,7 @@ use druid_core::rehearse::oracle::Key;
 use super::Shared;
 use crate::etcd::Client;
 
-/// How often a member that failed is asked whether it is back.
+/// The interval between probes of a failed member.
 const PROBE_INTERVAL: Duration = Duration::from_millis(100);
 
 const PROBE_TIMEOUT: Duration = Duration::from_millis(300);
@@ -44,7 +44,7 @@ impl Roster {
         &self.seats
     }
 
-    /// How many have not failed.
+    /// Returns the number of available members.
     pub(super) fn up(&self) -> usize {
         let up = |seat: &&RosterMember| seat.up.load(Ordering::Relaxed);
         self.seats.iter().filter(up).count()
@@ -69,7 +69,7 @@ impl RosterMember {
     }
 }
 
-/// Asks the members that failed until they answer a linearizable read.
+/// Probes failed members until they serve a linearizable read.
 pub(super) async fn monitor(shared: Arc<Shared>) {
     let key = Key::Register(0).to_string();
     loop {

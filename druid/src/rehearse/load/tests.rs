@@ -16,9 +16,9 @@ static TURN: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// Members that run 3.4.34 until told otherwise; gone when dropped.
+/// A test cluster that starts on 3.4.34 and is removed on drop.
 struct Cluster {
-    /// Two processors carry one cluster, not four.
+    /// Serializes the tests, because two CPUs can run only one cluster at a time.
     _turn: tokio::sync::MutexGuard<'static, ()>,
     children: Vec<Option<Child>>,
     arguments: Vec<Vec<String>>,
@@ -127,7 +127,7 @@ async fn load_does_not_start_without_a_reachable_member() {
 }
 
 #[test]
-fn the_clients_together_try_about_as_many_writes_as_are_asked_for() {
+fn total_write_rate_approximates_the_requested_rate() {
     for writes_per_second in [100, WRITES_PER_SECOND, 5000] {
         let spec = LoadSpec::with_seed(1).at(Rate { writes_per_second });
         let tried = u32::from(spec.writers) * spec.writes_per_second

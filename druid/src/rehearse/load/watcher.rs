@@ -14,14 +14,14 @@ const QUIET: Duration = Duration::from_millis(200);
 /// The limit of unanswered progress requests.
 const UNANSWERED: u32 = 5;
 
-/// How long a stream is kept. etcd without TLS, asked to stop, waits up to 7 s for its streams to
-/// end; with TLS, as in production, it does not. Streams that move also make more seams to check.
+/// The lifetime of a watch stream. Without TLS, etcd waits up to 7 s for open streams on shutdown; with TLS, as in
+/// production, it does not. Rotating streams also tests watch resumption more often.
 const STREAM: Duration = Duration::from_millis(1500);
 
-/// How long to wait before the next member is tried.
+/// The delay before trying the next member.
 const RETRY_DELAY: Duration = Duration::from_millis(20);
 
-/// Watches everything after a revision, for ever.
+/// Watches all events after a revision, indefinitely.
 pub(super) async fn run(shared: Arc<Shared>, index: u16, after: i64) {
     let mut next = after + 1;
     for member in usize::from(index).. {
@@ -43,8 +43,7 @@ pub(super) async fn run(shared: Arc<Shared>, index: u16, after: i64) {
     }
 }
 
-/// Takes what comes until the stream is over or has been kept long enough. `next` is the revision
-/// to go on from.
+/// Receives events until the stream closes or its lifetime expires. `next` is the revision to resume from.
 async fn follow(
     shared: &Shared,
     index: u16,

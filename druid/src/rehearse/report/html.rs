@@ -10,7 +10,6 @@ use super::svg;
 use super::text::{data_words, history_words, source_words, survived_words};
 use crate::units::{bytes, counted, duration, grouped};
 
-/// The whole page.
 pub(crate) fn render(report: &Report) -> String {
     let mut page = format!(
         "<!doctype html>\n<html lang=\"en\">\n<head>\n<meta charset=\"utf-8\">\n<meta \
@@ -396,7 +395,7 @@ mod tests {
     const GOLDEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/report.html");
 
     #[test]
-    fn the_page_of_a_small_report_is_the_golden_one() {
+    fn small_report_matches_the_golden_file() {
         let page = render(&small());
         if std::env::var_os("UPDATE_GOLDEN").is_some() {
             std::fs::write(GOLDEN, &page).unwrap();
@@ -441,7 +440,7 @@ mod tests {
     }
 
     #[test]
-    fn a_backup_is_shown_with_what_became_of_it() {
+    fn backup_is_shown_with_its_outcome() {
         let mut report = small();
         report.source = Some(source());
         report.warnings = vec![druid_core::rehearse::warnings::Warning::FlagsRemoved.problem()];
@@ -503,7 +502,7 @@ mod tests {
            }
 
            #[test]
-           fn escaped_text_holds_nothing_that_html_reads(text in any::<String>()) {
+           fn escaped_text_has_no_html_metacharacters(text in any::<String>()) {
                let escaped = escape(&text);
                let markup = escaped.contains(['<', '>', '"', '\'', '\0', '\u{1b}', '\u{202e}']);
                prop_assert!(!markup, "{escaped:?}");

@@ -18,12 +18,12 @@ const LANE_HEIGHT: f64 = 30.0;
 const BAR_HEIGHT: f64 = 20.0;
 const CHART_HEIGHT: f64 = 58.0;
 const GAP: f64 = 16.0;
-/// Advance of a character of the small type, roughly; a label that may not fit is left out.
+/// The approximate character width of the small font. Labels that may not fit are omitted.
 const CHARACTER: f64 = 6.2;
-/// Points on the charts; more than this the eye does not see.
+/// The maximum number of points per chart. More would not be distinguishable.
 const COLUMNS: u64 = 440;
 
-/// The class of each release's colour: the lowest has `v0`.
+/// Returns the CSS color class of each version, starting with `v0` for the lowest.
 pub(super) fn version_classes(report: &Report) -> BTreeMap<Version, String> {
     let spans = report.timeline.members.iter().flat_map(|lane| &lane.spans);
     let mut versions: Vec<Version> = spans.map(|span| span.version).collect();
@@ -37,7 +37,6 @@ pub(super) fn version_classes(report: &Report) -> BTreeMap<Version, String> {
         .collect()
 }
 
-/// The whole picture.
 pub(super) fn timeline(report: &Report) -> String {
     let mut picture = Picture {
         report,
@@ -65,7 +64,7 @@ struct Picture<'a> {
     report: &'a Report,
     total_ms: u64,
     body: String,
-    /// Where the next row begins.
+    /// The top of the next row.
     y: f64,
 }
 
@@ -176,7 +175,7 @@ impl Picture<'_> {
         self.y += LANE_HEIGHT;
     }
 
-    /// A line under the bar of whoever leads, and a crown where it begins.
+    /// Underlines the leader's bar and draws a crown where its leadership starts.
     fn leaders(&mut self, top: f64) {
         let timeline = &self.report.timeline;
         let lane_of = |name: &str| timeline.members.iter().position(|lane| lane.name == name);
@@ -205,7 +204,7 @@ impl Picture<'_> {
         }
     }
 
-    /// Named moments: a dashed line through all rows, a label where there is room for one.
+    /// Draws each mark as a dashed line through all rows, with a label if it fits.
     fn marks(&mut self) {
         let report = self.report;
         if report.timeline.marks.is_empty() {
@@ -296,7 +295,7 @@ impl Picture<'_> {
         self.y = base + GAP;
     }
 
-    /// Marks every bucket of a roll in which not one write was acknowledged.
+    /// Marks every bucket of a rolling update in which no write was acknowledged.
     fn silences(&mut self, base: f64) {
         let report = self.report;
         let busy: Vec<u64> = report
@@ -398,7 +397,7 @@ struct Column {
     slowest_ms: Option<u64>,
 }
 
-/// Neighbouring numbers as the first and the last of them.
+/// Groups consecutive numbers into inclusive ranges.
 fn runs(numbers: impl Iterator<Item = u64>) -> Vec<(u64, u64)> {
     let mut runs: Vec<(u64, u64)> = Vec::new();
     for number in numbers {
@@ -418,7 +417,7 @@ fn seconds(ms: u64) -> String {
     format!("{}.{} s", ms / 1000, ms % 1000 / 100)
 }
 
-/// The distance of ticks that gives at most twelve of them.
+/// Returns a tick interval that yields at most 12 ticks.
 fn tick_ms(total_ms: u64) -> u64 {
     let mut unit = 100;
     loop {
@@ -444,7 +443,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn there_are_enough_ticks_and_not_too_many() {
+    fn tick_count_is_within_bounds() {
         for total in [1, 99, 1000, 7300, 68_000, 3_600_000, 86_400_000] {
             let count = total / tick_ms(total);
             assert!(
@@ -455,7 +454,7 @@ mod tests {
     }
 
     #[test]
-    fn a_roll_without_writes_is_marked_where_there_are_none() {
+    fn write_gaps_in_a_rolling_update_are_marked() {
         let mut report = crate::rehearse::report::tests::small();
         report.rolls.truncate(1);
         report.rolls[0].started_ms = 3000;

@@ -21,11 +21,10 @@ use crate::units::{bytes, counted, duration, grouped};
 /// Interval between counter lines in plain output.
 const COUNTS_EVERY: Duration = Duration::from_secs(10);
 
-/// A line of the table.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct MemberRow {
     pub(crate) name: String,
-    /// What it runs, or was started as.
+    /// The version that the member runs or was started with.
     pub(crate) version: Version,
     pub(crate) role: Role,
     pub(crate) state: State,
@@ -54,12 +53,12 @@ pub(crate) enum State {
     Down,
 }
 
-/// What the load has done so far.
+/// The cumulative counters of the load.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Counters {
     /// Acknowledged writes.
     pub(crate) acknowledged: u64,
-    /// The longest time without one.
+    /// The longest time without an acknowledged write.
     pub(crate) longest_gap_ms: u64,
     /// Watch events.
     pub(crate) events: u64,
@@ -113,7 +112,7 @@ impl Ui {
         }
     }
 
-    /// A step begins; `total` if it is known how many parts it has.
+    /// Reports the start of a step. `total` is its number of work units, if known.
     pub(crate) fn step_started(&self, name: &str, total: Option<u64>) {
         match &mut *self.screen() {
             Screen::Live(live) => live.step_started(name, total),
@@ -125,7 +124,7 @@ impl Ui {
         }
     }
 
-    /// So many parts of the present step are done.
+    /// Reports the completed work units of the current step.
     pub(crate) fn step_progress(&self, done: u64) {
         if let Screen::Live(live) = &*self.screen()
             && let Some(bar) = &live.bar
@@ -134,7 +133,7 @@ impl Ui {
         }
     }
 
-    /// The present step ended, and what came of it.
+    /// Reports the result of the current step.
     pub(crate) fn step_ended(&self, name: &str, result: StepResult, detail: &str) {
         let message = if detail.is_empty() {
             result.to_string()
@@ -152,7 +151,7 @@ impl Ui {
         }
     }
 
-    /// The members as they are now.
+    /// Updates the member table.
     pub(crate) fn members(&self, rows: &[MemberRow]) {
         match &mut *self.screen() {
             Screen::Live(live) => live.table.set_message(table(rows, live.colours)),
@@ -161,7 +160,7 @@ impl Ui {
         }
     }
 
-    /// What the load has done so far.
+    /// Updates the load counters.
     pub(crate) fn counters(&self, counters: Counters) {
         match &mut *self.screen() {
             Screen::Live(live) => live.counts.set_message(format!("  {}", counts(counters))),
@@ -170,7 +169,7 @@ impl Ui {
         }
     }
 
-    /// Something worth a line of its own.
+    /// Prints a message on its own line.
     pub(crate) fn say(&self, text: &str) {
         match &mut *self.screen() {
             Screen::Live(live) => live.say(&Line::new(format_args!("  {text}"))),
@@ -198,7 +197,7 @@ impl Drop for Ui {
     }
 }
 
-/// <https://no-color.org>: set and not empty means no.
+/// Returns `false` if `NO_COLOR` is set and not empty (<https://no-color.org>).
 fn colours_wanted() -> bool {
     std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty())
 }
@@ -578,7 +577,7 @@ mod tests {
     }
 
     #[test]
-    fn counts_come_every_ten_seconds() {
+    fn counters_are_printed_every_ten_seconds() {
         let out = Shared::default();
         let mut lines = Lines::to(Box::new(out.clone()));
         for second in 0..25 {
@@ -589,7 +588,7 @@ mod tests {
     }
 
     #[test]
-    fn a_table_without_colours_is_plain_text() {
+    fn table_without_colors_is_plain_text() {
         let rows = [
             row("etcd-0", "3.4.34", Role::Leader, State::Healthy),
             row("etcd-1", "3.5.27", Role::Learner, State::NotReady),

@@ -4,7 +4,7 @@ use druid_core::rehearse::report::{HashKv, Source, Survived};
 
 use crate::units::{bytes, counted, duration, grouped};
 
-/// Whether the members hold the same data.
+/// Describes whether the members have the same data.
 pub(super) fn data_words(hash_kv: &HashKv) -> String {
     let at = hash_kv
         .revision
@@ -19,7 +19,7 @@ pub(super) fn data_words(hash_kv: &HashKv) -> String {
     }
 }
 
-/// What was restored.
+/// Describes the restored backup.
 pub(super) fn source_words(source: &Source) -> String {
     let revision = u64::try_from(source.revision).unwrap_or(0);
     format!(
@@ -45,7 +45,7 @@ pub(super) fn survived_words(survived: &Survived) -> String {
     }
 }
 
-/// Whether the recorded history is linearizable.
+/// Describes whether the recorded history is linearizable.
 pub(super) fn history_words(linearizable: Option<bool>) -> &'static str {
     match linearizable {
         Some(true) => "linearizable",

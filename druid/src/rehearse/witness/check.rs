@@ -8,23 +8,21 @@ use druid_core::rehearse::report::HashKv;
 
 use crate::etcd::observe::{self, Members};
 
-/// How long one call may take.
+/// The timeout for one request.
 const DEADLINE: Duration = Duration::from_secs(5);
-/// How soon a member that did not answer is asked again.
+/// The retry interval for a member that does not respond.
 const AGAIN: Duration = Duration::from_millis(200);
 
-/// What was found.
 #[derive(Clone, Debug)]
 pub(crate) struct CheckResult {
-    /// The comparison of their data.
+    /// The result of comparing the members' hashes.
     pub(crate) hash_kv: HashKv,
-    /// Everything that must not be, in words; empty if all is well.
+    /// A description of each violation. Empty if the check passed.
     pub(crate) broken: Vec<String>,
 }
 
-/// Looks, while load may go on. `version`: what all should run and have agreed on, if that is known.
-/// `timeout`: for so long a member that does not answer is asked again; where members are known by a
-/// name, the name server takes a while to learn that one has another address.
+/// Checks the cluster, which may be under load. `version` is the expected server and cluster version, if known.
+/// Unresponsive members are retried until `timeout`, because DNS can take time to reflect a member's new address.
 pub(crate) async fn check(
     members: &Members,
     version: Option<Version>,
@@ -72,7 +70,7 @@ pub(crate) async fn check(
     }
 }
 
-/// What all of them say, or those that do after so long.
+/// Observes the cluster until all members respond or the timeout expires.
 async fn answered(members: &Members, timeout: Duration) -> ClusterState {
     let began = Instant::now();
     loop {

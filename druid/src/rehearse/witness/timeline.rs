@@ -13,17 +13,17 @@ use tokio::time::MissedTickBehavior;
 use crate::clock;
 use crate::etcd::{Client, MemberStatus};
 
-/// How often the members are asked.
+/// The polling interval.
 const PERIOD: Duration = Duration::from_millis(100);
-/// How long one may take to answer.
+/// The timeout for one request.
 const DEADLINE: Duration = Duration::from_millis(400);
 
-/// What has been seen so far.
+/// The observed history of the members.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct MemberTimeline {
-    /// The changes of each member, in order of names.
+    /// The changes of each member, sorted by member name.
     members: Vec<(MemberName, Vec<Change>)>,
-    /// Who led from when on.
+    /// Each leader and the start of its leadership.
     leaders: Vec<(Timestamp, Option<MemberName>)>,
 }
 
@@ -34,7 +34,7 @@ struct Change {
     up: bool,
 }
 
-/// The task that looks. Ends when dropped.
+/// The polling task, which stops on drop.
 pub(crate) struct MemberPoller {
     seen: Arc<Mutex<MemberTimeline>>,
     task: JoinHandle<()>,
@@ -47,7 +47,7 @@ impl Drop for MemberPoller {
 }
 
 impl MemberPoller {
-    /// Asks until it is dropped, and has written down what was answered.
+    /// Polls the members until dropped. Calls `note` to record the responses.
     pub(crate) fn start(
         clients: Vec<(MemberName, Client)>,
         mut note: impl FnMut(&mut MemberTimeline, Timestamp, &Answers) + Send + 'static,
@@ -67,7 +67,7 @@ impl MemberPoller {
         Self { seen, task }
     }
 
-    /// A copy of what has been seen so far.
+    /// Returns a copy of the timeline so far.
     pub(crate) fn seen(&self) -> MemberTimeline {
         self.seen
             .lock()
@@ -76,7 +76,7 @@ impl MemberPoller {
     }
 }
 
-/// What each member answered, in order of names; nothing if it did not.
+/// The status of each member, sorted by name. `None` if the member did not respond.
 pub(crate) type Answers = Vec<(MemberName, Option<MemberStatus>)>;
 
 async fn ask_all(clients: &[(MemberName, Client)]) -> Answers {
@@ -97,7 +97,7 @@ async fn ask_all(clients: &[(MemberName, Client)]) -> Answers {
     answers
 }
 
-/// Who leads: the one that a majority names in the highest term.
+/// Returns the leader that a majority reports in the highest term.
 pub(crate) fn leader(answers: &Answers) -> Option<&MemberName> {
     let statuses = || answers.iter().filter_map(|(_, status)| status.as_ref());
     let term = statuses().map(|status| status.term).max()?;
@@ -116,8 +116,8 @@ pub(crate) fn leader(answers: &Answers) -> Option<&MemberName> {
 }
 
 impl MemberTimeline {
-    /// What they answered, where nothing else is known of their processes: one that does not answer
-    /// is taken for the release that it ran last.
+    /// Records the responses when no process information is available. An unresponsive member keeps its last known
+    /// version.
     pub(crate) fn note_all(&mut self, at: Timestamp, answers: &Answers) {
         for (name, answer) in answers {
             let says = answer.as_ref().and_then(|it| it.version.parse().ok());
@@ -132,7 +132,7 @@ impl MemberTimeline {
         changes.last()?.version
     }
 
-    /// What a member runs, or is started as, and whether it answers.
+    /// Records the version that a member runs or is starting with, and whether it responds.
     pub(crate) fn note(
         &mut self,
         at: Timestamp,
@@ -151,7 +151,7 @@ impl MemberTimeline {
         }
     }
 
-    /// Who leads now.
+    /// Records the current leader.
     pub(crate) fn note_leader(&mut self, at: Timestamp, answers: &Answers) {
         let leader = leader(answers).cloned();
         if self.leaders.last().is_none_or(|(_, last)| *last != leader) {
@@ -159,7 +159,7 @@ impl MemberTimeline {
         }
     }
 
-    /// How often somebody else came to lead in a time. A moment without a leader is no change.
+    /// Counts the leader changes in a time range. A period without a leader does not count as a change.
     pub(crate) fn leader_changes(&self, from: Timestamp, to: Timestamp) -> u64 {
         let known = self
             .leaders
@@ -179,7 +179,7 @@ impl MemberTimeline {
         changes
     }
 
-    /// The timeline, with times in milliseconds since the start.
+    /// Returns the timeline, with times in milliseconds since the start.
     pub(crate) fn lanes(&self, since: &impl Fn(Timestamp) -> u64, end: Timestamp) -> Vec<Lane> {
         let lane = |(name, changes): &(MemberName, Vec<Change>)| {
             let ends = changes.iter().skip(1).map(|change| change.at).chain([end]);
@@ -199,7 +199,7 @@ impl MemberTimeline {
         self.members.iter().map(lane).collect()
     }
 
-    /// Who led from when on.
+    /// Returns each leader and the start of its leadership.
     pub(crate) fn leaders(&self, since: &impl Fn(Timestamp) -> u64) -> Vec<LeaderSince> {
         self.leaders
             .iter()

@@ -199,7 +199,7 @@ async fn hanging_api_server_times_out_and_is_retried() {
         }
     };
     let _ = tokio::time::timeout(Duration::from_secs(1), counting).await;
-    // The one above, and one of those that follow.
+    // One connection for the request above, and one for the later updates.
     assert_eq!(open.len(), 2);
     drop(sender);
     let ended = tokio::time::timeout(Duration::from_secs(5), following).await;

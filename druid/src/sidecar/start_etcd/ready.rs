@@ -127,7 +127,7 @@ fn is_auth_error(error: &Error) -> bool {
     )
 }
 
-/// `/readyz` and `/stop`.
+/// Serves `/readyz` and `/stop`.
 #[derive(Debug)]
 pub(crate) struct Answers {
     probe: Arc<Probe>,

@@ -7,7 +7,6 @@ use thiserror::Error;
 
 use crate::text::place_in_yaml;
 
-/// Why the configuration cannot be used.
 #[derive(Debug, Error)]
 pub(crate) enum SettingsError {
     #[error("invalid YAML: {0}")]
@@ -73,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_parts_are_found() {
+    fn data_directory_and_tls_settings_are_parsed() {
         let yaml = b"data-dir: /d\nclient-transport-security:\n  cert-file: /c\n  key-file: /k\n  trusted-ca-file: /ca\n";
         let expected = Settings {
             data_dir: "/d".into(),

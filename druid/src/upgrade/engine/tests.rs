@@ -22,7 +22,7 @@ use crate::rehearse::lab::tests::{V34, spec};
 const DEADLINE: Duration = Duration::from_secs(2);
 const MIB: u64 = 1 << 20;
 
-/// A lab as the platform of one engine.
+/// The engine's platform, backed by a lab.
 struct LabPlatform {
     lab: Lab,
     clients: Vec<(MemberName, Client)>,
@@ -184,7 +184,7 @@ fn started() -> Record {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn another_template_restarts_each_member_once_and_the_leader_last() {
+async fn template_change_restarts_each_member_once_and_the_leader_last() {
     let mut here = LabPlatform::start(spec(Size::Three, V34)).await;
     let leader = here.leader().await;
     let mut record = started();

@@ -23,9 +23,9 @@ pub(super) enum ConfigError {
 /// How members are configured.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Settings {
-    /// By `--config-file`.
+    /// With `--config-file`.
     File(Config),
-    /// On their command line.
+    /// With command-line flags.
     Flags(Config),
 }
 

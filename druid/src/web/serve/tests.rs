@@ -116,7 +116,7 @@ async fn a_thousand_stalled_clients_do_not_block_others() {
 }
 
 #[tokio::test]
-async fn a_renewed_certificate_is_used_and_a_broken_one_is_not() {
+async fn renewed_certificate_is_loaded_and_invalid_certificate_is_ignored() {
     let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
     let dir = tempfile::tempdir().unwrap();
     let (cert, key) = (dir.path().join("tls.crt"), dir.path().join("tls.key"));

@@ -55,7 +55,7 @@ fn leases_are_kept_and_new_leases_get_a_record() {
     history.0.push(leased("told", 8, Some(77)));
     history.0.push(leased("untold", 9, None));
     history.0.push(leased("again", 7, Some(1)));
-    // It would expire while an etcd replays, and its keys with it.
+    // If a running etcd replayed the deltas, this lease would expire and its keys would be deleted.
     fixture
         .put(BASE, &gz(&history.full(10, &[lease(7, 1)])))
         .put("Incr-00000011-00000013-110.gz", &gz(&history.delta(11, 13)));
@@ -160,7 +160,7 @@ fn corrupt_base_falls_back_to_an_older_chain() {
 }
 
 #[test]
-fn every_codec_final_names_and_chunks_are_read_as_they_are_meant() {
+fn all_codecs_final_snapshots_and_chunks_are_handled() {
     let (fixture, history) = (Fixture::new(), History::puts(40));
     let zlib = packed(Packing::Zlib, &history.delta(11, 20));
     let mut lzw = weezl::encode::Encoder::new(weezl::BitOrder::Lsb, 8);
@@ -188,7 +188,7 @@ fn every_codec_final_names_and_chunks_are_read_as_they_are_meant() {
 }
 
 #[test]
-fn names_have_more_than_eight_digits_when_the_revision_has() {
+fn names_support_revisions_of_more_than_eight_digits() {
     let fixture = Fixture::new();
     let at = 123_456_789_i64;
     let row = RowKey::new(revision(at), 0, false)
@@ -290,7 +290,7 @@ fn decompression_bomb_is_refused_early() {
         refused.contains(BASE) && refused.contains("meta"),
         "{refused}"
     );
-    // A database before it does not help.
+    // The bomb is also rejected when it follows a valid database.
     let mut packer = Packer::new(Packing::Gzip, 0, Vec::new()).unwrap();
     packer.write_all(&history.full(10, &[])).unwrap();
     for _ in 0..256 {

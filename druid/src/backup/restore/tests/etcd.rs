@@ -17,7 +17,7 @@ use test_support::etcd::{Cluster, Node, Release};
 
 pub(super) const D: Duration = Duration::from_secs(10);
 pub(super) const TIMEOUT: Duration = Duration::from_secs(30);
-/// Longer than writing and backing up takes, and short enough to wait for.
+/// A TTL that outlasts the writes and the backup, but is short enough to wait for.
 const SHORT_LEASE: i64 = 8;
 
 pub(super) fn client(node: &Node) -> Client {
@@ -34,7 +34,7 @@ pub(super) async fn keys(etcd: &Client) -> Keyed {
         .collect()
 }
 
-/// A store and what it covers.
+/// A backup store and its expected content.
 struct Backup {
     root: TempDir,
     hash: HashKv,
@@ -52,7 +52,7 @@ async fn write(etcd: &Client, round: usize) {
     etcd.txn_put(&pairs, D).await.unwrap();
 }
 
-/// Writes, backs up meanwhile, and kills the cluster.
+/// Backs up a cluster under write load, then kills the cluster.
 async fn back_up(release: Release) -> Backup {
     let mut cluster = Cluster::start(&[release]);
     let etcd = client(&cluster.nodes[0]);
@@ -94,7 +94,7 @@ async fn back_up(release: Release) -> Backup {
     }
 }
 
-/// Restores the data directory of a member that has none yet.
+/// Restores the data directory of a member without data.
 fn restored(root: &TempDir, cluster: &Cluster, node: &Node, options: Options) -> Restored {
     let location = Location {
         store: Arc::new(Local::new(root.path().join("store"))),
@@ -123,7 +123,7 @@ fn restored(root: &TempDir, cluster: &Cluster, node: &Node, options: Options) ->
     })
 }
 
-/// The same for a [`Backup`]. Returns the revision.
+/// Like [`restored`], for a [`Backup`]. Returns the revision.
 fn restored_backup(backup: &Backup, cluster: &Cluster, node: &Node, options: Options) -> i64 {
     let result = restored(&backup.root, cluster, node, options);
     assert_eq!(result.replayed.report.leases_added, 1);
@@ -160,12 +160,12 @@ async fn everything_is_there(backup: &Backup, release: Release, count: usize) {
     let left = keys(&etcd).await;
     assert!(left.contains_key(b"long".as_slice()) && !left.contains_key(b"short/2".as_slice()));
     let last = etcd.put(b"after", b"1", None, D).await.unwrap();
-    // The end of the lease is one revision.
+    // The lease expiry adds one revision.
     assert_eq!(last, backup.hash.revision + 2);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_store_of_3_4_starts_as_3_4_and_as_3_5() {
+async fn backup_of_3_4_restores_to_3_4_and_3_5() {
     let backup = back_up(Release::V3_4_34).await;
     tokio::join!(
         everything_is_there(&backup, Release::V3_4_34, 1),
@@ -174,7 +174,7 @@ async fn a_store_of_3_4_starts_as_3_4_and_as_3_5() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_store_of_3_5_starts_as_3_5_and_as_3_4() {
+async fn backup_of_3_5_restores_to_3_5_and_3_4() {
     let backup = back_up(Release::V3_5_27).await;
     tokio::join!(
         everything_is_there(&backup, Release::V3_5_27, 1),
@@ -183,7 +183,7 @@ async fn a_store_of_3_5_starts_as_3_5_and_as_3_4() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_store_of_3_6_starts_as_3_6_and_as_three_members() {
+async fn backup_of_3_6_restores_to_3_6_and_to_three_members() {
     let backup = back_up(Release::V3_6_15).await;
     tokio::join!(
         everything_is_there(&backup, Release::V3_6_15, 1),
@@ -192,7 +192,7 @@ async fn a_store_of_3_6_starts_as_3_6_and_as_three_members() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_store_of_3_7_starts_as_every_minor_version() {
+async fn backup_of_3_7_restores_to_every_minor_version() {
     let backup = back_up(Release::V3_7_2).await;
     tokio::join!(
         everything_is_there(&backup, Release::V3_7_2, 1),
@@ -203,7 +203,7 @@ async fn a_store_of_3_7_starts_as_every_minor_version() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn three_members_are_restored_apart_and_form_one_cluster() {
+async fn three_separately_restored_members_form_one_cluster() {
     let backup = back_up(Release::V3_4_34).await;
     everything_is_there(&backup, Release::V3_5_27, 3).await;
 }

@@ -31,10 +31,10 @@ fn content(packed: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// Of the header of gzip nothing is content after the magic numbers: flags, time, level, system.
+/// The gzip header fields that do not affect the content: flags, time, compression level and OS.
 const NO_CONTENT: std::ops::Range<usize> = 3..10;
 
-/// Whether both commands find a changed object. If not, its content is what it was.
+/// Returns whether both commands detect a modified object. If they do not, its content must be unchanged.
 fn is_found(fixture: &Fixture, name: &str, at: usize, changed: &[u8], whole: &[u8]) -> bool {
     fixture.put(name, changed);
     let known = fixture.survey();
@@ -50,7 +50,7 @@ fn is_found(fixture: &Fixture, name: &str, at: usize, changed: &[u8], whole: &[u
     true
 }
 
-/// Each byte of an object, changed in all of its bits.
+/// Inverts each byte of an object in turn and checks that the change is detected.
 fn every_byte_is_found(name: &str) {
     let (fixture, original) = (fixture(), genuine(name));
     let whole = content(&original);
@@ -62,8 +62,8 @@ fn every_byte_is_found(name: &str) {
     }
 }
 
-/// Some bits of each byte. Deflate has a few on which no content depends, for example those that fill
-/// up the byte before a block that is stored (RFC 1951, 3.2.4): what is unpacked is what was packed.
+/// Flips selected bits of each byte. Some deflate bits do not affect the decompressed content, such as the padding
+/// before a stored block (RFC 1951, 3.2.4).
 fn every_bit_is_found(name: &str, bits: impl Fn(usize) -> std::ops::Range<usize>) {
     let (fixture, original) = (fixture(), genuine(name));
     let whole = content(&original);
@@ -82,22 +82,22 @@ fn every_bit_is_found(name: &str, bits: impl Fn(usize) -> std::ops::Range<usize>
 }
 
 #[test]
-fn every_changed_byte_of_a_full_snapshot_is_found() {
+fn every_changed_byte_of_a_full_snapshot_is_detected() {
     every_byte_is_found(FULL);
 }
 
 #[test]
-fn every_changed_byte_of_a_delta_is_found() {
+fn every_changed_byte_of_a_delta_is_detected() {
     every_byte_is_found(DELTA);
 }
 
 #[test]
-fn a_changed_bit_of_each_byte_of_a_full_snapshot_is_found() {
+fn bit_flip_in_each_byte_of_a_full_snapshot_is_detected() {
     every_bit_is_found(FULL, |at| at % 8..at % 8 + 1);
 }
 
 #[test]
-fn every_changed_bit_of_a_delta_is_found() {
+fn every_bit_flip_in_a_delta_is_detected() {
     every_bit_is_found(DELTA, |_| 0..8);
 }
 
@@ -121,7 +121,7 @@ fn truncation_and_appended_bytes_are_detected() {
         ]);
         for changed in changes {
             if changed.ends_with(&gz(b"")) {
-                // A member without content is gzip's, and changes nothing.
+                // An empty gzip member is valid and does not change the content.
                 continue;
             }
             fixture.put(name, &changed);

@@ -91,7 +91,7 @@ async fn concurrent_writers_leave_a_complete_store() {
     assert_eq!(etcd.hash_kv(last, D).await.unwrap().hash, hash.hash);
 }
 
-/// Restores for the one member, and reads everything once more.
+/// Restores the only member and reads all data again.
 fn restored(root: &TempDir, cluster: &Cluster) -> ReadSoFar {
     let location = Location {
         store: Arc::new(Local::new(root.path().join("store"))),

@@ -65,7 +65,6 @@ impl std::fmt::Debug for SseKey {
     }
 }
 
-/// How to log in to S3.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum S3Login {
     Key {
@@ -87,7 +86,7 @@ pub(crate) enum S3Login {
 }
 
 impl S3Account {
-    /// `AWS_APPLICATION_CREDENTIALS`.
+    /// Reads `AWS_APPLICATION_CREDENTIALS`.
     pub(crate) fn s3(env: &Env, store_role: StoreRole) -> Result<Self, CredentialError> {
         const OWN: &str = "AWS_APPLICATION_CREDENTIALS";
         let fields = match Fields::find(env, store_role, OWN)? {
@@ -161,7 +160,7 @@ impl S3Account {
         })
     }
 
-    /// `OPENSHIFT_APPLICATION_CREDENTIALS`: S3 of OpenShift Container Storage.
+    /// Reads `OPENSHIFT_APPLICATION_CREDENTIALS`, for the S3 API of OpenShift Container Storage.
     pub(crate) fn ocs(env: &Env, store_role: StoreRole) -> Result<Self, CredentialError> {
         let fields = Fields::read(env, store_role, "OPENSHIFT_APPLICATION_CREDENTIALS")?;
         let scheme = scheme(fields.flag("disableSSL")?);
@@ -216,7 +215,6 @@ pub(crate) fn is_ip(address: &str) -> bool {
     matches!(ip, Some(Ok(_)))
 }
 
-/// An account of Azure Blob Storage.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct AbsAccount {
     pub(crate) name: String,
@@ -224,12 +222,11 @@ pub(crate) struct AbsAccount {
     pub(crate) endpoint: String,
 }
 
-/// How to log in to Azure.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum AbsLogin {
-    /// With the account's shared key, base64.
+    /// The account's shared key, base64-encoded.
     Key(Secret),
-    /// With a shared access signature.
+    /// A shared access signature (SAS).
     Signature(Secret),
     /// The default Azure credential chain: a service principal or workload identity.
     Usual {
@@ -277,7 +274,6 @@ impl AbsAccount {
     }
 }
 
-/// An account of Google Cloud Storage.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct GcsAccount {
     pub(crate) login: GcsLogin,
@@ -285,7 +281,6 @@ pub(crate) struct GcsAccount {
     pub(crate) endpoint: Option<String>,
 }
 
-/// How to log in to GCS.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum GcsLogin {
     /// The content of a credentials file for a service account or an external identity.
@@ -352,7 +347,7 @@ impl GcsAccount {
     }
 }
 
-/// The last two are what `gcloud auth application-default login` writes.
+/// `gcloud auth application-default login` writes the last two types.
 const GOOGLE_TYPES: [&str; 4] = [
     "service_account",
     "external_account",
@@ -369,7 +364,6 @@ fn google_address(address: &str) -> String {
     bare.unwrap_or(address).to_owned()
 }
 
-/// An account of OpenStack Swift.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct SwiftAccount {
     /// The Keystone URL, including `/v3`.
@@ -379,7 +373,6 @@ pub(crate) struct SwiftAccount {
     pub(crate) login: SwiftLogin,
 }
 
-/// How to log in to Swift.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum SwiftLogin {
     Password {
@@ -387,7 +380,7 @@ pub(crate) enum SwiftLogin {
         /// The user's domain.
         domain: IdOrName,
         password: Secret,
-        /// The project that has the store.
+        /// The project that owns the container.
         project: IdOrName,
         project_domain: IdOrName,
     },
@@ -403,7 +396,7 @@ pub(crate) enum IdOrName {
 }
 
 impl SwiftAccount {
-    /// `OPENSTACK_APPLICATION_CREDENTIALS`, else `OS_*`.
+    /// Reads `OPENSTACK_APPLICATION_CREDENTIALS`, falling back to `OS_*`.
     pub(crate) fn read(env: &Env, store_role: StoreRole) -> Result<Self, CredentialError> {
         let Some(fields) = Fields::find(env, store_role, "OPENSTACK_APPLICATION_CREDENTIALS")?
         else {
@@ -485,7 +478,7 @@ fn keystone_address(address: &str) -> String {
 }
 
 impl OssAccount {
-    /// `ALICLOUD_APPLICATION_CREDENTIALS`, or else the usual variables.
+    /// Reads `ALICLOUD_APPLICATION_CREDENTIALS`, falling back to the provider's standard variables.
     pub(crate) fn read(env: &Env, store_role: StoreRole) -> Result<Self, CredentialError> {
         const OWN: &str = "ALICLOUD_APPLICATION_CREDENTIALS";
         let Some(fields) = Fields::find(env, store_role, OWN)? else {

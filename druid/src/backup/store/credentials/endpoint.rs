@@ -9,7 +9,7 @@ pub(super) fn with_scheme(address: &str, scheme: &str) -> String {
     }
 }
 
-/// `oss-cn-hangzhou-internal.aliyuncs.com` is in `cn-hangzhou`.
+/// Extracts the region from an endpoint, such as `cn-hangzhou` from `oss-cn-hangzhou-internal.aliyuncs.com`.
 pub(super) fn alibaba_region(endpoint: &str) -> Option<String> {
     let (_, host) = endpoint.split_once("://")?;
     let name = host

@@ -29,7 +29,7 @@ const FILES: [(&str, &str); 3] = [
 ];
 
 #[test]
-fn files_are_read_without_the_line_ends_that_editors_add() {
+fn trailing_newlines_are_trimmed() {
     let dir = directory(&FILES);
     let account = S3Account::s3(&env(&[(AWS, dir.path())]), StoreRole::Main).unwrap();
     assert_eq!(account.region, "eu-west-1");
@@ -69,7 +69,7 @@ fn any_encoding_is_accepted_and_editor_files_are_ignored() {
         (".region.swp", vec![0x80, 0x81]),
         ("region~", vec![0x80, 0x81]),
         ("._credentials.json", vec![0x80, 0x81]),
-        // Whatever programs may call what they leave.
+        // Temporary files of editors can have any name.
         ("4913", vec![0x80, 0x81]),
         ("Thumbs.db", vec![0x80, 0x81]),
         ("Copy of region", vec![0x80, 0x81]),
@@ -148,7 +148,7 @@ fn json_variable_precedes_json_file_precedes_field_files() {
 }
 
 #[test]
-fn the_source_has_variables_of_its_own() {
+fn source_store_uses_separate_variables() {
     let dir = directory(&FILES);
     let variable = "SOURCE_AWS_APPLICATION_CREDENTIALS";
     S3Account::s3(&env(&[(variable, dir.path())]), StoreRole::Source).unwrap();
@@ -168,7 +168,7 @@ fn missing_field_is_reported_with_its_file() {
             text.contains(missing) && text.contains(dir.path().to_str().unwrap()),
             "{text}"
         );
-        // An empty one is as good as none.
+        // An empty file counts as missing.
         fs::write(dir.path().join(missing), "\n").unwrap();
         let again = S3Account::s3(&env(&[(AWS, dir.path())]), StoreRole::Main).unwrap_err();
         assert_eq!(again, error);
@@ -193,7 +193,7 @@ fn invalid_field_is_reported_without_its_value() {
         ("responseChecksumValidation", "must be when_supported or"),
     ];
     for (field, remedy) in bad {
-        // People paste a value into the wrong file.
+        // Users may paste a secret into the wrong file.
         let dir = directory(&[FILES[0], FILES[1], FILES[2], (field, "hunter2")]);
         let error = S3Account::s3(&env(&[(AWS, dir.path())]), StoreRole::Main).unwrap_err();
         let message = error.to_string();
@@ -219,7 +219,7 @@ fn invalid_field_is_reported_without_its_value() {
 }
 
 #[test]
-fn a_key_for_encryption_is_taken_plain_or_in_base64() {
+fn encryption_key_is_accepted_raw_or_in_base64() {
     let plain = "0123456789abcdef0123456789abcdef";
     let base64 = "MDEyMzQ1Njc4OWFiY2RlZjAxMjM0NTY3ODlhYmNkZWY=";
     for key in [plain, base64] {
@@ -231,7 +231,7 @@ fn a_key_for_encryption_is_taken_plain_or_in_base64() {
 }
 
 #[test]
-fn a_role_needs_no_key_and_its_token_is_beside_it() {
+fn role_uses_the_adjacent_token_file_and_requires_no_key() {
     let dir = directory(&[
         ("region", "r"),
         ("roleARN", "arn:aws:iam::1:role/x"),
@@ -257,7 +257,7 @@ fn a_role_needs_no_key_and_its_token_is_beside_it() {
         };
         assert_eq!(found, token_file);
     }
-    // Where there is a key, too, it goes first.
+    // An access key takes precedence over the role.
     for (name, value) in FILES {
         fs::write(dir.path().join(name), value).unwrap();
     }
@@ -289,7 +289,7 @@ fn the_other_providers_have_their_own_fields() {
         OssAccount::read(&oss, StoreRole::Main).map(|it| it.endpoint)
     };
     assert_eq!(oss("e").unwrap(), "https://e");
-    // The bucket would have no name to stand before.
+    // The bucket name cannot be prepended to an IP address.
     for ip in ["10.0.0.1", "http://127.0.0.1:80", "https://[::1]"] {
         let message = oss(ip).unwrap_err().to_string();
         assert!(
@@ -330,7 +330,7 @@ fn the_other_providers_have_their_own_fields() {
 }
 
 #[test]
-fn swift_is_found_in_files_or_in_variables() {
+fn swift_credentials_are_read_from_files_or_variables() {
     let common = [
         ("authURL", "http://k/v3"),
         ("domainName", "d"),
@@ -368,7 +368,7 @@ fn swift_is_found_in_files_or_in_variables() {
 }
 
 #[test]
-fn swift_takes_what_the_dashboard_gives() {
+fn swift_accepts_credentials_from_the_dashboard() {
     let read = |all: &[(&str, &str)]| {
         let env: Env = all.iter().copied().collect();
         SwiftAccount::read(&env, StoreRole::Main)
@@ -399,7 +399,7 @@ fn swift_takes_what_the_dashboard_gives() {
         },
     };
     assert_eq!(user.as_ref(), Ok(&expected));
-    // An application has neither a project nor a domain to be named.
+    // Application credentials require neither a project nor a domain.
     let application = SwiftAccount {
         login: SwiftLogin::Application {
             id: "a".to_owned(),
@@ -427,7 +427,7 @@ fn swift_takes_what_the_dashboard_gives() {
 }
 
 #[test]
-fn alibabas_own_variables_count_too() {
+fn alibaba_standard_variables_are_accepted() {
     let read = |all: &[(&str, &str)]| {
         let env: Env = all.iter().copied().collect();
         OssAccount::read(&env, StoreRole::Main)
@@ -448,7 +448,7 @@ fn alibabas_own_variables_count_too() {
 }
 
 #[test]
-fn google_takes_a_service_account_or_an_identity_from_elsewhere() {
+fn google_accepts_a_service_account_or_an_external_identity() {
     let variable = "GOOGLE_APPLICATION_CREDENTIALS";
     for (kind, good) in [
         ("service_account", true),
@@ -586,7 +586,7 @@ fn gcs_endpoint_overrides_match_the_google_clients() {
 }
 
 #[test]
-fn the_region_of_alibaba_is_in_its_address() {
+fn alibaba_region_is_derived_from_the_endpoint() {
     let alibaba = |endpoint: &str| {
         let fields = [
             ("storageEndpoint", endpoint),
@@ -611,7 +611,7 @@ fn the_region_of_alibaba_is_in_its_address() {
 }
 
 #[test]
-fn keystone_is_named_with_its_version_or_without() {
+fn keystone_url_version_is_optional() {
     let keystone = |address: &str| {
         let fields = [
             ("authURL", address),

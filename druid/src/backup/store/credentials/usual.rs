@@ -77,7 +77,7 @@ pub(super) mod azure {
 
     use super::{Env, first};
 
-    /// An account as `az storage` finds it.
+    /// An account from the environment variables that `az storage` reads.
     pub(in super::super) struct Found<'a> {
         pub(in super::super) account: &'a str,
         /// Without a key or a signature, the default credential chain applies.
@@ -88,7 +88,7 @@ pub(super) mod azure {
         pub(in super::super) machine: bool,
     }
 
-    /// `None` if no variable names an account.
+    /// Returns `None` if no variable specifies an account.
     pub(in super::super) fn find(env: &Env) -> Option<Found<'_>> {
         let text = env.get("AZURE_STORAGE_CONNECTION_STRING");
         let parts = text.unwrap_or_default().split(';');
@@ -179,7 +179,7 @@ pub(super) mod openstack {
 pub(super) mod alibaba {
     use super::{Env, OssAccount, Secret, alibaba_region, first, with_scheme};
 
-    /// `None` if a variable is missing.
+    /// Returns `None` if a variable is missing.
     pub(in super::super) fn find(env: &Env) -> Option<OssAccount> {
         let id = first(env, &["OSS_ACCESS_KEY_ID", "ALIBABA_CLOUD_ACCESS_KEY_ID"])?;
         let secret = ["OSS_ACCESS_KEY_SECRET", "ALIBABA_CLOUD_ACCESS_KEY_SECRET"];

@@ -24,7 +24,7 @@ fn parse(args: &str) -> Cli {
 }
 
 #[test]
-fn the_flags_are_those_of_etcd_backup_restore_twice() {
+fn main_and_source_flags_match_etcd_backup_restore() {
     Cli::command().debug_assert();
     let cli = parse(
         "--storage-provider=S3 --store-container=c --store-prefix=p --store-endpoint-override=e \
@@ -53,7 +53,7 @@ fn the_flags_are_those_of_etcd_backup_restore_twice() {
 }
 
 #[test]
-fn nothing_given_is_no_store_and_the_source_follows_the_destination() {
+fn default_is_no_store_and_the_source_inherits_from_the_destination() {
     let cli = parse("");
     assert_eq!(cli.store.flags().provider, None);
     let error = cli.store.flags().open(&Env::default()).unwrap_err();
@@ -76,7 +76,7 @@ fn nothing_given_is_no_store_and_the_source_follows_the_destination() {
 }
 
 #[test]
-fn every_provider_is_known_by_its_name_and_no_other() {
+fn only_known_provider_names_are_accepted() {
     for provider in Provider::ALL {
         let chosen: ProviderFlag = provider.to_string().parse().unwrap();
         assert_eq!(chosen, ProviderFlag(Some(provider)));
@@ -127,7 +127,7 @@ fn s3_env(dir: &TempDir, secret: &str) -> Env {
 }
 
 #[test]
-fn a_bucket_needs_a_name_and_no_slash_in_front_of_the_prefix() {
+fn bucket_requires_a_name_and_no_leading_slash_in_the_prefix() {
     let dir = TempDir::new().unwrap();
     let env = s3_env(&dir, "s");
     assert_eq!(

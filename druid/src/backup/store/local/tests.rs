@@ -27,7 +27,7 @@ fn bytes(text: &'static str) -> Piece {
 }
 
 #[tokio::test]
-async fn only_the_owner_may_read_what_it_writes() {
+async fn written_files_are_readable_only_by_the_owner() {
     let dir = TempDir::new().unwrap();
     let root = dir.path().join("root");
     let store = Local::new(root.clone());
@@ -43,7 +43,7 @@ async fn only_the_owner_may_read_what_it_writes() {
 }
 
 #[tokio::test]
-async fn a_prefix_with_a_slash_in_front_is_a_path_below_the_root_all_the_same() {
+async fn prefix_with_a_leading_slash_stays_under_the_root() {
     let dir = TempDir::new().unwrap();
     let store = Local::new(dir.path().to_owned());
     store.put("/p/v2/a", body(&[Piece::End])).await.unwrap();
@@ -103,7 +103,7 @@ async fn upload_in_progress_is_not_listed() {
 }
 
 #[test]
-fn only_old_files_of_exactly_our_pattern_are_removed() {
+fn only_stale_upload_files_are_removed() {
     let dir = TempDir::new().unwrap();
     let gone = ".upload~0123456789abcdef";
     let stay = [
@@ -125,7 +125,7 @@ fn only_old_files_of_exactly_our_pattern_are_removed() {
         .unwrap();
     remove_dead_uploads(dir.path(), now + DEAD_UPLOAD).unwrap();
     assert!(dir.path().join(gone).exists());
-    // A clock that went back is no age.
+    // A modification time in the future does not make a file stale.
     remove_dead_uploads(dir.path(), now - DEAD_UPLOAD * 2).unwrap();
     assert!(dir.path().join(gone).exists());
     remove_dead_uploads(dir.path(), now + DEAD_UPLOAD + Duration::from_secs(1)).unwrap();
@@ -137,7 +137,7 @@ fn only_old_files_of_exactly_our_pattern_are_removed() {
 }
 
 #[tokio::test]
-async fn a_file_where_a_directory_has_to_be_is_an_error() {
+async fn file_in_place_of_a_directory_is_an_error() {
     let dir = TempDir::new().unwrap();
     let store = Local::new(dir.path().to_owned());
     store.put("a", body(&[Piece::End])).await.unwrap();
@@ -162,7 +162,7 @@ fn full_disk_is_reported_and_leaves_no_file() {
     let dir = TempDir::new().unwrap();
     let test = std::env::current_exe().unwrap();
     let name = "backup::store::local::tests::in_the_child_a_disk_is_full";
-    // A file system of its own, where that is allowed; else a limit on the size of files.
+    // Use a small tmpfs if permitted, and a file size limit otherwise.
     let script = r#"
         if unshare -Urm true 2>/dev/null; then
             exec unshare -Urm sh -c 'mount -t tmpfs -o size=1m full "$1" && exec "$2" --exact "$3" --ignored' sh "$@"
@@ -197,7 +197,7 @@ async fn in_the_child_a_disk_is_full() {
     assert_eq!(error.kind, ErrorKind::Full, "{error}");
     assert!(error.is_temporary());
     assert_eq!(fs::read_dir(root.join("p")).unwrap().count(), 0);
-    // There is room again.
+    // The failed upload has released its disk space.
     store
         .put("p/b", body(&[bytes("x"), Piece::End]))
         .await

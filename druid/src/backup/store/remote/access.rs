@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_bucket_is_in_the_path_or_in_the_name() {
+    fn bucket_is_addressed_by_path_or_host_name() {
         let of = |bucket| account(bucket, "b");
         let s3 = "https://s3.eu-west-1.amazonaws.com".to_owned();
         assert_eq!(of("https://b.s3.eu-west-1.amazonaws.com"), Some(s3));

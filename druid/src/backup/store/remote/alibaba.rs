@@ -9,7 +9,7 @@ use reqsign_core::{Context, SignRequest as _};
 use crate::backup::store::ErrorKind;
 use crate::backup::store::credentials::OssAccount;
 
-/// Signs for one bucket.
+/// Signs requests for one bucket.
 #[derive(Debug)]
 pub(crate) struct Signer {
     credential: Credential,
@@ -17,7 +17,7 @@ pub(crate) struct Signer {
 }
 
 impl Signer {
-    /// `None` without a region.
+    /// Returns `None` if the region is unknown.
     pub(crate) fn new(account: &OssAccount, bucket: &str) -> Option<Self> {
         let signer = RequestSigner::new(bucket)
             .with_region(account.region.clone()?)

@@ -30,7 +30,7 @@ const MIN_BYTES_PER_SECOND: u64 = 128 << 10;
 /// Limit for a response unless a larger range was requested. A listing page is smaller than 8 MiB.
 const MAX_RESPONSE_BYTES: u64 = 16 << 20;
 
-/// A client of one store.
+/// The HTTP client for one backup store.
 #[derive(Clone, Debug)]
 pub(crate) struct Transport {
     client: reqwest::Client,

@@ -228,7 +228,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_object_store_of_the_region_is_found_in_the_catalogue() {
+    fn regional_object_store_is_found_in_the_catalog() {
         let answer: Answer = serde_json::from_value(json!({ "token": { "catalog": [
             { "type": "compute", "endpoints": [
                 { "interface": "public", "region": "eu", "url": "http://compute" } ] },

@@ -128,7 +128,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn another_document_is_no_empty_listing() {
+    fn unexpected_document_is_not_an_empty_listing() {
         let ask = |uri: &'static str, body: &str| {
             check(&Method::GET, &Uri::from_static(uri), body.as_bytes()).is_ok()
         };

@@ -248,7 +248,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_bucket_is_a_part_of_the_name_where_there_is_one() {
+    fn virtual_hosted_style_is_used_where_possible() {
         for (bucket, region, given, endpoint, in_host) in [
             ("b", "eu-west-1", None, None, true),
             ("b.c", "eu-west-1", None, None, false),

@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_signature_goes_in_any_spelling_and_the_reason_stays() {
+    fn signature_is_redacted_in_any_spelling_and_the_reason_is_kept() {
         let uri = Uri::from_static("/b?sv=1&sig=abcdefgh%2Bijklmnop");
         let signed = "AWS4-HMAC-SHA256 Credential=id/eu-west-1/s3, Signature=0123456789";
         let headers =

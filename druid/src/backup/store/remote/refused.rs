@@ -271,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn an_object_that_is_held_is_immutable_whatever_the_provider_calls_it() {
+    fn retention_errors_of_every_provider_map_to_immutable() {
         let gcs = br#"{"error":{"code":403,"message":"held","errors":[{"reason":"retentionPolicyNotMet"}]}}"#;
         for (status, body) in [
             (409, xml("BlobImmutableDueToPolicy", "x")),
@@ -299,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_that_is_wrong_is_named_where_a_store_refuses() {
+    fn clock_skew_is_reported_when_a_request_is_denied() {
         let mut headers = HeaderMap::new();
         headers.insert(DATE, "Sat, 03 Jan 2026 10:00:00 GMT".parse().unwrap());
         for (now, description) in [
@@ -333,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn an_upload_whose_end_fails_within_a_200_is_ended_again() {
+    fn upload_completion_is_retried_on_an_error_in_a_200_response() {
         let late = |method: Method, uri: &'static str, body: &[u8]| {
             let uri = Uri::from_static(uri);
             late(&method, &uri, StatusCode::OK, &HeaderMap::new(), body).is_some()

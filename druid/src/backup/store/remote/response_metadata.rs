@@ -14,7 +14,7 @@ use serde::Deserialize;
 use super::pages::Pages;
 use crate::backup::store::ErrorKind;
 
-/// With the value `true`, etcd-backup-restore leaves a snapshot out of a restore.
+/// etcd-backup-restore excludes a snapshot from restores if this tag is `true`.
 pub(super) const EXCLUDE: &str = "x-etcd-snapshot-exclude";
 
 #[derive(Debug, Default)]
@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_google_lists_as_excluded_is_noted_on_every_page() {
+    async fn gcs_exclusions_are_recorded_from_every_page() {
         let page = |name: &str, mark: &str| {
             format!(
                 r#"{{"items": [{{"name": "plain", "size": "1"}},

@@ -83,8 +83,8 @@ impl TestNamespace {
         Operator(tokio::spawn(run(client, settings, std::future::pending())))
     }
 
-    /// An Etcd with a store whose sidecar is on this port, with the StatefulSet that it runs in, a full
-    /// snapshot up to revision 1000, and so many events since.
+    /// Creates an Etcd with a backup store, its StatefulSet, a sidecar on `port`, a full snapshot at revision 1000, and
+    /// `events` later events.
     pub(in crate::operator) async fn etcd(&self, name: &str, port: u16, events: u64) -> Value {
         let store =
             json!({ "store": { "prefix": "p", "provider": "Local", "container": "bucket" } });
@@ -138,7 +138,7 @@ impl TestNamespace {
         api.create(&PostParams::default(), &object).await.unwrap()
     }
 
-    /// A sidecar renews a lease: its newest snapshot has this revision.
+    /// Renews a snapshot Lease with this revision, as a sidecar would.
     pub(in crate::operator) async fn snapshot(&self, etcd: &str, kind: &str, revision: u64) {
         let spec = json!({ "holderIdentity": revision.to_string(),
             "renewTime": format!("{:.6}", now()) });
@@ -171,7 +171,7 @@ impl TestNamespace {
         api.patch_status(name, &params, &patch).await.unwrap();
     }
 
-    /// As JSON; null if there is none.
+    /// Returns the object as JSON, or null if it does not exist.
     pub(in crate::operator) async fn read<K>(&self, name: &str) -> Value
     where
         K: Resource<Scope = NamespaceResourceScope, DynamicType = ()>,
@@ -277,7 +277,7 @@ impl TestNamespace {
             .await;
     }
 
-    /// The condition, once it has this reason.
+    /// Waits until the condition has this reason, and returns the condition.
     pub(in crate::operator) async fn await_condition(&self, etcd: &str, reason: &str) -> Value {
         let found =
             self.when::<druid_core::api::Etcd>(etcd, |it| condition(it)["reason"] == reason);
@@ -292,7 +292,7 @@ pub(in crate::operator) fn condition(etcd: &Value) -> Value {
     found.cloned().unwrap_or_default()
 }
 
-/// Long enough for anything that should not happen.
+/// Waits long enough for an unwanted action to occur.
 pub(in crate::operator) async fn a_while() {
     tokio::time::sleep(Duration::from_millis(1500)).await;
 }

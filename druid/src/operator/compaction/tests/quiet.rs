@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use super::namespace::{TestNamespace, a_while};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn etcds_without_new_snapshots_cost_nothing() {
+async fn etcds_without_new_snapshots_cause_no_requests() {
     let ns = TestNamespace::new("quiet").await;
     for index in 0..10 {
         ns.etcd(&format!("etcd-{index}"), 1, 50).await;
@@ -15,18 +15,18 @@ async fn etcds_without_new_snapshots_cost_nothing() {
     let gets = || ns.fixture.requests("get", "/etcds/");
     let before = gets();
     let _operator = ns.operator();
-    // A busy machine takes its time to start it.
+    // Startup can be slow on a busy machine.
     let began = Instant::now();
     while gets() - before < 10 && began.elapsed() < Duration::from_secs(30) {
         a_while().await;
     }
     a_while().await;
-    // One for each of its leases at most.
+    // At most one GET per snapshot Lease.
     assert!((10..=20).contains(&(gets() - before)), "{}", gets());
     let before = gets();
     for _ in 0..3 {
         for index in 0..10 {
-            // Renewed, and nothing new in it.
+            // Renew the Lease with an unchanged revision.
             ns.snapshot(&format!("etcd-{index}"), "delta", 1050).await;
         }
     }

@@ -49,7 +49,7 @@ async fn large_backlog_triggers_a_full_snapshot_with_retries() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn after_a_job_that_took_too_long_a_full_snapshot_is_taken() {
+async fn job_timeout_triggers_a_full_snapshot() {
     let ns = TestNamespace::new("deadline").await;
     let sidecar = Scripted::new(&[SnapshotBehavior::Takes(Duration::ZERO)]).await;
     ns.etcd("main", sidecar.port, 100).await;

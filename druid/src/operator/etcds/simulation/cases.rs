@@ -60,7 +60,7 @@ impl Simulation {
         self.edit(of, |it| it["spec"]["replicas"] = json!(many));
     }
 
-    /// What its members are made of: their configuration, and each with the name and the uid of its pod.
+    /// Returns the members' configuration, and the name and UID of each pod.
     fn members(&self, etcd: &str) -> (Value, Vec<(String, Value)>) {
         let cluster = self.cluster();
         let pods = cluster.server.all("pods");
@@ -83,8 +83,8 @@ impl Simulation {
         self.get("etcds", etcd)["status"]["lastErrors"].to_string()
     }
 
-    /// Leaves a cluster as etcd-druid does: with images and a template of its own, and a status that
-    /// knows nothing of ours.
+    /// Puts a cluster into the state that etcd-druid leaves: its images, its pod template, and a status without our
+    /// fields.
     fn left_by_etcd_druid(&mut self, etcd: &str, wrapper: &str) {
         let now = self.now;
         let mut cluster = self.cluster();
@@ -155,7 +155,7 @@ fn resumed_members_keep_their_version_until_the_upgrade_is_allowed() {
 }
 
 #[test]
-fn members_without_pods_are_not_ready_however_fresh_their_leases() {
+fn members_without_pods_are_not_ready_despite_fresh_leases() {
     case(true, async |it| {
         it.edit(0, |it| {
             it["metadata"]["annotations"][names::SUSPEND_RECONCILE] = json!("");
@@ -210,7 +210,7 @@ fn scaled(it: &Simulation) -> String {
 }
 
 #[test]
-fn members_are_added_and_leave_again() {
+fn cluster_scales_out_and_in() {
     case(true, async |it| {
         assert_eq!(scaled(it), "null null");
         let long = it.now + seconds(30);
@@ -222,7 +222,7 @@ fn members_are_added_and_leave_again() {
         assert_eq!(scaled(it), "True NoScaleOperation");
         let before = it.members("b").1;
         assert_eq!(before.len(), 3);
-        // The rest of the spec comes after it.
+        // The rest of the spec is applied afterwards.
         it.edit(1, |it| {
             it["spec"]["replicas"] = json!(1);
             it["spec"]["etcd"]["quota"] = json!("7Gi");
@@ -308,7 +308,7 @@ fn a_takeover_from_etcd_druid_restarts_no_member() {
 }
 
 #[test]
-fn an_etcd_that_shares_its_cluster_keeps_its_members_as_they_are() {
+fn etcd_that_shares_its_cluster_keeps_its_membership() {
     case(true, async |it| {
         it.left_by_etcd_druid("a", "v0.8.2");
         let before = it.members("a").1;
@@ -418,7 +418,7 @@ fn unapproved_changes_wait_while_drift_is_corrected() {
 }
 
 #[test]
-fn volumes_grow_and_nothing_else_stops() {
+fn volume_expansion_blocks_no_other_work() {
     case(true, async |it| {
         it.perform(Action::Grow(0));
         it.perform(Action::Edit(0));
@@ -437,7 +437,7 @@ fn volumes_grow_and_nothing_else_stops() {
 }
 
 #[test]
-fn what_is_orphaned_stays() {
+fn orphaned_objects_are_kept() {
     case(true, async |it| {
         it.edit(0, |it| {
             let all = it["metadata"]["finalizers"].as_array_mut().unwrap();
@@ -465,7 +465,7 @@ fn a_paused_upgrade_releases_its_slot() {
 }
 
 #[test]
-fn a_snapshot_that_waits_for_others_has_not_failed() {
+fn queued_snapshot_is_not_reported_as_failed() {
     case(true, async |it| {
         let until = it.now + seconds(600);
         it.cluster().snapshots_from = until;
@@ -757,7 +757,7 @@ fn no_member_restarts_during_a_stalled_pull() {
 }
 
 #[test]
-fn a_wave_waits_for_the_one_before_and_its_spec_is_followed_meanwhile() {
+fn wave_waits_for_the_previous_wave_while_spec_changes_apply() {
     case(true, async |it| {
         let now = it.now;
         it.cluster().fail("a-1", now + seconds(60));
@@ -790,10 +790,10 @@ fn a_wave_waits_for_the_one_before_and_its_spec_is_followed_meanwhile() {
 }
 
 #[test]
-fn the_next_of_a_wave_has_its_snapshot_before_its_turn() {
+fn next_etcd_in_a_wave_takes_its_snapshot_in_advance() {
     case(true, async |it| {
         it.perform(Action::Node(Node::IgnoresPatches));
-        // Neither is of the first wave.
+        // Neither Etcd is in the first wave.
         it.perform(Action::Rollout(2, 0));
         it.wait(20).await;
         let upgrade = it.get("etcds", "b")["status"]["upgrade"].take();
@@ -837,7 +837,7 @@ fn connections_are_kept_only_during_a_rolling_update() {
 }
 
 #[test]
-fn a_secret_that_cannot_be_read_takes_no_quorum_away() {
+fn unreadable_secret_is_not_reported_as_quorum_loss() {
     case(true, async |it| {
         it.perform(Action::Tls(0));
         it.wait(60).await;
@@ -850,7 +850,7 @@ fn a_secret_that_cannot_be_read_takes_no_quorum_away() {
 }
 
 #[test]
-fn an_etcd_inherits_no_snapshot_of_another_of_its_name() {
+fn recreated_etcd_does_not_inherit_a_snapshot() {
     case(true, async |it| {
         let reads = |it: &Simulation| it.cluster().reads.clone().into_values().collect::<Vec<_>>();
         it.perform(Action::Node(Node::StallsPulls));
@@ -880,7 +880,7 @@ fn replay(seed: u64, events: &[Event]) {
 }
 
 #[test]
-fn a_stateful_set_that_is_deleted_just_after_members_have_left_is_made_again() {
+fn stateful_set_deleted_just_after_a_scale_in_is_recreated() {
     replay(
         7172,
         &[(1000, Action::Shrink(0)), (1000, Action::DeleteSet(0))],
@@ -928,7 +928,7 @@ fn reverting_a_manual_image_change_does_not_bypass_the_snapshot() {
 }
 
 #[test]
-fn a_write_of_the_stateful_set_that_arrives_late_takes_no_upgrade_back() {
+fn delayed_stateful_set_write_does_not_undo_an_upgrade() {
     case(true, async |it| {
         it.operator
             .connection
@@ -948,9 +948,10 @@ fn a_write_of_the_stateful_set_that_arrives_late_takes_no_upgrade_back() {
 }
 
 #[test]
-fn an_operator_that_hung_does_not_write_the_stateful_set_by_what_it_saw_before() {
+fn stalled_operator_does_not_write_a_stale_stateful_set() {
     rustls_provider();
-    // It hangs before it compares the StatefulSet, while the next one removes two members and goes to 3.6.
+    // The operator hangs before it compares the StatefulSet, while its successor removes two members and upgrades to
+    // 3.6.
     let events = [
         (1000, Action::Series(0, 6)),
         (237, Action::ApiErrors(13)),
@@ -962,7 +963,7 @@ fn an_operator_that_hung_does_not_write_the_stateful_set_by_what_it_saw_before()
 }
 
 #[test]
-fn an_operator_that_hung_deletes_no_volume_of_a_member_that_has_come_since() {
+fn stalled_operator_does_not_delete_the_volume_of_a_new_member() {
     case(true, async |it| {
         let claim = |it: &Simulation| it.get("persistentvolumeclaims", "a-a-1");
         let old = claim(it);

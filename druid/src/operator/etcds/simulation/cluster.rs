@@ -32,7 +32,7 @@ use super::server::{Request, Server};
 use crate::etcd::observe::Survey;
 use crate::operator::relay::MemberClient;
 
-/// A pod goes within this time.
+/// The time that a pod takes to terminate.
 const GRACE: SignedDuration = SignedDuration::from_millis(300);
 
 /// A pod and the member in it.
@@ -41,17 +41,17 @@ pub(super) struct Member {
     etcd: String,
     pub(super) version: Version,
     pub(super) tls: bool,
-    /// When its volume is there.
+    /// When the volume is mounted.
     mounted: Timestamp,
-    /// When it serves, unless it fails before.
+    /// When the member starts serving, unless it fails first.
     up: Timestamp,
     number: u64,
-    /// What its pod says: whether it has begun, and whether it is ready.
+    /// The reported pod status: started and ready.
     shown: Option<(bool, bool)>,
-    /// When kubelet restarts it with the images that its pod was patched to.
+    /// When the kubelet restarts the member with the patched images.
     restarts_at: Option<Timestamp>,
     restarts: u32,
-    /// etcd's configuration as it is mounted.
+    /// The mounted etcd configuration.
     config: String,
     /// The database quota that etcd was started with.
     quota: Option<u64>,
@@ -91,7 +91,7 @@ impl Member {
     }
 }
 
-/// Everything but the operator.
+/// The simulated environment of the operator.
 pub(super) struct FakeCluster {
     pub(super) server: Server,
     pub(super) now: Timestamp,
@@ -101,37 +101,37 @@ pub(super) struct FakeCluster {
     /// The size of every database, in bytes.
     pub(super) db_size: u64,
     pub(super) sidecars: relay::Sidecars,
-    /// With one, operators start with the feature gate on.
+    /// If set, operators start with the feature gate enabled.
     pub(super) rollout: Option<Policy>,
-    /// By pod.
+    /// Keyed by pod name.
     pub(super) members: BTreeMap<String, Member>,
     /// The etcd version that last wrote to each volume.
     pub(super) data: BTreeMap<String, Version>,
     leaders: BTreeMap<String, String>,
     agreed: BTreeMap<String, Minor>,
-    /// Where etcd's downgrade job leads, of Etcds that have one.
+    /// The target of each active downgrade job, keyed by Etcd.
     jobs: BTreeMap<String, Minor>,
     /// Whether the members' WALs contain v2 API requests.
     pub(super) v2_data: bool,
     pub(super) wal: wal::Wal,
-    /// Etcds with a verified snapshot, since all of their members ran the old release, and which release it is of.
+    /// The version of each Etcd's verified snapshot, if one was taken since all members ran the old version.
     verified: BTreeMap<String, Version>,
-    /// How often all data of an etcd were read.
+    /// The number of full reads of an etcd's data.
     pub(super) deep_reads: u32,
     /// How often each snapshot was verified.
     pub(super) reads: BTreeMap<String, u32>,
     reading: Vec<(Timestamp, watch::Sender<SnapshotWork>, SnapshotWork, String)>,
-    /// Volumes come no earlier.
+    /// The earliest time at which volumes are mounted.
     pub(super) volumes_from: Timestamp,
-    /// Snapshots begin no earlier.
+    /// The earliest time at which snapshots start.
     pub(super) snapshots_from: Timestamp,
-    /// Since when authentication is on.
+    /// When authentication was enabled.
     pub(super) auth: Option<Timestamp>,
     /// Etcds whose template changed without requiring a restart: by a takeover from etcd-druid, or by scaling.
     pub(super) older_pods_stay: BTreeSet<String>,
     /// The time of the operator's first pending restart request, by pod.
     restart_began: BTreeMap<String, Timestamp>,
-    /// When the operator last asked members.
+    /// When the operator last queried the members.
     pub(super) asked: Timestamp,
     /// The first violated invariant.
     pub(super) broken: Option<String>,
@@ -189,7 +189,7 @@ impl FakeCluster {
                 .is_some_and(|it| it.up <= self.now && it.failure.is_none())
     }
 
-    /// The members that an etcd has, by their volumes.
+    /// Returns the member list, derived from the volumes.
     pub(super) fn listed(&self, etcd: &str) -> Vec<String> {
         let its = |it: &&String| it.rsplit_once('-').is_some_and(|(of, _)| of == etcd);
         self.data.keys().filter(its).cloned().collect()
@@ -267,7 +267,7 @@ impl FakeCluster {
         let Some(member) = self.members.get_mut(pod).filter(|it| it.up <= now) else {
             return;
         };
-        // Only up: an old release does not start with what a new one has agreed on.
+        // Only upgrade: an old version cannot start with a newer cluster version.
         if member.version == NEXT || member.restarts_at.is_some() {
             return;
         }
@@ -278,7 +278,7 @@ impl FakeCluster {
         });
     }
 
-    /// The addresses behind the Service for clients.
+    /// Returns the endpoints of the client Service.
     pub(super) fn behind(&self, request: &Request) -> Value {
         let service = request.labels.first().map(|(_, it)| it.as_str());
         let etcd = service
@@ -298,7 +298,7 @@ impl FakeCluster {
         self.broken.get_or_insert(what);
     }
 
-    /// When something happens by itself.
+    /// Returns the time of the next scheduled event.
     pub(super) fn next(&self) -> Option<Timestamp> {
         let members = self
             .members
@@ -314,7 +314,7 @@ impl FakeCluster {
         all.filter(|it| *it > self.now).min()
     }
 
-    /// Lets happen what happens by itself until now.
+    /// Processes all scheduled events up to `now`.
     pub(super) fn advance(&mut self, now: Timestamp) {
         self.now = now;
         self.pods_leave();
@@ -471,7 +471,7 @@ impl FakeCluster {
         lease.is_some_and(|it| !it["metadata"]["annotations"][LEAVES].is_null())
     }
 
-    /// Members that had left and are wanted back join.
+    /// Rejoins removed members that are desired again.
     fn join(&mut self) {
         let held = self
             .members
@@ -487,7 +487,7 @@ impl FakeCluster {
         }
     }
 
-    /// A member starts on what is on its volume.
+    /// Starts a member with the data on its volume.
     pub(super) fn starts(&mut self, pod: &str, version: Version) {
         self.sidecars.restart(pod);
         if self.members.get(pod).is_some_and(|it| it.failure.is_some()) {
@@ -512,7 +512,7 @@ impl FakeCluster {
                 "{pod} starts on {version} without a verified snapshot"
             ));
         }
-        // A preflight that has passed holds for a minute, and for all members once the first has gone.
+        // A passed preflight is valid for one minute, and for all members once the first has restarted.
         let began = self.restart_began.remove(pod).unwrap_or(self.now);
         let refused = self
             .auth
@@ -594,7 +594,7 @@ impl FakeCluster {
         }
     }
 
-    /// Whether the pods' template is of the next release, or an attempt is under way.
+    /// Returns whether the pod template has the next version or an attempt is in progress.
     fn rolls(&self, etcd: &str) -> bool {
         let set = self.server.get("statefulsets", etcd);
         let image =
@@ -671,7 +671,7 @@ fn revision(set: &str, template: &Value) -> String {
     format!("{set}-{:x}", hasher.finish())
 }
 
-/// The members, as the operator asks them.
+/// The operator's interface to the simulated members.
 #[derive(Clone)]
 pub(in super::super) struct Members(pub(super) Arc<Mutex<FakeCluster>>);
 

@@ -17,7 +17,7 @@ use tokio::sync::Notify;
 use super::cluster::{FakeCluster, Node};
 use super::server::{Rejection, Request};
 
-/// How one operator reaches the API server.
+/// One operator's connection to the API server.
 pub(super) struct ApiConnection {
     cluster: Arc<Mutex<FakeCluster>>,
     state: Mutex<State>,
@@ -32,7 +32,7 @@ struct State {
     dies: Option<u8>,
     /// Requests left before the operator hangs.
     hangs: Option<u8>,
-    /// Or it hangs at the next request with this method for this kind.
+    /// Alternatively, the operator hangs at the next request with this method and kind.
     hangs_at: Option<(Method, &'static str)>,
     /// Requests allowed after the hang.
     more: u8,
@@ -89,13 +89,13 @@ impl ApiConnection {
         self.state().writes.clone()
     }
 
-    /// Until it stops. True if it hangs, and may go on.
+    /// Waits until the operator stops. Returns `true` if it hangs and can be resumed.
     pub(super) async fn stops(&self) -> bool {
         self.stops.notified().await;
         self.state().hung
     }
 
-    /// It goes on, and ends after so many requests.
+    /// Resumes the operator, which exits after `more` requests.
     pub(super) fn wake(&self, more: u8) {
         let mut state = self.state();
         (state.hung, state.ends) = (false, Some(more));
@@ -231,7 +231,7 @@ impl tower::Service<http::Request<Body>> for Service {
     }
 }
 
-/// Secrets with new certificates, by name.
+/// Returns Secrets with new certificates, and their names.
 pub(in super::super) fn secrets() -> [(&'static str, Value); 3] {
     let authority = test_support::ca::Authority::new();
     let (certificate, key) = authority.issue(&["client".to_owned()]);

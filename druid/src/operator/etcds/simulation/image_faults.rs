@@ -13,7 +13,7 @@ use super::{Action, ETCDS, Event, Node, Simulation, search};
 pub(super) enum ImageAction {
     /// The operator restarts with this image as `etcd-wrapper`.
     Base(&'static str),
-    /// The same for `etcd-wrapper-next`.
+    /// The operator restarts with this image as `etcd-wrapper-next`.
     Next(&'static str),
     /// Sets `spec.etcd.image`.
     Custom(usize, Option<&'static str>),

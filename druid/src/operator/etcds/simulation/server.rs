@@ -7,20 +7,20 @@ use druid_core::operator::render::stored;
 use jiff::Timestamp;
 use serde_json::{Map, Value, json};
 
-/// Kind, in the plural, and name.
+/// The plural resource name and the object name.
 pub(super) type Key = (String, String);
 
 #[derive(Default)]
 pub(super) struct Server {
     pub(super) objects: BTreeMap<Key, Value>,
-    /// The same as JSON, as far as they were asked for since they changed.
+    /// Cached JSON of the objects that were read since their last change.
     texts: BTreeMap<Key, String>,
     pub(super) version: u64,
     /// The published Events.
     pub(super) events: Vec<String>,
     /// The Etcds with a pending watch event.
     pub(super) changed: BTreeSet<String>,
-    /// Those of them whose change is of an object that a reconcile does not always read.
+    /// The subset of `changed` whose event concerns an object that not every reconcile reads.
     pub(super) drifted: BTreeSet<String>,
     /// Whether the Etcd CRD is etcd-druid's, which prunes our fields.
     pub(super) prunes: bool,
@@ -90,7 +90,7 @@ impl Server {
         of_kind.map(|((_, name), object)| (name, object))
     }
 
-    /// Changes an object as a controller, or a person, does.
+    /// Modifies an object on behalf of a controller or a user.
     pub(super) fn edit(
         &mut self,
         kind: &str,
@@ -117,7 +117,7 @@ impl Server {
         }
     }
 
-    /// Answers a GET.
+    /// Handles a GET request.
     pub(super) fn read(&mut self, request: &Request) -> Result<String, Rejection> {
         if let Some(name) = &request.name {
             return self.text((request.kind.clone(), name.clone()));
@@ -152,7 +152,7 @@ impl Server {
             .clone())
     }
 
-    /// Answers any other request.
+    /// Handles any request other than GET.
     pub(super) fn write(&mut self, request: Request, now: Timestamp) -> Result<Value, Rejection> {
         let Request { kind, body, .. } = request;
         if kind == "events" {
@@ -218,7 +218,7 @@ impl Server {
         Ok(self.put(key, object, now))
     }
 
-    /// Deletes an object; pods and what has finalizers go later.
+    /// Deletes an object. Pods and objects with finalizers are removed later.
     pub(super) fn delete(&mut self, key: &Key, now: Timestamp) {
         let Some(mut object) = self.objects.get(key).cloned() else {
             return;
@@ -338,8 +338,8 @@ fn prune(etcd: &mut Value) {
     }
 }
 
-/// Whether what is applied names another object than the one that is there. Of one that is made the version is
-/// not looked at.
+/// Returns whether the applied UID or resource version conflicts with the stored object. The resource version is
+/// ignored on creation.
 fn is_for_another(applied: &Value, there: Option<&Value>) -> bool {
     let Some(there) = there else {
         return applied.get("uid").is_some();
@@ -350,7 +350,7 @@ fn is_for_another(applied: &Value, there: Option<&Value>) -> bool {
     })
 }
 
-/// Takes the images out of a strategic merge patch, and puts them into the pod.
+/// Moves the images from a strategic merge patch into the pod.
 fn patch_images(pod: &mut Value, patch: &mut Value) {
     let spec = patch
         .as_object_mut()
@@ -363,7 +363,7 @@ fn patch_images(pod: &mut Value, patch: &mut Value) {
     }
 }
 
-/// Merges an object into another. `removes`: null removes.
+/// Merges one object into another. If `removes` is set, null deletes a field.
 fn merge(into: &mut Value, from: &Value, removes: bool) {
     let (Value::Object(into), Value::Object(from)) = (&mut *into, from) else {
         into.clone_from(from);

@@ -204,7 +204,7 @@ async fn no_step_runs_while_a_member_is_down() {
     );
     assert_eq!((result, reported), (TaskResult::default(), Vec::new()));
 
-    // It comes back while it is waited for.
+    // The member recovers during the wait.
     let target = Fixed::of(&cluster);
     let returns = tokio::task::spawn_blocking(move || {
         cluster.restart(2, Release::V3_4_34);

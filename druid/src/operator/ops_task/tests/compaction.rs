@@ -46,7 +46,7 @@ async fn finished_job_is_replaced_and_running_job_is_awaited() {
     ns.end(&second, false, "BackoffLimitExceeded").await;
     ns.fixture.state("second", "Failed").await;
 
-    // The Etcd's own, made before the task.
+    // The Etcd's regular compaction Job, created before the task.
     let jobs = ns.fixture.api::<Job>();
     let now = DeleteParams::background();
     jobs.delete("main-compactor", &now).await.unwrap();

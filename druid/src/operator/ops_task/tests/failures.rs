@@ -35,7 +35,7 @@ async fn unreachable_sidecar_fails_the_task_after_retries() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_sidecar_that_comes_back_in_time_takes_the_snapshot() {
+async fn sidecar_that_recovers_in_time_takes_the_snapshot() {
     let mut fixture = Fixture::new("back").await;
     fixture.limits.attempts = 30;
     let mut sidecar = Sidecar::plain(&[]).await;
@@ -52,7 +52,7 @@ async fn a_sidecar_that_comes_back_in_time_takes_the_snapshot() {
     sidecar.run();
     let status = fixture.state("t", "Succeeded").await;
     let name = status["result"]["snapshot"]["name"].as_str().unwrap();
-    // One at most: the sidecar may have taken one of its own at its start.
+    // The task takes at most one snapshot. The sidecar may have taken another at startup.
     assert!(sidecar.fulls().len() <= fulls + 2, "{:?}", sidecar.fulls());
     assert!(sidecar.fulls().iter().any(|it| it == name));
     assert!(
@@ -101,7 +101,7 @@ async fn a_real_sidecar_that_cannot_write_makes_the_task_fail() {
     let fixture = Fixture::new("unwritable").await;
     let sidecar = Sidecar::plain(&[]).await;
     fixture.etcd("main", sidecar.port).await;
-    // A file where the directory was.
+    // Replace the directory with a file.
     let store = sidecar.store();
     std::fs::rename(&store, store.with_extension("away")).unwrap();
     std::fs::write(&store, "").unwrap();
@@ -160,7 +160,7 @@ async fn failed_precondition_rejects_the_task_without_a_request() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_etcd_that_fails_while_its_sidecar_is_away_fails_the_task_with_both_reasons() {
+async fn etcd_failure_with_an_unreachable_sidecar_reports_both_reasons() {
     let mut fixture = Fixture::new("outage").await;
     fixture.limits.attempts = 100;
     fixture.etcd("main", free_ports(1)[0]).await;

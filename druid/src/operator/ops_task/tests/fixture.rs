@@ -29,12 +29,12 @@ use test_support::cluster::Cluster;
 /// The timeout of every wait.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Where sidecars are on this machine, by namespace and Etcd.
+/// The local ports of sidecars, keyed by namespace and Etcd.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Ports(Arc<Mutex<BTreeMap<(String, String), u16>>>);
 
 impl Ports {
-    /// One sidecar.
+    /// Registers a single sidecar.
     pub(in crate::operator) fn one(namespace: &str, etcd: &str, port: u16) -> Self {
         let key = (namespace.to_owned(), etcd.to_owned());
         Self(Arc::new(Mutex::new(BTreeMap::from([(key, port)]))))
@@ -115,7 +115,6 @@ impl Fixture {
         }
     }
 
-    /// Sidecars on this machine.
     pub(in crate::operator) fn sidecars(&self) -> Sidecars {
         Sidecars::Loopback(self.ports.clone())
     }
@@ -146,7 +145,7 @@ impl Fixture {
         Api::namespaced(self.client.clone(), &self.namespace)
     }
 
-    /// An Etcd that is ready, whose sidecar is on this port.
+    /// Creates a ready Etcd whose sidecar listens on `port`.
     pub(super) async fn etcd(&self, name: &str, port: u16) -> Value {
         self.etcd_with(
             name,
@@ -206,7 +205,7 @@ impl Fixture {
         api.create(&PostParams::default(), &object).await.unwrap();
     }
 
-    /// As JSON; null if there is none.
+    /// Returns the task as JSON, or null if it does not exist.
     pub(super) async fn read(&self, name: &str) -> Value {
         let found = self.api::<EtcdOpsTask>().get_opt(name).await.unwrap();
         serde_json::to_value(found).unwrap()
@@ -248,7 +247,7 @@ impl Fixture {
             let uri = it["requestURI"].as_str().unwrap();
             it["verb"] == verb && uri.contains(&begin)
         };
-        // Others can read what a request has written before it is logged.
+        // A write can become visible before its request is logged.
         std::thread::sleep(Duration::from_millis(250));
         let audit = std::fs::read_to_string(self.cluster.audit_log()).unwrap();
         let lines = audit.lines().filter(|it| it.contains(&begin));
@@ -290,7 +289,7 @@ impl Fixture {
 }
 
 async fn client(cluster: &Cluster, user: Option<&str>) -> Client {
-    // Another test may have done so.
+    // Another test may have installed the provider already.
     let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
     let kubeconfig = Kubeconfig::read_from(cluster.kubeconfig()).unwrap();
     let options = KubeConfigOptions::default();
@@ -301,7 +300,7 @@ async fn client(cluster: &Cluster, user: Option<&str>) -> Client {
     Client::try_from(config).unwrap()
 }
 
-/// The codes of a status, in order.
+/// Returns the error codes of a status, in order.
 pub(super) fn codes(status: &Value) -> Vec<&str> {
     let errors = status["lastErrors"].as_array();
     errors

@@ -60,7 +60,7 @@ async fn task_survives_an_operator_crash_at_any_time() {
         let taken = status["result"]["snapshot"]["name"].as_str().unwrap();
         let now = sidecar.fulls();
         assert!(now.iter().any(|it| it == taken), "{taken} {now:?}");
-        // Two if the first was taken within the second in which the task began.
+        // There are two snapshots if the first was taken in the same second as the task started.
         assert!(now.len() > fulls && now.len() <= fulls + 2, "{now:?}");
         drop(operator);
     }

@@ -14,14 +14,14 @@ use crate::clock;
 use crate::web::serve::tls::Certificates;
 use crate::web::serve::{self, Answer, Service};
 
-/// How a request for a snapshot is answered.
+/// How the sidecar responds to a snapshot request.
 #[derive(Clone, Debug)]
 pub(in crate::operator) enum SnapshotBehavior {
-    /// With a snapshot, after a while.
+    /// Returns a snapshot after this delay.
     Takes(Duration),
-    /// Never; the snapshot is there all the same after a while.
+    /// Takes a snapshot after this delay, but never responds.
     TakesInSilence(Duration),
-    /// Never.
+    /// Never responds.
     Hangs,
     /// With this status and body.
     Says(u16, &'static str),
@@ -51,12 +51,12 @@ impl Drop for Scripted {
 }
 
 impl Scripted {
-    /// Each answer is for one request; the last one is for all that follow.
+    /// Starts a sidecar that uses one behavior per request and repeats the last behavior.
     pub(in crate::operator) async fn new(does: &[SnapshotBehavior]) -> Self {
         Self::at("127.0.0.1:0", None, true, does).await
     }
 
-    /// Beside a member that leads, or not.
+    /// Starts the sidecar of a leader or a follower.
     pub(super) async fn at(
         address: &str,
         certificates: Option<Certificates>,
@@ -93,28 +93,28 @@ impl Scripted {
         self.script.leads.store(so, Ordering::SeqCst);
     }
 
-    /// A snapshot is there.
+    /// Records a new snapshot.
     pub(super) fn take(&self) {
         self.script.take();
     }
 
-    /// Method and path of every request, but not whether it leads.
+    /// Returns the method and path of every request, except leadership checks.
     pub(in crate::operator) fn asked(&self) -> Vec<String> {
         self.script.asked.lock().unwrap().clone()
     }
 
-    /// The newest snapshot; null if there is none.
+    /// Returns the newest snapshot, or null if there is none.
     pub(super) fn newest(&self) -> Value {
         self.script.newest.lock().unwrap().clone()
     }
 
-    /// Requests for snapshots.
+    /// Returns the number of snapshot requests.
     pub(in crate::operator) fn posts(&self) -> usize {
         let asked = self.asked();
         asked.iter().filter(|it| it.starts_with("POST")).count()
     }
 
-    /// How many snapshots are being taken.
+    /// Returns the number of snapshots in progress.
     pub(super) fn under_way(&self) -> usize {
         self.script.under_way.load(Ordering::SeqCst)
     }
@@ -159,7 +159,7 @@ impl Service for Script {
             return json(&body);
         }
         if request.uri().path() != "/snapshot/verify" {
-            // As etcd-druid asks.
+            // etcd-druid uses the same method.
             assert_eq!(request.method(), "POST");
             assert_eq!(request.headers()["content-length"], "0");
         }
@@ -207,7 +207,7 @@ fn json(body: &Value) -> Answer {
     serve::reply(StatusCode::OK, "application/json", body.to_string())
 }
 
-/// So that requests are counted while they are under way.
+/// Implemented on `Arc` so that in-flight requests can be counted.
 impl Service for Arc<Script> {
     async fn answer(&self, request: Request<Incoming>) -> Answer {
         let _counted = (request.method() == "POST").then(|| InFlightGuard::new(Arc::clone(self)));

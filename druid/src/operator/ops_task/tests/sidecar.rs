@@ -38,13 +38,13 @@ impl Drop for Sidecar {
 }
 
 impl Sidecar {
-    /// One without TLS that leads and has taken its first full snapshot.
+    /// Starts a leader's sidecar without TLS and waits for its first full snapshot.
     pub(super) async fn plain(extra: &[String]) -> Self {
         let http_client = HttpClient::new(&Trust::default()).unwrap();
         Self::start(&http_client, "http", extra).await
     }
 
-    /// The same; `http_client` reaches it.
+    /// Like [`Self::plain`], but connects with `http_client`.
     pub(super) async fn start(http_client: &HttpClient, scheme: &str, extra: &[String]) -> Self {
         let cluster = tokio::task::spawn_blocking(|| Cluster::start(&[Release::V3_5_27]));
         let cluster = cluster.await.unwrap();
@@ -110,7 +110,7 @@ impl Sidecar {
         self.root.path().join("bkp/p/v2")
     }
 
-    /// The names of all full snapshots.
+    /// Returns the names of all full snapshots.
     pub(super) fn fulls(&self) -> Vec<String> {
         names(&self.store(), "Full-")
     }
@@ -119,7 +119,7 @@ impl Sidecar {
         names(&self.store(), "Incr-")
     }
 
-    /// Writes so many keys. Returns the revision.
+    /// Writes the given number of keys. Returns the revision.
     pub(super) async fn write(&self, keys: usize) -> i64 {
         let mut revision = 0;
         for key in 0..keys {

@@ -82,7 +82,7 @@ async fn full_delta_and_final_snapshots_are_taken_and_reported() {
     for task in ["full", "delta", "nothing-new", "final"] {
         assert_eq!(fixture.await_event(task, "Succeeded").await, reported);
     }
-    // The finalizer, the beginning, the end.
+    // One patch each for the finalizer, the start and the completion.
     let patches = fixture.requests("patch", "/etcdopstasks/full");
     assert_eq!((patches, fixture.requests("create", "/events")), (3, 8));
     let labels =

@@ -20,7 +20,7 @@ use crate::web::serve::tls::Certificates;
 use crate::web::{HttpClient, Trust};
 use test_support::etcd::free_ports;
 
-/// The CA in PEM, and a certificate of it for `name`, and its key.
+/// Returns a CA in PEM format, and the paths of a certificate for `name` and its key.
 fn certificates(directory: &Path, name: &str) -> (String, [PathBuf; 2]) {
     let mut params = CertificateParams::new(Vec::new()).unwrap();
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -252,7 +252,7 @@ async fn sidecar_with_client_authentication_accepts_the_operator() {
             ("/snapshot/full", StatusCode::FORBIDDEN),
             ("/snapshot/delta", StatusCode::FORBIDDEN),
             ("/snapshot/latest", StatusCode::OK),
-            // The program that starts etcd is in the same pod, and has no certificate.
+            // The etcd wrapper runs in the same pod and has no client certificate.
             ("/initialization/status", StatusCode::OK),
         ] {
             let answer = http_client

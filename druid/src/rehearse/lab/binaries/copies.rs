@@ -25,7 +25,7 @@ pub(super) struct Copies {
 impl Copies {
     /// Finds the etcd binaries installed with this binary. They are unpacked under `parent`.
     pub(super) fn beside_this_program(parent: PathBuf) -> Option<Self> {
-        // Under a name such as kubectl-druid it is a link.
+        // The binary may be invoked through a symbolic link, such as kubectl-druid.
         let this = env::current_exe().ok()?.canonicalize().ok()?;
         Some(Self::new(this.with_file_name(PROGRAM), parent)).filter(|it| it.program.is_file())
     }
@@ -38,7 +38,7 @@ impl Copies {
         }
     }
 
-    /// The directory with `etcd-VERSION` for each of them; unpacks them the first time.
+    /// Returns the directory with the `etcd-VERSION` binaries. Extracts them on first use.
     pub(super) async fn dir(&self) -> Result<&Path, BinaryError> {
         let dir = self.unpacked.get_or_try_init(|| self.unpack()).await;
         dir.map(WorkDir::path).map_err(BinaryError::Copies)
@@ -58,7 +58,7 @@ impl Copies {
             return Ok(dir);
         }
         let stderr = String::from_utf8_lossy(&output.stderr);
-        // The second one is for who has called it.
+        // The second line is meant for users who run `druid-etcd` directly.
         let first = stderr.lines().next();
         Err(first.map_or_else(|| output.status.to_string(), str::to_owned))
     }

@@ -30,7 +30,7 @@ async fn real_binaries_report_their_versions() {
 }
 
 #[tokio::test]
-async fn the_flag_wins_then_the_directory_then_the_search_path() {
+async fn flag_precedes_directory_precedes_search_path() {
     let (dir, search) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let flag = script(dir.path(), "mine", &says("3.5.27"), 0o755);
     let in_dir = script(dir.path(), "etcd-3.5.27", &says("3.5.27"), 0o755);
@@ -55,7 +55,7 @@ async fn the_flag_wins_then_the_directory_then_the_search_path() {
 }
 
 #[tokio::test]
-async fn every_unfit_binary_is_named_with_a_remedy() {
+async fn unusable_binaries_are_reported_with_a_remedy() {
     let dir = tempfile::tempdir().unwrap();
     let at = dir.path();
     let not_executable = script(at, "plain", &says("3.5.27"), 0o644);
@@ -113,7 +113,7 @@ async fn every_unfit_binary_is_named_with_a_remedy() {
 }
 
 #[test]
-fn the_flag_is_version_and_path() {
+fn flag_is_parsed_as_version_and_path() {
     let at: EtcdFlag = "3.5.27=/a=b".parse().unwrap();
     assert_eq!((at.version, at.path), (V35, PathBuf::from("/a=b")));
     for bad in ["", "3.5.27", "3.5.27=", "=/a", "3.5=/a"] {
@@ -121,7 +121,7 @@ fn the_flag_is_version_and_path() {
     }
 }
 
-/// A program like `druid-etcd`: `text` is what it does with the directory `$1`.
+/// Installs a fake `druid-etcd` that runs the script `text` with the target directory as `$1`.
 fn with_copies(search: Vec<PathBuf>, at: &Path, text: &str) -> Binaries {
     let program = script(at, "copies", &format!("#!/bin/sh\n{text}\n"), 0o755);
     Binaries {
@@ -130,7 +130,7 @@ fn with_copies(search: Vec<PathBuf>, at: &Path, text: &str) -> Binaries {
     }
 }
 
-/// Gives 3.5.27.
+/// A script that provides etcd 3.5.27.
 const GIVES: &str =
     "printf '#!/bin/sh\necho etcd Version: 3.5.27\n' > $1/etcd-3.5.27; chmod +x $1/*.27";
 

@@ -25,7 +25,7 @@ fn client(url: &str) -> Client {
     Client::new(url.parse().unwrap(), None).unwrap()
 }
 
-/// The files below a directory.
+/// Lists the files under a directory.
 fn files(dir: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(dir).into_iter().flatten();
     let below = entries.flat_map(|entry| {
@@ -40,7 +40,7 @@ fn files(dir: &Path) -> Vec<PathBuf> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_genuine_snapshot_is_taken_once_and_verified_and_a_changed_byte_is_found() {
+async fn snapshot_is_taken_once_and_verification_detects_corruption() {
     for version in [V34, V35] {
         let lab = Lab::start(spec(Size::One, version)).await.unwrap();
         let url = lab.client_urls().into_values().next().unwrap();
@@ -74,7 +74,7 @@ async fn a_genuine_snapshot_is_taken_once_and_verified_and_a_changed_byte_is_fou
         assert_eq!((*revision, sha256.len()), (4, 64));
         assert!(*bytes > 20_000 && bytes % 512 == 32, "{bytes}");
 
-        // The same name is the same snapshot.
+        // Reusing a name returns the existing snapshot.
         let again = take(snapshots, "one", Err("not asked".to_owned())).await;
         assert_eq!(again, verified);
 
@@ -107,7 +107,7 @@ async fn failed_snapshot_reports_the_cause_and_leaves_no_file() {
     };
     assert!(why.contains(&gone), "{why}");
 
-    // What is in the way of the directory stands in for one that cannot be written to.
+    // Simulate an unwritable directory by blocking its path.
     fs::create_dir(dir.path().join("snapshots")).unwrap();
     let in_the_way = dir.path().join("snapshots/blocked");
     fs::write(&in_the_way, "").unwrap();
@@ -126,7 +126,7 @@ async fn failed_snapshot_reports_the_cause_and_leaves_no_file() {
 }
 
 #[tokio::test]
-async fn only_what_is_taken_is_verified() {
+async fn only_completed_snapshots_are_verified() {
     let dir = tempfile::tempdir().unwrap();
     let snapshots = Snapshots::new(dir.path().to_owned());
     snapshots.verify("early");

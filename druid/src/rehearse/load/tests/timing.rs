@@ -83,7 +83,7 @@ fn assert_detects_altered_record(clean: &Evidence) {
     evidence.record.watchers[2].events.swap(60, 61);
     assert_eq!(evidence.judge(BOUND).watch.out_of_order, 1);
 
-    // A read that comes after an acknowledged write and finds nothing.
+    // A stale read that misses an acknowledged write.
     let mut evidence = clean.clone();
     let history = &mut evidence.record.history;
     let (register, written) = history
@@ -160,7 +160,7 @@ async fn assert_detects_external_writes(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_killed_leader_costs_time_and_nothing_else() {
+async fn killed_leader_causes_only_a_write_gap() {
     let mut cluster = Cluster::start(3).await;
     let load = Load::start(cluster.members(), LoadSpec::with_seed(2), Instant::now())
         .await
@@ -228,7 +228,7 @@ async fn minor_upgrade_and_rollback_are_clean() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_hung_follower_of_five_is_left_and_taken_back() {
+async fn hung_follower_of_five_is_avoided_until_it_recovers() {
     let cluster = Cluster::start(5).await;
     let load = Load::start(cluster.members(), LoadSpec::with_seed(5), Instant::now())
         .await
@@ -268,7 +268,7 @@ async fn a_hung_follower_of_five_is_left_and_taken_back() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_single_member_that_is_killed_keeps_what_it_acknowledged() {
+async fn killed_single_member_keeps_acknowledged_writes() {
     let mut cluster = Cluster::start(1).await;
     let spec = LoadSpec::with_seed(4);
     let load = Load::start(cluster.members(), spec, Instant::now())
@@ -292,7 +292,7 @@ async fn a_single_member_that_is_killed_keeps_what_it_acknowledged() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_was_acknowledged_is_looked_for_in_another_etcd() {
+async fn acknowledged_writes_are_checked_against_another_etcd() {
     let mut cluster = Cluster::start(1).await;
     let spec = LoadSpec::with_seed(5);
     let load = Load::start(cluster.members(), spec, Instant::now())
@@ -307,7 +307,7 @@ async fn what_was_acknowledged_is_looked_for_in_another_etcd() {
     let (broken, stopped) = stopped.reread(&cluster.clients[0]).await.unwrap();
     assert_eq!(broken, [""; 0]);
 
-    // One that has nothing of it, and is not so far.
+    // An empty etcd that has not reached the revision.
     cluster.end(0, Signal::SIGKILL);
     std::fs::remove_dir_all(cluster.data.path().join("0")).unwrap();
     cluster.run(0, etcd34::etcd_bin_path().unwrap());

@@ -107,7 +107,7 @@ fn snapshot_failed_is_fixed_by_a_corrected_store() {
 }
 
 #[test]
-fn put_back_is_retried_after_an_acknowledgement() {
+fn reverted_upgrade_is_retried_after_an_acknowledgement() {
     case(true, async |it| {
         it.perform_image_action(Next("etcd:3.5.27-crashes"));
         it.upgrade_stops("RolledBack PutBack", "acknowledge").await;
@@ -171,7 +171,7 @@ fn restart_limit_is_fixed_by_stopping_the_controller_that_changes_images() {
 }
 
 #[test]
-fn a_conflict_that_never_ends_is_reported_and_backs_off() {
+fn persistent_conflict_is_reported_and_backs_off() {
     for (request, replace_pods) in [
         ((Method::PATCH, "statefulsets"), false),
         ((Method::PATCH, "pods"), false),

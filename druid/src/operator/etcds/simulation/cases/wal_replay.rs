@@ -28,7 +28,7 @@ fn no_member_leaves_3_4_before_one_probe_write_and_a_rollback_needs_none() {
 }
 
 #[test]
-fn every_ascent_to_3_7_forces_a_raft_snapshot_and_three_failures_refuse() {
+fn every_upgrade_to_3_7_forces_a_raft_snapshot_and_is_refused_after_three_failures() {
     case(true, async |it| {
         for minor in [7, 5] {
             it.perform(Action::Series(1, minor));

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::{FakeCluster, NEXT, millis, version};
 
-/// What is wrong with the node, or with admission on the way to it.
+/// A fault in the node or in admission control.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in super::super) enum Node {
     Well,
@@ -19,7 +19,7 @@ pub(in super::super) enum Node {
 }
 
 impl Node {
-    /// Those for which pods are replaced, each with the reason that people are given.
+    /// The faults that force pod replacement, each with its reported reason.
     pub(in super::super) const FAULTS: [(Self, &str); 5] = [
         (Self::RunsNoJob, "ImageCheckFailed"),
         (Self::KeepsOldConfig, "ConfigNotMounted"),
@@ -30,7 +30,7 @@ impl Node {
 }
 
 impl FakeCluster {
-    /// One that is patched may be stopped any moment.
+    /// Returns whether the member will keep running. A patched pod may be stopped at any time.
     pub(super) fn stays_up(&self, pod: &str) -> bool {
         self.up(pod) && self.members[pod].restarts_at.is_none()
     }
@@ -76,7 +76,7 @@ impl FakeCluster {
         image
     }
 
-    /// The operator has patched a pod, or tried to in a dry run.
+    /// Handles a pod patch from the operator, which may be a dry run.
     pub(in super::super) fn patched(&mut self, pod: &mut Value, images: bool, stored: bool) {
         if images && self.node == Node::RewritesImages {
             pod["spec"]["containers"][0]["image"] = json!("mirror");
@@ -118,7 +118,7 @@ impl FakeCluster {
         }
     }
 
-    /// Whether a member that serves would hang in a pull if it were restarted.
+    /// Returns whether restarting a serving member would stall on an image pull.
     pub(super) fn would_stall(&self, etcd: &str, pod: &str) -> bool {
         let set = self.server.get("statefulsets", etcd);
         let next = set.map(|it| version(&it["spec"]["template"]["spec"]["containers"][0]["image"]));

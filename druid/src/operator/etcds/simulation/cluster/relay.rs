@@ -32,7 +32,7 @@ pub(in super::super) struct Sidecars {
     pub(in super::super) network_blocked: bool,
     /// Pods that run etcd-backup-restore until their member restarts: no marker and no responses.
     pub(in super::super) foreign: BTreeSet<String>,
-    /// By pod.
+    /// Keyed by pod name.
     pub(in super::super) faults: BTreeMap<String, SidecarFault>,
     responders: BTreeMap<String, Responder>,
     last_responses: BTreeMap<String, Value>,
