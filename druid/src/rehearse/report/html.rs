@@ -462,7 +462,7 @@ mod tests {
 
     proptest! {
            #[test]
-           fn no_text_can_become_markup(text in ".{0,40}") {
+           fn text_cannot_inject_markup(text in ".{0,40}") {
                let mut report = small();
                let evil = format!("<script>\"'&{text}</script>");
                report.reason.clone_from(&evil);
