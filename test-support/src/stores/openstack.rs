@@ -214,6 +214,12 @@ fn program(tool: &Path, name: &str) -> Command {
     command
 }
 
+/// Returns the name of the current `--user` or `--group`.
+fn own_name(kind: &str) -> String {
+    let output = Command::new("id").args(["--name", kind]).output().unwrap();
+    String::from_utf8(output.stdout).unwrap().trim().to_owned()
+}
+
 /// Creates the initial database and keys for all Keystone instances.
 fn prepare_identity(tool: &Path) {
     let seed = tool.join("identity");
@@ -225,11 +231,10 @@ fn prepare_identity(tool: &Path) {
         tools::run(command, "see the log beside its configuration");
     };
     manage(&["db_sync"]);
-    // The current user owns the keys.
     manage(&[
         "fernet_setup",
-        "--keystone-user=root",
-        "--keystone-group=root",
+        &format!("--keystone-user={}", own_name("--user")),
+        &format!("--keystone-group={}", own_name("--group")),
     ]);
     manage(&[
         "bootstrap",
@@ -308,8 +313,9 @@ fn write_rings(tool: &Path, directory: &Path, ports: &[(&str, SocketAddrV4)]) {
 
 fn common_settings(directory: &Path, address: SocketAddrV4) -> String {
     let (port, at) = (address.port(), directory.display());
+    let user = own_name("--user");
     format!(
-        "[DEFAULT]\nbind_ip = 127.0.0.1\nbind_port = {port}\nworkers = 0\nuser = root\n\
+        "[DEFAULT]\nbind_ip = 127.0.0.1\nbind_port = {port}\nworkers = 0\nuser = {user}\n\
          swift_dir = {at}\ndevices = {at}/devices\nmount_check = false\n\
          disable_fallocate = true\ndb_preallocation = off\nlog_level = WARNING\n"
     )
