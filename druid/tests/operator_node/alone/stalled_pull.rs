@@ -51,6 +51,7 @@ fn answer(mut connection: TcpStream) -> Option<TcpStream> {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask test --full"]
 fn no_member_is_restarted_while_an_image_pull_is_stalled() {
     let Some(operator) = Operator::shared() else {
         return;

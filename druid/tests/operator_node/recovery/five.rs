@@ -31,6 +31,7 @@ fn damage(directory: &Path) {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask test --full"]
 fn two_of_five_recover_without_a_backup_if_data_loss_is_allowed_even_after_a_deleted_task() {
     let Some(operator) = Operator::shared() else {
         return;
