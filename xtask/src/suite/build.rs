@@ -9,8 +9,8 @@ use xtask::command::{CommandError, cargo, output};
 pub(super) struct TestBinary {
     /// The directory of the package, in which cargo would run the binary.
     pub(super) directory: PathBuf,
-    /// The name of an integration test target; `None` for unit tests.
-    pub(super) target: Option<String>,
+    /// The name of an integration test target, or `lib` or `bin` for unit tests.
+    pub(super) target: String,
     pub(super) path: PathBuf,
 }
 
@@ -42,9 +42,10 @@ pub(super) fn test_binaries() -> Result<Vec<TestBinary>, CommandError> {
 
 fn parse(message: &str) -> Option<TestBinary> {
     let artifact: Artifact = serde_json::from_str(message).ok()?;
+    let Target { name, mut kind } = artifact.target;
     artifact.profile.test.then_some(TestBinary {
         directory: artifact.manifest_path.parent()?.to_owned(),
-        target: (artifact.target.kind == ["test"]).then_some(artifact.target.name),
+        target: kind.pop().filter(|kind| kind != "test").unwrap_or(name),
         path: artifact.executable,
     })
 }
@@ -65,8 +66,8 @@ mod tests {
             parse(&message.to_string()).map(|binary| binary.target)
         };
         assert_eq!(target("bin", false), None);
-        assert_eq!(target("bin", true), Some(None));
-        assert_eq!(target("test", true), Some(Some("wire".to_owned())));
+        assert_eq!(target("bin", true), Some("bin".to_owned()));
+        assert_eq!(target("test", true), Some("wire".to_owned()));
         assert_eq!(parse(r#"{"reason":"build-finished"}"#), None);
     }
 }

@@ -114,7 +114,7 @@ impl Group {
         groups.into_iter().map(group).collect()
     }
 
-    /// Returns a name such as `core unit` or `druid rehearse slow`.
+    /// Returns a name such as `core lib` or `druid rehearse slow`.
     pub(super) fn name(&self) -> String {
         let suffix = match self.kind {
             Kind::Regular | Kind::Manual => "",
@@ -199,13 +199,12 @@ fn has_module(test: &str, name: &str) -> bool {
 
 fn scope(binary: &TestBinary, test: &str) -> String {
     let modules: Vec<_> = test.split("::").collect();
-    let part = match (binary.target.as_deref(), modules.as_slice()) {
+    let part = match (binary.target.as_str(), modules.as_slice()) {
         // These tests restart or break the operator, so they get a node of their own.
-        (Some("integration"), ["operator_node", "alone", ..]) => "operator_node alone",
-        (Some("integration"), [module, _, ..]) => module,
-        (Some(target), _) => target,
-        (None, _) if has_module(test, "simulation") => "simulation",
-        (None, _) => "unit",
+        ("integration", ["operator_node", "alone", ..]) => "operator_node alone",
+        ("integration", [module, _, ..]) => module,
+        ("bin", _) if has_module(test, "simulation") => "simulation",
+        (target, _) => target,
     };
     let package = binary.directory.file_name().unwrap_or_default();
     format!("{} {part}", package.display())
@@ -227,7 +226,7 @@ mod tests {
     fn tests_are_grouped_by_module_and_assigned_to_tiers() {
         let binary = TestBinary {
             directory: "/a/druid".into(),
-            target: Some("integration".to_owned()),
+            target: "integration".to_owned(),
             path: "/t/integration-1".into(),
         };
         let tests = "operator_node::a operator_node::alone::b kill::c kill::disk::d kill::timing::e \

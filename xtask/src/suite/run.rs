@@ -16,8 +16,8 @@ use super::outcome::{FAILURES, Outcome};
 const START_FIRST: [&str; 8] = [
     "druid stores_installed",
     "druid operator_node",
+    "druid bin",
     "upgrade exhaustive",
-    "druid unit",
     "druid rehearse",
     "testbed demo",
     "druid simulation",
