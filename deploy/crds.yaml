@@ -63,24 +63,24 @@ spec:
           metadata:
             type: object
           spec:
-            description: What is wanted of an etcd cluster.
+            description: Desired state of the etcd cluster.
             properties:
               annotations:
                 additionalProperties:
                   type: string
-                description: Annotations of the pods.
+                description: Additional annotations of the pods.
                 type: object
               backup:
-                description: The backups, and what stands beside each member for them.
+                description: Configuration of backups and the sidecar container.
                 properties:
                   compression:
-                    description: How snapshots are packed.
+                    description: Compression of snapshots.
                     properties:
                       enabled:
-                        description: Whether; without it, yes.
+                        description: "Whether to compress snapshots. Default: true."
                         type: boolean
                       policy:
-                        description: How; without it, gzip.
+                        description: "Compression algorithm. Default: `gzip`."
                         enum:
                         - gzip
                         - lzw
@@ -91,23 +91,25 @@ spec:
                     anyOf:
                     - type: integer
                     - type: string
-                    description: At which size a delta snapshot is taken before its time; without it, 100Mi.
+                    description: "Size of buffered events that triggers a delta snapshot before the interval ends. Default: 100Mi."
                     pattern: >-
                       ^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))))?$
                     x-kubernetes-int-or-string: true
                   deltaSnapshotPeriod:
-                    description: How often delta snapshots are taken.
+                    description: "Interval between delta snapshots. A value below 1s disables delta snapshots. Default: 20s."
                     pattern: ^([0-9]+(\.[0-9]+)?(ns|us|µs|ms|s|m|h))+$
                     type: string
                   deltaSnapshotRetentionPeriod:
-                    description: How long delta snapshots are kept after the next full one.
+                    description: "Retention period of delta snapshots that a newer full snapshot has superseded. Default: 0s."
                     pattern: ^([0-9]+(\.[0-9]+)?(ns|us|µs|ms|s|m|h))+$
                     type: string
                   enableProfiling:
-                    description: Whether the sidecar serves profiles of itself.
+                    description: |-
+                      Whether to enable the profiling endpoints of an etcd-backup-restore sidecar. druid's sidecar ignores this
+                      setting. Default: false.
                     type: boolean
                   env:
-                    description: More environment variables of the container.
+                    description: Additional environment variables of the sidecar container.
                     items:
                       properties:
                         name:
@@ -190,49 +192,55 @@ spec:
                     - name
                     x-kubernetes-list-type: map
                   etcdSnapshotTimeout:
-                    description: How long a full snapshot may take; without it, 15m.
+                    description: "Timeout of a full snapshot. Default: 15m."
                     pattern: ^([0-9]+(\.[0-9]+)?(ns|us|µs|ms|s|m|h))+$
                     type: string
                   fullSnapshotSchedule:
-                    description: When full snapshots are taken.
+                    description: "Cron schedule of full snapshots, in UTC. Default: `0 */1 * * *` (hourly)."
                     pattern: >-
                       ^(\*|[1-5]?[0-9]|[1-5]?[0-9]-[1-5]?[0-9]|(?:[1-9]|[1-4][0-9]|5[0-9])\/(?:[1-9]|[1-4][0-9]|5[0-9]|60)|\*\/(?:[1-9]|[1-4][0-9]|5[0-9]|60))\s+(\*|[0-9]|1[0-9]|2[0-3]|[0-9]-(?:[0-9]|1[0-9]|2[0-3])|1[0-9]-(?:1[0-9]|2[0-3])|2[0-3]-2[0-3]|(?:[1-9]|1[0-9]|2[0-3])\/(?:[1-9]|1[0-9]|2[0-4])|\*\/(?:[1-9]|1[0-9]|2[0-4]))\s+(\*|[1-9]|[12][0-9]|3[01]|[1-9]-(?:[1-9]|[12][0-9]|3[01])|[12][0-9]-(?:[12][0-9]|3[01])|3[01]-3[01]|(?:[1-9]|[12][0-9]|30)\/(?:[1-9]|[12][0-9]|3[01])|\*\/(?:[1-9]|[12][0-9]|3[01]))\s+(\*|[1-9]|1[0-2]|[1-9]-(?:[1-9]|1[0-2])|1[0-2]-1[0-2]|(?:[1-9]|1[0-2])\/(?:[1-9]|1[0-2])|\*\/(?:[1-9]|1[0-2]))\s+(\*|[1-7]|[1-6]-[1-7]|[1-6]\/[1-7]|\*\/[1-7])$
                     type: string
                   garbageCollectionPeriod:
-                    description: How often old snapshots are looked for.
+                    description: |-
+                      Interval between garbage collections of old snapshots. Must be greater than `deltaSnapshotPeriod`. A value of 1s
+                      or less disables garbage collection. Default: 1m.
                     pattern: ^([0-9]+(\.[0-9]+)?(ns|us|µs|ms|s|m|h))+$
                     type: string
                   garbageCollectionPolicy:
-                    description: Which old snapshots are kept; without it, the newest ones.
+                    description: |-
+                      Retention policy for snapshots. `LimitBased` keeps the newest `maxBackupsLimitBasedGC` full snapshots.
+                      `Exponential` keeps hourly, daily and weekly full snapshots. Default: `LimitBased`.
                     enum:
                     - Exponential
                     - LimitBased
                     type: string
                   image:
-                    description: The image; without it, that of the image vector.
+                    description: "Image of the sidecar container. Default: the image from the operator's image vector."
                     type: string
                   leaderElection:
-                    description: How the sidecars find out who takes snapshots.
+                    description: >-
+                      Configuration of leader detection. Only the sidecar of the etcd leader takes
+                      snapshots.
                     properties:
                       etcdConnectionTimeout:
-                        description: How long an etcd may take to answer.
+                        description: "Timeout of each leadership check. Default: 5s."
                         pattern: ^([0-9]+(\.[0-9]+)?(ns|us|µs|ms|s|m|h))+$
                         type: string
                       reelectionPeriod:
-                        description: How often they ask.
+                        description: "Interval at which each sidecar checks whether its member is the leader. Default: 5s."
                         pattern: ^([0-9]+(\.[0-9]+)?(ns|us|µs|ms|s|m|h))+$
                         type: string
                     type: object
                   maxBackupsLimitBasedGC:
-                    description: How many full snapshots are kept if `LimitBased`; without it, 7.
+                    description: "Number of full snapshots that the `LimitBased` policy keeps. Default: 7."
                     format: int32
                     type: integer
                   port:
-                    description: The port of the sidecar; without it, 8080.
+                    description: "Port of the sidecar's HTTP API. Default: 8080."
                     format: int32
                     type: integer
                   resources:
-                    description: What the container needs and may use.
+                    description: "Compute resources of the sidecar container. Default: requests of 50m CPU and 128Mi memory, no limits."
                     properties:
                       claims:
                         items:
@@ -265,14 +273,18 @@ spec:
                         type: object
                     type: object
                   snapshotCompaction:
-                    description: The making of one snapshot out of many.
+                    description: |-
+                      Configuration of snapshot compaction, which merges the latest full snapshot and its delta snapshots into a new
+                      full snapshot.
                     properties:
                       eventsThreshold:
-                        description: After how many revisions; without it, as the operator is configured.
+                        description: |-
+                          Number of revisions since the last full snapshot that starts a compaction Job. Default: the operator's
+                          `controllers.compaction.eventsThreshold`.
                         format: int64
                         type: integer
                       resources:
-                        description: What the container needs. Limits are ignored.
+                        description: "Resource requests of the compaction Job. Limits are ignored. Default: 600m CPU and 3Gi memory."
                         properties:
                           claims:
                             items:
@@ -306,39 +318,39 @@ spec:
                         type: object
                       triggerFullSnapshotThreshold:
                         description: |-
-                          After how many revisions a full snapshot is taken instead; without it, as the operator is
-                          configured.
+                          Number of revisions since the last full snapshot that triggers a full snapshot instead of a compaction Job.
+                          Default: the operator's `controllers.compaction.triggerFullSnapshotThreshold`.
                         format: int64
                         type: integer
                     type: object
                   store:
-                    description: Where backups are kept; without it, there are none.
+                    description: "Backup store for the snapshots. Default: backups are disabled."
                     properties:
                       container:
-                        description: The bucket, or its like.
+                        description: Name of the bucket or container.
                         maxLength: 63
                         pattern: ^[a-zA-Z0-9][a-zA-Z0-9._-]{1,61}[a-zA-Z0-9]$
                         type: string
                       endpointOverride:
-                        description: The address of the object store, if it is not the provider's own.
+                        description: "URL of the object store. Default: the provider's endpoint."
                         type: string
                         x-kubernetes-validations:
                         - message: endpoint override must be a valid URL.
                           rule: isURL(self)
                       prefix:
-                        description: What the names of all backups begin with.
+                        description: Path prefix of the snapshots in the bucket.
                         type: string
                       provider:
-                        description: S3, ABS, GCS, Swift, OSS, ECS, OCS or Local, or another name of one of them.
+                        description: "Storage provider: S3, ABS, GCS, Swift, OSS, ECS, OCS, Local, or an alias of one of these."
                         type: string
                       secretRef:
-                        description: The credentials.
+                        description: Secret with the credentials of the store.
                         properties:
                           name:
-                            description: Its name.
+                            description: Name of the Secret.
                             type: string
                           namespace:
-                            description: Ignored.
+                            description: Ignored. The Secret must be in the namespace of the referring object.
                             type: string
                         type: object
                         x-kubernetes-map-type: atomic
@@ -346,41 +358,41 @@ spec:
                     - prefix
                     type: object
                   tls:
-                    description: Certificates between the sidecar and whoever calls it; without it, no TLS.
+                    description: "TLS configuration of the sidecar's HTTP API. Default: TLS is disabled."
                     properties:
                       clientTLSSecretRef:
-                        description: The client's own.
+                        description: Secret with the client certificate and key (`tls.crt` and `tls.key`).
                         properties:
                           name:
-                            description: Its name.
+                            description: Name of the Secret.
                             type: string
                           namespace:
-                            description: Ignored.
+                            description: Ignored. The Secret must be in the namespace of the referring object.
                             type: string
                         type: object
                         x-kubernetes-map-type: atomic
                       serverTLSSecretRef:
-                        description: The server's own.
+                        description: Secret with the server certificate and key (`tls.crt` and `tls.key`).
                         properties:
                           name:
-                            description: Its name.
+                            description: Name of the Secret.
                             type: string
                           namespace:
-                            description: Ignored.
+                            description: Ignored. The Secret must be in the namespace of the referring object.
                             type: string
                         type: object
                         x-kubernetes-map-type: atomic
                       tlsCASecretRef:
-                        description: Who signed them.
+                        description: Secret with the CA certificate.
                         properties:
                           dataKey:
-                            description: The key in the Secret; without it, ca.crt.
+                            description: "Key of the CA certificate in the Secret. Default: `ca.crt`."
                             type: string
                           name:
-                            description: The Secret's name.
+                            description: Name of the Secret.
                             type: string
                           namespace:
-                            description: Ignored.
+                            description: Ignored. The Secret must be in the namespace of the Etcd.
                             type: string
                         type: object
                         x-kubernetes-map-type: atomic
@@ -389,7 +401,9 @@ spec:
                     - tlsCASecretRef
                     type: object
                   volumeMounts:
-                    description: Where the container sees volumes of spec.volumes.
+                    description: >-
+                      Additional volume mounts of the sidecar container. Each must refer to a volume
+                      in `spec.volumes`.
                     items:
                       properties:
                         mountPath:
@@ -422,22 +436,22 @@ spec:
                     etcd.spec.backup.deltaSnapshotPeriod
                   rule: "!(has(self.deltaSnapshotPeriod) && has(self.garbageCollectionPeriod)) || duration(self.deltaSnapshotPeriod).getSeconds() < duration(self.garbageCollectionPeriod).getSeconds()"
               etcd:
-                description: The members' etcd.
+                description: Configuration of etcd and its container.
                 properties:
                   additionalAdvertisePeerURLs:
                     description: |-
-                      More URLs of members for peers elsewhere, as etcd-druid had them before v0.39. Those of
-                      additionalAdvertisedURLs come after them.
+                      Additional peer URLs, in the format of etcd-druid before v0.39. They are advertised before the URLs in
+                      `additionalAdvertisedURLs`.
                     items:
-                      description: More addresses of one member.
+                      description: Additional peer URLs of one member.
                       properties:
                         memberName:
-                          description: Its name.
+                          description: Name of the member.
                           maxLength: 253
                           pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?-[0-9]+$
                           type: string
                         urls:
-                          description: The addresses.
+                          description: Peer URLs to advertise.
                           items:
                             type: string
                           maxItems: 5
@@ -451,23 +465,23 @@ spec:
                     maxItems: 10
                     type: array
                   additionalAdvertisedURLs:
-                    description: More URLs of members, for clients and peers elsewhere.
+                    description: Additional URLs that members advertise to external clients and peers.
                     properties:
                       clientURLs:
-                        description: Where clients reach members.
+                        description: Additional client URLs.
                         properties:
                           members:
-                            description: The members that have more URLs.
+                            description: Members that advertise additional URLs.
                             items:
-                              description: More URLs of one member.
+                              description: Additional URLs of one member.
                               properties:
                                 name:
-                                  description: Its name.
+                                  description: Name of the member.
                                   maxLength: 253
                                   pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?-[0-9]+$
                                   type: string
                                 urls:
-                                  description: The URLs, each with a port.
+                                  description: URLs to advertise. Each must include a port.
                                   items:
                                     maxLength: 2048
                                     type: string
@@ -488,26 +502,28 @@ spec:
                             x-kubernetes-list-type: atomic
                           overrideDefaultURL:
                             default: false
-                            description: "Whether these members have no other URLs: without it, that of their pod comes first."
+                            description: >-
+                              Whether the listed members advertise only these URLs. If false, the URL of the
+                              pod is advertised first.
                             type: boolean
                         required:
                         - members
                         type: object
                       peerURLs:
-                        description: Where members reach each other.
+                        description: Additional peer URLs.
                         properties:
                           members:
-                            description: The members that have more URLs.
+                            description: Members that advertise additional URLs.
                             items:
-                              description: More URLs of one member.
+                              description: Additional URLs of one member.
                               properties:
                                 name:
-                                  description: Its name.
+                                  description: Name of the member.
                                   maxLength: 253
                                   pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?-[0-9]+$
                                   type: string
                                 urls:
-                                  description: The URLs, each with a port.
+                                  description: URLs to advertise. Each must include a port.
                                   items:
                                     maxLength: 2048
                                     type: string
@@ -528,34 +544,38 @@ spec:
                             x-kubernetes-list-type: atomic
                           overrideDefaultURL:
                             default: false
-                            description: "Whether these members have no other URLs: without it, that of their pod comes first."
+                            description: >-
+                              Whether the listed members advertise only these URLs. If false, the URL of the
+                              pod is advertised first.
                             type: boolean
                         required:
                         - members
                         type: object
                     type: object
                   authSecretRef:
-                    description: Ignored.
+                    description: Ignored. Accepted for compatibility with etcd-druid.
                     properties:
                       name:
-                        description: Its name.
+                        description: Name of the Secret.
                         type: string
                       namespace:
-                        description: Ignored.
+                        description: Ignored. The Secret must be in the namespace of the referring object.
                         type: string
                     type: object
                     x-kubernetes-map-type: atomic
                   backendBboltFreelistType:
-                    description: How the database keeps its list of free pages; without it, as an array.
+                    description: "Freelist type of the bbolt database. Default: `array`."
                     enum:
                     - array
                     - map
                     type: string
                   bootstrapWithExistingCluster:
-                    description: "A running cluster that the members are to join. Not done yet: such an Etcd is left as it is."
+                    description: |-
+                      Existing etcd cluster that the members join instead of bootstrapping a new cluster. Use it to move a running
+                      cluster into this Etcd. The field cannot be added after creation.
                     properties:
                       clientEndpoints:
-                        description: Where its clients reach it.
+                        description: Client URLs of the existing cluster.
                         items:
                           maxLength: 2048
                           type: string
@@ -569,18 +589,18 @@ spec:
                         type: array
                         x-kubernetes-list-type: set
                       members:
-                        description: Its members.
+                        description: Members of the existing cluster.
                         items:
-                          description: A member of a running cluster.
+                          description: A member of the existing cluster.
                           properties:
                             name:
-                              description: Its name.
+                              description: Name of the member.
                               maxLength: 253
                               minLength: 1
                               pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                               type: string
                             peerUrls:
-                              description: Where its peers reach it.
+                              description: Peer URLs of the member.
                               items:
                                 maxLength: 2048
                                 type: string
@@ -604,24 +624,24 @@ spec:
                     - members
                     type: object
                   clientPort:
-                    description: The port for clients; without it, 2379.
+                    description: "Port for client traffic. Default: 2379."
                     format: int32
                     type: integer
                   clientService:
-                    description: The Service for clients.
+                    description: Configuration of the client Service.
                     properties:
                       annotations:
                         additionalProperties:
                           type: string
-                        description: Its annotations.
+                        description: Annotations of the Service.
                         type: object
                       labels:
                         additionalProperties:
                           type: string
-                        description: More labels of it.
+                        description: Additional labels of the Service.
                         type: object
                       trafficDistribution:
-                        description: Which members clients are led to first.
+                        description: "Routing preference of the Service (its `spec.trafficDistribution`). Default: no preference."
                         enum:
                         - PreferSameZone
                         - PreferSameNode
@@ -629,41 +649,41 @@ spec:
                         type: string
                     type: object
                   clientUrlTls:
-                    description: Certificates between clients and members; without it, no TLS.
+                    description: "TLS configuration for client traffic. Default: TLS is disabled."
                     properties:
                       clientTLSSecretRef:
-                        description: The client's own.
+                        description: Secret with the client certificate and key (`tls.crt` and `tls.key`).
                         properties:
                           name:
-                            description: Its name.
+                            description: Name of the Secret.
                             type: string
                           namespace:
-                            description: Ignored.
+                            description: Ignored. The Secret must be in the namespace of the referring object.
                             type: string
                         type: object
                         x-kubernetes-map-type: atomic
                       serverTLSSecretRef:
-                        description: The server's own.
+                        description: Secret with the server certificate and key (`tls.crt` and `tls.key`).
                         properties:
                           name:
-                            description: Its name.
+                            description: Name of the Secret.
                             type: string
                           namespace:
-                            description: Ignored.
+                            description: Ignored. The Secret must be in the namespace of the referring object.
                             type: string
                         type: object
                         x-kubernetes-map-type: atomic
                       tlsCASecretRef:
-                        description: Who signed them.
+                        description: Secret with the CA certificate.
                         properties:
                           dataKey:
-                            description: The key in the Secret; without it, ca.crt.
+                            description: "Key of the CA certificate in the Secret. Default: `ca.crt`."
                             type: string
                           name:
-                            description: The Secret's name.
+                            description: Name of the Secret.
                             type: string
                           namespace:
-                            description: Ignored.
+                            description: Ignored. The Secret must be in the namespace of the Etcd.
                             type: string
                         type: object
                         x-kubernetes-map-type: atomic
@@ -672,15 +692,17 @@ spec:
                     - tlsCASecretRef
                     type: object
                   defragmentationSchedule:
-                    description: When members are defragmented; without it, never.
+                    description: |-
+                      Cron schedule of defragmentation, in the local time of the pod. Default: `0 0 */3 * *` (midnight of every third
+                      day).
                     pattern: >-
                       ^(\*|[1-5]?[0-9]|[1-5]?[0-9]-[1-5]?[0-9]|(?:[1-9]|[1-4][0-9]|5[0-9])\/(?:[1-9]|[1-4][0-9]|5[0-9]|60)|\*\/(?:[1-9]|[1-4][0-9]|5[0-9]|60))\s+(\*|[0-9]|1[0-9]|2[0-3]|[0-9]-(?:[0-9]|1[0-9]|2[0-3])|1[0-9]-(?:1[0-9]|2[0-3])|2[0-3]-2[0-3]|(?:[1-9]|1[0-9]|2[0-3])\/(?:[1-9]|1[0-9]|2[0-4])|\*\/(?:[1-9]|1[0-9]|2[0-4]))\s+(\*|[1-9]|[12][0-9]|3[01]|[1-9]-(?:[1-9]|[12][0-9]|3[01])|[12][0-9]-(?:[12][0-9]|3[01])|3[01]-3[01]|(?:[1-9]|[12][0-9]|30)\/(?:[1-9]|[12][0-9]|3[01])|\*\/(?:[1-9]|[12][0-9]|3[01]))\s+(\*|[1-9]|1[0-2]|[1-9]-(?:[1-9]|1[0-2])|1[0-2]-1[0-2]|(?:[1-9]|1[0-2])\/(?:[1-9]|1[0-2])|\*\/(?:[1-9]|1[0-2]))\s+(\*|[1-7]|[1-6]-[1-7]|[1-6]\/[1-7]|\*\/[1-7])$
                     type: string
                   enableGRPCGateway:
-                    description: Whether etcd answers JSON too.
+                    description: "Whether to enable etcd's gRPC gateway, which serves the API as JSON over HTTP. Default: false."
                     type: boolean
                   env:
-                    description: More environment variables of the container.
+                    description: Additional environment variables of the etcd container.
                     items:
                       properties:
                         name:
@@ -763,61 +785,65 @@ spec:
                     - name
                     x-kubernetes-list-type: map
                   etcdDefragTimeout:
-                    description: How long a defragmentation may take; without it, 15m.
+                    description: "Timeout of a defragmentation. Default: 15m."
                     pattern: ^([0-9]+(\.[0-9]+)?(ns|us|µs|ms|s|m|h))+$
                     type: string
                   heartbeatDuration:
-                    description: How often each member renews its lease; without it, 10s.
+                    description: "Interval at which each sidecar renews its member's Lease. Default: 10s."
                     pattern: ^([0-9]+(\.[0-9]+)?(ns|us|µs|ms|s|m|h))+$
                     type: string
                   image:
-                    description: The image; without it, that of the image vector.
+                    description: "Image of the etcd container. Default: the image from the operator's image vector."
                     type: string
                   metrics:
-                    description: How much etcd measures; without it, basic.
+                    description: "Level of detail of etcd's metrics. Default: `basic`."
                     enum:
                     - basic
                     - extensive
                     type: string
                   peerUrlTls:
-                    description: Certificates between members; without it, no TLS.
+                    description: "TLS configuration for peer traffic. Default: TLS is disabled."
                     properties:
                       clientTLSSecretRef:
-                        description: "Not used: members show each other the server's."
+                        description: >-
+                          Unused. Members authenticate to each other with the certificate in
+                          `serverTLSSecretRef`.
                         properties:
                           name:
-                            description: Its name.
+                            description: Name of the Secret.
                             type: string
                           namespace:
-                            description: Ignored.
+                            description: Ignored. The Secret must be in the namespace of the referring object.
                             type: string
                         type: object
                         x-kubernetes-map-type: atomic
                       serverTLSSecretRef:
-                        description: Each member's own.
+                        description: Secret with the peer certificate and key (`tls.crt` and `tls.key`).
                         properties:
                           name:
-                            description: Its name.
+                            description: Name of the Secret.
                             type: string
                           namespace:
-                            description: Ignored.
+                            description: Ignored. The Secret must be in the namespace of the referring object.
                             type: string
                         type: object
                         x-kubernetes-map-type: atomic
                       skipClientSANVerification:
-                        description: Whether a member takes another's certificate whatever address it is for.
+                        description: |-
+                          Whether a member accepts a peer's client certificate without checking its subject alternative names against the
+                          peer's address. Default: false.
                         type: boolean
                       tlsCASecretRef:
-                        description: Who signed them.
+                        description: Secret with the peer CA certificate.
                         properties:
                           dataKey:
-                            description: The key in the Secret; without it, ca.crt.
+                            description: "Key of the CA certificate in the Secret. Default: `ca.crt`."
                             type: string
                           name:
-                            description: The Secret's name.
+                            description: Name of the Secret.
                             type: string
                           namespace:
-                            description: Ignored.
+                            description: Ignored. The Secret must be in the namespace of the Etcd.
                             type: string
                         type: object
                         x-kubernetes-map-type: atomic
@@ -829,12 +855,12 @@ spec:
                     anyOf:
                     - type: integer
                     - type: string
-                    description: The largest size of the database; without it, 8Gi.
+                    description: "Maximum size of the database (etcd's `quota-backend-bytes`). Default: 8Gi."
                     pattern: >-
                       ^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))))?$
                     x-kubernetes-int-or-string: true
                   resources:
-                    description: What the container needs and may use.
+                    description: "Compute resources of the etcd container. Default: requests of 50m CPU and 128Mi memory, no limits."
                     properties:
                       claims:
                         items:
@@ -867,15 +893,17 @@ spec:
                         type: object
                     type: object
                   serverPort:
-                    description: The port for peers; without it, 2380.
+                    description: "Port for peer traffic. Default: 2380."
                     format: int32
                     type: integer
                   snapshotCount:
-                    description: After how many entries raft takes a snapshot; without it, 10000.
+                    description: "Number of applied raft entries that triggers a raft snapshot. Default: 10000."
                     format: int64
                     type: integer
                   volumeMounts:
-                    description: Where the container sees volumes of spec.volumes.
+                    description: >-
+                      Additional volume mounts of the etcd container. Each must refer to a volume in
+                      `spec.volumes`.
                     items:
                       properties:
                         mountPath:
@@ -902,7 +930,7 @@ spec:
                     - mountPath
                     x-kubernetes-list-type: map
                   wrapperPort:
-                    description: The port of the container's own interface; without it, 9095.
+                    description: "Port of the HTTP API of the wrapper process that starts etcd. Default: 9095."
                     format: int32
                     type: integer
                 type: object
@@ -962,7 +990,10 @@ spec:
                     has(oldSelf.bootstrapWithExistingCluster) ||
                     !has(self.bootstrapWithExistingCluster)
               externallyManagedMemberAddresses:
-                description: "The addresses of members that somebody else runs. Not done yet: such an Etcd is left as it is."
+                description: |-
+                  IPv4 addresses or host names of externally managed members, one per replica. The operator creates their Leases,
+                  their configuration and a StatefulSet with zero replicas as a template, but no pods or Services. The field
+                  cannot be added or removed after creation.
                 items:
                   type: string
                 type: array
@@ -986,10 +1017,10 @@ spec:
               labels:
                 additionalProperties:
                   type: string
-                description: Labels of the pods.
+                description: Additional labels of the pods.
                 type: object
               memberNamePrefix:
-                description: What the names of all members begin with, before the name of the pod.
+                description: "Prefix of all member names, joined to the pod name with a dash. Immutable. Default: no prefix."
                 maxLength: 63
                 pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                 type: string
@@ -997,35 +1028,33 @@ spec:
                 - message: etcd.spec.memberNamePrefix is an immutable field
                   rule: self == oldSelf
               persistentVolumeClaimRetentionPolicy:
-                description: >-
-                  What becomes of the volumes of members that leave for good, because `replicas`
-                  is lowered.
+                description: Retention policy for the PVCs of members that a scale-in removes.
                 properties:
                   whenScaled:
-                    description: "After members have left for good: without it, `Retain`. Hibernation deletes none."
+                    description: "Whether to retain or delete the PVCs after a scale-in. Hibernation never deletes PVCs. Default: `Retain`."
                     enum:
                     - Retain
                     - Delete
                     type: string
                 type: object
               priorityClassName:
-                description: The priority of the pods.
+                description: Name of the priority class of the pods.
                 type: string
               replicas:
-                description: The number of members. 0 is hibernation.
+                description: Number of members, at most 9. Set to 0 to hibernate the cluster.
                 format: int32
                 type: integer
                 x-kubernetes-validations:
-                - message: etcd runs with 9 members at most.
+                - message: etcd.spec.replicas must be at most 9.
                   rule: self <= 9
               runAsRoot:
-                description: Whether the containers run as root; without it, as user 65532.
+                description: "Whether the containers run as root instead of user 65532. Default: false."
                 type: boolean
               schedulingConstraints:
-                description: Where pods may run.
+                description: Scheduling constraints of the pods.
                 properties:
                   affinity:
-                    description: As in a pod.
+                    description: Affinity and anti-affinity rules of the pods.
                     properties:
                       nodeAffinity:
                         properties:
@@ -1420,7 +1449,7 @@ spec:
                         type: object
                     type: object
                   tolerations:
-                    description: As in a pod.
+                    description: Tolerations of the pods.
                     items:
                       properties:
                         effect:
@@ -1437,7 +1466,7 @@ spec:
                       type: object
                     type: array
                   topologySpreadConstraints:
-                    description: As in a pod.
+                    description: Topology spread constraints of the pods.
                     items:
                       properties:
                         labelSelector:
@@ -1490,7 +1519,7 @@ spec:
                     type: array
                 type: object
               selector:
-                description: Ignored.
+                description: Ignored. Accepted for compatibility with etcd-druid.
                 properties:
                   matchExpressions:
                     items:
@@ -1515,46 +1544,45 @@ spec:
                 type: object
                 x-kubernetes-map-type: atomic
               sharedConfig:
-                description: What etcd and its sidecar have to agree on.
+                description: Configuration shared by etcd and the sidecar.
                 properties:
                   autoCompactionMode:
-                    description: |-
-                      Whether the history is compacted after a time or after so many revisions; without it, after
-                      a time.
+                    description: "Whether etcd's automatic history compaction is based on time or on revisions. Default: `periodic`."
                     enum:
                     - periodic
                     - revision
                     type: string
                   autoCompactionRetention:
-                    description: "How much of the history is kept: a time or a number of revisions; without it, 30m."
+                    description: "History to retain: a duration in `periodic` mode, or a number of revisions in `revision` mode. Default: 30m."
                     type: string
                 type: object
               storageCapacity:
                 anyOf:
                 - type: integer
                 - type: string
-                description: The size of the volumes; without it, 16Gi.
+                description: "Requested size of each member's PVC. Default: 16Gi."
                 pattern: >-
                   ^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))))?$
                 x-kubernetes-int-or-string: true
               storageClass:
-                description: The class of the volumes; without it, the default of the Kubernetes cluster.
+                description: "Storage class of the PVCs. Immutable. Default: the default storage class of the Kubernetes cluster."
                 type: string
                 x-kubernetes-validations:
                 - message: etcd.spec.storageClass is an immutable field
                   rule: self == oldSelf
               upgrade:
-                description: How this Etcd takes part in upgrades of etcd.
+                description: Settings for etcd version upgrades and rollbacks.
                 properties:
                   enabled:
                     description: |-
-                      `true`: on the next release, whatever the operator's feature gate says. `false`: on the old
-                      one. Without it, as the gate says; if nobody names that either, it keeps the one that it runs.
+                      Overrides the operator's upgrade feature gate for this Etcd: `true` selects the newer etcd version, and `false`
+                      selects the older version, with a rollback if necessary. Default: the value of the feature gate. If neither is
+                      set, the cluster keeps its current version.
                     type: boolean
                   holdLast:
                     description: |-
-                      Leave the last member on the old release: until it goes, the way back is free. The way back
-                      itself holds nobody.
+                      Whether to keep the last member on the old version. The cluster version then does not rise, so a rollback only
+                      exchanges binaries. Ignored during a rollback. Default: false.
                     type: boolean
                   memberStartTimeout:
                     description: |-
@@ -1567,28 +1595,28 @@ spec:
                     - message: memberStartTimeout must be greater than zero
                       rule: duration(self) > duration('0s')
                   paused:
-                    description: Touch no further member.
+                    description: "Whether to pause before the next member is restarted. Default: false."
                     type: boolean
                   replacePods:
-                    description: >-
-                      Give each member a new pod for another release, even where its images could be
-                      changed in place.
+                    description: "Whether a version change recreates each pod, even if its images could be updated in place. Default: false."
                     type: boolean
                   version:
                     description: |-
-                      The series of etcd to run, such as `"3.6"`: the latest release of it in the operator's image vector, reached
-                      one series at a time, up or down. It goes before `enabled` and before what the operator says.
+                      etcd minor version to run, such as `"3.6"`. The operator upgrades or rolls back, one minor version at a time, to
+                      the latest patch version in its image vector. Takes precedence over `enabled` and the operator's configuration.
                     pattern: ^3\.[0-9]{1,2}$
                     type: string
                 type: object
               volumeClaimTemplate:
-                description: The name of the volumes; without it, that of the Etcd.
+                description: "Name of the StatefulSet's volume claim template. Immutable. Default: the name of the Etcd."
                 type: string
                 x-kubernetes-validations:
                 - message: etcd.spec.VolumeClaimTemplate is an immutable field
                   rule: self == oldSelf
               volumes:
-                description: More volumes of the pods.
+                description: >-
+                  Additional volumes of the pods. Mount them with `spec.etcd.volumeMounts` or
+                  `spec.backup.volumeMounts`.
                 items:
                   properties:
                     awsElasticBlockStore:
@@ -2463,25 +2491,27 @@ spec:
             - message: all backup.volumeMounts must reference a volume declared in spec.volumes
               rule: "!has(self.backup.volumeMounts) || has(self.volumes) && self.backup.volumeMounts.all(m, self.volumes.exists(v, v.name == m.name))"
           status:
-            description: What is.
+            description: Observed state of the etcd cluster.
             properties:
               bootstrapWithExistingCluster:
-                description: The cluster that the members have joined, as long as members of it are left.
+                description: >-
+                  Existing cluster that the members have joined. Set until all of its original
+                  members are removed.
                 properties:
                   joinedAt:
-                    description: When all had joined.
+                    description: Time at which all members had joined.
                     format: date-time
                     type: string
                   members:
-                    description: The members that were there before.
+                    description: Original members of the joined cluster.
                     items:
-                      description: A member that was there before.
+                      description: An original member of the joined cluster.
                       properties:
                         name:
-                          description: Its name.
+                          description: Name of the member.
                           type: string
                         peerUrls:
-                          description: Where its peers reached it.
+                          description: Peer URLs of the member.
                           items:
                             type: string
                           type: array
@@ -2497,29 +2527,29 @@ spec:
                 - members
                 type: object
               conditions:
-                description: What is the case.
+                description: Current conditions of the cluster.
                 items:
-                  description: One thing that is the case, is not, or is not known.
+                  description: One aspect of the current state of a resource.
                   properties:
                     lastTransitionTime:
-                      description: When the status last changed.
+                      description: Last time the status of the condition changed.
                       format: date-time
                       type: string
                     lastUpdateTime:
-                      description: When it was last looked at.
+                      description: Last time the condition was updated.
                       format: date-time
                       type: string
                     message:
-                      description: Why, as a sentence.
+                      description: Human-readable details about the status.
                       type: string
                     reason:
-                      description: Why, as a word.
+                      description: Machine-readable reason for the status.
                       type: string
                     status:
-                      description: "`True`, `False` or `Unknown`."
+                      description: "Status of the condition: `True`, `False` or `Unknown`."
                       type: string
                     type:
-                      description: What it is about.
+                      description: Type of the condition.
                       type: string
                   required:
                   - lastTransitionTime
@@ -2531,27 +2561,27 @@ spec:
                   type: object
                 type: array
               currentReplicas:
-                description: How many pods are of the StatefulSet's current revision.
+                description: Number of pods at the StatefulSet's current revision.
                 format: int32
                 type: integer
               etcd:
-                description: The StatefulSet.
+                description: Reference to the StatefulSet.
                 properties:
                   apiVersion:
-                    description: Group and version of the kind.
+                    description: API group and version of the object.
                     type: string
                   kind:
-                    description: Its kind.
+                    description: Kind of the object.
                     type: string
                   name:
-                    description: Its name.
+                    description: Name of the object.
                     type: string
                 required:
                 - kind
                 - name
                 type: object
               labelSelector:
-                description: Not set any more.
+                description: Deprecated and no longer set.
                 properties:
                   matchExpressions:
                     items:
@@ -2576,18 +2606,18 @@ spec:
                 type: object
                 x-kubernetes-map-type: atomic
               lastErrors:
-                description: What went wrong in the last operation.
+                description: Errors of the last operation.
                 items:
                   description: An error of the last operation.
                   properties:
                     code:
-                      description: A stable name of it.
+                      description: Stable, machine-readable error code.
                       type: string
                     description:
-                      description: What happened.
+                      description: Human-readable description of the error.
                       type: string
                     observedAt:
-                      description: When.
+                      description: Time at which the error was observed.
                       format: date-time
                       type: string
                   required:
@@ -2597,23 +2627,23 @@ spec:
                   type: object
                 type: array
               lastOperation:
-                description: What the operator last did, or is doing.
+                description: The operator's current or most recent operation.
                 properties:
                   description:
-                    description: What it is about.
+                    description: Human-readable description of the operation.
                     type: string
                   lastUpdateTime:
-                    description: When this was written.
+                    description: Last time the operation was updated.
                     format: date-time
                     type: string
                   runID:
-                    description: Joins what was logged of it.
+                    description: "Identifier of the operation: the UID and generation of the Etcd."
                     type: string
                   state:
-                    description: "`Processing`, `Succeeded`, `Error` or `Requeue`."
+                    description: "State of the operation: `Processing`, `Succeeded`, `Error` or `Requeue`."
                     type: string
                   type:
-                    description: "`Create`, `Reconcile` or `Delete`."
+                    description: "Type of the operation: `Create`, `Reconcile` or `Delete`."
                     type: string
                 required:
                 - description
@@ -2623,28 +2653,28 @@ spec:
                 - type
                 type: object
               members:
-                description: The members that have registered.
+                description: Status of each member that has registered in its Lease.
                 items:
-                  description: A member, as its lease tells of it.
+                  description: Status of a member, derived from its Lease.
                   properties:
                     id:
-                      description: Its number, in hexadecimal.
+                      description: etcd member ID, in hexadecimal.
                       type: string
                     lastTransitionTime:
-                      description: When the status last changed.
+                      description: Last time the status of the member changed.
                       format: date-time
                       type: string
                     name:
-                      description: Its name.
+                      description: Name of the member.
                       type: string
                     reason:
-                      description: Why.
+                      description: Machine-readable reason for the status.
                       type: string
                     role:
-                      description: "`Leader` or `Member`."
+                      description: "Role of the member: `Leader` or `Member`."
                       type: string
                     status:
-                      description: "`Ready`, `NotReady` or `Unknown`."
+                      description: "Status of the member: `Ready`, `NotReady` or `Unknown`."
                       type: string
                   required:
                   - lastTransitionTime
@@ -2654,35 +2684,37 @@ spec:
                   type: object
                 type: array
               observedGeneration:
-                description: The generation of the Etcd that this is about.
+                description: Generation of the Etcd that this status describes.
                 format: int64
                 type: integer
               observedSpec:
-                description: "The spec of that generation: it holds until a newer one can be followed."
+                description: >-
+                  Spec of the observed generation. It stays in effect until a newer spec can be
+                  applied.
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
               peerUrlTLSEnabled:
-                description: Not set any more.
+                description: Deprecated and no longer set.
                 type: boolean
               ready:
-                description: Whether all pods are ready and as they are wanted.
+                description: Whether all pods are ready and up to date.
                 type: boolean
               readyReplicas:
-                description: How many pods are ready.
+                description: Number of ready pods.
                 format: int32
                 type: integer
               replicas:
-                description: The same.
+                description: Total number of pods of the StatefulSet.
                 format: int32
                 type: integer
               selector:
-                description: The labels of the pods, for the scale subresource.
+                description: Label selector of the pods, for the scale subresource.
                 type: string
               upgrade:
-                description: The upgrade of etcd, or the way back, that is under way or was the last.
+                description: Status of the current or most recent upgrade, rollback or rolling update.
                 properties:
                   attempts:
-                    description: How many snapshots of this attempt have failed.
+                    description: Number of failed snapshots in this attempt.
                     format: int64
                     type: integer
                   awaitedWaves:
@@ -2693,14 +2725,14 @@ spec:
                       type: string
                     type: array
                   direction:
-                    description: "`Upgrade`, `Rollback`, or `Roll` if the release stays."
+                    description: "Type of the change: `Upgrade`, `Rollback`, or `Roll` (a rolling update on the same version)."
                     type: string
                   finishedAt:
-                    description: When it was done.
+                    description: Completion time of the attempt.
                     format: date-time
                     type: string
                   from:
-                    description: The release that it set out from.
+                    description: etcd version at the start of the attempt.
                     type: string
                   history:
                     description: >-
@@ -2733,102 +2765,104 @@ spec:
                         type: string
                     type: object
                   lastTransitionTime:
-                    description: When the phase last changed.
+                    description: Last time the phase changed.
                     format: date-time
                     type: string
                   longestWriteGapMilliseconds:
-                    description: >-
-                      The longest time in which the cluster committed nothing, in the last upgrade
-                      under `rollout.stop.writeGap`.
+                    description: |-
+                      Longest period without a committed write, measured during the last upgrade for which `rollout.stop.writeGap` was
+                      set.
                     format: int64
                     type: integer
                   members:
-                    description: All members.
+                    description: Version and progress of each member.
                     items:
-                      description: A member in an upgrade.
+                      description: Version and progress of one member.
                       properties:
                         name:
-                          description: Its name.
+                          description: Name of the member.
                           type: string
                         phase:
-                          description: "`Pending`, `Replacing`, `Replaced` or `PutBack`."
+                          description: "Phase of the member: `Pending`, `Replacing`, `Replaced` or `PutBack` (reverted)."
                           type: string
                         version:
-                          description: The release that it runs.
+                          description: etcd version that the member runs.
                           type: string
                       required:
                       - name
                       type: object
                     type: array
                   message:
-                    description: Why it is not further, and what can be done about it.
+                    description: Human-readable explanation of `reason`, with the remedy.
                     type: string
                   pendingVersion:
-                    description: The release that it goes to when its turn in the operator's `rollout` comes.
+                    description: >-
+                      etcd version to which the cluster will be upgraded when the operator's
+                      `rollout` admits it.
                     type: string
                   phase:
                     description: |-
-                      `Preflight`, `Snapshot`, `Rolling`, `Finalizing`, `Succeeded`, `PuttingBack`, `RolledBack`,
-                      `Blocked`, `Refused`, `Waiting` or `Paused`.
+                      Current phase: `Preflight`, `Snapshot`, `Rolling`, `Finalizing`, `Succeeded`, `PuttingBack` (reverting a
+                      member), `RolledBack`, `Blocked`, `Refused`, `Waiting` or `Paused`.
                     type: string
                   reason:
-                    description: Why it is not further, as a word.
+                    description: Machine-readable reason why the attempt is not progressing.
                     type: string
                   record:
-                    description: What the operator goes on from.
+                    description: Internal state from which the operator resumes the attempt. Do not edit.
                     properties:
                       attempt:
-                        description: The number of the attempt.
+                        description: Sequence number of the attempt.
                         format: int64
                         type: integer
                       cleared:
-                        description: When the preflight last passed.
+                        description: Last time the preflight checks passed.
                         format: date-time
                         type: string
                       current:
-                        description: The member that is being replaced.
+                        description: Member that is being updated.
                         properties:
                           failed:
-                            description: Why it is to be put back.
+                            description: Failure for which the member is being reverted.
                             properties:
                               behind:
-                                description: How far it is behind, raft entries.
+                                description: Replication lag of the member, in raft entries.
                                 format: int64
                                 type: integer
                               code:
-                                description: What, as a word.
+                                description: Machine-readable type of the failure.
                                 type: string
                               exits:
-                                description: How often it ended.
+                                description: Number of times the etcd process exited.
                                 format: int64
                                 type: integer
                               text:
-                                description: What was said.
+                                description: Error message.
                                 type: string
                               version:
-                                description: What it runs.
+                                description: etcd version that the member runs.
                                 type: string
                             required:
                             - code
                             type: object
                           from:
-                            description: The release that it ran.
+                            description: Previous etcd version of the member.
                             type: string
                           fromTemplate:
-                            description: The fingerprint of the rest of its template.
+                            description: Fingerprint of the previous pod template, excluding the etcd version.
                             type: string
                           member:
-                            description: Which.
+                            description: Name of the member.
                             type: string
                           since:
-                            description: When it was last asked to restart.
+                            description: Time of the last restart request.
                             format: date-time
                             type: string
                           to:
-                            description: The release that it is to run.
+                            description: Target etcd version of the member.
                             type: string
                           toTemplate:
-                            description: The fingerprint of the rest of the template that it is to have.
+                            description: Fingerprint of the target pod template, excluding the etcd version.
                             type: string
                         required:
                         - from
@@ -2837,73 +2871,73 @@ spec:
                         - to
                         type: object
                       from:
-                        description: The release that it set out from.
+                        description: etcd version at the start of the attempt.
                         type: string
                       fromTemplate:
-                        description: The fingerprint of the rest of the template that it set out from.
+                        description: Fingerprint of the initial pod template, excluding the etcd version.
                         type: string
                       halt:
-                        description: Why a person has to look.
+                        description: Reason why the attempt has halted and needs manual intervention.
                         properties:
                           back:
-                            description: What it runs now.
+                            description: etcd version to which the member was reverted.
                             type: string
                           code:
-                            description: Why, as a word.
+                            description: Machine-readable reason for the halt.
                             type: string
                           failures:
                             description: The number of failed snapshots or restarts.
                             format: int64
                             type: integer
                           member:
-                            description: Which member.
+                            description: Name of the affected member.
                             type: string
                           revision:
-                            description: Where the data was compared.
+                            description: Revision at which the members' hashes were compared.
                             format: int64
                             type: integer
                           text:
-                            description: The last reason, or the hashes.
+                            description: Last error message, or the hashes that differ.
                             type: string
                           trouble:
-                            description: How it failed.
+                            description: Failure of the member.
                             properties:
                               behind:
-                                description: How far it is behind, raft entries.
+                                description: Replication lag of the member, in raft entries.
                                 format: int64
                                 type: integer
                               code:
-                                description: What, as a word.
+                                description: Machine-readable type of the failure.
                                 type: string
                               exits:
-                                description: How often it ended.
+                                description: Number of times the etcd process exited.
                                 format: int64
                                 type: integer
                               text:
-                                description: What was said.
+                                description: Error message.
                                 type: string
                               version:
-                                description: What it runs.
+                                description: etcd version that the member runs.
                                 type: string
                             required:
                             - code
                             type: object
                           version:
-                            description: What it failed on.
+                            description: etcd version on which the member failed.
                             type: string
                         required:
                         - code
                         type: object
                       members:
-                        description: How far members are.
+                        description: Progress of each member.
                         items:
-                          description: How far a member is.
+                          description: Progress of one member.
                           properties:
                             name:
-                              description: Its name.
+                              description: Name of the member.
                               type: string
                             phase:
-                              description: "`Replacing`, `Replaced` or `PutBack`."
+                              description: "Phase of the member: `Replacing`, `Replaced` or `PutBack` (reverted)."
                               type: string
                           required:
                           - name
@@ -2911,40 +2945,42 @@ spec:
                           type: object
                         type: array
                       mixed:
-                        description: The two releases that an unfinished one may have left members on.
+                        description: The two etcd versions that members may run after an unfinished attempt.
                         items:
                           type: string
                         type: array
                       phase:
-                        description: How far it is.
+                        description: Phase of the attempt.
                         type: string
                       restarts:
                         description: The number of restarts since a member last reached the target.
                         format: int64
                         type: integer
                       snapshot:
-                        description: The snapshot.
+                        description: State of the pre-upgrade snapshot.
                         properties:
                           at:
-                            description: Since when it is so.
+                            description: Time at which the snapshot entered this state.
                             format: date-time
                             type: string
                           failures:
-                            description: How many of them failed.
+                            description: Number of snapshots that failed.
                             format: int64
                             type: integer
                           revision:
-                            description: "If asked for: the revision that it must have at least. If verified: the one that it has."
+                            description: >-
+                              Minimum revision of a requested snapshot, or actual revision of a verified
+                              snapshot.
                             format: int64
                             type: integer
                           sha256:
-                            description: "If verified: its digest."
+                            description: SHA-256 digest of the verified snapshot.
                             type: string
                           state:
-                            description: "`Missing`, `Asked` or `Verified`."
+                            description: "State of the snapshot: `Missing`, `Asked` (requested) or `Verified`."
                             type: string
                           tries:
-                            description: How many were asked for.
+                            description: Number of snapshots requested.
                             format: int64
                             type: integer
                         required:
@@ -2953,26 +2989,26 @@ spec:
                         - tries
                         type: object
                       started:
-                        description: When it began.
+                        description: Start time of the attempt.
                         format: date-time
                         type: string
                       to:
-                        description: The release that it goes to.
+                        description: Target etcd version.
                         type: string
                       toTemplate:
-                        description: The fingerprint of the rest of the template that it goes to.
+                        description: Fingerprint of the target pod template, excluding the etcd version.
                         type: string
                       touched:
-                        description: Whether it has restarted a member.
+                        description: Whether the attempt has restarted a member.
                         type: boolean
                       waiting:
-                        description: What is waited for.
+                        description: Condition that the attempt is waiting for.
                         properties:
                           code:
-                            description: What, as a word.
+                            description: Machine-readable reason for the wait.
                             type: string
                           since:
-                            description: Since when.
+                            description: Start time of the wait.
                             format: date-time
                             type: string
                         required:
@@ -2991,19 +3027,19 @@ spec:
                     type: object
                   revisions:
                     description: >-
-                      What pods of each revision of the StatefulSet are made from, as long as there
-                      are any.
+                      etcd version and template fingerprint of each StatefulSet revision that is
+                      still in use.
                     items:
-                      description: What the pods of one revision of the StatefulSet are made from.
+                      description: etcd version and template fingerprint of one StatefulSet revision.
                       properties:
                         name:
-                          description: "The revision: the label `controller-revision-hash` of the pods."
+                          description: Name of the revision, as in the pods' `controller-revision-hash` label.
                           type: string
                         template:
-                          description: The fingerprint of what else was asked for; empty if it is not known.
+                          description: Fingerprint of the pod template, excluding the etcd version. Empty if unknown.
                           type: string
                         version:
-                          description: The release of etcd.
+                          description: etcd version of the revision.
                           type: string
                       required:
                       - name
@@ -3012,43 +3048,45 @@ spec:
                       type: object
                     type: array
                   snapshot:
-                    description: The snapshot that makes it safe.
+                    description: Full snapshot taken before the upgrade.
                     properties:
                       name:
-                        description: Its name in the store.
+                        description: Name of the snapshot in the backup store.
                         type: string
                       revision:
-                        description: The last revision in it.
+                        description: Last etcd revision in the snapshot.
                         format: int64
                         type: integer
                       sha256:
-                        description: Its digest, in hexadecimal.
+                        description: SHA-256 digest of the snapshot, in hexadecimal.
                         type: string
                       size:
-                        description: Its size in the store, bytes.
+                        description: Stored size of the snapshot, in bytes.
                         format: int64
                         type: integer
                       taskName:
-                        description: The `EtcdOpsTask` that took it.
+                        description: Name of the `EtcdOpsTask` that took the snapshot.
                         type: string
                       verifiedAt:
-                        description: When it was found to be whole and new enough.
+                        description: Time at which the snapshot was verified to be intact and recent enough.
                         format: date-time
                         type: string
                     type: object
                   startedAt:
-                    description: When it began.
+                    description: Start time of the attempt.
                     format: date-time
                     type: string
                   to:
-                    description: The release that it goes to.
+                    description: Target etcd version.
                     type: string
                   waitingSince:
-                    description: Since when it waits, if it does.
+                    description: Start time of the current wait.
                     format: date-time
                     type: string
                   waitingUntil:
-                    description: Until when that is no wonder; nothing if only a person ends it.
+                    description: |-
+                      Time by which the current wait is expected to end. Investigate if it lasts longer. Unset if only manual
+                      intervention ends the wait.
                     format: date-time
                     type: string
                 type: object
@@ -3158,51 +3196,53 @@ spec:
           metadata:
             type: object
           spec:
-            description: What is to be copied, and where to.
+            description: Source, target and scope of the copy.
             properties:
               maxBackupAge:
-                description: Copy only backups that are at most so many days old.
+                description: "Maximum age of the backups to copy, in days. Default: no limit."
                 format: int32
                 minimum: 0.0
                 type: integer
               maxBackups:
-                description: Copy only so many of the newest full snapshots, with their deltas.
+                description: |-
+                  Maximum number of full snapshots to copy, counted from the newest. Their delta snapshots are included. Default:
+                  no limit.
                 format: int32
                 minimum: 0.0
                 type: integer
               podLabels:
                 additionalProperties:
                   type: string
-                description: Labels of the pod that copies.
+                description: Additional labels of the copy Job's pod.
                 type: object
               sourceStore:
-                description: From where.
+                description: Backup store to copy from.
                 properties:
                   container:
-                    description: The bucket, or its like.
+                    description: Name of the bucket or container.
                     maxLength: 63
                     pattern: ^[a-zA-Z0-9][a-zA-Z0-9._-]{1,61}[a-zA-Z0-9]$
                     type: string
                   endpointOverride:
-                    description: The address of the object store, if it is not the provider's own.
+                    description: "URL of the object store. Default: the provider's endpoint."
                     type: string
                     x-kubernetes-validations:
                     - message: endpoint override must be a valid URL.
                       rule: isURL(self)
                   prefix:
-                    description: What the names of all backups begin with.
+                    description: Path prefix of the snapshots in the bucket.
                     type: string
                   provider:
-                    description: S3, ABS, GCS, Swift, OSS, ECS, OCS or Local, or another name of one of them.
+                    description: "Storage provider: S3, ABS, GCS, Swift, OSS, ECS, OCS, Local, or an alias of one of these."
                     type: string
                   secretRef:
-                    description: The credentials.
+                    description: Secret with the credentials of the store.
                     properties:
                       name:
-                        description: Its name.
+                        description: Name of the Secret.
                         type: string
                       namespace:
-                        description: Ignored.
+                        description: Ignored. The Secret must be in the namespace of the referring object.
                         type: string
                     type: object
                     x-kubernetes-map-type: atomic
@@ -3210,33 +3250,33 @@ spec:
                 - prefix
                 type: object
               targetStore:
-                description: To where.
+                description: Backup store to copy to.
                 properties:
                   container:
-                    description: The bucket, or its like.
+                    description: Name of the bucket or container.
                     maxLength: 63
                     pattern: ^[a-zA-Z0-9][a-zA-Z0-9._-]{1,61}[a-zA-Z0-9]$
                     type: string
                   endpointOverride:
-                    description: The address of the object store, if it is not the provider's own.
+                    description: "URL of the object store. Default: the provider's endpoint."
                     type: string
                     x-kubernetes-validations:
                     - message: endpoint override must be a valid URL.
                       rule: isURL(self)
                   prefix:
-                    description: What the names of all backups begin with.
+                    description: Path prefix of the snapshots in the bucket.
                     type: string
                   provider:
-                    description: S3, ABS, GCS, Swift, OSS, ECS, OCS or Local, or another name of one of them.
+                    description: "Storage provider: S3, ABS, GCS, Swift, OSS, ECS, OCS, Local, or an alias of one of these."
                     type: string
                   secretRef:
-                    description: The credentials.
+                    description: Secret with the credentials of the store.
                     properties:
                       name:
-                        description: Its name.
+                        description: Name of the Secret.
                         type: string
                       namespace:
-                        description: Ignored.
+                        description: Ignored. The Secret must be in the namespace of the referring object.
                         type: string
                     type: object
                     x-kubernetes-map-type: atomic
@@ -3244,13 +3284,13 @@ spec:
                 - prefix
                 type: object
               waitForFinalSnapshot:
-                description: Whether to wait until the source has a final snapshot.
+                description: Delays the copy until the source store has a final snapshot.
                 properties:
                   enabled:
-                    description: Whether to.
+                    description: Whether to wait for a final snapshot.
                     type: boolean
                   timeout:
-                    description: How long at most; without it, or with 0, for ever.
+                    description: "Maximum time to wait. Default: 0, which means no timeout."
                     pattern: ^(0|([0-9]+(\.[0-9]+)?(ns|us|µs|ms|s|m|h))+)$
                     type: string
                 required:
@@ -3261,32 +3301,32 @@ spec:
             - targetStore
             type: object
           status:
-            description: How far it is.
+            description: Observed state of the copy.
             properties:
               conditions:
-                description: "`Succeeded` and `Failed`."
+                description: Conditions of the task, of type `Succeeded` or `Failed`.
                 items:
-                  description: One thing that is the case, is not, or is not known.
+                  description: One aspect of the current state of a resource.
                   properties:
                     lastTransitionTime:
-                      description: When the status last changed.
+                      description: Last time the status of the condition changed.
                       format: date-time
                       type: string
                     lastUpdateTime:
-                      description: When it was last looked at.
+                      description: Last time the condition was updated.
                       format: date-time
                       type: string
                     message:
-                      description: Why, as a sentence.
+                      description: Human-readable details about the status.
                       type: string
                     reason:
-                      description: Why, as a word.
+                      description: Machine-readable reason for the status.
                       type: string
                     status:
-                      description: "`True`, `False` or `Unknown`."
+                      description: "Status of the condition: `True`, `False` or `Unknown`."
                       type: string
                     type:
-                      description: What it is about.
+                      description: Type of the condition.
                       type: string
                   required:
                   - lastTransitionTime
@@ -3298,10 +3338,10 @@ spec:
                   type: object
                 type: array
               lastError:
-                description: What went wrong last.
+                description: Most recent error.
                 type: string
               observedGeneration:
-                description: The generation of the task that this is about.
+                description: Generation of the task that this status describes.
                 format: int64
                 type: integer
             type: object
@@ -3348,7 +3388,7 @@ spec:
     name: v1alpha1
     schema:
       openAPIV3Schema:
-        description: One operation on an etcd cluster, done once.
+        description: A one-time operation on an etcd cluster.
         properties:
           apiVersion:
             type: string
@@ -3357,38 +3397,42 @@ spec:
           metadata:
             type: object
           spec:
-            description: What is to be done, and to whom.
+            description: Operation to run and its target Etcd.
             properties:
               config:
-                description: The operation.
+                description: Operation to run. Exactly one field must be set. Immutable.
                 maxProperties: 1
                 minProperties: 1
                 properties:
                   onDemandMaintenance:
-                    description: Compact the history, defragment the members.
+                    description: Compacts the key history, defragments the members, or both.
                     properties:
                       compactionAge:
-                        description: "How far to forget: up to the newest revision that was backed up at least this long ago."
+                        description: |-
+                          Compacts the history up to the newest revision that was backed up at least this long ago. Requires a backup
+                          store.
                         pattern: ^([0-9]+(\.[0-9]+)?(ns|us|µs|ms|s|m|h))+$
                         type: string
                       compactionRevision:
-                        description: "How far to forget: up to this revision. The backups must cover it."
+                        description: |-
+                          Revision up to which the history is compacted. If backups are enabled, they must cover it. Mutually exclusive
+                          with `compactionAge`.
                         format: int64
                         minimum: 1.0
                         type: integer
                       etcdCompaction:
                         description: |-
-                          Forget the history: up to the newest revision that the backups cover, or without backups the
-                          present one, if nothing else says how far.
+                          Whether to compact the key history. Unless `compactionRevision` or `compactionAge` is set, the target is the
+                          newest backed-up revision, or the current revision if backups are disabled. Default: false.
                         type: boolean
                       etcdDefragmentation:
-                        description: >-
-                          Give back free space, one member after the other, the leader last and as a
-                          follower.
+                        description: |-
+                          Whether to defragment the members, one at a time. The leader is last and transfers leadership first. Default:
+                          false.
                         type: boolean
                       timeoutSeconds:
                         default: 900
-                        description: How long all of it may take, in seconds.
+                        description: Timeout of the entire maintenance, in seconds.
                         format: int32
                         minimum: 10.0
                         type: integer
@@ -3398,32 +3442,32 @@ spec:
                       rule: >-
                         (has(self.etcdCompaction) && self.etcdCompaction) ||
                         (has(self.etcdDefragmentation) && self.etcdDefragmentation)
-                    - message: compactionRevision and compactionAge need etcdCompaction
+                    - message: compactionRevision and compactionAge require etcdCompaction
                       rule: >-
                         (has(self.etcdCompaction) && self.etcdCompaction) ||
                         !(has(self.compactionRevision) || has(self.compactionAge))
-                    - message: compactionRevision and compactionAge exclude each other
+                    - message: compactionRevision and compactionAge are mutually exclusive
                       rule: "!(has(self.compactionRevision) && has(self.compactionAge))"
                   onDemandSnapshot:
-                    description: Take a snapshot.
+                    description: Takes a full or delta snapshot.
                     properties:
                       isFinal:
-                        description: Whether a full snapshot is marked as the last one of this cluster.
+                        description: "Whether to mark a full snapshot as the final snapshot of this cluster. Default: false."
                         type: boolean
                       timeoutSecondsDelta:
                         default: 60
-                        description: How long a delta snapshot may take, in seconds.
+                        description: Timeout of a delta snapshot, in seconds.
                         format: int32
                         minimum: 10.0
                         type: integer
                       timeoutSecondsFull:
                         default: 900
-                        description: How long a full snapshot may take, in seconds.
+                        description: Timeout of a full snapshot, in seconds.
                         format: int32
                         minimum: 120.0
                         type: integer
                       type:
-                        description: "`full` or `delta`."
+                        description: Type of the snapshot.
                         enum:
                         - full
                         - delta
@@ -3435,39 +3479,49 @@ spec:
                     - message: isFinal must be false (or omitted) when type is 'delta'
                       rule: "!(self.type == 'delta' && has(self.isFinal) && self.isFinal)"
                   onDemandSnapshotCompaction:
-                    description: Make one snapshot of the last full one and its deltas.
+                    description: >-
+                      Merges the latest full snapshot and its delta snapshots into a new full
+                      snapshot.
                     properties:
                       timeoutSeconds:
                         default: 10800
-                        description: How long it may take, in seconds.
+                        description: Timeout of the snapshot compaction, in seconds.
                         format: int32
                         minimum: 60.0
                         type: integer
                     type: object
                   recoverFromQuorumLoss:
-                    description: Bring back a cluster that has lost its quorum for good.
+                    description: |-
+                      Recovers a cluster from permanent quorum loss. Requires the annotation `druid.gardener.cloud/confirm-recovery:
+                      "true"` on the task.
                     properties:
                       allowDataLoss:
-                        description: Go on even if what was written since the last backup may be lost.
+                        description: |-
+                          Whether to proceed without a restorable backup, or without the data of members whose pods do not start. This can
+                          lose more data than necessary. Default: false.
                         type: boolean
                       etcdReadyTimeout:
                         default: 300s
-                        description: How long the cluster may take to be ready after that.
+                        description: >-
+                          Timeout for all other members to rejoin after the seed member has started
+                          serving.
                         pattern: ^([0-9]+(\.[0-9]+)?(ns|us|µs|ms|s|m|h))+$
                         type: string
                       podReadyTimeout:
                         default: 180s
-                        description: How long the pod of the first member may take to run.
+                        description: >-
+                          Timeout for a pod to start. The seed member has twice this time to serve,
+                          because it may restore a backup.
                         pattern: ^([0-9]+(\.[0-9]+)?(ns|us|µs|ms|s|m|h))+$
                         type: string
                       removeVolumes:
                         description: |-
-                          Give new volumes to the members that join again. Otherwise they keep theirs, with what they had
-                          moved aside there; a volume that is lost is replaced in any case.
+                          Whether to replace the PVCs of the members that rejoin. If false, their old data is moved aside on the same
+                          volume. A PVC in phase `Lost` is always replaced. Default: false.
                         type: boolean
                       scaleDownTimeout:
                         default: 60s
-                        description: How long the members may take to stop.
+                        description: Timeout for the members to stop.
                         pattern: ^([0-9]+(\.[0-9]+)?(ns|us|µs|ms|s|m|h))+$
                         type: string
                     type: object
@@ -3476,14 +3530,16 @@ spec:
                 - message: config is immutable
                   rule: self == oldSelf
               etcdName:
-                description: The Etcd, in the namespace of the task.
+                description: >-
+                  Name of the target Etcd in the namespace of the task. A task without this field
+                  is rejected. Immutable.
                 type: string
                 x-kubernetes-validations:
                 - message: etcdName is immutable
                   rule: self == oldSelf
               ttlSecondsAfterFinished:
                 default: 3600
-                description: How long the task is kept once it is over, in seconds.
+                description: Number of seconds after which a finished task is deleted. Immutable.
                 format: int32
                 minimum: 1.0
                 type: integer
@@ -3494,25 +3550,25 @@ spec:
             - config
             type: object
           status:
-            description: How far it is, and what came of it.
+            description: Progress and result of the task.
             properties:
               failedAttempts:
-                description: How many attempts have failed that were worth another one.
+                description: Number of failed attempts.
                 format: int64
                 type: integer
               lastErrors:
-                description: The last three errors, the newest last.
+                description: The three most recent errors, oldest first.
                 items:
                   description: An error of the last operation.
                   properties:
                     code:
-                      description: A stable name of it.
+                      description: Stable, machine-readable error code.
                       type: string
                     description:
-                      description: What happened.
+                      description: Human-readable description of the error.
                       type: string
                     observedAt:
-                      description: When.
+                      description: Time at which the error was observed.
                       format: date-time
                       type: string
                   required:
@@ -3523,27 +3579,29 @@ spec:
                 maxItems: 10
                 type: array
               lastOperation:
-                description: What was last done.
+                description: Current or most recent step of the task.
                 properties:
                   description:
-                    description: What it is about.
+                    description: Human-readable description of the step.
                     type: string
                   lastUpdateTime:
-                    description: When this was written.
+                    description: Last time the step was updated.
                     format: date-time
                     type: string
                   runID:
-                    description: Joins what was logged of it.
+                    description: >-
+                      UID of the task, optionally followed by a JSON copy of the fields that
+                      etcd-druid's CRD prunes.
                     type: string
                   state:
-                    description: "`InProgress`, `Completed` or `Failed`."
+                    description: State of the phase.
                     enum:
                     - InProgress
                     - Completed
                     - Failed
                     type: string
                   type:
-                    description: "`Admit`, `Execution` or `Cleanup`."
+                    description: Phase of the task.
                     enum:
                     - Admit
                     - Execution
@@ -3557,42 +3615,42 @@ spec:
                 - type
                 type: object
               lastTransitionTime:
-                description: When the state last changed.
+                description: Last time the state changed.
                 format: date-time
                 type: string
               result:
-                description: What came of it.
+                description: Result of the task. The operation determines which fields are set.
                 properties:
                   backupRevision:
                     description: >-
-                      The revision up to which the backup was found to be restorable before anything
-                      was changed.
+                      Revision that the test restore of the backup reached before the recovery
+                      changed anything.
                     format: int64
                     type: integer
                   clearedAlarms:
-                    description: The alarms that were cleared.
+                    description: Alarms that the task cleared.
                     items:
                       type: string
                     type: array
                   compactedRevision:
-                    description: The revision up to which the history was forgotten.
+                    description: Revision up to which the history was compacted.
                     format: int64
                     type: integer
                   members:
-                    description: The members that were defragmented, in the order in which they were.
+                    description: Defragmented members, in the order of defragmentation.
                     items:
                       description: A member that was defragmented.
                       properties:
                         bytesAfter:
-                          description: The size of its database after, bytes.
+                          description: Database size after defragmentation, in bytes.
                           format: int64
                           type: integer
                         bytesBefore:
-                          description: The size of its database before, bytes.
+                          description: Database size before defragmentation, in bytes.
                           format: int64
                           type: integer
                         name:
-                          description: Its name.
+                          description: Name of the member.
                           type: string
                       required:
                       - bytesAfter
@@ -3601,44 +3659,44 @@ spec:
                       type: object
                     type: array
                   possibleLoss:
-                    description: What could have been lost, for people.
+                    description: Human-readable description of the writes that may have been lost.
                     type: string
                   reclaimedBytes:
-                    description: How many bytes all members' databases have shrunk by.
+                    description: Total number of bytes that defragmentation reclaimed on all members.
                     format: int64
                     type: integer
                   recoveredFrom:
-                    description: The member that the cluster was started again from.
+                    description: Name of the seed member from which the cluster was recovered.
                     type: string
                   recoveredRevision:
-                    description: The revision that the cluster began again at.
+                    description: Revision at which the recovered cluster started.
                     format: int64
                     type: integer
                   recoveredWith:
-                    description: "What that member was started with: `Member` for its own data, or `Backup`."
+                    description: "Source of the seed member's data: `Member` (its own data directory) or `Backup`."
                     enum:
                     - Member
                     - Backup
                     type: string
                   snapshot:
-                    description: The snapshot that was taken or made.
+                    description: Snapshot that the task created.
                     properties:
                       name:
-                        description: Its name in the store.
+                        description: Name of the snapshot in the backup store.
                         type: string
                       revision:
-                        description: The last revision in it.
+                        description: Last etcd revision in the snapshot.
                         format: int64
                         type: integer
                       sha256:
-                        description: The digest of what is in the store, in hexadecimal.
+                        description: SHA-256 digest of the stored snapshot, in hexadecimal.
                         type: string
                       size:
-                        description: Its size in the store, bytes.
+                        description: Stored size of the snapshot, in bytes.
                         format: int64
                         type: integer
                       verifiedAt:
-                        description: When it was found to be whole.
+                        description: Time at which the snapshot was verified to be intact.
                         format: date-time
                         type: string
                     required:
@@ -3647,11 +3705,11 @@ spec:
                     type: object
                 type: object
               startedAt:
-                description: When it was first in progress.
+                description: Time at which the task entered the state `InProgress`.
                 format: date-time
                 type: string
               state:
-                description: "`Pending`, `InProgress`, `Succeeded`, `Failed` or `Rejected`."
+                description: State of the task. `Succeeded`, `Failed` and `Rejected` are final.
                 enum:
                 - Pending
                 - InProgress

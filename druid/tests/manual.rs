@@ -288,7 +288,9 @@ fn documented_xtask_commands_parse() {
     let takes = |written: &str| {
         let words = written.split(" -- ").next().unwrap_or_default();
         let words = words.split([')', '#', '&']).next().unwrap_or_default();
-        let own = ["rehearse", "test", "mutants", "fuzz", "etcd", "--help"];
+        let own = [
+            "rehearse", "test", "mutants", "fuzz", "etcd", "image", "--help",
+        ];
         let is_own = own.iter().any(|it| words.starts_with(it));
         let program = if is_own { "xtask" } else { "testbed" };
         let program = Path::new(env!("CARGO_BIN_EXE_druid")).with_file_name(program);

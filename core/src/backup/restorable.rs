@@ -69,7 +69,7 @@ pub enum Refusal {
     /// A snapshot was taken after the highest full snapshot but has a lower revision.
     #[error(
         "{younger} was taken after {newest} but has a lower revision: the store contains two histories; select a full \
-         snapshot with --base NAME"
+         snapshot with `druid restore --base NAME`"
     )]
     TwoHistories { newest: Box<Key>, younger: Box<Key> },
     /// An object is corrupt, and no other object covers its revisions.

@@ -608,7 +608,7 @@ fn incompatible_flags_are_reported() {
                 ca: Some(junk.clone()),
                 ..tls.clone()
             },
-            "it has no certificate",
+            "no PEM certificate found",
         ),
         (
             Tls {

@@ -31,11 +31,13 @@ Examples:
       --endpoints http://127.0.0.1:2379,http://127.0.0.1:22379,http://127.0.0.1:32379
 
   Connect with TLS, also check the members' configuration file, and print JSON:
-    druid preflight --to 3.5.27 --endpoints https://etcd-0:2379,https://etcd-1:2379,https://etcd-2:2379 \\
+    druid preflight --to 3.5.27 \\
+      --endpoints https://etcd-0:2379,https://etcd-1:2379,https://etcd-2:2379 \\
       --cacert ca.crt --cert client.crt --key client.key --config etcd.yaml --output json
 
   Check kubeadm's etcd for an upgrade to 3.6 (run on each control plane node, and add the TLS flags):
-    druid preflight --to 3.6.15 --endpoints https://10.0.0.1:2379,https://10.0.0.2:2379,https://10.0.0.3:2379 \\
+    druid preflight --to 3.6.15 \\
+      --endpoints https://10.0.0.1:2379,https://10.0.0.2:2379,https://10.0.0.3:2379 \\
       --config /etc/kubernetes/manifests/etcd.yaml --data-dir /var/lib/etcd
 
 Exit codes:

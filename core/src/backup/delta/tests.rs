@@ -222,7 +222,7 @@ fn invalid_event_is_rejected() {
             "\"version\":1,\"version\":1",
             "duplicate field",
         ),
-        ("\"version\":1", "\"version\":1e9", "not what belongs"),
+        ("\"version\":1", "\"version\":1e9", "invalid value or type"),
         (
             ",\"time\":\"2026-01-02T03:04:05Z\"",
             "",
@@ -233,8 +233,8 @@ fn invalid_event_is_rejected() {
             "05Z\",\"leaseTTL\":0",
             "invalid lease TTL of 0 seconds",
         ),
-        ("05Z\"", "05Z\",\"leaseTTL\":\"5\"", "not what belongs"),
-        ("2026-01-02", "yesterday", "not what belongs"),
+        ("05Z\"", "05Z\",\"leaseTTL\":\"5\"", "invalid value or type"),
+        ("2026-01-02", "yesterday", "invalid value or type"),
         ("\"etcdEvent\"", "\"event\"", "missing field `etcdEvent`"),
     ] {
         let json = format!("[{}]", PUT.replace(from, to));

@@ -42,8 +42,9 @@ use crate::units;
 Exit codes: 0 success, 1 the copy failed or is incomplete (copied objects are intact).
 
 Example:
-  druid copy --source-storage-provider=S3 --source-store-container=old --source-store-prefix=etcd-main \\
-      --storage-provider=Local --store-container=/backups --store-prefix=etcd-main")]
+  druid copy --source-storage-provider=S3 --source-store-container=old \\
+    --source-store-prefix=etcd-main \\
+    --storage-provider=Local --store-container=/backups --store-prefix=etcd-main")]
 pub(crate) struct Args {
     #[command(flatten)]
     from: SourceStoreArgs,

@@ -131,7 +131,7 @@ impl Reconcile<'_> {
         })
     }
 
-    fn attempt(&self) -> u32 {
+    pub(super) fn attempt(&self) -> u32 {
         self.current_record().map_or(0, |it| it.attempt)
     }
 

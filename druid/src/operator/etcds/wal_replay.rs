@@ -9,7 +9,7 @@ use super::warning;
 
 impl Reconcile<'_> {
     pub(super) fn wal_preparation(&mut self) -> &mut WalPreparation {
-        let attempt = self.current_record().map_or(0, |it| it.attempt);
+        let attempt = self.attempt();
         let cached = &mut self.cache.wal_preparation;
         cached.take_if(|it| it.attempt != attempt);
         cached.get_or_insert_with(|| {

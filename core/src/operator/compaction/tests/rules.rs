@@ -21,7 +21,7 @@ fn thresholds_select_no_action_a_job_or_a_full_snapshot() {
 fn etcd_thresholds_override_operator_thresholds() {
     let own = json!({ "eventsThreshold": 10, "triggerFullSnapshotThreshold": 20 });
     let own = with(&etcd(), "/spec/backup/snapshotCompaction", own);
-    assert!(Case::of(own.clone(), 9).why().0.contains("10 make"));
+    assert!(Case::of(own.clone(), 9).why().0.contains("threshold of 10"));
     assert_eq!(
         Case::of(own.clone(), 10).act(),
         Act::CreateJob { events: 10 }
