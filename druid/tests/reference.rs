@@ -301,6 +301,10 @@ fn codes_of(source: &str, of: &str) -> Vec<(String, String)> {
             comment = format!("{comment} {output}");
         } else if line.starts_with(char::is_uppercase) {
             let name = line.split(|it: char| !it.is_alphanumeric()).next().unwrap();
+            assert!(
+                !comment.trim().is_empty(),
+                "{source}: {of}::{name} needs a doc comment for docs/reference/codes.md"
+            );
             comments.insert(name.to_owned(), std::mem::take(&mut comment));
         }
     }
@@ -310,13 +314,20 @@ fn codes_of(source: &str, of: &str) -> Vec<(String, String)> {
     ];
     let (_, own) = heads.iter().find_map(|it| text.split_once(it)).unwrap();
     let arms = after(own, "fn code(&self) ->", "\n    }\n");
-    let arms = arms.lines().filter_map(|it| {
-        let (variant, code) = it.trim().strip_prefix("Self::")?.split_once(" => \"")?;
-        let name = variant.split(|it: char| !it.is_alphanumeric()).next()?;
-        let comment = comments.get(name).unwrap().trim().to_owned();
-        Some((code.trim_end_matches("\",").to_owned(), comment))
-    });
-    let codes: Vec<_> = arms.collect();
+    let (mut codes, mut name) = (Vec::new(), "");
+    for line in arms.lines() {
+        // The codes in a nested `match` belong to the variant of the enclosing arm.
+        if let Some(variant) = line.trim().strip_prefix("Self::") {
+            name = variant
+                .split(|it: char| !it.is_alphanumeric())
+                .next()
+                .unwrap();
+        }
+        if let Some((_, code)) = line.split_once(" => \"") {
+            let comment = comments[name].trim().to_owned();
+            codes.push((code.trim_end_matches("\",").to_owned(), comment));
+        }
+    }
     assert!(codes.len() > 5, "{source}");
     codes
 }

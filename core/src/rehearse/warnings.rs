@@ -12,28 +12,25 @@ pub struct Database {
     pub bytes_in_use: u64,
 }
 
+/// A warning in a rehearsal report.
+///
+/// `docs/reference/codes.md` is generated from the doc comments of the variants.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Warning {
     /// The database is close to its quota, at which etcd rejects writes.
-    NearQuota {
-        bytes: u64,
-        quota: u64,
-    },
+    NearQuota { bytes: u64, quota: u64 },
     /// Much of the database is free pages.
     Fragmented(Database),
     /// 3.5 has a different default freelist type than 3.4.
     FreelistType,
+    /// etcd 3.5 removes some metrics, so alerts on them stop firing.
     MetricsRemoved,
+    /// etcd 3.5 fails to start with some flags that 3.4 accepts.
     FlagsRemoved,
     /// A backup object is corrupt, but other objects cover its revisions.
-    DamagedObject {
-        object: String,
-        why: String,
-    },
+    DamagedObject { object: String, why: String },
     /// The restore was incomplete, which `--accept-loss` allowed.
-    Lost {
-        what: String,
-    },
+    Lost { what: String },
 }
 
 const NEAR_QUOTA_PERCENT: u64 = 80;

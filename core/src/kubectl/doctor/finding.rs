@@ -62,8 +62,11 @@ fn until(at: Option<&Time>) -> String {
 }
 
 /// A problem or an informational note.
+///
+/// `docs/reference/codes.md` is generated from the doc comments of the variants.
 #[derive(Clone, Debug, PartialEq, Error)]
 pub enum Finding {
+    /// Too few members are up for a quorum, so reads and writes fail.
     #[error(
         "quorum is lost: reads and writes fail; {up} of {wanted} members up, {} needed{}",
         wanted / 2 + 1,
@@ -75,16 +78,21 @@ pub enum Finding {
         /// The pods of the members that are down.
         down: Vec<String>,
     },
+    /// The CORRUPT alarm is active: the members' data is inconsistent.
     #[error("the CORRUPT alarm is active: the members' data is inconsistent")]
     Corrupt,
+    /// Members belong to different clusters.
     #[error("members belong to different clusters: {0}")]
     ClusterIdMismatch(String),
+    /// The NOSPACE alarm is active: the database has reached its quota and accepts only reads and deletes.
     #[error(
         "the NOSPACE alarm is active: the database has reached its quota and accepts only reads and deletes"
     )]
     NoSpace,
+    /// An alarm is active that this version of druid does not recognize.
     #[error("an alarm is active that this version of druid does not recognize")]
     UnknownAlarm,
+    /// A TLS certificate has expired.
     #[error("the certificate {key} in Secret {secret} expired {} ago", age(Some(*at), *now))]
     CertificateExpired {
         secret: String,
@@ -92,6 +100,7 @@ pub enum Finding {
         at: Timestamp,
         now: Timestamp,
     },
+    /// A TLS certificate expires soon and must be renewed.
     #[error(
         "the certificate {key} in Secret {secret} expires in {}; TLS connections that depend on it will then fail",
         age(Some(*now), *at)
@@ -102,10 +111,13 @@ pub enum Finding {
         at: Timestamp,
         now: Timestamp,
     },
+    /// A referenced Secret does not exist, so a restarted pod will fail to start.
     #[error("Secret {0} does not exist: a restarted pod will fail to start")]
     SecretMissing(String),
+    /// A TLS Secret holds no certificate under the expected key.
     #[error("key {key} of Secret {secret} holds no certificate")]
     NoCertificate { secret: String, key: String },
+    /// The latest backup is too old.
     #[error(
         "backups are too old{}: {says}",
         age.map_or_else(String::new, |age| format!(" (the latest was taken {} ago)", length(age)))
@@ -116,6 +128,7 @@ pub enum Finding {
         /// A new snapshot requires a quorum.
         quorate: bool,
     },
+    /// A member is not serving.
     #[error("member {name} is not serving: {why}; {}", failure_tolerance(*spare))]
     MemberDown {
         name: MemberName,
@@ -124,16 +137,22 @@ pub enum Finding {
         /// The number of further member failures that the cluster tolerates.
         spare: usize,
     },
+    /// The upgrade has halted and needs manual intervention.
     #[error("the upgrade is halted ({reason}): {message}")]
     UpgradeHalted { reason: String, message: String },
+    /// The operator has refused the upgrade because of a blocker.
     #[error("the operator refused the upgrade ({reason}): {message}")]
     UpgradeRefused { reason: String, message: String },
+    /// The operator failed to reconcile the Etcd.
     #[error("the operator failed to reconcile this Etcd: {0}")]
     OperatorFailed(String),
+    /// No operator is reconciling the Etcd.
     #[error("no operator is reconciling this Etcd: {0}")]
     OperatorSilent(String),
+    /// The spec is invalid; see the spec errors.
     #[error("{0}")]
     Spec(SpecError),
+    /// The database is close to its quota, at which etcd rejects writes.
     #[error("the database is close to its quota, at which writes fail: {}", members.join(", "))]
     NearQuota {
         /// Each member with its quota usage.
@@ -141,9 +160,10 @@ pub enum Finding {
         /// Whether most of the database is free space.
         fragmented: bool,
     },
+    /// A pod is not ready, although its member is serving.
     #[error("pod {pod} is not ready: {state}; its member is serving")]
     PodNotReady { pod: String, state: String },
-    /// A quorum-loss recovery has written an instruction to the member's Lease.
+    /// A member's Lease holds a recovery instruction, from a running task or left behind by an earlier one.
     #[error("member {member} is instructed to {order} {}: {}", by.describe(), consequence(*order, by))]
     RecoveryOrder {
         /// Also the name of the member's Lease.
@@ -151,6 +171,7 @@ pub enum Finding {
         order: Order,
         by: OrderingTask,
     },
+    /// The recovery instruction in a member's Lease cannot be parsed.
     #[error(
         "member {member} has an invalid recovery instruction, and keeps waiting if it is on hold: {why}"
     )]
@@ -159,6 +180,7 @@ pub enum Finding {
         member: String,
         why: String,
     },
+    /// An `EtcdOpsTask` failed or was rejected.
     #[error("{kind} {state}: {says}")]
     TaskFailed {
         name: String,
@@ -168,35 +190,45 @@ pub enum Finding {
         state: String,
         says: String,
     },
+    /// Members run different etcd versions, and no upgrade is in progress.
     #[error("members run {} and no upgrade is in progress", versions(found))]
     VersionsDiffer { found: Vec<Version> },
+    /// Members run an etcd version with a known serious bug.
     #[error(
         "members run {version}, a known bad version: {} (etcd issue {})",
         why.what,
         why.issue
     )]
     KnownBad { version: Version, why: KnownBad },
+    /// Kubernetes reports warnings about the PVCs.
     #[error("the PVCs have warnings: {0}")]
     Volumes(String),
+    /// Much of the database is free space, which counts toward the quota until it is defragmented.
     #[error("the database is fragmented, and its free space counts toward the quota: {}", members.join(", "))]
     Fragmented {
         /// Each member with its share of free space.
         members: Vec<String>,
     },
+    /// The etcd version is too old for kube-apiserver to serve consistent lists from its cache.
     #[error(
         "kube-apiserver cannot serve consistent lists from its cache: {} lacks reliable progress notifications; \
          kube-apiserver 1.35 and later also fails some watches",
         versions(found)
     )]
     NoConsistentList { found: Vec<Version> },
+    /// The Etcd is being deleted.
     #[error("the Etcd is being deleted")]
     Deleting,
+    /// Reconciliation of the spec is suspended.
     #[error("reconciliation of the spec is suspended by an annotation")]
     Suspended,
+    /// The latest spec change is not reconciled yet.
     #[error("the latest spec change is not reconciled yet")]
     NotReconciled,
+    /// Upgrades of the Etcd are paused.
     #[error("upgrades are paused")]
     Paused,
+    /// The upgrade is waiting for the cause in the message.
     #[error("the upgrade has been waiting{} ({reason}): {message}{}", since(from.as_ref()), until(to.as_ref()))]
     UpgradeWaiting {
         reason: String,
@@ -205,18 +237,24 @@ pub enum Finding {
         /// The end of the expected waiting time.
         to: Option<Time>,
     },
+    /// An operation other than an upgrade is waiting for the cause in the message.
     #[error("the operator has been waiting{}: {says}", since(Some(from)))]
     OperatorWaiting { says: String, from: Time },
+    /// An upgrade halt is acknowledged, but the operator has not resumed yet.
     #[error("the upgrade halt is acknowledged; waiting for the operator")]
     Acknowledged,
+    /// No backup store is configured, so lost data cannot be restored.
     #[error("no backup store is configured: lost data cannot be restored")]
     NoStore,
+    /// The backups can be read without credentials.
     #[error("the backups in {0} are publicly readable, which exposes all data in etcd")]
     StorePublic(String),
+    /// The backup store credentials can list other buckets, which backups do not require.
     #[error(
         "the backup store credentials can list other buckets: they grant more access than backups require"
     )]
     StoreCredentialsWide,
+    /// TLS is disabled for at least one kind of connection.
     #[error(
         "TLS is disabled ({} not set): anyone on the same network can read and change the data",
         fields.join(", ")

@@ -8,24 +8,36 @@ use crate::api::{Condition, names};
 use crate::operator::render::SpecError;
 use crate::problem::Diagnostic;
 
+/// A blocker that `kubectl druid preflight` finds in the Kubernetes objects of an Etcd.
+///
+/// `docs/reference/codes.md` is generated from the doc comments of the variants.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum UpgradeBlocker {
+    /// The Etcd object cannot be parsed.
     #[error("the Etcd cannot be read: {0}")]
     Unreadable(String),
+    /// The Etcd is being deleted.
     #[error("the Etcd is being deleted")]
     Deleting,
+    /// Reconciliation of the spec is suspended.
     #[error("the Etcd has the annotation {}", names::SUSPEND_RECONCILE)]
     Suspended,
+    /// `enabled` is `false` in `spec.upgrade` or in the upgrade annotation.
     #[error("enabled is false in spec.upgrade or in the annotation {UPGRADE_ANNOTATION}")]
     OptedOut,
+    /// `paused` is `true` in `spec.upgrade` or in the upgrade annotation.
     #[error("paused is true in spec.upgrade or in the annotation {UPGRADE_ANNOTATION}")]
     Paused { name: String, namespace: String },
+    /// The spec is invalid; see the spec errors.
     #[error("{0}")]
     Spec(SpecError),
+    /// No operator has written the status of the Etcd.
     #[error("the Etcd has no status")]
     NoStatus,
+    /// A required condition is missing from the status.
     #[error("the status has no condition {0}")]
     NoCondition(&'static str),
+    /// A condition does not have the status that an upgrade requires.
     #[error("{kind} is {status} ({reason}): {message}")]
     Condition {
         kind: String,
@@ -34,8 +46,10 @@ pub enum UpgradeBlocker {
         reason: String,
         message: String,
     },
+    /// The operator has refused the upgrade.
     #[error("the operator refused the upgrade ({reason}): {message}")]
     Refused { reason: String, message: String },
+    /// The last upgrade attempt has halted and needs manual intervention.
     #[error("the last attempt is halted ({reason}): {message}")]
     Halted {
         reason: String,
@@ -43,18 +57,25 @@ pub enum UpgradeBlocker {
         name: String,
         namespace: String,
     },
+    /// The upgrade is waiting for the cause in the message.
     #[error("the operator is waiting ({reason}): {message}")]
     Waiting { reason: String, message: String },
+    /// The `StatefulSet` does not exist.
     #[error("StatefulSet {0} does not exist")]
     NoStatefulSet(String),
+    /// The Etcd has fewer pods than replicas.
     #[error("only {found} of {wanted} pods exist")]
     PodsMissing { found: usize, wanted: i64 },
+    /// A member's pod is not ready.
     #[error("pod {pod} is not ready")]
     PodNotReady { pod: String, namespace: String },
+    /// A member's pod is being deleted.
     #[error("pod {0} is being deleted")]
     PodLeaving(String),
+    /// Members run different etcd versions, and no upgrade is in progress.
     #[error("members run {} and no upgrade is in progress", versions.join(" and "))]
     VersionsDiffer { versions: Vec<String> },
+    /// A check could not be completed, because its input could not be read.
     #[error("{what} could not be read: {why}")]
     Unknown { what: &'static str, why: String },
 }

@@ -10,19 +10,23 @@ use crate::problem::Diagnostic;
 use crate::upgrade::refusal::IMAGE_REMEDY;
 
 /// An error in an object that the API server accepted.
+///
+/// `docs/reference/codes.md` is generated from the doc comments of the variants.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Error)]
 pub enum SpecError {
     /// The object was never stored: it has no uid or no namespace.
     #[error("{field} is missing")]
     NotStored { field: &'static str },
+    /// The name of the Etcd is not valid in a Service name.
     #[error("metadata.name `{name}` is not valid in a Service name")]
     Name { name: String },
-    /// The name must fit into a label value.
+    /// The name is too long for the label values that contain it.
     #[error("metadata.name `{name}` has {} characters; the maximum is {most}", name.len())]
     NameTooLong { name: String, most: usize },
-    /// The name must fit into a label value.
+    /// A member's name is too long for a label value.
     #[error("the name of member `{member}` has {} characters; the maximum is {most}", member.len())]
     MemberNameTooLong { member: String, most: usize },
+    /// A number is outside its allowed range.
     #[error("{field} is {found}, but must be between {least} and {most}")]
     Number {
         field: &'static str,
@@ -30,12 +34,14 @@ pub enum SpecError {
         least: i64,
         most: i64,
     },
+    /// Two ports of a pod have the same number.
     #[error("{one} and {other} are both port {port}")]
     SamePort {
         one: &'static str,
         other: &'static str,
         port: u16,
     },
+    /// A quantity is invalid, or is not positive where it must be.
     #[error("{field}: \"{found}\" is not a {expected} quantity")]
     Quantity {
         field: &'static str,
@@ -43,23 +49,29 @@ pub enum SpecError {
         /// `positive`, or `valid` if the field allows zero.
         expected: &'static str,
     },
+    /// A duration is invalid.
     #[error("{field}: invalid duration \"{found}\"")]
     Duration { field: &'static str, found: String },
+    /// A field has a value that this version of druid does not support.
     #[error("{field} is `{found}`, but must be one of {}", allowed.join(", "))]
     Word {
         field: &'static str,
         found: String,
         allowed: &'static [&'static str],
     },
+    /// The storage provider is unknown.
     #[error("{field}: unknown storage provider \"{found}\"")]
     Provider { field: &'static str, found: String },
+    /// A Secret reference has no name.
     #[error("{field} is not set")]
     NoSecret { field: &'static str },
+    /// The storage provider requires credentials, but the backup store references no Secret.
     #[error("{field} is not set, but provider {provider} requires credentials")]
     NoCredentials {
         field: &'static str,
         provider: &'static str,
     },
+    /// Two backup stores use different Secrets, but a container can have only one for their provider.
     #[error(
         "{one} and {other} reference different Secrets, but a container can have only one set of {provider} \
          credentials"
@@ -69,32 +81,40 @@ pub enum SpecError {
         other: &'static str,
         provider: &'static str,
     },
+    /// The backup store specifies no bucket or container.
     #[error("{field} is missing")]
     NoContainer { field: &'static str },
+    /// A volume name, mount path or environment variable is reserved by the operator.
     #[error("{field} uses `{name}`, which is reserved by the operator")]
     Taken {
         field: &'static str,
         /// The name of a volume or environment variable, or a mount path.
         name: String,
     },
+    /// A URL does not consist of exactly a scheme, a host and a port.
     #[error("{field}: invalid URL \"{found}\"; expected only a scheme, a host and a port")]
     Url { field: &'static str, found: String },
+    /// Externally managed members do not support maintenance, recovery or joining another cluster.
     #[error(
         "externally managed members do not support maintenance, recovery or joining another cluster"
     )]
     ExternalMembers,
+    /// The list of externally managed member addresses is empty or has an invalid entry.
     #[error(
         "spec.externallyManagedMemberAddresses is empty, or has an entry that is neither an IPv4 address nor a host \
          name"
     )]
     Addresses,
-    /// A recovery would cover only part of the cluster.
+    /// A recovery is not possible, because members outside this Etcd may have quorum.
     #[error("the cluster has members outside this Etcd, which may have a quorum")]
     ExistingCluster,
+    /// `spec.etcd.bootstrapWithExistingCluster` was removed before all members had joined.
     #[error("spec.etcd.bootstrapWithExistingCluster was removed before all members had joined")]
     JoinUnfinished,
+    /// A referenced Secret does not exist.
     #[error("Secret `{name}`, referenced by {field}, does not exist")]
     SecretMissing { field: &'static str, name: String },
+    /// A Local store uses a host path that the operator's `localStores.hostPaths` does not allow.
     #[error(
         "{field} and the bucket resolve to the host path {path}, but Local stores are {}",
         allowed_locations(allowed)
@@ -107,12 +127,14 @@ pub enum SpecError {
     /// A hibernated cluster would resume with too few members for a quorum.
     #[error("spec.replicas is {replicas}, but the cluster has {members} members")]
     FewerThanMembers { replicas: u16, members: u16 },
+    /// `spec.storageCapacity` is smaller than an existing PVC, which cannot shrink.
     #[error("spec.storageCapacity is {wanted}, but PVC {claim} requests {has} and cannot shrink")]
     VolumeSmaller {
         claim: String,
         has: String,
         wanted: String,
     },
+    /// The image vector has no image for the requested etcd minor version.
     #[error("etcd {series} is requested, but the operator's image vector has no image for it")]
     NoImage { series: Minor },
     /// The image check has rejected a new image for the running version.
@@ -121,6 +143,7 @@ pub enum SpecError {
     /// The annotation that stands in for `spec.upgrade` cannot be parsed.
     #[error("annotation {UPGRADE_ANNOTATION} is invalid, so upgrades are paused: {cause}")]
     InvalidUpgradeAnnotation { cause: String },
+    /// The API server rejected the expansion of a PVC.
     #[error("cannot expand PVC {claim} to {wanted}: {why}")]
     VolumeStays {
         claim: String,

@@ -9,19 +9,26 @@ use crate::problem::Diagnostic;
 use crate::upgrade::MemberProblem;
 
 /// Why no member can be removed now. The operator retries automatically.
+///
+/// `docs/reference/codes.md` is generated from the doc comments of the variants.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum ScaleInBlocker {
+    /// Reconciliation of the spec is suspended.
     #[error("reconciliation of the spec is suspended")]
     Suspended,
+    /// An `EtcdOpsTask` is running on the members.
     #[error("EtcdOpsTask {0} is running on the members")]
     Task(String),
+    /// An upgrade or another rolling update is in progress.
     #[error("an upgrade or another rolling update is in progress")]
     RollingUpdate,
     /// The member list, the alarms or the leader cannot be queried.
     #[error("cannot query the cluster's members: {0}")]
     MembersUnknown(String),
+    /// A member was added to the cluster but has never started.
     #[error("member {0} was added but has never started")]
     Nameless(MemberId),
+    /// An etcd alarm is active.
     #[error("alarm {0} is active")]
     Alarm(AlarmKind),
     /// A remaining member is unhealthy.
@@ -30,14 +37,19 @@ pub enum ScaleInBlocker {
         member: MemberName,
         problem: MemberProblem,
     },
+    /// The full snapshot that precedes the scale-in is in progress.
     #[error("snapshot {0} is in progress")]
     SnapshotTaking(String),
+    /// The full snapshot that precedes the scale-in failed.
     #[error("snapshot {name} failed: {why}")]
     SnapshotFailed { name: String, why: String },
+    /// The members hold different data at the same revision.
     #[error("members hold different data at revision {0}")]
     DataDiffers(i64),
+    /// The data of the members could not be compared.
     #[error("the data of the members could not be compared: {0}")]
     NotComparable(String),
+    /// Removing the next member would leave too few healthy members for a quorum.
     #[error(
         "without {member}, only {serve} of {voters} voting members would be healthy, which is not a quorum"
     )]
