@@ -56,7 +56,7 @@ pub enum Refusal {
     },
     #[error("alarm {kind} is active{}", member_suffix(*member))]
     AlarmActive {
-        /// [`MemberId::NOBODY`] for a cluster-wide alarm.
+        /// [`MemberId::NONE`] for a cluster-wide alarm.
         member: MemberId,
         kind: AlarmKind,
     },

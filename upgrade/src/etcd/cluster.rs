@@ -148,7 +148,7 @@ pub struct Listed {
     pub learner: bool,
 }
 
-/// An active alarm. A cluster-wide alarm has the member [`MemberId::NOBODY`].
+/// An active alarm. A cluster-wide alarm has the member [`MemberId::NONE`].
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Alarm {
     pub member: MemberId,

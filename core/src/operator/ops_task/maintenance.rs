@@ -90,7 +90,7 @@ impl Maintenance {
     /// Returns the next step. `result` records the completed steps, so a restarted operator does not repeat them.
     ///
     /// # Errors
-    /// Fails if a member is unhealthy or the compaction target is not allowed. [`TaskFailure::may_pass`] returns
+    /// Fails if a member is unhealthy or the compaction target is not allowed. [`TaskFailure::is_transient`] returns
     /// whether a retry can help.
     pub fn next(
         &self,
