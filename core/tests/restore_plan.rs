@@ -165,7 +165,7 @@ fn plan_shows_size_duration_and_data_loss() {
 #[test]
 fn estimate_uses_the_measured_rate() {
     let benchmarks = include_str!("../../BENCHMARKS.md");
-    let row = "| restore, 50 k + 188 k events, 226 MB packed | 1.20 s, 32 MiB RSS |";
+    let row = "225 MB compressed | 2.46 s |";
     assert!(
         benchmarks.contains(row),
         "the rate in core/src/kubectl/restore_plan is from this row"
@@ -182,7 +182,7 @@ fn estimate_uses_the_measured_rate() {
         estimate.seconds
     };
     assert_eq!(
-        [0, 188_000_000, 188_000_001, 1_880_000_000].map(of),
+        [0, 91_000_000, 91_000_001, 910_000_000].map(of),
         [1, 1, 2, 10]
     );
     let created = plan(

@@ -21,9 +21,9 @@ use crate::operator::ops_task::{Covered, Latest, Link};
 use crate::operator::render::{Cloud, Provider, Spec};
 use crate::operator::status::Lookup;
 
-/// Restore throughput in compressed bytes: 226 MB in 1.20 s on two cores, as measured in `BENCHMARKS.md`.
-const RESTORE_BYTES_PER_SECOND: u64 = 188_000_000;
-const ESTIMATE_BASIS: &str = "estimated at 188 MB of compressed snapshots per second on two cores, see BENCHMARKS.md; excludes the download time";
+/// Restore throughput in compressed bytes: 225 MB in 2.46 s on two cores, as measured in `BENCHMARKS.md`.
+const RESTORE_BYTES_PER_SECOND: u64 = 91_000_000;
+const ESTIMATE_BASIS: &str = "estimated at 91 MB of compressed snapshots per second on two cores, see BENCHMARKS.md; excludes the download time";
 
 #[derive(Clone, Debug)]
 pub struct RestorePlanInputs {

@@ -1,4 +1,4 @@
-//! What images contain. The tag of a simulated image is the version that it declares, optionally followed by a
+//! The simulated image registry. The tag of a simulated image is the version that it declares, optionally followed by a
 //! defect: `-missing`, `-crashes`, or `-contains-VERSION`.
 
 use std::sync::OnceLock;
