@@ -8,7 +8,7 @@ use crate::operator_node::docs::Shell;
 use test_support::cluster::Cluster;
 use test_support::docs::blocks;
 use test_support::operator::etcd::Address;
-use test_support::operator::namespace::Namespace;
+use test_support::operator::namespace::{Namespace, condition};
 use test_support::operator::writer::Writer;
 use test_support::operator::{NEW, OLD, Operator, eventually};
 
@@ -59,8 +59,13 @@ fn a_wrong_binary_is_refused_without_a_restart_and_stops_the_rollout_until_it_is
         (spec["upgrade"], spec["replicas"]) = (json!({}), json!(replicas));
         ns.create(etcd, &spec);
     }
-    ns.await_ready("main");
-    ns.await_ready("other");
+    for etcd in ["main", "other"] {
+        ns.await_ready(etcd);
+        // Members can be ready before their first Lease renewal, and `upgrade plan` refuses the Etcd until then.
+        ns.until(etcd, "has renewed all member Leases", |it| {
+            (condition(it, "ClusterIDMismatch") != "Unknown").then_some(())
+        });
+    }
     let (shell, mut guide) = (Shell::new(&ns), blocks("fleet.md").into_iter());
     shell.follow(guide.next());
     let untouched = ns.pods("other");
