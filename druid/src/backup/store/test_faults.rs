@@ -381,7 +381,7 @@ async fn an_upload_that_fails_leaves_neither_an_object_nor_parts() {
             }
         })
         .await;
-        let location = proxy.location(&server, Duration::from_secs(5));
+        let location = proxy.location(&server, LONG);
         let mut open = 0;
         let put = location.store.put("p/a", body(&noise(LARGE, 3), true));
         let watching = async {

@@ -34,7 +34,7 @@ pub(super) fn answer(
             cluster.verified = cluster.snapshot.is_some();
             text(StatusCode::OK, &snapshot)
         }
-        "no snapshot specified" => text(StatusCode::BAD_REQUEST, &"which snapshot?"),
+        "/snapshot/verify" => text(StatusCode::BAD_REQUEST, &"no snapshot specified"),
         _ => text(StatusCode::NOT_FOUND, &"it is not simulated"),
     }
 }
