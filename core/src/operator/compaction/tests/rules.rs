@@ -30,7 +30,12 @@ fn etcd_thresholds_override_operator_thresholds() {
     for none in [0, -5] {
         let odd = json!({ "eventsThreshold": none, "triggerFullSnapshotThreshold": none });
         let odd = with(&etcd(), "/spec/backup/snapshotCompaction", odd);
-        assert!(Case::of(odd.clone(), 0).why().0.contains("100 make"));
+        assert!(
+            Case::of(odd.clone(), 0)
+                .why()
+                .0
+                .contains("threshold of 100")
+        );
         assert_eq!(Case::of(odd, 300).act(), Act::TakeFullSnapshot);
     }
 }
