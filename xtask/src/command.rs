@@ -1,7 +1,7 @@
 //! Runs cargo and other commands.
 
 use std::ffi::OsString;
-use std::io::{BufRead as _, BufReader, Write as _};
+use std::io::Write as _;
 use std::path::PathBuf;
 use std::process::{Command, ExitCode, ExitStatus, Stdio};
 
@@ -83,17 +83,6 @@ pub fn output(command: &mut Command) -> Result<String, CommandError> {
     let output = output.map_err(not_started(command))?;
     succeeded(command, output.status)?;
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
-}
-
-/// Runs a command, streams its stdout to `read` line by line and requires success.
-pub fn each_line(command: &mut Command, mut read: impl FnMut(&str)) -> Result<(), CommandError> {
-    let child = command.stdout(Stdio::piped()).spawn();
-    let mut child = child.map_err(not_started(command))?;
-    if let Some(output) = child.stdout.take() {
-        let lines = BufReader::new(output).lines().map_while(Result::ok);
-        lines.for_each(|it| read(&it));
-    }
-    succeeded(command, child.wait().map_err(not_started(command))?)
 }
 
 /// Runs a command with `text` as stdin, discards its stdout and requires success.
