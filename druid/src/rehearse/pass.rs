@@ -140,9 +140,9 @@ impl Rehearsal {
             let ready = async {
                 loop {
                     let now = self.host.lab.processes().get(name).cloned();
-                    let anew = matches!(now, Some(Process::Running { incarnation: i, .. }) if i > incarnation);
+                    let is_new = matches!(now, Some(Process::Running { incarnation: i, .. }) if i > incarnation);
                     let ready = client.http().readyz(Duration::from_secs(1)).await;
-                    if anew && matches!(ready, Ok(Ok(()))) {
+                    if is_new && matches!(ready, Ok(Ok(()))) {
                         break;
                     }
                     tokio::time::sleep(Duration::from_millis(40)).await;

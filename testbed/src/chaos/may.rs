@@ -37,8 +37,8 @@ pub(crate) fn may(fault: Fault, wanted: usize, members: &[(u32, Health)]) -> Res
     if there != wanted {
         return Err(Postponed::Missing { there, wanted });
     }
-    let unwell = members.iter().find(|(_, health)| *health != Health::Well);
-    unwell.map_or(Ok(()), |&(member, _)| Err(Postponed::Unwell { member }))
+    let unhealthy = members.iter().find(|(_, health)| *health != Health::Well);
+    unhealthy.map_or(Ok(()), |&(member, _)| Err(Postponed::Unwell { member }))
 }
 
 #[cfg(test)]
@@ -63,9 +63,9 @@ mod tests {
 
     #[test]
     fn non_destructive_faults_are_never_postponed() {
-        let unwell = [(0, Health::Unwell)];
+        let unhealthy = [(0, Health::Unwell)];
         for fault in [Fault::KillMember { member: 0 }, Fault::KillOperator] {
-            assert_eq!(may(fault, 3, &unwell), Ok(()));
+            assert_eq!(may(fault, 3, &unhealthy), Ok(()));
         }
     }
 }

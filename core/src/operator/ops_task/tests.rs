@@ -675,8 +675,8 @@ fn step_results_are_reported_and_passed_to_the_next_attempt() {
 
     // The attempt fails after one more step, and the retry resumes from there.
     progress.result.defragmented(&"e-1".into(), 30, 20);
-    let unwell = failed(1, TaskFailure::Unhealthy("e-2: it has no pod".to_owned()));
-    let status = decided(&task, &unwell, None, &progress).status.unwrap();
+    let unhealthy = failed(1, TaskFailure::Unhealthy("e-2: it has no pod".to_owned()));
+    let status = decided(&task, &unhealthy, None, &progress).status.unwrap();
     assert_eq!(status.result.as_ref(), Some(&progress.result));
     task.status = status;
     let seen = etcd(|_| {});

@@ -397,16 +397,16 @@ impl TestCluster {
         })?;
         let expected = expected?;
         self.each(Self::kill);
-        let mut anew = Pods::new(self.pods.members[0].release, 1);
-        anew.mounted["enable-grpc-gateway"] = json!(true);
-        anew.write_mounted();
+        let mut new_pods = Pods::new(self.pods.members[0].release, 1);
+        new_pods.mounted["enable-grpc-gateway"] = json!(true);
+        new_pods.write_mounted();
         let store = self.pods.dir.path().join("bkp").display().to_string();
-        let member = &mut anew.members[0];
+        let member = &mut new_pods.members[0];
         member.server_args = flags(member, Some(&store));
         member.start();
         let mut found = Err(String::new());
         self.until("the backup is restored", |_| {
-            found = keys(anew.members[0].client);
+            found = keys(new_pods.members[0].client);
             found.as_ref().map(drop).map_err(Clone::clone)
         })?;
         let found = found?;

@@ -304,8 +304,8 @@ fn nothing_is_written_while_etcd_is_behind_the_store() {
 fn revision_regression_is_detected_while_watching() {
     let mut it = watching();
     it.on(Event::Tick, at(20), 0);
-    let anew = [Action::CancelAll, Action::Survey];
-    assert_eq!(it.on(Event::RevisionReceived(r(9)), at(20), 0), anew);
+    let resurvey = [Action::CancelAll, Action::Survey];
+    assert_eq!(it.on(Event::RevisionReceived(r(9)), at(20), 0), resurvey);
     let store = [full(5, at(-60), false), delta(6, 10, at(-30))];
     it.on(surveyed(&store, 9, History::Unknown), at(20), 0);
     assert!(!it.state(at(20)).health.is_good());
@@ -321,8 +321,8 @@ fn loss_of_unuploaded_revisions_is_detected() {
         let asked = it.on(ask(1, RequestedSnapshot::Delta), at(2), 0);
         assert_eq!(asked, [Action::QueryRevision]);
         let event = says.map_or(Event::RevisionReceived(revision), Event::WatchEnded);
-        let anew = [Action::CancelAll, Action::Survey];
-        assert_eq!(it.on(event, at(2), 0), anew);
+        let resurvey = [Action::CancelAll, Action::Survey];
+        assert_eq!(it.on(event, at(2), 0), resurvey);
         let etcd = revision.get();
         let first = it.on(surveyed(&store, etcd, History::Same), at(3), 0);
         assert!(takes(&first), "{first:?}");

@@ -124,7 +124,7 @@ fn defragments_all_after_compaction_otherwise_only_fragmented_members() {
 #[test]
 fn requires_all_members_to_be_healthy() {
     type Change = fn(&mut [Status; 3]);
-    let unwell: [(Change, &str); 7] = [
+    let unhealthy: [(Change, &str); 7] = [
         (
             |all| all[1].id = MemberId(9),
             "e-1 is not in the member list",
@@ -148,7 +148,7 @@ fn requires_all_members_to_be_healthy() {
             "e-2 is 101 raft entries behind",
         ),
     ];
-    for (change, why) in unwell {
+    for (change, why) in unhealthy {
         let seen = seen(change);
         for wanted in [&DEFRAGMENT, &COMPACT] {
             let problem = next(wanted, &TaskResult::default(), &seen).unwrap_err();
