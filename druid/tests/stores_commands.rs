@@ -142,10 +142,7 @@ fn failed_compaction_leaves_the_store_unchanged() {
     );
     workdir.put(DELTA, &genuine(DELTA));
     for (args, expected) in [
-        (
-            vec!["compact", &workdir.text("nothing")],
-            "is not a directory",
-        ),
+        (vec!["compact", &workdir.text("nothing")], "does not exist"),
         (vec!["compact", "ftp://x/y"], "unknown store scheme ftp://"),
         (vec!["compact"], "no backup store specified"),
         (
@@ -352,7 +349,8 @@ fn limits_and_the_wait_for_a_final_snapshot_are_kept() {
     assert_eq!(verified(&to)["restore"]["revision"], 225);
     let young = ["--max-backup-age=0", "--output=json"];
     let report = json(&succeed(&mut copy(&from, &workdir.path("young"), &young)));
-    assert_eq!(report["left_out"], 4);
+    assert_eq!(report["left_out"], 2);
+    assert_eq!(verified(&workdir.path("young"))["restore"]["revision"], 225);
 
     let wait = [
         "--wait-for-final-snapshot",
@@ -403,7 +401,7 @@ fn copy_errors_include_a_remedy() {
     let (from, to) = (workdir.path("store"), workdir.path("to"));
     fs::write(workdir.path("file"), "").unwrap();
     let none = workdir.path("nothing");
-    refused(&mut copy(&none, &to, &[]), "nothing is not a directory");
+    refused(&mut copy(&none, &to, &[]), "nothing does not exist");
     refused(
         &mut copy(&from, &to, &["--max-parallel-copy-operations=0"]),
         "--max-parallel-copy-operations",

@@ -2,8 +2,8 @@
 //!
 //! An object that exists only at the destination was either deleted at the source after a copy, or written by the
 //! cluster that now uses the destination. Names cannot distinguish the two, so each copy writes
-//! `<prefix>/copied/<number>` with one name per line. etcd-backup-restore ignores that key because it contains neither
-//! `v1/` nor `v2/`.
+//! `<prefix>/copied/<number>` with one snapshot name or timeline ID per line. etcd-backup-restore ignores that key
+//! because it contains neither `v1/` nor `v2/`.
 //!
 //! A manifest lists all copied objects that still exist, so only the newest matters. Each manifest has its own key
 //! because some buckets forbid overwriting.
@@ -12,6 +12,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use super::names::{Name, Prefix};
+use super::timeline::TimelineId;
 
 /// The sequence number of a manifest, starting at 1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -39,19 +40,28 @@ impl Number {
 
 /// The content of a manifest.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Names(pub BTreeSet<Name>);
+pub struct Manifest {
+    pub snapshots: BTreeSet<Name>,
+    /// The timelines whose records were copied.
+    pub timelines: BTreeSet<TimelineId>,
+}
 
-impl Names {
+impl Manifest {
     /// Parses a manifest, ignoring invalid lines.
     pub fn parse(text: &str) -> Self {
-        let names = text.lines().filter_map(|it| Name::parse(it).ok());
-        Self(names.collect())
+        Self {
+            snapshots: text.lines().filter_map(|it| Name::parse(it).ok()).collect(),
+            timelines: text.lines().filter_map(|it| it.parse().ok()).collect(),
+        }
     }
 }
 
-impl fmt::Display for Names {
+impl fmt::Display for Manifest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().try_for_each(|it| writeln!(f, "{it}"))
+        self.snapshots
+            .iter()
+            .try_for_each(|it| writeln!(f, "{it}"))?;
+        self.timelines.iter().try_for_each(|it| writeln!(f, "{it}"))
     }
 }
 
@@ -74,8 +84,9 @@ mod tests {
                 assert_eq!(Number::parse(&prefix, &other), None, "{other}");
             }
         }
-        let text = "Full-00000000-00000050-1000.gz\nIncr-00000051-00000100-2000.gz.final\n";
-        let names = Names::parse(&format!("{text}what?\n"));
+        let text =
+            "Full-00000000-00000050-1000.gz\nIncr-00000051-00000100-2000.gz.final\n2-9f3c01ab\n";
+        let names = Manifest::parse(&format!("{text}what?\n"));
         assert_eq!(names.to_string(), text);
     }
 }

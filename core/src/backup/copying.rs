@@ -3,18 +3,25 @@
 //! A stream is a full snapshot and the deltas up to the next full snapshot. Streams may be copied in parallel. Each
 //! stream is copied in restore order, so the destination is restorable after an interruption.
 //!
-//! A store that a cluster uses must not be a destination, because its restores and garbage collection would prefer
-//! whichever backup has the highest revision. Such a store is recognized by objects that the source never had.
+//! Timeline records are copied before all snapshots, because they assign the snapshots to timelines. The current
+//! timeline is copied before the others, so that an interrupted copy never restores an abandoned timeline.
+//!
+//! A store that a cluster uses must not be a destination, because that cluster could restore the source's data.
 
-use std::collections::BTreeSet;
+mod in_use;
+
+use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::{SignedDuration, Timestamp};
-use thiserror::Error;
 
-use super::copied::Names;
+pub use in_use::{DestinationInUse, OwnTimeline};
+
+use super::copied::Manifest;
 use super::listing::{Listing, Object};
-use super::names::{Key, Kind, Name, Prefix};
+use super::names::{Key, Kind, Layout, Name, Prefix};
+use super::timeline::{Timeline, TimelineId};
 
+/// Limits never exclude the newest chain of an active timeline.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Limits {
     /// `--max-backups-to-copy`: the number of newest streams to copy.
@@ -26,7 +33,7 @@ pub struct Limits {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Copy {
     pub from: Object,
-    /// The destination key, always in the v2 layout.
+    /// The destination key.
     pub to: Key,
 }
 
@@ -35,131 +42,144 @@ pub struct Copy {
 pub struct Stores<'a> {
     pub source: &'a Listing,
     /// Objects previously copied into the source.
-    pub source_manifest: &'a Names,
+    pub source_manifest: &'a Manifest,
     pub destination: &'a Listing,
     /// Objects previously copied into the destination.
-    pub destination_manifest: &'a Names,
+    pub destination_manifest: &'a Manifest,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Plan {
-    /// The newest stream first.
+    /// The timelines whose records the destination needs before any snapshot.
+    pub records: Vec<Timeline>,
+    /// The timelines whose records are corrupt at the destination only. No snapshot depends on their repair.
+    pub repairs: Vec<Timeline>,
+    /// The streams of the current timeline, newest first.
     pub streams: Vec<Vec<Copy>>,
+    /// The streams of the other timelines, newest first.
+    pub other_streams: Vec<Vec<Copy>>,
     /// Number of objects that already exist at the destination.
     pub present: usize,
     /// Number of objects that the limits exclude.
     pub left_out: usize,
     /// Objects at the destination that the source never had, oldest first.
     pub own: Vec<Key>,
+    pub own_timelines: Vec<OwnTimeline>,
     /// Objects at the destination that match a source object in name but not in size, and are not in the manifest. Each
     /// is an incomplete copy or, if intact, the destination's own backup.
     pub size_mismatches: Vec<Object>,
     /// The manifest to write before copying. `None` if the existing manifest covers the plan.
-    pub manifest: Option<Names>,
+    pub manifest: Option<Manifest>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[error(
-    "the destination has backups that the source never had ({count}, the newest is {newest}): a \
-     cluster that uses them would restore the source's data instead of its own"
-)]
-pub struct DestinationInUse {
-    pub count: usize,
-    pub newest: Box<Key>,
-}
+impl Plan {
+    /// Returns all snapshot copies, in order.
+    pub fn copies(&self) -> impl Iterator<Item = &Copy> {
+        self.streams.iter().chain(&self.other_streams).flatten()
+    }
 
-impl DestinationInUse {
-    pub const CODE: &'static str = "DestinationInUse";
-    pub const REMEDY: &'static str = "copy to another --store-prefix or, if those backups may be lost, use \
-         --accept-loss (on an EtcdCopyBackupsTask, set the annotation druid.gardener.cloud/accept-loss: \"true\")";
-
-    /// Returns the error if the destination has backups of its own.
-    pub fn find(own: &[Key]) -> Option<Self> {
-        own.last().map(|newest| Self {
-            count: own.len(),
-            newest: Box::new(newest.clone()),
-        })
+    pub fn is_empty(&self) -> bool {
+        self.records.is_empty() && self.repairs.is_empty() && self.copies().next().is_none()
     }
 }
 
 /// Plans a copy. An object with the same name and size at the destination is skipped. A different size indicates an
 /// incomplete or corrupt copy, which is replaced.
 pub fn plan(stores: &Stores<'_>, to: &Prefix, limits: Limits, now: Timestamp) -> Plan {
-    let existing = stores.destination.snapshots();
-    let present: BTreeSet<(Name, Option<u64>)> = existing
-        .iter()
-        .map(|it| (it.key.name.not_final(), it.bytes))
-        .collect();
-    let destination_manifest = not_final(&stores.destination_manifest.0);
+    let existing = stores.destination.all_snapshots();
+    let existing: BTreeMap<Key, &Object> = existing.map(|it| (copy_key(&it.key, to), it)).collect();
+    let copied_before = not_final(&stores.destination_manifest.snapshots);
+    let (own, own_timelines) = in_use::find(stores);
     let mut plan = Plan {
-        own: own_backups(stores),
+        own,
+        own_timelines,
         ..Plan::default()
     };
-    let mut manifest: BTreeSet<Name> = BTreeSet::new();
-    let mut streams = streams(stores.source);
-    streams.reverse();
-    for (number, stream) in streams.into_iter().enumerate() {
+    let mut manifest = Manifest::default();
+    for timeline in stores
+        .source
+        .timelines()
+        .all()
+        .iter()
+        .filter(|it| it.is_recorded)
+    {
+        manifest.timelines.insert(timeline.id);
+        let copy = stores.destination.timelines().get(timeline.id);
+        match copy.filter(|it| it.is_recorded && !in_use::differs(it, timeline)) {
+            None => plan.records.push(timeline.clone()),
+            Some(copy) if copy.record.is_none() && timeline.record.is_some() => {
+                plan.repairs.push(timeline.clone())
+            }
+            Some(_) => {}
+        }
+    }
+    for (number, stream) in streams(stores.source).into_iter().enumerate() {
         let mut copies = Vec::new();
-        for object in stream {
-            let name = object.key.name.not_final();
-            let old = limits
-                .age
-                .is_some_and(|age| now.duration_since(name.created().time()) > age);
-            if old || limits.streams.is_some_and(|limit| number >= limit) {
+        for from in stream.objects {
+            let to = copy_key(&from.key, to);
+            let age = now.duration_since(to.name.created().time());
+            let is_beyond_limits = limits.age.is_some_and(|limit| age > limit)
+                || limits.streams.is_some_and(|limit| number >= limit);
+            if is_beyond_limits && !stream.is_required {
                 plan.left_out += 1;
                 continue;
             }
-            manifest.insert(name.clone());
-            if present.contains(&(name.clone(), object.bytes)) {
-                plan.present += 1;
-            } else {
-                copies.push(Copy {
-                    from: object.clone(),
-                    to: Key::new(to, name),
-                });
+            manifest.snapshots.insert(to.name.clone());
+            if let Some(&found) = existing.get(&to) {
+                if found.bytes == from.bytes {
+                    plan.present += 1;
+                    continue;
+                }
+                if found.bytes.and(from.bytes).is_some() && !copied_before.contains(&to.name) {
+                    plan.size_mismatches.push(found.clone());
+                }
             }
+            copies.push(Copy { from, to });
         }
-        if !copies.is_empty() {
+        if copies.is_empty() {
+            continue;
+        }
+        if stream.timeline == stores.source.timeline().id {
             plan.streams.push(copies);
+        } else {
+            plan.other_streams.push(copies);
         }
     }
-    let replaced = |it: &&Object| {
-        let mut copies = plan.streams.iter().flatten();
-        let copy = copies.find(|copy| copy.to.name == it.key.name.not_final());
-        let sizes = copy.and_then(|copy| copy.from.bytes).zip(it.bytes);
-        sizes.is_some() && !destination_manifest.contains(&it.key.name.not_final())
-    };
-    plan.size_mismatches = existing.iter().filter(replaced).cloned().collect();
-    if !manifest.is_subset(&destination_manifest) {
-        let still = existing.iter().map(|it| it.key.name.not_final());
-        manifest.extend(still.filter(|it| destination_manifest.contains(it)));
-        plan.manifest = Some(Names(manifest));
-    }
+    plan.manifest = next_manifest(stores, &copied_before, manifest);
     plan
 }
 
-/// Returns the destination's objects that the source never had. Objects that precede an earlier copy in both revision
-/// and time are already superseded and do not count.
-fn own_backups(stores: &Stores<'_>) -> Vec<Key> {
-    let source = stores.source.snapshots().iter().map(|it| &it.key.name);
-    let manifest = stores
-        .source_manifest
-        .0
-        .iter()
-        .chain(&stores.destination_manifest.0);
-    let known = not_final(source.chain(manifest));
-    let existing = || stores.destination.snapshots().iter().map(|it| &it.key);
-    let copies: Vec<&Name> = existing()
-        .map(|it| &it.name)
-        .filter(|it| known.contains(&it.not_final()))
-        .collect();
-    let below = |it: &Name| {
-        (copies.iter()).any(|copy| it.last() <= copy.last() && it.created() <= copy.created())
-    };
-    existing()
-        .filter(|it| !known.contains(&it.name.not_final()) && !below(&it.name))
-        .cloned()
-        .collect()
+/// Returns the key of a snapshot's copy. The layout v1 becomes v2, and a separate timeline keeps its directory.
+fn copy_key(key: &Key, to: &Prefix) -> Key {
+    let copy = Key::new(to, key.name.not_final());
+    match key.layout {
+        Layout::V1 { .. } | Layout::V2 => copy,
+        Layout::Timeline(_) => copy.in_layout(key.layout),
+    }
+}
+
+/// Adds the earlier copies that still exist to `planned`. Returns `None` if the existing manifest covers the plan.
+fn next_manifest(
+    stores: &Stores<'_>,
+    copied_before: &BTreeSet<Name>,
+    mut planned: Manifest,
+) -> Option<Manifest> {
+    let timelines_before = &stores.destination_manifest.timelines;
+    if planned.snapshots.is_subset(copied_before) && planned.timelines.is_subset(timelines_before) {
+        return None;
+    }
+    let snapshots = stores
+        .destination
+        .all_snapshots()
+        .map(|it| it.key.name.not_final());
+    planned
+        .snapshots
+        .extend(snapshots.filter(|it| copied_before.contains(it)));
+    let timelines = stores.destination.timelines().all().iter().map(|it| it.id);
+    planned
+        .timelines
+        .extend(timelines.filter(|it| timelines_before.contains(it)));
+    Some(planned)
 }
 
 /// Strips `.final` for comparison. Copies drop that suffix, but earlier versions of druid kept it.
@@ -184,13 +204,36 @@ pub fn has_final(source: &Listing) -> bool {
 /// Full snapshots taken within this time after the final snapshot do not invalidate it.
 const FINAL_SNAPSHOT_GRACE_PERIOD: SignedDuration = SignedDuration::from_hours(1);
 
-/// Groups snapshots into streams, oldest first. Deltas before the first full snapshot form their own stream.
-fn streams(listing: &Listing) -> Vec<Vec<&Object>> {
-    let mut streams: Vec<Vec<&Object>> = Vec::new();
-    for object in listing.snapshots() {
-        match (object.key.name.kind(), streams.last_mut()) {
-            (Kind::Delta { .. }, Some(stream)) => stream.push(object),
-            (Kind::Full, _) | (Kind::Delta { .. }, None) => streams.push(vec![object]),
+struct Stream {
+    timeline: TimelineId,
+    objects: Vec<Object>,
+    /// Whether a restore of an active timeline reads this stream.
+    is_required: bool,
+}
+
+/// Groups snapshots into streams: the current timeline first, and otherwise newest first. Deltas before the first full
+/// snapshot of a timeline form their own stream.
+fn streams(listing: &Listing) -> Vec<Stream> {
+    let (current, active) = (listing.timeline().id, listing.timelines().active());
+    let mut timelines: Vec<TimelineId> = listing
+        .timelines()
+        .populated()
+        .rev()
+        .map(|it| it.id)
+        .collect();
+    timelines.sort_by_key(|it| *it != current);
+    let is_full = |it: &Object| it.key.name.kind() == Kind::Full;
+    let mut streams = Vec::new();
+    for timeline in timelines {
+        let mut is_required = active.iter().any(|it| it.id == timeline);
+        let listing = listing.on(timeline);
+        for objects in listing.snapshots().chunk_by(|_, next| !is_full(next)).rev() {
+            streams.push(Stream {
+                timeline,
+                objects: objects.to_vec(),
+                is_required,
+            });
+            is_required &= !objects.first().is_some_and(Object::readable);
         }
     }
     streams
@@ -229,9 +272,9 @@ mod tests {
     ) -> Plan {
         let stores = Stores {
             source: &listing("from", source),
-            source_manifest: &Names::default(),
+            source_manifest: &Manifest::default(),
             destination: &listing("to", existing),
-            destination_manifest: &Names::parse(manifest),
+            destination_manifest: &Manifest::parse(manifest),
         };
         let now = Timestamp::from_second(130_000).unwrap();
         plan(&stores, &Prefix::parse("to").unwrap(), limits, now)
@@ -292,7 +335,7 @@ mod tests {
     }
 
     #[test]
-    fn limits_exclude_old_backups() {
+    fn limits_exclude_old_backups_but_never_the_current_chain() {
         let newest = vec![vec![to(NEW), to(A), to(B)]];
         let one = Limits {
             streams: Some(1),
@@ -303,7 +346,17 @@ mod tests {
             streams: None,
             age: Some(SignedDuration::from_secs(50_000)),
         };
-        assert_eq!(planned(&[], young), (newest, 0, 2));
+        assert_eq!(planned(&[], young), (newest.clone(), 0, 2));
+        let nothing = Limits {
+            streams: Some(0),
+            age: Some(SignedDuration::ZERO),
+        };
+        assert_eq!(planned(&[], nothing), (newest, 0, 2));
+        // A restore falls back from an empty full snapshot to the previous chain.
+        assert_eq!(
+            plan_for(&[OLD, OLD_DELTA, (NEW.0, 0), A], &[], "", nothing).left_out,
+            0
+        );
     }
 
     /// Returns the names of the destination's own backups.
@@ -347,7 +400,7 @@ mod tests {
         let names: Vec<String> = plan
             .manifest
             .unwrap()
-            .0
+            .snapshots
             .iter()
             .map(ToString::to_string)
             .collect();
@@ -362,11 +415,11 @@ mod tests {
         let later = ("Full-00000000-00000500-125000.gz", 1);
         let stores = Stores {
             source: &listing("from", &[later]),
-            source_manifest: &Names::parse(moved.0),
+            source_manifest: &Manifest::parse(moved.0),
             destination: &listing("to", &[NEW, A, moved]),
-            destination_manifest: &Names::default(),
+            destination_manifest: &Manifest::default(),
         };
-        assert!(super::own_backups(&stores).is_empty());
+        assert_eq!(in_use::find(&stores), (vec![], vec![]));
     }
 
     #[test]

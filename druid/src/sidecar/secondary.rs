@@ -46,7 +46,11 @@ impl Secondary {
     async fn copy(&self) {
         let store = &self.to.address;
         match self.copy_missing().await {
-            Err(error) => tracing::error!(%error, store, "copying to the secondary store failed"),
+            Err(error) => {
+                tracing::error!(%error, store, "copying to the secondary store failed");
+                // The store may hold another cluster's backups, which garbage collection must not delete.
+                return;
+            }
             Ok(report) => {
                 for why in &report.failed {
                     tracing::error!(
@@ -62,8 +66,7 @@ impl Secondary {
         let Some(retention) = &self.retention else {
             return;
         };
-        let (store, prefix) = (self.to.store.as_ref(), &self.to.prefix);
-        let collected = collect(store, prefix, retention, self.parts, clock::now()).await;
+        let collected = collect(&self.to, retention, self.parts, None, clock::now()).await;
         if let Err(error) = collected {
             tracing::warn!(%error, "garbage collection in the secondary store failed");
         }
@@ -86,10 +89,13 @@ impl Secondary {
 #[cfg(test)]
 mod tests {
     use std::fs;
+    use std::num::NonZeroUsize;
     use std::path::Path;
     use std::sync::Arc;
 
     use druid_core::backup::names::Prefix;
+    use druid_core::backup::retention::FullSnapshotPolicy;
+    use jiff::SignedDuration;
 
     use super::*;
     use crate::backup::store::local::Local;
@@ -136,5 +142,29 @@ mod tests {
         originals.sort();
         assert_eq!(names(&to), originals);
         running.abort();
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn backups_of_another_cluster_are_not_collected() {
+        let source = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/store"));
+        let destination = tempfile::tempdir().unwrap();
+        let snapshots = destination.path().join("v2");
+        fs::create_dir(&snapshots).unwrap();
+        for name in ["Full-00000000-00000002-10", "Full-00000000-00000003-20"] {
+            fs::write(snapshots.join(name), "x").unwrap();
+        }
+        let secondary = Secondary {
+            from: at(source),
+            to: at(destination.path()),
+            period: Duration::ZERO,
+            retention: Some(Policy {
+                fulls: FullSnapshotPolicy::LimitBased(NonZeroUsize::MIN),
+                deltas: SignedDuration::ZERO,
+                window: SignedDuration::ZERO,
+            }),
+            parts: Parts::Copied,
+        };
+        secondary.copy().await;
+        assert_eq!(fs::read_dir(snapshots).unwrap().count(), 2);
     }
 }

@@ -1,154 +1,266 @@
-//! Model check of repeated copies into a store that a cluster starts to use. In every order of events, the destination
-//! must restore that cluster's latest write.
+//! Model check of copies in both directions between two stores whose clusters write, fork and collect garbage.
+//!
+//! - A copy never displaces a write that only the destination has had, and is refused for no other reason.
+//! - After a copy, both stores restore the same snapshot of the same timeline.
+//! - An interrupted copy restores the source's timeline, or the timeline that the destination restored before.
 
 use super::*;
+use crate::backup::codec::Codec;
+use crate::backup::names::UnixSeconds;
+use crate::backup::timeline::{Author, Placement, Reason};
+use crate::etcd::Revision;
 
 #[derive(Clone, Copy, Debug)]
 enum Event {
-    SourceFull,
-    SourceDelta,
-    /// Garbage collection at the source keeps only the newest full snapshot and its deltas.
-    SourceCollects,
-    Copy,
     Full,
     Delta,
+    /// A restore with a revision bump.
+    Restore,
+    /// The cluster is set back, and continues on a separate timeline.
+    Diverge,
+    /// Garbage collection keeps only the current chain and its record.
+    Collect,
+    /// A copy to the other store.
+    Copy,
 }
 
 const EVENTS: [Event; 6] = [
-    Event::SourceFull,
-    Event::SourceDelta,
-    Event::SourceCollects,
-    Event::Copy,
     Event::Full,
     Event::Delta,
+    Event::Restore,
+    Event::Diverge,
+    Event::Collect,
+    Event::Copy,
 ];
 
-/// A store, and the revision of the cluster that uses it.
+/// A safeguard that the search omits, to show that the invariants depend on it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Omitted {
+    Refusal,
+    Records,
+    Order,
+}
+
 #[derive(Clone, Debug, Default)]
 struct Store {
     keys: Vec<String>,
-    revision: i64,
-    manifest: Names,
+    records: Vec<Timeline>,
+    manifest: Manifest,
+    /// Whether the cluster has written since the last copy from this store.
+    has_own_writes: bool,
+}
+
+impl Store {
+    fn listing(&self) -> Listing {
+        let keys = self.keys.iter().map(|it| (it.as_str(), Some(1)));
+        Listing::read(&Prefix::default(), keys).with_timelines(self.records.clone())
+    }
+
+    /// Returns the timeline and the last snapshot of a restore.
+    fn restores(&self) -> Option<(TimelineId, Key)> {
+        let listing = self.listing();
+        listing.newest().ok()?;
+        Some((
+            listing.timeline().id,
+            listing.snapshots().last()?.key.clone(),
+        ))
+    }
+
+    fn write(&mut self, timeline: &Timeline, name: Name) {
+        let key = Key::new(&Prefix::default(), name).in_layout(timeline.layout());
+        self.keys.push(key.to_string());
+        self.has_own_writes = true;
+    }
+
+    fn fork(&mut self, reason: Reason, placement: Placement, now: Timestamp) -> Timeline {
+        let listing = self.listing();
+        let author = Author {
+            cluster: "c".to_owned(),
+            writer: None,
+            now,
+            salt: now.as_second().try_into().unwrap(),
+        };
+        let parent = Some(listing.timeline().id);
+        let timeline =
+            listing
+                .timelines()
+                .start(reason, parent, Some(Revision::FIRST), placement, &author);
+        self.records.push(timeline.clone());
+        timeline
+    }
+
+    fn plan(&self, to: &Self) -> Plan {
+        let stores = Stores {
+            source: &self.listing(),
+            source_manifest: &self.manifest,
+            destination: &to.listing(),
+            destination_manifest: &to.manifest,
+        };
+        plan(
+            &stores,
+            &Prefix::default(),
+            Limits::default(),
+            Timestamp::UNIX_EPOCH,
+        )
+    }
+
+    fn copy(&mut self, to: &mut Self, omitted: Option<Omitted>) -> Result<(), &'static str> {
+        let mut plan = self.plan(to);
+        let is_refused = !(plan.own.is_empty() && plan.own_timelines.is_empty())
+            && omitted != Some(Omitted::Refusal);
+        match (is_refused, to.has_own_writes) {
+            (true, true) => return Ok(()),
+            (true, false) => return Err("refused without cause"),
+            (false, true) => return Err("copied into a store in use"),
+            (false, false) => {}
+        }
+        match omitted {
+            Some(Omitted::Records) => plan.records.clear(),
+            Some(Omitted::Order) => std::mem::swap(&mut plan.streams, &mut plan.other_streams),
+            Some(Omitted::Refusal) | None => {}
+        }
+        let timeline = |store: &Self| store.restores().map(|it| it.0);
+        let allowed = [timeline(self), timeline(to)];
+        to.records.append(&mut plan.records);
+        for copy in plan.copies() {
+            to.keys.push(copy.to.to_string());
+            if !allowed.contains(&timeline(to)) {
+                return Err("restores another timeline");
+            }
+        }
+        if let Some(manifest) = plan.manifest {
+            to.manifest = manifest;
+        }
+        self.has_own_writes = false;
+        (self.restores() == to.restores())
+            .then_some(())
+            .ok_or("restores another snapshot")
+    }
 }
 
 #[derive(Clone, Debug, Default)]
 struct ModelState {
     now: i64,
-    source: Store,
-    there: Store,
-    /// The latest write of the destination's own cluster.
-    own: Option<String>,
-}
-
-impl Store {
-    fn listing(&self) -> Listing {
-        let prefix = Prefix::parse("p").unwrap();
-        Listing::read(&prefix, self.keys.iter().map(|it| (it.as_str(), Some(1))))
-    }
-
-    /// Returns the highest revision in the store.
-    fn newest(&self) -> i64 {
-        let listing = self.listing();
-        listing
-            .snapshots()
-            .last()
-            .map_or(1, |it| it.key.name.last().get())
-    }
-
-    /// Simulates a write and a snapshot. An etcd that is behind its store takes no snapshot.
-    fn write(&mut self, full: bool, now: i64) -> Option<String> {
-        let newest = self.newest();
-        self.revision += 7;
-        let last = self.revision;
-        let start = if full { 0 } else { newest + 1 };
-        let kind = if full { "Full" } else { "Incr" };
-        let key = format!("p/v2/{kind}-{start:08}-{last:08}-{now}.gz");
-        (newest < last).then(|| {
-            self.keys.push(key.clone());
-            key
-        })
-    }
+    stores: [Store; 2],
 }
 
 impl ModelState {
-    fn after(&self, event: Event, guarded: bool) -> Self {
-        let mut model = self.clone();
-        model.now += 10;
-        let now = model.now;
-        match event {
-            Event::SourceFull => drop(model.source.write(true, now)),
-            Event::SourceDelta => drop(model.source.write(false, now)),
-            Event::SourceCollects => {
-                let listing = model.source.listing();
-                let base = listing.bases().next().map(|it| it.key.to_string());
-                let from = model
-                    .source
-                    .keys
-                    .iter()
-                    .position(|it| Some(it) == base.as_ref());
-                model.source.keys.drain(..from.unwrap_or(0));
-            }
-            Event::Copy => model.copy(guarded),
-            Event::Full => model.own = model.there.write(true, now).or(model.own),
-            Event::Delta => model.own = model.there.write(false, now).or(model.own),
-        }
-        model
+    /// Returns the state in which the first store was copied to the second.
+    fn copied() -> Self {
+        let events = [Event::Full, Event::Delta, Event::Copy].into_iter();
+        events.fold(Self::default(), |state, event| {
+            state.after(0, event, None).unwrap()
+        })
     }
 
-    fn copy(&mut self, guarded: bool) {
-        let (source, there) = (self.source.listing(), self.there.listing());
-        let stores = Stores {
-            source: &source,
-            source_manifest: &self.source.manifest,
-            destination: &there,
-            destination_manifest: &self.there.manifest,
+    fn after(
+        &self,
+        side: usize,
+        event: Event,
+        omitted: Option<Omitted>,
+    ) -> Result<Self, &'static str> {
+        let mut state = self.clone();
+        state.now += 10;
+        let created = UnixSeconds::of(Timestamp::from_second(state.now).unwrap_or_default())
+            .ok_or("no time")?;
+        let [first, second] = &mut state.stores;
+        let (store, other) = if side == 0 {
+            (first, second)
+        } else {
+            (second, first)
         };
-        let to = Prefix::parse("p").unwrap();
-        let now = Timestamp::from_second(self.now).unwrap();
-        let plan = plan(&stores, &to, Limits::default(), now);
-        if guarded && DestinationInUse::find(&plan.own).is_some() {
-            return;
+        let listing = store.listing();
+        let current = listing.timeline();
+        let next = current.last().unwrap_or(Revision::FIRST).next();
+        let full = |revision| Name::full(revision, created, Codec::Gzip, false);
+        match event {
+            Event::Full => store.write(current, full(next)),
+            Event::Delta => store.write(
+                current,
+                Name::delta(next, next, created, Codec::Gzip).ok_or("no name")?,
+            ),
+            Event::Restore => {
+                let first = listing.timelines().bumped_revision(next);
+                let timeline =
+                    store.fork(Reason::Restore, Placement::Shared { first }, created.time());
+                store.write(&timeline, full(first));
+            }
+            Event::Diverge => {
+                let timeline = store.fork(Reason::Diverged, Placement::Separate, created.time());
+                store.write(&timeline, full(Revision::FIRST.next()));
+            }
+            Event::Collect => {
+                let (base, deltas) = listing.tail();
+                store.keys = base
+                    .into_iter()
+                    .chain(deltas)
+                    .map(|it| it.key.to_string())
+                    .collect();
+                store.records.retain(|it| it.id == current.id);
+            }
+            Event::Copy => store.copy(other, omitted)?,
         }
-        let copied = plan.streams.iter().flatten().map(|it| it.to.to_string());
-        self.there.keys.extend(copied);
-        self.there.manifest = plan
-            .manifest
-            .unwrap_or(std::mem::take(&mut self.there.manifest));
-    }
-
-    /// Returns whether the destination restores its own cluster's latest write.
-    fn holds(&self) -> bool {
-        let listing = self.there.listing();
-        let newest = listing.snapshots().last().map(|it| it.key.to_string());
-        self.own.is_none() || self.own == newest
+        Ok(state)
     }
 }
 
-/// Returns the number of states up to the given depth, or the first state that violates the invariant.
-fn search(model: &ModelState, events: usize, guarded: bool) -> Result<usize, Vec<Event>> {
+/// Returns the number of states up to the given depth, or the events that violate an invariant.
+fn search(state: &ModelState, depth: usize, omitted: Option<Omitted>) -> Result<usize, String> {
+    // Only a copy can violate an invariant, so every path ends with one.
+    let events: &[Event] = match depth {
+        0 => &[],
+        1 => &[Event::Copy],
+        _ => &EVENTS,
+    };
     let mut states = 1;
-    for event in EVENTS.into_iter().filter(|_| events > 0) {
-        let next = model.after(event, guarded);
-        if !next.holds() {
-            return Err(vec![event]);
-        }
-        let found = search(&next, events - 1, guarded);
-        states += found.map_err(|mut way| {
-            way.insert(0, event);
-            way
-        })?;
+    for (side, event) in events.iter().flat_map(|it| [(0, *it), (1, *it)]) {
+        let next = state.after(side, event, omitted).map_err(str::to_owned);
+        let found = next.and_then(|next| search(&next, depth - 1, omitted));
+        states += found.map_err(|rest| format!("{event:?} at {side}, {rest}"))?;
     }
     Ok(states)
 }
 
 #[test]
-fn copies_never_displace_a_clusters_own_backups() {
-    let mut begun = ModelState::default();
-    for event in [Event::SourceFull, Event::SourceDelta, Event::Copy] {
-        begun = begun.after(event, true);
+fn copies_keep_the_timeline_and_never_displace_a_clusters_own_backups() {
+    println!("{} states", search(&ModelState::copied(), 4, None).unwrap());
+    for omitted in [Omitted::Refusal, Omitted::Records, Omitted::Order] {
+        search(&ModelState::copied(), 3, Some(omitted)).unwrap_err();
     }
-    begun.there.revision = begun.there.newest();
-    println!("{} worlds", search(&begun, 5, true).unwrap());
-    // Without the refusal, the invariant is violated.
-    search(&begun, 5, false).unwrap_err();
+}
+
+#[test]
+#[ignore = "slow: searches half a million paths"]
+fn invariants_hold_on_longer_paths() {
+    println!("{} states", search(&ModelState::copied(), 6, None).unwrap());
+}
+
+#[test]
+fn restore_that_has_only_written_its_record_uses_the_destination() {
+    let [source, mut destination] = ModelState::copied().stores;
+    let started = destination.fork(Reason::Diverged, Placement::Separate, Timestamp::UNIX_EPOCH);
+    assert_eq!(
+        source.plan(&destination).own_timelines,
+        [OwnTimeline::Unknown(started.id)]
+    );
+}
+
+#[test]
+fn record_of_another_cluster_is_a_conflict_and_a_corrupt_record_is_repaired() {
+    let [source, _] = ModelState::copied()
+        .after(0, Event::Restore, None)
+        .unwrap()
+        .stores;
+    let mut destination = source.clone();
+    destination.records[0].record.as_mut().unwrap().cluster = Some("other".to_owned());
+    let plan = source.plan(&destination);
+    assert_eq!(
+        plan.own_timelines,
+        [OwnTimeline::Different(source.records[0].id)]
+    );
+    assert!(!plan.is_empty());
+    destination.records[0].record = None;
+    let plan = source.plan(&destination);
+    assert_eq!((plan.own_timelines.len(), plan.repairs.len()), (0, 1));
+    assert!(destination.plan(&source).is_empty());
 }

@@ -1,32 +1,29 @@
 //! `druid copy`: copies snapshots between backup stores and verifies each object in transit.
 
+mod transfer;
+
 use std::process::ExitCode;
-use std::sync::Arc;
 use std::time::Duration;
 
-use druid_core::backup::copied::{Names, Number};
-use druid_core::backup::copying::{self, Copy, DestinationInUse, Limits, Plan, Stores};
+use druid_core::backup::copying::{self, DestinationInUse, Limits, OwnTimeline};
 use druid_core::backup::listing::Listing;
-use druid_core::backup::names::Key;
 use druid_core::duration::GoDuration;
 use druid_core::lines::Lines;
 use jiff::SignedDuration;
 use serde::Serialize;
 use thiserror::Error;
-use tokio::runtime::Handle;
-use tokio::sync::mpsc;
-use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::Instant;
 
+pub(crate) use transfer::between;
+
 use super::output::{self, Format};
-use crate::backup::restore::carry::{CarryError, carry, is_whole};
+use crate::backup::restore::carry::CarryError;
 use crate::backup::restore::read::ReadError;
+use crate::backup::store::StoreError;
 use crate::backup::store::at::{self, StoreAtError};
 use crate::backup::store::credentials::Env;
 use crate::backup::store::flags::{SourceStoreArgs, StoreArgs};
 use crate::backup::store::location::{Location, OpenError};
-use crate::backup::store::{Body, Piece, StoreError};
-use crate::clock;
 use crate::units;
 
 /// Copy snapshots from one backup store to another.
@@ -34,6 +31,9 @@ use crate::units;
 /// Objects are copied unchanged, and their checksums are verified in transit. Corrupt objects are not copied. The
 /// newest full snapshot and its delta snapshots are copied first. Objects that already exist at the destination are
 /// skipped, so an interrupted copy can be resumed.
+///
+/// All timelines are copied with their records, the current timeline first. The limits never exclude the snapshots
+/// that a restore of the latest revision needs.
 ///
 /// Nothing is copied to a destination that holds a cluster's own backups, because that cluster could then restore the
 /// source's data. Copied objects are recorded in `copied/` under the prefix.
@@ -88,6 +88,8 @@ pub(crate) enum Error {
     Carry(#[from] CarryError),
     #[error("{code}: {0}; {remedy}", code = DestinationInUse::CODE, remedy = DestinationInUse::REMEDY)]
     InUse(#[from] DestinationInUse),
+    #[error("{code}: {0}; {remedy}", code = DestinationInUse::CODE, remedy = DestinationInUse::REMEDY)]
+    OwnTimeline(#[from] OwnTimeline),
     #[error(transparent)]
     Read(#[from] ReadError),
     #[error("the copy task terminated unexpectedly: {0}")]
@@ -98,6 +100,9 @@ pub(crate) enum Error {
 #[derive(Debug, Default, Serialize)]
 pub(crate) struct Report {
     pub(crate) copied: Vec<String>,
+    /// The copied timeline records. The counts cover only snapshots.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    records: Vec<String>,
     bytes: u64,
     present: usize,
     left_out: usize,
@@ -106,8 +111,6 @@ pub(crate) struct Report {
     warning: Option<String>,
 }
 
-/// Maximum size of a copy manifest.
-const MAX_MANIFEST_BYTES: u64 = 64 << 20;
 /// Interval between checks for a final snapshot.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -147,7 +150,7 @@ async fn copied(args: &Args) -> Result<Report, Error> {
     let mut report = between((from, &source), to, limits, parallelism, args.accept_loss).await?;
     if source.snapshots().is_empty() {
         report.warning = Some(EMPTY_SOURCE_WARNING.to_owned());
-    } else if !complete {
+    } else if !complete && report.warning.is_none() {
         let waited = args.wait_for_final_snapshot_timeout;
         report.warning = Some(format!(
             "no final full snapshot appeared within {waited}; copied the existing snapshots; repeat the copy when the \
@@ -155,95 +158,6 @@ async fn copied(args: &Args) -> Result<Report, Error> {
         ));
     }
     Ok(report)
-}
-
-/// Copies the objects that the destination lacks, with up to `parallelism` streams in parallel.
-pub(crate) async fn between(
-    (from, source): (Location, &Listing),
-    to: Location,
-    limits: Limits,
-    parallelism: usize,
-    accept_loss: bool,
-) -> Result<Report, Error> {
-    let destination = to.listing().await?;
-    let stores = Stores {
-        source,
-        source_manifest: &read_manifest(&from, source).await?,
-        destination: &destination,
-        destination_manifest: &read_manifest(&to, &destination).await?,
-    };
-    let mut plan = copying::plan(&stores, &to.prefix, limits, clock::now());
-    let (from, to) = (Arc::new(from), Arc::new(to));
-    if !plan.streams.is_empty() {
-        let own = own_backups(&plan, &to).await?;
-        if !accept_loss && let Some(refusal) = DestinationInUse::find(&own) {
-            return Err(refusal.into());
-        }
-        if let Some(manifest) = &mut plan.manifest {
-            manifest.0.extend(own.into_iter().map(|it| it.name));
-            if let Err(error) = write_manifest(manifest, &to, destination.copied()).await {
-                return Ok(all_failed(&plan, &error));
-            }
-        }
-    }
-    copy_streams(plan, &from, &to, parallelism).await
-}
-
-/// Reads the names of the objects that were previously copied into a store.
-async fn read_manifest(location: &Location, listing: &Listing) -> Result<Names, StoreError> {
-    let Some(number) = listing.copied() else {
-        return Ok(Names::default());
-    };
-    let key = number.key(&location.prefix);
-    let text = location.store.get(&key, 0..MAX_MANIFEST_BYTES).await?;
-    Ok(Names::parse(&String::from_utf8_lossy(&text)))
-}
-
-/// Writes a new copy manifest. It supersedes the previous manifest, so a failure to delete that is harmless.
-async fn write_manifest(
-    manifest: &Names,
-    to: &Location,
-    newest: Option<Number>,
-) -> Result<(), StoreError> {
-    let text = manifest.to_string();
-    let (sender, pieces) = mpsc::channel(2);
-    let body = Body {
-        pieces,
-        at_most: Some(text.len() as u64),
-    };
-    for piece in [Piece::Bytes(text.into()), Piece::End] {
-        // This cannot fail: the channel has capacity for both pieces, and the receiver is alive.
-        let _ = sender.try_send(piece);
-    }
-    let number = Number::after(newest);
-    to.store.put(&number.key(&to.prefix), body).await?;
-    if let Some(old) = newest {
-        let _ = to.store.delete(&old.key(&to.prefix)).await;
-    }
-    Ok(())
-}
-
-/// Reports every planned object as failed, for a copy that could not start.
-fn all_failed(plan: &Plan, error: &StoreError) -> Report {
-    let all = plan.streams.iter().flatten();
-    Report {
-        present: plan.present,
-        left_out: plan.left_out,
-        failed: all.map(|it| format!("{}: {error}", it.from.key)).collect(),
-        ..Report::default()
-    }
-}
-
-async fn own_backups(plan: &Plan, to: &Arc<Location>) -> Result<Vec<Key>, Error> {
-    let mut own = plan.own.clone();
-    for object in &plan.size_mismatches {
-        let (to, looked_at, runtime) = (Arc::clone(to), object.clone(), Handle::current());
-        let whole = spawn_blocking(move || is_whole(&runtime, &to, &looked_at));
-        if whole.await?? {
-            own.push(object.key.clone());
-        }
-    }
-    Ok(own)
 }
 
 /// An empty source deserves a warning, because a misspelled source looks the same.
@@ -269,52 +183,6 @@ async fn listing(from: &Location, args: &Args) -> Result<(Listing, bool), Error>
     }
 }
 
-async fn copy_streams(
-    plan: Plan,
-    from: &Arc<Location>,
-    to: &Arc<Location>,
-    parallelism: usize,
-) -> Result<Report, Error> {
-    let mut report = Report {
-        present: plan.present,
-        left_out: plan.left_out,
-        ..Report::default()
-    };
-    let mut running = JoinSet::new();
-    let mut streams = plan.streams.into_iter();
-    loop {
-        while running.len() < parallelism
-            && let Some(stream) = streams.next()
-        {
-            let (from, to, runtime) = (Arc::clone(from), Arc::clone(to), Handle::current());
-            running.spawn_blocking(move || copy_stream(&runtime, &from, &to, stream));
-        }
-        let Some(done) = running.join_next().await else {
-            return Ok(report);
-        };
-        let done = done?;
-        report.copied.extend(done.copied);
-        report.bytes += done.bytes;
-        report.failed.extend(done.failed);
-    }
-}
-
-/// Copies one stream in order. A failed object does not stop the stream: later objects may still be needed, and a
-/// restore detects the gap.
-fn copy_stream(runtime: &Handle, from: &Location, to: &Location, stream: Vec<Copy>) -> Report {
-    let mut report = Report::default();
-    for copy in stream {
-        match carry(runtime, from, &copy.from, to, &copy.to) {
-            Ok(bytes) => {
-                report.bytes += bytes;
-                report.copied.push(copy.to.to_string());
-            }
-            Err(error) => report.failed.push(format!("{}: {error}", copy.from.key)),
-        }
-    }
-    report
-}
-
 fn render_text(report: &Report) -> Lines {
     let mut text = Lines::default();
     text.add(format_args!(
@@ -324,6 +192,10 @@ fn render_text(report: &Report) -> Lines {
         report.present,
         report.left_out,
     ));
+    if !report.records.is_empty() {
+        let records = units::counted(report.records.len() as u64, "timeline record");
+        text.add(format_args!("Copied {records}."));
+    }
     if let Some(warning) = &report.warning {
         text.add(format_args!("warning: {warning}"));
     }

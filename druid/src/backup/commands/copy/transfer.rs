@@ -1,0 +1,224 @@
+//! Executes the plan of [`druid_core::backup::copying`]: the manifest, then the timeline records, then the snapshots.
+
+use std::sync::Arc;
+
+use druid_core::backup::copied::{Manifest, Number};
+use druid_core::backup::copying::{self, Copy, DestinationInUse, Limits, Plan, Stores};
+use druid_core::backup::listing::Listing;
+use druid_core::backup::names::Key;
+use druid_core::backup::timeline::Timeline;
+use tokio::runtime::Handle;
+use tokio::task::{JoinSet, spawn_blocking};
+
+use super::{Error, Report};
+use crate::backup::restore::carry::{carry, is_whole};
+use crate::backup::store::StoreError;
+use crate::backup::store::location::Location;
+use crate::backup::upload::put_bytes;
+use crate::clock;
+
+/// Maximum size of a copy manifest or a timeline record.
+const MAX_METADATA_BYTES: u64 = 64 << 20;
+
+/// Copies the objects that the destination lacks, with up to `parallelism` streams in parallel.
+pub(crate) async fn between(
+    (from, source): (Location, &Listing),
+    to: Location,
+    limits: Limits,
+    parallelism: usize,
+    accept_loss: bool,
+) -> Result<Report, Error> {
+    let destination = to.listing().await?;
+    let stores = Stores {
+        source,
+        source_manifest: &read_manifest(&from, source).await?,
+        destination: &destination,
+        destination_manifest: &read_manifest(&to, &destination).await?,
+    };
+    let mut plan = copying::plan(&stores, &to.prefix, limits, clock::now());
+    let (from, to) = (Arc::new(from), Arc::new(to));
+    let mut report = Report {
+        present: plan.present,
+        left_out: plan.left_out,
+        ..Report::default()
+    };
+    if plan.is_empty() {
+        return Ok(report);
+    }
+    require_unused(&mut plan, &to, accept_loss).await?;
+    if let Err(error) = prepare(&plan, &from, &to, destination.copied(), &mut report).await {
+        let records = plan
+            .records
+            .iter()
+            .skip(report.records.len())
+            .chain(&plan.repairs);
+        let records = records.map(|it| it.record_key(&from.prefix));
+        let keys = records.chain(plan.copies().map(|it| it.from.key.to_string()));
+        report
+            .failed
+            .extend(keys.map(|key| format!("{key}: {error}")));
+        return Ok(report);
+    }
+    copy_streams(plan.streams, &from, &to, parallelism, &mut report).await?;
+    let current = source.timeline().id;
+    let had_current = destination
+        .timelines()
+        .populated()
+        .any(|it| it.id == current);
+    if had_current || !report.copied.is_empty() || accept_loss {
+        copy_streams(plan.other_streams, &from, &to, parallelism, &mut report).await?;
+    } else {
+        report.failed.extend(plan.other_streams.iter().flatten().map(|it| {
+            format!(
+                "{}: without timeline {current}, the destination would restore an abandoned timeline; use \
+                 --accept-loss to copy it anyway",
+                it.from.key
+            )
+        }));
+    }
+    if destination.timeline().id > current {
+        report.warning = Some(format!(
+            "the destination has the newer timeline {}; to restore the copy, use --timeline {current}",
+            destination.timeline().id
+        ));
+    }
+    Ok(report)
+}
+
+/// Refuses a destination that is in use. An accepted loss is added to the manifest, so it is accepted only once.
+async fn require_unused(
+    plan: &mut Plan,
+    to: &Arc<Location>,
+    accept_loss: bool,
+) -> Result<(), Error> {
+    let own = own_backups(plan, to).await?;
+    if !accept_loss && let Some(refusal) = DestinationInUse::find(&own) {
+        return Err(refusal.into());
+    }
+    if !accept_loss && let Some(&refusal) = plan.own_timelines.last() {
+        return Err(refusal.into());
+    }
+    if let Some(manifest) = &mut plan.manifest {
+        manifest.snapshots.extend(own.into_iter().map(|it| it.name));
+        manifest
+            .timelines
+            .extend(plan.own_timelines.iter().map(|it| it.id()));
+    }
+    Ok(())
+}
+
+async fn own_backups(plan: &Plan, to: &Arc<Location>) -> Result<Vec<Key>, Error> {
+    let mut own = plan.own.clone();
+    for object in &plan.size_mismatches {
+        let (to, looked_at, runtime) = (Arc::clone(to), object.clone(), Handle::current());
+        let whole = spawn_blocking(move || is_whole(&runtime, &to, &looked_at));
+        if whole.await?? {
+            own.push(object.key.clone());
+        }
+    }
+    Ok(own)
+}
+
+/// Writes the objects that must precede the snapshots.
+async fn prepare(
+    plan: &Plan,
+    from: &Location,
+    to: &Location,
+    newest_manifest: Option<Number>,
+    report: &mut Report,
+) -> Result<(), StoreError> {
+    if let Some(manifest) = &plan.manifest {
+        write_manifest(manifest, to, newest_manifest).await?;
+    }
+    for timeline in &plan.records {
+        report.records.push(copy_record(timeline, from, to).await?);
+    }
+    for timeline in &plan.repairs {
+        match copy_record(timeline, from, to).await {
+            Ok(key) => report.records.push(key),
+            Err(error) => report
+                .failed
+                .push(format!("{}: {error}", timeline.record_key(&from.prefix))),
+        }
+    }
+    Ok(())
+}
+
+/// Copies a record byte for byte, even if it is corrupt: its key assigns the snapshots. Returns the new key.
+async fn copy_record(
+    timeline: &Timeline,
+    from: &Location,
+    to: &Location,
+) -> Result<String, StoreError> {
+    let original = timeline.record_key(&from.prefix);
+    let bytes = from.store.get(&original, 0..MAX_METADATA_BYTES).await?;
+    let key = timeline.record_key(&to.prefix);
+    put_bytes(to.store.as_ref(), &key, bytes).await?;
+    Ok(key)
+}
+
+/// Reads the names of the objects that were previously copied into a store.
+async fn read_manifest(location: &Location, listing: &Listing) -> Result<Manifest, StoreError> {
+    let Some(number) = listing.copied() else {
+        return Ok(Manifest::default());
+    };
+    let key = number.key(&location.prefix);
+    let text = location.store.get(&key, 0..MAX_METADATA_BYTES).await?;
+    Ok(Manifest::parse(&String::from_utf8_lossy(&text)))
+}
+
+/// Writes a new copy manifest. It supersedes the previous manifest, so a failure to delete that is harmless.
+async fn write_manifest(
+    manifest: &Manifest,
+    to: &Location,
+    newest: Option<Number>,
+) -> Result<(), StoreError> {
+    let key = Number::after(newest).key(&to.prefix);
+    put_bytes(to.store.as_ref(), &key, manifest.to_string().into()).await?;
+    if let Some(old) = newest {
+        let _ = to.store.delete(&old.key(&to.prefix)).await;
+    }
+    Ok(())
+}
+
+async fn copy_streams(
+    streams: Vec<Vec<Copy>>,
+    from: &Arc<Location>,
+    to: &Arc<Location>,
+    parallelism: usize,
+    report: &mut Report,
+) -> Result<(), Error> {
+    let mut running = JoinSet::new();
+    let mut streams = streams.into_iter();
+    loop {
+        while running.len() < parallelism
+            && let Some(stream) = streams.next()
+        {
+            let (from, to, runtime) = (Arc::clone(from), Arc::clone(to), Handle::current());
+            running.spawn_blocking(move || copy_stream(&runtime, &from, &to, stream));
+        }
+        let Some(done) = running.join_next().await else {
+            return Ok(());
+        };
+        let done = done?;
+        report.copied.extend(done.copied);
+        report.bytes += done.bytes;
+        report.failed.extend(done.failed);
+    }
+}
+
+/// Copies one stream in order. A failed object does not stop the stream: later objects may still be needed, and a
+/// restore detects the gap.
+fn copy_stream(runtime: &Handle, from: &Location, to: &Location, stream: Vec<Copy>) -> Report {
+    let mut report = Report::default();
+    for copy in stream {
+        match carry(runtime, from, &copy.from, to, &copy.to) {
+            Ok(bytes) => {
+                report.bytes += bytes;
+                report.copied.push(copy.to.to_string());
+            }
+            Err(error) => report.failed.push(format!("{}: {error}", copy.from.key)),
+        }
+    }
+    report
+}
