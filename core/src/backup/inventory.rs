@@ -1,17 +1,30 @@
 //! The contents of a backup store and their restorability: the output of `druid inspect` and `druid verify`. The JSON
 //! field names are API.
 
+mod timelines;
+
+use std::collections::BTreeSet;
+
 use jiff::Timestamp;
 use serde::Serialize;
+use thiserror::Error;
 
+pub use timelines::{TimelineState, TimelineSummary};
+
+use super::agreement::{Agreement, Comparison};
 use super::listing::{Listing, Object};
 use super::names::{Key, Kind, Suffix};
-use super::restorable::{self, BaseChoice, Loss, ReadSoFar, Step};
+use super::restorable::{Loss, ReadSoFar, Route, predict};
+use super::timeline::{SelectError, TimelineId, TimelineSelector};
+use crate::etcd::Revision;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Inventory {
-    /// Snapshots, oldest first.
+    /// Snapshots, ordered by timeline and then oldest first.
     pub snapshots: Vec<Snapshot>,
+    /// The timelines of these snapshots, oldest first.
+    pub timelines: Vec<TimelineSummary>,
+    pub conflicts: Vec<Disagreement>,
     /// Number of upload parts. Restores never use them.
     pub parts: usize,
     /// For each key that is not a snapshot, the reason why it was skipped.
@@ -24,6 +37,7 @@ pub struct Inventory {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Snapshot {
     pub key: String,
+    pub timeline: TimelineId,
     pub kind: SnapshotKind,
     /// The first revision; 0 for a full snapshot.
     pub start: i64,
@@ -73,6 +87,7 @@ pub enum Restore {
     /// The restore reaches the latest revision in the store.
     Yes {
         revision: i64,
+        timeline: TimelineId,
         /// When the last snapshot of the chain was written.
         written: Timestamp,
         /// Key of the full snapshot.
@@ -90,11 +105,34 @@ pub enum Restore {
     No { why: String },
 }
 
+/// Two snapshots of one timeline that have different events.
+#[derive(Clone, Debug, PartialEq, Eq, Error, Serialize)]
+#[error("{} and {} differ at revision {revision}: two clusters wrote them", objects[0], objects[1])]
+pub struct Disagreement {
+    pub timeline: TimelineId,
+    /// The first revision that differs.
+    pub revision: Revision,
+    pub objects: [String; 2],
+}
+
+/// Returns the comparisons that found a difference.
+pub fn disagreements(listing: &Listing, known: &ReadSoFar) -> Vec<Disagreement> {
+    let disagreement = |(compared, agreement): (&Comparison, &Agreement)| match *agreement {
+        Agreement::Other(revision) => Some(Disagreement {
+            timeline: listing.timelines().owner(&compared.objects[0].key),
+            revision,
+            objects: compared.objects.each_ref().map(|it| it.key.to_string()),
+        }),
+        Agreement::Same | Agreement::Unknown => None,
+    };
+    known.compared.iter().filter_map(disagreement).collect()
+}
+
 impl Inventory {
     /// Returns whether a restore loses nothing and every snapshot is intact, including those it does not use.
     pub fn is_whole(&self) -> bool {
         let damaged = |it: &Snapshot| it.state == State::Damaged;
-        self.restore.is_whole() && !self.snapshots.iter().any(damaged)
+        self.restore.is_whole() && self.conflicts.is_empty() && !self.snapshots.iter().any(damaged)
     }
 }
 
@@ -117,28 +155,83 @@ pub enum Read {
     Everything,
 }
 
-/// Builds the inventory. Unread full snapshots are assumed to contain the revision in their names.
-pub fn of(listing: &Listing, known: &ReadSoFar, read: Read) -> Inventory {
-    let mut assumed = known.clone();
-    for base in listing.bases() {
-        let says = base.key.name.last();
-        assumed.holds.entry(base.key.clone()).or_insert(says);
-    }
-    let step = |loss| restorable::next(listing, &assumed, &BaseChoice::Newest, loss);
-    let used = step(Loss::Accepted).ok();
-    let snapshots = listing.snapshots().iter();
-    Inventory {
-        snapshots: snapshots
-            .map(|it| snapshot(it, known, read, used.as_ref()))
-            .collect(),
-        parts: listing.parts().len(),
-        foreign: listing.foreign().iter().map(ToString::to_string).collect(),
-        restore: restore(step(Loss::Refused), used.as_ref()),
-        warnings: warnings(listing),
-    }
+/// Restricts a listing to the timeline that the user specified, if any.
+pub fn only_timeline(
+    listing: Listing,
+    wanted: Option<TimelineSelector>,
+) -> Result<Listing, SelectError> {
+    let Some(wanted) = wanted else {
+        return Ok(listing);
+    };
+    let id = listing.timelines().find(wanted)?;
+    Ok(listing
+        .on(id)
+        .without(|key| listing.timelines().owner(key) != id))
 }
 
-fn snapshot(object: &Object, known: &ReadSoFar, read: Read, used: Option<&Step>) -> Snapshot {
+/// Restricts a listing to what a restore of the latest revision reads: the newest chain, and the snapshots that it
+/// compares to rule out a second history.
+pub fn only_newest(listing: &Listing) -> Listing {
+    let first = |it: &Object| match it.key.name.kind() {
+        Kind::Full => it.key.name.last(),
+        Kind::Delta { start } => start,
+    };
+    let suspect = listing.newer_with_lower_revision().map(first).min();
+    let (timeline, base) = (listing.timeline().id, listing.bases().next());
+    listing.without(|key| {
+        let is_covered =
+            base.is_some_and(|it| *key != it.key && key.name.last() <= it.key.name.last());
+        listing.timelines().owner(key) != timeline
+            || (is_covered && suspect.is_none_or(|it| key.name.last() < it))
+    })
+}
+
+/// Returns a listing for each timeline that has snapshots, oldest first.
+pub fn each_timeline(listing: &Listing) -> impl Iterator<Item = Listing> {
+    let all = listing.timelines().populated().map(|it| listing.on(it.id));
+    all.filter(|it| !it.snapshots().is_empty())
+}
+
+/// Builds the inventory. Unread full snapshots are assumed to contain the revision in their names.
+pub fn of(listing: &Listing, known: &ReadSoFar, read: Read) -> Inventory {
+    let chain = predict(listing, known, Loss::Accepted)
+        .ok()
+        .map(|it| it.chain);
+    let deltas = chain
+        .iter()
+        .flat_map(|it| &it.deltas)
+        .map(|it| &it.object.key);
+    let used: BTreeSet<&Key> = deltas.chain(chain.iter().map(|it| &it.base.key)).collect();
+    let mut inventory = Inventory {
+        snapshots: Vec::new(),
+        timelines: Vec::new(),
+        conflicts: disagreements(listing, known),
+        parts: listing.parts().len(),
+        foreign: listing.foreign().iter().map(ToString::to_string).collect(),
+        restore: restore(listing, known),
+        warnings: timelines::warnings(listing.timelines()),
+    };
+    for one in each_timeline(listing) {
+        let id = one.timeline().id;
+        let described = |it: &Object| snapshot(it, id, known, read, used.contains(&it.key));
+        inventory
+            .snapshots
+            .extend(one.snapshots().iter().map(described));
+        inventory.warnings.extend(warnings(&one));
+        inventory
+            .timelines
+            .push(TimelineSummary::of(&one, listing.timelines(), known));
+    }
+    inventory
+}
+
+fn snapshot(
+    object: &Object,
+    timeline: TimelineId,
+    known: &ReadSoFar,
+    read: Read,
+    restored: bool,
+) -> Snapshot {
     let name = &object.key.name;
     let (kind, start) = match name.kind() {
         Kind::Full => (SnapshotKind::Full, 0),
@@ -148,6 +241,7 @@ fn snapshot(object: &Object, known: &ReadSoFar, read: Read, used: Option<&Step>)
     let damage = damage.or_else(|| object.defect().map(|it| it.to_string()));
     Snapshot {
         key: object.key.to_string(),
+        timeline,
         kind,
         start,
         last: name.last().get(),
@@ -165,40 +259,31 @@ fn snapshot(object: &Object, known: &ReadSoFar, read: Read, used: Option<&Step>)
         },
         damage,
         holds: known.holds.get(&object.key).map(|it| it.get()),
-        restored: used.is_some_and(|step| uses(step, &object.key)),
+        restored,
     }
 }
 
-fn uses(step: &Step, key: &Key) -> bool {
-    match step {
-        Step::ReadBase(_) => false,
-        Step::Replay { chain, .. } => {
-            chain.base.key == *key || chain.deltas.iter().any(|it| it.object.key == *key)
-        }
-    }
-}
-
-fn restore(step: Result<Step, restorable::Refusal>, partly: Option<&Step>) -> Restore {
-    match (step, partly) {
-        (Ok(Step::Replay { chain, .. }), _) => {
+fn restore(listing: &Listing, known: &ReadSoFar) -> Restore {
+    match predict(listing, known, Loss::Accepted) {
+        Ok(Route { chain, lost: None }) => {
             let last = chain.deltas.last().map_or(&chain.base, |it| &it.object);
             Restore::Yes {
                 revision: chain.to.get(),
+                timeline: listing.timeline().id,
                 written: last.key.name.created().time(),
                 base: chain.base.key.to_string(),
                 deltas: chain.deltas.len(),
             }
         }
-        (Err(refusal), Some(Step::Replay { chain, .. })) => Restore::Partly {
+        Ok(Route {
+            chain,
+            lost: Some(lost),
+        }) => Restore::Partly {
             revision: chain.to.get(),
-            why: refusal.to_string(),
+            why: lost.to_string(),
         },
-        (Err(refusal), Some(Step::ReadBase(_)) | None) => Restore::No {
+        Err(refusal) => Restore::No {
             why: refusal.to_string(),
-        },
-        // Not expected: the revision of every full snapshot is known or assumed.
-        (Ok(Step::ReadBase(base)), _) => Restore::No {
-            why: format!("{} was not read", base.key),
         },
     }
 }
@@ -208,8 +293,8 @@ fn warnings(listing: &Listing) -> Vec<String> {
     let mut warnings: Vec<String> = younger
         .map(|it| {
             format!(
-                "{} was taken after a full snapshot with a higher revision: etcd's revision or a clock moved \
-                 backward",
+                "{} was taken after a full snapshot with a higher revision: a former leader wrote it late, or \
+                 etcd's revision or a clock moved backward",
                 it.key
             )
         })
@@ -227,8 +312,6 @@ fn warnings(listing: &Listing) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
-
     use super::super::names::Prefix;
     use super::*;
 
@@ -282,8 +365,8 @@ mod tests {
         let listing = listing(&[FULL, A, B, "x"]);
         let damaged = listing.snapshots()[2].key.clone();
         let known = ReadSoFar {
-            holds: BTreeMap::new(),
             damaged: [(damaged, "cut".to_owned())].into(),
+            ..ReadSoFar::default()
         };
         let inventory = of(&listing, &known, Read::Everything);
         let states: Vec<State> = inventory.snapshots.iter().map(|it| it.state).collect();

@@ -1,25 +1,35 @@
 //! Renders the inventory of a backup store as text.
 
+mod timelines;
+
 use comfy_table::{CellAlignment, Table, presets};
 use druid_core::backup::inventory::{Inventory, Restore, Snapshot, SnapshotKind, State};
 use druid_core::lines::{Line, Lines};
 use jiff::{SignedDuration, Timestamp};
 
+use crate::backup::store::input::Naming;
 use crate::units;
 
-/// Renders the snapshot table, the warnings and the outcome of a restore.
-pub(super) fn text(inventory: &Inventory, now: Timestamp) -> Lines {
+/// Renders the snapshot table, the timelines, the warnings and the outcome of a restore.
+pub(super) fn text(inventory: &Inventory, naming: &Naming, now: Timestamp) -> Lines {
     let mut out = Lines::default();
     if !inventory.snapshots.is_empty() {
         for line in table(inventory, now).to_string().lines() {
             out.add(line);
         }
         out.add("");
+        if naming.file().is_none() {
+            out.append(&timelines::draw(&inventory.timelines));
+            out.add("");
+        }
     }
     for snapshot in &inventory.snapshots {
         if let Some(damage) = &snapshot.damage {
             out.add(format_args!("corrupt: {}: {damage}", snapshot.key));
         }
+    }
+    for conflict in &inventory.conflicts {
+        out.add(format_args!("conflict: {conflict}"));
     }
     for foreign in &inventory.foreign {
         out.add(format_args!("skipped: {foreign}"));
@@ -32,13 +42,13 @@ pub(super) fn text(inventory: &Inventory, now: Timestamp) -> Lines {
         out.add(format_args!("warning: {warning}"));
     }
     out.add(restore(&inventory.restore, now));
-    out
+    out.lines().map(|it| Line::new(naming.apply(it))).collect()
 }
 
 fn table(inventory: &Inventory, now: Timestamp) -> Table {
     let mut table = Table::new();
     table.load_style(presets::NOTHING).set_header([
-        "", "KIND", "FROM", "TO", "SIZE", "AGE", "CODEC", "STATE", "NAME",
+        "", "KIND", "FROM", "TO", "SIZE", "AGE", "CODEC", "STATE", "TIMELINE", "NAME",
     ]);
     for snapshot in &inventory.snapshots {
         table.add_row(row(snapshot, now));
@@ -51,7 +61,7 @@ fn table(inventory: &Inventory, now: Timestamp) -> Table {
     table
 }
 
-fn row(snapshot: &Snapshot, now: Timestamp) -> [String; 9] {
+fn row(snapshot: &Snapshot, now: Timestamp) -> [String; 10] {
     let kind = match (snapshot.kind, snapshot.is_final) {
         (SnapshotKind::Full, false) => "full",
         (SnapshotKind::Full, true) => "full, final",
@@ -72,6 +82,7 @@ fn row(snapshot: &Snapshot, now: Timestamp) -> [String; 9] {
         age(now.duration_since(snapshot.created)),
         Line::new(&snapshot.codec).into(),
         state.to_owned(),
+        snapshot.timeline.to_string(),
         Line::new(name(&snapshot.key)).into(),
     ]
 }
@@ -101,6 +112,7 @@ fn restore(restore: &Restore, now: Timestamp) -> String {
             written,
             base,
             deltas,
+            ..
         } => format!(
             "Restorable up to revision {revision}, written {} ago: {} and {} (*).",
             age(now.duration_since(*written)),
@@ -131,12 +143,19 @@ mod tests {
         ];
         let listing = Listing::read(&Prefix::parse("p").unwrap(), listed);
         let found = inventory::of(&listing, &ReadSoFar::default(), Read::Nothing);
-        let shown = text(&found, Timestamp::from_second(100_000).unwrap());
+        let shown = text(
+            &found,
+            &Naming::default(),
+            Timestamp::from_second(100_000).unwrap(),
+        );
         let expected = "\
-\x20   KIND   FROM   TO     SIZE         AGE  CODEC  STATE     NAME
- *  full      0  101  14.2 MB     1 d 3 h  gzip   not read  Full-00000000-00000101-1000.gz
- *  delta   102  110    900 B     1 d 2 h  gzip   not read  Incr-00000102-00000110-4000.gz
-    delta   120  130        ?  2 h 46 min  gzip   not read  Incr-00000120-00000130-90000.gz
+\x20   KIND   FROM   TO     SIZE         AGE  CODEC  STATE     TIMELINE  NAME
+ *  full      0  101  14.2 MB     1 d 3 h  gzip   not read  1         Full-00000000-00000101-1000.gz
+ *  delta   102  110    900 B     1 d 2 h  gzip   not read  1         Incr-00000102-00000110-4000.gz
+    delta   120  130        ?  2 h 46 min  gzip   not read  1         Incr-00000120-00000130-90000.gz
+
+Timeline 1 (current)
+  [########################]  revisions 101 to 110, 1970-01-01T00:16:40Z to 1970-01-01T01:06:40Z
 
 skipped: else is not a snapshot name: expected KIND-START-LAST-TIME
 ONLY PARTIALLY RESTORABLE: revisions 111 to 119 are missing before \

@@ -1,29 +1,34 @@
 //! `druid verify`: checks the integrity of every snapshot in a backup store.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use druid_core::backup::inventory::{self, Inventory, Read};
 use druid_core::backup::listing::Listing;
+use druid_core::backup::restorable::ReadSoFar;
+use druid_core::backup::timeline::{SelectError, TimelineSelector};
 use thiserror::Error;
 use tokio::runtime::Handle;
 
 use super::output::{self, Format};
 use super::table;
+use crate::backup::restore::agreement::compare_overlaps;
 use crate::backup::restore::survey::{SurveyError, survey};
-use crate::backup::store::StoreError;
 use crate::backup::store::at::{StoreAt, StoreAtError};
+use crate::backup::store::input::{Input, Naming};
+use crate::backup::store::location::Location;
 use crate::clock;
 
 /// Verify the integrity of a backup store and report the latest restorable revision.
 ///
-/// Decompresses every snapshot and verifies its checksum, every database page and every delta event, and checks that no
-/// revisions are missing. Writes nothing to the store. Databases are decompressed into unnamed temporary files in
-/// --temp-dir, up to two at a time.
+/// Decompresses every snapshot of every timeline and verifies its checksum, every database page and every delta event.
+/// Checks that no revisions are missing, that overlapping snapshots agree, and that only one cluster writes to the
+/// store. Writes nothing to the store. Databases are decompressed into unnamed temporary files in --temp-dir, up to two
+/// at a time.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_long_help = "\
 Exit codes: 0 every snapshot is intact and the latest revision is restorable, 1 verification could not be \
-completed, 2 a snapshot is corrupt or missing.
+completed, 2 a snapshot is corrupt or missing, or two clusters have written to the store.
 
 Examples:
   druid verify /backups/etcd-main
@@ -38,6 +43,9 @@ pub(crate) struct Args {
     /// Verify only the snapshots that a restore would use.
     #[arg(long)]
     newest: bool,
+    /// Verify only this timeline.
+    #[arg(long, value_name = "ID")]
+    timeline: Option<TimelineSelector>,
     /// Output format.
     #[arg(long, short, value_enum, default_value_t)]
     output: Format,
@@ -48,7 +56,7 @@ enum VerifyError {
     #[error(transparent)]
     At(#[from] StoreAtError),
     #[error(transparent)]
-    Store(#[from] StoreError),
+    Timeline(#[from] SelectError),
     #[error(transparent)]
     Survey(#[from] Box<SurveyError>),
     #[error("the verification task terminated unexpectedly: {0}")]
@@ -61,10 +69,10 @@ const EXIT_NOT_INTACT: u8 = 2;
 pub(crate) async fn run(args: Args) -> ExitCode {
     match verify(&args).await {
         Err(error) => output::fail("verify", &error),
-        Ok(found) => {
+        Ok((found, naming)) => {
             match args.output {
                 Format::Json => output::json(&found),
-                Format::Text => output::say(table::text(&found, clock::now())),
+                Format::Text => output::say(table::text(&found, &naming, clock::now())),
             }
             if found.is_whole() {
                 ExitCode::SUCCESS
@@ -75,38 +83,45 @@ pub(crate) async fn run(args: Args) -> ExitCode {
     }
 }
 
-async fn verify(args: &Args) -> Result<Inventory, VerifyError> {
-    let location = args.at.open()?;
-    let listing = location.listing().await?;
+async fn verify(args: &Args) -> Result<(Inventory, Naming), VerifyError> {
     let directory = args.temp_dir.clone().unwrap_or_else(std::env::temp_dir);
-    let newest = args.newest;
+    let Input {
+        location,
+        listing,
+        naming,
+        ..
+    } = args.at.read(&directory).await?;
+    let mut listing = inventory::only_timeline(listing, args.timeline)?;
+    if args.newest {
+        listing = inventory::only_newest(&listing);
+    }
     let runtime = Handle::current();
     let reading = tokio::task::spawn_blocking(move || {
-        let listing = if newest {
-            only_newest(&listing)
-        } else {
-            listing
-        };
-        let bar = output::bar(stored_bytes(&listing));
-        let known = survey(&runtime, &location, &listing, &directory, &|bytes| {
-            bar.inc(bytes);
-        })?;
-        bar.finish_and_clear();
-        Ok(inventory::of(&listing, &known, Read::Everything))
+        let known = read_all(&runtime, &location, &listing, &directory)?;
+        Ok((inventory::of(&listing, &known, Read::Everything), naming))
     });
     reading.await?
 }
 
-/// Returns the newest full snapshot and everything after it.
-fn only_newest(listing: &Listing) -> Listing {
-    let Some(base) = listing.bases().next() else {
-        return listing.clone();
-    };
-    let floor = base.key.name.last();
-    listing.without(|key| key.name.last() < floor || key.name.last() == floor && *key != base.key)
-}
-
-/// Returns the total stored size, if the size of every snapshot is known.
-fn stored_bytes(listing: &Listing) -> Option<u64> {
-    listing.snapshots().iter().map(|it| it.bytes).sum()
+/// Verifies and compares the snapshots of all timelines. Blocks.
+fn read_all(
+    runtime: &Handle,
+    location: &Location,
+    listing: &Listing,
+    directory: &Path,
+) -> Result<ReadSoFar, Box<SurveyError>> {
+    let bar = output::bar(listing.all_snapshots().map(|it| it.bytes).sum());
+    let mut all = ReadSoFar::default();
+    for timeline in inventory::each_timeline(listing) {
+        let mut known = survey(runtime, location, &timeline, directory, &|bytes| {
+            bar.inc(bytes)
+        })?;
+        compare_overlaps(runtime, location, &timeline, &mut known, directory)?;
+        all.holds.extend(known.holds);
+        all.compacted.extend(known.compacted);
+        all.damaged.extend(known.damaged);
+        all.compared.extend(known.compared);
+    }
+    bar.finish_and_clear();
+    Ok(all)
 }
