@@ -50,6 +50,8 @@ enum Command {
     StartEtcd(Box<start_etcd::Args>),
     Inspect(Box<commands::inspect::Args>),
     Verify(Box<commands::verify::Args>),
+    History(Box<commands::history::Args>),
+    Get(Box<commands::get::Args>),
     Snapshot(Box<commands::snapshot::Args>),
     Restore(Box<commands::restore::Args>),
     Compact(Box<compact::Args>),
@@ -119,6 +121,8 @@ fn dispatch(command: Command, ignored: Vec<String>) -> ExitCode {
         Command::Rehearse(args) => on(async { rehearse::run(*args).await.into() }),
         Command::Inspect(args) => on(commands::inspect::run(*args)),
         Command::Verify(args) => on(commands::verify::run(*args)),
+        Command::History(args) => on(commands::history::run(*args)),
+        Command::Get(args) => on(commands::get::run(*args)),
         Command::Snapshot(args) => on(commands::snapshot::run(*args)),
         Command::Restore(args) => on(commands::restore::run(*args)),
         Command::Compact(args) => on(compact::run(*args)),
@@ -132,7 +136,10 @@ fn dispatch(command: Command, ignored: Vec<String>) -> ExitCode {
         Command::Initialize(args) => on(sidecar::initialize(*args)),
         Command::StartEtcd(args) => on(start_etcd::run(*args)),
         Command::Completions { shell } => {
-            clap_complete::generate(shell, &mut Cli::command(), "druid", &mut std::io::stdout());
+            // The generator panics if a write fails.
+            let mut script = Vec::new();
+            clap_complete::generate(shell, &mut Cli::command(), "druid", &mut script);
+            let _ = crate::output::document(&String::from_utf8_lossy(&script));
             ExitCode::SUCCESS
         }
     }

@@ -83,5 +83,5 @@ fn main() -> ExitCode {
             }
         });
     }
-    commands::run(std::env::args_os().collect())
+    exit::after_output(commands::run(std::env::args_os().collect()))
 }

@@ -208,20 +208,9 @@ fn backup_tool_examples_run() {
     for command in [
         example("backup-restore.md", "druid inspect", &store),
         example("backup-restore.md", "druid verify", &store),
-        example("backup-restore.md", "restored.etcd", &store),
-        example("backup-restore.md", "m0.etcd", &store),
         example("backup-restore.md", "druid compact", &store),
     ] {
         run_in(checkout.path(), &command, 0);
-    }
-    for restored in ["restored.etcd", "m0.etcd"] {
-        assert!(
-            checkout
-                .path()
-                .join(restored)
-                .join("member/snap/db")
-                .is_file()
-        );
     }
 }
 

@@ -1,6 +1,8 @@
-//! The commands that operate on a backup store: `inspect`, `verify`, `snapshot`, `restore` and `copy`.
+//! The commands that operate on a backup store: `inspect`, `verify`, `history`, `get`, `snapshot`, `restore` and `copy`.
 
 pub(crate) mod copy;
+pub(crate) mod get;
+pub(crate) mod history;
 pub(crate) mod inspect;
 pub(crate) mod output;
 pub(crate) mod restore;
