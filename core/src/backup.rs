@@ -2,12 +2,16 @@
 //! snapshots of etcd and delta snapshots with the changes in between. There is no index: the object names are the
 //! catalog.
 //!
-//! Reading order: [`codec`] and [`names`] (a single object), [`listing`] (snapshot chains), [`restorable`] (fallback
-//! from corrupt objects), [`delta`] (the delta format), [`history`] (divergence between etcd and the store), [`replay`]
-//! and [`compaction`] (building a database), [`inventory`], [`copying`] and [`copied`] (whole stores), [`retention`]
-//! (garbage collection), [`snapshotter`] (when to take snapshots).
+//! Reading order: [`codec`] and [`names`] (a single object), [`listing`] (snapshot chains), [`timeline`] (the histories
+//! in a store), [`restorable`] (fallback from corrupt objects), [`point`] (point-in-time targets), [`delta`] (the delta
+//! format), [`history`] and [`agreement`] (comparing content), [`replay`] and [`compaction`] (building a database),
+//! [`inventory`], [`copying`] and [`copied`] (whole stores), [`retention`] (garbage collection), [`snapshotter`] (when
+//! to take snapshots).
 
 pub mod access;
+pub mod agreement;
+pub mod auth;
+pub mod changes;
 pub mod codec;
 pub mod compaction;
 pub mod copied;
@@ -20,11 +24,15 @@ pub mod inventory;
 pub mod leftovers;
 pub mod listing;
 pub mod names;
+pub mod point;
 pub mod replay;
 pub mod restorable;
 pub mod retention;
 pub mod snapshotter;
+pub mod timeline;
+mod timeline_id;
 pub mod versions;
+pub mod writer;
 
 pub use database::CopyError;
 pub use hole::Hole;

@@ -13,6 +13,7 @@ pub(crate) mod schedule;
 pub(crate) mod snapshot_args;
 pub(crate) mod snapshots;
 pub(crate) mod store;
+pub(crate) mod timelines;
 pub(crate) mod upload;
 
 #[cfg(test)]

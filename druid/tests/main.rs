@@ -7,6 +7,7 @@
 )]
 
 mod custom_resources;
+mod history;
 mod kill;
 mod kubectl;
 mod kubernetes;
@@ -32,6 +33,7 @@ mod snapshot;
 mod start_etcd;
 mod stores_commands;
 mod stores_installed;
+mod timelines;
 mod untrusted;
 
 /// Cargo's test discovery is disabled, so a file that is not declared above would never run.

@@ -62,7 +62,8 @@ pub fn of_database<S: ReadAt>(
     let mut reader = database::open(source)?;
     let mut events = LastRevision::default();
     database::history(&mut reader, |row, kv, _| {
-        if row.main() == at {
+        // The row of a revision bump has no key and is not an event.
+        if row.main() == at && !kv.key.is_empty() {
             let put = Change::Put {
                 created: Revision::new(kv.create_revision).unwrap_or(Revision::FIRST),
                 version: kv.version,

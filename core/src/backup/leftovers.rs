@@ -27,7 +27,7 @@ pub fn decide(listing: &Listing, parts: Parts, now: Timestamp) -> Vec<Key> {
     if !listing.bases().any(super::listing::Object::readable) {
         return Vec::new();
     }
-    let completed: BTreeSet<&Name> = listing.snapshots().iter().map(|it| &it.key.name).collect();
+    let completed: BTreeSet<&Name> = listing.all_snapshots().map(|it| &it.key.name).collect();
     let is_deletable = |key: &Key| {
         let old = now.duration_since(key.name.created().time()) > MAX_UPLOAD_DURATION;
         match (completed.contains(&key.name), parts) {

@@ -13,6 +13,7 @@ use thiserror::Error;
 use super::codec::Codec;
 use super::copied;
 use super::names::{Key, Kind, Name, NameError, Prefix, Suffix};
+use super::timeline::{SelectError, Timeline, TimelineId, TimelineSelector, Timelines};
 use crate::etcd::Revision;
 
 /// An entry in a backup store listing.
@@ -70,10 +71,17 @@ pub const FULL_TIMESTAMP_TOLERANCE: SignedDuration = SignedDuration::from_hours(
 /// seconds during a leader change, and their clocks differ.
 pub const LEADER_CHANGE_TOLERANCE: SignedDuration = SignedDuration::from_mins(1);
 
-/// The sorted objects under a prefix.
+/// The sorted objects under a prefix. Chains are built from the snapshots of one selected timeline, by default the
+/// current one.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Listing {
+    /// The snapshots of the selected timeline.
     snapshots: Vec<Object>,
+    /// The snapshots of all other timelines.
+    others: Vec<Object>,
+    timelines: Timelines,
+    /// The timeline that was selected explicitly.
+    selection: Option<TimelineId>,
     parts: Vec<Object>,
     foreign: Vec<NameError>,
     copied: Option<copied::Number>,
@@ -90,40 +98,132 @@ impl Listing {
             match Key::parse(prefix, key) {
                 Ok(key) if key.part.is_some() => listing.parts.push(Object { key, bytes }),
                 Ok(key) => listing.snapshots.push(Object { key, bytes }),
+                Err(_) if let Some(timeline) = Timeline::of_record_key(prefix, key) => {
+                    listing.timelines.insert(timeline);
+                }
                 Err(error) => match copied::Number::parse(prefix, key) {
                     Some(number) => listing.copied = listing.copied.max(Some(number)),
                     None => listing.foreign.push(error),
                 },
             }
         }
+        listing.parts.sort();
+        listing.foreign.sort();
+        listing.partitioned()
+    }
+
+    /// Sorts the snapshots and assigns them to timelines.
+    fn partitioned(mut self) -> Self {
+        self.snapshots.append(&mut self.others);
         // Ties are broken by the full key, so the result does not depend on the store's listing order.
-        listing.snapshots.sort_by(|a, b| {
+        self.snapshots.sort_by(|a, b| {
             let order = |it: &Object| (it.last(), it.key.name.created());
             order(a).cmp(&order(b)).then_with(|| a.cmp(b))
         });
-        listing.parts.sort();
-        listing.foreign.sort();
-        listing
+        self.timelines
+            .measure(self.snapshots.iter().map(|it| &it.key));
+        let selected = self.timeline().id;
+        let is_other = |it: &mut Object| self.timelines.owner(&it.key) != selected;
+        self.others = self.snapshots.extract_if(.., is_other).collect();
+        self
+    }
+
+    /// Adds timelines whose records were read or written.
+    #[must_use]
+    pub fn with_timelines(mut self, timelines: impl IntoIterator<Item = Timeline>) -> Self {
+        for timeline in timelines {
+            self.timelines.insert(timeline);
+        }
+        self.partitioned()
+    }
+
+    /// Adds a snapshot that was stored after the listing.
+    #[must_use]
+    pub fn with_snapshot(mut self, snapshot: Object) -> Self {
+        self.snapshots.push(snapshot);
+        self.partitioned()
     }
 
     /// Removes the snapshots that are marked as excluded from restores.
     #[must_use]
-    pub fn excluding<'a>(self, keys: impl IntoIterator<Item = &'a str>) -> Self {
+    pub fn excluding<'a>(mut self, keys: impl IntoIterator<Item = &'a str>) -> Self {
         let marked: BTreeSet<&str> = keys.into_iter().collect();
         if marked.is_empty() {
             return self;
         }
-        let mut left = self.without(|key| marked.contains(key.to_string().as_str()));
+        self.snapshots.append(&mut self.others);
+        self.snapshots
+            .retain(|it| !marked.contains(it.key.to_string().as_str()));
         let excluded = marked.iter().map(|key| NameError::Excluded {
             key: (*key).to_owned(),
         });
-        left.foreign.extend(excluded);
-        left
+        self.foreign.extend(excluded);
+        self.partitioned()
     }
 
-    /// Returns the snapshots, oldest first.
+    pub fn timelines(&self) -> &Timelines {
+        &self.timelines
+    }
+
+    /// Returns the selected timeline.
+    pub fn timeline(&self) -> &Timeline {
+        let selected = self.selection.and_then(|it| self.timelines.get(it));
+        selected.unwrap_or_else(|| self.timelines.current())
+    }
+
+    /// Returns a copy in which one of [`Self::timelines`] is selected.
+    #[must_use]
+    pub fn on(&self, timeline: TimelineId) -> Self {
+        let mut listing = self.clone();
+        listing.selection = Some(timeline);
+        listing.partitioned()
+    }
+
+    /// Selects the timeline that the user specified, or else the default timeline of `writer`.
+    pub fn select(
+        &self,
+        wanted: Option<TimelineSelector>,
+        writer: Option<&str>,
+    ) -> Result<Self, SelectError> {
+        Ok(self.on(match wanted {
+            Some(wanted) => self.timelines.find(wanted)?,
+            None => self.timelines.default_for(writer)?,
+        }))
+    }
+
+    /// Fails if the store has two writers and no timeline was selected explicitly.
+    pub fn require_unambiguous(&self) -> Result<(), SelectError> {
+        match self.selection {
+            Some(_) => Ok(()),
+            None => self.timelines.default_for(None).map(drop),
+        }
+    }
+
+    /// Returns the snapshots of the selected timeline, oldest first.
     pub fn snapshots(&self) -> &[Object] {
         &self.snapshots
+    }
+
+    /// Returns the snapshots of all timelines, those of the selected timeline last.
+    pub fn all_snapshots(&self) -> impl DoubleEndedIterator<Item = &Object> + Clone {
+        self.others.iter().chain(&self.snapshots)
+    }
+
+    /// Returns each delta whose last revision is also in another delta, together with that other delta. The two have
+    /// the same events for that revision unless different clusters wrote them.
+    pub fn overlaps(&self) -> Vec<(&Object, &Object)> {
+        let mut overlaps = Vec::new();
+        // The delta with the lowest start among those that end no earlier than the visited one.
+        let mut widest: Option<&Object> = None;
+        let is_delta = |it: &&Object| it.key.name.kind() != Kind::Full && it.readable();
+        for delta in self.snapshots.iter().rev().filter(is_delta) {
+            let covering = widest.filter(|it| start(it) <= delta.last());
+            overlaps.extend(covering.map(|it| (delta, it)));
+            widest = widest
+                .filter(|it| start(it) <= start(delta))
+                .or(Some(delta));
+        }
+        overlaps
     }
 
     /// Returns the upload parts. Restores never use them.
@@ -156,12 +256,15 @@ impl Listing {
         (full, self.snapshots.get(covered..).unwrap_or_default())
     }
 
-    /// Returns a copy without the matching snapshots.
+    /// Returns a copy without the matching snapshots. The same timeline stays selected.
     #[must_use]
     pub fn without(&self, remove: impl Fn(&Key) -> bool) -> Self {
         let stays = |it: &&Object| !remove(&it.key);
         Self {
             snapshots: self.snapshots.iter().filter(stays).cloned().collect(),
+            others: self.others.iter().filter(stays).cloned().collect(),
+            timelines: self.timelines.clone(),
+            selection: self.selection,
             parts: self.parts.clone(),
             foreign: self.foreign.clone(),
             copied: self.copied,

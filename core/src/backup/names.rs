@@ -3,6 +3,7 @@
 //! ```text
 //! <prefix>/v2/<name>                       current
 //! <prefix>/v1/Backup-<unix>/<name>         before etcd-backup-restore v0.13; still listed
+//! <prefix>/timelines/<id>/<name>           a timeline whose revisions are taken in v2/
 //! <prefix>/v2/<name>/0000000001 ...        parts of an upload (GCS, Swift)
 //! name = Full-00000000-<last>-<unix>[.gz|.Z|.zlib][.final]
 //!      | Incr-<start>-<last>-<unix>[...][.final]
@@ -20,6 +21,7 @@ use jiff::Timestamp;
 use thiserror::Error;
 
 use super::codec::Codec;
+use super::timeline_id::{self, TimelineId};
 use crate::etcd::Revision;
 
 /// Why a key does not identify a snapshot.
@@ -300,7 +302,7 @@ impl fmt::Display for Prefix {
     }
 }
 
-/// The directory layout of a store. A store may contain both layouts.
+/// The directory layout of a store. A store may contain all layouts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Layout {
     /// One directory per full snapshot, named after its timestamp.
@@ -310,6 +312,8 @@ pub enum Layout {
     },
     /// The current layout, without subdirectories.
     V2,
+    /// The directory of a separate timeline, which etcd-backup-restore ignores.
+    Timeline(TimelineId),
 }
 
 /// The key of an object under a prefix. Parsing and formatting round-trip.
@@ -324,7 +328,7 @@ pub struct Key {
 }
 
 impl Key {
-    /// Returns the key for a new object, which always uses the v2 layout.
+    /// Returns the key for a new object in the v2 layout.
     pub fn new(prefix: &Prefix, name: Name) -> Self {
         Self {
             name,
@@ -332,6 +336,11 @@ impl Key {
             part: None,
             prefix: prefix.clone(),
         }
+    }
+
+    #[must_use]
+    pub fn in_layout(self, layout: Layout) -> Self {
+        Self { layout, ..self }
     }
 
     pub fn parse(prefix: &Prefix, key: &str) -> Result<Self, NameError> {
@@ -344,6 +353,10 @@ impl Key {
         let mut components = below.split('/');
         let layout = match (components.next(), key) {
             (Some("v2"), _) => Some(Layout::V2),
+            (Some(timeline_id::DIRECTORY), _) => components
+                .next()
+                .and_then(|it| it.parse().ok())
+                .map(Layout::Timeline),
             (Some("v1"), key) => {
                 match components.next().and_then(|it| it.strip_prefix("Backup-")) {
                     Some(time) => Some(Layout::V1 {
@@ -381,6 +394,7 @@ impl fmt::Display for Key {
         match self.layout {
             Layout::V1 { backup } => write!(f, "v1/Backup-{}/", backup.0)?,
             Layout::V2 => f.write_str("v2/")?,
+            Layout::Timeline(id) => write!(f, "{}/{id}/", timeline_id::DIRECTORY)?,
         }
         fmt::Display::fmt(&self.name, f)?;
         match self.part {

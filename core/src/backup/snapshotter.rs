@@ -6,10 +6,10 @@
 //!
 //! # History
 //!
-//! - A new leader first *surveys*: it lists the store, then queries etcd's revision. If etcd is behind the store, the
-//!   histories have diverged. Nothing is written in that state, which needs manual intervention.
-//! - The store's chain is extended only if etcd reports the same events for its last revision. If the events differ or
-//!   were compacted, a full snapshot starts a new chain.
+//! - A new leader first *surveys*: it lists the store and locates the cluster's [timeline](super::writer::locate).
+//!   The state machine sees only that timeline, which is empty if the cluster has diverged from the store.
+//! - The timeline's chain is extended only if etcd reports the same events for its last revision. Otherwise a full
+//!   snapshot starts a new chain.
 //! - The same check runs whenever the watch is reopened. If etcd has lost a revision that it reported earlier, the
 //!   survey is repeated.
 //!
@@ -61,7 +61,7 @@ pub use view::StoreView;
 
 use super::history::History;
 use super::listing::Object;
-use super::names::Key;
+use super::timeline::Conflict;
 use crate::etcd::Revision;
 
 /// The schedule for full snapshots.
@@ -105,6 +105,12 @@ pub enum Event {
         history: History,
     },
     SurveyFailed(String),
+    /// An audit has confirmed the cluster's timeline.
+    Audited(Option<Conflict>),
+    /// An audit has found that the cluster must not continue its timeline.
+    TimelineLost,
+    /// A full snapshot is required. The event is ignored while one is in progress.
+    FullRequired(FullSnapshotReason),
     /// The result of [`Action::QueryRevision`].
     RevisionReceived(Revision),
     RevisionFailed(String),
@@ -293,8 +299,6 @@ pub enum Denial {
     NotLeader,
     #[error("etcd has no leader or does not respond; retry later")]
     LeaderUnknown,
-    #[error(transparent)]
-    Diverged(Diverged),
     #[error("the snapshot failed: {0}")]
     Failed(String),
     #[error(
@@ -307,20 +311,6 @@ pub enum Denial {
     },
     #[error("the snapshotter is stopping; retry after it has restarted")]
     Stopping,
-}
-
-/// etcd is behind the store, so their histories have diverged.
-#[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[error(
-    "etcd is at revision {etcd}, but the backup store has revision {store} ({object}): the histories have diverged, \
-     so no snapshots are taken; restore etcd from the store, or use another --store-prefix"
-)]
-pub struct Diverged {
-    pub etcd: Revision,
-    /// The highest revision in the store.
-    pub store: Revision,
-    /// The object with that revision.
-    pub object: Box<Key>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -342,6 +332,10 @@ pub enum FullSnapshotReason {
     Diverged,
     /// The store's chain cannot be compared with etcd's history.
     HistoryUnverified,
+    /// Users or roles have changed, and deltas do not contain them.
+    AuthChanged,
+    /// Another cluster has started a newer timeline.
+    Superseded,
     Scheduled,
     /// A client requested the snapshot.
     Requested,
@@ -363,6 +357,8 @@ impl fmt::Display for FullSnapshotReason {
             Self::HistoryUnverified => {
                 "cannot verify that etcd and the store have the same history"
             }
+            Self::AuthChanged => "users or roles have changed",
+            Self::Superseded => "another cluster has started a newer timeline",
             Self::Scheduled => "scheduled",
             Self::Requested => "requested",
         })

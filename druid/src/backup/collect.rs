@@ -5,11 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use druid_core::backup::leftovers::{self, Parts};
 use druid_core::backup::listing::Listing;
-use druid_core::backup::names::{Key, Kind, Prefix};
+use druid_core::backup::names::{Key, Kind};
 use druid_core::backup::retention::{self, Policy};
+use druid_core::backup::timeline::TimelineId;
 use jiff::Timestamp;
 
-use crate::backup::store::{ErrorKind, Listed, Store, StoreError};
+use crate::backup::store::location::Location;
+use crate::backup::store::{ErrorKind, Listed, StoreError};
+use crate::backup::timelines::read_listing;
 
 /// The `kind` label of `etcdbr_snapshot_gc_total`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -34,18 +37,32 @@ pub(crate) struct Round {
 /// A run stops after this many errors. The next run handles the remaining objects.
 const MAX_ERRORS: u64 = 5;
 
-/// Runs garbage collection once. Nothing is deleted if the listing or [`Store::marked`] fails.
+/// Runs garbage collection once, for the timeline `own` or else the current one. Nothing is deleted if the listing or
+/// [`Store::marked`](super::store::Store::marked) fails.
 pub(crate) async fn collect(
-    store: &dyn Store,
-    prefix: &Prefix,
+    location: &Location,
+    policy: &Policy,
+    parts: Parts,
+    own: Option<TimelineId>,
+    now: Timestamp,
+) -> Result<Round, StoreError> {
+    let listed = location.store.list(&location.prefix.to_list()).await?;
+    let listing = read_listing(location, &listed).await?;
+    let listing = listing.on(own.unwrap_or(listing.timeline().id));
+    collect_listed(location, &listing, listed, policy, parts, now).await
+}
+
+/// Runs garbage collection on a listing that includes the excluded snapshots.
+pub(super) async fn collect_listed(
+    location: &Location,
+    listing: &Listing,
+    mut listed: Vec<Listed>,
     policy: &Policy,
     parts: Parts,
     now: Timestamp,
 ) -> Result<Round, StoreError> {
-    let mut listed = store.list(&prefix.to_list()).await?;
-    let of_listed = listed.iter().map(|it| (it.key.as_str(), it.bytes));
-    let listing = Listing::read(prefix, of_listed);
-    let snapshots = retention::decide(&listing, policy, now);
+    let Location { store, prefix, .. } = location;
+    let snapshots = retention::decide(listing, policy, now);
     let mut snapshots: Vec<Key> = snapshots.into_iter().map(|it| it.key).collect();
     // Marks only prevent deletions, so a run that can delete no snapshot does not request them.
     if snapshots
@@ -55,11 +72,11 @@ pub(crate) async fn collect(
         listed = store.marked(&prefix.to_list(), listed).await?;
         let excluded = listed.iter().filter(|it| it.excluded);
         let excluded: BTreeSet<&str> = excluded.map(|it| it.key.as_str()).collect();
-        let deletable = retention::deletable_despite_exclusions(&listing, &excluded, policy, now);
+        let deletable = retention::deletable_despite_exclusions(listing, &excluded, policy, now);
         snapshots.retain(|it| deletable.contains(it));
     }
     // This listing includes excluded snapshots, whose parts would otherwise look orphaned.
-    let parts = leftovers::decide(&listing, parts, now);
+    let parts = leftovers::decide(listing, parts, now);
     let mut round = Round::default();
     for key in snapshots.into_iter().chain(parts) {
         let counted = match (key.part, key.name.kind()) {
@@ -86,6 +103,11 @@ pub(crate) async fn collect(
                     break;
                 }
             }
+        }
+    }
+    for timeline in retention::obsolete_records(listing) {
+        if let Err(error) = store.delete(&timeline.record_key(prefix)).await {
+            tracing::debug!(%error, "garbage collection failed to delete a timeline record");
         }
     }
     Ok(round)

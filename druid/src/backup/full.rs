@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use druid_core::backup::listing::Object;
-use druid_core::backup::names::{Key, Name, Prefix, UnixSeconds};
+use druid_core::backup::names::{Key, Layout, Name, Prefix, UnixSeconds};
 use druid_core::backup::snapshotter::Event;
 use druid_core::etcd::Revision;
 use druid_core::etcd::snapshot_file::{SnapshotDamage, Trailer};
@@ -24,6 +24,9 @@ use crate::etcd::{Client, Error as EtcdError, Snapshot};
 #[derive(Clone, Debug)]
 pub(crate) struct Request {
     pub(crate) prefix: Prefix,
+    pub(crate) layout: Layout,
+    /// Without quorum, the snapshot is named after the revision that the member has applied.
+    pub(crate) has_quorum: bool,
     pub(crate) packing: Packing,
     /// Number of compression threads.
     pub(crate) threads: usize,
@@ -99,7 +102,7 @@ pub(crate) async fn take(
 ) -> Result<Option<Object>, FullError> {
     let until = Instant::now() + request.timeout;
     let begin = async {
-        let named = revision(client).await?;
+        let named = revision(request, client).await?;
         if request.skip_at_revision == Some(named) {
             return Ok(None);
         }
@@ -107,7 +110,7 @@ pub(crate) async fn take(
         let mut stream = client.snapshot(ETCD_CALL_TIMEOUT).await?;
         let first = stream.next(ETCD_CALL_TIMEOUT).await?;
         // The content is fixed before the first bytes are sent, so this revision is an upper bound.
-        let upper_bound = revision(client).await?;
+        let upper_bound = revision(request, client).await?;
         send_event(events, Event::FullStreamStarted { upper_bound }).await;
         Ok::<_, FullError>(Some((named, stream, first)))
     };
@@ -118,7 +121,7 @@ pub(crate) async fn take(
         return Ok(None);
     };
     let name = name(request, named)?;
-    let key = Key::new(&request.prefix, name);
+    let key = Key::new(&request.prefix, name).in_layout(request.layout);
     let first = first.unwrap_or_default();
     let bytes = stream_to_store(request, stream, first, store, &key, until, cancel).await?;
     Ok(Some(Object {
@@ -134,8 +137,12 @@ fn name(request: &Request, named: Revision) -> Result<Name, FullError> {
     Ok(Name::full(named, created, codec, request.is_final))
 }
 
-async fn revision(client: &Client) -> Result<Revision, FullError> {
-    let revision = client.revision(ETCD_CALL_TIMEOUT).await?;
+async fn revision(request: &Request, client: &Client) -> Result<Revision, FullError> {
+    let revision = if request.has_quorum {
+        client.revision(ETCD_CALL_TIMEOUT).await?
+    } else {
+        client.local_revision(ETCD_CALL_TIMEOUT).await?
+    };
     Revision::new(revision).ok_or_else(|| FullError::Unnameable(format!("revision {revision}")))
 }
 

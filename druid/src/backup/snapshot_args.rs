@@ -44,6 +44,9 @@ pub(crate) struct SnapshotArgs {
     /// Minimum age at which delta snapshots that precede the newest full snapshot are deleted
     #[arg(long, default_value = "0s", value_name = "DURATION")]
     pub(crate) delta_snapshot_retention_period: GoDuration,
+    /// Keep all snapshots that a point-in-time restore within this period requires
+    #[arg(long, default_value = "0s", value_name = "DURATION")]
+    pub(crate) restore_window: GoDuration,
     /// Interval between garbage collection runs; 1s or less disables garbage collection
     #[arg(long, default_value = "1m", value_name = "DURATION")]
     pub(crate) garbage_collection_period: GoDuration,
@@ -161,6 +164,7 @@ impl SnapshotArgs {
         Ok(retention::Policy {
             fulls,
             deltas: signed(self.delta_snapshot_retention_period.0),
+            window: signed(self.restore_window.0),
         })
     }
 
@@ -181,6 +185,7 @@ impl SnapshotArgs {
             snapshot_timeout: self.etcd_snapshot_timeout.0,
             retention: self.retention()?,
             parts: parts_of(provider),
+            writer: None,
         })
     }
 

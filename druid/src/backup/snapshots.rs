@@ -1,6 +1,8 @@
 //! Runs the snapshotter: feeds events to the state machine and executes its actions. No decisions are made here.
 
 mod driver;
+mod once;
+mod survey;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -9,9 +11,10 @@ use std::time::Duration;
 use druid_core::backup::access::Access;
 use druid_core::backup::leftovers::Parts;
 use druid_core::backup::listing::{Listing, Object};
-use druid_core::backup::names::Prefix;
+use druid_core::backup::names::{Layout, Prefix};
 use druid_core::backup::retention::Policy;
 use druid_core::backup::snapshotter::{Answer, Config, Denial, RequestedSnapshot, State};
+use druid_core::backup::timeline::Standing;
 use druid_core::etcd::Revision;
 use druid_core::sidecar::metrics::Failure;
 use jiff::Timestamp;
@@ -21,9 +24,24 @@ use tokio::task::JoinHandle;
 use super::capture::Etcd;
 use super::codec::Packing;
 use super::collect::Round;
+use super::full::Request;
 use super::schedule::CronSchedule;
+use super::store::location::Location;
+use super::timelines::read_listing;
 use crate::backup::store::{Listed, Store, StoreError};
 use driver::Driver;
+pub(crate) use once::{OnceError, full_once};
+
+/// Overall timeout for a delta upload, a listing or a garbage collection run. This is a backstop: the store already
+/// applies a timeout to each request.
+const STORE_TIMEOUT: Duration = Duration::from_mins(10);
+
+fn timeout_message(what: &str) -> String {
+    format!(
+        "{what} timed out after {} s; check the backup store",
+        STORE_TIMEOUT.as_secs()
+    )
+}
 
 #[derive(Clone, Debug)]
 pub(crate) struct Options {
@@ -39,6 +57,23 @@ pub(crate) struct Options {
     pub(crate) snapshot_timeout: Duration,
     pub(crate) retention: Policy,
     pub(crate) parts: Parts,
+    /// `<namespace>/<Etcd name>`, for timeline records.
+    pub(crate) writer: Option<String>,
+}
+
+impl Options {
+    fn full_request(&self, layout: Layout) -> Request {
+        Request {
+            prefix: self.prefix.clone(),
+            layout,
+            has_quorum: true,
+            packing: self.packing,
+            threads: self.threads,
+            is_final: false,
+            skip_at_revision: None,
+            timeout: self.snapshot_timeout,
+        }
+    }
 }
 
 /// The local member's view of the leadership.
@@ -73,6 +108,8 @@ pub(crate) enum Notice {
     },
     /// Writing the spool failed, so its events must be read from etcd again.
     SpoolLost,
+    /// A survey, a revision query or the watch has failed.
+    Failed(Failure),
     /// A full snapshot attempt has ended.
     Full {
         /// `Ok(None)` if the snapshot was skipped.
@@ -95,8 +132,8 @@ pub(crate) struct Handle {
     state: watch::Receiver<State>,
     leases: watch::Receiver<Leases>,
     notices: broadcast::Sender<Notice>,
-    store: Arc<dyn Store>,
-    prefix: Prefix,
+    standing: watch::Receiver<Option<Standing>>,
+    location: Location,
 }
 
 #[derive(Debug)]
@@ -123,18 +160,23 @@ pub(crate) fn start(
 ) -> (Handle, JoinHandle<()>) {
     let (orders, received) = mpsc::channel(16);
     let (notices, _) = broadcast::channel(NOTICES);
-    let prefix = options.prefix.clone();
+    // The errors of a store already contain its address.
+    let location = Location {
+        store,
+        prefix: options.prefix.clone(),
+        address: String::new(),
+    };
     let leases = watch::Sender::new(Leases::default());
     let lease_values = leases.subscribe();
-    let driver = Driver::new(options, etcd, Arc::clone(&store), leases, notices.clone());
-    let state = driver.subscribe();
+    let driver = Driver::new(options, etcd, location.clone(), leases, notices.clone());
+    let (state, standing) = driver.subscribe();
     let handle = Handle {
         orders,
         state,
         leases: lease_values,
         notices,
-        store,
-        prefix,
+        standing,
+        location,
     };
     (handle, tokio::spawn(driver.run(received)))
 }
@@ -155,18 +197,28 @@ impl Handle {
         self.ask(RequestedSnapshot::Delta, within).await
     }
 
-    /// Lists the store.
+    /// Lists the store, and selects the cluster's timeline if it is known.
     pub(crate) async fn latest(&self) -> Result<(Listing, Vec<Listed>), StoreError> {
-        let listed = self.store.list(&self.prefix.to_list()).await?;
-        let objects = listed.iter().map(|it| (it.key.as_str(), it.bytes));
-        Ok((Listing::read(&self.prefix, objects), listed))
+        let listed = self
+            .location
+            .store
+            .list(&self.location.prefix.to_list())
+            .await?;
+        let listing = read_listing(&self.location, &listed).await?;
+        let own = self.standing.borrow().as_ref().map(|it| it.timeline);
+        Ok((listing.on(own.unwrap_or(listing.timeline().id)), listed))
+    }
+
+    /// Subscribes to the cluster's timeline, which is `None` unless this member takes the snapshots.
+    pub(crate) fn standing(&self) -> watch::Receiver<Option<Standing>> {
+        self.standing.clone()
     }
 
     /// Probes the store for excessive access, using the newest full snapshot.
     pub(crate) async fn access(&self) -> Result<Access, StoreError> {
         let (listing, _) = self.latest().await?;
         match listing.tail().0 {
-            Some(newest) => self.store.access(&newest.key.to_string()).await,
+            Some(newest) => self.location.store.access(&newest.key.to_string()).await,
             None => Ok(Access::default()),
         }
     }
@@ -176,7 +228,7 @@ impl Handle {
         &self,
         object: &Object,
     ) -> Result<Option<Timestamp>, StoreError> {
-        let found = self.store.head(&object.key.to_string()).await?;
+        let found = self.location.store.head(&object.key.to_string()).await?;
         Ok(found.and_then(|it| it.immutable_until))
     }
 

@@ -3,6 +3,7 @@
 mod bucket;
 mod collecting;
 pub(crate) mod store;
+mod timelines;
 
 use std::collections::BTreeMap;
 use std::io::Read as _;
@@ -67,8 +68,10 @@ pub(crate) fn options(temporary: &Path) -> Options {
         retention: Policy {
             fulls: FullSnapshotPolicy::Exponential,
             deltas: SignedDuration::ZERO,
+            window: SignedDuration::ZERO,
         },
         parts: Parts::Copied,
+        writer: None,
     }
 }
 
@@ -375,41 +378,6 @@ async fn watch_resumes_without_a_gap_after_an_etcd_restart() {
         replay(&root, &listing)[b"a".as_slice()].as_deref(),
         Some(&b"3"[..])
     );
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn etcd_behind_the_store_is_reported_and_not_backed_up() {
-    let fixture = Fixture::new(Release::V3_5_27, |_| {}).await;
-    fixture.based().await;
-    for _ in 0..5 {
-        put(&fixture.etcd, "a", "1").await;
-    }
-    let (_, root, before) = fixture.stop().await;
-    let fixture = Fixture::on(Cluster::start(&[Release::V3_5_27]), root, |_| {}).await;
-    let mut state = fixture.handle.state();
-    let diverged = state.wait_for(|it| matches!(it.health, Health::Diverged(_)));
-    tokio::time::timeout(TIMEOUT, diverged)
-        .await
-        .unwrap()
-        .unwrap();
-    for answer in [
-        fixture.handle.full(false, TIMEOUT).await,
-        fixture.handle.delta(TIMEOUT).await,
-    ] {
-        match answer {
-            Answer::Refused(denial @ Denial::Diverged(_)) => {
-                let text = denial.to_string();
-                assert!(
-                    text.contains("etcd is at revision 1, but the backup store has revision 6"),
-                    "{text}"
-                );
-            }
-            other @ (Answer::Taken(_) | Answer::Nothing | Answer::Refused(_)) => {
-                panic!("{other:?}")
-            }
-        }
-    }
-    assert_eq!(fixture.listing().await, before);
 }
 
 #[tokio::test(flavor = "multi_thread")]

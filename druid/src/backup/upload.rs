@@ -1,4 +1,4 @@
-//! Uploads a local file as an object.
+//! Uploads a local file or a buffer as an object.
 
 use std::fs::File;
 use std::io;
@@ -41,6 +41,21 @@ pub(crate) async fn upload(
         }),
         (Err(error), Ok(()) | Err(_)) => Err(error),
     }
+}
+
+/// Uploads a small object from memory.
+pub(crate) async fn put_bytes(
+    store: &dyn Store,
+    key: &str,
+    bytes: Bytes,
+) -> Result<(), StoreError> {
+    let (sender, pieces) = mpsc::channel(2);
+    let at_most = Some(bytes.len() as u64);
+    for piece in [Piece::Bytes(bytes), Piece::End] {
+        // This cannot fail: the channel has capacity for both pieces, and the receiver is alive.
+        let _ = sender.try_send(piece);
+    }
+    store.put(key, Body { pieces, at_most }).await.map(drop)
 }
 
 fn read(file: &File, bytes: u64, pieces: &mpsc::Sender<Piece>) -> io::Result<()> {

@@ -26,6 +26,7 @@ fn full(revision: i64, created: i64) -> String {
 
 fn policy(fulls: FullSnapshotPolicy, deltas: i64) -> Policy {
     Policy {
+        window: SignedDuration::ZERO,
         fulls,
         deltas: SignedDuration::from_secs(deltas),
     }
@@ -174,6 +175,7 @@ proptest! {
             let created = it.key.name.created().time();
             prop_assert!(created <= at(MONDAY));
             match it.reason {
+ExpiryReason::Abandoned => prop_assert!(false, "the store has one timeline"),
                 ExpiryReason::DeltaExpired { kept } => {
                     prop_assert_ne!(it.key.name.kind(), Kind::Full);
                     prop_assert!(at(MONDAY).duration_since(created) > kept);

@@ -5,7 +5,7 @@ use std::fmt;
 use jiff::{SignedDuration, Timestamp};
 
 use super::super::listing::Object;
-use super::Diverged;
+use super::super::timeline::Conflict;
 use crate::etcd::Revision;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -21,8 +21,8 @@ pub enum Health {
     Late { age: SignedDuration },
     /// An operation failed at least twice in a row.
     Failing { why: String },
-    /// No snapshots are taken.
-    Diverged(Diverged),
+    /// Snapshots are taken, but the store also has another history.
+    Diverged(Conflict),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,6 +44,8 @@ pub struct State {
     pub waiting: usize,
     /// Whether a full snapshot is being taken.
     pub full_running: bool,
+    /// After shutdown: why not every known write was stored.
+    pub incomplete: Option<String>,
 }
 
 impl Health {
@@ -72,7 +74,7 @@ impl fmt::Display for Health {
                 age.as_secs()
             ),
             Self::Failing { why } => write!(f, "failing: {why}"),
-            Self::Diverged(diverged) => diverged.fmt(f),
+            Self::Diverged(conflict) => conflict.fmt(f),
         }
     }
 }

@@ -3,20 +3,18 @@
 use jiff::{SignedDuration, Timestamp};
 
 use super::super::history::History;
+use super::super::timeline::Conflict;
 use super::failing::{FailingOps, Moment, Op};
 use super::health::{Health, State};
 use super::running::{RevisionRegressed, Running};
 use super::shared::{PendingRequest, Role, Shared};
 use super::view::StoreView;
 use super::{
-    Action, Answer, Config, Denial, Diverged, Event, FullSnapshotReason, RequestedSnapshot,
-    Schedule,
+    Action, Answer, Config, Denial, Event, FullSnapshotReason, RequestedSnapshot, Schedule,
 };
 use crate::duration::later;
 use crate::etcd::Revision;
 
-/// Interval between surveys while etcd is behind the store. A request also triggers a survey.
-const DIVERGED_SURVEY_INTERVAL: SignedDuration = SignedDuration::from_secs(60);
 /// Backups are late after this many delta periods without confirmed coverage.
 const PERIODS_UNTIL_LATE: i32 = 3;
 /// Extra time for an upload before backups count as late.
@@ -34,6 +32,9 @@ pub struct Snapshotter<S> {
     shared: Shared,
     /// Whether a delta period was configured. `config.delta_period` is also set temporarily for on-demand deltas.
     periodic_deltas: bool,
+    conflict: Option<Conflict>,
+    /// See [`State::incomplete`].
+    incomplete: Option<String>,
 }
 
 #[derive(Debug)]
@@ -42,10 +43,6 @@ enum Phase {
     Surveying {
         /// The sequence number at which the survey in progress started.
         running: Option<u64>,
-    },
-    Diverged {
-        diverged: Diverged,
-        retry_at: Timestamp,
     },
     Running(Box<Running>),
 }
@@ -57,6 +54,8 @@ impl<S: Schedule> Snapshotter<S> {
             schedule,
             periodic_deltas: config.delta_period.is_some(),
             phase: Phase::Idle,
+            conflict: None,
+            incomplete: None,
             shared: Shared {
                 config,
                 failing: FailingOps::default(),
@@ -96,7 +95,6 @@ impl<S: Schedule> Snapshotter<S> {
         times.extend(self.shared.failing.0.values().map(|it| it.retry_at));
         match &self.phase {
             Phase::Idle | Phase::Surveying { .. } => {}
-            Phase::Diverged { retry_at, .. } => times.push(*retry_at),
             Phase::Running(running) => times.extend(running.timers()),
         }
         times.into_iter().filter(|it| *it > now).min()
@@ -105,7 +103,7 @@ impl<S: Schedule> Snapshotter<S> {
     pub fn state(&self, now: Timestamp) -> State {
         let running = match &self.phase {
             Phase::Running(running) => Some(running.as_ref()),
-            Phase::Idle | Phase::Surveying { .. } | Phase::Diverged { .. } => None,
+            Phase::Idle | Phase::Surveying { .. } => None,
         };
         State {
             health: self.health(now),
@@ -117,13 +115,13 @@ impl<S: Schedule> Snapshotter<S> {
             spooled: running.map_or(0, Running::spooled),
             waiting: running.map_or(0, |it| it.queue.len()),
             full_running: running.is_some_and(|it| it.full.is_some()),
+            incomplete: self.incomplete.clone(),
         }
     }
 
     fn health(&self, now: Timestamp) -> Health {
         let (as_of, since) = match &self.phase {
             Phase::Idle => return Health::Idle,
-            Phase::Diverged { diverged, .. } => return Health::Diverged(diverged.clone()),
             Phase::Surveying { .. } => (None, now),
             Phase::Running(running) => (running.as_of, running.started),
         };
@@ -143,7 +141,9 @@ impl<S: Schedule> Snapshotter<S> {
             return Health::Late { age: age(newest) };
         }
         let age = as_of.map(age);
-        Health::Healthy { age }
+        self.conflict
+            .clone()
+            .map_or(Health::Healthy { age }, Health::Diverged)
     }
 
     /// Shifts all timers when the clock moves backward, so that their remaining durations stay the same.
@@ -163,7 +163,6 @@ impl<S: Schedule> Snapshotter<S> {
         failing.for_each(|it| shift(&mut it.retry_at));
         match &mut self.phase {
             Phase::Idle | Phase::Surveying { .. } => {}
-            Phase::Diverged { retry_at, .. } => shift(retry_at),
             Phase::Running(running) => {
                 running.shift_timers(shift);
                 running.next_full = self.schedule.next_after(now);
@@ -174,6 +173,8 @@ impl<S: Schedule> Snapshotter<S> {
     fn handle_event(&mut self, event: Event, moment: Moment) {
         match event {
             Event::Tick => {}
+            Event::Audited(conflict) => self.conflict = conflict,
+            Event::TimelineLost => self.reset_to_idle(),
             Event::BecameLeader => self.set_role(Role::Leader),
             Event::BecameFollower => self.set_role(Role::Follower),
             Event::LeaderUnknown => self.set_role(Role::Unknown),
@@ -202,10 +203,6 @@ impl<S: Schedule> Snapshotter<S> {
             } => {
                 let sequence = self.shared.sequence;
                 self.shared.retry_now(wanted, moment.now);
-                // The divergence may have been resolved since the last survey.
-                if matches!(self.phase, Phase::Diverged { .. }) {
-                    self.phase = Phase::Surveying { running: None };
-                }
                 self.shared.requests.push(PendingRequest {
                     id,
                     wanted,
@@ -225,6 +222,7 @@ impl<S: Schedule> Snapshotter<S> {
             | Event::FullNamed { .. }
             | Event::FullStreamStarted { .. }
             | Event::FullDone(_)
+            | Event::FullRequired(_)
             | Event::FullSkipped
             | Event::FullFailed(_)
             | Event::DeltaDone { .. }
@@ -261,7 +259,7 @@ impl<S: Schedule> Snapshotter<S> {
     fn reset_to_idle(&mut self) {
         match self.phase {
             Phase::Idle => {}
-            Phase::Surveying { .. } | Phase::Diverged { .. } | Phase::Running(_) => {
+            Phase::Surveying { .. } | Phase::Running(_) => {
                 self.shared.emit(Action::CancelAll);
             }
         }
@@ -277,14 +275,6 @@ impl<S: Schedule> Snapshotter<S> {
             return;
         }
         self.shared.failing.clear(Op::Survey);
-        if let Some(diverged) = store.ahead_of(etcd) {
-            self.shared.diverged_since_last_full = true;
-            self.phase = Phase::Diverged {
-                diverged,
-                retry_at: later(moment.now, DIVERGED_SURVEY_INTERVAL),
-            };
-            return;
-        }
         let due = self.full_snapshot_due_at_startup(&store, history, moment.now);
         // A chain that is broken or may belong to another history is never extended.
         let extend_chain = !matches!(
@@ -370,11 +360,6 @@ impl<S: Schedule> Snapshotter<S> {
         let now = moment.now;
         self.expire_requests(now);
         self.toggle_on_demand_watch();
-        if let Phase::Diverged { retry_at, .. } = &self.phase
-            && *retry_at <= now
-        {
-            self.phase = Phase::Surveying { running: None };
-        }
         if matches!(self.phase, Phase::Idle) && self.shared.role == Role::Leader {
             self.phase = Phase::Surveying { running: None };
         }
@@ -398,11 +383,6 @@ impl<S: Schedule> Snapshotter<S> {
                 }
                 true
             }
-            Phase::Diverged { diverged, .. } => {
-                let denial = Denial::Diverged(diverged.clone());
-                self.shared.refuse_all(denial);
-                true
-            }
             Phase::Running(running) => {
                 running.step(&mut self.shared, &self.schedule, moment);
                 running.is_flushed(&self.shared)
@@ -410,10 +390,26 @@ impl<S: Schedule> Snapshotter<S> {
         };
         if self.shared.stop_deadline.is_some() && (done || timed_out) {
             self.shared.refuse_all(Denial::Stopping);
+            self.incomplete = self.unstored();
             self.reset_to_idle();
             self.shared.emit(Action::Finish);
             self.shared.finished = true;
         }
+    }
+
+    /// Describes the writes that a shutdown at this moment leaves out of the store.
+    fn unstored(&self) -> Option<String> {
+        let failure = self.shared.failing.0.values().next().map(|it| &it.why);
+        let what = match &self.phase {
+            Phase::Idle => None,
+            Phase::Surveying { .. } => (self.periodic_deltas || failure.is_some())
+                .then(|| "the backup had not started".to_owned()),
+            Phase::Running(running) => running.unstored(self.periodic_deltas),
+        }?;
+        Some(match failure {
+            Some(why) => format!("{what}: {why}"),
+            None => what,
+        })
     }
 
     /// Enables the watch only while a delta request is pending, if periodic deltas are disabled. Each change triggers a

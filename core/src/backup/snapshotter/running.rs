@@ -225,6 +225,26 @@ impl Running {
         flushed && !self.sealing && (self.queue.is_empty() || stuck)
     }
 
+    /// Describes the known writes that are not in the store.
+    pub(super) fn unstored(&self, takes_deltas: bool) -> Option<String> {
+        match (self.covered, self.highest_observed()) {
+            (None, _) => Some("no full snapshot was stored".to_owned()),
+            (Some(covered), Some(last)) if takes_deltas && covered < last => Some(format!(
+                "revisions {} to {last} were not stored",
+                covered.next()
+            )),
+            (Some(_), _) => {
+                let is_only_copy = |it: &&FullSnapshotReason| {
+                    !takes_deltas || **it == FullSnapshotReason::AuthChanged
+                };
+                let due = self.full_due.as_ref().filter(is_only_copy)?;
+                Some(format!(
+                    "a full snapshot was due ({due}) but was not stored"
+                ))
+            }
+        }
+    }
+
     pub(super) fn handle_event(
         &mut self,
         event: Event,
@@ -255,6 +275,11 @@ impl Running {
                 }
             }
             Event::FullDone(object) => self.on_full_done(object, shared),
+            Event::FullRequired(why) => {
+                if self.full.is_none() {
+                    self.full_due.get_or_insert(why);
+                }
+            }
             Event::FullSkipped => self.on_full_skipped(shared),
             Event::FullFailed(why) => self.on_full_failed(why, shared, moment),
             Event::DeltaDone { id, object } => self.on_delta_done(id, object, shared),
@@ -267,6 +292,8 @@ impl Running {
             | Event::LeaderUnknown
             | Event::Surveyed { .. }
             | Event::SurveyFailed(_)
+            | Event::Audited(_)
+            | Event::TimelineLost
             | Event::Requested { .. }
             | Event::Stop { .. } => {}
         }

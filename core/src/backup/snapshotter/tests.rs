@@ -6,7 +6,8 @@ mod rules;
 use jiff::{SignedDuration, Timestamp};
 
 use super::super::codec::Codec;
-use super::super::names::{Name, Prefix, UnixSeconds};
+use super::super::listing::Listing;
+use super::super::names::{Key, Name, Prefix, UnixSeconds};
 use super::*;
 
 /// Every hour on the hour.
@@ -60,8 +61,12 @@ fn object(name: Name) -> Object {
 }
 
 fn view(objects: &[Object]) -> StoreView {
+    StoreView::of(&listing(objects))
+}
+
+fn listing(objects: &[Object]) -> Listing {
     let keys: Vec<String> = objects.iter().map(|it| it.key.to_string()).collect();
     let listed = keys.iter().map(|it| (it.as_str(), Some(100)));
     let prefix = Prefix::parse("p").unwrap();
-    StoreView::of(&crate::backup::listing::Listing::read(&prefix, listed))
+    Listing::read(&prefix, listed)
 }

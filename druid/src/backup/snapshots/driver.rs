@@ -1,43 +1,42 @@
 //! The task that executes the snapshotter's actions.
 
+mod timeline;
+
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use druid_core::backup::history::{Fingerprint, History};
-use druid_core::backup::listing::{Listing, Object};
+use druid_core::backup::auth::AuthState;
+use druid_core::backup::history::Fingerprint;
+use druid_core::backup::listing::Object;
 use druid_core::backup::names::{Key, Name, UnixSeconds};
 use druid_core::backup::snapshotter::{
-    Action, Answer, Event, Lease, RequestedSnapshot, Sealed, Snapshotter, State, StoreView,
+    Action, Answer, Event, Lease, RequestedSnapshot, Sealed, Snapshotter, State,
 };
+use druid_core::backup::timeline::{Standing, TimelineId};
 use druid_core::etcd::Revision;
 use druid_core::sidecar::metrics::Failure;
 use jiff::{SignedDuration, Timestamp};
 use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
-use tokio::runtime::Handle;
 use tokio::sync::{broadcast, mpsc, oneshot, watch};
-use tokio::task::{JoinHandle, spawn_blocking};
+use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use super::{Etcd, Leadership, Leases, Notice, Options, Order};
-use crate::backup::capture::history::of_etcd;
+use super::survey::{ETCD_CALL_TIMEOUT, OwnTimeline, SurveyError};
+use super::{Etcd, Leadership, Leases, Notice, Options, Order, STORE_TIMEOUT, timeout_message};
 use crate::backup::capture::{self, Capture, CaptureEvent, Command, SealedFile};
-use crate::backup::collect::{self, Round};
+use crate::backup::collect::Round;
 use crate::backup::full::{self, FullError};
-use crate::backup::restore::read::{ReadError, fingerprint_at};
 use crate::backup::schedule::CronSchedule;
+use crate::backup::store::location::Location;
 use crate::backup::store::{ErrorKind, Store, StoreError};
 use crate::backup::upload::upload;
 use crate::clock::now;
 use crate::etcd::Client;
+use timeline::{AuditReport, Surveyed};
 
-const REVISION_TIMEOUT: Duration = Duration::from_secs(5);
-/// Overall timeout for a delta upload, a listing or a garbage collection run. This is a backstop: the store already
-/// applies a timeout to each request.
-const STORE_TIMEOUT: Duration = Duration::from_mins(10);
 /// Timeout for the capture to acknowledge a hold.
 const HOLD_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -45,7 +44,7 @@ pub(super) struct Driver {
     machine: Snapshotter<CronSchedule>,
     options: Options,
     etcd: Etcd,
-    store: Arc<dyn Store>,
+    location: Location,
     state: watch::Sender<State>,
     leases: watch::Sender<Leases>,
     notices: broadcast::Sender<Notice>,
@@ -64,6 +63,14 @@ pub(super) struct Driver {
     requests: BTreeMap<u64, oneshot::Sender<Answer>>,
     /// Whether deltas are enabled or were requested. Only then does a survey compare histories.
     compares_history: bool,
+    /// Set from a successful survey until the next [`Action::CancelAll`].
+    own: Option<Arc<OwnTimeline>>,
+    standing: watch::Sender<Option<Standing>>,
+    /// A timeline that the next survey must leave to another writer.
+    disputed: Option<TimelineId>,
+    next_audit: Instant,
+    /// The users and roles of the newest full snapshot.
+    stored_auth: Option<AuthState>,
     finished: bool,
     chance: SmallRng,
 }
@@ -72,6 +79,7 @@ pub(super) struct Driver {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Task {
     Survey,
+    Audit,
     Revision,
     Full,
     Upload,
@@ -93,17 +101,23 @@ struct Running {
 #[derive(Debug)]
 enum Completion {
     Event(Event),
-    Surveyed(Event, Option<Fingerprint>),
-    Full(Result<Option<Object>, FullError>, Duration),
+    Surveyed(Result<Box<Surveyed>, SurveyError>),
+    Audited(Result<AuditReport, SurveyError>),
+    /// The auth state was read before the snapshot started.
+    Full(
+        Result<Option<Object>, FullError>,
+        Option<AuthState>,
+        Duration,
+    ),
     Delta(u64, Result<Object, String>, Duration),
-    Collected(Result<Round, StoreError>),
+    Collected(Option<AuditReport>, Result<Round, StoreError>),
 }
 
 impl Driver {
     pub(super) fn new(
         options: Options,
         etcd: Etcd,
-        store: Arc<dyn Store>,
+        location: Location,
         leases: watch::Sender<Leases>,
         notices: broadcast::Sender<Notice>,
     ) -> Self {
@@ -116,7 +130,7 @@ impl Driver {
             machine,
             options,
             etcd,
-            store,
+            location,
             state,
             leases,
             notices,
@@ -132,13 +146,18 @@ impl Driver {
             tasks: BTreeMap::new(),
             requests: BTreeMap::new(),
             compares_history,
+            own: None,
+            standing: watch::Sender::new(None),
+            disputed: None,
+            next_audit: Instant::now(),
+            stored_auth: None,
             finished: false,
             chance: SmallRng::seed_from_u64(now().subsec_nanosecond().unsigned_abs().into()),
         }
     }
 
-    pub(super) fn subscribe(&self) -> watch::Receiver<State> {
-        self.state.subscribe()
+    pub(super) fn subscribe(&self) -> (watch::Receiver<State>, watch::Receiver<Option<Standing>>) {
+        (self.state.subscribe(), self.standing.subscribe())
     }
 
     pub(super) async fn run(mut self, mut orders: mpsc::Receiver<Order>) {
@@ -149,6 +168,7 @@ impl Driver {
                 wait.unsigned_abs().min(Duration::from_mins(1)) + Duration::from_millis(1)
             });
             let sleep = tokio::time::sleep(sleep.unwrap_or(Duration::from_mins(1)));
+            let may_audit = self.own.is_some() && !self.tasks.contains_key(&Task::Audit);
             let event = tokio::select! {
                 order = orders.recv() => {
                     let Some(order) = order else { return };
@@ -157,6 +177,10 @@ impl Driver {
                 done = self.done.recv() => done.and_then(|(number, done)| self.done(number, done)),
                 received = self.capture_events.recv() => {
                     received.and_then(|(number, event)| self.on_capture(number, event))
+                }
+                () = tokio::time::sleep_until(self.next_audit), if may_audit => {
+                    self.audit();
+                    None
                 }
                 () = sleep => Some(Event::Tick),
             };
@@ -233,6 +257,7 @@ impl Driver {
             }),
             Action::CollectGarbage => self.collect(),
             Action::Answer { id, answer } => {
+                self.next_audit = Instant::now();
                 if let Some(request) = self.requests.remove(&id) {
                     // The requester may be gone.
                     let _ = request.send(answer);
@@ -285,32 +310,25 @@ impl Driver {
             .filter(|running| running.number == number)?;
         self.tasks.remove(&task);
         Some(match done {
+            Completion::Event(Event::RevisionFailed(why)) => {
+                tracing::warn!(%why, "reading the revision failed; will retry");
+                self.notice(Notice::Failed(Failure::Etcd));
+                Event::RevisionFailed(why)
+            }
             Completion::Event(event) => event,
-            Completion::Surveyed(event, end) => {
-                self.end = end;
-                event
+            Completion::Surveyed(Ok(surveyed)) => self.on_surveyed(*surveyed),
+            Completion::Surveyed(Err(error)) => {
+                tracing::warn!(%error, "comparing etcd with the backup store failed; will retry");
+                let why = error.to_string();
+                self.notice(Notice::Failed(FullError::from(error).class()));
+                Event::SurveyFailed(why)
             }
-            Completion::Full(outcome, took) => {
-                let classified = match &outcome {
-                    Ok(object) => Ok(object.clone()),
-                    Err(error) => Err(error.class()),
-                };
-                self.notice(Notice::Full {
-                    outcome: classified,
-                    took,
-                });
-                match outcome.map_err(|it| it.to_string()) {
-                    Ok(Some(object)) => {
-                        tracing::info!(object = %object.key, ?took, "full snapshot taken");
-                        Event::FullDone(object)
-                    }
-                    Ok(None) => Event::FullSkipped,
-                    Err(why) => {
-                        tracing::warn!(%why, "full snapshot failed");
-                        Event::FullFailed(why)
-                    }
-                }
+            Completion::Audited(Ok(report)) => self.on_audited(report),
+            Completion::Audited(Err(error)) => {
+                tracing::warn!(%error, "checking the backup store for a second writer failed");
+                return None;
             }
+            Completion::Full(outcome, auth, took) => self.on_full(outcome, auth, took),
             Completion::Delta(id, outcome, took) => {
                 let classified = outcome.clone().map_err(|_| Failure::Store);
                 self.notice(Notice::Delta {
@@ -329,11 +347,44 @@ impl Driver {
                     }
                 }
             }
-            Completion::Collected(round) => {
+            Completion::Collected(report, round) => {
+                if let Some(report) = report {
+                    let event = self.on_audited(report);
+                    self.feed(event);
+                }
                 self.notice(Notice::Collected(round));
                 Event::Collected
             }
         })
+    }
+
+    fn on_full(
+        &mut self,
+        outcome: Result<Option<Object>, FullError>,
+        auth: Option<AuthState>,
+        took: Duration,
+    ) -> Event {
+        let classified = match &outcome {
+            Ok(object) => Ok(object.clone()),
+            Err(error) => Err(error.class()),
+        };
+        self.notice(Notice::Full {
+            outcome: classified,
+            took,
+        });
+        match outcome.map_err(|it| it.to_string()) {
+            Ok(Some(object)) => {
+                tracing::info!(object = %object.key, ?took, "full snapshot taken");
+                self.stored_auth = auth;
+                self.audit_after_full();
+                Event::FullDone(object)
+            }
+            Ok(None) => Event::FullSkipped,
+            Err(why) => {
+                tracing::warn!(%why, "full snapshot failed");
+                Event::FullFailed(why)
+            }
+        }
     }
 
     fn notice(&self, notice: Notice) {
@@ -355,6 +406,7 @@ impl Driver {
             CaptureEvent::Split(file) => Event::Split(self.keep(file)),
             CaptureEvent::Ended(end) => {
                 tracing::warn!(?end, "watch for delta snapshots ended");
+                self.notice(Notice::Failed(Failure::Etcd));
                 Event::WatchEnded(end)
             }
             CaptureEvent::SpoolFailed(why) => {
@@ -375,54 +427,6 @@ impl Driver {
         self.end = file.end;
         self.files.insert(id, file);
         sealed
-    }
-
-    fn survey(&mut self) {
-        let (client, store) = ((self.etcd)(), Arc::clone(&self.store));
-        let prefix = self.options.prefix.clone();
-        let notices = self.notices.clone();
-        let temporary = self.options.temporary.clone();
-        let compares_history = self.compares_history;
-        self.spawn(Task::Survey, None, async move {
-            let listed = tokio::time::timeout(STORE_TIMEOUT, store.list(&prefix.to_list())).await;
-            let listed = match listed {
-                Ok(Ok(listed)) => listed,
-                Ok(Err(error)) => return Completion::Event(Event::SurveyFailed(error.to_string())),
-                Err(_) => {
-                    return Completion::Event(Event::SurveyFailed(timeout_message(
-                        "listing the snapshots",
-                    )));
-                }
-            };
-            let of_listed = listed.iter().map(|it| (it.key.as_str(), it.bytes));
-            let listing = Listing::read(&prefix, of_listed);
-            for foreign in listing.foreign() {
-                tracing::debug!(%foreign, "skipped an object that is not a snapshot");
-            }
-            let (full, deltas) = listing.tail();
-            // There may be no receiver.
-            let _ = notices.send(Notice::Surveyed {
-                full: full.cloned(),
-                deltas: deltas.to_vec(),
-            });
-            let view = Box::new(StoreView::of(&listing));
-            let surveyed = async {
-                let etcd = revision(&client).await?;
-                let (history, end) = if compares_history {
-                    history(&client, &store, &view, etcd, temporary).await?
-                } else {
-                    (History::Unknown, None)
-                };
-                let event = Event::Surveyed {
-                    store: view,
-                    etcd,
-                    history,
-                };
-                Ok(Completion::Surveyed(event, end))
-            };
-            let surveyed = surveyed.await;
-            surveyed.unwrap_or_else(|why| Completion::Event(Event::SurveyFailed(why)))
-        });
     }
 
     fn query_revision(&mut self) {
@@ -450,10 +454,10 @@ impl Driver {
     }
 
     fn upload(&mut self, id: u64, created: Timestamp) {
-        let Some(sealed) = self.files.get(&id).cloned() else {
+        let (Some(sealed), Some(own)) = (self.files.get(&id).cloned(), self.own.clone()) else {
             return;
         };
-        let store = Arc::clone(&self.store);
+        let store = Arc::clone(&self.location.store);
         let prefix = self.options.prefix.clone();
         let codec = self.options.packing.codec();
         let name = UnixSeconds::of(created)
@@ -462,7 +466,8 @@ impl Driver {
         self.spawn(Task::Upload, None, async move {
             let outcome = match name {
                 Some(name) => {
-                    let key = Key::new(&prefix, name);
+                    own.audit().expect(&name);
+                    let key = Key::new(&prefix, name).in_layout(own.timeline.layout());
                     put(store.as_ref(), key, &sealed.file, sealed.bytes).await
                 }
                 None => Err("the system clock is before 1970; correct it".to_owned()),
@@ -472,16 +477,15 @@ impl Driver {
     }
 
     fn take_full(&mut self, is_final: bool, skip_at_revision: Option<Revision>) {
+        let Some(own) = self.own.clone() else { return };
         let request = full::Request {
-            prefix: self.options.prefix.clone(),
-            packing: self.options.packing,
-            threads: self.options.threads,
             is_final,
             skip_at_revision,
-            timeout: self.options.snapshot_timeout,
+            ..self.options.full_request(own.timeline.layout())
         };
+        let surveyor = self.surveyor();
         let held = self.capture.as_ref().map(|(_, capture)| capture.hold());
-        let (client, store) = ((self.etcd)(), Arc::clone(&self.store));
+        let (client, store) = ((self.etcd)(), Arc::clone(&self.location.store));
         let (cancel, cancelled) = oneshot::channel();
         let began = Instant::now();
         let (sender, mut message) = mpsc::channel(2);
@@ -493,12 +497,17 @@ impl Driver {
                 // A capture that has ended does not read either, so an error is harmless.
                 let _ = tokio::time::timeout(HOLD_TIMEOUT, held).await;
             }
-            // Detect an expired auth token now instead of during the stream.
-            if let Err(why) = revision(&client).await {
-                return Completion::Event(Event::FullFailed(why));
-            }
+            // The audit also renews an expired auth token, which the stream cannot do.
+            let auth = match AuditReport::take(&surveyor, &own).await {
+                Ok((report, _)) if report.permits_writes() => report.auth,
+                Ok((report, _)) => return Completion::Audited(Ok(report)),
+                Err(error) => return Completion::Full(Err(error.into()), None, began.elapsed()),
+            };
             let pass_on = async {
                 while let Some(event) = message.recv().await {
+                    if let Event::FullNamed { named } = event {
+                        own.audit().expect_full(named);
+                    }
                     let _ = work.send((number, Completion::Event(event))).await;
                 }
             };
@@ -508,7 +517,7 @@ impl Driver {
                 taken
             };
             let (taken, ()) = tokio::join!(take, pass_on);
-            Completion::Full(taken, began.elapsed())
+            Completion::Full(taken, auth, began.elapsed())
         });
     }
 
@@ -519,20 +528,6 @@ impl Driver {
         }
     }
 
-    fn collect(&mut self) {
-        let store = Arc::clone(&self.store);
-        let prefix = self.options.prefix.clone();
-        let (policy, parts) = (self.options.retention, self.options.parts);
-        self.spawn(Task::Collect, None, async move {
-            let round = collect::collect(store.as_ref(), &prefix, &policy, parts, now());
-            if let Ok(round) = tokio::time::timeout(STORE_TIMEOUT, round).await {
-                return Completion::Collected(round);
-            }
-            tracing::warn!("{}", timeout_message("garbage collection"));
-            Completion::Collected(Ok(Round::default()))
-        });
-    }
-
     fn abandon(&mut self) {
         self.cancel_full();
         for running in std::mem::take(&mut self.tasks).into_values() {
@@ -540,6 +535,8 @@ impl Driver {
         }
         self.capture = None;
         self.end = None;
+        self.own = None;
+        self.standing.send_replace(None);
         self.files.clear();
     }
 }
@@ -550,43 +547,8 @@ impl Drop for Driver {
     }
 }
 
-/// Compares the last revision of the store's chain with etcd. Also returns the fingerprint if they match.
-async fn history(
-    client: &Client,
-    store: &Arc<dyn Store>,
-    view: &StoreView,
-    etcd: Revision,
-    directory: PathBuf,
-) -> Result<(History, Option<Fingerprint>), String> {
-    let end = view.end.clone().filter(|it| it.key.name.last() <= etcd);
-    let Some(end) = end else {
-        return Ok((History::Unknown, None));
-    };
-    let (runtime, store, object) = (Handle::current(), Arc::clone(store), end.clone());
-    let read = spawn_blocking(move || fingerprint_at(&runtime, &store, &object, None, &directory));
-    let fingerprint = match tokio::time::timeout(STORE_TIMEOUT, read).await {
-        Ok(Ok(Ok(fingerprint))) => fingerprint,
-        Ok(Ok(Err(ReadError::Store(error)))) => return Err(error.to_string()),
-        Ok(Ok(Err(error))) => {
-            tracing::warn!(object = %end.key, %error, "cannot read the last snapshot to compare histories");
-            None
-        }
-        Ok(Err(died)) => return Err(died.to_string()),
-        Err(_) => {
-            tracing::warn!(object = %end.key, "{}", timeout_message("reading the last snapshot"));
-            None
-        }
-    };
-    let Some(end) = fingerprint else {
-        return Ok((History::Unknown, None));
-    };
-    let of_etcd = of_etcd(client, end.revision).await;
-    let history = end.compare(of_etcd.map_err(|it| it.to_string())?);
-    Ok((history, Some(end).filter(|_| history == History::Same)))
-}
-
 async fn revision(client: &Client) -> Result<Revision, String> {
-    let revision = client.revision(REVISION_TIMEOUT).await;
+    let revision = client.revision(ETCD_CALL_TIMEOUT).await;
     let revision = revision.map_err(|it| it.to_string())?;
     Revision::new(revision).ok_or_else(|| format!("etcd reported invalid revision {revision}"))
 }
@@ -611,11 +573,4 @@ async fn put(store: &dyn Store, key: Key, file: &Arc<File>, bytes: u64) -> Resul
         Ok(Err(error)) => Err(error.to_string()),
         Err(_) => Err(timeout_message("the delta snapshot upload")),
     }
-}
-
-fn timeout_message(what: &str) -> String {
-    format!(
-        "{what} timed out after {} s; check the backup store",
-        STORE_TIMEOUT.as_secs()
-    )
 }

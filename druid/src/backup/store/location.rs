@@ -18,7 +18,8 @@ use super::parts::{Limits, SMALLEST_PART};
 use super::remote::connect;
 use super::site::{Account, Site, SiteError};
 use super::timeouts::Timeouts;
-use super::{ErrorKind, Store, StoreError};
+use super::{ErrorKind, Listed, Store, StoreError};
+use crate::backup::timelines::read_listing;
 
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub(crate) enum OpenError {
@@ -82,10 +83,20 @@ impl Location {
         let below = self.prefix.to_list();
         let listed = self.store.list(&below).await?;
         let listed = self.store.marked(&below, listed).await?;
-        let objects = listed.iter().map(|it| (it.key.as_str(), it.bytes));
         let excluded = listed.iter().filter(|it| it.excluded);
         let excluded = excluded.map(|it| it.key.as_str());
-        let listing = Listing::read(&self.prefix, objects).excluding(excluded);
+        let listing = read_listing(self, &listed).await?.excluding(excluded);
+        self.require_prefix_above_v2(&listing, &listed)?;
+        Ok(listing)
+    }
+
+    /// Fails if the prefix includes the `v2/` of an existing store.
+    pub(crate) fn require_prefix_above_v2(
+        &self,
+        listing: &Listing,
+        listed: &[Listed],
+    ) -> Result<(), StoreError> {
+        let below = self.prefix.to_list();
         if listing.snapshots().is_empty()
             && let Some(above) = self.prefix.above_v2()
             && (listed.iter()).any(|it| Name::parse(it.key.trim_start_matches(&below)).is_ok())
@@ -97,7 +108,7 @@ impl Location {
                 kind: ErrorKind::Other(why),
             });
         }
-        Ok(listing)
+        Ok(())
     }
 }
 

@@ -4,7 +4,6 @@ use std::num::NonZeroUsize;
 use std::time::Duration;
 
 use druid_core::backup::leftovers::Parts;
-use druid_core::backup::names::Prefix;
 use druid_core::backup::retention::{FullSnapshotPolicy, Policy};
 use jiff::{SignedDuration, Timestamp, Unit};
 
@@ -66,14 +65,14 @@ async fn garbage_collection_waits_for_the_lock_to_expire() {
     let store = s3(&server, "p").store;
     put(&*store, OLD, 1).await;
     put(&*store, NEW, 2).await;
-    let prefix = Prefix::parse("p").unwrap();
     let policy = Policy {
         fulls: FullSnapshotPolicy::LimitBased(NonZeroUsize::MIN),
         deltas: SignedDuration::ZERO,
+        window: SignedDuration::ZERO,
     };
     let round = async || {
         let now = clock::now();
-        collect(&*store, &prefix, &policy, Parts::Copied, now)
+        collect(&s3(&server, "p"), &policy, Parts::Copied, None, now)
             .await
             .unwrap()
     };

@@ -7,6 +7,7 @@ use jiff::Timestamp;
 use super::*;
 use crate::backup::collect::{CollectedKind, Round, collect};
 use crate::backup::store::StoreError;
+use crate::backup::store::location::Location;
 
 const DAY: i64 = 86_400;
 
@@ -39,9 +40,15 @@ async fn try_round(store: &Failing) -> Result<Round, StoreError> {
     let policy = Policy {
         fulls: FullSnapshotPolicy::LimitBased(NonZeroUsize::new(2).unwrap()),
         deltas: SignedDuration::ZERO,
+        window: SignedDuration::ZERO,
     };
     let prefix = Prefix::parse("p").unwrap();
-    collect(store, &prefix, &policy, Parts::Copied, now()).await
+    let location = Location {
+        store: Arc::new(store.clone()),
+        prefix,
+        address: String::new(),
+    };
+    collect(&location, &policy, Parts::Copied, None, now()).await
 }
 
 async fn left(store: &Failing) -> usize {

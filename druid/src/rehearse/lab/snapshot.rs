@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use druid_core::backup::listing::Object;
-use druid_core::backup::names::Prefix;
+use druid_core::backup::names::{Layout, Prefix};
 use druid_core::etcd::cluster::SnapshotWork;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
@@ -136,6 +136,8 @@ impl Snapshots {
         let client = of.await?;
         let request = full::Request {
             prefix: prefix(name)?,
+            layout: Layout::V2,
+            has_quorum: true,
             packing: Packing::Gzip,
             // Leave the remaining CPUs to the members.
             threads: 1,

@@ -8,7 +8,7 @@ use proptest::prelude::*;
 use proptest::test_runner::{RngAlgorithm, TestRng, TestRunner};
 
 use super::*;
-use crate::backup::history::History;
+use crate::backup::history::{History, object_covering};
 use crate::backup::listing::{Chain, LEADER_CHANGE_TOLERANCE, Listing};
 use crate::backup::names::Kind;
 
@@ -441,16 +441,24 @@ impl ModelState {
         match job {
             Job::Survey => {
                 self.other_wrote = false;
-                let store = Box::new(view(&self.store));
-                let end = store.end.as_ref().map(|it| {
-                    let content = &self.contents[&it.key];
-                    let last = match it.key.name.kind() {
-                        // The content may be newer than the name indicates.
-                        Kind::Full => i64::try_from(content.len()).unwrap() - 1,
-                        Kind::Delta { .. } => it.key.name.last().get(),
-                    };
-                    (last, *content.last().unwrap())
-                });
+                if self.reach() > Some(self.revision) {
+                    // The survey starts a new timeline, which is empty.
+                    self.store.clear();
+                    self.restored.clear();
+                }
+                let (store, listing) = (Box::new(view(&self.store)), listing(&self.store));
+                let end = store
+                    .covered
+                    .and_then(|it| object_covering(&listing, it))
+                    .map(|it| {
+                        let content = &self.contents[&it.key];
+                        let last = match it.key.name.kind() {
+                            // The content may be newer than the name indicates.
+                            Kind::Full => i64::try_from(content.len()).unwrap() - 1,
+                            Kind::Delta { .. } => it.key.name.last().get(),
+                        };
+                        (last, *content.last().unwrap())
+                    });
                 let history = end.map_or(History::Unknown, |it| self.compare(it));
                 self.ends[1] = end.filter(|_| history == History::Same);
                 let etcd = r(self.revision);
@@ -695,8 +703,8 @@ fn live(ops: &[Op], without: DisabledGuard) {
     // An undisturbed leader backs up everything, including at shutdown.
     model.send(Event::BecameLeader);
     for _ in 0..300 {
-        // Nothing is written until etcd has passed the store's revision from the other history.
-        while model.reach() >= Some(model.revision) && model.restored != model.history {
+        // A restore to the same revision of another history shows only in later writes.
+        if model.reach() == Some(model.revision) && model.restored != model.history {
             model.write();
         }
         (0..20).for_each(|_| model.pump());

@@ -265,39 +265,35 @@ fn compacted_watch_triggers_a_full_snapshot_with_backoff_on_repeat() {
 }
 
 #[test]
-fn nothing_is_written_while_etcd_is_behind_the_store() {
+fn conflict_is_reported_and_snapshots_continue() {
+    let mut it = watching();
+    let (own, others) = ("1".parse().unwrap(), vec!["2".parse().unwrap()]);
+    let conflict = Conflict::TwoWriters { own, others };
+    it.on(Event::Audited(Some(conflict.clone())), at(1), 0);
+    assert_eq!(it.state(at(1)).health, Health::Diverged(conflict));
+    let actions = it.on(
+        Event::FullRequired(FullSnapshotReason::Superseded),
+        at(1),
+        0,
+    );
+    assert!(
+        matches!(actions[..], [Action::TakeFull { .. }]),
+        "{actions:?}"
+    );
+    assert_eq!(
+        it.on(Event::TimelineLost, at(2), 0),
+        [Action::CancelAll, Action::Survey]
+    );
+}
+
+#[test]
+fn shutdown_reports_revisions_that_were_not_stored() {
     let store = [full(5, at(-60), false), delta(6, 10, at(-30))];
-    let (mut it, first) = leading(&store, 9);
-    assert_eq!(first, []);
-    let Health::Diverged(diverged) = it.state(at(0)).health else {
-        panic!("{:?}", it.state(at(0)));
-    };
-    assert_eq!(
-        diverged.to_string(),
-        format!(
-            "etcd is at revision 9, but the backup store has revision 10 ({}): the histories have diverged, so no \
-             snapshots are taken; restore etcd from the store, or use another --store-prefix",
-            store[1].key
-        )
-    );
-    // A request triggers a new survey.
-    assert_eq!(it.on(ask(3, FULL), at(1), 0), [Action::Survey]);
-    let refused = it.on(surveyed(&store, 9, History::Unknown), at(1), 0);
-    assert_eq!(
-        answers(&refused),
-        [(3, Answer::Refused(Denial::Diverged(diverged)))]
-    );
-    assert_eq!(it.on(Event::Tick, at(60), 0), []);
-    assert_eq!(it.on(Event::Tick, at(61), 0), [Action::Survey]);
-    // etcd has passed the store's revision, but the histories still differ.
-    let actions = it.on(surveyed(&store, 11, History::Unknown), at(60), 0);
-    assert!(matches!(
-        actions[..],
-        [Action::TakeFull {
-            why: FullSnapshotReason::Diverged,
-            ..
-        }]
-    ));
+    for (etcd, expected) in [(10, None), (12, Some("revisions 11 to 12 were not stored"))] {
+        let (mut it, _) = leading(&store, etcd);
+        it.on(Event::Stop { deadline: at(1) }, at(1), 0);
+        assert_eq!(it.state(at(1)).incomplete.as_deref(), expected);
+    }
 }
 
 #[test]
@@ -306,9 +302,12 @@ fn revision_regression_is_detected_while_watching() {
     it.on(Event::Tick, at(20), 0);
     let resurvey = [Action::CancelAll, Action::Survey];
     assert_eq!(it.on(Event::RevisionReceived(r(9)), at(20), 0), resurvey);
-    let store = [full(5, at(-60), false), delta(6, 10, at(-30))];
-    it.on(surveyed(&store, 9, History::Unknown), at(20), 0);
-    assert!(!it.state(at(20)).health.is_good());
+    // The survey has started a new timeline.
+    let actions = it.on(surveyed(&[], 9, History::Unknown), at(20), 0);
+    assert!(
+        matches!(actions[..], [Action::TakeFull { .. }]),
+        "{actions:?}"
+    );
 }
 
 #[test]

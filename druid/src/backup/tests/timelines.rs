@@ -1,0 +1,107 @@
+//! Timelines and auth changes, with the snapshotter on real etcd.
+
+use druid_core::backup::timeline::{Conflict, Reason, Standing, TimelineId};
+
+use super::*;
+
+/// Waits until the snapshotter's timeline satisfies a condition.
+async fn standing(handle: &Handle, wanted: impl Fn(&Standing) -> bool) -> Standing {
+    let mut standing = handle.standing();
+    let found = standing.wait_for(|it| it.as_ref().is_some_and(&wanted));
+    let found = tokio::time::timeout(TIMEOUT, found).await.unwrap().unwrap();
+    found.clone().unwrap()
+}
+
+async fn write(etcd: &Client, handle: &Handle, key: &str, count: usize) {
+    for _ in 0..count {
+        put(etcd, key, "1").await;
+    }
+    let answer = handle.delta(TIMEOUT).await;
+    assert!(!matches!(answer, Answer::Refused(_)), "{answer:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cluster_behind_its_store_is_backed_up_and_returns_to_v2() {
+    let old = Fixture::new(Release::V3_5_27, |_| {}).await;
+    old.based().await;
+    write(&old.etcd, &old.handle, "both", 3).await;
+    write(&old.etcd, &old.handle, "abandoned", 6).await;
+    let (_, root, before) = old.stop().await;
+    let cluster = Cluster::start(&[Release::V3_5_27]);
+    let etcd = Client::new(cluster.nodes[0].client_url.parse().unwrap(), None).unwrap();
+    for key in ["both", "both", "both", "new"] {
+        put(&etcd, key, "1").await;
+    }
+    let collects =
+        |it: &mut Options| it.config.collection_period = Some(SignedDuration::from_millis(200));
+    let new = Fixture::on(cluster, root, collects).await;
+    let forked = standing(&new.handle, |it| it.conflict.is_some()).await;
+    assert_eq!(
+        (forked.reason, forked.fork_revision.unwrap().get()),
+        (Reason::Diverged, 4)
+    );
+    assert!(
+        matches!(forked.conflict, Some(Conflict::BehindStore { .. })),
+        "{forked:?}"
+    );
+    write(&etcd, &new.handle, "later", 1).await;
+    assert!(replay(&new.root, &new.listing().await).contains_key(b"later".as_slice()));
+    assert!(matches!(
+        new.handle.state().borrow().health,
+        Health::Diverged(_)
+    ));
+
+    write(&etcd, &new.handle, "ahead", 10).await;
+    standing(&new.handle, |it| it.reason == Reason::Resumed).await;
+    write(&etcd, &new.handle, "last", 1).await;
+    tokio::time::sleep(Duration::from_millis(600)).await;
+    let (_, _root, after) = new.stop().await;
+    assert_eq!(after.timelines().highest_shared(), Some(after.timeline()));
+    assert_eq!(after.newest().unwrap().to.get(), 17);
+    assert_eq!(
+        after.on(TimelineId::INITIAL).snapshots(),
+        before.snapshots()
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn two_writers_of_one_timeline_separate_and_report_each_other() {
+    let first = Fixture::new(Release::V3_5_27, |_| {}).await;
+    first.based().await;
+    let cluster = Cluster::start(&[Release::V3_4_34]);
+    let etcd = Client::new(cluster.nodes[0].client_url.parse().unwrap(), None).unwrap();
+    let (second, _task) = start(
+        options(first.root.path()),
+        always(&etcd),
+        Arc::new(first.failing.clone()),
+    );
+    second.lead(Leadership::Led).await;
+    assert_eq!(
+        standing(&second, |_| true).await.timeline,
+        TimelineId::INITIAL
+    );
+    write(&first.etcd, &first.handle, "first", 2).await;
+    write(&etcd, &second, "second", 5).await;
+    for (etcd, handle, key) in [
+        (&etcd, &second, "second"),
+        (&first.etcd, &first.handle, "first"),
+    ] {
+        assert!(matches!(
+            handle.full(false, TIMEOUT).await,
+            Answer::Taken(_)
+        ));
+        standing(handle, |it| {
+            matches!(it.conflict, Some(Conflict::TwoWriters { .. }))
+        })
+        .await;
+        write(etcd, handle, key, 1).await;
+        let listing = handle.latest().await.unwrap().0;
+        assert_eq!(
+            replay(&first.root, &listing)
+                .into_keys()
+                .collect::<Vec<_>>(),
+            [key.as_bytes()]
+        );
+        assert!(listing.timelines().default_for(None).is_err());
+    }
+}
