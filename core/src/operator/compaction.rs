@@ -31,6 +31,7 @@ pub use outcome::{Conclusion, Failure, Notice, Outcome, put};
 pub use skip_reason::SkipReason;
 
 use crate::backoff::Backoff;
+use crate::backup::timeline::REVISION_BUMP;
 use crate::operator::ops_task::{TaskFailure, TaskOutput};
 use outcome::LastCompaction;
 
@@ -203,20 +204,21 @@ fn start_if_due(
         Err(why) => return Decision::wait(why),
     };
     let last = backed.last.as_ref();
-    let act =
-        if last.is_some_and(LastCompaction::wants_full_snapshot) || events >= backed.full_events {
-            if backed.hibernated {
-                return Decision::wait(SkipReason::Hibernated);
-            }
-            Act::TakeFullSnapshot
-        } else if events >= backed.events {
-            Act::CreateJob { events }
-        } else {
-            return Decision::wait(SkipReason::FewEvents {
-                events,
-                threshold: backed.events,
-            });
-        };
+    // Leases on both sides of a revision bump show no backlog that a Job could merge. A full snapshot realigns them.
+    let full_events = backed.full_events.min(REVISION_BUMP.unsigned_abs());
+    let act = if last.is_some_and(LastCompaction::wants_full_snapshot) || events >= full_events {
+        if backed.hibernated {
+            return Decision::wait(SkipReason::Hibernated);
+        }
+        Act::TakeFullSnapshot
+    } else if events >= backed.events {
+        Act::CreateJob { events }
+    } else {
+        return Decision::wait(SkipReason::FewEvents {
+            events,
+            threshold: backed.events,
+        });
+    };
     let busy = || now.saturating_add(limits.busy).unwrap_or(Timestamp::MAX);
     if backed.rolling {
         return Decision::wait_until(SkipReason::Rolling, busy());

@@ -41,6 +41,17 @@ fn etcd_thresholds_override_operator_thresholds() {
 }
 
 #[test]
+fn a_revision_bump_starts_no_job() {
+    let never = json!({ "triggerFullSnapshotThreshold": i64::MAX });
+    let mut case = Case::of(with(&etcd(), "/spec/backup/snapshotCompaction", never), 0);
+    let bumped = 500 + REVISION_BUMP.unsigned_abs();
+    (case.backlog.full, case.backlog.delta) = (Revision::At(500), Revision::At(bumped));
+    assert_eq!(case.act(), Act::TakeFullSnapshot);
+    (case.backlog.full, case.backlog.delta) = (Revision::At(bumped), Revision::At(500));
+    assert!(case.why().0.starts_with("0 events"));
+}
+
+#[test]
 fn waits_while_leases_show_no_backlog() {
     let says = |full: Revision, delta: Revision| {
         let mut case = Case::new(0);
