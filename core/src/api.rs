@@ -28,18 +28,18 @@ pub use copy_task::{
 };
 pub use definitions::Kind;
 pub use etcd::{
-    AdditionalPeerUrls, AdvertisedUrls, Backup, CaReference, ClientService, Compression,
-    CrossVersionObjectReference, Etcd, EtcdConfig, EtcdMember, EtcdSpec, EtcdStatus,
-    ExistingCluster, ExistingMember, HaltRecord, JoinedCluster, JoinedMember, LeaderElection,
-    MAX_MEMBERS, MemberRecord, MemberUrls, PeerTls, ProblemRecord, ReplacementRecord,
-    RevisionRecord, SchedulingConstraints, SharedConfig, SnapshotCompaction, SnapshotRecord, Tls,
-    Upgrade, UpgradeHistory, UpgradeMember, UpgradeRecord, UpgradeSnapshot, UpgradeStatus,
-    UrlsOfMembers, WaitRecord,
+    AdditionalPeerUrls, AdvertisedUrls, Backup, Bootstrap, BootstrapPhase, BootstrapRestore,
+    BootstrapStatus, CaReference, ClientService, Compression, CrossVersionObjectReference, Etcd,
+    EtcdConfig, EtcdMember, EtcdSpec, EtcdStatus, ExistingCluster, ExistingMember, HaltRecord,
+    JoinedCluster, JoinedMember, LeaderElection, MAX_MEMBERS, MemberRecord, MemberUrls, PeerTls,
+    ProblemRecord, ReplacementRecord, RevisionRecord, SchedulingConstraints, SharedConfig,
+    SnapshotCompaction, SnapshotRecord, Tls, Upgrade, UpgradeHistory, UpgradeMember, UpgradeRecord,
+    UpgradeSnapshot, UpgradeStatus, UrlsOfMembers, WaitRecord,
 };
 pub use number::Int32;
 pub use ops_task::{
     EtcdOpsTask, EtcdOpsTaskConfig, EtcdOpsTaskSpec, EtcdOpsTaskStatus, InvalidConfigAnnotation,
     OnDemandMaintenance, OnDemandSnapshot, OnDemandSnapshotCompaction, RecoverFromQuorumLoss,
-    TaskMember, TaskOperation, TaskResult, TaskSnapshot,
+    RestoreConfig, RestoreResult, TaskMember, TaskOperation, TaskResult, TaskSnapshot,
 };
 pub use time::Time;

@@ -150,6 +150,8 @@ fn member_leases(leases: &BTreeMap<String, Value>) -> BTreeMap<MemberName, Membe
                 MemberName(name.clone()),
                 MemberLease {
                     start: None,
+                    standing: None,
+                    restore: None,
                     holder,
                     renewed,
                 },
@@ -210,6 +212,7 @@ fn inputs_of(case: &str, folder: &Path, etcd: &Etcd) -> StatusInputs {
         addresses: Vec::new(),
         source: Vec::new(),
         held: None,
+        bootstrap_pending: false,
         version_change_pending: false,
         backup: backup(etcd, &leases),
         leases: member_leases(&leases),

@@ -160,14 +160,17 @@ const OTHERWISE: [&str; 5] = [
 ];
 
 /// Intended additions to etcd-druid's CRD.
-const MORE: [&str; 11] = [
+const MORE: [&str; 14] = [
     "Etcd required ",
+    "Etcd.spec.backup.restoreWindow",
+    "Etcd.spec.bootstrap",
     "Etcd.spec.imagePullSecrets",
     "Etcd.spec.persistentVolumeClaimRetentionPolicy",
     "Etcd.spec.etcd.additionalAdvertisePeerURLs",
     "additionalAdvertisePeerURLs member name",
     "Etcd.spec.replicas rule ",
     "Etcd.spec.upgrade",
+    "Etcd.status.bootstrap",
     "Etcd.status.observedSpec",
     "Etcd.status.upgrade",
     "is an immutable field.",

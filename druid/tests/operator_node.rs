@@ -2,6 +2,7 @@
 
 mod alone;
 mod api_server;
+mod clone;
 mod copies;
 mod docs;
 mod edits;
@@ -13,6 +14,7 @@ mod maintenance;
 mod moving;
 mod obstacles;
 mod recovery;
+mod restore;
 mod roll_times;
 mod scaling;
 mod tasks;

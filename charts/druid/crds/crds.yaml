@@ -272,6 +272,12 @@ spec:
                           x-kubernetes-int-or-string: true
                         type: object
                     type: object
+                  restoreWindow:
+                    description: |-
+                      How far back a point-in-time restore must be possible, such as 24h. Garbage collection keeps the snapshots that
+                      this requires, in addition to those that the retention policy keeps. Default: 0s.
+                    pattern: ^([0-9]+(\.[0-9]+)?(ns|us|µs|ms|s|m|h))+$
+                    type: string
                   snapshotCompaction:
                     description: |-
                       Configuration of snapshot compaction, which merges the latest full snapshot and its delta snapshots into a new
@@ -435,6 +441,71 @@ spec:
                     etcd.spec.backup.garbageCollectionPeriod must be greater than
                     etcd.spec.backup.deltaSnapshotPeriod
                   rule: "!(has(self.deltaSnapshotPeriod) && has(self.garbageCollectionPeriod)) || duration(self.deltaSnapshotPeriod).getSeconds() < duration(self.garbageCollectionPeriod).getSeconds()"
+              bootstrap:
+                description: "Initial data of a new Etcd. Ignored once a member has started. Default: an empty cluster."
+                properties:
+                  restore:
+                    description: >-
+                      Restores the backup of another Etcd. Without `revision` and `time`, the latest
+                      backup is restored.
+                    properties:
+                      revision:
+                        description: Last revision to restore.
+                        format: int64
+                        minimum: 1.0
+                        type: integer
+                      store:
+                        description: >-
+                          Backup store to restore from. It is only read, and must differ from
+                          `spec.backup.store`.
+                        properties:
+                          container:
+                            description: Name of the bucket or container.
+                            maxLength: 63
+                            pattern: ^[a-zA-Z0-9][a-zA-Z0-9._-]{1,61}[a-zA-Z0-9]$
+                            type: string
+                          endpointOverride:
+                            description: "URL of the object store. Default: the provider's endpoint."
+                            type: string
+                            x-kubernetes-validations:
+                            - message: endpoint override must be a valid URL.
+                              rule: isURL(self)
+                          prefix:
+                            description: Path prefix of the snapshots in the bucket.
+                            type: string
+                          provider:
+                            description: "Storage provider: S3, ABS, GCS, Swift, OSS, ECS, OCS, Local, or an alias of one of these."
+                            type: string
+                          secretRef:
+                            description: Secret with the credentials of the store.
+                            properties:
+                              name:
+                                description: Name of the Secret.
+                                type: string
+                              namespace:
+                                description: Ignored. The Secret must be in the namespace of the referring object.
+                                type: string
+                            type: object
+                            x-kubernetes-map-type: atomic
+                        required:
+                        - prefix
+                        type: object
+                      time:
+                        description: Point in time to restore, in RFC 3339 format.
+                        format: date-time
+                        type: string
+                      timeline:
+                        description: "Timeline to restore, as `druid inspect` lists it. Default: the current timeline of the store."
+                        type: string
+                    required:
+                    - store
+                    type: object
+                    x-kubernetes-validations:
+                    - message: etcd.spec.bootstrap.restore accepts only one of revision and time
+                      rule: "!(has(self.revision) && has(self.time))"
+                required:
+                - restore
+                type: object
               etcd:
                 description: Configuration of etcd and its container.
                 properties:
@@ -2493,6 +2564,22 @@ spec:
           status:
             description: Observed state of the etcd cluster.
             properties:
+              bootstrap:
+                description: Progress and result of `spec.bootstrap`.
+                properties:
+                  phase:
+                    description: "`Restoring`, `Starting`, `Completed` or `Skipped`. The source store is used only in the phase `Restoring`."
+                    type: string
+                  revision:
+                    description: Revision of the source that was restored.
+                    format: int64
+                    type: integer
+                  timeline:
+                    description: Timeline of the source that was restored.
+                    type: string
+                required:
+                - phase
+                type: object
               bootstrapWithExistingCluster:
                 description: >-
                   Existing cluster that the members have joined. Set until all of its original
@@ -3517,7 +3604,8 @@ spec:
                       removeVolumes:
                         description: |-
                           Whether to replace the PVCs of the members that rejoin. If false, their old data is moved aside on the same
-                          volume. A PVC in phase `Lost` is always replaced. Default: false.
+                          volume. A PVC in phase `Lost` is always replaced; any other only if its member has reported its data. Default:
+                          false.
                         type: boolean
                       scaleDownTimeout:
                         default: 60s
@@ -3525,6 +3613,52 @@ spec:
                         pattern: ^([0-9]+(\.[0-9]+)?(ns|us|µs|ms|s|m|h))+$
                         type: string
                     type: object
+                  restore:
+                    description: |-
+                      Restores the cluster to a revision or time in its backups. Requires the annotation
+                      `druid.gardener.cloud/confirm-restore: "true"` on the task.
+                    properties:
+                      etcdReadyTimeout:
+                        default: 300s
+                        description: >-
+                          Timeout for all other members to rejoin after the seed member has started
+                          serving.
+                        pattern: ^([0-9]+(\.[0-9]+)?(ns|us|µs|ms|s|m|h))+$
+                        type: string
+                      podReadyTimeout:
+                        default: 180s
+                        description: >-
+                          Timeout for a pod to start. The seed member has twice this time and another 30
+                          minutes to serve.
+                        pattern: ^([0-9]+(\.[0-9]+)?(ns|us|µs|ms|s|m|h))+$
+                        type: string
+                      revision:
+                        description: Last revision to restore. Mutually exclusive with `time`.
+                        format: int64
+                        minimum: 1.0
+                        type: integer
+                      scaleDownTimeout:
+                        default: 60s
+                        description: Timeout for the members to stop.
+                        pattern: ^([0-9]+(\.[0-9]+)?(ns|us|µs|ms|s|m|h))+$
+                        type: string
+                      time:
+                        description: >-
+                          Restores the writes up to this time, in RFC 3339 format. Mutually exclusive
+                          with `revision`.
+                        format: date-time
+                        type: string
+                      timeline:
+                        description: |-
+                          Timeline to restore, as `druid inspect` lists it. Without `revision` and `time`, its latest revision is
+                          restored. Default: the timeline that the Etcd was on at that revision or time.
+                        type: string
+                    type: object
+                    x-kubernetes-validations:
+                    - message: revision, time or timeline must be set
+                      rule: has(self.revision) || has(self.time) || has(self.timeline)
+                    - message: revision and time are mutually exclusive
+                      rule: "!(has(self.revision) && has(self.time))"
                 type: object
                 x-kubernetes-validations:
                 - message: config is immutable
@@ -3678,6 +3812,42 @@ spec:
                     - Member
                     - Backup
                     type: string
+                  restore:
+                    description: State that a restore has chosen, and how to undo the restore.
+                    properties:
+                      etcd:
+                        description: Restored Etcd, as `namespace/name`.
+                        type: string
+                      lastWrite:
+                        description: Time of the last restored write, if the backups record it.
+                        type: string
+                      nextWrite:
+                        description: Time of the first write that is rolled back, if the backups record it.
+                        type: string
+                      previousRevision:
+                        description: Last revision before the restore.
+                        format: int64
+                        type: integer
+                      previousTimeline:
+                        description: Timeline that has the state from before the restore.
+                        type: string
+                      revision:
+                        description: Last restored revision.
+                        format: int64
+                        type: integer
+                      timeline:
+                        description: Timeline from which the state is restored.
+                        type: string
+                      undo:
+                        description: >-
+                          Command that undoes the restore. Absent if the members had no usable data, or
+                          data older than all backups.
+                        type: string
+                    required:
+                    - etcd
+                    - revision
+                    - timeline
+                    type: object
                   snapshot:
                     description: Snapshot that the task created.
                     properties:
@@ -3703,6 +3873,15 @@ spec:
                     - name
                     - revision
                     type: object
+                  sourceRevision:
+                    description: >-
+                      Revision of the seed member's data before the revision bump. Absent if the
+                      revision was not bumped.
+                    format: int64
+                    type: integer
+                  timeline:
+                    description: Timeline that the recovery or restore started.
+                    type: string
                 type: object
               startedAt:
                 description: Time at which the task entered the state `InProgress`.

@@ -10,13 +10,16 @@ use crate::lines::Line;
 pub enum Kind {
     AllMembersReady,
     AllMembersUpdated,
+    BackupHistoryConsistent,
     BackupReady,
+    Bootstrapped,
     ClusterIdMismatch,
     BootstrappedWithExistingCluster,
     DataVolumesReady,
     /// Written by the compaction controller.
     LastSnapshotCompactionSucceeded,
     Ready,
+    Restored,
     ScaleOperationComplete,
     UpgradeComplete,
 }
@@ -32,15 +35,18 @@ pub(crate) const BY_STATUS: [Kind; 6] = [
 ];
 
 impl Kind {
-    pub const ALL: [Self; 10] = [
+    pub const ALL: [Self; 13] = [
         Self::AllMembersReady,
         Self::AllMembersUpdated,
+        Self::BackupHistoryConsistent,
         Self::BackupReady,
+        Self::Bootstrapped,
         Self::BootstrappedWithExistingCluster,
         Self::ClusterIdMismatch,
         Self::DataVolumesReady,
         Self::LastSnapshotCompactionSucceeded,
         Self::Ready,
+        Self::Restored,
         Self::ScaleOperationComplete,
         Self::UpgradeComplete,
     ];
@@ -50,12 +56,15 @@ impl Kind {
         match self {
             Self::AllMembersReady => "AllMembersReady",
             Self::AllMembersUpdated => "AllMembersUpdated",
+            Self::BackupHistoryConsistent => "BackupHistoryConsistent",
             Self::BackupReady => "BackupReady",
+            Self::Bootstrapped => "Bootstrapped",
             Self::BootstrappedWithExistingCluster => "BootstrappedWithExistingCluster",
             Self::ClusterIdMismatch => "ClusterIDMismatch",
             Self::DataVolumesReady => "DataVolumesReady",
             Self::LastSnapshotCompactionSucceeded => "LastSnapshotCompactionSucceeded",
             Self::Ready => "Ready",
+            Self::Restored => "Restored",
             Self::ScaleOperationComplete => "ScaleOperationComplete",
             Self::UpgradeComplete => "UpgradeComplete",
         }
@@ -68,7 +77,13 @@ impl Kind {
         match self {
             Self::AllMembersReady => "all members are ready",
             Self::AllMembersUpdated => "all pods match the desired template",
+            Self::BackupHistoryConsistent => {
+                "the cluster alone continues the history in its backup store; absent until the first conflict"
+            }
             Self::BackupReady => "snapshots are taken on schedule",
+            Self::Bootstrapped => {
+                "the backup in `spec.bootstrap` was restored, and all members have started"
+            }
             Self::BootstrappedWithExistingCluster => "the members have joined the existing cluster",
             Self::ClusterIdMismatch => {
                 "members belong to different clusters; investigate immediately"
@@ -76,6 +91,7 @@ impl Kind {
             Self::DataVolumesReady => "the data volumes have no warnings",
             Self::LastSnapshotCompactionSucceeded => "the last snapshot compaction succeeded",
             Self::Ready => "a majority of the members is ready, so the cluster has quorum",
+            Self::Restored => "the cluster was restored; the message describes the last restore",
             Self::ScaleOperationComplete => "the cluster has the desired number of members",
             Self::UpgradeComplete => "all members run the desired etcd version",
         }

@@ -5,6 +5,7 @@
 )]
 
 mod backup;
+mod bootstrap;
 mod external;
 mod member;
 mod record;
@@ -25,6 +26,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub use self::backup::{Backup, Compression, LeaderElection, SnapshotCompaction};
+pub use self::bootstrap::{Bootstrap, BootstrapPhase, BootstrapRestore, BootstrapStatus};
 pub use self::external::{
     AdvertisedUrls, ExistingCluster, ExistingMember, JoinedCluster, JoinedMember, MemberUrls,
     UrlsOfMembers,
@@ -225,6 +227,28 @@ pub struct EtcdSpec {
     /// Settings for etcd version upgrades and rollbacks.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub upgrade: Option<Upgrade>,
+    /// Initial data of a new Etcd. Ignored once a member has started. Default: an empty cluster.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub bootstrap: Option<Box<Bootstrap>>,
+}
+
+impl Etcd {
+    pub fn bootstrap_phase(&self) -> Option<BootstrapPhase> {
+        Some(self.status.as_ref()?.bootstrap.as_ref()?.phase())
+    }
+
+    /// Returns `spec.bootstrap.restore`, unless the status shows that it no longer applies.
+    pub fn pending_restore(&self) -> Option<&BootstrapRestore> {
+        let is_pending = match self.bootstrap_phase() {
+            Some(phase) => phase == BootstrapPhase::Restoring,
+            None => self
+                .status
+                .as_ref()
+                .is_none_or(|it| it.observed_generation.is_none()),
+        };
+        let bootstrap = self.spec.bootstrap.as_ref().filter(|_| is_pending)?;
+        Some(&bootstrap.restore)
+    }
 }
 
 /// Retention policy for the PVCs of removed members.

@@ -39,6 +39,8 @@ pub const MOVED_FROM: &str = "druid.gardener.cloud/moved-from";
 
 /// Annotation of an `EtcdOpsTask`: the value `true` confirms a recovery from quorum loss.
 pub const CONFIRM_RECOVERY: &str = "druid.gardener.cloud/confirm-recovery";
+/// Annotation of an `EtcdOpsTask`: the value `true` confirms a restore.
+pub const CONFIRM_RESTORE: &str = "druid.gardener.cloud/confirm-restore";
 /// Annotation of an `EtcdOpsTask`: `spec.config` as JSON, for operations that etcd-druid's CRD does not accept.
 pub const TASK_CONFIG: &str = "druid.gardener.cloud/task-config";
 

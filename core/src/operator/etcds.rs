@@ -5,6 +5,7 @@
 //! selects the next member to restart, and [`crate::operator::status`] computes the status.
 
 mod approval;
+pub mod bootstrap;
 mod catalog;
 mod claims;
 mod conflicts;

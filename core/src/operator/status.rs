@@ -23,7 +23,10 @@
 //!   scale-in, it does so when the removed members have been cleaned up.
 
 mod backup;
+mod bootstrap;
 mod cluster_id;
+mod events;
+mod history;
 mod identity;
 mod inputs;
 mod joining;
@@ -32,6 +35,7 @@ pub mod metrics;
 pub mod operation;
 mod pods;
 mod quorum;
+mod restored;
 pub(super) mod scale_in_blocker;
 mod scaling;
 #[cfg(test)]
@@ -40,6 +44,7 @@ mod timing;
 
 use jiff::Timestamp;
 
+pub use events::backup_events;
 pub use inputs::{
     Backup, BackupPlan, ClaimWarning, Lookup, MemberLease, Pod, ScaleIn, SnapshotLease,
     StatefulSet, StatusInputs, Thresholds,
@@ -71,7 +76,7 @@ pub fn status(inputs: &StatusInputs, now: Timestamp) -> StatusUpdate {
         };
     }
     let mut timing = Timing::at(now);
-    let found = if inputs.replicas == 0 {
+    let mut found = if inputs.replicas == 0 {
         status.members = None;
         hibernated(inputs)
     } else {
@@ -79,11 +84,17 @@ pub fn status(inputs: &StatusInputs, now: Timestamp) -> StatusUpdate {
         let before = status.members.take().unwrap_or_default();
         let written = members::written(&members, &before, timing);
         status.members = (!written.is_empty()).then_some(written);
+        history::note(inputs, &members, &mut status, &mut timing);
         conditions(inputs, &members, &mut timing)
     };
     let ready = |it: &Finding| it.kind == Kind::AllMembersReady && it.status == Truth::True.word();
     let all_ready = found.iter().any(ready);
+    let is_bootstrapping = bootstrap::note(inputs, all_ready, &mut status, now);
+    if is_bootstrapping {
+        bootstrap::withhold_readiness(inputs, &mut found);
+    }
     merge(&mut status, &BY_STATUS, found, now);
+    restored::note(inputs, &mut status, now);
     joining::note(inputs, all_ready, &mut status, now);
     if (inputs.replicas > 0 || !inputs.source.is_empty())
         && let Some(scaled) = scaling::complete(inputs, all_ready)
@@ -93,6 +104,9 @@ pub fn status(inputs: &StatusInputs, now: Timestamp) -> StatusUpdate {
     pods::count(inputs, &mut status);
     if !inputs.addresses.is_empty() {
         status.ready = Some(all_ready);
+    }
+    if is_bootstrapping {
+        status.ready = Some(false);
     }
     status.selector = Some(format!("{MANAGED_BY}={MANAGER},{PART_OF}={}", inputs.name));
     StatusUpdate {

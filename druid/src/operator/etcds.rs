@@ -4,6 +4,7 @@
 //! queries the API server and the members directly. An idle Etcd causes no requests.
 
 mod apis;
+mod bootstrap;
 mod cache;
 mod children;
 mod claims;

@@ -3,17 +3,21 @@
 use serde_json::{Value, json};
 
 /// The fields that only druid's CRDs have, by kind.
-const OWN_FIELDS: [(&str, &str); 12] = [
+const OWN_FIELDS: [(&str, &str); 16] = [
+    ("Etcd", "spec.backup.restoreWindow"),
+    ("Etcd", "spec.bootstrap"),
     ("Etcd", "spec.etcd.additionalAdvertisedURLs"),
     ("Etcd", "spec.imagePullSecrets"),
     ("Etcd", "spec.persistentVolumeClaimRetentionPolicy"),
     ("Etcd", "spec.schedulingConstraints.tolerations"),
     ("Etcd", "spec.upgrade"),
+    ("Etcd", "status.bootstrap"),
     ("Etcd", "status.observedSpec"),
     ("Etcd", "status.upgrade"),
     ("EtcdOpsTask", "spec.config.onDemandMaintenance"),
     ("EtcdOpsTask", "spec.config.onDemandSnapshotCompaction"),
     ("EtcdOpsTask", "spec.config.recoverFromQuorumLoss"),
+    ("EtcdOpsTask", "spec.config.restore"),
     ("EtcdOpsTask", "status.failedAttempts"),
     ("EtcdOpsTask", "status.result"),
 ];

@@ -69,6 +69,11 @@ pub struct Backup {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("pattern" = DURATION))]
     pub delta_snapshot_retention_period: Option<String>,
+    /// How far back a point-in-time restore must be possible, such as 24h. Garbage collection keeps the snapshots that
+    /// this requires, in addition to those that the retention policy keeps. Default: 0s.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("pattern" = DURATION))]
+    pub restore_window: Option<String>,
     /// Compression of snapshots.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub compression: Option<Compression>,

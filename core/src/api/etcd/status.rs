@@ -3,6 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::bootstrap::BootstrapStatus;
 use super::external::JoinedCluster;
 use super::upgrade::UpgradeStatus;
 use crate::api::{Condition, Int32, LastError, LastOperation, Time};
@@ -61,6 +62,9 @@ pub struct EtcdStatus {
     /// Status of the current or most recent upgrade, rollback or rolling update.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub upgrade: Option<UpgradeStatus>,
+    /// Progress and result of `spec.bootstrap`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub bootstrap: Option<Box<BootstrapStatus>>,
 }
 
 /// Accepts any object, because the schema of the spec may have changed since the value was stored.

@@ -54,7 +54,7 @@ pub fn effective_spec(etcd: &Etcd, approved: bool) -> Result<EffectiveSpec, Spec
         });
     }
     Ok(EffectiveSpec {
-        etcd: etcd.clone(),
+        etcd: with_spec(etcd, etcd.spec.clone()),
         spec: newest?,
         applies: is_approved,
         newest: true,
@@ -111,12 +111,21 @@ fn last_applied(etcd: &Etcd) -> Option<(Etcd, Spec)> {
     let stored = etcd.status.as_ref()?.observed_spec.clone()?;
     let mut spec: EtcdSpec = serde_json::from_value(stored).ok()?;
     spec.upgrade.clone_from(&etcd.spec.upgrade);
-    let etcd = Etcd {
-        spec,
-        ..etcd.clone()
-    };
+    let etcd = with_spec(etcd, spec);
     let read = Spec::parse(&etcd).ok()?;
     Some((etcd, read))
+}
+
+/// Replaces the spec. `spec.bootstrap` is the latest while it applies, and absent afterwards. The member template
+/// therefore changes when the restore has ended, and not when the user edits the field later.
+fn with_spec(etcd: &Etcd, mut spec: EtcdSpec) -> Etcd {
+    spec.bootstrap = etcd
+        .pending_restore()
+        .and_then(|_| etcd.spec.bootstrap.clone());
+    Etcd {
+        spec,
+        ..etcd.clone()
+    }
 }
 
 /// Records `spec` in the status as applied.
@@ -133,11 +142,12 @@ pub fn record_applied_spec(
     Ok(())
 }
 
-/// Serializes a spec for `status.observedSpec`, without `spec.upgrade`, which requires no approval.
+/// Serializes a spec for `status.observedSpec`, without `spec.upgrade` and `spec.bootstrap`, which need no approval.
 fn observed_spec(spec: &EtcdSpec) -> Result<Value, serde_json::Error> {
     let mut spec = serde_json::to_value(spec)?;
     if let Value::Object(fields) = &mut spec {
         fields.remove("upgrade");
+        fields.remove("bootstrap");
     }
     without_null(&mut spec);
     Ok(spec)

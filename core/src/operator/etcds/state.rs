@@ -13,7 +13,7 @@ use thiserror::Error;
 
 use super::pinned_images::PinnedImages;
 use crate::api::upgrade_settings::{UPGRADE_ANNOTATION, valid_upgrade_annotation};
-use crate::api::{Etcd, EtcdStatus, UpgradeRecord, UpgradeStatus};
+use crate::api::{BootstrapStatus, Etcd, EtcdStatus, UpgradeRecord, UpgradeStatus};
 use crate::etcd::version::Version;
 use crate::operator::render::{Identity, owned_metadata};
 
@@ -37,6 +37,8 @@ pub struct State {
     observed_spec: Option<Value>,
     #[serde(skip_serializing_if = "Option::is_none")]
     upgrade: Option<UpgradeStatus>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    bootstrap: Option<Box<BootstrapStatus>>,
     /// The last valid value of [`UPGRADE_ANNOTATION`]. gardenlet sometimes replaces all annotations of an Etcd, and
     /// that must not resume a paused upgrade.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -113,6 +115,7 @@ impl State {
             current.observed_spec = mirror.observed_spec;
             current.approved_version = None;
         }
+        current.bootstrap = current.bootstrap.or(mirror.bootstrap);
         let is_later = Some(document.etcd_generation) > etcd.metadata.generation;
         Ok(Loaded {
             stored: document.state,
@@ -123,10 +126,15 @@ impl State {
 
     /// Fills in the fields of `etcd` that its CRD may have pruned.
     pub fn fill(&self, etcd: &mut Etcd) {
-        if etcd.status.is_some() || self.observed_spec.is_some() || self.upgrade.is_some() {
+        if etcd.status.is_some()
+            || self.observed_spec.is_some()
+            || self.upgrade.is_some()
+            || self.bootstrap.is_some()
+        {
             let status = etcd.status.get_or_insert_default();
             status.observed_spec.clone_from(&self.observed_spec);
             status.upgrade.clone_from(&self.upgrade);
+            status.bootstrap.clone_from(&self.bootstrap);
         }
         if let Some(value) = &self.upgrade_annotation {
             let annotations = etcd.metadata.annotations.get_or_insert_default();
@@ -143,6 +151,7 @@ impl State {
             observed_generation: status.and_then(|it| it.observed_generation),
             observed_spec: status.and_then(|it| it.observed_spec.clone()),
             upgrade: status.and_then(|it| it.upgrade.clone()),
+            bootstrap: status.and_then(|it| it.bootstrap.clone()),
             upgrade_annotation: annotation.or(self.upgrade_annotation.as_ref()).cloned(),
             approved_version: self.approved_version,
             pod_specs: self.pod_specs.clone(),

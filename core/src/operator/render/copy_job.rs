@@ -241,12 +241,7 @@ fn arguments(spec: &CopySpec) -> Vec<String> {
     let mut all = Arguments::new("copy");
     all.flag("snapstore-temp-directory", "/home/nonroot/data/tmp");
     for (bucket, role) in stores(spec).into_iter().rev() {
-        let (names, store) = (role.names(), &bucket.store);
-        all.flag(&format!("{names}storage-provider"), store.provider.name());
-        all.flag(&format!("{names}store-prefix"), &store.prefix);
-        all.flag(&format!("{names}store-container"), &bucket.name);
-        let endpoint = format!("{names}store-endpoint-override");
-        all.flag_if(&endpoint, store.endpoint.as_ref());
+        all.0.extend(store::flags(&bucket.store, role));
     }
     all.flag_if("max-backup-age", spec.max_backup_age);
     all.flag_if("max-backups-to-copy", spec.max_backups);

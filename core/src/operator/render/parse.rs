@@ -13,7 +13,7 @@ use super::spec::{
     Pods, Ports, Sidecar, Spec, Tls, UpgradeSpec, User, Volume,
 };
 use super::store::{self, Store};
-use super::{advertised, external_members};
+use super::{advertised, bootstrap, external_members};
 use crate::api::upgrade_settings::{parse_timeout, upgrade_settings};
 use crate::api::{self, names};
 use crate::quantity::Quantity;
@@ -36,6 +36,7 @@ impl Spec {
             Quantity::binary(8 << 30),
         );
         let most = i64::from(api::MAX_MEMBERS);
+        let pods = pods(wanted, &identity.name);
         let mut spec = Self {
             replicas: reader.number("spec.replicas", Some(wanted.replicas), 0, most, 0),
             runtime_components: !annotated(etcd, names::DISABLE_RUNTIME_COMPONENTS),
@@ -50,7 +51,8 @@ impl Spec {
             client_service: client_service(wanted, &mut reader),
             has_store: wanted.backup.store.is_some(),
             snapshot_first: !annotated(etcd, names::SKIP_UPDATE_SNAPSHOT),
-            pods: pods(wanted, &identity.name),
+            bootstrap: bootstrap::parse(etcd, pods.as_ref().ok(), &mut reader),
+            pods,
             upgrade: upgrade(&upgrade_settings(etcd)),
             notices: Vec::new(),
             identity,
@@ -353,6 +355,7 @@ fn sidecar(wanted: &api::EtcdSpec, reader: &mut Reader) -> Sidecar {
             "spec.backup.deltaSnapshotRetentionPeriod",
             &backup.delta_snapshot_retention_period,
         ),
+        restore_window: time("spec.backup.restoreWindow", &backup.restore_window),
         garbage_collection_period: time(
             "spec.backup.garbageCollectionPeriod",
             &backup.garbage_collection_period,
@@ -460,10 +463,16 @@ fn notices(wanted: &api::EtcdSpec, spec: &Spec, quota: Quantity) -> Vec<Notice> 
             notices.push(Notice::Weekday7 { field });
         }
     }
-    if wanted.backup.store.is_none() && wanted.backup.full_snapshot_schedule.is_some() {
-        notices.push(Notice::NoStore {
-            field: "spec.backup.fullSnapshotSchedule",
-        });
+    for (field, value) in [
+        (
+            "spec.backup.fullSnapshotSchedule",
+            &wanted.backup.full_snapshot_schedule,
+        ),
+        ("spec.backup.restoreWindow", &wanted.backup.restore_window),
+    ] {
+        if wanted.backup.store.is_none() && value.is_some() {
+            notices.push(Notice::NoStore { field });
+        }
     }
     notices.extend(advertised::unknown_members(&wanted.etcd, spec));
     notices

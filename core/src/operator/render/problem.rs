@@ -111,6 +111,29 @@ pub enum SpecError {
     /// `spec.etcd.bootstrapWithExistingCluster` was removed before all members had joined.
     #[error("spec.etcd.bootstrapWithExistingCluster was removed before all members had joined")]
     JoinUnfinished,
+    /// Two settings cannot be combined.
+    #[error("{one} cannot be combined with {other}")]
+    MutuallyExclusive {
+        one: &'static str,
+        other: &'static str,
+    },
+    /// The time to restore is invalid or in the future.
+    #[error("spec.bootstrap.restore.time: {found:?} is not an RFC 3339 time in the past")]
+    RestoreTime { found: String },
+    /// The timeline to restore is not a valid timeline ID.
+    #[error("spec.bootstrap.restore.timeline: invalid timeline {found:?}")]
+    Timeline { found: String },
+    /// A new Etcd would write its backups to the store that it is restored from.
+    #[error("spec.backup.store has the same bucket and prefix as spec.bootstrap.restore.store")]
+    SameStore,
+    /// A new Etcd with `spec.bootstrap` would reuse the PVCs of an earlier cluster.
+    #[error(
+        "spec.bootstrap is set, but PVC {claim} already exists and may hold the data of an earlier cluster"
+    )]
+    VolumeExists { claim: String },
+    /// `spec.bootstrap` was removed before the backup was restored.
+    #[error("spec.bootstrap was removed before the backup was restored")]
+    BootstrapUnfinished,
     /// A referenced Secret does not exist.
     #[error("Secret `{name}`, referenced by {field}, does not exist")]
     SecretMissing { field: &'static str, name: String },
@@ -162,6 +185,7 @@ impl SpecError {
             | Self::Number { field, .. }
             | Self::SamePort { one: field, .. }
             | Self::TwoCredentials { one: field, .. }
+            | Self::MutuallyExclusive { one: field, .. }
             | Self::Quantity { field, .. }
             | Self::Duration { field, .. }
             | Self::Word { field, .. }
@@ -177,6 +201,10 @@ impl SpecError {
             Self::ExistingCluster | Self::JoinUnfinished => {
                 "spec.etcd.bootstrapWithExistingCluster"
             }
+            Self::RestoreTime { .. } => "spec.bootstrap.restore.time",
+            Self::Timeline { .. } => "spec.bootstrap.restore.timeline",
+            Self::SameStore => "spec.backup.store.prefix",
+            Self::VolumeExists { .. } | Self::BootstrapUnfinished => "spec.bootstrap",
             Self::FewerThanMembers { .. } => "spec.replicas",
             Self::VolumeSmaller { .. } | Self::VolumeStays { .. } => "spec.storageCapacity",
             Self::ImageUnusable { .. } => "spec.etcd.image",
@@ -209,6 +237,12 @@ impl Diagnostic for SpecError {
             Self::ExistingCluster => "ExistingCluster",
             Self::Addresses => "Addresses",
             Self::JoinUnfinished => "JoinUnfinished",
+            Self::MutuallyExclusive { .. } => "MutuallyExclusive",
+            Self::RestoreTime { .. } => "RestoreTime",
+            Self::Timeline { .. } => "Timeline",
+            Self::SameStore => "SameStore",
+            Self::VolumeExists { .. } => "VolumeExists",
+            Self::BootstrapUnfinished => "BootstrapUnfinished",
             Self::SecretMissing { .. } => "SecretMissing",
             Self::HostPath { .. } => "HostPath",
             Self::FewerThanMembers { .. } => "FewerThanMembers",
@@ -228,9 +262,7 @@ impl Diagnostic for SpecError {
                  dashes"
                     .to_owned()
             }
-            Self::NameTooLong { most, .. } => {
-                format!("recreate the Etcd with a name of at most {most} characters")
-            }
+            Self::NameTooLong { most, .. } => format!("recreate the Etcd with a name of at most {most} characters"),
             Self::MemberNameTooLong { .. } => {
                 "recreate the Etcd with a shorter name or memberNamePrefix".to_owned()
             }
@@ -242,13 +274,9 @@ impl Diagnostic for SpecError {
             Self::SamePort { one, other, .. } => format!("set {one} or {other} to another port"),
             Self::Quantity { field, .. } => format!("set {field} to a quantity such as 8Gi"),
             Self::Duration { field, .. } => format!("set {field} to a duration such as 10s or 1h30m"),
-            Self::Word { field, allowed, .. } => {
-                format!("set {field} to one of {}", allowed.join(", "))
-            }
+            Self::Word { field, allowed, .. } => format!("set {field} to one of {}", allowed.join(", ")),
             Self::Provider { field, .. } => format!("set {field} to one of {PROVIDERS}"),
-            Self::NoSecret { field } => {
-                format!("set {field} to the name of a Secret in the same namespace")
-            }
+            Self::NoSecret { field } => format!("set {field} to the name of a Secret in the same namespace"),
             Self::NoCredentials { field, .. } => format!(
                 "set {field} to the name of a Secret with credentials in the same namespace"
             ),
@@ -264,6 +292,12 @@ impl Diagnostic for SpecError {
             Self::Addresses => "specify one lowercase address for each member".to_owned(),
             Self::ExistingCluster => "start a majority of all members; or stop this Etcd's members and recover the source Etcd".to_owned(),
             Self::JoinUnfinished => "wait until all members have joined; if none has a pod yet, delete the Etcd".to_owned(),
+            Self::MutuallyExclusive { .. } => "remove one of the two".to_owned(),
+            Self::RestoreTime { .. } => "use a past time with a time zone, such as 2026-01-02T15:04:05Z".to_owned(),
+            Self::Timeline { .. } => "use an ID that `druid inspect` lists, such as 1 or 2-9f3c01ab".to_owned(),
+            Self::SameStore => "set spec.backup.store.prefix to an unused prefix".to_owned(),
+            Self::VolumeExists { .. } => "remove spec.bootstrap to keep that data, or use another Etcd name".to_owned(),
+            Self::BootstrapUnfinished => "set the field again; for an empty cluster, recreate the Etcd".to_owned(),
             Self::SecretMissing { field, name } => {
                 format!("create Secret `{name}`, or set {field} to an existing Secret")
             }

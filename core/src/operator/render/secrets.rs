@@ -47,6 +47,13 @@ pub fn secret_references(etcd: &api::Etcd) -> Vec<SecretReference> {
     }
     let store = backup.store.as_ref().and_then(|it| it.secret_ref.as_ref());
     add(store::ETCD.secret, store.and_then(|it| it.name.as_ref()));
+    let source = etcd
+        .pending_restore()
+        .and_then(|it| it.store.secret_ref.as_ref());
+    add(
+        store::BOOTSTRAP.secret,
+        source.and_then(|it| it.name.as_ref()),
+    );
     found
 }
 

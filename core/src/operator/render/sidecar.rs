@@ -6,6 +6,7 @@ use k8s_openapi::api::core::v1::{
     Container, EnvVar, EnvVarSource, ObjectFieldSelector, VolumeMount,
 };
 
+use super::bootstrap;
 use super::config_map::DATA_DIR;
 use super::etcd_container::port;
 use super::inputs::{Images, RenderInputs};
@@ -35,6 +36,9 @@ pub(super) fn container(spec: &Spec, pods: &Pods, inputs: &RenderInputs<'_>) -> 
         volume_mounts: Some(mounts(pods)),
         ..Container::default()
     };
+    if let Some(source) = &spec.bootstrap {
+        bootstrap::add_to_sidecar(source, pods, &mut container);
+    }
     pods.backup_additions.add_to(&mut container);
     if let Some(tls) = pods
         .backup_tls
@@ -219,6 +223,7 @@ fn backups(spec: &Spec, pods: &Pods, store: &Store, all: &mut Arguments) {
         "delta-snapshot-retention-period",
         sidecar.delta_snapshot_retention_period,
     );
+    all.flag_if("restore-window", sidecar.restore_window);
     all.flag(
         "delta-snapshot-memory-limit",
         sidecar.delta_snapshot_memory_limit,

@@ -11,6 +11,8 @@ use k8s_openapi::api::core::v1::{Container, EnvVar, LocalObjectReference, Volume
 use super::external_members::Source;
 use super::problem::{Notice, SpecErrors};
 use super::store::Store;
+use crate::backup::point::Target;
+use crate::backup::timeline::TimelineSelector;
 use crate::duration::GoDuration;
 use crate::etcd::version::Minor;
 use crate::quantity::Quantity;
@@ -31,6 +33,8 @@ pub struct Spec {
     pub suspended: bool,
     /// The existing cluster that the Etcd joins or has joined.
     pub source: Source,
+    /// Set until the first member of a new Etcd has restored this backup.
+    pub bootstrap: Option<Box<BootstrapSource>>,
     /// The addresses of externally managed members.
     pub addresses: Vec<String>,
     /// Whether unready pods may be evicted regardless of the disruption budget.
@@ -49,6 +53,14 @@ pub struct Spec {
     pub pods: Result<Pods, SpecErrors>,
     pub upgrade: UpgradeSpec,
     pub notices: Vec<Notice>,
+}
+
+/// The backup from which a new Etcd starts.
+#[derive(Clone, Debug, PartialEq)]
+pub struct BootstrapSource {
+    pub store: Store,
+    pub target: Target,
+    pub timeline: Option<TimelineSelector>,
 }
 
 /// The owner of the rendered objects.
@@ -218,6 +230,7 @@ pub struct Sidecar {
     pub full_snapshot_schedule: Option<String>,
     pub delta_snapshot_period: Option<GoDuration>,
     pub delta_snapshot_retention_period: Option<GoDuration>,
+    pub restore_window: Option<GoDuration>,
     /// The size in bytes that triggers an early delta snapshot.
     pub delta_snapshot_memory_limit: i64,
     pub garbage_collection: GarbageCollection,

@@ -20,7 +20,7 @@ use super::security::HOMES;
 use super::sidecar::{CREDENTIALS, LOCAL, store_mount};
 use super::spec::{Pods, Spec, User};
 use super::store::{self, Provider, host_volume, secret_volume};
-use super::{etcd_container, security, sidecar};
+use super::{bootstrap, etcd_container, security, sidecar};
 use crate::api::names;
 
 /// The value of the component label of pods.
@@ -181,6 +181,10 @@ fn volumes(spec: &Spec, pods: &Pods, inputs: &RenderInputs<'_>) -> Result<Vec<Vo
                 }
             }
         }
+    }
+    if let Some(source) = &spec.bootstrap {
+        let volume = bootstrap::volume(&source.store, inputs.host_paths, PRIVATE);
+        volumes.extend(volume.map_err(SpecErrors::one)?);
     }
     if pods.user == User::Nonroot {
         volumes.extend(HOMES.map(security::home_volume));

@@ -82,6 +82,11 @@ pub(super) const ETCD: Fields = Fields {
     provider: "spec.backup.store.provider",
     secret: "spec.backup.store.secretRef.name",
 };
+pub(super) const BOOTSTRAP: Fields = Fields {
+    container: "spec.bootstrap.restore.store.container",
+    provider: "spec.bootstrap.restore.store.provider",
+    secret: "spec.bootstrap.restore.store.secretRef.name",
+};
 pub(super) const SOURCE: Fields = Fields {
     container: "spec.sourceStore.container",
     provider: "spec.sourceStore.provider",
@@ -138,6 +143,15 @@ impl Store {
             endpoint: store.endpoint_override.clone(),
             provider,
         })
+    }
+
+    /// Ignores the Secrets, because two Secrets can give access to one bucket.
+    pub(super) fn has_same_location(&self, other: &Self) -> bool {
+        let [own, others] =
+            [self, other].map(|it| it.prefix.split('/').filter(|it| !["", "."].contains(it)));
+        self.provider.name() == other.provider.name()
+            && (&self.container, &self.endpoint) == (&other.container, &other.endpoint)
+            && own.eq(others)
     }
 
     pub fn secret(&self) -> Option<&str> {
@@ -206,7 +220,7 @@ impl Cloud {
 pub(super) enum Role {
     /// The only store, or the target of a copy.
     Target,
-    /// The source of a copy.
+    /// The source of a copy or a bootstrap.
     Source,
 }
 
@@ -237,6 +251,19 @@ impl Role {
             }
         }
     }
+}
+
+/// Returns the flags that locate a store.
+pub(super) fn flags(store: &Store, role: Role) -> Vec<String> {
+    let all = [
+        ("storage-provider", Some(store.provider.name())),
+        ("store-prefix", Some(store.prefix.as_str())),
+        ("store-container", store.container.as_deref()),
+        ("store-endpoint-override", store.endpoint.as_deref()),
+    ];
+    all.into_iter()
+        .filter_map(|(name, value)| Some(format!("--{}{name}={}", role.names(), value?)))
+        .collect()
 }
 
 /// Returns the environment variables for access to a store.

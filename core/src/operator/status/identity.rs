@@ -70,6 +70,8 @@ mod tests {
     fn of(text: &str) -> MemberLease {
         MemberLease {
             start: None,
+            standing: None,
+            restore: None,
             holder: Some(text.to_owned()),
             renewed: None,
         }

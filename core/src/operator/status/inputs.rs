@@ -8,10 +8,12 @@ use jiff::{SignedDuration, Timestamp};
 use super::scale_in_blocker::ScaleInBlocker;
 use crate::api::{EtcdStatus, JoinedMember};
 use crate::backup::snapshotter::Schedule;
+use crate::backup::timeline::Standing;
 use crate::duration::later;
 use crate::etcd::cluster::ClusterState;
 use crate::etcd::member::MemberName;
 use crate::problem::Diagnostic as _;
+use crate::sidecar::backup_report::RestoreReport;
 
 /// A scale-in that is in progress or blocked.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -69,8 +71,10 @@ pub struct StatusInputs {
     pub addresses: Vec<String>,
     /// The members of the source cluster, as the spec lists them.
     pub source: Vec<JoinedMember>,
-    /// What blocks the members from joining the source cluster.
+    /// What blocks the members from joining the source cluster, or from restoring the source store.
     pub held: Option<String>,
+    /// Whether a pod still has access to the source store, or members have yet to be added.
+    pub bootstrap_pending: bool,
     /// Whether an approved change of the etcd version is unfinished. The pod template gets the new version only after
     /// the preflight and the snapshot, so the pods alone do not show that.
     pub version_change_pending: bool,
@@ -110,6 +114,10 @@ pub struct MemberLease {
     pub renewed: Option<Timestamp>,
     /// The sidecar's report on why the member has not started yet.
     pub start: Option<String>,
+    /// The sidecar's report on its timeline. It is outdated unless the member is the leader.
+    pub standing: Option<Standing>,
+    /// The member's last restore.
+    pub restore: Option<RestoreReport>,
 }
 
 /// The Lease that records the latest full snapshot or delta snapshot.

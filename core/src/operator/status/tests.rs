@@ -14,6 +14,7 @@ use crate::operator::etcds::scale_in::ScaleInBlocker;
 mod backups;
 mod lasting;
 mod live;
+mod reports;
 
 fn at(second: i64) -> Timestamp {
     Timestamp::from_second(1_800_000_000 + second).unwrap()
@@ -31,6 +32,8 @@ fn inputs() -> StatusInputs {
     };
     let lease = |ordinal: i64| MemberLease {
         start: None,
+        standing: None,
+        restore: None,
         holder: Some(format!(
             "a{ordinal}:c1:{}",
             if ordinal == 0 { "Leader" } else { "Member" }
@@ -48,6 +51,7 @@ fn inputs() -> StatusInputs {
         addresses: Vec::new(),
         source: Vec::new(),
         held: None,
+        bootstrap_pending: false,
         version_change_pending: false,
         backup: None,
         leases: (0..3)

@@ -30,7 +30,9 @@ impl Reconcile<'_> {
             && !pods.values().any(ready)
             && self.stored_record().is_none()
             && self.catalog().offered(self.template_version()).is_none();
-        if is_stuck {
+        // The source store may need another etcd version than the one that was first specified.
+        let is_restoring = self.desired.spec.bootstrap.is_some() && !pods.values().any(ready);
+        if is_stuck || is_restoring {
             let leases = self.context.apis.leases(self.key).await?;
             self.is_bootstrapping_again = registered_members(&self.desired.spec, &leases) == 0;
         }

@@ -28,10 +28,13 @@ use super::observed::ObservedCluster;
 use super::progress::{Progress, WaitingFor};
 use super::removal::{must_leave_source_first, remove};
 use super::state::{StateError, StateStore};
-use super::{Context, hibernation, invalid_spec, scale_out};
+use super::{Context, bootstrap, hibernation, invalid_spec, scale_out};
 use crate::operator::object_key::ObjectKey;
 use crate::operator::request::ApiError;
 use crate::operator::workqueue::Next;
+
+/// No watch reports that the cause of a refused bootstrap, such as a PVC, is gone.
+const REFUSED_BOOTSTRAP_RETRY: Duration = Duration::from_secs(30);
 
 /// Why a reconcile ended early.
 #[derive(Debug, Error)]
@@ -175,18 +178,24 @@ async fn try_reconcile(
     };
     if std::mem::take(&mut cache.unfinished) {
         context.in_sync.forget(key);
-        let event = druid_core::upgrade::Event {
-            warning: true,
-            reason: "ReconciliationBroke".to_owned(),
-            message: "The last reconcile was aborted by an internal error and is being retried; see the operator's log"
-                .to_owned(),
-        };
-        context.apis.publish_event(&etcd, &event).await;
+        report_aborted_reconcile(context, &etcd).await;
     }
     let is_new = !has_finalizer(&etcd);
     let mut etcd = with_finalizer(context, etcd).await?;
-    let state = Box::pin(StateStore::load(&context.apis, &mut etcd)).await?;
-    match effective_spec(&etcd, context.config.auto_reconcile || deleted) {
+    let mut state = Box::pin(StateStore::load(&context.apis, &mut etcd)).await?;
+    let approved = context.config.auto_reconcile || deleted;
+    if let Some(problems) = Box::pin(bootstrap::advance(
+        &context.apis,
+        &mut etcd,
+        &mut state,
+        approved,
+    ))
+    .await?
+    {
+        invalid_spec::report_invalid(context, &etcd, &problems).await?;
+        return Ok(Some(Next::RequeueAfter(REFUSED_BOOTSTRAP_RETRY)));
+    }
+    match effective_spec(&etcd, approved) {
         Err(problems) => {
             let next = invalid_spec::report_invalid(context, &etcd, &problems).await;
             Ok(Some(next?))
@@ -197,6 +206,16 @@ async fn try_reconcile(
             Box::pin(reconcile.run(progress, is_new)).await.map(Some)
         }
     }
+}
+
+async fn report_aborted_reconcile(context: &Context, etcd: &api::Etcd) {
+    let event = druid_core::upgrade::Event {
+        warning: true,
+        reason: "ReconciliationBroke".to_owned(),
+        message: "The last reconcile was aborted by an internal error and is being retried; see the operator's log"
+            .to_owned(),
+    };
+    context.apis.publish_event(etcd, &event).await;
 }
 
 /// Adding the finalizer is the operator's first write, so an Etcd without it has never been reconciled.
@@ -247,6 +266,8 @@ impl<'a> Reconcile<'a> {
     ) -> Result<(Self, Progress), ReconcileError> {
         let objects = cluster_objects(&context.apis, key, &desired.spec).await?;
         let mut desired = desired.with_all_members(objects.replicas());
+        let limited = bootstrap::limit_to_first_member(&context.apis, key, &mut desired);
+        Box::pin(limited).await?;
         let hibernation_blocker = hibernation::await_snapshot(context, &desired, &objects).await?;
         if hibernation_blocker.is_some() {
             (desired.spec.replicas, desired.newest) = (objects.replicas(), false);

@@ -9,14 +9,15 @@ use druid_core::certificate;
 use druid_core::etcd::cluster::Answered;
 use druid_core::etcd::member::MemberName;
 use druid_core::operator::etcds::{Process, StatusWrite, process, ready, record_applied_spec};
-use druid_core::operator::render::SpecError;
+use druid_core::operator::render::{SpecError, has_source_store};
 use druid_core::operator::rollout::record_history;
 use druid_core::operator::status::metrics::EtcdSeries;
 use druid_core::operator::status::operation::{Operation, OperationKind, Outcome};
 use druid_core::operator::status::{
     Backup, BackupPlan, Lookup, MemberLease, Pod, SnapshotLease, StatefulSet, StatusInputs,
-    next_change, not_started, status,
+    backup_events, next_change, not_started, status,
 };
+use druid_core::sidecar::backup_report::{RestoreReport, standing};
 use druid_core::sidecar::lease::START;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::coordination::v1::Lease;
@@ -117,6 +118,7 @@ impl Reconcile<'_> {
         progress: &Progress,
     ) -> Result<(), ReconcileError> {
         let before = self.desired.etcd.status.as_ref();
+        let backup_events = backup_events(before, status);
         let previous_start_problem = before.and_then(not_started).map(str::to_owned);
         let before = before.and_then(|it| it.upgrade.clone());
         let observed = |it: Option<&EtcdStatus>| it.and_then(|it| it.observed_generation);
@@ -152,6 +154,11 @@ impl Reconcile<'_> {
         {
             let (apis, kind) = (&self.context.apis, super::warning(true));
             apis.report(&self.desired.etcd, "Start", kind, "MemberNotStarted", why)
+                .await;
+        }
+        for (action, it) in backup_events {
+            let (etcd, kind) = (&self.desired.etcd, super::warning(it.warning));
+            apis.report(etcd, &action, kind, &it.reason, &it.message)
                 .await;
         }
         // Warn about suspicious settings once per generation.
@@ -303,6 +310,9 @@ impl Reconcile<'_> {
         if !self.desired.spec.has_pods() || wanted == 0 {
             return None;
         }
+        if self.desired.spec.bootstrap.is_some() {
+            return Some("the first member has not restored the source store yet".to_owned());
+        }
         let ready = self
             .observed
             .objects
@@ -351,14 +361,7 @@ impl Reconcile<'_> {
         let find = |name: &str| leases.iter().find(|it| it.name_any() == name);
         let members = (0..replicas).filter_map(|ordinal| {
             let name = spec.member(ordinal);
-            let lease = find(&name)?;
-            let start = lease.annotations().get(START).cloned();
-            let lease = lease.spec.clone().unwrap_or_default();
-            let known = MemberLease {
-                start,
-                holder: lease.holder_identity,
-                renewed: lease.renew_time.map(|it| it.0),
-            };
+            let known = member_lease(find(&name)?);
             Some((MemberName(name), known))
         });
         let snapshot = |name: String| {
@@ -402,7 +405,9 @@ impl Reconcile<'_> {
             member_prefix: spec.member_prefix.clone(),
             addresses: spec.addresses.clone(),
             source: spec.source.kept.clone(),
-            held: self.join_blocker(progress),
+            held: self.start_blocker(progress),
+            bootstrap_pending: progress.deferred_scale_out.is_some()
+                || objects.pods.values().any(has_source_store),
             version_change_pending: self.is_changing_version(),
             runtime_components: spec.runtime_components,
             backup,
@@ -416,12 +421,17 @@ impl Reconcile<'_> {
         }
     }
 
-    /// Returns what blocks the members from joining the source cluster.
-    fn join_blocker(&self, progress: &Progress) -> Option<String> {
+    /// Returns what blocks the members from joining the source cluster, or from restoring the source store.
+    fn start_blocker(&self, progress: &Progress) -> Option<String> {
+        let remedy = if self.desired.spec.source.is_empty() {
+            "check its log"
+        } else {
+            "check that the peers on both sides can reach and trust each other"
+        };
         let failure_of = |(name, pod)| match process(Some(pod), self.template.clone(), 1) {
-            Process::Failing { last_words, .. } => Some(format!(
-                "{name} is failing ({last_words}); check that the peers on both sides can reach and trust each other"
-            )),
+            Process::Failing { last_words, .. } => {
+                Some(format!("{name} is failing ({last_words}); {remedy}"))
+            }
             Process::Absent | Process::NotStarted { .. } | Process::Running { .. } => None,
         };
         let refused = progress.failures.first().map(|it| it.cause.clone());
@@ -461,6 +471,17 @@ impl Reconcile<'_> {
             (name.clone(), known)
         });
         all.collect()
+    }
+}
+
+fn member_lease(lease: &Lease) -> MemberLease {
+    let (annotations, spec) = (lease.annotations(), lease.spec.clone().unwrap_or_default());
+    MemberLease {
+        start: annotations.get(START).cloned(),
+        standing: standing(annotations),
+        restore: RestoreReport::of(annotations),
+        holder: spec.holder_identity,
+        renewed: spec.renew_time.map(|it| it.0),
     }
 }
 

@@ -135,12 +135,32 @@ impl Reconcile<'_> {
         &mut self,
         mut progress: Progress,
     ) -> Result<Progress, ReconcileError> {
+        if self.desired.spec.bootstrap.is_some() {
+            Box::pin(self.replace_restoring_pod(&progress)).await?;
+            return Ok(progress);
+        }
         Box::pin(self.roll_to_next_version(&mut progress)).await?;
         // The next step of a longer path starts at once, so that the status never reports success in between.
         if progress.step == Some(Step::Done) && self.template_version() != self.target_version() {
             Box::pin(self.roll_to_next_version(&mut progress)).await?;
         }
         Ok(progress)
+    }
+
+    /// Applies a corrected spec to a member that has never run. The engine would wait for that member to be healthy.
+    async fn replace_restoring_pod(&self, progress: &Progress) -> Result<(), ReconcileError> {
+        let objects = &self.observed.objects;
+        let newest = objects.update_revision();
+        if newest.is_none() || !progress.failures.is_empty() || self.desired.spec.suspended {
+            return Ok(());
+        }
+        for pod in objects.pods.values() {
+            if cluster_objects::revision(pod) != newest && pod.metadata.deletion_timestamp.is_none()
+            {
+                self.context.apis.delete_pod(pod).await?;
+            }
+        }
+        Ok(())
     }
 
     /// Carries out the [`RollPlan`].

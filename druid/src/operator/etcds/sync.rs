@@ -160,6 +160,7 @@ impl Reconcile<'_> {
             self.desired.newest,
             self.desired.spec.replicas,
             self.desired.spec.source.dropped.len(),
+            self.desired.spec.bootstrap.is_some(),
         )
             .hash(&mut hasher);
         let image = self.catalog().image(version).ok();
@@ -269,14 +270,9 @@ impl Reconcile<'_> {
                     expiries.insert((name.clone(), of.key.to_owned()), expires);
                 }
             }
-            let local = self
-                .desired
-                .spec
-                .pods
-                .as_ref()
-                .ok()
-                .and_then(|it| it.store.as_ref());
-            let local = local.is_some_and(|it| match &it.provider {
+            let own = pods.ok().and_then(|it| it.store.as_ref());
+            let source = self.desired.spec.bootstrap.as_ref().map(|it| &it.store);
+            let local = own.into_iter().chain(source).any(|it| match &it.provider {
                 Provider::Local { secret } => secret.as_ref() == Some(name),
                 Provider::Unset | Provider::Ecs { .. } | Provider::Cloud { .. } => false,
             });

@@ -322,6 +322,7 @@ impl ModelState {
                 (true, MemberRole::None) => Cluster::NotListed,
                 (true, MemberRole::Learner | MemberRole::Voter) => Cluster::Listed,
             },
+            peers: None,
             others: PeerHistory::Ran(name(0)),
             is_multi_member: self.followed > 1,
             origin: start::Origin::New,

@@ -32,6 +32,8 @@ fn a_lease() -> impl Strategy<Value = Option<MemberLease>> {
     let lease = (holder, option::of(-500..500_i64));
     option::of(lease.prop_map(|(holder, renewed)| MemberLease {
         start: None,
+        standing: None,
+        restore: None,
         holder,
         renewed: renewed.map(at),
     }))

@@ -1,5 +1,6 @@
 //! Scripted regression tests. Each case fails if its fix is removed.
 
+mod bootstrap;
 mod gardener;
 mod images;
 mod relay;

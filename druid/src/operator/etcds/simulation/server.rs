@@ -329,6 +329,8 @@ impl Server {
 fn prune(etcd: &mut Value) {
     for (parent, field) in [
         ("spec", "upgrade"),
+        ("spec", "bootstrap"),
+        ("status", "bootstrap"),
         ("status", "upgrade"),
         ("status", "observedSpec"),
     ] {

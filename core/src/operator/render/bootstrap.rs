@@ -1,0 +1,232 @@
+//! Validates `spec.bootstrap.restore`, and gives the sidecar read-only access to the source store.
+
+use k8s_openapi::api::core::v1::{Container, EnvVar, Pod, Volume, VolumeMount};
+
+use super::inputs::HostPaths;
+use super::problem::SpecError;
+use super::reader::Reader;
+use super::spec::{BootstrapSource, Pods};
+use super::store::{self, BOOTSTRAP, Provider, Role, Store};
+use crate::api::{BootstrapPhase, BootstrapRestore, Etcd, Int32, names};
+use crate::backup::point::Target;
+use crate::etcd::Revision;
+
+/// The volume with the source's bucket or credentials.
+const SOURCE_VOLUME: &str = "bootstrap-source-store";
+/// The mount path of a Local source. It is outside the home directory, where the Etcd's own store may mount the same
+/// bucket for writing.
+const LOCAL_BUCKET: &str = "/var/source-bucket";
+
+/// Returns `None` if there is nothing to restore. `pods` is `None` if the pod spec is invalid.
+pub(super) fn parse(
+    etcd: &Etcd,
+    pods: Option<&Pods>,
+    reader: &mut Reader,
+) -> Option<Box<BootstrapSource>> {
+    let Some(wanted) = etcd.pending_restore() else {
+        // The members would start empty. A CRD that prunes the field has the same effect as its removal.
+        if etcd.bootstrap_phase() == Some(BootstrapPhase::Restoring) {
+            reader.add(SpecError::BootstrapUnfinished);
+        }
+        return None;
+    };
+    check_combinations(etcd, reader);
+    let target = target(wanted, reader);
+    let timeline = wanted.timeline.as_ref().and_then(|text| {
+        let found = text.clone();
+        reader.or_none(text.parse().map_err(|_| SpecError::Timeline { found }))
+    });
+    let source = BootstrapSource {
+        store: reader.or_none(source_store(wanted))?,
+        target,
+        timeline,
+    };
+    if let Some(pods) = pods {
+        check_own_store(&source.store, pods, reader);
+        check_additions(&source.store, pods, reader);
+    }
+    Some(Box::new(source))
+}
+
+fn check_combinations(etcd: &Etcd, reader: &mut Reader) {
+    let (spec, annotations) = (&etcd.spec, etcd.metadata.annotations.as_ref());
+    let no_pods = names::DISABLE_RUNTIME_COMPONENTS;
+    for (other, is_set) in [
+        (
+            "spec.etcd.bootstrapWithExistingCluster",
+            spec.etcd.bootstrap_with_existing_cluster.is_some(),
+        ),
+        (
+            "spec.externallyManagedMemberAddresses",
+            spec.externally_managed_member_addresses.is_some(),
+        ),
+        (
+            no_pods,
+            annotations.is_some_and(|it| it.contains_key(no_pods)),
+        ),
+    ] {
+        if is_set {
+            let one = "spec.bootstrap";
+            reader.add(SpecError::MutuallyExclusive { one, other });
+        }
+    }
+}
+
+fn target(wanted: &BootstrapRestore, reader: &mut Reader) -> Target {
+    const REVISION: &str = "spec.bootstrap.restore.revision";
+    let target = match (wanted.revision, &wanted.time) {
+        (None, None) => None,
+        (Some(revision), None) => {
+            let revision = reader.number(REVISION, Some(Int32(revision)), 1, i64::MAX, 1);
+            Revision::new(revision).map(Target::Revision)
+        }
+        (None, Some(time)) => {
+            let found = time.0.clone();
+            reader.or_none(
+                time.at()
+                    .map(Target::Time)
+                    .ok_or(SpecError::RestoreTime { found }),
+            )
+        }
+        (Some(_), Some(_)) => {
+            reader.add(SpecError::MutuallyExclusive {
+                one: REVISION,
+                other: "spec.bootstrap.restore.time",
+            });
+            None
+        }
+    };
+    target.unwrap_or(Target::Latest)
+}
+
+fn source_store(wanted: &BootstrapRestore) -> Result<Store, SpecError> {
+    let store = Store::parse(&wanted.store, BOOTSTRAP)?;
+    // The sidecar reads an empty provider as "no source", and would start an empty cluster.
+    if store.provider == Provider::Unset {
+        return Err(SpecError::Provider {
+            field: BOOTSTRAP.provider,
+            found: String::new(),
+        });
+    }
+    if store.container.is_none() {
+        return Err(SpecError::NoContainer {
+            field: BOOTSTRAP.container,
+        });
+    }
+    Ok(store)
+}
+
+fn check_own_store(source: &Store, pods: &Pods, reader: &mut Reader) {
+    let Some(own) = &pods.store else { return };
+    if own.has_same_location(source) {
+        reader.add(SpecError::SameStore);
+    }
+    if is_ecs(own) && is_ecs(source) && own.secret() != source.secret() {
+        reader.add(SpecError::TwoCredentials {
+            one: BOOTSTRAP.secret,
+            other: store::ETCD.secret,
+            provider: "ECS",
+        });
+    }
+}
+
+fn check_additions(source: &Store, pods: &Pods, reader: &mut Reader) {
+    let given = &pods.backup_additions;
+    let mut taken = |field, name| reader.add(SpecError::Taken { field, name });
+    if pods.volumes.iter().any(|it| it.name == SOURCE_VOLUME) {
+        taken("spec.volumes", SOURCE_VOLUME.to_owned());
+    }
+    for own in environment(source, pods) {
+        if given.env.iter().any(|it| it.name == own.name) {
+            taken("spec.backup.env", own.name);
+        }
+    }
+    if let Some(path) = mount_path(source)
+        && given
+            .mounts
+            .iter()
+            .any(|it| it.mount_path.trim_end_matches('/') == path)
+    {
+        taken("spec.backup.volumeMounts", path);
+    }
+}
+
+fn is_ecs(store: &Store) -> bool {
+    matches!(store.provider, Provider::Ecs { .. })
+}
+
+fn environment(source: &Store, pods: &Pods) -> Vec<EnvVar> {
+    let mut all = store::variables(&as_mounted(source), Role::Source);
+    if let Provider::Ecs { secret } = &source.provider
+        && !pods.store.as_ref().is_some_and(is_ecs)
+    {
+        all.extend(store::ecs_credentials(secret));
+    }
+    all
+}
+
+/// Returns the store as the sidecar addresses it.
+fn as_mounted(source: &Store) -> Store {
+    let mut store = source.clone();
+    if matches!(store.provider, Provider::Local { .. }) {
+        store.container = Some(LOCAL_BUCKET.to_owned());
+    }
+    store
+}
+
+fn mount_path(source: &Store) -> Option<String> {
+    match &source.provider {
+        Provider::Unset | Provider::Ecs { .. } | Provider::Cloud { secret: None, .. } => None,
+        Provider::Local { .. } => Some(LOCAL_BUCKET.to_owned()),
+        Provider::Cloud { cloud, .. } => Some(Role::Source.directory(*cloud)),
+    }
+}
+
+/// Adds the flags, the environment and the mount of the source to the sidecar.
+pub(super) fn add_to_sidecar(source: &BootstrapSource, pods: &Pods, sidecar: &mut Container) {
+    let args = sidecar.args.get_or_insert_default();
+    args.extend(store::flags(&as_mounted(&source.store), Role::Source));
+    match source.target {
+        Target::Latest => {}
+        Target::Revision(revision) => args.push(format!("--bootstrap-revision={revision}")),
+        Target::Time(time) => args.push(format!("--bootstrap-time={time}")),
+    }
+    args.extend(
+        source
+            .timeline
+            .map(|it| format!("--bootstrap-timeline={it}")),
+    );
+    let env = sidecar.env.get_or_insert_default();
+    env.extend(environment(&source.store, pods));
+    let mount = mount_path(&source.store).map(|path| VolumeMount {
+        read_only: Some(true),
+        ..store::mount(SOURCE_VOLUME, path)
+    });
+    sidecar.volume_mounts.get_or_insert_default().extend(mount);
+}
+
+/// Fails if a Local source's Secret is missing or its host path is not allowed.
+pub(super) fn volume(
+    source: &Store,
+    host_paths: &HostPaths,
+    mode: i32,
+) -> Result<Option<Volume>, SpecError> {
+    let secret = source.secret();
+    Ok(match source.provider {
+        Provider::Unset | Provider::Ecs { .. } => None,
+        Provider::Local { .. } => {
+            let path = host_paths.bucket(secret, source.container.as_deref(), BOOTSTRAP.secret)?;
+            Some(store::host_volume(SOURCE_VOLUME, path))
+        }
+        Provider::Cloud { .. } => {
+            secret.map(|it| store::secret_volume(SOURCE_VOLUME, it, Some(mode)))
+        }
+    })
+}
+
+/// Returns whether a pod's sidecar has access to a source store.
+pub fn has_source_store(pod: &Pod) -> bool {
+    let containers = pod.spec.iter().flat_map(|it| &it.containers);
+    let mut args = containers.flat_map(|it| it.args.iter().flatten());
+    args.any(|it| it.starts_with("--source-storage-provider="))
+}

@@ -1,0 +1,45 @@
+//! Derives the Events about restores and backup conflicts from a status change. The stored conditions keep a restarted
+//! operator from repeating an Event.
+
+use super::restored::LOSSY;
+use crate::api::conditions::{Kind, Truth, find};
+use crate::api::{BootstrapPhase, Condition, EtcdStatus};
+use crate::sidecar::backup_report::RestoreReport;
+use crate::upgrade::Event;
+
+/// Returns the Events to publish once `after` is stored, each with its action.
+pub fn backup_events(before: Option<&EtcdStatus>, after: &EtcdStatus) -> Vec<(String, Event)> {
+    let previous = |kind| find(before?, kind);
+    let with_new_reason = |kind| {
+        find(after, kind).filter(|it| previous(kind).is_none_or(|old| old.reason != it.reason))
+    };
+    let event = |it: &Condition, warning| Event {
+        warning,
+        reason: it.reason.clone(),
+        message: it.message.clone(),
+    };
+    let is_false = |it: &Condition| it.status == Truth::False.word();
+    let bump = |it: &Condition| RestoreReport::bump_in(&it.message);
+    let mut events = Vec::new();
+    if let Some(it) = find(after, Kind::Restored)
+        && let Some(revision) = bump(it)
+        && previous(Kind::Restored).is_none_or(|old| old.message != it.message)
+    {
+        // Events with the same action and reason are merged into a series, which keeps only the first message.
+        events.push((
+            format!("Restore-{revision}"),
+            event(it, LOSSY.contains(&it.reason.as_str())),
+        ));
+    }
+    if let Some(it) = with_new_reason(Kind::BackupHistoryConsistent) {
+        events.push(("Backup".to_owned(), event(it, is_false(it))));
+    }
+    if let Some(it) = with_new_reason(Kind::Bootstrapped) {
+        let phase = after.bootstrap.as_ref().map(|it| it.phase());
+        events.push((
+            "Bootstrap".to_owned(),
+            event(it, phase == Some(BootstrapPhase::Skipped)),
+        ));
+    }
+    events
+}
