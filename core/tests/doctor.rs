@@ -844,6 +844,11 @@ fn operator_problems_require_action() {
             json!("True"),
         ),
         ("VolumeWarnings", "status/conditions/0", volumes),
+        (
+            "BackupHistoryConflict",
+            "status/conditions/0",
+            condition("BackupHistoryConsistent", "False", "TwoWriters", "M"),
+        ),
         ("UpgradeRefused", "status/upgrade", refused),
     ] {
         let report = diagnose_with_field(path, value);

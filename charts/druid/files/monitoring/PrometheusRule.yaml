@@ -111,8 +111,8 @@ groups:
       summary: >-
         Backups of Etcd {{ $labels.etcd_namespace }}/{{ $labels.etcd }} are failing
       description: >-
-        The sidecar that takes snapshots reports two consecutive failures, a backup store that lags by more than three
-        delta snapshot periods, or a backup store with a different history. Recent writes are not backed up.
+        The sidecar that takes snapshots reports two consecutive failures, or a backup store that lags by more than
+        three delta snapshot periods. Recent writes are not backed up.
       runbook: >-
         Check the log of the leader's sidecar: `kubectl logs -n {{ $labels.etcd_namespace }} -c backup-restore -l
         app.kubernetes.io/part-of={{ $labels.etcd }} --prefix`. Common causes are the backup store's credentials,
@@ -136,6 +136,22 @@ groups:
         `kubectl druid snapshot {{ $labels.etcd }} -n {{ $labels.etcd_namespace }} --full --wait`, which reports the
         cause if it fails. If the snapshot never starts, check the sidecar logs: `kubectl logs -n
         {{ $labels.etcd_namespace }} -c backup-restore -l app.kubernetes.io/part-of={{ $labels.etcd }} --prefix`.
+
+  - alert: EtcdBackupHistoryConflict
+    expr: >-
+      max by (etcd_namespace, etcd) (druid_etcd_condition{type="BackupHistoryConsistent",status="False"}) == 1
+    for: 5m
+    labels:
+      severity: warning
+    annotations:
+      summary: >-
+        The backup store of Etcd {{ $labels.etcd_namespace }}/{{ $labels.etcd }} holds conflicting histories
+      description: >-
+        The cluster has diverged from its backups, or a second cluster writes to the same prefix. Snapshots continue
+        on a separate timeline, but the store may hold writes that the cluster lacks.
+      runbook: >-
+        Run `kubectl druid doctor {{ $labels.etcd }} -n {{ $labels.etcd_namespace }}`, which names the timelines. Do
+        not delete any snapshot. Stop a second writer, or give it its own prefix. Then decide which timeline to keep.
 
   - alert: EtcdSnapshotCompactionFailing
     expr: >-

@@ -128,6 +128,9 @@ pub enum Finding {
         /// A new snapshot requires a quorum.
         quorate: bool,
     },
+    /// The cluster has diverged from its backup store, or a second cluster writes to the store. Snapshots continue.
+    #[error("the backup store holds conflicting histories: {0}")]
+    BackupHistoryConflict(String),
     /// A member is not serving.
     #[error("member {name} is not serving: {why}; {}", failure_tolerance(*spare))]
     MemberDown {
@@ -304,6 +307,7 @@ impl Finding {
             Self::SecretMissing(_) => "SecretMissing",
             Self::NoCertificate { .. } => "NoCertificate",
             Self::BackupOld { .. } => "BackupOld",
+            Self::BackupHistoryConflict(_) => "BackupHistoryConflict",
             Self::MemberDown { .. } => "MemberDown",
             Self::UpgradeHalted { .. } => "UpgradeHalted",
             Self::UpgradeRefused { .. } => "UpgradeRefused",
@@ -372,6 +376,7 @@ impl Finding {
             | Self::StorePublic(_)
             | Self::NearQuota { .. } => Severity::Critical,
             Self::MemberDown { .. }
+            | Self::BackupHistoryConflict(_)
             | Self::UnknownAlarm
             | Self::NoCertificate { .. }
             | Self::UpgradeHalted { .. }
@@ -438,8 +443,9 @@ pub(super) fn consequence(order: Order, by: &OrderingTask) -> &'static str {
         (OrderingTask::Over(_) | OrderingTask::Gone, Order::Join) => {
             "the member joins as a learner whenever its pod starts on a volume that has not joined yet"
         }
-        (OrderingTask::Over(_) | OrderingTask::Gone, Order::Alone | Order::Restore) => {
-            "on a new volume, the member would bootstrap a separate cluster"
-        }
+        (
+            OrderingTask::Over(_) | OrderingTask::Gone,
+            Order::Alone | Order::Restore | Order::Fork | Order::Rewind,
+        ) => "on a new volume, the member would bootstrap a separate cluster",
     }
 }

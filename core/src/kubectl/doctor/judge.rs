@@ -280,6 +280,13 @@ impl Judge {
         if observed.access.sees_other_buckets == Some(true) {
             self.add(Finding::StoreCredentialsWide, EvidenceSource::Store);
         }
+        let history = conditions::find(status, Kind::BackupHistoryConsistent);
+        if let Some(condition) = history.filter(|it| it.status == "False") {
+            self.add(
+                Finding::BackupHistoryConflict(condition.message.clone()),
+                EvidenceSource::condition(Kind::BackupHistoryConsistent, condition),
+            );
+        }
         let quorate = report.cluster.quorum != Answered::Known(false);
         let condition = conditions::find(status, Kind::BackupReady);
         let finding = backups.finding(etcd, condition, quorate, now);

@@ -44,6 +44,7 @@ pub(crate) fn only(say: impl Into<String>) -> Act {
 const LIST_PVC_WARNINGS: &str =
     "get events --field-selector involvedObject.kind=PersistentVolumeClaim,type=Warning";
 
+const HISTORY_CONFLICT_REMEDY: &str = "do not delete any snapshot; compare the timelines with `druid inspect STORE`, and decide which one to keep";
 const PUBLIC_STORE_REMEDY: &str =
     "remove public access from the bucket and its objects, then rotate every secret stored in etcd";
 const WIDE_CREDENTIALS_REMEDY: &str =
@@ -199,7 +200,10 @@ impl Target<'_> {
                 only("keep the instruction until the member is serving"),
                 self.remove_instruction(member, "then remove it"),
             ],
-            (OrderingTask::Over(_) | OrderingTask::Gone, Order::Alone | Order::Restore) => vec![
+            (
+                OrderingTask::Over(_) | OrderingTask::Gone,
+                Order::Alone | Order::Restore | Order::Fork | Order::Rewind,
+            ) => vec![
                 only(
                     "do not delete this member's PVC; first check that the other members are serving in the same \
                      cluster",
@@ -274,9 +278,8 @@ impl Finding {
             | Self::NoCertificate { secret, key } => of.certificate(secret, key),
             Self::SecretMissing(secret) => of.secret(secret),
             Self::BackupOld { quorate: true, .. } => of.snapshot("take a full snapshot now"),
-            Self::BackupOld { quorate: false, .. } => {
-                of.snapshot("take a full snapshot as soon as quorum is restored")
-            }
+            Self::BackupOld { quorate: false, .. } => of.snapshot("take a full snapshot as soon as quorum is restored"),
+            Self::BackupHistoryConflict(_) => vec![only(HISTORY_CONFLICT_REMEDY)],
             Self::MemberDown { pod, .. } => of.down(std::slice::from_ref(pod)),
             Self::PodNotReady { pod, .. } => vec![run("find the cause", of.describe(pod))],
             Self::OperatorFailed(_) => vec![run(

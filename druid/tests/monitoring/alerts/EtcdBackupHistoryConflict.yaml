@@ -1,0 +1,30 @@
+rule_files: [rules.yaml]
+evaluation_interval: 1m
+tests:
+- name: fires until the conflict ends
+  interval: 1m
+  input_series:
+  - series: 'druid_etcd_condition{etcd_namespace="ns",etcd="a",type="BackupHistoryConsistent",status="False"}'
+    values: '1x10 stale'
+  - series: 'druid_etcd_condition{etcd_namespace="ns",etcd="a",type="BackupHistoryConsistent",status="True"}'
+    values: '_x11 1x20'
+  alert_rule_test:
+  - eval_time: 4m
+    alertname: EtcdBackupHistoryConflict
+    exp_alerts: []
+  - eval_time: 6m
+    alertname: EtcdBackupHistoryConflict
+    exp_alerts:
+    - exp_labels: { severity: warning, etcd_namespace: ns, etcd: a }
+  - eval_time: 20m
+    alertname: EtcdBackupHistoryConflict
+    exp_alerts: []
+- name: silent once the Etcd is hibernated
+  interval: 1m
+  input_series:
+  - series: 'druid_etcd_condition{etcd_namespace="ns",etcd="a",type="BackupHistoryConsistent",status="False"}'
+    values: '1x3 stale'
+  alert_rule_test:
+  - eval_time: 10m
+    alertname: EtcdBackupHistoryConflict
+    exp_alerts: []
