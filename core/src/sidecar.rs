@@ -3,15 +3,18 @@
 //!
 //! Start with [`initialize`], which decides with which data a member starts. Related modules:
 //! - Its inputs: [`membership`] (the member list), [`history`] (whether the peers have run), [`marker`] (clean
-//!   shutdown) and [`recovery`] (orders after quorum loss).
+//!   shutdown), [`continuity`] (whether the backups continue the data), [`set_back`] (volumes from a snapshot) and
+//!   [`recovery`] (orders after quorum loss).
 //! - Starting etcd: [`argv`] (Go-style flags), [`handshake`] (when etcd may start) and [`config`].
 //! - Communication with the operator: [`lease`] and [`relay`] (calls through the Lease).
 //! - The HTTP API: [`caller`] (authorization), [`snapshot`], [`member`] and [`metrics`].
 
 pub mod argv;
+pub mod backup_report;
 pub mod caller;
 pub mod config;
 pub mod config_file;
+pub mod continuity;
 pub mod defragment;
 pub mod handshake;
 pub mod history;
@@ -24,5 +27,6 @@ pub mod membership;
 pub mod metrics;
 pub mod recovery;
 pub mod relay;
+pub mod set_back;
 pub mod snapshot;
 pub mod yaml;

@@ -27,6 +27,7 @@ const CLUSTER: &str = "initial-cluster";
 const TOKEN: &str = "initial-cluster-token";
 const STATE: &str = "initial-cluster-state";
 const PREFIX: &str = "member-name-prefix";
+const DEFAULT_QUOTA_BYTES: u64 = 2 << 30;
 
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum ConfigError {
@@ -98,6 +99,14 @@ impl MountedConfig {
             Origin::Existing
         } else {
             Origin::New
+        }
+    }
+
+    /// Returns the database quota in bytes, or `None` if it is disabled.
+    pub fn quota(&self) -> Option<u64> {
+        match self.keys.get("quota-backend-bytes").and_then(Value::as_i64) {
+            None | Some(0) => Some(DEFAULT_QUOTA_BYTES),
+            Some(bytes) => u64::try_from(bytes).ok(),
         }
     }
 

@@ -23,6 +23,9 @@ pub struct History {
     pub cluster: String,
     /// Whether the member was ever in a cluster with a leader, or has data for which that is unknown.
     pub ran: bool,
+    /// Whether the data reaches the revision in the parameter `reaches`. `None` without usable data.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reaches: Option<bool>,
 }
 
 /// The result of querying a peer's sidecar.
@@ -106,6 +109,7 @@ mod tests {
             member: member.into(),
             cluster: cluster.to_owned(),
             ran,
+            reaches: None,
         })
     }
 

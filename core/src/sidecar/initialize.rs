@@ -4,8 +4,9 @@
 //! keeps its data, restores a backup, joins a cluster, bootstraps a new cluster, waits, or refuses to start. `RULES`
 //! lists the rules in order of precedence, and `model` searches the states of a cluster that follows them.
 //!
-//! The rules maintain three invariants:
+//! The rules maintain four invariants:
 //! - Replaced data is moved aside, not deleted.
+//! - A backup replaces intact data only if it continues that data.
 //! - Unknown is not the same as absent. An unreachable store is not an empty store, and an unreadable Lease does not
 //!   mean that the member has never run.
 //! - A new cluster is bootstrapped only if no earlier cluster can exist, or if the user has accepted the data loss.
@@ -24,6 +25,7 @@ use super::history::PeerHistory;
 use super::lease;
 use super::lease::RunHistory;
 use super::recovery::{Instruction, InstructionAction, Memory, Order, OrderProgress};
+use super::set_back::{PeerData, only_lags};
 use crate::backup::history::History;
 use crate::etcd::Revision;
 use crate::etcd::member::MemberName;
@@ -52,9 +54,10 @@ pub struct StartInputs {
     pub cluster: Cluster,
     /// Whether any other member has ever run.
     pub others: PeerHistory,
+    /// How the data of each other member relates to the store. `None` until the peers are queried.
+    pub peers: Option<Vec<PeerData>>,
     /// Whether `initial-cluster` lists more than one member.
     pub is_multi_member: bool,
-    /// The configured `initial-cluster-state`.
     pub origin: Origin,
     /// A member of the running cluster that `initial-cluster` does not list.
     pub unknown_member: Option<MemberName>,
@@ -71,6 +74,8 @@ pub enum Origin {
     New,
     /// The members join a cluster that already runs elsewhere.
     Existing,
+    /// The first member restores the backup of another cluster.
+    SourceStore,
 }
 
 /// The owner of the data volume.
@@ -119,6 +124,8 @@ pub enum LeaseInstruction {
     Order(Instruction),
     /// The member must not rejoin: a scale-in has removed it or is about to.
     Leave,
+    /// The user keeps the volumes although the backup store reaches this revision.
+    KeepVolumes(Revision),
     /// The Lease contains a recovery instruction that cannot be parsed.
     Malformed {
         why: String,
@@ -130,11 +137,16 @@ pub enum LeaseInstruction {
 }
 
 impl LeaseInstruction {
+    /// Returns whether a recovery has replaced the cluster that the volume with this record belongs to.
+    pub fn is_pending_join(&self, memory: Option<&Memory>) -> bool {
+        matches!(self, Self::Order(it) if it.order == Order::Join && it.follow(memory) != InstructionAction::Done)
+    }
+
     /// Reads the instruction from a Lease object.
     pub fn of(lease: &Value) -> Self {
         match Instruction::of(lease) {
             Ok(None) if lease::leaves(lease) => Self::Leave,
-            Ok(None) => Self::Nothing,
+            Ok(None) => lease::keep_volumes(lease).map_or(Self::Nothing, Self::KeepVolumes),
             Ok(Some(instruction)) => Self::Order(instruction),
             Err(error) => Self::Malformed {
                 why: error.to_string(),
@@ -156,6 +168,8 @@ pub enum Store {
     Empty,
     /// According to its listing, the store can restore up to this revision.
     Holds(Revision),
+    /// No timeline is known to be this cluster's, for the given reason. The store neither blocks nor replaces data.
+    Contested(String),
 }
 
 /// This member's status in the member list of the running cluster.
@@ -165,6 +179,8 @@ pub enum Cluster {
     NotYet,
     /// The member is listed and has run.
     Listed,
+    /// The member is listed, but its volume lacks entries that it has acknowledged. The others have quorum without it.
+    SetBack,
     /// The member was added but has never run.
     Added,
     /// The member was never added, or was removed.
@@ -199,12 +215,14 @@ pub enum Probe {
     Rebuilt,
     /// List the backup store.
     Store,
-    /// Check whether the backups continue the history of the local data.
-    History,
+    /// Check whether the backups continue the history of the local data, which reaches this revision.
+    History(Revision),
     /// Request the member list.
     Cluster,
     /// Check whether any other member has ever run.
     Others,
+    /// Check whether the data of the other members reaches this revision.
+    Peers(Revision),
 }
 
 /// The outcome of [`decide`].
@@ -230,8 +248,10 @@ pub enum Action {
     Alone,
     /// Keep the database, and create a new WAL from the readable part of the old one.
     Rebuild,
-    /// Restore the latest full snapshot and its delta snapshots.
+    /// Restore the latest full snapshot and its delta snapshots, and start a new timeline.
     Restore,
+    /// Create a new cluster from the source store.
+    Clone,
     /// Start without data and bootstrap a new cluster.
     Begin,
     /// Start without data: the member has already been added to the cluster.
@@ -280,6 +300,13 @@ pub enum Wait {
     Member { member: String },
     #[error("this member has no data, and cannot determine whether member {member} has any: {why}")]
     PeerUnknown { member: String, why: String },
+    #[error(
+        "the data is at revision {reached}, but the backup store reaches revision {newest}; waiting for members that \
+         have the later writes; if the volumes were set back, either take the backup with kubectl druid recover, or \
+         keep the volumes without those writes by annotating each member Lease with {}={newest}",
+        lease::KEEP_VOLUMES
+    )]
+    BehindStore { reached: Revision, newest: Revision },
 }
 
 /// Why etcd must not start. Most refusals require manual intervention.
@@ -306,11 +333,24 @@ pub enum Refusal {
     /// The store may contain newer data than the volume.
     #[error("cannot read the backup store: {why}; check its credentials and endpoint")]
     StoreUnknown { why: String },
+    #[error("this member has no usable data, and cannot use its backup store: {why}")]
+    StoreContested { why: String },
+    #[error(
+        "only a single member can bootstrap from a source store; configure one member, and scale out after it has \
+         started"
+    )]
+    CloneOfSeveral,
+    #[error(
+        "cannot bootstrap from the source store, because neither a member Lease nor a backup store shows that this \
+         member has never run; configure one of them, or create the data directory with druid restore"
+    )]
+    CloneUnproven,
     /// The data is intact and the store is ahead of it, but the backups may belong to another cluster.
     #[error(
         "the data is at revision {reached} and the backup store at revision {newest}, but it is unknown whether \
          they share the same history; to restore the backup, move the data directory aside; to keep the data, set \
-         a different --store-prefix"
+         a different --store-prefix, or annotate the member Lease with {}={newest}",
+        lease::KEEP_VOLUMES
     )]
     UnknownHistory { reached: Revision, newest: Revision },
     #[error(
@@ -355,6 +395,7 @@ impl Wait {
             | Self::UnknownMember { .. }
             | Self::Unlisted { .. }
             | Self::Member { .. }
+            | Self::BehindStore { .. }
             | Self::PeerUnknown { .. } => {
                 (waited / 8).clamp(Duration::from_millis(100), Duration::from_secs(5))
             }
@@ -366,17 +407,19 @@ impl Wait {
 type Rule = fn(&StartInputs) -> Result<Option<Decision>, Probe>;
 
 /// The rules in order of precedence. The first decision wins, so each rule may assume that no earlier rule applies.
-const RULES: [Rule; 11] = [
+const RULES: [Rule; 13] = [
     refuse_foreign_volume,
     follow_recovery_order,
     refuse_locked_database,
     check_membership,
+    wait_if_behind_store,
     keep_intact_data,
     rejoin_running_cluster,
     wait_for_existing_cluster,
     rebuild_wal,
     restore_backup,
     refuse_data_loss,
+    clone_source_store,
     require_no_previous_cluster,
 ];
 
@@ -410,7 +453,9 @@ fn refuse_foreign_volume(inputs: &StartInputs) -> Result<Option<Decision>, Probe
 fn follow_recovery_order(inputs: &StartInputs) -> Result<Option<Decision>, Probe> {
     let instruction = match &inputs.instruction {
         // A leaving member counts toward quorum until it is removed, so it starts like any other member.
-        LeaseInstruction::Nothing | LeaseInstruction::Leave => return Ok(None),
+        LeaseInstruction::Nothing | LeaseInstruction::Leave | LeaseInstruction::KeepVolumes(_) => {
+            return Ok(None);
+        }
         LeaseInstruction::Order(instruction) => instruction,
         LeaseInstruction::Unknown(why) | LeaseInstruction::Malformed { why, .. } => {
             let begun = inputs.memory.as_ref().is_some_and(|it| it.begun);
@@ -431,14 +476,17 @@ fn follow_recovery_order(inputs: &StartInputs) -> Result<Option<Decision>, Probe
         (Order::Hold, _) => Some(hold(instruction)),
         (_, Cluster::NotYet) => return Err(Probe::Cluster),
         (Order::Alone, Cluster::Silent) => obey(Action::Alone),
-        (Order::Restore, Cluster::Silent) => obey(Action::Restore),
+        (Order::Restore | Order::Rewind | Order::Fork, Cluster::Silent) => obey(Action::Restore),
         // The cluster responds. Creating a second cluster next to it would cause a split brain.
-        (Order::Alone | Order::Restore, _) if resumes => refuse(Refusal::InterruptedRecovery),
-        (Order::Alone | Order::Restore, _) => None,
-        (Order::Join, Cluster::Taken) => refuse(Refusal::NameTaken),
-        (Order::Join, Cluster::Listed | Cluster::OtherData | Cluster::Elsewhere) => {
-            obey(Action::Rejoin)
+        (Order::Alone | Order::Restore | Order::Rewind | Order::Fork, _) if resumes => {
+            refuse(Refusal::InterruptedRecovery)
         }
+        (Order::Alone | Order::Restore | Order::Rewind | Order::Fork, _) => None,
+        (Order::Join, Cluster::Taken) => refuse(Refusal::NameTaken),
+        (
+            Order::Join,
+            Cluster::Listed | Cluster::SetBack | Cluster::OtherData | Cluster::Elsewhere,
+        ) => obey(Action::Rejoin),
         (Order::Join, Cluster::Added) => obey(Action::Follow),
         (Order::Join, Cluster::NotListed) => obey(Action::Join),
         (Order::Join, Cluster::Silent) => refuse(Refusal::NoClusterToJoin),
@@ -478,15 +526,55 @@ fn check_membership(inputs: &StartInputs) -> Result<Option<Decision>, Probe> {
             }
             LeaseInstruction::Nothing
             | LeaseInstruction::Order(_)
+            | LeaseInstruction::KeepVolumes(_)
             | LeaseInstruction::Malformed { leaves: false, .. } => {
                 Some(join_if_members_known(inputs, Action::Join))
             }
         },
         // The peers may have to reach the learner before it can be promoted. Updating its peer URLs is not an option:
         // before etcd 3.5.31 and 3.6.12, a learner whose URLs were changed never becomes a voter.
-        (Cluster::Elsewhere, _) => Some(join_if_members_known(inputs, Action::Rejoin)),
+        (Cluster::Elsewhere | Cluster::SetBack, _) => {
+            Some(join_if_members_known(inputs, Action::Rejoin))
+        }
         (Cluster::Added, Data::Absent | Data::Incomplete) => Some(Decision::Do(Action::Follow)),
         (Cluster::Added | Cluster::Listed | Cluster::Silent, _) => None,
+    })
+}
+
+/// Keeps members whose volumes were set back from forming a quorum without writes that the backup store has.
+///
+/// An unreachable store does not block the start. The snapshotter then starts a new timeline, which preserves those
+/// writes in the store.
+fn wait_if_behind_store(inputs: &StartInputs) -> Result<Option<Decision>, Probe> {
+    let (true, Cluster::Silent, Data::Readable { database, log, .. }) =
+        (inputs.is_multi_member, inputs.cluster, &inputs.data)
+    else {
+        return Ok(None);
+    };
+    let newest = match inputs.store {
+        Store::NotYet => return Err(Probe::Store),
+        Store::Holds(newest) if newest > *database => newest,
+        Store::Holds(_) | Store::None | Store::Empty | Store::Unknown(_) | Store::Contested(_) => {
+            return Ok(None);
+        }
+    };
+    let reached = match *log {
+        OnDemand::NotYet => return Err(Probe::Log),
+        OnDemand::Found(reached) if reached < newest => reached,
+        OnDemand::Found(_) | OnDemand::Broken(_) => return Ok(None),
+    };
+    if inputs.instruction == LeaseInstruction::KeepVolumes(newest)
+        || only_lags(inputs.peers.as_ref().ok_or(Probe::Peers(newest))?)
+    {
+        return Ok(None);
+    }
+    Ok(match inputs.backup_history {
+        OnDemand::NotYet => return Err(Probe::History(reached)),
+        // The last revision of an old volume is usually compacted in all remaining snapshots.
+        OnDemand::Found(History::Same | History::Unknown) => {
+            Some(Decision::Wait(Wait::BehindStore { reached, newest }))
+        }
+        OnDemand::Found(History::Other) | OnDemand::Broken(_) => None,
     })
 }
 
@@ -526,7 +614,7 @@ fn wait_for_existing_cluster(inputs: &StartInputs) -> Result<Option<Decision>, P
     Ok(joins_existing.then_some(Decision::Wait(Wait::Source)))
 }
 
-/// Rebuilds a corrupt WAL next to an intact database, unless a restore would reach a later revision.
+/// Rebuilds a corrupt WAL next to an intact database, unless the backups continue the data to a later revision.
 ///
 /// The probe succeeds only for the data of a single-member cluster. A member with peers would forget the votes it has
 /// cast and the entries it has acknowledged.
@@ -539,11 +627,10 @@ fn rebuild_wal(inputs: &StartInputs) -> Result<Option<Decision>, Probe> {
         OnDemand::Broken(_) => return Ok(None),
         OnDemand::Found(rebuilt_revision) => rebuilt_revision,
     };
-    Ok(match &inputs.store {
-        Store::Holds(newest) if newest > rebuilt_revision => None,
-        Store::NotYet => return Err(Probe::Store),
-        Store::Unknown(why) => refuse(Refusal::StoreUnknown { why: why.clone() }),
-        Store::None | Store::Empty | Store::Holds(_) => Some(Decision::Do(Action::Rebuild)),
+    Ok(match compare_with_store(inputs, *rebuilt_revision)? {
+        DataCondition::Intact => Some(Decision::Do(Action::Rebuild)),
+        DataCondition::Missing(_) | DataCondition::Behind(_) | DataCondition::Broken(_) => None,
+        DataCondition::Unknown(why) => refuse(why),
     })
 }
 
@@ -559,7 +646,10 @@ fn restore_backup(inputs: &StartInputs) -> Result<Option<Decision>, Probe> {
         Store::NotYet => return Err(Probe::Store),
         Store::None | Store::Empty => None,
         Store::Unknown(why) => refuse(Refusal::StoreUnknown { why: why.clone() }),
-        Store::Holds(_) if inputs.is_multi_member => refuse(Refusal::NoQuorum { why }),
+        Store::Holds(_) | Store::Contested(_) if inputs.is_multi_member => {
+            refuse(Refusal::NoQuorum { why })
+        }
+        Store::Contested(why) => refuse(Refusal::StoreContested { why: why.clone() }),
         Store::Holds(_) => Some(Decision::Do(Action::Restore)),
     })
 }
@@ -584,6 +674,21 @@ fn refuse_data_loss(inputs: &StartInputs) -> Result<Option<Decision>, Probe> {
         refuse(Refusal::StoreEmpty { broken: why })
     } else {
         refuse(Refusal::NoBackup { broken: why })
+    })
+}
+
+/// Creates the cluster from the source store. The earlier rules leave only a member without data, without a backup and
+/// without a record of having run, so the source never replaces what the new cluster has written.
+fn clone_source_store(inputs: &StartInputs) -> Result<Option<Decision>, Probe> {
+    if inputs.origin != Origin::SourceStore {
+        return Ok(None);
+    }
+    Ok(match &inputs.ran {
+        _ if inputs.is_multi_member => refuse(Refusal::CloneOfSeveral),
+        RunHistory::Before => refuse(Refusal::DataLost),
+        RunHistory::Unknown(why) => Some(Decision::Wait(Wait::Lease { why: why.clone() })),
+        RunHistory::NotKept if inputs.store == Store::None => refuse(Refusal::CloneUnproven),
+        RunHistory::Never | RunHistory::NotKept => Some(Decision::Do(Action::Clone)),
     })
 }
 
@@ -632,8 +737,7 @@ enum DataCondition {
 
 /// Assesses the local data and, for a single member, compares it with the backup store.
 ///
-/// A multi-member cluster skips the comparison: a lagging member catches up from its peers, and the store may be behind
-/// or ahead of all members.
+/// A member with peers catches up from them instead; see [`wait_if_behind_store`].
 fn assess_data(inputs: &StartInputs) -> Result<DataCondition, Probe> {
     let (database, log, deep) = match &inputs.data {
         Data::Absent => return Ok(DataCondition::Missing("the data directory does not exist")),
@@ -647,44 +751,49 @@ fn assess_data(inputs: &StartInputs) -> Result<DataCondition, Probe> {
         } => (*database, log, deep),
     };
     if !inputs.is_multi_member {
-        match &inputs.store {
-            Store::NotYet => return Err(Probe::Store),
-            Store::None | Store::Empty => {}
-            Store::Unknown(why) => return Ok(store_unavailable(why)),
-            Store::Holds(newest) if database >= *newest => {}
-            Store::Holds(newest) => match log {
-                OnDemand::NotYet => return Err(Probe::Log),
-                OnDemand::Broken(why) => return Ok(DataCondition::Broken(why.clone())),
-                OnDemand::Found(reached) if reached < newest => match &inputs.backup_history {
-                    OnDemand::NotYet => return Err(Probe::History),
-                    OnDemand::Broken(why) => return Ok(store_unavailable(why)),
-                    OnDemand::Found(History::Same) => {
-                        let why =
-                            format!("the data is at revision {reached}, the backup at {newest}");
-                        return Ok(DataCondition::Behind(why));
-                    }
-                    OnDemand::Found(History::Unknown) => {
-                        let (reached, newest) = (*reached, *newest);
-                        return Ok(DataCondition::Unknown(Refusal::UnknownHistory {
-                            reached,
-                            newest,
-                        }));
-                    }
-                    // The backups belong to another cluster and must not replace this data.
-                    OnDemand::Found(History::Other) => {}
-                },
-                OnDemand::Found(_) => {}
-            },
+        let is_store_ahead = matches!(inputs.store, Store::Holds(newest) if newest > database);
+        let reached = match log {
+            _ if !is_store_ahead => database,
+            OnDemand::NotYet => return Err(Probe::Log),
+            OnDemand::Broken(why) => return Ok(DataCondition::Broken(why.clone())),
+            OnDemand::Found(reached) => *reached,
+        };
+        let condition = compare_with_store(inputs, reached)?;
+        if !matches!(condition, DataCondition::Intact) {
+            return Ok(condition);
         }
     }
-    // As in etcd-backup-restore, a multi-member cluster with a backup store skips the full validation.
-    let requires_full_validation =
-        inputs.mode == Mode::Full && (!inputs.is_multi_member || inputs.store == Store::None);
     match deep {
-        OnDemand::NotYet if requires_full_validation => Err(Probe::Deep),
+        OnDemand::NotYet if inputs.mode == Mode::Full => Err(Probe::Deep),
         OnDemand::NotYet | OnDemand::Found(()) => Ok(DataCondition::Intact),
         OnDemand::Broken(why) => Ok(DataCondition::Broken(why.clone())),
     }
+}
+
+/// Assesses usable data that reaches a revision.
+fn compare_with_store(inputs: &StartInputs, reached: Revision) -> Result<DataCondition, Probe> {
+    let newest = match &inputs.store {
+        Store::NotYet => return Err(Probe::Store),
+        Store::Unknown(why) => return Ok(store_unavailable(why)),
+        Store::Holds(newest) if *newest > reached => *newest,
+        Store::Holds(_) | Store::None | Store::Empty | Store::Contested(_) => {
+            return Ok(DataCondition::Intact);
+        }
+    };
+    if inputs.instruction == LeaseInstruction::KeepVolumes(newest) {
+        return Ok(DataCondition::Intact);
+    }
+    Ok(match &inputs.backup_history {
+        OnDemand::NotYet => return Err(Probe::History(reached)),
+        OnDemand::Broken(why) => store_unavailable(why),
+        OnDemand::Found(History::Same) => DataCondition::Behind(format!(
+            "the data is at revision {reached}, the backup at {newest}"
+        )),
+        OnDemand::Found(History::Unknown) => {
+            DataCondition::Unknown(Refusal::UnknownHistory { reached, newest })
+        }
+        OnDemand::Found(History::Other) => DataCondition::Intact,
+    })
 }
 
 fn store_unavailable(why: &str) -> DataCondition {

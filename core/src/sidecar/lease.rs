@@ -18,6 +18,9 @@ pub const TLS_ENABLED: &str = "member.etcd.gardener.cloud/tls-enabled";
 pub const START: &str = "druid.gardener.cloud/start";
 /// The annotation that marks a member for scale-in. The member must not rejoin.
 pub const LEAVES: &str = "druid.gardener.cloud/leaves";
+/// The annotation with which a user starts members whose volumes are older than the backup store. Its value is the
+/// store's revision, and the first heartbeat removes it, so the choice applies once.
+pub const KEEP_VOLUMES: &str = "druid.gardener.cloud/keep-volumes";
 /// The maximum length of the [`START`] annotation.
 const MAX_START_MESSAGE_CHARS: usize = 1000;
 
@@ -67,6 +70,12 @@ pub fn leaves(lease: &Value) -> bool {
     annotations.is_some_and(|it| it.get(LEAVES).is_some_and(|it| !it.is_null()))
 }
 
+/// Returns the revision in the [`KEEP_VOLUMES`] annotation.
+pub fn keep_volumes(lease: &Value) -> Option<Revision> {
+    let value = lease.pointer("/metadata/annotations")?.get(KEEP_VOLUMES)?;
+    Revision::new(value.as_str()?.trim().parse().ok()?)
+}
+
 /// The scale-in state in the [`LEAVES`] annotation. The sidecar only checks whether the annotation exists.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Membership {
@@ -114,12 +123,31 @@ pub fn heartbeat(beat: &Heartbeat, now: Timestamp) -> Value {
         !beat.peer_urls.is_empty() && beat.peer_urls.iter().all(|url| url.starts_with("https://"));
     let renewed = micro_time(now);
     json!({
-        "metadata": {"annotations": {TLS_ENABLED: tls.to_string(), START: null, relay::PREFIX: renewed}},
+        "metadata": {"annotations": {
+            TLS_ENABLED: tls.to_string(), START: null, KEEP_VOLUMES: null, relay::PREFIX: renewed,
+        }},
         "spec": {
             "holderIdentity": format!("{}:{:x}:{role}", beat.member, beat.cluster),
             "renewTime": renewed,
         },
     })
+}
+
+/// Adds the annotations of another patch to a heartbeat.
+pub fn annotate(heartbeat: &mut Value, patch: &Value) {
+    for (name, value) in patch["metadata"]["annotations"]
+        .as_object()
+        .into_iter()
+        .flatten()
+    {
+        heartbeat["metadata"]["annotations"][name] = value.clone();
+    }
+}
+
+/// Returns the patch that lowers a snapshot Lease to `last`, if it still has the revision of an abandoned timeline.
+pub fn rewind(held: &LeaseState, last: Revision) -> Option<Value> {
+    let holder: i64 = held.holder.as_deref()?.parse().ok()?;
+    (holder > last.get()).then(|| json!({"spec": {"holderIdentity": last.to_string()}}))
 }
 
 /// Returns the patch for the full snapshot Lease, or `None` if the Lease already records a later revision. A concurrent
@@ -200,6 +228,7 @@ mod tests {
             "metadata": {"annotations": {
                 "member.etcd.gardener.cloud/tls-enabled": "true",
                 "druid.gardener.cloud/start": null,
+                "druid.gardener.cloud/keep-volumes": null,
                 "druid.gardener.cloud/relay": "2026-11-24T06:07:08.123456Z",
             }},
             "spec": {

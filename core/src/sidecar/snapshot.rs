@@ -31,6 +31,7 @@ pub fn describe(
     let directory = match key.layout {
         Layout::V1 { backup } => format!("Backup-{}", backup.time().as_second()),
         Layout::V2 => String::new(),
+        Layout::Timeline(id) => id.to_string(),
     };
     let mut description = json!({
         "createdOn": name.created().time().to_string(),
@@ -61,6 +62,7 @@ pub fn place(key: &Key, prefix: &Prefix, root: Option<&str>) -> String {
     let layout = match key.layout {
         Layout::V1 { .. } => "v1",
         Layout::V2 => "v2",
+        Layout::Timeline(_) => crate::backup::timeline::DIRECTORY,
     };
     let below = format!("{}{layout}", prefix.to_list());
     match root {

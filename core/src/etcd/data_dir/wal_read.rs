@@ -294,13 +294,13 @@ where
     })
 }
 
-/// Returns the member ID from the beginning of any segment.
-pub fn member(segment: &[u8]) -> Option<MemberId> {
+/// Returns the member ID and the cluster ID from the beginning of any segment.
+pub fn owner(segment: &[u8]) -> Option<(MemberId, ClusterId)> {
     let first = frame(segment, 0)?;
     let second = frame(segment, first.end)?;
     second.checked(first.checked(None))?;
     let metadata = second.kind == kind::METADATA;
-    Some(whose(second.data).filter(|_| metadata)?.0)
+    whose(second.data).filter(|_| metadata)
 }
 
 /// Returns the cluster ID if the WAL contains only the initial members, which means that the cluster never had a

@@ -4,11 +4,15 @@
 //! The faults are late pods, crashes (also between two steps of an action), a lost volume, a corrupt WAL, an
 //! unavailable API server and unreachable peers. A cluster with quorum accepts a write immediately, and updates the
 //! Leases and the backup store as soon as they are available.
+//!
+//! `histories` adds the faults in which the content of the data matters: forks, a second writer and volumes set back.
 
 #![allow(
     clippy::struct_excessive_bools,
     reason = "the fields are independent facts about a member"
 )]
+
+mod histories;
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
@@ -253,10 +257,7 @@ impl ModelState {
             cluster: Cluster::NotYet,
             others: PeerHistory::NotYet,
             is_multi_member: self.size > 1,
-            origin: Origin::New,
-            unknown_member: None,
-            mode: Mode::Full,
-            accept_empty_store: false,
+            ..tests::inputs()
         };
         loop {
             match decide(&inputs) {
@@ -289,7 +290,13 @@ impl ModelState {
                         self.others(at, peers_reachable, without)
                     };
                 }
-                Err(probe @ (Probe::Log | Probe::Deep | Probe::Store | Probe::History)) => {
+                Err(
+                    probe @ (Probe::Log
+                    | Probe::Deep
+                    | Probe::Store
+                    | Probe::History(_)
+                    | Probe::Peers(_)),
+                ) => {
                     panic!("{probe:?}")
                 }
             }
@@ -310,6 +317,7 @@ impl ModelState {
                         member: name(it),
                         cluster: id(cluster).to_string(),
                         ran: member.disk.is_some_and(|disk| disk.had_leader),
+                        reaches: None,
                     })
                 } else {
                     PeerAnswer::Nothing(String::new())
@@ -340,6 +348,7 @@ impl ModelState {
                     disk.damaged = false;
                 }
             }
+            Action::Clone => return Err("no source store is configured"),
             Action::Restore => {
                 self.roles[2] = [MemberRole::None; 3];
                 self.roles[2][at] = MemberRole::Voter;

@@ -19,7 +19,7 @@ fn broken() -> String {
 }
 
 /// The first start of a single member without a backup store.
-fn inputs() -> StartInputs {
+pub(super) fn inputs() -> StartInputs {
     StartInputs {
         volume: Volume::Ours,
         data: Data::Absent,
@@ -32,6 +32,7 @@ fn inputs() -> StartInputs {
         backup_history: OnDemand::Found(History::Same),
         cluster: Cluster::Silent,
         others: PeerHistory::NeverRan,
+        peers: Some(vec![PeerData::Current; 2]),
         is_multi_member: false,
         origin: Origin::New,
         unknown_member: None,
@@ -65,7 +66,8 @@ fn all_data() -> Vec<Data> {
     all
 }
 
-const CLUSTERS: [Cluster; 8] = [
+const CLUSTERS: [Cluster; 9] = [
+    Cluster::SetBack,
     Cluster::OtherData,
     Cluster::Elsewhere,
     Cluster::NotYet,
@@ -85,6 +87,7 @@ fn all_inputs() -> Vec<StartInputs> {
         Store::NotYet,
         Store::Unknown(unknown()),
         Store::Empty,
+        Store::Contested(unknown()),
         holds(50),
         holds(60),
     ];
@@ -142,7 +145,7 @@ fn had_data(inputs: &StartInputs) -> bool {
 #[test]
 fn invariants_hold_for_every_combination() {
     let all = all_inputs();
-    assert_eq!(all.len(), 16 * 6 * 8 * 4 * 4 * 3 * 4);
+    assert_eq!(all.len(), 16 * 7 * 9 * 4 * 4 * 3 * 4);
     for inputs in all {
         let answers = !matches!(inputs.cluster, Cluster::Silent | Cluster::NotYet);
         let new = match decide(&inputs) {
@@ -165,7 +168,7 @@ fn invariants_hold_for_every_combination() {
                 }
                 Action::Follow => inputs.is_multi_member && !had_data(&inputs) && answers,
                 Action::Join | Action::Rejoin => inputs.is_multi_member && answers,
-                Action::Alone => false,
+                Action::Alone | Action::Clone => false,
             },
             Ok(Decision::Obey(..)) => false,
             Ok(Decision::Wait(_)) => !had_data(&inputs),
@@ -176,7 +179,8 @@ fn invariants_hold_for_every_combination() {
                 (Probe::Log | Probe::Deep, _) => false,
                 (Probe::Rebuilt, _) => inputs.rebuilt == OnDemand::NotYet,
                 (Probe::Store, _) => inputs.store == Store::NotYet,
-                (Probe::History, _) => inputs.backup_history == OnDemand::NotYet,
+                (Probe::Peers(_), _) => inputs.peers.is_none(),
+                (Probe::History(_), _) => inputs.backup_history == OnDemand::NotYet,
                 (Probe::Cluster, _) => inputs.cluster == Cluster::NotYet,
                 (Probe::Others, _) => inputs.others == PeerHistory::NotYet,
             },
@@ -191,7 +195,10 @@ fn validated_data_that_is_not_behind_the_store_is_never_replaced() {
     for inputs in all_inputs().into_iter().filter(|it| it.data == whole) {
         let replaced = matches!(decide(&inputs), Ok(Decision::Do(it)) if it != Action::Keep);
         // The running cluster has all the data that these members could have.
-        let no_voter = matches!(inputs.cluster, Cluster::NotListed | Cluster::Elsewhere);
+        let no_voter = matches!(
+            inputs.cluster,
+            Cluster::NotListed | Cluster::Elsewhere | Cluster::SetBack
+        );
         assert_eq!(replaced, inputs.is_multi_member && no_voter, "{inputs:?}");
     }
 }
@@ -285,7 +292,10 @@ fn backups_of_another_history_do_not_replace_the_data() {
     };
     let whole = || OnDemand::Found(());
     let act = |it| Ok(Decision::Do(it));
-    assert_eq!(of(OnDemand::NotYet, whole()), Err(Probe::History));
+    assert_eq!(
+        of(OnDemand::NotYet, whole()),
+        Err(Probe::History(revision(50)))
+    );
     assert_eq!(
         of(OnDemand::Found(History::Same), whole()),
         act(Action::Restore)
@@ -352,7 +362,7 @@ fn one_of_three(
 
 #[test]
 fn multi_member_decisions() {
-    let old = || readable(OnDemand::NotYet, OnDemand::NotYet);
+    let old = || readable(OnDemand::Found(revision(50)), OnDemand::NotYet);
     let holds = || Store::Holds(revision(60));
     let of = one_of_three;
     let silent = Cluster::Silent;
@@ -549,4 +559,118 @@ fn retry_delay_grows_except_during_a_recovery() {
         [100, 125, 1000, 5000]
     );
     assert_eq!([0, 400].map(|it| retry_delay(&held, it)), [1000, 1000]);
+}
+
+#[test]
+fn rebuildable_data_is_replaced_only_by_its_own_history() {
+    let (reached, newest) = (revision(55), revision(60));
+    for (history, expected) in [
+        (History::Other, Decision::Do(Action::Rebuild)),
+        (
+            History::Unknown,
+            Decision::Refuse(Refusal::UnknownHistory { reached, newest }),
+        ),
+    ] {
+        let it = StartInputs {
+            data: Data::Broken(broken()),
+            rebuilt: OnDemand::Found(reached),
+            store: Store::Holds(newest),
+            backup_history: OnDemand::Found(history),
+            ..inputs()
+        };
+        assert_eq!(decide(&it), Ok(expected));
+    }
+}
+
+#[test]
+fn member_with_peers_and_a_store_is_fully_validated_after_a_crash() {
+    let it = StartInputs {
+        data: readable(OnDemand::NotYet, OnDemand::NotYet),
+        store: Store::NotYet,
+        cluster: Cluster::Listed,
+        is_multi_member: true,
+        ..inputs()
+    };
+    assert_eq!(decide(&it), Err(Probe::Deep));
+}
+
+#[test]
+fn members_behind_the_store_wait_for_a_choice() {
+    type Change = fn(&mut StartInputs);
+    let (reached, newest) = (revision(50), revision(60));
+    let changes: [(Change, bool); 10] = [
+        (|_| (), true),
+        (
+            |it| it.backup_history = OnDemand::Found(History::Unknown),
+            true,
+        ),
+        (
+            |it| it.instruction = LeaseInstruction::KeepVolumes(revision(59)),
+            true,
+        ),
+        (
+            |it| it.instruction = LeaseInstruction::KeepVolumes(revision(60)),
+            false,
+        ),
+        (
+            |it| it.backup_history = OnDemand::Found(History::Other),
+            false,
+        ),
+        (|it| it.backup_history = OnDemand::Broken(broken()), false),
+        (|it| it.store = Store::Unknown(broken()), false),
+        (|it| it.store = Store::Contested(broken()), false),
+        (|it| it.cluster = Cluster::Listed, false),
+        (
+            |it| it.peers = Some(vec![PeerData::Current, PeerData::Unknown]),
+            false,
+        ),
+    ];
+    for (change, waits) in changes {
+        let mut it = StartInputs {
+            data: readable(OnDemand::Found(reached), OnDemand::Found(())),
+            store: Store::Holds(newest),
+            peers: Some(vec![PeerData::Behind; 2]),
+            is_multi_member: true,
+            ..inputs()
+        };
+        change(&mut it);
+        let expected = if waits {
+            Decision::Wait(Wait::BehindStore { reached, newest })
+        } else {
+            Decision::Do(Action::Keep)
+        };
+        assert_eq!(decide(&it), Ok(expected), "{it:?}");
+    }
+}
+
+#[test]
+fn source_store_is_used_exactly_by_a_single_member_that_never_ran() {
+    for mut it in all_inputs().into_iter().filter(|it| !it.accept_empty_store) {
+        it.origin = Origin::SourceStore;
+        let never_ran = matches!(
+            (&it.ran, &it.store),
+            (RunHistory::Never, Store::None | Store::Empty) | (RunHistory::NotKept, Store::Empty)
+        );
+        let decision = decide(&it);
+        let expected = never_ran && !had_data(&it) && !it.is_multi_member;
+        assert_eq!(
+            decision == Ok(Decision::Do(Action::Clone)),
+            expected,
+            "{it:?}"
+        );
+        assert_ne!(decision, Ok(Decision::Do(Action::Begin)), "{it:?}");
+    }
+}
+
+#[test]
+fn only_a_join_that_was_not_followed_stops_a_running_member() {
+    let joined = |task| {
+        Instruction::new(task, Order::Join)
+            .begin(Order::Join)
+            .done()
+    };
+    assert!(instruction(Order::Join).is_pending_join(None));
+    assert!(instruction(Order::Join).is_pending_join(Some(&joined("earlier"))));
+    assert!(!instruction(Order::Join).is_pending_join(Some(&joined("t"))));
+    assert!(!instruction(Order::Hold).is_pending_join(None));
 }
