@@ -7,11 +7,14 @@ mod api;
 mod api_server;
 mod args;
 mod backups;
+mod bootstrap;
 mod clients;
 pub(crate) mod compact;
 mod data;
 mod defragment;
 mod delegate;
+mod fence;
+mod heartbeat;
 mod initialization;
 mod leader_watch;
 mod leadership;
@@ -23,7 +26,9 @@ mod parts;
 mod peer_urls;
 mod recovery;
 pub(crate) mod relay;
+mod restorer;
 mod secondary;
+mod seed;
 mod snapshot_metrics;
 mod snapshots;
 pub(crate) mod start_etcd;
@@ -36,9 +41,9 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
-use druid_core::sidecar::config_file;
 use druid_core::sidecar::handshake::Status;
-use druid_core::sidecar::initialize::Mode;
+use druid_core::sidecar::initialize::{LeaseInstruction, Mode};
+use druid_core::sidecar::{config_file, continuity};
 use serde_json::json;
 use thiserror::Error;
 use tokio::signal::unix::{SignalKind, signal};
@@ -228,10 +233,18 @@ pub(crate) async fn serve(args: &Args) -> Result<ExitCode, ServerError> {
         deadline: args.etcd_connection_timeout_leader_election.0,
     };
     tasks.spawn(follow.run(sender, stopped.clone()));
-    shared.start(args, schedule, &mut tasks);
+    let (instruction, instructions) = watch::channel(LeaseInstruction::Nothing);
+    tasks.spawn(fence::run(Arc::clone(&initialization), instructions));
+    let reports = heartbeat::Reports {
+        instruction,
+        data: Arc::clone(&initialization.parts().data),
+        snapshots: snapshots.clone(),
+    };
+    shared.start(args, schedule, reports, &mut tasks);
     let lease_updates = shared.report_snapshots(args, snapshots.as_ref());
     let api = shared.api(delegate, initialization, snapshots.clone(), refresh);
     let api = Arc::new(api);
+    tasks.spawn(recovery::supervise_replay(Arc::clone(&api)));
     if args.enable_member_lease_renewal {
         tasks.spawn(relay::serve(Arc::clone(&shared.leases), Arc::clone(&api)));
     }
@@ -288,7 +301,16 @@ impl Prepared {
             deadline: stored::full_deadline(args) + FORWARDING_MARGIN,
         });
         let dir = DataDir::new(&args.data_dir)?;
-        let stored = stored::open(args, &shared, dir.clone(), FINAL_DELTA_TIMEOUT, tasks)?;
+        let restorer = stored::restorer(args, dir.clone(), environment.writer())?;
+        let bootstrap = args.bootstrap.resolve(&args.store.flags(), &restorer);
+        let stored = stored::services(
+            args,
+            &shared,
+            restorer,
+            bootstrap.clone(),
+            FINAL_DELTA_TIMEOUT,
+            tasks,
+        )?;
         let initialization = Arc::new(Initialization::new(Parts {
             source: shared.source.clone(),
             clients: Arc::clone(&shared.clients),
@@ -296,6 +318,8 @@ impl Prepared {
             leases: Arc::clone(&shared.leases),
             delegate: Arc::clone(&delegate),
             metrics: shared.metrics.clone(),
+            seed: Arc::new(seed::Seed::new(dir.clone(), stored.verifier)),
+            bootstrap,
             data: Arc::new(data::OnDisk::new(dir, environment.namespace)),
             backups: stored.backups,
             accept_empty_store: args.accept_empty_store,
@@ -343,7 +367,13 @@ impl Shared {
     }
 
     /// Spawns the background tasks.
-    fn start(&self, args: &Args, schedule: Schedule, tasks: &mut JoinSet<()>) {
+    fn start(
+        &self,
+        args: &Args,
+        schedule: Schedule,
+        reports: heartbeat::Reports,
+        tasks: &mut JoinSet<()>,
+    ) {
         let clients = || Arc::clone(&self.clients);
         let defragmenter = Defragmenter {
             clients: clients(),
@@ -366,10 +396,11 @@ impl Shared {
             self.leadership.clone(),
         ));
         if args.enable_member_lease_renewal {
-            tasks.spawn(leases::heartbeat(
+            tasks.spawn(heartbeat::run(
                 Arc::clone(&self.leases),
                 clients(),
                 self.source.clone(),
+                reports,
                 args.k8s_heartbeat_duration.0,
                 self.leadership.clone(),
             ));
@@ -511,6 +542,11 @@ impl Environment {
     fn source(&self) -> Source {
         let (path, pod) = (self.etcd_conf.clone(), self.pod.clone());
         Source::new(path, pod, self.peer_service.clone())
+    }
+
+    /// Returns the name under which this Etcd records its timelines.
+    fn writer(&self) -> Option<String> {
+        continuity::writer(self.namespace.as_ref()?, self.pod.as_ref()?)
     }
 
     /// Whether the API server could accept a request. A static pod has no service account token.

@@ -1,5 +1,7 @@
 //! Tests of `druid server`, mostly together with `druid start-etcd` and real etcd.
 
+mod bootstrap;
+mod histories;
 mod initialization;
 mod leases;
 mod life;

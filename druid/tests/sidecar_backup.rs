@@ -6,6 +6,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
+use druid_core::backup::timeline::REVISION_BUMP;
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
@@ -81,9 +82,9 @@ fn backup_is_restored_after_the_volume_is_lost() {
                 .log("server")
                 .contains("restored from the backup store")
         );
-        // New snapshots continue the existing chain.
+        // New snapshots continue the full snapshot of the restore.
         let next = put(member, "more", "z");
-        assert_eq!(next, last + 1);
+        assert_eq!(next, last + REVISION_BUMP + 1);
         until("it leads", || member.leads());
         let delta = ask(member, "/snapshot/delta");
         assert_eq!(

@@ -134,9 +134,18 @@ impl ApiServer {
         patch: &Value,
         deadline: Duration,
     ) -> Result<(), ApiError> {
+        self.patched(name, patch, deadline).await.map(drop)
+    }
+
+    /// Applies a merge patch to a Lease, and returns the result.
+    pub(crate) async fn patched(
+        &self,
+        name: &str,
+        patch: &Value,
+        deadline: Duration,
+    ) -> Result<Value, ApiError> {
         let body = patch.to_string().into();
-        self.send(Method::PATCH, name, body, deadline).await?;
-        Ok(())
+        self.send(Method::PATCH, name, body, deadline).await
     }
 
     /// Passes the lease to `changed` as it is now and after each change, until the watch ends.

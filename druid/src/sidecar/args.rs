@@ -7,6 +7,7 @@ use clap::ArgAction::Set;
 use druid_core::duration::GoDuration;
 use druid_core::sidecar::argv::Ignored;
 
+use super::bootstrap::BootstrapArgs;
 use crate::backup::snapshot_args::SnapshotArgs;
 use crate::backup::store::flags::{SecondaryStoreArgs, StoreArgs};
 
@@ -161,6 +162,8 @@ pub(crate) struct Args {
     pub(super) secondary_backup_sync_period: GoDuration,
     #[command(flatten)]
     pub(super) secondary: SecondaryStoreArgs,
+    #[command(flatten)]
+    pub(super) bootstrap: BootstrapArgs,
 }
 
 /// Validate a member's data directory once before etcd starts, and restore it if necessary.

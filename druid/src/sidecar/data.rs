@@ -2,20 +2,27 @@
 
 use std::collections::BTreeSet;
 use std::fmt::Display;
+use std::fs;
 use std::path::PathBuf;
 
-use druid_core::backup::history::Fingerprint;
 use druid_core::etcd::Revision;
+use druid_core::etcd::data_dir::ClusterId;
 use druid_core::etcd::member::MemberId;
 use druid_core::etcd::member_files::MemberFiles;
+use druid_core::sidecar::backup_report::RestoreReport;
+use druid_core::sidecar::continuity::LocalHistory;
 use druid_core::sidecar::initialize::{Data, OnDemand, Probe, Volume};
 use druid_core::sidecar::recovery::{MemberData, Memory};
+use druid_core::sidecar::set_back;
 
 use super::parts::{self, BoxFuture};
 use crate::clock;
 use crate::etcd::data_dir::inspect::{MembershipHistory, RaftStateError};
 use crate::etcd::data_dir::volume::volume;
 use crate::etcd::data_dir::{DataDir, DataDirError};
+
+/// The report of a restore, relative to the data directory. It outlasts a restart while the API server is down.
+const RESTORE_REPORT: &str = "member/restore_report";
 
 #[derive(Clone, Debug)]
 pub(crate) struct OnDisk {
@@ -30,13 +37,26 @@ impl OnDisk {
     }
 }
 
-async fn blocking<T: Send + 'static, E: Display + Send + 'static>(
+pub(super) async fn blocking<T: Send + 'static, E: Display + Send + 'static>(
     work: impl FnOnce() -> Result<T, E> + Send + 'static,
 ) -> Result<T, String> {
     match tokio::task::spawn_blocking(work).await {
         Ok(done) => done.map_err(|error| error.to_string()),
         Err(error) => Err(error.to_string()),
     }
+}
+
+/// Serializes the work of unauthenticated routes that read the entire WAL.
+async fn one_at_a_time<T: Send + 'static, E: Display + Send + 'static>(
+    work: impl FnOnce() -> Result<T, E> + Send + 'static,
+) -> Result<T, String> {
+    static TURN: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+    let turn = TURN.lock().await;
+    blocking(move || {
+        let _turn = turn;
+        work()
+    })
+    .await
 }
 
 impl parts::DataDir for OnDisk {
@@ -74,28 +94,48 @@ impl parts::DataDir for OnDisk {
         Box::pin(blocking(move || dir.past()))
     }
 
-    fn last(&self) -> BoxFuture<'_, Result<Option<Fingerprint>, String>> {
+    fn local_history(
+        &self,
+        reached: Revision,
+    ) -> BoxFuture<'_, Result<Option<LocalHistory>, String>> {
         let dir = self.dir.clone();
-        Box::pin(blocking(move || dir.last()))
+        Box::pin(blocking(move || dir.local_history(reached)))
     }
 
-    fn member(&self) -> BoxFuture<'_, Result<Option<MemberId>, String>> {
+    fn reaches(&self, revision: Revision) -> BoxFuture<'_, Result<Option<bool>, String>> {
         let dir = self.dir.clone();
-        Box::pin(blocking(move || dir.member()))
+        Box::pin(one_at_a_time(move || dir.reaches(revision)))
+    }
+
+    fn owner(&self) -> BoxFuture<'_, Result<Option<(MemberId, ClusterId)>, String>> {
+        let dir = self.dir.clone();
+        Box::pin(blocking(move || dir.owner()))
+    }
+
+    fn is_set_back(&self) -> BoxFuture<'_, Result<bool, String>> {
+        let path = self.dir.file(set_back::MARKER);
+        Box::pin(blocking(move || path.try_exists()))
+    }
+
+    fn unpublished_restore(&self) -> BoxFuture<'_, Option<RestoreReport>> {
+        let path = self.dir.file(RESTORE_REPORT);
+        Box::pin(async { serde_json::from_slice(&blocking(|| fs::read(path)).await.ok()?).ok() })
+    }
+
+    fn set_unpublished_restore(
+        &self,
+        report: Option<RestoreReport>,
+    ) -> BoxFuture<'_, Result<(), String>> {
+        let path = self.dir.file(RESTORE_REPORT);
+        Box::pin(blocking(move || match report {
+            Some(report) => fs::write(path, serde_json::json!(report).to_string()),
+            None => fs::remove_file(path),
+        }))
     }
 
     fn member_files(&self) -> BoxFuture<'_, Result<MemberFiles, String>> {
-        // The route is unauthenticated and reads the entire WAL, so requests are serialized.
-        static ONE_AT_A_TIME: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
         let dir = self.dir.clone();
-        Box::pin(async {
-            let turn = ONE_AT_A_TIME.lock().await;
-            blocking(move || {
-                let _turn = turn;
-                dir.member_files()
-            })
-            .await
-        })
+        Box::pin(one_at_a_time(move || dir.member_files()))
     }
 
     fn clear_removal_marks(&self) -> BoxFuture<'_, Result<BTreeSet<MemberId>, String>> {

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use druid_core::etcd::Revision;
 use druid_core::sidecar::history::{PeerAnswer, parse_peer_answer};
 use http::{Request, StatusCode};
 use http_body_util::Full;
@@ -18,6 +19,8 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) const HISTORY: &str = "/member/history";
 /// This is short, because the query is retried soon.
 const HISTORY_DEADLINE: Duration = Duration::from_secs(2);
+/// The peer may have to read its entire WAL.
+const REVISION_DEADLINE: Duration = Duration::from_secs(10);
 /// Marks a forwarded request. This prevents a loop between two sidecars that each consider the other the leader.
 pub(crate) const HEADER: &str = "x-druid-delegated";
 
@@ -91,20 +94,30 @@ impl Delegate {
 
     /// Queries the sidecar at the host of `peer_url` for its member's history.
     pub(crate) async fn history(&self, peer_url: &str) -> PeerAnswer {
-        match self.try_history(peer_url).await {
-            Ok(answered) => answered,
-            Err(why) => PeerAnswer::Nothing(why),
-        }
+        let answer = self.try_history(peer_url, "", HISTORY_DEADLINE).await;
+        answer.unwrap_or_else(PeerAnswer::Nothing)
     }
 
-    async fn try_history(&self, peer_url: &str) -> Result<PeerAnswer, String> {
+    /// Queries the history, and whether the member's data reaches a revision.
+    pub(crate) async fn reaches(&self, peer_url: &str, revision: Revision) -> PeerAnswer {
+        let query = format!("?reaches={revision}");
+        let answer = self.try_history(peer_url, &query, REVISION_DEADLINE).await;
+        answer.unwrap_or_else(PeerAnswer::Nothing)
+    }
+
+    async fn try_history(
+        &self,
+        peer_url: &str,
+        query: &str,
+        deadline: Duration,
+    ) -> Result<PeerAnswer, String> {
         let base = self
             .sidecar_url(peer_url)
             .ok_or("its peer URL is invalid")?;
         let trust = self.trust().map_err(|error| error.to_string())?;
         let http_client = HttpClient::new(&trust).map_err(|error| error.to_string())?;
         match http_client
-            .get(&format!("{base}{HISTORY}"), HISTORY_DEADLINE)
+            .get(&format!("{base}{HISTORY}{query}"), deadline)
             .await
         {
             Ok(answer) => Ok(parse_peer_answer(answer.status.as_u16(), &answer.body)),

@@ -4,42 +4,44 @@
 //! A result is kept until the next initialization is requested. A success is also reset once etcd is seen running,
 //! because every start of etcd requires its own initialization.
 
+mod probes;
+
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use druid_core::backup::history::History;
 use druid_core::etcd::Revision;
-use druid_core::etcd::member::{MemberId, MemberName};
+use druid_core::etcd::member::MemberId;
 use druid_core::etcd::member_files::MemberFiles;
+use druid_core::sidecar::backup_report::RestoreReport;
 use druid_core::sidecar::handshake::Status;
-use druid_core::sidecar::history::{self, PeerHistory, others};
+use druid_core::sidecar::history::{self, PeerHistory};
 use druid_core::sidecar::initialize::{
-    Action, Cluster, Data, Decision, LeaseInstruction, Mode, OnDemand, Probe, Refusal, StartInputs,
-    Store, Wait, decide,
+    Action, Cluster, Data, Decision, LeaseInstruction, Mode, OnDemand, Origin, Probe, Refusal,
+    StartInputs, Store, Wait, decide,
 };
-use druid_core::sidecar::membership::{Listed, PeerState, member_status};
+use druid_core::sidecar::membership::Listed;
 use druid_core::sidecar::metrics::{Restore, Work};
 use thiserror::Error;
 use tokio::sync::watch;
-use tokio::task::JoinSet;
 
+use super::bootstrap::Bootstrap;
 use super::clients::Clients;
+use super::data::blocking;
 use super::delegate::Delegate;
 use super::leases::Leases;
-use super::members::{Members, Retries, listed};
+use super::members::{Members, listed};
 use super::metrics::SharedMetrics;
 use super::mounted::{MemberConfig, MountedError, Source};
-use super::parts::{Backups, DataDir, Target};
+use super::parts::{Backups, DataDir, RestoreRequest, Target};
+use super::seed::Seed;
 use crate::etcd;
-use crate::etcd::data_dir::inspect::MembershipHistory;
+use probes::KnownBackups;
 
 /// The timeout for reading or changing the member list.
 const MEMBERSHIP_TIMEOUT: Duration = Duration::from_secs(10);
 /// The message in the member Lease after a rebuild.
 const REBUILT_MESSAGE: &str = "the WAL was corrupt and was rebuilt from its readable part; the latest writes may be \
     lost; the corrupt data is kept next to the data directory";
-/// The timeout for checking whether another member runs under this member's name.
-const LIVENESS_TIMEOUT: Duration = Duration::from_millis(700);
 /// The delays between attempts to join as a learner. etcd rejects the request while another learner exists, or until
 /// its members have been connected for 5 s.
 const JOIN_RETRY_DELAYS: [Duration; 6] = [
@@ -66,6 +68,8 @@ pub(crate) enum InitError {
     Rebuild(String),
     #[error("the restore failed: {0}; the old data is unchanged")]
     Restore(String),
+    #[error("cannot bootstrap from the source store: {0}")]
+    Bootstrap(String),
     #[error("cannot join the cluster: {0}")]
     Join(etcd::Error),
     #[error("cannot join because the cluster does not respond; the join will be retried")]
@@ -83,6 +87,8 @@ pub(crate) struct Parts {
     pub(crate) metrics: SharedMetrics,
     pub(crate) data: Arc<dyn DataDir>,
     pub(crate) backups: Option<Arc<dyn Backups>>,
+    pub(crate) bootstrap: Option<Bootstrap>,
+    pub(crate) seed: Arc<Seed>,
     pub(crate) accept_empty_store: bool,
 }
 
@@ -106,9 +112,16 @@ impl Initialization {
         *self.status.borrow()
     }
 
-    /// Returns whether this member has ever run.
-    pub(crate) async fn history(&self) -> Result<history::History, InitError> {
-        self.parts.history().await
+    pub(super) fn parts(&self) -> &Parts {
+        &self.parts
+    }
+
+    /// Returns whether this member has ever run, and whether its data reaches `revision`.
+    pub(crate) async fn history(
+        &self,
+        revision: Option<Revision>,
+    ) -> Result<history::History, InitError> {
+        self.parts.history(revision).await
     }
 
     /// Returns what etcd 3.6 would find in the data directory.
@@ -163,10 +176,11 @@ impl Parts {
     async fn run(&self, mode: Mode) -> Result<(), InitError> {
         let began = Instant::now();
         let mut last_reported = None;
+        let mut known = KnownBackups::default();
         loop {
             // The configured members may change while this member waits.
             let config = self.source.member_config()?;
-            let (inputs, decision) = self.decide(&config, mode).await?;
+            let (inputs, decision) = self.decide(&config, mode, &mut known).await?;
             if let Some(progress) = inputs.skipped_order_progress(&decision) {
                 self.report(&inputs.instruction, progress, &config).await;
             }
@@ -215,6 +229,7 @@ impl Parts {
         &self,
         config: &MemberConfig,
         mode: Mode,
+        known: &mut KnownBackups,
     ) -> Result<(StartInputs, Decision), InitError> {
         let started = Instant::now();
         let mut inputs = self.start_inputs(config, mode).await?;
@@ -230,9 +245,13 @@ impl Parts {
                     inputs.data = self.data.inspect(&probes).await.map_err(data)?;
                 }
                 Some(Probe::Rebuilt) => inputs.rebuilt = self.data.rebuilt().await.map_err(data)?,
-                Some(Probe::Store) => inputs.store = self.store().await,
-                Some(Probe::History) => {
-                    inputs.backup_history = self.compare_history(&inputs.data).await?;
+                Some(Probe::Store) => inputs.store = self.store(&inputs, known).await,
+                Some(Probe::History(reached)) => {
+                    inputs.backup_history =
+                        self.backup_history(&inputs.store, *reached, known).await?;
+                }
+                Some(Probe::Peers(revision)) => {
+                    inputs.peers = Some(self.peers(config, *revision).await)
                 }
                 Some(Probe::Cluster) => {
                     (inputs.cluster, inputs.unknown_member) =
@@ -277,118 +296,27 @@ impl Parts {
             backup_history: OnDemand::NotYet,
             cluster: Cluster::NotYet,
             others: PeerHistory::NotYet,
+            peers: None,
             is_multi_member: config.file.several(),
-            origin: config.file.origin(),
+            origin: match config.file.origin() {
+                Origin::New if self.bootstrap.is_some() => Origin::SourceStore,
+                origin @ (Origin::New | Origin::Existing | Origin::SourceStore) => origin,
+            },
             unknown_member: None,
             mode,
             accept_empty_store: self.accept_empty_store,
         })
     }
 
-    async fn store(&self) -> Store {
-        match &self.backups {
-            Some(backups) => backups.newest().await,
-            None => Store::None,
-        }
-    }
-
-    /// Checks whether the backups continue the history of the data. A database without writes matches any history.
-    async fn compare_history(&self, data: &Data) -> Result<OnDemand<History>, InitError> {
-        let written = |it: &Data| {
-            !matches!(
-                it,
-                Data::Readable {
-                    database: Revision::FIRST,
-                    ..
-                }
-            )
-        };
-        let last = self.data.last().await.map_err(InitError::Data)?;
-        let found = match (last, &self.backups) {
-            (Some(last), Some(backups)) => backups.has(last).await,
-            (None, Some(_)) if written(data) => Ok(History::Unknown),
-            (None, _) | (_, None) => Ok(History::Same),
-        };
-        if found == Ok(History::Other) {
-            tracing::warn!("newer backups belong to a different history and will not be restored");
-        }
-        Ok(found.map_or_else(OnDemand::Broken, OnDemand::Found))
-    }
-
-    async fn cluster(
-        &self,
-        config: &MemberConfig,
-        data: &Data,
-    ) -> Result<(Cluster, Option<MemberName>), InitError> {
-        let retries = match data {
-            Data::Readable { .. } | Data::Locked => Retries::Never,
-            Data::Absent | Data::Incomplete | Data::Broken(_) => Retries::Several,
-        };
-        let seen = self.members.ask(&self.clients.service(), retries).await;
-        let taken = self.is_name_taken(&seen, &config.name).await;
-        let member = self.data.member().await.map_err(InitError::Data)?;
-        let peer_urls = &config.peer_urls;
-        Ok((
-            member_status(&seen, &config.name, peer_urls, taken, member),
-            config.file.unknown_member(&seen),
-        ))
-    }
-
-    /// Returns whether a member with this name responds. The local etcd is stopped, so that is another process.
-    async fn is_name_taken(&self, seen: &PeerState, name: &MemberName) -> bool {
-        let PeerState::List(members) = seen else {
-            return false;
-        };
-        let own = members.iter().filter(|it| it.name == *name);
-        let urls = own.flat_map(|it| it.client_urls.iter().map(|url| (it.id, url.clone())));
-        let urls: Vec<_> = urls.collect();
-        for (id, url) in urls {
-            if let Ok(client) = self.clients.at(&url)
-                && let Ok(status) = client.status(LIVENESS_TIMEOUT).await
-                && status.id == id
-            {
-                return true;
-            }
-        }
-        false
-    }
-
-    async fn others(&self, config: &MemberConfig) -> Result<PeerHistory, InitError> {
-        let founded = self.source.founded(&config.file)?;
-        let mut all = JoinSet::new();
-        for (name, url) in config.file.others(&config.name, config.pods.as_ref()) {
-            let (delegate, leases) = (Arc::clone(&self.delegate), Arc::clone(&self.leases));
-            all.spawn(async move {
-                let (answered, (ran, _)) = tokio::join!(delegate.history(&url), leases.read(&name));
-                (name, (answered, ran))
-            });
-        }
-        let answered = all.join_all().await.into_iter().collect();
-        Ok(others(&answered, founded))
-    }
-
-    /// Builds the response of `/member/history`.
-    async fn history(&self) -> Result<history::History, InitError> {
-        let config = self.source.member_config()?;
-        let founded = self.source.founded(&config.file)?;
-        let (cluster, ran) = match self.data.past().await.map_err(InitError::Data)? {
-            MembershipHistory::Nothing => (founded, false),
-            MembershipHistory::Begun(cluster) => (cluster, false),
-            MembershipHistory::Ran => (founded, true),
-        };
-        Ok(history::History {
-            member: config.name,
-            cluster: cluster.to_string(),
-            ran,
-        })
-    }
-
     pub(super) async fn act(&self, action: Action, config: &MemberConfig) -> Result<(), InitError> {
         let joins = match action {
             Action::Follow | Action::Join | Action::Rejoin => true,
-            Action::Keep | Action::Alone | Action::Rebuild | Action::Begin | Action::Restore => {
-                false
-            }
+            Action::Keep
+            | Action::Alone
+            | Action::Rebuild
+            | Action::Begin
+            | Action::Restore
+            | Action::Clone => false,
         };
         self.members.expect_list(joins);
         match action {
@@ -408,7 +336,11 @@ impl Parts {
                 Ok(())
             }
             Action::Begin | Action::Follow => self.move_data_aside().await,
-            Action::Restore => self.restore(config).await,
+            Action::Restore => self
+                .restore(config, RestoreRequest::latest())
+                .await
+                .map(drop),
+            Action::Clone => self.clone_source(config).await,
             Action::Join => self.join(config, None).await,
             Action::Rejoin => {
                 let began = Instant::now();
@@ -441,22 +373,57 @@ impl Parts {
         Ok(())
     }
 
-    async fn restore(&self, config: &MemberConfig) -> Result<(), InitError> {
+    pub(super) async fn restore(
+        &self,
+        config: &MemberConfig,
+        mut request: RestoreRequest,
+    ) -> Result<RestoreReport, InitError> {
         let Some(backups) = &self.backups else {
             return Err(InitError::Restore(
                 "no backup store is configured".to_owned(),
             ));
         };
-        let began = Instant::now();
-        let target = Target {
-            name: config.name.clone(),
-            peer_urls: config.peer_urls.clone(),
+        if let Ok(Data::Readable { database, .. }) = self.data.inspect(&[]).await {
+            request.seen = request.seen.max(database);
+        }
+        let restore = backups.restore(restore_target(config), request);
+        self.observe_restore(config, restore)
+            .await
+            .map_err(InitError::Restore)
+    }
+
+    async fn clone_source(&self, config: &MemberConfig) -> Result<(), InitError> {
+        let Some(bootstrap) = self.bootstrap.clone() else {
+            return Err(InitError::Bootstrap("none is configured".to_owned()));
         };
-        let done = backups.restore(target).await;
+        let (member, quota) = (restore_target(config), config.file.quota());
+        let restore = blocking(move || bootstrap.run(&member, quota));
+        let done = self.observe_restore(config, restore).await;
+        done.map(drop).map_err(InitError::Bootstrap)
+    }
+
+    /// Runs a restore, and records its metrics and its report.
+    async fn observe_restore(
+        &self,
+        config: &MemberConfig,
+        restore: impl Future<Output = Result<RestoreReport, String>>,
+    ) -> Result<RestoreReport, String> {
+        let began = Instant::now();
+        let done = restore.await;
         let work = Work::Restoration(Restore::SingleNode);
         self.metrics
             .with(|it| it.took(work, done.is_ok(), began.elapsed()));
-        done.map_err(InitError::Restore)
+        let report = done?;
+        self.publish_restore(config, report.clone()).await;
+        Ok(report)
+    }
+
+    /// Leaves the report for the next heartbeat. The API server may depend on this etcd, so the start cannot wait for it.
+    pub(super) async fn publish_restore(&self, config: &MemberConfig, report: RestoreReport) {
+        tracing::warn!(member = %config.name, "{report}");
+        if let Err(error) = self.data.set_unpublished_restore(Some(report)).await {
+            tracing::warn!(error, "saving the restore report failed");
+        }
     }
 
     /// Returns this member's entry in the member list.
@@ -533,6 +500,13 @@ impl Parts {
             }
         }
         Err(failed.map_or(InitError::Silent, InitError::Join))
+    }
+}
+
+fn restore_target(config: &MemberConfig) -> Target {
+    Target {
+        name: config.name.clone(),
+        peer_urls: config.peer_urls.clone(),
     }
 }
 

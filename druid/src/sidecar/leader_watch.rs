@@ -4,14 +4,14 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use druid_core::etcd::member::MemberId;
-use druid_core::sidecar::metrics::{Counter, Gauge, Work};
+use druid_core::sidecar::metrics::{Counter, Failure, Gauge, Work};
 use tokio::sync::watch;
 
 use super::clients::Clients;
 use super::initialization::Initialization;
 use super::leadership::{Leadership, Refresh, RefreshRequests};
 use super::metrics::SharedMetrics;
-use crate::etcd::{Client, Error, MemberStatus};
+use crate::etcd::{Client, Error, Kind, MemberStatus};
 
 #[derive(Debug)]
 pub(crate) struct LeaderWatch {
@@ -69,6 +69,12 @@ impl LeaderWatch {
     async fn poll(&self) -> Leadership {
         let client = self.clients.local();
         match client.status(self.deadline).await {
+            Err(error) if error.is_access_denied() || matches!(error.kind, Kind::Tls(_)) => {
+                tracing::warn!(%error, "cannot authenticate with the local member; no snapshots are taken");
+                self.metrics
+                    .with(|it| it.add(Counter::Failed(Failure::Etcd), 1));
+                Leadership::Unknown
+            }
             Err(error) => {
                 tracing::debug!(%error, "local member does not respond");
                 Leadership::Unknown

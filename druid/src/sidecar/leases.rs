@@ -1,26 +1,24 @@
-//! Reads and renews the member Lease and the snapshot Leases.
+//! Reads and annotates the member Lease, and renews the snapshot Leases.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use druid_core::backup::timeline::TimelineId;
 use druid_core::etcd::Revision;
-use druid_core::etcd::member::{MemberId, MemberName};
+use druid_core::etcd::member::MemberName;
 use druid_core::sidecar::initialize::LeaseInstruction;
-use druid_core::sidecar::lease::{self, Heartbeat, LeaseState, RunHistory};
+use druid_core::sidecar::lease::{self, LeaseState, RunHistory};
 use druid_core::sidecar::recovery::Report;
 use jiff::Timestamp;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use super::api_server::{ApiError, ApiServer};
-use super::clients::Clients;
-use super::leadership::Leadership;
-use super::mounted::Source;
 use crate::backup::store::timeouts::Timeouts;
 use crate::clock;
 
 /// The timeout of one request to the API server or etcd.
-const DEADLINE: Duration = Duration::from_secs(10);
+pub(super) const DEADLINE: Duration = Duration::from_secs(10);
 /// The delay before a failed update of a snapshot Lease is retried.
 const RETRY_INTERVAL: Duration = Duration::from_mins(1);
 /// The delay before a failed recovery report is retried.
@@ -37,6 +35,8 @@ pub(crate) struct Progress {
     pub(crate) full: Option<(Revision, Timestamp)>,
     /// The newest delta's last revision.
     pub(crate) delta: Option<Revision>,
+    /// The timeline, unless it is the initial one. The Leases may then have the higher revisions of another timeline.
+    pub(crate) fork: Option<TimelineId>,
 }
 
 /// The Lease client. Without an API server, its operations do nothing.
@@ -163,76 +163,30 @@ impl Leases {
         }
     }
 
+    /// Records a full snapshot. After a fork to lower revisions, both Leases are lowered first. The full snapshot Lease
+    /// would otherwise never be renewed, and the operator would count the abandoned revisions toward a compaction.
+    async fn full_of_timeline(&self, names: &Names, progress: &Progress) -> Result<(), ApiError> {
+        let (Some(api), Some((last, created))) = (&self.api, progress.full) else {
+            return Ok(());
+        };
+        if progress.fork.is_some() {
+            let covered = progress.delta.map_or(last, |it| it.max(last));
+            for (name, last) in [(&names.delta, covered), (&names.full, last)] {
+                let held = LeaseState::of(&api.lease(name, self.deadline).await?);
+                if let Some(patch) = lease::rewind(&held, last) {
+                    api.patch(name, &patch, self.deadline).await?;
+                }
+            }
+        }
+        self.full(&names.full, last, created).await
+    }
+
     async fn delta(&self, name: &str, newest: Option<Revision>) -> Result<(), ApiError> {
         let Some(api) = &self.api else { return Ok(()) };
         let held = LeaseState::of(&api.lease(name, self.deadline).await?);
         let patch = lease::delta(&held, newest, clock::now());
         api.patch(name, &patch, self.deadline).await
     }
-}
-
-/// Renews the member Lease once per period.
-pub(crate) async fn heartbeat(
-    leases: Arc<Leases>,
-    clients: Arc<Clients>,
-    source: Source,
-    period: Duration,
-    mut leadership: watch::Receiver<Leadership>,
-) {
-    let Some(api) = &leases.api else { return };
-    let mut reported = String::new();
-    loop {
-        // As in etcd-backup-restore, the Lease is not renewed while the member's role is unknown.
-        if leadership
-            .wait_for(|it| *it != Leadership::Unknown)
-            .await
-            .is_err()
-        {
-            return;
-        }
-        let why = match renew_member_lease(api, &clients, &source).await {
-            Ok(()) => String::new(),
-            Err(why) => why,
-        };
-        if why != reported {
-            if why.is_empty() {
-                tracing::info!("member Lease renewal resumed");
-            } else {
-                tracing::warn!(why, "member Lease renewal failed");
-            }
-            reported = why;
-        }
-        tokio::time::sleep(period).await;
-    }
-}
-
-async fn renew_member_lease(
-    api: &ApiServer,
-    clients: &Clients,
-    source: &Source,
-) -> Result<(), String> {
-    let config = source.member_config().map_err(|error| error.to_string())?;
-    let local = clients.local();
-    let text = |error: crate::etcd::Error| error.to_string();
-    let status = local.status(DEADLINE).await.map_err(text)?;
-    // A learner does not serve the member list, so fall back to the configured URLs.
-    let peer_urls = match local.member_list(DEADLINE).await {
-        Ok(listed) => listed
-            .into_iter()
-            .find(|member| member.id == status.id)
-            .map_or(config.peer_urls, |member| member.peer_urls),
-        Err(_) => config.peer_urls,
-    };
-    let beat = Heartbeat {
-        member: status.id,
-        cluster: status.cluster,
-        leads: status.leader == status.id && status.id != MemberId::NONE,
-        peer_urls,
-    };
-    let patch = lease::heartbeat(&beat, clock::now());
-    api.patch(&config.name.0, &patch, DEADLINE)
-        .await
-        .map_err(|error| error.to_string())
 }
 
 /// The names of the snapshot Leases.
@@ -254,11 +208,9 @@ pub(crate) async fn follow_snapshots(
     let mut reported = Progress::default();
     loop {
         let now = progress.borrow_and_update().clone();
-        if let Some((last, created)) = now.full
-            && reported.full != now.full
-        {
-            match leases.full(&names.full, last, created).await {
-                Ok(()) => reported.full = now.full,
+        if (reported.full, reported.fork) != (now.full, now.fork) {
+            match leases.full_of_timeline(&names, &now).await {
+                Ok(()) => (reported.full, reported.fork) = (now.full, now.fork),
                 Err(error) => tracing::warn!(%error, "full snapshot Lease renewal failed"),
             }
         }
@@ -268,14 +220,15 @@ pub(crate) async fn follow_snapshots(
                 Err(error) => tracing::warn!(%error, "delta snapshot Lease renewal failed"),
             }
         }
-        let changed = if (reported.full, reported.tick) == (now.full, now.tick) {
-            progress.changed().await
-        } else {
-            match tokio::time::timeout(RETRY_INTERVAL, progress.changed()).await {
-                Ok(changed) => changed,
-                Err(_) => Ok(()),
-            }
-        };
+        let changed =
+            if (reported.full, reported.fork, reported.tick) == (now.full, now.fork, now.tick) {
+                progress.changed().await
+            } else {
+                match tokio::time::timeout(RETRY_INTERVAL, progress.changed()).await {
+                    Ok(changed) => changed,
+                    Err(_) => Ok(()),
+                }
+            };
         if changed.is_err() {
             return;
         }

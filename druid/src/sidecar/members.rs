@@ -181,6 +181,13 @@ async fn query_endpoint(client: Client) -> EndpointAnswer {
     }
 }
 
+/// Returns whether an etcd listens at a peer URL. Without quorum it may answer no request.
+pub(super) async fn is_listening(url: &str) -> bool {
+    let address = url.split_once("://").map_or(url, |(_, address)| address);
+    let connected = tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await;
+    matches!(connected, Ok(Ok(_)))
+}
+
 pub(super) fn listed(member: Member) -> Listed {
     Listed {
         id: member.id,

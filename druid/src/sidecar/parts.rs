@@ -4,12 +4,16 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::path::PathBuf;
 use std::pin::Pin;
-use std::sync::Arc;
 
-use druid_core::backup::history::{Fingerprint, History};
+use druid_core::backup::history::History;
+use druid_core::backup::point;
+use druid_core::backup::timeline::{Reason, Standing, TimelineId};
 use druid_core::etcd::Revision;
+use druid_core::etcd::data_dir::ClusterId;
 use druid_core::etcd::member::{MemberId, MemberName};
 use druid_core::etcd::member_files::MemberFiles;
+use druid_core::sidecar::backup_report::RestoreReport;
+use druid_core::sidecar::continuity::LocalHistory;
 use druid_core::sidecar::initialize::{Data, OnDemand, Probe, Store, Volume};
 use druid_core::sidecar::recovery::{MemberData, Memory};
 use serde_json::Value;
@@ -35,10 +39,23 @@ pub(crate) trait DataDir: fmt::Debug + Send + Sync {
     fn rebuild(&self) -> BoxFuture<'_, Result<Option<PathBuf>, String>>;
     /// Returns whether the member was ever part of a cluster. Safe while etcd runs.
     fn past(&self) -> BoxFuture<'_, Result<MembershipHistory, String>>;
-    /// Returns the fingerprint of the database's last revision, if it is still available.
-    fn last(&self) -> BoxFuture<'_, Result<Option<Fingerprint>, String>>;
-    /// Returns the member ID in the WAL.
-    fn member(&self) -> BoxFuture<'_, Result<Option<MemberId>, String>>;
+    /// Describes the end of the data, which reaches `reached` with its WAL.
+    fn local_history(
+        &self,
+        reached: Revision,
+    ) -> BoxFuture<'_, Result<Option<LocalHistory>, String>>;
+    /// Returns whether the data reaches a revision, or `None` without usable data. Safe while etcd runs.
+    fn reaches(&self, revision: Revision) -> BoxFuture<'_, Result<Option<bool>, String>>;
+    /// Returns the member ID and the cluster ID in the WAL.
+    fn owner(&self) -> BoxFuture<'_, Result<Option<(MemberId, ClusterId)>, String>>;
+    /// Returns whether etcd last exited because the WAL lacks entries that the member had acknowledged.
+    fn is_set_back(&self) -> BoxFuture<'_, Result<bool, String>>;
+    /// Returns the report of the restore that created the data, until it is published.
+    fn unpublished_restore(&self) -> BoxFuture<'_, Option<RestoreReport>>;
+    fn set_unpublished_restore(
+        &self,
+        report: Option<RestoreReport>,
+    ) -> BoxFuture<'_, Result<(), String>>;
     /// Returns what etcd 3.6 would find in the directory. Safe while etcd runs.
     fn member_files(&self) -> BoxFuture<'_, Result<MemberFiles, String>>;
     /// Clears the marks of live members that its database lists as removed. Returns those members.
@@ -63,14 +80,40 @@ pub(crate) struct Target {
     pub(crate) peer_urls: Vec<String>,
 }
 
+/// What to restore from the member's own backup store.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct RestoreRequest {
+    /// Default: the timeline of this Etcd.
+    pub(crate) timeline: Option<TimelineId>,
+    pub(crate) target: point::Target,
+    pub(crate) reason: Reason,
+    /// The highest revision that a client is known to have seen.
+    pub(crate) seen: Revision,
+}
+
+impl RestoreRequest {
+    pub(crate) fn latest() -> Self {
+        Self {
+            timeline: None,
+            target: point::Target::Latest,
+            reason: Reason::Restore,
+            seen: Revision::FIRST,
+        }
+    }
+}
+
 /// The backup store operations of an initialization.
 pub(crate) trait Backups: fmt::Debug + Send + Sync {
     /// Lists the store and returns its latest revision.
     fn newest(&self) -> BoxFuture<'_, Store>;
-    /// Checks whether the history in the backups contains this fingerprint.
-    fn has(&self, happened: Fingerprint) -> BoxFuture<'_, Result<History, String>>;
-    /// Restores the latest snapshot chain. The old data directory is moved aside only once the new one is complete.
-    fn restore(&self, target: Target) -> BoxFuture<'_, Result<(), String>>;
+    /// Checks whether a restore would continue the history of the data.
+    fn continues(&self, local: LocalHistory) -> BoxFuture<'_, Result<History, String>>;
+    /// Restores on a new timeline. The old data directory is moved aside only once the new one is backed up.
+    fn restore(
+        &self,
+        target: Target,
+        request: RestoreRequest,
+    ) -> BoxFuture<'_, Result<RestoreReport, String>>;
 }
 
 /// Why a snapshot request failed.
@@ -92,6 +135,8 @@ pub(crate) const RETRY_AFTER: u16 = 10;
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct BackupHealth {
     pub(crate) good: bool,
+    /// Whether writes reach the store. They also do during a conflict with another history.
+    pub(crate) is_backed_up: bool,
     /// A human-readable description.
     pub(crate) says: String,
     /// The age of the latest state that is backed up, in seconds.
@@ -110,20 +155,11 @@ pub(crate) trait Snapshots: fmt::Debug + Send + Sync {
     fn access(&self) -> BoxFuture<'_, Result<Value, NoSnapshot>>;
     /// Downloads and verifies a full snapshot.
     fn verify(&self, name: String) -> BoxFuture<'_, Result<Value, NoSnapshot>>;
-    /// Runs a test restore of the latest chain, and returns the revision that it reaches.
-    fn restorable(&self) -> BoxFuture<'_, Result<Value, NoSnapshot>>;
     fn health(&self) -> BackupHealth;
+    /// Returns the timeline that this member writes as the leader.
+    fn standing(&self) -> Option<Standing>;
     /// Subscribes to the state for the snapshot Leases.
     fn progress(&self) -> watch::Receiver<Progress>;
     /// Uploads the pending revisions during shutdown.
     fn finish(&self) -> BoxFuture<'_, ()>;
-}
-
-/// The services that exist only if a backup store is configured.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct BackupServices {
-    /// Used before etcd starts.
-    pub(crate) backups: Option<Arc<dyn Backups>>,
-    /// Used while etcd runs.
-    pub(crate) snapshots: Option<Arc<dyn Snapshots>>,
 }

@@ -81,7 +81,7 @@ async fn correct_once(clients: &Clients, source: &Source) -> Result<bool, String
 }
 
 /// Reads the port of etcd-wrapper from this pod, because only the etcd container receives it as a flag.
-async fn wrapper_port(leases: &Leases, source: &Source) -> u16 {
+pub(super) async fn wrapper_port(leases: &Leases, source: &Source) -> u16 {
     if let Some((api, name)) = leases.api().zip(source.pod_name()) {
         if let Some(pod) = api.pod(name, DEADLINE).await {
             return wrapper_port_of(&pod).unwrap_or(DEFAULT_WRAPPER_PORT);
@@ -103,7 +103,7 @@ fn wrapper_port_of(pod: &Value) -> Option<u16> {
     port.parse().ok()
 }
 
-async fn stop_etcd(clients: &Clients, port: u16) -> Result<(), String> {
+pub(super) async fn stop_etcd(clients: &Clients, port: u16) -> Result<(), String> {
     let trust = match clients.ca() {
         Some(ca) => Trust::of_file(ca).map_err(|error| error.to_string())?,
         None => Trust::default(),

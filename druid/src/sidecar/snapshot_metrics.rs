@@ -66,6 +66,7 @@ impl Tail {
                     record_latest(metrics, Kind::Incr, delta);
                 }
             }
+            Notice::Failed(failure) => metrics.add(Counter::Failed(failure), 1),
             Notice::SpoolLost => metrics.add(Counter::Failed(Failure::Disk), 1),
             Notice::Full { outcome, took } => {
                 // A skipped snapshot is not recorded in the histogram.

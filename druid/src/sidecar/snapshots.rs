@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use druid_core::backup::listing::Object;
 use druid_core::backup::names::Prefix;
-use druid_core::backup::snapshotter::{Answer, State};
+use druid_core::backup::snapshotter::{Answer, Health, State};
+use druid_core::backup::timeline::{Standing, TimelineId};
 use druid_core::sidecar::snapshot::{self, describe, place};
 use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value, json};
@@ -57,7 +58,11 @@ impl MemberSnapshots {
         verifier: Verifier,
     ) -> Self {
         let (progress_sender, progress) = watch::channel(Progress::default());
-        tokio::spawn(publish_progress(handle.leases(), progress_sender));
+        tokio::spawn(publish_progress(
+            handle.leases(),
+            handle.standing(),
+            progress_sender,
+        ));
         Self {
             state: handle.state(),
             handle,
@@ -142,14 +147,15 @@ impl parts::Snapshots for MemberSnapshots {
         Box::pin(async move { self.verifier.verify(&name).await })
     }
 
-    fn restorable(&self) -> BoxFuture<'_, Result<Value, NoSnapshot>> {
-        Box::pin(self.verifier.restorable())
+    fn standing(&self) -> Option<Standing> {
+        self.handle.standing().borrow().clone()
     }
 
     fn health(&self) -> BackupHealth {
         if self.state.has_changed().is_err() {
             return BackupHealth {
                 good: false,
+                is_backed_up: false,
                 says: "snapshots have stopped because the sidecar is shutting down".to_owned(),
                 age: None,
             };
@@ -158,6 +164,7 @@ impl parts::Snapshots for MemberSnapshots {
         let as_of = state.as_of.filter(|_| state.active);
         BackupHealth {
             good: state.health.is_good(),
+            is_backed_up: state.health.is_good() || matches!(state.health, Health::Diverged(_)),
             says: state.health.to_string(),
             age: as_of.map(|it| age(it, clock::now())),
         }
@@ -179,6 +186,9 @@ impl parts::Snapshots for MemberSnapshots {
                 && let Err(error) = task.await
             {
                 tracing::error!(%error, "snapshotter task failed");
+            }
+            if let Some(why) = &self.state.borrow().incomplete {
+                tracing::error!(%why, "the backup is incomplete at shutdown");
             }
         })
     }
@@ -206,11 +216,20 @@ pub(crate) async fn follow(handle: Handle, mut leadership: watch::Receiver<Leade
 }
 
 /// Converts the snapshotter's Lease state into [`Progress`] updates.
-async fn publish_progress(mut leases: watch::Receiver<Leases>, sender: watch::Sender<Progress>) {
+async fn publish_progress(
+    mut leases: watch::Receiver<Leases>,
+    standing: watch::Receiver<Option<Standing>>,
+    sender: watch::Sender<Progress>,
+) {
     let mut announced = None;
     while leases.changed().await.is_ok() {
         let now = leases.borrow_and_update().clone();
+        let timeline = standing.borrow().as_ref().map(|it| it.timeline);
+        let fork = timeline.filter(|it| *it != TimelineId::INITIAL);
         sender.send_modify(|progress| {
+            if timeline.is_some() && progress.fork != fork {
+                (progress.fork, progress.delta) = (fork, None);
+            }
             progress.full = now.full;
             if let Some((newest, _)) = now.delta
                 && announced != now.delta

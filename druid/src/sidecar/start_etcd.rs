@@ -7,6 +7,7 @@ mod files;
 mod ready;
 mod settings;
 mod sidecar;
+mod stderr;
 
 use std::ffi::OsString;
 use std::path::Path;
@@ -32,6 +33,7 @@ use files::{FileError, Files};
 use ready::Probe;
 use settings::{Settings, SettingsError};
 use sidecar::Sidecar;
+use stderr::Stderr;
 
 #[derive(Debug, Error)]
 enum StartError {
@@ -120,6 +122,7 @@ async fn start(args: &Args) -> Result<u8, StartError> {
     let config = files.write_config(&settings::translate_skip_san(prepared.into())?)?;
     files::protect_data(&settings.data_dir)?;
     files.remove_marker()?;
+    files::clear_set_back(&settings.data_dir)?;
     let certificates = settings
         .server_pair
         .as_ref()
@@ -132,8 +135,9 @@ async fn start(args: &Args) -> Result<u8, StartError> {
             source,
         })?;
     let binary = args.etcd_binary.clone();
-    let child =
-        Child::start(&binary, &config).map_err(|source| StartError::Spawn { binary, source })?;
+    let (stderr, pipe) = Stderr::watch().map_err(StartError::Process)?;
+    let child = Child::start(&binary, &config, pipe)
+        .map_err(|source| StartError::Spawn { binary, source })?;
     tracing::info!(pid = child.pid, "etcd was started");
     let probe = Probe::start(args, &settings);
     let serving = Serving {
@@ -141,7 +145,14 @@ async fn start(args: &Args) -> Result<u8, StartError> {
         certificates,
         stop_sender,
     };
-    supervise(args, &files, &child, probe, serving, asked).await
+    let code = supervise(args, &files, &child, probe, serving, asked).await;
+    if stderr.found_missing_entry().await {
+        tracing::warn!(
+            "the volume lacks entries that this member has acknowledged; the member will rejoin"
+        );
+        files::mark_set_back(&settings.data_dir)?;
+    }
+    code
 }
 
 struct Serving {

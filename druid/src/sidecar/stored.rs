@@ -9,8 +9,10 @@ use tokio::task::JoinSet;
 
 use super::Shared;
 use super::args::Args;
-use super::backups::{self, StoreBackups};
-use super::parts::BackupServices;
+use super::backups::StoreBackups;
+use super::bootstrap::Bootstrap;
+use super::parts::{Backups, Snapshots};
+use super::restorer::{Restorer, create_dir};
 use super::secondary::Secondary;
 use super::snapshot_metrics;
 use super::snapshots::{self, Deadlines, MemberSnapshots};
@@ -36,23 +38,54 @@ pub(crate) enum StoredError {
     Temporary(String),
 }
 
-/// Opens the store and spawns its background tasks. Does nothing without `--storage-provider`. `end` is the timeout of
-/// the final delta snapshot.
-pub(super) fn open(
+/// The services that exist only if a backup store is configured.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct BackupServices {
+    /// Used before etcd starts.
+    pub(crate) backups: Option<Arc<dyn Backups>>,
+    /// Used while etcd runs.
+    pub(crate) snapshots: Option<Arc<dyn Snapshots>>,
+    pub(crate) verifier: Option<Verifier>,
+}
+
+/// Opens the backup store, if one is configured.
+pub(super) fn restorer(
+    args: &Args,
+    dir: DataDir,
+    writer: Option<String>,
+) -> Result<Restorer, StoredError> {
+    let flags = args.store.flags();
+    let own_store = flags
+        .provider
+        .map(|_| renewing::open(flags, Env::of_process()));
+    Ok(Restorer {
+        dir,
+        spool: args.snapshots.restoration_temp_snapshots_dir.clone(),
+        own_store: own_store.transpose()?,
+        writer,
+    })
+}
+
+/// Spawns the store's background tasks. Does nothing without `--storage-provider`. `end` is the timeout of the final
+/// delta snapshot.
+pub(super) fn services(
     args: &Args,
     shared: &Shared,
-    dir: DataDir,
+    restorer: Restorer,
+    bootstrap: Option<Bootstrap>,
     end: Duration,
     tasks: &mut JoinSet<()>,
 ) -> Result<BackupServices, StoredError> {
-    let flags = args.store.flags();
-    let Some(provider) = flags.provider else {
+    let Some((provider, location)) = args.store.flags().provider.zip(restorer.own_store.clone())
+    else {
         tracing::info!("no backup store is configured; snapshots and restores are disabled");
         return Ok(BackupServices::default());
     };
-    let location = renewing::open(flags, Env::of_process())?;
-    let options = options(args, provider, &location)?;
-    backups::create_dir(&options.temporary).map_err(StoredError::Temporary)?;
+    let options = Options {
+        writer: restorer.writer.clone(),
+        ..options(args, provider, &location)?
+    };
+    create_dir(&options.temporary).map_err(StoredError::Temporary)?;
     tracing::info!(store = location.address, prefix = %location.prefix, "backup store configured");
     let clients = Arc::clone(&shared.clients);
     let etcd = Arc::new(move || clients.local());
@@ -85,18 +118,27 @@ pub(super) fn open(
     }
     let root = (provider == Provider::Local).then(|| location.address.clone());
     let prefix = location.prefix.clone();
-    let spool = args.snapshots.restoration_temp_snapshots_dir.clone();
-    let verifier = Verifier::new(location.clone(), spool);
-    let snapshots =
-        MemberSnapshots::new((handle, task), deadlines, prefix, root, digests, verifier);
-    let backups = StoreBackups {
-        location,
-        dir,
-        spool: args.snapshots.restoration_temp_snapshots_dir.clone(),
-    };
+    let verifier = Verifier::new(
+        location.clone(),
+        restorer.spool.clone(),
+        restorer.writer.clone(),
+    );
+    let snapshots = MemberSnapshots::new(
+        (handle, task),
+        deadlines,
+        prefix,
+        root,
+        digests,
+        verifier.clone(),
+    );
     Ok(BackupServices {
-        backups: Some(Arc::new(backups)),
+        backups: Some(Arc::new(StoreBackups {
+            location,
+            restorer,
+            bootstrap,
+        })),
         snapshots: Some(Arc::new(snapshots)),
+        verifier: Some(verifier),
     })
 }
 

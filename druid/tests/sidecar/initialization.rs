@@ -21,7 +21,7 @@ const HEARTBEAT: [&str; 2] = [
 ];
 
 /// Members with Leases, and no store.
-fn leased(count: usize) -> (Pods, Leases) {
+pub(super) fn leased(count: usize) -> (Pods, Leases) {
     let mut pods = Pods::new(V3_5_27, count);
     pods.mounted["enable-grpc-gateway"] = json!(true);
     pods.write_mounted();
@@ -30,6 +30,7 @@ fn leased(count: usize) -> (Pods, Leases) {
     let kubeconfig = leases.kubeconfig(pods.dir.path());
     for member in &mut pods.members {
         member.kubeconfig = Some(kubeconfig.clone());
+        leases.add_pod(member);
         member.server_args.extend(HEARTBEAT.map(str::to_owned));
     }
     (pods, leases)
@@ -41,17 +42,17 @@ fn mount(pods: &mut Pods, count: usize) {
     pods.write_mounted();
 }
 
-fn keys(member: &Pod) -> u64 {
+pub(super) fn keys(member: &Pod) -> u64 {
     let all = json!({"key": "AA==", "range_end": "AA==", "count_only": true});
     let reply = call(member, "/v3/kv/range", &all);
     reply["count"].as_str().map_or(0, |it| it.parse().unwrap())
 }
 
-fn starts(member: &Pod) -> usize {
+pub(super) fn starts(member: &Pod) -> usize {
     member.log("etcd").matches("etcd was started").count()
 }
 
-fn says(member: &Pod, what: &str) {
+pub(super) fn says(member: &Pod, what: &str) {
     until(&format!("{} says: {what}", member.name), || {
         member.log("server").contains(what)
     });
@@ -144,17 +145,17 @@ fn hold_survives_a_sidecar_restart() {
 }
 
 /// A small file system of its own.
-struct Disk(PathBuf);
+pub(super) struct Disk(PathBuf);
 
 impl Disk {
     /// Returns `None` without permission to mount.
-    fn new(at: PathBuf) -> Option<Self> {
+    pub(super) fn new(at: PathBuf) -> Option<Self> {
         let disk = Self(at);
         let options = ["-t", "tmpfs", "-o", "size=200m", "tmpfs"];
         disk.mount(&options).then_some(disk)
     }
 
-    fn mount(&self, options: &[&str]) -> bool {
+    pub(super) fn mount(&self, options: &[&str]) -> bool {
         let mounted = Command::new("mount").args(options).arg(&self.0).output();
         mounted.is_ok_and(|it| it.status.success())
     }
@@ -249,11 +250,11 @@ fn a_store_with_newer_backups_of_another_cluster_replaces_nothing() {
     assert_eq!(keys(member), 20);
     assert!(aside(member).is_empty());
     until("it leads", || member.leads());
-    until("the history mismatch is reported", || {
+    until("the conflict is reported", || {
         member
             .ask("/backup/healthz")
             .body
-            .contains("the histories have diverged")
+            .contains("this cluster is backed up on timeline")
     });
     assert_eq!(names(member), store);
     // Its own backups are there again.
@@ -264,7 +265,7 @@ fn a_store_with_newer_backups_of_another_cluster_replaces_nothing() {
 }
 
 /// Returns the directories that were moved aside.
-fn aside(member: &Pod) -> Vec<PathBuf> {
+pub(super) fn aside(member: &Pod) -> Vec<PathBuf> {
     let parent = member.data_dir().parent().unwrap().to_owned();
     let paths = fs::read_dir(parent).unwrap().map(|it| it.unwrap().path());
     paths
@@ -273,7 +274,7 @@ fn aside(member: &Pod) -> Vec<PathBuf> {
 }
 
 /// Corrupts one byte in the middle of the WAL.
-fn damage(member: &Pod) {
+pub(super) fn damage(member: &Pod) {
     let wal = fs::read_dir(member.data_dir().join("member/wal")).unwrap();
     let mut segments = wal.map(|it| it.unwrap().path());
     let segment = segments.find(|it| it.extension().is_some_and(|it| it == "wal"));

@@ -9,11 +9,13 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use druid_core::sidecar::recovery::Instruction;
 use serde_json::{Value, json};
+use test_support::sidecar::Pod;
 
 #[derive(Default)]
 struct State {
     away: bool,
     leases: BTreeMap<String, Value>,
+    pods: BTreeMap<String, Value>,
 }
 
 pub(crate) struct Leases {
@@ -29,8 +31,8 @@ impl Leases {
         let empty = |name: &&str| ((*name).to_owned(), json!({"metadata": {}, "spec": {}}));
         let leases = members.iter().map(empty).collect();
         let state = Arc::new(Mutex::new(State {
-            away: false,
             leases,
+            ..State::default()
         }));
         let shared = Arc::clone(&state);
         std::thread::spawn(move || {
@@ -52,6 +54,17 @@ impl Leases {
         });
         fs::write(&path, text.to_string()).unwrap();
         path
+    }
+
+    /// Serves the pod, from which its sidecar reads the port of `start-etcd`.
+    pub(crate) fn add_pod(&self, member: &Pod) {
+        let port = format!("--etcd-wrapper-port={}", member.wrapper);
+        let pod = json!({"spec": {"containers": [{"args": [port]}]}});
+        self.state
+            .lock()
+            .unwrap()
+            .pods
+            .insert(member.name.clone(), pod);
     }
 
     pub(crate) fn go_away(&self, away: bool) {
@@ -82,6 +95,18 @@ impl Leases {
 
     pub(crate) fn of(&self, member: &str) -> Value {
         self.state.lock().unwrap().leases[member].clone()
+    }
+
+    pub(crate) fn annotation(&self, member: &str, name: &str) -> String {
+        let lease = self.of(member);
+        let value = lease["metadata"]["annotations"][name].as_str();
+        value.unwrap_or_default().to_owned()
+    }
+
+    pub(crate) fn annotate(&self, member: &str, name: &str, value: &str) {
+        let mut state = self.state.lock().unwrap();
+        let lease = state.leases.get_mut(member).unwrap();
+        merge(lease, &json!({"metadata": {"annotations": {name: value}}}));
     }
 
     /// `None` removes the value.
@@ -133,7 +158,13 @@ fn answer(stream: &TcpStream, state: &Mutex<State>) -> io::Result<()> {
     let name = path.rsplit('/').next().unwrap_or_default();
     let name = name.split('?').next().unwrap_or_default();
     let mut state = state.lock().unwrap_or_else(PoisonError::into_inner);
-    let (status, reply) = match (state.away, state.leases.get_mut(name)) {
+    let State { away, leases, pods } = &mut *state;
+    let objects = if path.contains("/pods/") {
+        pods
+    } else {
+        leases
+    };
+    let (status, reply) = match (*away, objects.get_mut(name)) {
         (true, _) => (503, json!({"message": "away"})),
         (false, None) => (404, json!({"message": "no such lease"})),
         (false, Some(lease)) => {

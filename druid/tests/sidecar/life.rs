@@ -1,5 +1,5 @@
-//! A seeded lifecycle test with real processes and random faults. No acknowledged write may be lost, and a restore must
-//! reproduce the cluster's data.
+//! A seeded lifecycle test with real processes and random faults. No acknowledged write may be lost, no revision may be
+//! reused, and a restore must reproduce the cluster's data.
 //!
 //! The test suite runs a few short scenarios. For a long run:
 //!

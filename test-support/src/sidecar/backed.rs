@@ -52,7 +52,8 @@ pub fn names(member: &Pod) -> Vec<String> {
     names
 }
 
-pub fn call(member: &Pod, path: &str, body: &Value) -> Value {
+/// Returns etcd's response, which may be an error.
+pub fn try_call(member: &Pod, path: &str, body: &Value) -> Value {
     let mut stream = TcpStream::connect(("127.0.0.1", member.client)).unwrap();
     stream
         .set_read_timeout(Some(Duration::from_secs(15)))
@@ -69,7 +70,11 @@ pub fn call(member: &Pod, path: &str, body: &Value) -> Value {
     let mut text = String::new();
     stream.read_to_string(&mut text).unwrap();
     let (_, json) = text.split_once("\r\n\r\n").unwrap();
-    let answer: Value = serde_json::from_str(json).unwrap();
+    serde_json::from_str(json).unwrap()
+}
+
+pub fn call(member: &Pod, path: &str, body: &Value) -> Value {
+    let answer = try_call(member, path, body);
     // A leadership transfer has an empty response.
     assert!(
         answer.get("header").is_some() || answer == json!({}),

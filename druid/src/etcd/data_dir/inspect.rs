@@ -2,9 +2,9 @@
 
 use std::fs::{self, File};
 use std::io::{self, Read as _};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use druid_core::backup::history::{Fingerprint, of_database};
+use druid_core::backup::history::of_database;
 use druid_core::etcd::Revision;
 use druid_core::etcd::bolt::{Reader, WalkError};
 use druid_core::etcd::data_dir::ClusterId;
@@ -14,10 +14,11 @@ use druid_core::etcd::data_dir::database::{Database, RowDamage, Rows};
 use druid_core::etcd::data_dir::members::stored;
 use druid_core::etcd::data_dir::snap_file::{self, Position, position_of_name};
 use druid_core::etcd::data_dir::wal_read::{
-    End, Overview, Pending, SegmentName, Segments, Tail, WalError, begun, member, overview, tail,
+    End, Overview, Pending, SegmentName, Segments, Tail, WalError, begun, overview, owner, tail,
 };
 use druid_core::etcd::member::MemberId;
 use druid_core::etcd::mvcc::bucket;
+use druid_core::sidecar::continuity::LocalHistory;
 use druid_core::sidecar::initialize::{Data, OnDemand, Probe};
 use nix::fcntl::FlockArg;
 use thiserror::Error;
@@ -189,28 +190,59 @@ impl DataDir {
         Ok(begun(&bytes).map_or(MembershipHistory::Ran, MembershipHistory::Begun))
     }
 
-    /// Returns the fingerprint of the database's last revision, or `None` if there is none or it is unavailable.
-    pub(crate) fn last(&self) -> Result<Option<Fingerprint>, DataDirError> {
+    /// Describes the end of the data, which reaches `reached` with its WAL. Returns `None` if the database is corrupt.
+    pub(crate) fn local_history(
+        &self,
+        reached: Revision,
+    ) -> Result<Option<LocalHistory>, DataDirError> {
         let path = database_of(&self.path);
-        let opened = open_database(&path).and_then(|file| {
-            let Some(file) = file else { return Ok(None) };
-            let last = read_database(&path, Depth::LastRow)?;
-            Ok(last.map(|it| (file, it.revision)))
-        });
-        match opened {
-            Ok(Some((file, last))) => Ok(of_database(file, last).unwrap_or_default()),
-            Ok(None) | Err(Stop::Broken(_)) => Ok(None),
-            Err(Stop::Failed(error)) => Err(error),
-        }
+        unless_corrupt(|| {
+            let database = self.database_revision()?;
+            let file = open_database(&path)?;
+            Ok(LocalHistory {
+                database,
+                fingerprint: file.and_then(|it| of_database(it, database).unwrap_or_default()),
+                reached,
+                cluster: self.owner()?.map(|(_, cluster)| cluster),
+            })
+        })
     }
 
-    /// Returns the member ID in the WAL.
-    pub(crate) fn member(&self) -> Result<Option<MemberId>, DataDirError> {
+    /// Returns whether the database or the WAL reaches a revision, or `None` without usable data. Safe while etcd runs.
+    pub(crate) fn reaches(&self, revision: Revision) -> Result<Option<bool>, DataDirError> {
+        let found = unless_corrupt(|| {
+            if self.database_revision()? >= revision {
+                return Ok(Some(true));
+            }
+            let Data::Readable {
+                log: OnDemand::Found(reached),
+                ..
+            } = self.inspect_files(&[Probe::Log])?.data
+            else {
+                return Ok(None);
+            };
+            Ok(Some(reached >= revision))
+        });
+        Ok(found?.flatten())
+    }
+
+    fn database_revision(&self) -> Result<Revision, Stop> {
+        let database = read_database(&database_of(&self.path), Depth::LastRow)?;
+        Ok(database.map_or(Revision::FIRST, |it| it.revision))
+    }
+
+    /// Returns the path of a file in the data directory.
+    pub(crate) fn file(&self, relative: &str) -> PathBuf {
+        self.path.join(relative)
+    }
+
+    /// Returns the member ID and the cluster ID in the WAL.
+    pub(crate) fn owner(&self) -> Result<Option<(MemberId, ClusterId)>, DataDirError> {
         let segments = names(&wal_dir(&self.path))?.unwrap_or_default();
         let Some(any) = segments.iter().find(|name| is_segment(name)) else {
             return Ok(None);
         };
-        Ok(member(&self.beginning(any)?))
+        Ok(owner(&self.beginning(any)?))
     }
 
     fn beginning(&self, segment: &str) -> Result<Vec<u8>, DataDirError> {
@@ -309,6 +341,14 @@ fn on_demand<T>(answer: Result<T, Stop>) -> Result<OnDemand<T>, DataDirError> {
     match answer {
         Ok(found) => Ok(OnDemand::Found(found)),
         Err(Stop::Broken(why)) => Ok(OnDemand::Broken(why)),
+        Err(Stop::Failed(error)) => Err(error),
+    }
+}
+
+fn unless_corrupt<T>(read: impl FnOnce() -> Result<T, Stop>) -> Result<Option<T>, DataDirError> {
+    match read() {
+        Ok(found) => Ok(Some(found)),
+        Err(Stop::Broken(_)) => Ok(None),
         Err(Stop::Failed(error)) => Err(error),
     }
 }

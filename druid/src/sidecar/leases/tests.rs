@@ -184,8 +184,7 @@ async fn hanging_api_server_times_out_and_is_retried() {
     );
     let (sender, progress) = watch::channel(Progress {
         tick: 1,
-        full: None,
-        delta: None,
+        ..Progress::default()
     });
     let names = Names {
         full: "full".to_owned(),

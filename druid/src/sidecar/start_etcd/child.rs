@@ -29,8 +29,8 @@ pub(crate) struct Child {
 }
 
 impl Child {
-    /// Starts etcd with a configuration file. It inherits stdout and stderr.
-    pub(crate) fn start(binary: &Path, config: &Path) -> io::Result<Self> {
+    /// Starts etcd with a configuration file. It inherits stdout.
+    pub(crate) fn start(binary: &Path, config: &Path, stderr: io::PipeWriter) -> io::Result<Self> {
         let shim = Shim::of_this_binary()?;
         let args = vec!["--config-file".into(), config.as_os_str().to_owned()];
         let mut command = Command::new(&shim.program);
@@ -38,6 +38,7 @@ impl Child {
             .args(shim.args(false, binary.to_owned(), args))
             .env_remove("ETCD_BINARY")
             .stdin(Stdio::null())
+            .stderr(stderr)
             // Ctrl-C must reach only this process, which then stops etcd gracefully.
             .process_group(0);
         let (sender, started) = std::sync::mpsc::sync_channel(1);
@@ -52,6 +53,8 @@ impl Child {
                         return;
                     }
                 };
+                // The command holds the pipe open.
+                drop(command);
                 let target = Arc::new(Mutex::new(Some(pid)));
                 let _ = sender.send(Ok((pid, Arc::clone(&target))));
                 exit_sender.send_replace(Some(reap_until(pid, &target)));

@@ -6,6 +6,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use druid_core::sidecar::marker::Signal;
+use druid_core::sidecar::set_back;
 use thiserror::Error;
 
 use super::Args;
@@ -54,11 +55,7 @@ impl Files {
             self.marker.clone(),
             self.marker.with_file_name("validation_marker"),
         ] {
-            match fs::remove_file(&path) {
-                Ok(()) => {}
-                Err(error) if error.kind() == ErrorKind::NotFound => {}
-                Err(error) => return Err(at(&path)(error)),
-            }
+            remove(&path)?;
         }
         Ok(())
     }
@@ -72,6 +69,23 @@ impl Files {
     pub(crate) fn write_config(&self, yaml: &[u8]) -> Result<PathBuf, FileError> {
         replace(&self.config, yaml)?;
         Ok(self.config.clone())
+    }
+}
+
+/// Records for the next initialization that the volume was set back.
+pub(crate) fn mark_set_back(data_dir: &Path) -> Result<(), FileError> {
+    replace(&data_dir.join(set_back::MARKER), b"")
+}
+
+/// Removes that record. If the sidecar has kept the data, the member catches up under the next leader.
+pub(crate) fn clear_set_back(data_dir: &Path) -> Result<(), FileError> {
+    remove(&data_dir.join(set_back::MARKER))
+}
+
+fn remove(path: &Path) -> Result<(), FileError> {
+    match fs::remove_file(path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+        removed => removed.map_err(at(path)),
     }
 }
 

@@ -82,6 +82,7 @@ impl TestCluster {
         let shared = store.display().to_string();
         for member in &mut pods.members {
             member.kubeconfig = Some(kubeconfig.clone());
+            leases.add_pod(member);
             member.server_args = flags(member, life.stored.then_some(&shared));
         }
         let ports = pods.members.iter().map(|it| it.client).collect();

@@ -84,7 +84,7 @@ impl TestCluster {
         let order = if covered > Some(*revision) {
             Order::Restore
         } else {
-            Order::Alone
+            Order::Fork
         };
         self.writer.lose_after(covered.unwrap_or(0).max(*revision));
         self.instruct(seed, Some(order));

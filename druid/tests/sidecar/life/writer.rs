@@ -26,6 +26,8 @@ const READ: Duration = Duration::from_secs(5);
 pub(crate) struct Acknowledged {
     /// The number of the write that made each revision. Its key is that number.
     pub(crate) writes: BTreeMap<i64, u64>,
+    /// The last acknowledged revision, even if its write was lost.
+    highest: i64,
     /// The clusters that acknowledged them, in the order of their first answer.
     clusters: Vec<String>,
     /// A violated invariant.
@@ -122,8 +124,11 @@ impl Acknowledged {
         };
         self.count += 1;
         let revision = revision.parse().unwrap();
-        if let Some(before) = self.writes.insert(revision, number) {
-            let fault = format!("writes {before} and {number} both made revision {revision}");
+        self.writes.insert(revision, number);
+        let before = std::mem::replace(&mut self.highest, revision);
+        if revision <= before {
+            let fault =
+                format!("a revision was reused: write {number} made {revision} after {before}");
             self.fault.get_or_insert(fault);
         }
         if self.clusters.last() != Some(&cluster) {

@@ -1,0 +1,43 @@
+//! Stops an etcd whose cluster a recovery has replaced.
+//!
+//! A member with data starts even if its Lease is unreadable, so it can miss the order to join. The recovered cluster has
+//! another ID and cannot tell the member that it was removed, and a majority of such members would be a second cluster.
+
+use std::sync::Arc;
+
+use druid_core::sidecar::initialize::{Data, LeaseInstruction};
+use tokio::sync::watch;
+
+use super::initialization::{Initialization, Parts};
+use super::peer_urls::{stop_etcd, wrapper_port};
+
+/// Checks each instruction that the heartbeat reads. The next initialization executes the order.
+pub(super) async fn run(
+    initialization: Arc<Initialization>,
+    mut instructions: watch::Receiver<LeaseInstruction>,
+) {
+    while instructions.changed().await.is_ok() {
+        let instruction = instructions.borrow_and_update().clone();
+        if instruction.is_pending_join(None)
+            && let Err(why) = stop_unless_joined(initialization.parts(), &instruction).await
+        {
+            tracing::error!(
+                why,
+                "stopping the etcd of a replaced cluster failed; delete this pod"
+            );
+        }
+    }
+}
+
+async fn stop_unless_joined(parts: &Parts, instruction: &LeaseInstruction) -> Result<(), String> {
+    // A join is recorded before etcd starts, so reading in this order never stops an etcd that has joined.
+    let is_running = parts.data.inspect(&[]).await? == Data::Locked;
+    if !is_running || !instruction.is_pending_join(parts.data.recovered().await?.as_ref()) {
+        return Ok(());
+    }
+    tracing::warn!("a recovery has replaced this member's cluster; stopping etcd in order to join");
+    // The hold keeps etcd stopped if the Lease becomes unreadable again.
+    let held = parts.data.hold(true).await;
+    let port = wrapper_port(&parts.leases, &parts.source).await;
+    stop_etcd(&parts.clients, port).await.and(held)
+}
