@@ -9,12 +9,14 @@
 //! A store that a cluster uses must not be a destination, because that cluster could restore the source's data.
 
 mod in_use;
+mod stale;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::{SignedDuration, Timestamp};
 
 pub use in_use::{DestinationInUse, OwnTimeline};
+pub use stale::StaleSnapshots;
 
 use super::copied::Manifest;
 use super::listing::{Listing, Object};
@@ -65,6 +67,7 @@ pub struct Plan {
     /// Objects at the destination that the source never had, oldest first.
     pub own: Vec<Key>,
     pub own_timelines: Vec<OwnTimeline>,
+    pub stale: Option<StaleSnapshots>,
     /// Objects at the destination that match a source object in name but not in size, and are not in the manifest. Each
     /// is an incomplete copy or, if intact, the destination's own backup.
     pub size_mismatches: Vec<Object>,
@@ -108,7 +111,7 @@ pub fn plan(stores: &Stores<'_>, to: &Prefix, limits: Limits, now: Timestamp) ->
         match copy.filter(|it| it.is_recorded && !in_use::differs(it, timeline)) {
             None => plan.records.push(timeline.clone()),
             Some(copy) if copy.record.is_none() && timeline.record.is_some() => {
-                plan.repairs.push(timeline.clone())
+                plan.repairs.push(timeline.clone());
             }
             Some(_) => {}
         }
@@ -145,6 +148,7 @@ pub fn plan(stores: &Stores<'_>, to: &Prefix, limits: Limits, now: Timestamp) ->
             plan.other_streams.push(copies);
         }
     }
+    plan.stale = stale::find(stores, &plan.records);
     plan.manifest = next_manifest(stores, &copied_before, manifest);
     plan
 }

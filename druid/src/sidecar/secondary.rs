@@ -48,8 +48,11 @@ impl Secondary {
         match self.copy_missing().await {
             Err(error) => {
                 tracing::error!(%error, store, "copying to the secondary store failed");
-                // The store may hold another cluster's backups, which garbage collection must not delete.
-                return;
+                // The store may hold another cluster's backups, which garbage collection must not delete. Stale
+                // snapshots are earlier copies, and collecting them unblocks the copy.
+                if !matches!(error, copy::Error::Stale(_)) {
+                    return;
+                }
             }
             Ok(report) => {
                 for why in &report.failed {

@@ -240,3 +240,19 @@ fn failed_copy_never_restores_an_abandoned_timeline() {
         "1"
     );
 }
+
+#[test]
+fn copy_refuses_to_assign_old_snapshots_to_a_new_timeline() {
+    let (source, destination) = (original(), Workdir::new());
+    let old = format!("store/v2/Incr-00002000-00002000-{}", EPOCH + 200);
+    fs::rename(put_delta(&source, 2000, &[b"old"]), source.path(&old)).unwrap();
+    succeed(&mut copy(&source, &destination));
+    fs::remove_file(source.path(&old)).unwrap();
+    fork(&source);
+    refused(
+        copy(&source, &destination).arg("--accept-loss"),
+        "would mix two histories",
+    );
+    fs::remove_file(destination.path(&old)).unwrap();
+    succeed(&mut copy(&source, &destination));
+}

@@ -17,7 +17,7 @@ impl fmt::Display for Escaped {
                 match character {
                     '\\' => f.write_str(r"\\")?,
                     _ if is_command(character) => {
-                        write_hex(f, character.encode_utf8(&mut [0; 4]).as_bytes())?
+                        write_hex(f, character.encode_utf8(&mut [0; 4]).as_bytes())?;
                     }
                     _ => f.write_char(character)?,
                 }

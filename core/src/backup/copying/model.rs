@@ -1,6 +1,6 @@
 //! Model check of copies in both directions between two stores whose clusters write, fork and collect garbage.
 //!
-//! - A copy never displaces a write that only the destination has had, and is refused for no other reason.
+//! - A copy never displaces a write that only the destination has had, and no other destination counts as in use.
 //! - After a copy, both stores restore the same snapshot of the same timeline.
 //! - An interrupted copy restores the source's timeline, or the timeline that the destination restored before.
 
@@ -39,6 +39,7 @@ enum Omitted {
     Refusal,
     Records,
     Order,
+    StaleCheck,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -114,10 +115,13 @@ impl Store {
             (false, true) => return Err("copied into a store in use"),
             (false, false) => {}
         }
+        if plan.stale.is_some() && omitted != Some(Omitted::StaleCheck) {
+            return Ok(());
+        }
         match omitted {
             Some(Omitted::Records) => plan.records.clear(),
             Some(Omitted::Order) => std::mem::swap(&mut plan.streams, &mut plan.other_streams),
-            Some(Omitted::Refusal) | None => {}
+            Some(Omitted::Refusal | Omitted::StaleCheck) | None => {}
         }
         let timeline = |store: &Self| store.restores().map(|it| it.0);
         let allowed = [timeline(self), timeline(to)];
@@ -263,4 +267,26 @@ fn record_of_another_cluster_is_a_conflict_and_a_corrupt_record_is_repaired() {
     let plan = source.plan(&destination);
     assert_eq!((plan.own_timelines.len(), plan.repairs.len()), (0, 1));
     assert!(destination.plan(&source).is_empty());
+}
+
+#[test]
+fn new_timeline_never_claims_abandoned_snapshots_at_the_destination() {
+    let events = [
+        Event::Restore,
+        Event::Diverge,
+        Event::Copy,
+        Event::Collect,
+        Event::Restore,
+    ];
+    let state = events
+        .into_iter()
+        .fold(ModelState::copied(), |state, event| {
+            state.after(0, event, None).unwrap()
+        });
+    state
+        .after(0, Event::Copy, Some(Omitted::StaleCheck))
+        .unwrap_err();
+    assert!(state.stores[0].plan(&state.stores[1]).stale.is_some());
+    let [source, destination] = state.after(1, Event::Collect, None).unwrap().stores;
+    assert_eq!(source.plan(&destination).stale, None);
 }

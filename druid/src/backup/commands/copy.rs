@@ -5,7 +5,7 @@ mod transfer;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use druid_core::backup::copying::{self, DestinationInUse, Limits, OwnTimeline};
+use druid_core::backup::copying::{self, DestinationInUse, Limits, OwnTimeline, StaleSnapshots};
 use druid_core::backup::listing::Listing;
 use druid_core::duration::GoDuration;
 use druid_core::lines::Lines;
@@ -90,6 +90,8 @@ pub(crate) enum Error {
     InUse(#[from] DestinationInUse),
     #[error("{code}: {0}; {remedy}", code = DestinationInUse::CODE, remedy = DestinationInUse::REMEDY)]
     OwnTimeline(#[from] OwnTimeline),
+    #[error(transparent)]
+    Stale(#[from] StaleSnapshots),
     #[error(transparent)]
     Read(#[from] ReadError),
     #[error("the copy task terminated unexpectedly: {0}")]

@@ -114,7 +114,7 @@ fn read_all(
     let mut all = ReadSoFar::default();
     for timeline in inventory::each_timeline(listing) {
         let mut known = survey(runtime, location, &timeline, directory, &|bytes| {
-            bar.inc(bytes)
+            bar.inc(bytes);
         })?;
         compare_overlaps(runtime, location, &timeline, &mut known, directory)?;
         all.holds.extend(known.holds);

@@ -85,7 +85,8 @@ pub(crate) async fn between(
     Ok(report)
 }
 
-/// Refuses a destination that is in use. An accepted loss is added to the manifest, so it is accepted only once.
+/// Refuses a destination that is in use or has stale snapshots. An accepted loss is added to the manifest, so it is
+/// accepted only once.
 async fn require_unused(
     plan: &mut Plan,
     to: &Arc<Location>,
@@ -96,6 +97,9 @@ async fn require_unused(
         return Err(refusal.into());
     }
     if !accept_loss && let Some(&refusal) = plan.own_timelines.last() {
+        return Err(refusal.into());
+    }
+    if let Some(refusal) = plan.stale.take() {
         return Err(refusal.into());
     }
     if let Some(manifest) = &mut plan.manifest {
