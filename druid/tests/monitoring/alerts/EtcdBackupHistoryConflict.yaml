@@ -28,3 +28,12 @@ tests:
   - eval_time: 10m
     alertname: EtcdBackupHistoryConflict
     exp_alerts: []
+- name: silent without a store
+  interval: 1m
+  input_series:
+  - series: 'druid_etcd_condition{etcd_namespace="ns",etcd="a",type="Ready",status="False"}'
+    values: '1x10'
+  alert_rule_test:
+  - eval_time: 10m
+    alertname: EtcdBackupHistoryConflict
+    exp_alerts: []
