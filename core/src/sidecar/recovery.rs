@@ -1,4 +1,4 @@
-//! The protocol between the operator and the sidecars during a recovery from quorum loss.
+//! The protocol between the operator and the sidecars during a recovery from quorum loss or a restore task.
 //!
 //! The operator writes an [`Instruction`] to an annotation of the member Lease. The sidecar follows it before etcd
 //! starts, and writes a [`Report`] to a second annotation. Both annotations survive a restart of their writer.
@@ -6,12 +6,19 @@
 //! The sidecar also records started and completed orders on the volume ([`Memory`]). An order therefore takes effect
 //! once per volume: a pod restart does not repeat it, but a new volume does ([`Instruction::follow`]).
 
+pub mod final_delta;
+pub mod lineage;
+mod seed;
+pub mod test_restore;
+
 use std::collections::BTreeMap;
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use thiserror::Error;
+
+pub use seed::{Lineage, SeedOutcome, SeedPlan};
 
 use crate::etcd::data_dir::alone::RaftState;
 
@@ -31,6 +38,10 @@ pub enum Order {
     Restore,
     /// Move the data aside, and join the cluster as a learner as soon as the cluster responds.
     Join,
+    /// Like [`Self::Alone`], but bump the revision once the whole WAL is applied.
+    Fork,
+    /// Back up the local data, move it aside, and restore the point in the [`SeedPlan`] as a single-member cluster.
+    Rewind,
 }
 
 impl fmt::Display for Order {
@@ -40,6 +51,8 @@ impl fmt::Display for Order {
             Self::Alone => "continue as a single member",
             Self::Restore => "restore the backup",
             Self::Join => "join",
+            Self::Fork => "continue as a single member with a revision bump",
+            Self::Rewind => "back up its data and restore the chosen revision",
         })
     }
 }
@@ -58,12 +71,18 @@ pub struct Instruction {
     /// this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pod: Option<String>,
+    /// Whether that pod was running, so that its member is not lost. Only the operator reads this field.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub was_running: bool,
     /// The UID of a PVC that must be deleted first. Only the operator reads this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub volume: Option<String>,
     /// The order that this instruction revokes. An order that has already started is completed regardless.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revokes: Option<Order>,
+    /// The parameters of an order that creates a cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub plan: Option<SeedPlan>,
 }
 
 /// The record on a volume of the last order that changed the volume.
@@ -138,6 +157,12 @@ pub struct Report {
     pub revokes: Option<Order>,
     #[serde(flatten)]
     pub course: OrderProgress,
+    /// Set while a member with data holds. A sidecar that omits it does not know [`Order::Fork`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lineage: Option<Lineage>,
+    /// Set once the seed has bumped the revision.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub outcome: Option<SeedOutcome>,
 }
 
 /// An instruction or a record on the volume cannot be parsed.
@@ -151,8 +176,10 @@ impl Instruction {
             task: task.to_owned(),
             order,
             pod: None,
+            was_running: false,
             volume: None,
             revokes: None,
+            plan: None,
         }
     }
 
@@ -236,6 +263,8 @@ impl Instruction {
             order: self.order,
             revokes: self.revokes,
             course,
+            lineage: None,
+            outcome: None,
         }
     }
 
@@ -278,7 +307,7 @@ impl Order {
     /// Returns whether the order creates a single-member cluster.
     pub fn creates_cluster(self) -> bool {
         match self {
-            Self::Alone | Self::Restore => true,
+            Self::Alone | Self::Restore | Self::Fork | Self::Rewind => true,
             Self::Hold | Self::Join => false,
         }
     }

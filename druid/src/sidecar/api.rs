@@ -3,10 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use druid_core::etcd::Revision;
 use druid_core::sidecar::caller::{Caller, allowed};
 use druid_core::sidecar::initialize::Mode;
 use druid_core::sidecar::membership::PeerState;
 use druid_core::sidecar::metrics::Gauge;
+use druid_core::sidecar::recovery::test_restore::{CAPACITY_ROUTE, POINT_ROUTE, RestoreTarget};
 use http::header::RETRY_AFTER;
 use http::{HeaderValue, Request, StatusCode};
 use hyper::body::Incoming;
@@ -22,6 +24,7 @@ use super::members::Members;
 use super::metrics::SharedMetrics;
 use super::mounted::{MountedError, Source};
 use super::parts::{self, BoxFuture, NoSnapshot, Snapshots};
+use super::seed::Seed;
 use crate::etcd::observe;
 use crate::web::serve::{self, Answer, Service};
 
@@ -38,6 +41,8 @@ enum RenderError {
         "cannot get the member list of the cluster to join: no member responds; start enough members for a quorum"
     )]
     NoList,
+    #[error("cannot configure etcd to apply the WAL: {0}")]
+    Isolation(String),
 }
 
 #[derive(Debug)]
@@ -77,6 +82,7 @@ impl Api {
             "/healthz" => self.healthz().await,
             "/backup/healthz" => self.backup_healthz(),
             "/initialization/start" => {
+                self.seed().replay.end_isolation();
                 self.initialization.start(mode(query));
                 serve::empty(StatusCode::OK)
             }
@@ -91,7 +97,7 @@ impl Api {
             "/metrics" => self.metrics(),
             "/member" => self.member().await,
             "/member/files" => self.member_files().await,
-            delegate::HISTORY => self.history().await,
+            delegate::HISTORY => self.history(query).await,
             "/snapshot/full" => match is_final(query) {
                 Ok(is_final) => self.snapshot(request, move |it| it.full(is_final)).await,
                 Err(why) => serve::text(StatusCode::BAD_REQUEST, why),
@@ -107,7 +113,12 @@ impl Api {
                     serve::text(StatusCode::BAD_REQUEST, why)
                 }
             },
-            "/backup/restorable" => self.restorable().await,
+            "/backup/restorable" => self.restorable(RestoreTarget::default()).await,
+            POINT_ROUTE => match RestoreTarget::parse(query) {
+                Some(target) => self.restorable(target).await,
+                None => serve::text(StatusCode::BAD_REQUEST, INVALID_TARGET),
+            },
+            CAPACITY_ROUTE => to_response(self.capacity().await.map_err(NoSnapshot::Failed)),
             "/backup/access" => self.access().await,
             "/snapshot/latest" => self.latest(request).await,
             _ => serve::text(StatusCode::NOT_FOUND, "404 page not found\n"),
@@ -155,11 +166,31 @@ impl Api {
     }
 
     /// Runs a test restore locally. The request is not forwarded, because there is no leader after quorum loss.
-    async fn restorable(&self) -> Answer {
-        let Some(snapshots) = &self.snapshots else {
+    async fn restorable(&self, target: RestoreTarget) -> Answer {
+        let Some(verifier) = &self.seed().store else {
             return serve::text(StatusCode::METHOD_NOT_ALLOWED, NO_STORE);
         };
-        to_response(snapshots.restorable().await)
+        // A member with unreadable data can still test the backup.
+        let cluster = self.seed().blocking(|it, _| it.cluster()).await;
+        to_response(
+            verifier
+                .restorable(target, cluster.unwrap_or_default())
+                .await,
+        )
+    }
+
+    async fn capacity(&self) -> Result<Value, String> {
+        let config = self.source.read().map_err(|it| it.to_string())?;
+        let quota = config.quota().unwrap_or(u64::MAX);
+        Ok(json!(
+            self.seed()
+                .blocking(move |it, _| it.capacity(quota))
+                .await?
+        ))
+    }
+
+    pub(super) fn seed(&self) -> &Arc<Seed> {
+        &self.initialization.parts().seed
     }
 
     /// Checks the store's access settings locally. All members use the same store.
@@ -207,9 +238,10 @@ impl Api {
         }
     }
 
-    /// Reports to a peer without data whether the local member has ever run.
-    async fn history(&self) -> Answer {
-        match self.initialization.history().await {
+    /// Reports to a peer whether the local member has ever run, and whether its data reaches the revision `reaches`.
+    async fn history(&self, query: &str) -> Answer {
+        let revision = parameter(query, "reaches").and_then(|it| Revision::new(it.parse().ok()?));
+        match self.initialization.history(revision).await {
             Ok(history) => json(StatusCode::OK, &json!(history)),
             Err(error) => serve::text(StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n")),
         }
@@ -219,7 +251,7 @@ impl Api {
         if let Some(snapshots) = &self.snapshots {
             let health = snapshots.health();
             self.metrics.with(|it| {
-                it.set(Gauge::Healthy, if health.good { 1.0 } else { 0.0 });
+                it.set(Gauge::Healthy, if health.is_backed_up { 1.0 } else { 0.0 });
                 match health.age {
                     Some(age) => it.set(Gauge::CoveredAge, age),
                     None => it.omit(Gauge::CoveredAge),
@@ -248,7 +280,12 @@ impl Api {
             PeerState::Silent
         };
         let rendered = config.file.render(&config.name, &seen);
-        Ok(rendered.map_err(|error| self.source.error(error))?)
+        let rendered = rendered.map_err(|error| self.source.error(error))?;
+        let isolated = self
+            .seed()
+            .replay
+            .isolate(rendered, self.clients.local_endpoint());
+        isolated.map_err(RenderError::Isolation)
     }
 
     /// Handles a snapshot request locally on the leader, and otherwise forwards it to the leader's sidecar.
@@ -272,6 +309,8 @@ impl Api {
     }
 }
 
+const INVALID_TARGET: &str =
+    "invalid target: use revision=N or time=RFC3339, timeline=ID, or both\n";
 const NO_STORE: &str = "no backup store is configured; set --storage-provider\n";
 
 fn to_response(answer: Result<Value, NoSnapshot>) -> Answer {

@@ -1,11 +1,34 @@
-//! Executes the operator's orders during a recovery from quorum loss, before etcd starts. The protocol is defined in
-//! `druid_core::sidecar::recovery`.
+//! Executes the operator's orders during a recovery from quorum loss or a restore task, before etcd starts. The
+//! protocol is defined in `druid_core::sidecar::recovery`.
 
+use std::sync::Arc;
+use std::time::Duration;
+
+use druid_core::backup::point::Target;
+use druid_core::backup::timeline::Reason;
+use druid_core::etcd::Revision;
+use druid_core::sidecar::backup_report::RestoreReport;
 use druid_core::sidecar::initialize::{Action, LeaseInstruction};
-use druid_core::sidecar::recovery::{Order, OrderProgress};
+use druid_core::sidecar::recovery::{
+    Instruction, Lineage, MemberData, Memory, Order, OrderProgress, SeedOutcome,
+};
 
+use super::api::Api;
 use super::initialization::{InitError, Parts};
 use super::mounted::MemberConfig;
+use super::parts::{self, RestoreRequest};
+use super::peer_urls::{stop_etcd, wrapper_port};
+use super::seed::{Journal, Seed, final_backup};
+
+/// A store that does not respond must not delay the data report beyond the operator's default timeout.
+const LINEAGE_TIMEOUT: Duration = Duration::from_mins(2);
+
+/// How far an order got in one initialization.
+enum Executed {
+    Completely,
+    /// etcd must first apply the WAL. The order continues with the next initialization.
+    UntilReplay,
+}
 
 impl Parts {
     /// Records the hold on the volume, then reports the state of the data. The record keeps the hold in effect if the
@@ -25,44 +48,210 @@ impl Parts {
     /// Executes an order and reports the outcome.
     pub(super) async fn execute_order(
         &self,
-        instruction: &LeaseInstruction,
+        lease: &LeaseInstruction,
         order: Order,
         action: Action,
         config: &MemberConfig,
     ) -> Result<(), InitError> {
+        let LeaseInstruction::Order(instruction) = lease else {
+            return Ok(());
+        };
         tracing::warn!(?order, "executing recovery order");
-        let done = self
-            .execute_and_record(instruction, order, action, config)
-            .await;
+        let done = Box::pin(self.execute_and_record(instruction, order, action, config)).await;
         let progress = match &done {
-            Ok(()) => OrderProgress::Done,
+            Ok(Executed::UntilReplay) => return Ok(()),
+            Ok(Executed::Completely) => OrderProgress::Done,
             Err(error) => OrderProgress::Failed {
                 why: error.to_string(),
             },
         };
-        self.report(instruction, progress, config).await;
-        done
+        self.seed.replay.discard();
+        self.report(lease, progress, config).await;
+        done.map(drop)
     }
 
     async fn execute_and_record(
         &self,
-        instruction: &LeaseInstruction,
+        instruction: &Instruction,
         order: Order,
         action: Action,
         config: &MemberConfig,
-    ) -> Result<(), InitError> {
-        let LeaseInstruction::Order(instruction) = instruction else {
-            return Ok(());
-        };
-        let memory = instruction.begin(order);
-        let remember = |memory| async { self.data.remember(memory).await.map_err(InitError::Data) };
-        // An order that creates a cluster must be completed after a crash, even if it is revoked in the meantime.
-        if order.creates_cluster() {
-            remember(memory.clone()).await?;
+    ) -> Result<Executed, InitError> {
+        if let Some(plan) = instruction
+            .plan
+            .filter(|_| instruction.order == Order::Restore)
+        {
+            let checked = self
+                .seed
+                .blocking(move |it, runtime| it.require_tested_revision(runtime, plan));
+            checked.await.map_err(InitError::Restore)?;
         }
-        self.act(action, config).await?;
-        remember(memory.done()).await?;
-        self.data.hold(false).await.map_err(InitError::Data)
+        let memory = instruction.begin(order);
+        // An order that creates a cluster must be completed after a crash, even if it is revoked in the meantime. A
+        // restore task stays revocable until it has backed up the data.
+        if order.creates_cluster() && order != Order::Rewind {
+            self.remember(memory.clone()).await?;
+        }
+        self.members.expect_list(false);
+        let executed = match order {
+            Order::Rewind => self.rewind(instruction, config).await?,
+            Order::Fork => self.fork(instruction, config).await?,
+            Order::Restore => {
+                let report = self
+                    .restore(config, request(instruction, Reason::Restore))
+                    .await?;
+                self.record_outcome(self.journal(instruction).await?, &report)
+                    .await?
+            }
+            Order::Hold | Order::Alone | Order::Join => {
+                self.act(action, config).await?;
+                Executed::Completely
+            }
+        };
+        if let Executed::Completely = executed {
+            self.remember(memory.done()).await?;
+            self.data.hold(false).await.map_err(InitError::Data)?;
+        }
+        Ok(executed)
+    }
+
+    /// Backs up the data and restores the planned point. After a failure that left the data unchanged, the order counts
+    /// as not started, so that the operator can revoke it and restart the previous cluster.
+    async fn rewind(
+        &self,
+        instruction: &Instruction,
+        config: &MemberConfig,
+    ) -> Result<Executed, InitError> {
+        let mut journal = self.journal(instruction).await?;
+        let data = self.data.member_data().await.map_err(InitError::Data)?;
+        // After a crash, the restored data may already be in place. It must not be taken for the previous state.
+        if self.is_unchanged(&journal).await? {
+            self.remember(journal.earlier.clone()).await?;
+            if let MemberData::Data { .. } = data {
+                let applied = self.seed.blocking(|it, _| it.replay.applied(&it.dir)).await;
+                let Some(applied) = applied.map_err(InitError::Restore)? else {
+                    return Ok(Executed::UntilReplay);
+                };
+                let stored = self
+                    .seed
+                    .blocking(move |it, runtime| final_backup::store(it, runtime, &applied));
+                let failed =
+                    |why| InitError::Restore(format!("cannot back up the current data: {why}"));
+                journal.previous = stored.await.map_err(failed)?;
+                self.seed.replay.discard();
+            }
+        }
+        self.write_journal(journal.clone()).await?;
+        self.remember(instruction.begin(Order::Rewind)).await?;
+        match self
+            .restore(config, request(instruction, Reason::PointInTime))
+            .await
+        {
+            Ok(report) => self.record_outcome(journal, &report).await,
+            Err(error) => {
+                if self.is_unchanged(&journal).await? {
+                    self.remember(journal.earlier).await?;
+                }
+                Err(error)
+            }
+        }
+    }
+
+    /// Continues with the local data at a bumped revision. The cluster is down, so it starts without the bump rather
+    /// than not at all.
+    async fn fork(
+        &self,
+        instruction: &Instruction,
+        config: &MemberConfig,
+    ) -> Result<Executed, InitError> {
+        let journal = self.journal(instruction).await?;
+        let seen = request(instruction, Reason::Recovery).seen;
+        let member = parts::Target {
+            name: config.name.clone(),
+            peer_urls: config.peer_urls.clone(),
+        };
+        let bumped = if instruction.revokes.is_some() {
+            Err("the task has ended".to_owned())
+        } else {
+            let bumped = self.seed.blocking(move |it, runtime| {
+                let applied = it.replay.applied(&it.dir)?;
+                applied
+                    .map(|applied| it.bump(runtime, &applied, &member, seen))
+                    .transpose()
+            });
+            bumped.await
+        };
+        match bumped {
+            Ok(None) => Ok(Executed::UntilReplay),
+            Ok(Some(report)) => {
+                self.publish_restore(config, report.clone()).await;
+                self.record_outcome(journal, &report).await
+            }
+            Err(why) => {
+                tracing::error!(why, "revision bump failed; continuing without it");
+                self.act(Action::Alone, config).await?;
+                Ok(Executed::Completely)
+            }
+        }
+    }
+
+    async fn remember(&self, memory: Memory) -> Result<(), InitError> {
+        self.data.remember(memory).await.map_err(InitError::Data)
+    }
+
+    async fn journal(&self, instruction: &Instruction) -> Result<Journal, InitError> {
+        let task = instruction.task.clone();
+        self.seed
+            .blocking(|it, _| it.journal(task))
+            .await
+            .map_err(InitError::Data)
+    }
+
+    async fn write_journal(&self, journal: Journal) -> Result<(), InitError> {
+        self.seed
+            .blocking(move |it, _| it.write_journal(&journal))
+            .await
+            .map_err(InitError::Data)
+    }
+
+    /// Every restore gives the data a new cluster ID.
+    async fn is_unchanged(&self, journal: &Journal) -> Result<bool, InitError> {
+        let cluster = self
+            .seed
+            .blocking(|it, _| it.cluster())
+            .await
+            .map_err(InitError::Data)?;
+        Ok(cluster.map(|it| it.0) == journal.cluster)
+    }
+
+    async fn record_outcome(
+        &self,
+        mut journal: Journal,
+        report: &RestoreReport,
+    ) -> Result<Executed, InitError> {
+        journal.outcome = Some(SeedOutcome {
+            source: report.point.revision,
+            bumped_to: report.bumped_to,
+            timeline: report.timeline,
+            previous: journal.previous,
+        });
+        self.write_journal(journal).await?;
+        Ok(Executed::Completely)
+    }
+
+    /// Compares the data with the store once per task, because a hold is reported every second.
+    async fn lineage(&self, task: &str) -> Lineage {
+        let mut known = self.seed.lineage.lock().await;
+        if let Some((_, lineage)) = known.as_ref().filter(|(of, _)| of == task) {
+            return lineage.clone();
+        }
+        let compared =
+            tokio::time::timeout(LINEAGE_TIMEOUT, self.seed.blocking(Seed::compare)).await;
+        let compared = compared
+            .unwrap_or_else(|_| Err("the comparison with the backup store timed out".to_owned()));
+        let lineage = compared.unwrap_or_else(|why| Lineage::Unknown { why });
+        *known = Some((task.to_owned(), lineage.clone()));
+        lineage
     }
 
     /// Reports progress if the Lease contains an order.
@@ -72,9 +261,60 @@ impl Parts {
         progress: OrderProgress,
         config: &MemberConfig,
     ) {
-        if let LeaseInstruction::Order(instruction) = instruction {
-            let report = instruction.report(progress);
-            self.leases.report(&config.name, report).await;
+        let LeaseInstruction::Order(instruction) = instruction else {
+            return;
+        };
+        let mut report = instruction.report(progress);
+        match &report.course {
+            OrderProgress::Holds {
+                data: MemberData::Data { .. },
+            } if instruction.revokes.is_none() => {
+                report.lineage = Some(self.lineage(&instruction.task).await);
+            }
+            OrderProgress::Done => {
+                report.outcome = self
+                    .journal(instruction)
+                    .await
+                    .ok()
+                    .and_then(|it| it.outcome)
+            }
+            OrderProgress::Holds { .. } | OrderProgress::Failed { .. } => {}
         }
+        self.leases.report(&config.name, report).await;
+    }
+}
+
+/// Stops each etcd that has applied the WAL for an order, so that its container restarts and the order continues.
+pub(super) async fn supervise_replay(api: Arc<Api>) {
+    let parts = api.initialization.parts();
+    loop {
+        parts.seed.replay.finished(&api.clients).await;
+        api.initialization.etcd_runs();
+        let port = wrapper_port(&parts.leases, &api.source).await;
+        if let Err(why) = stop_etcd(&api.clients, port).await
+            && let Ok(config) = api.source.member_config()
+        {
+            tracing::error!(why, "stopping etcd failed");
+            let why = format!(
+                "cannot stop etcd after it has applied the WAL ({why}); restart the etcd container"
+            );
+            let (_, instruction) = parts.leases.read(&config.name).await;
+            parts
+                .report(&instruction, OrderProgress::Failed { why }, &config)
+                .await;
+        }
+    }
+}
+
+/// An older operator sends no plan.
+fn request(instruction: &Instruction, reason: Reason) -> RestoreRequest {
+    let plan = instruction.plan;
+    RestoreRequest {
+        timeline: plan.and_then(|it| it.timeline),
+        target: plan
+            .and_then(|it| it.revision)
+            .map_or(Target::Latest, Target::Revision),
+        reason,
+        seen: plan.map_or(Revision::FIRST, |it| it.seen),
     }
 }

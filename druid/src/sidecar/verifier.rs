@@ -1,37 +1,43 @@
-//! Verifies a stored full snapshot, or runs a test restore of the latest snapshot chain.
+//! Verifies a stored full snapshot, or runs a test restore.
 
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use druid_core::backup::listing::{Listing, Object};
 use druid_core::backup::names::Kind;
+use druid_core::backup::point::Target;
 use druid_core::backup::replay::Plan;
 use druid_core::backup::restorable::{BaseChoice, Loss};
+use druid_core::etcd::data_dir::ClusterId;
+use druid_core::sidecar::recovery::lineage::own_timeline;
+use druid_core::sidecar::recovery::test_restore::RestoreTarget;
 use serde_json::{Value, json};
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 
 use super::backups::create_dir;
 use super::parts::NoSnapshot;
-use crate::backup::restore::database::{self, RestoreError};
+use crate::backup::restore::database::{self, Replayed, RestoreError};
 use crate::backup::restore::read;
 use crate::backup::restore::source::Source;
 use crate::backup::store::location::Location;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Verifier {
-    location: Location,
-    spool: PathBuf,
+    pub(super) location: Location,
+    pub(super) spool: PathBuf,
+    pub(super) writer: Option<String>,
     /// Allows one operation at a time, because the database is decompressed onto etcd's own volume.
     permits: Arc<Semaphore>,
 }
 
 impl Verifier {
     /// `spool` is the directory for decompressed snapshots. It requires space for one database.
-    pub(crate) fn new(location: Location, spool: PathBuf) -> Self {
+    pub(crate) fn new(location: Location, spool: PathBuf, writer: Option<String>) -> Self {
         Self {
             location,
             spool,
+            writer,
             permits: Arc::new(Semaphore::new(1)),
         }
     }
@@ -41,8 +47,13 @@ impl Verifier {
     pub(crate) async fn verify(&self, name: &str) -> Result<Value, NoSnapshot> {
         let name = name.to_owned();
         self.run_exclusively(move |this, runtime, listing| {
-            let mut found = listing.snapshots().iter();
-            let found = found.find(|it| last(it) == name);
+            // Two timelines can have a snapshot of the same name. Those of the selected timeline come last.
+            let own = listing.select(None, this.writer.as_deref());
+            let found = own
+                .as_ref()
+                .unwrap_or(listing)
+                .all_snapshots()
+                .rfind(|it| last(it) == name);
             let missing = || format!("snapshot {name} does not exist in the backup store");
             let object = found.ok_or_else(missing).map_err(NoSnapshot::Failed)?;
             if object.key.name.kind() != Kind::Full {
@@ -90,14 +101,42 @@ impl Verifier {
         }))
     }
 
-    /// Restores the latest chain into an unnamed temporary file. Returns `revision`, `base`, `deltas`, `writtenAt` of
-    /// the latest snapshot, and the database's `bytes`. Fails with [`NoSnapshot::Damaged`] if the content of the store
-    /// prevents a restore.
-    pub(crate) async fn restorable(&self) -> Result<Value, NoSnapshot> {
-        self.run_exclusively(Self::replay).await
+    /// Runs a test restore for a member of `cluster`. Returns `revision`, `point`, `base`, `deltas`, `writtenAt` of the
+    /// last snapshot, and the database's `bytes`. Fails with [`NoSnapshot::Damaged`] if the content of the store
+    /// prevents the restore.
+    pub(crate) async fn restorable(
+        &self,
+        wanted: RestoreTarget,
+        cluster: Option<ClusterId>,
+    ) -> Result<Value, NoSnapshot> {
+        self.run_exclusively(move |this, runtime, listing| {
+            let timeline = match wanted.timeline {
+                Some(wanted) => listing.timelines().find(wanted),
+                None => own_timeline(listing.timelines(), this.writer.as_deref(), cluster),
+            };
+            let timeline = timeline.map_err(|it| NoSnapshot::Damaged(it.to_string()))?;
+            let replayed = this.replay(runtime, &listing.on(timeline), wanted.target())?;
+            let chain = &replayed.chain;
+            let newest = chain.deltas.last().map_or(&chain.base, |it| &it.object);
+            Ok(json!({
+                "revision": replayed.report.revision.get(),
+                "point": replayed.point,
+                "base": last(&chain.base),
+                "deltas": chain.deltas.len(),
+                "writtenAt": newest.key.name.created().time().to_string(),
+                "bytes": replayed.bytes,
+            }))
+        })
+        .await
     }
 
-    fn replay(&self, runtime: &Handle, listing: &Listing) -> Result<Value, NoSnapshot> {
+    /// Restores into an unnamed temporary file.
+    pub(super) fn replay(
+        &self,
+        runtime: &Handle,
+        listing: &Listing,
+        target: Target,
+    ) -> Result<Replayed, NoSnapshot> {
         create_dir(&self.spool).map_err(NoSnapshot::Failed)?;
         let into = tempfile::tempfile_in(&self.spool);
         let into =
@@ -107,25 +146,17 @@ impl Verifier {
             location: &self.location,
             listing,
             begin: BaseChoice::Newest,
+            target,
             loss: Loss::Refused,
             spool: &self.spool,
         };
         let replayed = database::replay(&source, &Plan::nobody(), &into, &mut |_| {});
-        let replayed = replayed.map_err(|error| match error {
+        replayed.map_err(|error| match error {
             RestoreError::Refused(_) => NoSnapshot::Damaged(error.to_string()),
             RestoreError::Store(_) | RestoreError::Disk { .. } | RestoreError::Plan(_) => {
                 NoSnapshot::Failed(error.to_string())
             }
-        })?;
-        let chain = &replayed.chain;
-        let newest = chain.deltas.last().map_or(&chain.base, |it| &it.object);
-        Ok(json!({
-            "revision": replayed.report.revision.get(),
-            "base": last(&chain.base),
-            "deltas": chain.deltas.len(),
-            "writtenAt": newest.key.name.created().time().to_string(),
-            "bytes": replayed.bytes,
-        }))
+        })
     }
 }
 
@@ -205,17 +236,23 @@ mod tests {
             prefix: Prefix::parse("p").unwrap(),
             address: String::new(),
         };
-        let verifier = Verifier::new(location, root.path().join("spool"));
+        let verifier = Verifier::new(location, root.path().join("spool"), None);
         let first = tokio::spawn({
             let verifier = verifier.clone();
             async move { verifier.verify(FULL).await }
         });
         store.reached.acquire().await.unwrap().forget();
-        assert_eq!(verifier.restorable().await, Err(NoSnapshot::Busy));
+        assert_eq!(
+            verifier.restorable(RestoreTarget::default(), None).await,
+            Err(NoSnapshot::Busy)
+        );
         assert_eq!(verifier.verify(FULL).await, Err(NoSnapshot::Busy));
         first.abort();
         assert!(first.await.unwrap_err().is_cancelled());
-        assert_eq!(verifier.restorable().await, Err(NoSnapshot::Busy));
+        assert_eq!(
+            verifier.restorable(RestoreTarget::default(), None).await,
+            Err(NoSnapshot::Busy)
+        );
         store.gate.add_permits(100);
         let read = loop {
             match verifier.verify(FULL).await {
@@ -224,12 +261,36 @@ mod tests {
             }
         };
         assert!(matches!(read, Err(NoSnapshot::Failed(_))), "{read:?}");
-        let restorable = verifier.restorable().await;
+        let restorable = verifier.restorable(RestoreTarget::default(), None).await;
         assert!(
             matches!(restorable, Err(NoSnapshot::Damaged(_))),
             "{restorable:?}"
         );
     }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn snapshots_of_every_timeline_are_verified() {
+        let root = tempfile::tempdir().unwrap();
+        let mut verifier = genuine(&root.path().join("spool"));
+        let listing = verifier.location.listing().await.unwrap();
+        let full = listing.bases().next().unwrap();
+        let (key, name) = (full.key.to_string(), last(full));
+        let bytes = verifier
+            .location
+            .store
+            .get(&key, 0..full.bytes.unwrap())
+            .await
+            .unwrap();
+        for (timeline, name) in [("timelines/2", name.as_str()), ("timelines/3", FULL)] {
+            fs::create_dir_all(root.path().join(timeline)).unwrap();
+            fs::write(root.path().join(timeline).join(name), &bytes).unwrap();
+        }
+        verifier.location.store = Arc::new(Local::new(root.path().to_owned()));
+        for name in [name.as_str(), FULL] {
+            assert_eq!(verifier.verify(name).await.unwrap()["name"], name);
+        }
+    }
+
     /// The spool directory for the child process of [`full_disk_is_not_reported_as_a_corrupt_backup`].
     const CRAMPED: &str = "DRUID_TEST_CRAMPED";
 
@@ -240,13 +301,16 @@ mod tests {
             prefix: Prefix::parse("").unwrap(),
             address: String::new(),
         };
-        Verifier::new(location, spool.to_owned())
+        Verifier::new(location, spool.to_owned(), None)
     }
 
     #[tokio::test(flavor = "multi_thread")]
     async fn full_disk_is_not_reported_as_a_corrupt_backup() {
         let spool = tempfile::tempdir().unwrap();
-        genuine(spool.path()).restorable().await.unwrap();
+        genuine(spool.path())
+            .restorable(RestoreTarget::default(), None)
+            .await
+            .unwrap();
         let output = Command::new("sh")
             .args(["-c", "trap '' XFSZ; ulimit -f 8; exec \"$@\"", "sh"])
             .arg(std::env::current_exe().unwrap())
@@ -266,7 +330,9 @@ mod tests {
     #[ignore = "subprocess: run by the test above, where files may not grow"]
     async fn in_the_child_there_is_no_room() {
         let spool = std::env::var(CRAMPED).unwrap();
-        let tried = genuine(Path::new(&spool)).restorable().await;
+        let tried = genuine(Path::new(&spool))
+            .restorable(RestoreTarget::default(), None)
+            .await;
         let Err(NoSnapshot::Failed(why)) = tried else {
             panic!("{tried:?}");
         };

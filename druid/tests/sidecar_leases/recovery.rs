@@ -1,5 +1,7 @@
 //! End-to-end tests of the recovery orders `Hold`, `Alone`, `Restore` and `Join`.
 
+mod rewind;
+
 use std::fs;
 
 use nix::sys::signal::Signal;

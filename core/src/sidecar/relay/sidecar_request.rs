@@ -3,6 +3,8 @@
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use crate::sidecar::recovery::test_restore::{CAPACITY_ROUTE, POINT_ROUTE, RestoreTarget};
+
 /// A relayed `/snapshot/latest` lists the oldest deltas of the chain, up to this many. A shorter chain is safe:
 /// maintenance then compacts less history.
 const MAX_DELTAS: usize = 400;
@@ -38,6 +40,10 @@ pub enum SidecarRequest {
     LatestSnapshots,
     /// Runs a test restore.
     Restorable,
+    /// Runs a test restore to a chosen point.
+    RestorableTo(RestoreTarget),
+    /// The member's free space and quota.
+    Capacity,
 }
 
 /// The HTTP answer to a relayed [`SidecarRequest`].
@@ -61,6 +67,8 @@ impl SidecarRequest {
             Self::DeltaSnapshot => "/snapshot/delta",
             Self::LatestSnapshots => "/snapshot/latest",
             Self::Restorable => "/backup/restorable",
+            Self::RestorableTo(target) => return format!("{POINT_ROUTE}?{}", target.query()),
+            Self::Capacity => CAPACITY_ROUTE,
         };
         path.to_owned()
     }

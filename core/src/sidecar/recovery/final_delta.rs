@@ -1,0 +1,62 @@
+//! Builds a delta snapshot from the database of a stopped member, for the writes that its snapshotter has missed.
+
+use std::collections::BTreeMap;
+
+use jiff::Timestamp;
+
+use crate::backup::database::compaction_revision;
+use crate::backup::delta::{Change, Encoder, Event};
+use crate::etcd::Revision;
+use crate::etcd::bolt::{ReadAt, Reader};
+use crate::etcd::mvcc::{KeyValue, Lease, RowKey, bucket};
+
+/// The delta is held in memory.
+const MAX_BYTES: usize = 32 << 20;
+
+/// Encodes the revisions after `stored`. Returns `None` if they are compacted, unreadable or too large, in which case
+/// only a full snapshot can store them.
+pub fn encode<S: ReadAt + Copy>(database: S, stored: Revision, time: Timestamp) -> Option<Vec<u8>> {
+    compaction_revision(database)
+        .ok()
+        .filter(|it| *it <= stored)?;
+    let mut reader = Reader::open::<()>(database).ok()?;
+    let mut ttls = BTreeMap::new();
+    let leases = reader.rows(bucket::LEASE, |row| {
+        let lease = Lease::decode(row.value).map_err(drop)?;
+        ttls.insert(lease.id, lease.ttl);
+        Ok::<_, ()>(())
+    });
+    leases.ok()?;
+    let (mut encoder, mut delta) = (Encoder::new(), Vec::new());
+    let events = reader.rows(bucket::KEY, |row| {
+        let at = RowKey::parse(row.key).ok_or(())?;
+        if at.main() <= stored {
+            return Ok(());
+        }
+        if delta.len() > MAX_BYTES || (delta.is_empty() && at.main() != stored.next()) {
+            return Err(());
+        }
+        let record = KeyValue::decode(row.value).map_err(drop)?;
+        let change = if at.is_tombstone() {
+            Change::Delete
+        } else {
+            Change::Put {
+                created: Revision::new(record.create_revision).ok_or(())?,
+                version: record.version,
+                value: record.value,
+                lease: record.lease,
+                lease_ttl: ttls.get(&record.lease).copied(),
+            }
+        };
+        let event = Event {
+            key: record.key,
+            revision: at.main(),
+            change,
+            time,
+        };
+        encoder.push(&event, &mut delta).map_err(drop)
+    });
+    events.ok()?;
+    encoder.finish(&mut delta).ok()?;
+    Some(delta)
+}

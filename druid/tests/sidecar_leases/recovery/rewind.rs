@@ -1,0 +1,266 @@
+//! The orders `Rewind` and `Fork`, on a member whose last acknowledged writes are only in its WAL.
+
+use std::time::Duration;
+
+use test_support::etcd::Release;
+use test_support::sidecar::Pods;
+use test_support::sidecar::backed::{delete, everything, kill_all, names};
+
+use super::*;
+
+const BUMP: i64 = 1_000_000_000;
+
+struct Single {
+    pods: Pods,
+    namespace: Namespace,
+}
+
+impl Single {
+    fn start(name: &'static str, release: Release) -> Self {
+        let (namespace, mut pods) = (Namespace::new(name), with_store(release, &FLAGS));
+        // etcd does not commit its database during the test.
+        pods.mounted["backend-batch-interval"] = json!(3_600_000_000_000_u64);
+        pods.write_mounted();
+        namespace.make(&["a-0", "a-full-snap", "a-delta-snap"], pods.dir.path());
+        let member = &mut pods.members[0];
+        let args = [format!("--etcd-wrapper-port={}", member.wrapper)];
+        namespace.cluster.apply(&[json!({
+            "apiVersion": "v1", "kind": "Pod", "metadata": {"name": "a-0", "namespace": name},
+            "spec": {"containers": [{"name": "etcd", "image": "etcd", "args": args}]},
+        })]);
+        name.clone_into(&mut member.namespace);
+        member.kubeconfig = Some(namespace.cluster.kubeconfig());
+        member.start();
+        member.await_ready();
+        await_based(member);
+        Self { pods, namespace }
+    }
+
+    fn member(&self) -> &Pod {
+        &self.pods.members[0]
+    }
+
+    /// Kills the pod, and starts it with an instruction. `Null` withdraws the instruction.
+    fn restart_with(&mut self, instruction: &Value) {
+        kill_all(&mut self.pods.members[0]);
+        let text = instruction.is_object().then(|| instruction.to_string());
+        let patch =
+            json!({"metadata": {"annotations": {INSTRUCTION: text, REPORT: null}}}).to_string();
+        let words = [
+            "patch",
+            "lease",
+            "a-0",
+            "--type=merge",
+            "-p",
+            &patch,
+            "-n",
+            self.namespace.name,
+        ];
+        self.namespace.cluster.kubectl(&words);
+        self.pods.members[0].start();
+    }
+
+    /// Restarts the etcd container if it has exited, as kubelet does.
+    fn keep_running(&mut self) {
+        let member = &mut self.pods.members[0];
+        if member.etcd.as_mut().unwrap().try_wait().unwrap().is_some() {
+            member.start_etcd();
+        }
+    }
+
+    fn execute(&mut self, instruction: &Value, state: &str) -> Value {
+        self.restart_with(instruction);
+        let mut report = Value::Null;
+        until("the member reports", || {
+            self.keep_running();
+            report = self.namespace.report("a-0");
+            !report.is_null()
+        });
+        assert_eq!(report["state"], state, "{report}");
+        if state == "done" {
+            self.member().await_ready();
+        }
+        report
+    }
+}
+
+fn rewind(task: &str, point: &Value) -> Value {
+    let plan = json!({"seen": 1, "timeline": point["timeline"], "revision": point["revision"]});
+    json!({"task": task, "order": "Rewind", "plan": plan})
+}
+
+fn tested(member: &Pod, revision: i64) -> Value {
+    until("it leads", || member.leads());
+    ask(member, "/snapshot/delta");
+    ask(
+        member,
+        &format!("/backup/restorable/point?revision={revision}"),
+    )["point"]
+        .clone()
+}
+
+#[test]
+fn undo_of_a_restore_has_the_writes_that_no_snapshotter_stored() {
+    let mut it = Single::start("rewind", V3_5_27);
+    let (revision, before) = (put(it.member(), "a", "1"), everything(it.member()));
+    let order = rewind("restore", &tested(it.member(), revision));
+    delete(it.member(), "a");
+    let (last, present) = (put(it.member(), "b", "2"), everything(it.member()));
+
+    let outcome = it.execute(&order, "done")["outcome"].clone();
+    assert_eq!(everything(it.member()), before);
+    assert_eq!(outcome["previous"]["revision"], last);
+    assert!(put(it.member(), "c", "3") > BUMP);
+    let superseding = format!("Full-00000000-{last:08}-");
+    assert!(
+        !names(it.member())
+            .iter()
+            .any(|it| it.starts_with(&superseding))
+    );
+    assert_eq!(
+        it.execute(&order, "done")["outcome"],
+        outcome,
+        "a restart repeats only the report"
+    );
+
+    it.execute(&rewind("undo", &outcome["previous"]), "done");
+    assert_eq!(everything(it.member()), present);
+}
+
+#[test]
+fn failed_restore_can_be_revoked_and_leaves_the_data_unchanged() {
+    let mut it = Single::start("rewind-fails", V3_5_27);
+    let last = put(it.member(), "a", "1");
+    assert_eq!(
+        it.member()
+            .ask("/backup/restorable/point?revision=99")
+            .status,
+        422
+    );
+    let less = it.execute(
+        &json!({"task": "t", "order": "Restore", "plan": {"seen": 1, "tested": 99}}),
+        "failed",
+    );
+    assert!(
+        less["why"]
+            .as_str()
+            .unwrap()
+            .contains("reached revision 99"),
+        "{less}"
+    );
+    let mut order = rewind("restore", &json!({"timeline": "1", "revision": 99}));
+    it.execute(&order, "failed");
+    (order["order"], order["revokes"]) = (json!("Hold"), json!("Rewind"));
+    it.restart_with(&order);
+    until("the member holds", || {
+        it.keep_running();
+        it.namespace.report("a-0")["state"] == "holds"
+    });
+    it.restart_with(&Value::Null);
+    it.member().await_ready();
+    assert_eq!(
+        (put(it.member(), "b", "2"), aside(it.member())),
+        (last + 1, 0)
+    );
+}
+
+fn fork_applies_the_wal_before_the_bump(name: &'static str, release: Release) {
+    let mut it = Single::start(name, release);
+    let revision = put(it.member(), "a", "1");
+    // After an early bump, the comparison would fail and `b` would be missing.
+    let transaction = json!({
+        "compare": [{"key": "YQ==", "target": "MOD", "mod_revision": revision}],
+        "success": [{"request_put": {"key": "Yg=="}}],
+    });
+    call(it.member(), "/v3/kv/txn", &transaction);
+    let present = everything(it.member());
+    assert_eq!(
+        it.execute(&json!({"task": "t", "order": "Hold"}), "holds")["lineage"]["is"],
+        "current"
+    );
+    let report = it.execute(
+        &json!({"task": "t", "order": "Fork", "plan": {"seen": 500}}),
+        "done",
+    );
+    assert!(it.member().log("server").contains("to apply the WAL"));
+    assert_eq!(
+        report["outcome"]["source"],
+        revision + 1,
+        "{}",
+        it.member().log("server")
+    );
+    assert_eq!(everything(it.member()), present);
+    assert_eq!(
+        ask(it.member(), "/backup/restorable")["revision"],
+        500 + BUMP
+    );
+    assert_eq!(put(it.member(), "c", "3"), 501 + BUMP);
+}
+
+#[test]
+fn seed_applies_its_wal_before_the_bump() {
+    fork_applies_the_wal_before_the_bump("fork", V3_5_27);
+}
+
+#[test]
+#[ignore = "slow: cargo xtask test --full"]
+fn seed_applies_its_wal_before_the_bump_on_other_versions() {
+    fork_applies_the_wal_before_the_bump("fork-3-4", Release::V3_4_34);
+    fork_applies_the_wal_before_the_bump("fork-3-6", Release::V3_6_15);
+}
+
+#[test]
+#[ignore = "slow: cargo xtask test --full"]
+fn damaged_delta_after_the_target_does_not_prevent_the_undo() {
+    let mut it = Single::start("rewind-damaged", V3_5_27);
+    let point = tested(it.member(), put(it.member(), "a", "1"));
+    let damaged = put(it.member(), "b", "2");
+    let delta = ask(it.member(), "/snapshot/delta");
+    tested(it.member(), put(it.member(), "c", "3"));
+    fs::write(
+        it.member().store.join(delta["snapName"].as_str().unwrap()),
+        [7; 200],
+    )
+    .unwrap();
+    assert_eq!(
+        it.member()
+            .ask(&format!("/backup/restorable/point?revision={damaged}"))
+            .status,
+        422
+    );
+    let present = everything(it.member());
+    let report = it.execute(&rewind("restore", &point), "done");
+    it.execute(&rewind("undo", &report["outcome"]["previous"]), "done");
+    assert_eq!(everything(it.member()), present);
+}
+
+#[test]
+#[ignore = "slow: cargo xtask test --full"]
+fn restore_and_undo_survive_a_kill_at_each_step() {
+    let mut it = Single::start("rewind-killed", V3_5_27);
+    let steps = [
+        "to apply the WAL",
+        "stored the latest writes",
+        "decompressing full snapshot",
+        "moved aside",
+    ];
+    for step in steps {
+        let (revision, before) = (put(it.member(), step, "1"), everything(it.member()));
+        let order = rewind(step, &tested(it.member(), revision));
+        put(it.member(), step, "2");
+        let present = everything(it.member());
+        let count = |it: &Single| it.member().log("server").matches(step).count();
+        let earlier = count(&it);
+        it.restart_with(&order);
+        let is_reached = (0..60_000).any(|_| {
+            std::thread::sleep(Duration::from_millis(1));
+            it.keep_running();
+            count(&it) > earlier
+        });
+        assert!(is_reached, "{step}");
+        let report = it.execute(&order, "done");
+        assert_eq!(everything(it.member()), before, "{step}");
+        it.execute(&rewind("undo", &report["outcome"]["previous"]), "done");
+        assert_eq!(everything(it.member()), present, "{step}");
+    }
+}
