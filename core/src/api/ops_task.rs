@@ -5,12 +5,14 @@
 )]
 
 mod pruning;
+mod restore;
 
 use kube_derive::CustomResource;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub use pruning::InvalidConfigAnnotation;
+pub use restore::{RestoreConfig, RestoreResult};
 
 use super::common::LastError;
 use super::number::Int32;
@@ -84,6 +86,10 @@ pub struct EtcdOpsTaskConfig {
     /// Merges the latest full snapshot and its delta snapshots into a new full snapshot.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub on_demand_snapshot_compaction: Option<OnDemandSnapshotCompaction>,
+    /// Restores the cluster to a revision or time in its backups. Requires the annotation
+    /// `druid.gardener.cloud/confirm-restore: "true"` on the task.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub restore: Option<RestoreConfig>,
 }
 
 /// Takes a snapshot.
@@ -164,7 +170,8 @@ pub struct RecoverFromQuorumLoss {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub allow_data_loss: Option<bool>,
     /// Whether to replace the PVCs of the members that rejoin. If false, their old data is moved aside on the same
-    /// volume. A PVC in phase `Lost` is always replaced. Default: false.
+    /// volume. A PVC in phase `Lost` is always replaced; any other only if its member has reported its data. Default:
+    /// false.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub remove_volumes: Option<bool>,
     /// Timeout for the members to stop.
@@ -303,6 +310,15 @@ pub struct TaskResult {
     /// Human-readable description of the writes that may have been lost.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub possible_loss: Option<String>,
+    /// Revision of the seed member's data before the revision bump. Absent if the revision was not bumped.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub source_revision: Option<i64>,
+    /// Timeline that the recovery or restore started.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub timeline: Option<String>,
+    /// State that a restore has chosen, and how to undo the restore.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub restore: Option<Box<RestoreResult>>,
 }
 
 /// A member that was defragmented.

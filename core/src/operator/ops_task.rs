@@ -30,7 +30,7 @@ use jiff::{SignedDuration, Timestamp};
 
 pub use answer::{
     Covered, Latest, Link, NotRestorable, Snapshot, SnapshotRequest, TaskOutput, chain, covered,
-    latest, newest, parse_snapshot_response, restorable,
+    latest, newest, parse_snapshot_response, restorable, restore_check,
 };
 pub use failure::{TaskFailure, is_transient_status};
 pub use inputs::{
@@ -44,7 +44,7 @@ pub use metrics::{Labels, PresentTasks, TaskMetrics};
 pub use progress::Progress;
 pub use recovery::{
     Backup, ClaimRemoval, Deletion, MemberResources, Phase, Recovery, RecoveryCluster,
-    RecoveryInputs, RecoveryStep, RemovableObject, TEST_RESTORE_TIMEOUT, WindUp, wind_up,
+    RecoveryInputs, RecoveryStep, RemovableObject, Restore, TEST_RESTORE_TIMEOUT, WindUp, wind_up,
 };
 pub use recovery_blocker::RecoveryBlocker;
 pub use status::TaskEvent;

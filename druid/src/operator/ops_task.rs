@@ -10,6 +10,7 @@ mod compaction;
 mod maintain;
 mod reconcile;
 mod recover;
+mod restore;
 mod running_tasks;
 #[cfg(test)]
 pub(super) mod tests;

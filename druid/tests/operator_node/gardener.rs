@@ -32,13 +32,9 @@ const CHAIN: &str = "DRUID-OPERATOR";
 
 #[test]
 fn the_gate_upgrades_and_rolls_back_under_gardeners_role_crds_and_network() {
-    let Some(cluster) = Cluster::node() else {
+    let Some(ns) = shoot() else {
         return;
     };
-    let ns = Namespace::new(Arc::new(Operator::on(cluster)), "shoot");
-    iptables(&ns, &format!("--new-chain {CHAIN}"));
-    iptables(&ns, &format!("--insert FORWARD --jump {CHAIN}"));
-    install(&ns, false);
     create_etcds(&ns);
     let writers = [MAIN, EVENTS].map(|it| Writer::start(Address::plain(ns.client(it))));
 
@@ -72,6 +68,15 @@ fn the_gate_upgrades_and_rolls_back_under_gardeners_role_crds_and_network() {
 
     writers.into_iter().for_each(Writer::finish);
     ns.is_idle();
+}
+
+/// Starts a node with the operator as Gardener installs it.
+pub(super) fn shoot() -> Option<Namespace> {
+    let ns = Namespace::new(Arc::new(Operator::on(Cluster::node()?)), "shoot");
+    iptables(&ns, &format!("--new-chain {CHAIN}"));
+    iptables(&ns, &format!("--insert FORWARD --jump {CHAIN}"));
+    install(&ns, false);
+    Some(ns)
 }
 
 fn install(ns: &Namespace, gate: bool) {

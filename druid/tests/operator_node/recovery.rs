@@ -42,7 +42,7 @@ pub(crate) fn await_end(ns: &Namespace, name: &str, state: &str, code: &str) -> 
 }
 
 /// The directory behind a pod's volume, on this machine.
-fn volume(ns: &Namespace, pod: &str) -> PathBuf {
+pub(crate) fn volume(ns: &Namespace, pod: &str) -> PathBuf {
     let claim = ns
         .operator
         .cluster
@@ -182,5 +182,46 @@ fn the_guide_recovers_a_cluster_from_its_only_surviving_member() {
         let name = it.as_ref().unwrap().file_name();
         name.to_string_lossy().contains(".before-")
     });
-    assert_eq!(aside.count(), 0, "the survivor keeps its data where it is");
+    assert_eq!(aside.count(), 1, "the data from before the bump is kept");
+    assert!(
+        result["recoveredRevision"].as_i64() > Some(1_000_000_000),
+        "{status:#}"
+    );
+}
+
+#[test]
+#[ignore = "slow: cargo xtask test --full"]
+fn members_whose_volumes_are_older_than_the_store_recover_from_the_backup() {
+    let Some(operator) = Operator::shared() else {
+        return;
+    };
+    let _shared = Operator::share();
+    let ns = Namespace::new(operator, "old-volumes");
+    let (writer, shell, all) = (backed_up(&ns), Shell::new(&ns), others(""));
+    let on_frozen_volumes = |commands: &str, then| {
+        for pod in &all {
+            ns.signal_etcd(pod, Signal::SIGSTOP);
+        }
+        for pod in &all {
+            shell.run(
+                &format!("cd '{}'; {commands}", volume(&ns, pod).display()),
+                0,
+            );
+        }
+        for pod in &all {
+            ns.signal_etcd(pod, then);
+        }
+    };
+    on_frozen_volumes("cp -a new.etcd earlier", Signal::SIGCONT);
+    writer.await_more();
+    writer.finish();
+    shell.run("kubectl druid snapshot main --delta --wait", 0);
+    let latest = etcd::revision(&Address::plain(ns.client("main"))).unwrap();
+    on_frozen_volumes("mv new.etcd later; mv earlier new.etcd", Signal::SIGKILL);
+    await_loss(&ns);
+    recover(&ns, "recover", &json!({}));
+    let result = &await_success(&ns, "recover")["result"];
+    assert_eq!(result["recoveredWith"], "Backup", "{result:#}");
+    assert_eq!(result["sourceRevision"], latest, "{result:#}");
+    await_recovered(&ns);
 }

@@ -3,6 +3,7 @@
 
 use jiff::Timestamp;
 use serde::Deserialize;
+use serde::de::DeserializeOwned;
 use thiserror::Error;
 
 use super::failure::TaskFailure;
@@ -12,6 +13,8 @@ use crate::lines::excerpt;
 
 /// The maximum length of a response excerpt in an error.
 const MAX_EXCERPT_CHARS: usize = 200;
+/// The refusal of a restore target ends with the reachable targets, which must not be cut off.
+const MAX_REFUSAL_CHARS: usize = 1000;
 
 /// The output of a successful task.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -210,6 +213,25 @@ pub fn restorable(status: u16, body: &[u8]) -> Result<Covered, NotRestorable> {
         revision: parsed.revision,
         at: parsed.written_at,
     })
+}
+
+/// Parses a response of the routes in [`crate::sidecar::recovery::test_restore`].
+///
+/// # Errors
+/// Fails if the sidecar refuses the restore or the result is unknown.
+pub fn restore_check<T: DeserializeOwned>(status: u16, body: &[u8]) -> Result<T, NotRestorable> {
+    let text = excerpt(String::from_utf8_lossy(body).trim(), MAX_REFUSAL_CHARS);
+    match status {
+        200 => serde_json::from_slice(body)
+            .map_err(|error| NotRestorable::Unknown(format!("{error}: {text}"))),
+        404 => Err(NotRestorable::Unknown(
+            "the sidecar does not support restore tasks; run this version of druid as the sidecar"
+                .to_owned(),
+        )),
+        422 => Err(NotRestorable::Corrupt(text)),
+        503 => Err(NotRestorable::Busy(text)),
+        _ => Err(NotRestorable::Unknown(format!("status {status}: {text}"))),
+    }
 }
 
 /// Parses the response to a request for [`SnapshotRequest::path`].

@@ -202,20 +202,25 @@ impl EtcdLookup {
         let name = cluster.name.clone();
         // Maintenance checks member health itself and needs no backups. Snapshot compaction needs only the backup store
         // and a sidecar that reports the result.
-        let (needs_store, needs_ready) = match operation.kind {
+        let (needs_store, needs_ready) = match &operation.kind {
             Kind::Snapshot(_) => (true, true),
             Kind::SnapshotCompaction => (true, false),
-            Kind::Maintenance(_) | Kind::Recovery(_) => (false, false),
+            Kind::Maintenance(_) => (false, false),
+            Kind::Recovery(recovery) => (recovery.restore.is_some(), false),
         };
         let recovers = matches!(operation.kind, Kind::Recovery(_));
-        if !needs_store && !cluster.sidecar.addresses.is_empty() {
+        let restores = recovers && needs_store;
+        if (recovers || !needs_store) && !cluster.sidecar.addresses.is_empty() {
             return Err(TaskFailure::Spec(SpecError::ExternalMembers));
         }
         if recovers && cluster.shared {
             return Err(TaskFailure::Spec(SpecError::ExistingCluster));
         }
-        if recovers && cluster.replicas == 1 {
+        if recovers && !restores && cluster.replicas == 1 {
             return Err(TaskFailure::OneMember(name));
+        }
+        if restores && cluster.replicas == 0 {
+            return Err(TaskFailure::Hibernated(name));
         }
         match cluster.lifecycle {
             Lifecycle::Deleting => return Err(TaskFailure::EtcdDeleting(name)),

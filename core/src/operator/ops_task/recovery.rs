@@ -7,16 +7,19 @@
 //!    is evidence of quorum, even if the operator cannot reach its member.
 //! 2. Instruct all members to hold, and replace every pod whose etcd may be running. From then on no etcd runs, and
 //!    each sidecar reports the state of its data.
-//! 3. Select the seed. The member with the most up-to-date raft log starts as a single-member cluster, unless it is
-//!    behind the backup. In that case, one member restores the backup.
+//! 3. Select the seed. The member with the most up-to-date raft log starts as a single-member cluster, unless the
+//!    backup continues its history. In that case, one member restores the backup. Either way the revision is bumped.
 //! 4. When the seed serves and the status records its source, the other members join as learners. Members that need a
 //!    new volume get it first.
 //! 5. Finish when all members vote and their hashes match.
+//!
+//! A [`Restore`] takes the same steps, with its own admission and seed order.
 //!
 //! [`wind_up`] cleans up the remaining instructions, however the recovery ends. Each [`Phase`] has its own timeout,
 //! which restarts when another operator process takes over.
 
 mod member_resources;
+mod restore;
 mod source;
 mod winding_up;
 
@@ -26,11 +29,13 @@ use std::fmt;
 use jiff::{SignedDuration, Timestamp};
 
 pub use member_resources::{MemberResources, RemovableObject};
+pub use restore::Restore;
 pub use winding_up::{WindUp, wind_up};
 
 use super::recovery_blocker::RecoveryBlocker;
 use super::unsupported::Unsupported;
 use crate::api::{RecoverFromQuorumLoss, TaskResult};
+use crate::backup::point::Point;
 use crate::duration::GoDuration;
 use crate::etcd::cluster::{Answer, Answered, ClusterState, Hashes};
 use crate::etcd::member::MemberName;
@@ -43,7 +48,7 @@ pub const TEST_RESTORE_TIMEOUT: SignedDuration = SignedDuration::from_mins(30);
 /// The minimum number of test restore attempts while no sidecar is available.
 const MIN_TEST_RESTORES: u32 = 2;
 
-/// A validated `recoverFromQuorumLoss` config.
+/// A validated `recoverFromQuorumLoss` or `restore` config.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Recovery {
     /// Whether to proceed although the backup or an unavailable member may have newer data.
@@ -58,6 +63,8 @@ pub struct Recovery {
     pub pod_timeout: SignedDuration,
     /// The timeout for all members to rejoin (`etcdReadyTimeout`).
     pub join_timeout: SignedDuration,
+    /// Set for a restore task.
+    pub restore: Option<Box<Restore>>,
 }
 
 /// Who deletes PVCs.
@@ -82,6 +89,8 @@ pub enum Backup {
     Unverified(String),
     /// The backup was read, but cannot be restored.
     Corrupt(String),
+    /// The target of a restore task resolved to this point, and passed all checks.
+    Tested(Point),
     /// A test restore reached `revision`.
     Restorable {
         revision: i64,
@@ -167,6 +176,7 @@ impl Recovery {
             stop_timeout: parse_timeout("scaleDownTimeout", &config.scale_down_timeout)?,
             pod_timeout: parse_timeout("podReadyTimeout", &config.pod_ready_timeout)?,
             join_timeout: parse_timeout("etcdReadyTimeout", &config.etcd_ready_timeout)?,
+            restore: None,
         })
     }
 
@@ -196,7 +206,10 @@ impl Recovery {
             (Phase::Joining, _) => self.join_members(inputs),
             (Phase::Seeding, Some((seed, resources))) => self.record_seed(inputs, seed, resources),
             (Phase::Seeding | Phase::Holding, _) => self.hold_members(inputs),
-            (Phase::Admission, _) => self.admit(inputs),
+            (Phase::Admission, _) => match &self.restore {
+                Some(restore) => self.admit_restore(restore, inputs),
+                None => self.admit(inputs),
+            },
         }
     }
 
@@ -247,7 +260,7 @@ impl Recovery {
                 Ok(Some(RecoveryStep::VerifyBackup))
             }
             Backup::Unverified(why) | Backup::Corrupt(why) => unverified(why),
-            Backup::None => Ok(None),
+            Backup::None | Backup::Tested(_) => Ok(None),
             Backup::Restorable { revision, .. } => {
                 let known = inputs.cluster.result.backup_revision == Some(*revision);
                 Ok((!known).then(|| {
@@ -263,7 +276,7 @@ impl Recovery {
     /// Stops all members, waits for their data reports, and then selects the seed.
     fn hold_members(&self, inputs: &RecoveryInputs<'_>) -> Result<RecoveryStep, RecoveryBlocker> {
         let cluster = &inputs.cluster;
-        if let Some((member, _)) = cluster.serving.first_key_value() {
+        if let (Some((member, _)), None) = (cluster.serving.first_key_value(), &self.restore) {
             return Err(RecoveryBlocker::QuorumRegained(member.clone()));
         }
         let holds = self.hold_instructions(inputs);
@@ -288,21 +301,23 @@ impl Recovery {
                 RecoveryBlocker::NoDataReport(unreported)
             });
             // Even `allowDataLoss` never skips a member whose etcd may be running: that could cause a split brain.
-            let running = cluster
-                .resources
-                .values()
-                .any(|it| has_no_report(it) && it.may_run_etcd());
+            // Neither does it skip a member that is down only because this task has stopped it.
+            let running = cluster.resources.values().any(|it| {
+                has_no_report(it) && (it.may_run_etcd() || it.was_stopped_by(cluster.task))
+            });
             if waited.is_ok() || !self.allow_data_loss || running {
                 return waited;
             }
+        }
+        if let Some(restore) = &self.restore {
+            return self.order_restore(restore, inputs);
         }
         if let (Backup::NotChecked | Backup::Deferred { .. } | Backup::Unverified(_), Some(next)) =
             (inputs.backup, self.verify_backup(inputs)?)
         {
             return Ok(next);
         }
-        let (seed, order) = select_seed(cluster.task, cluster.resources, inputs.backup)?;
-        let instruction = Instruction::new(cluster.task, order);
+        let (seed, instruction) = select_seed(cluster, inputs.backup, self.allow_data_loss)?;
         Ok(RecoveryStep::Instruct(BTreeMap::from([(
             seed,
             Some(instruction),
@@ -334,6 +349,10 @@ impl Recovery {
                 |it: &&RemovableObject| !it.deleting || resources.instruction_of(task).is_some();
             let instruction = Instruction {
                 pod: uid(resources.pod.as_ref().filter(needs_deletion)),
+                was_running: resources
+                    .pod
+                    .as_ref()
+                    .is_some_and(|it| it.ran && !it.deleting),
                 ..Instruction::new(task, Order::Hold)
             };
             (name.clone(), Some(instruction))
@@ -401,6 +420,15 @@ impl Recovery {
         resources: &MemberResources,
     ) -> Result<RecoveryStep, RecoveryBlocker> {
         let awaited = match resources.progress(inputs.cluster.task) {
+            // The cluster may have been healthy, so a restore that keeps failing must end the outage soon.
+            Some(OrderProgress::Failed { why })
+                if self.restore.is_some() && !inputs.within(self.stop_timeout) =>
+            {
+                return Err(RecoveryBlocker::RestoreFailed {
+                    member: seed.clone(),
+                    why: why.clone(),
+                });
+            }
             Some(OrderProgress::Failed { why }) => format!("{seed}, which cannot start yet: {why}"),
             Some(OrderProgress::Holds { .. } | OrderProgress::Done) | None => {
                 format!("{seed} to serve")
@@ -417,7 +445,11 @@ impl Recovery {
 
     /// Returns the timeout for the seed to serve, which includes time to restore a backup.
     fn seed_timeout(&self) -> SignedDuration {
-        saturating_add(self.pod_timeout, self.pod_timeout)
+        let timeout = saturating_add(self.pod_timeout, self.pod_timeout);
+        match self.restore {
+            Some(_) => saturating_add(timeout, TEST_RESTORE_TIMEOUT),
+            None => timeout,
+        }
     }
 
     /// Returns the join instructions that are due. A volume is replaced before its member joins: a joined member soon
@@ -435,7 +467,9 @@ impl Recovery {
                 continue;
             }
             let replaced = instruction.is_some_and(|it| it.volume.is_some());
-            let needs_new_volume = self.remove_volumes || resources.lost.is_some();
+            // A volume whose content was never reported may have the only copy of some writes.
+            let is_reported = resources.reported_data(task).is_some();
+            let needs_new_volume = (self.remove_volumes && is_reported) || resources.lost.is_some();
             if replaced && resources.is_being_replaced(task) {
                 continue;
             }
@@ -479,7 +513,8 @@ impl Backup {
             | Self::None
             | Self::Deferred { .. }
             | Self::Unverified(_)
-            | Self::Corrupt(_) => None,
+            | Self::Corrupt(_)
+            | Self::Tested(_) => None,
         }
     }
 
@@ -492,6 +527,7 @@ impl Backup {
             | Self::None
             | Self::Unverified(_)
             | Self::Corrupt(_)
+            | Self::Tested(_)
             | Self::Restorable { .. } => 0,
         };
         Self::Deferred {
@@ -626,12 +662,27 @@ fn seed_result(
     cluster: &RecoveryCluster<'_>,
     seed: &MemberName,
     resources: &MemberResources,
-    revision: i64,
+    serving: i64,
     written: Option<Timestamp>,
 ) -> TaskResult {
-    let with_backup = resources.seed_order(cluster.task) == Some(Order::Restore);
-    let backup = cluster.result.backup_revision;
-    let beyond = backup.filter(|it| *it > revision);
+    let order = resources.seed_order(cluster.task);
+    let with_backup = matches!(order, Some(Order::Restore | Order::Rewind));
+    let outcome = resources.report.as_ref().and_then(|it| it.outcome.as_ref());
+    let mut result = TaskResult {
+        recovered_from: Some(seed.0.clone()),
+        recovered_with: Some(if with_backup { "Backup" } else { "Member" }.to_owned()),
+        recovered_revision: Some(outcome.map_or(serving, |it| it.bumped_to.get())),
+        source_revision: outcome.map(|it| it.source.get()),
+        timeline: outcome.and_then(|it| it.timeline).map(String::from),
+        ..cluster.result.clone()
+    };
+    if let Some(restore) = &mut result.restore {
+        restore.complete(outcome);
+        return result;
+    }
+    // A bumped revision is above the backup even if the data is not.
+    let revision = result.source_revision.unwrap_or(serving);
+    let beyond = cluster.result.backup_revision.filter(|it| *it > revision);
     let loss = match (with_backup, beyond, written) {
         (true, Some(backup), _) => format!(
             "writes after revision {revision}: the test restore reached revision {backup}, but the restore on {seed} \
@@ -644,21 +695,16 @@ fn seed_result(
             format!("writes after revision {revision}, the end of the backup")
         }
         (false, Some(backup), _) => format!(
-            "revisions {} to {backup}, which are in the backup although {seed} started at revision {revision}, and \
-             writes that only the lost members had",
+            "revisions {} to {backup}, which are in the backup although {seed} started at revision {revision} (unless \
+             they belong to another history), and writes that only the lost members had",
             revision + 1
         ),
         (false, None, _) => format!(
             "writes that only the lost members acknowledged, after the last entry that reached {seed}"
         ),
     };
-    TaskResult {
-        recovered_from: Some(seed.0.clone()),
-        recovered_with: Some(if with_backup { "Backup" } else { "Member" }.to_owned()),
-        recovered_revision: Some(revision),
-        possible_loss: Some(loss),
-        ..cluster.result.clone()
-    }
+    result.possible_loss = Some(loss);
+    result
 }
 
 /// Checks that all members vote and serve. The error completes the phrase "waiting for".
@@ -703,28 +749,47 @@ fn saturating_add(a: SignedDuration, b: SignedDuration) -> SignedDuration {
     a.checked_add(b).unwrap_or(SignedDuration::MAX)
 }
 
-fn parse_timeout(field: &'static str, text: &str) -> Result<SignedDuration, Unsupported> {
-    let duration = text.parse::<GoDuration>().ok();
-    let duration = duration.and_then(|it| SignedDuration::try_from(it.0).ok());
-    duration
+fn positive_duration(text: &str) -> Option<SignedDuration> {
+    let duration = text.parse::<GoDuration>().ok()?;
+    SignedDuration::try_from(duration.0)
+        .ok()
         .filter(SignedDuration::is_positive)
-        .ok_or_else(|| Unsupported::InvalidTimeout {
-            field,
-            text: text.to_owned(),
-        })
+}
+
+fn parse_timeout(field: &'static str, text: &str) -> Result<SignedDuration, Unsupported> {
+    positive_duration(text).ok_or_else(|| Unsupported::InvalidTimeout {
+        field,
+        text: text.to_owned(),
+    })
 }
 
 impl TaskResult {
     /// Summarizes a recovery result in one sentence.
     pub(super) fn recovery_summary(&self) -> String {
+        let started = self.recovered_revision.unwrap_or_default();
+        let bump = match self.source_revision {
+            Some(_) => format!("the revision was bumped to {started}"),
+            None => {
+                "the revision was not bumped, so restart all clients that watch or cache revisions"
+                    .to_owned()
+            }
+        };
+        if let Some(restore) = &self.restore {
+            return match &restore.undo {
+                Some(undo) => format!("Restored {restore}; {bump}; to undo: {undo}"),
+                None => format!(
+                    "Restored {restore}; {bump}; the backups have no earlier state to undo it with"
+                ),
+            };
+        }
         let with = match self.recovered_with.as_deref() {
             Some("Backup") => "the backup",
             Some(_) | None => "its own data",
         };
         format!(
-            "Recovered from {} with {with}, at revision {}; possibly lost: {}",
+            "Recovered from {} with {with}, at revision {}; {bump}; possibly lost: {}",
             self.recovered_from.as_deref().unwrap_or_default(),
-            self.recovered_revision.unwrap_or_default(),
+            self.source_revision.unwrap_or(started),
             self.possible_loss.as_deref().unwrap_or("nothing"),
         )
     }
@@ -775,6 +840,9 @@ fn fmt_instructions(
 }
 
 fn fmt_result(f: &mut fmt::Formatter<'_>, result: &TaskResult) -> fmt::Result {
+    if let Some(restore) = &result.restore {
+        return write!(f, "Restoring {restore}");
+    }
     match (&result.recovered_from, result.recovered_revision) {
         (Some(from), Some(revision)) => write!(f, "Recovering from {from} at revision {revision}"),
         (Some(_) | None, _) => write!(

@@ -1,4 +1,4 @@
-//! The blockers that end a recovery from quorum loss.
+//! The blockers that end a recovery from quorum loss or a restore task.
 
 use thiserror::Error;
 
@@ -41,14 +41,18 @@ pub enum RecoveryBlocker {
     NotStopped(String),
     #[error(
         "{0} did not report their data; check that their pods start and that their backup-restore container runs a \
-         druid image, or create a task with allowDataLoss: true to skip members that have no running pod"
+         druid image; if a disk is broken or read-only, delete its PVC and its pod; to skip members that have no \
+         running pod, create a new task with allowDataLoss: true"
     )]
     NoDataReport(String),
     #[error(
         "{0} and {1} have data of different clusters; move the outdated data directory aside, then create a new task"
     )]
     TwoClusters(MemberName, MemberName),
-    #[error("no member has data and no backup is restorable, so there is nothing to recover from")]
+    #[error(
+        "no member has data and no backup is restorable, so there is nothing to recover from; if only the end of the \
+         backup is damaged, restore the rest with kubectl druid restore NAME --to-revision N (druid verify reports N)"
+    )]
     NoData,
     #[error(
         "timed out waiting for {0}; check the logs and Events of its pod; if this member serves later, the others \
@@ -67,6 +71,19 @@ pub enum RecoveryBlocker {
          correct data"
     )]
     HashMismatch(i64),
+    #[error(
+        "the backup has a higher revision than {member}, but it is unknown whether they share a history ({why}); to \
+         use the backup, run kubectl druid restore NAME --timeline ID; to keep the member's data, create a task with \
+         allowDataLoss: true"
+    )]
+    UnknownHistory { member: MemberName, why: String },
+    #[error("{0}; no member was stopped")]
+    RestoreRefused(String),
+    #[error(
+        "{member} cannot restore: {why}; all members restart with their existing data, unless a retry has succeeded, \
+         which status.result.recoveredFrom shows"
+    )]
+    RestoreFailed { member: MemberName, why: String },
 }
 
 impl RecoveryBlocker {
@@ -76,19 +93,25 @@ impl RecoveryBlocker {
             Self::QuorumNotLost(_) | Self::QuorumRegained(_) | Self::Unreached(_) => {
                 "ERR_QUORUM_NOT_LOST"
             }
-            Self::NoBackup | Self::Unverified(_) => "ERR_BACKUP_NOT_VERIFIED",
+            Self::NoBackup | Self::Unverified(_) | Self::UnknownHistory { .. } => {
+                "ERR_BACKUP_NOT_VERIFIED"
+            }
             Self::NotStopped(_) | Self::NoDataReport(_) => "ERR_MEMBERS_NOT_HELD",
             Self::TwoClusters(_, _) | Self::NoData => "ERR_NOTHING_TO_RECOVER_FROM",
             Self::SeedTimeout(_) | Self::JoinTimeout(_) | Self::HashMismatch(_) => "ERR_RECOVERY",
+            Self::RestoreRefused(_) => "ERR_RESTORE_REFUSED",
+            Self::RestoreFailed { .. } => "ERR_RESTORE",
         }
     }
 
     /// Returns whether the blocker rejects the task at admission, before anything is changed.
     pub fn rejects(&self) -> bool {
         match self {
-            Self::QuorumNotLost(_) | Self::Unreached(_) | Self::NoBackup | Self::Unverified(_) => {
-                true
-            }
+            Self::QuorumNotLost(_)
+            | Self::Unreached(_)
+            | Self::NoBackup
+            | Self::Unverified(_)
+            | Self::RestoreRefused(_) => true,
             Self::QuorumRegained(_)
             | Self::NotStopped(_)
             | Self::NoDataReport(_)
@@ -96,6 +119,8 @@ impl RecoveryBlocker {
             | Self::NoData
             | Self::SeedTimeout(_)
             | Self::JoinTimeout(_)
+            | Self::UnknownHistory { .. }
+            | Self::RestoreFailed { .. }
             | Self::HashMismatch(_) => false,
         }
     }
@@ -106,11 +131,15 @@ impl RecoveryBlocker {
             Self::QuorumNotLost(_) | Self::QuorumRegained(_) | Self::Unreached(_) => {
                 "quorum is not lost"
             }
-            Self::NoBackup | Self::Unverified(_) => "backup is not verified",
+            Self::NoBackup | Self::Unverified(_) | Self::UnknownHistory { .. } => {
+                "backup is not verified"
+            }
             Self::NotStopped(_) | Self::NoDataReport(_) => "failed to put members on hold",
             Self::TwoClusters(_, _) | Self::NoData => "nothing to recover from",
             Self::SeedTimeout(_) | Self::JoinTimeout(_) => "cluster did not become ready in time",
             Self::HashMismatch(_) => "members' data differs",
+            Self::RestoreRefused(_) => "restore was refused",
+            Self::RestoreFailed { .. } => "restore failed",
         }
     }
 }

@@ -29,7 +29,7 @@ pub struct Task {
     pub etcd: Option<String>,
     /// The requested operation, or the reason why it is invalid.
     pub wanted: Result<Operation, Unsupported>,
-    /// Whether the task requests a recovery from quorum loss, confirmed or not.
+    /// Whether the task requests a recovery from quorum loss or a restore, confirmed or not.
     pub recovers: bool,
     /// How long the task is kept after it has finished.
     pub ttl: SignedDuration,
@@ -56,7 +56,7 @@ pub enum Kind {
     Maintenance(Maintenance),
     /// Merges the latest full snapshot and its delta snapshots.
     SnapshotCompaction,
-    /// Recovers from quorum loss.
+    /// Recovers from quorum loss, or restores an earlier state.
     Recovery(Recovery),
 }
 
@@ -107,8 +107,11 @@ impl Task {
         let etcd = object.spec.etcd_name.clone().filter(|it| !it.is_empty());
         let stage = stage(&status, created);
         let wanted = match (&etcd, config) {
-            (Some(_), Ok(config)) => {
-                parse_operation(&config, is_confirmed(&object.metadata, &stage))
+            (Some(etcd), Ok(config)) => {
+                let namespace = object.metadata.namespace.as_deref().unwrap_or_default();
+                let confirms =
+                    |annotation: &str| is_confirmed(&object.metadata, &stage, annotation);
+                parse_operation(&config, &format!("{namespace}/{etcd}"), confirms)
             }
             (Some(_), Err(invalid)) => Err(invalid.into()),
             (None, _) => Err(Unsupported::NoEtcd),
@@ -117,7 +120,8 @@ impl Task {
             etcd,
             wanted,
             ttl: seconds(object.spec.ttl_seconds_after_finished, DEFAULT_TTL_SECONDS),
-            recovers: object.spec.config.recover_from_quorum_loss.is_some(),
+            recovers: object.spec.config.recover_from_quorum_loss.is_some()
+                || object.spec.config.restore.is_some(),
             stage,
             status,
             ..Self::from_metadata(&object.metadata)
@@ -196,6 +200,18 @@ impl Task {
                 | Unsupported::Target { .. },
             ) => "onDemandMaintenance",
             Ok(Operation {
+                kind:
+                    Kind::Recovery(Recovery {
+                        restore: Some(_), ..
+                    }),
+                ..
+            })
+            | Err(
+                Unsupported::RestoreTarget
+                | Unsupported::RestoreField { .. }
+                | Unsupported::RestoreUnconfirmed,
+            ) => "restore",
+            Ok(Operation {
                 kind: Kind::Recovery(_),
                 ..
             })
@@ -225,8 +241,8 @@ impl Operation {
     /// Returns whether the operation may start during a rolling update. A recovery must, because the update is itself
     /// waiting for the lost members.
     pub fn bypasses_rolling_update(&self) -> bool {
-        match self.kind {
-            Kind::Recovery(_) => true,
+        match &self.kind {
+            Kind::Recovery(recovery) => recovery.restore.is_none(),
             Kind::Snapshot(_) | Kind::Maintenance(_) | Kind::SnapshotCompaction => false,
         }
     }
@@ -293,19 +309,24 @@ fn seconds(number: Int32, default: i64) -> SignedDuration {
     SignedDuration::from_secs(if number.0 > 0 { number.0 } else { default })
 }
 
-/// Returns whether a recovery is confirmed. Removing the annotation does not affect a task that has started.
-fn is_confirmed(metadata: &ObjectMeta, stage: &Stage) -> bool {
+/// Returns whether a task is confirmed. Removing the annotation does not affect a task that has started.
+fn is_confirmed(metadata: &ObjectMeta, stage: &Stage, annotation: &str) -> bool {
     let annotations = metadata.annotations.as_ref();
-    let confirmed = annotations.and_then(|it| it.get(names::CONFIRM_RECOVERY));
+    let confirmed = annotations.and_then(|it| it.get(annotation));
     *stage != Stage::Waiting || confirmed.is_some_and(|it| it == "true")
 }
 
-fn parse_operation(config: &EtcdOpsTaskConfig, confirmed: bool) -> Result<Operation, Unsupported> {
+fn parse_operation(
+    config: &EtcdOpsTaskConfig,
+    etcd: &str,
+    confirms: impl Fn(&str) -> bool,
+) -> Result<Operation, Unsupported> {
     let EtcdOpsTaskConfig {
         on_demand_snapshot,
         on_demand_maintenance,
         recover_from_quorum_loss,
         on_demand_snapshot_compaction,
+        restore,
     } = config;
     let snapshot = on_demand_snapshot.as_ref().map(parse_snapshot);
     let maintenance = on_demand_maintenance.as_ref().map(|config| {
@@ -322,14 +343,24 @@ fn parse_operation(config: &EtcdOpsTaskConfig, confirmed: bool) -> Result<Operat
     });
     let recovery = recover_from_quorum_loss.as_ref().map(|config| {
         let recovery = Recovery::of(config)?;
-        if !confirmed {
+        if !confirms(names::CONFIRM_RECOVERY) {
             return Err(Unsupported::Unconfirmed);
         }
         let limit = recovery.limit();
         let kind = Kind::Recovery(recovery);
         Ok(Operation { kind, limit })
     });
-    let all = [snapshot, maintenance, compaction, recovery];
+    let restore = restore.as_ref().map(|config| {
+        let recovery = Recovery::of_restore(config, etcd)?;
+        if !confirms(names::CONFIRM_RESTORE) {
+            return Err(Unsupported::RestoreUnconfirmed);
+        }
+        Ok(Operation {
+            limit: recovery.limit(),
+            kind: Kind::Recovery(recovery),
+        })
+    });
+    let all = [snapshot, maintenance, compaction, recovery, restore];
     let mut operations = all.into_iter().flatten();
     match (operations.next(), operations.next()) {
         (Some(one), None) => one,

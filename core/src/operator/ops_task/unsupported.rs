@@ -55,6 +55,24 @@ pub enum Unsupported {
     )]
     Unconfirmed,
     #[error(
+        "spec.config.restore must set either revision or time, or only timeline; create a task with one target"
+    )]
+    RestoreTarget,
+    #[error(
+        "spec.config.restore.{field}: invalid value {text:?}; create a task with a value such as {example}"
+    )]
+    RestoreField {
+        field: &'static str,
+        text: String,
+        example: &'static str,
+    },
+    #[error(
+        "the restore is not confirmed; to accept that all members stop and later writes are rolled back, create a \
+         task with the annotation {}: \"true\"",
+        names::CONFIRM_RESTORE
+    )]
+    RestoreUnconfirmed,
+    #[error(
         "spec.config.onDemandSnapshot.isFinal is set for a delta snapshot; only a full snapshot can be final"
     )]
     FinalDelta,

@@ -1,4 +1,4 @@
-//! Executes a recovery from quorum loss in a loop: observe all members, get the next step from
+//! Executes a recovery from quorum loss or a restore in a loop: observe all members, get the next step from
 //! `druid_core::operator::ops_task`, and execute it.
 
 use std::collections::BTreeMap;
@@ -17,6 +17,7 @@ use jiff::Timestamp;
 use tokio::time::sleep;
 
 use super::api::Apis;
+use super::restore;
 use super::running_tasks::ProgressReporter;
 use crate::clock::now;
 use crate::etcd::observe::{self, Members};
@@ -136,7 +137,7 @@ impl Work<'_> {
         if !matches!(next, RecoveryStep::Wait(_)) {
             tracing::info!(etcd = self.attempt.sidecar.etcd, "{next}");
         }
-        self.act(next, &found).await?;
+        self.act(next, &found, !serving.is_empty()).await?;
         Ok(None)
     }
 
@@ -152,14 +153,38 @@ impl Work<'_> {
         }
     }
 
-    async fn act(&mut self, next: RecoveryStep, found: &Survivors) -> Result<(), TaskFailure> {
+    async fn act(
+        &mut self,
+        next: RecoveryStep,
+        found: &Survivors,
+        serves: bool,
+    ) -> Result<(), TaskFailure> {
         match next {
             RecoveryStep::VerifyBackup => {
                 let before = self.backup.take().unwrap_or(Backup::NotChecked);
                 if matches!(before, Backup::Deferred { .. } | Backup::Unverified(_)) {
                     sleep(POLL_INTERVAL).await;
                 }
-                self.backup = Some(self.test_restore(&before).await);
+                self.backup = Some(match &self.recovery.restore {
+                    Some(wanted) => {
+                        // A rolling update may have started together with the task.
+                        Box::pin(self.cluster.ask()).await?;
+                        let admission = restore::Admission {
+                            client: &self.apis.client,
+                            sidecars: self.sidecars,
+                            sidecar: &self.attempt.sidecar,
+                            found,
+                            serves,
+                        };
+                        match Box::pin(admission.test(wanted.target)).await {
+                            Ok(point) => Backup::Tested(point),
+                            Err(NotRestorable::Busy(why)) => before.deferred(why),
+                            Err(NotRestorable::Corrupt(why)) => Backup::Corrupt(why),
+                            Err(NotRestorable::Unknown(why)) => Backup::Unverified(why),
+                        }
+                    }
+                    None => self.test_restore(&before).await,
+                });
             }
             RecoveryStep::Instruct(all) => self.cluster.instruct(found, &all).await?,
             RecoveryStep::Delete(all) => {

@@ -83,7 +83,8 @@ fn recovery_prefers_the_backup_to_a_lagging_survivor_despite_operator_crashes() 
     let result = &status["result"];
     assert_eq!(result["recoveredWith"], "Backup", "{status:#}");
     assert_ne!(text(&result["recoveredFrom"]), survivor, "{status:#}");
-    let revision = result["recoveredRevision"].as_i64().unwrap();
+    let revision = result["sourceRevision"].as_i64().unwrap();
+    assert!(result["recoveredRevision"].as_i64() > Some(1_000_000_000));
     assert!(revision >= covered, "{status:#}");
     await_recovered(&ns);
     // Writes that the backup covers and writes after the recovery must exist.

@@ -93,6 +93,10 @@ impl MemberResources {
         self.pod.as_ref().is_some_and(|it| it.ran)
     }
 
+    pub(super) fn was_stopped_by(&self, task: &str) -> bool {
+        self.lost.is_none() && self.instruction_of(task).is_some_and(|it| it.was_running)
+    }
+
     /// Returns whether the PVC or pod that the instruction replaces still exists.
     pub(super) fn is_being_replaced(&self, task: &str) -> bool {
         let instruction = self.instruction_of(task).and_then(|it| it.volume.as_ref());

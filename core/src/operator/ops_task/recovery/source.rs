@@ -2,10 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Backup, MemberResources};
+use super::{Backup, MemberResources, RecoveryCluster};
+use crate::etcd::Revision;
 use crate::etcd::member::MemberName;
 use crate::operator::ops_task::recovery_blocker::RecoveryBlocker;
-use crate::sidecar::recovery::{MemberData, Memory, Order};
+use crate::sidecar::recovery::{Instruction, Lineage, MemberData, Memory, Order, SeedPlan};
 
 /// A member that still has its data.
 #[derive(Clone, Copy)]
@@ -19,27 +20,91 @@ struct Survivor<'a> {
     recovered_by: Option<&'a Memory>,
 }
 
-/// Returns the seed and its order. The most up-to-date survivor is preferred, unless the backup is ahead of it.
+/// Returns the seed of a recovery and its instruction. The most up-to-date survivor is preferred, unless the backup
+/// continues its history.
 pub(super) fn select_seed(
-    task: &str,
-    resources: &BTreeMap<MemberName, MemberResources>,
+    cluster: &RecoveryCluster<'_>,
     backup: &Backup,
-) -> Result<(MemberName, Order), RecoveryBlocker> {
-    let candidates: Vec<_> = resources
-        .iter()
-        .filter_map(|(name, member)| survivor(name, member.reported_data(task)?))
-        .collect();
-    let candidates = in_current_cluster(&candidates)?;
-    // `max_by_key` returns the last maximum, so reversing breaks ties in favor of the first member.
-    let best = candidates.iter().rev().max_by_key(|it| it.log_position);
-    match (best, backup.restorable()) {
-        (Some(best), Some((revision, _))) if best.revision < revision => {
-            Ok((select_restorer(task, resources)?, Order::Restore))
+    allow_data_loss: bool,
+) -> Result<(MemberName, Instruction), RecoveryBlocker> {
+    let stored = backup.restorable().map(|(revision, _)| revision);
+    let tested = stored.and_then(Revision::new).filter(|_| !allow_data_loss);
+    let instruction = |order, timeline| Instruction {
+        plan: Some(SeedPlan {
+            seen: highest_revision(cluster),
+            timeline,
+            revision: None,
+            tested,
+        }),
+        ..Instruction::new(cluster.task, order)
+    };
+    let restore = |timeline| {
+        let restorer = select_restorer(cluster.task, cluster.resources)?;
+        Ok((restorer, instruction(Order::Restore, timeline)))
+    };
+    let Some(best) = best_survivor(cluster)? else {
+        return stored.map_or(Err(RecoveryBlocker::NoData), |_| restore(None));
+    };
+    let (member, is_lower) = (best.name.clone(), stored > Some(best.revision));
+    let report = cluster
+        .resources
+        .get(&member)
+        .and_then(|it| it.report.as_ref());
+    match report.and_then(|it| it.lineage.as_ref()) {
+        Some(Lineage::Behind { timeline }) if stored.is_some() => restore(Some(*timeline)),
+        Some(Lineage::Unknown { why }) if is_lower && !allow_data_loss => {
+            Err(RecoveryBlocker::UnknownHistory {
+                member,
+                why: why.clone(),
+            })
         }
-        (Some(best), _) => Ok((best.name.clone(), Order::Alone)),
-        (None, Some(_)) => Ok((select_restorer(task, resources)?, Order::Restore)),
-        (None, None) => Err(RecoveryBlocker::NoData),
+        Some(_) if !may_regain_quorum(cluster) => Ok((member, instruction(Order::Fork, None))),
+        // An older sidecar can neither compare histories nor bump the revision.
+        None if is_lower => restore(None),
+        Some(_) | None => Ok((member, Instruction::new(cluster.task, Order::Alone))),
     }
+}
+
+/// Returns whether the members that are not on hold could return as a majority. Only a seed that keeps the cluster's
+/// identity can then notify them of their removal, and a revision bump replaces that identity.
+fn may_regain_quorum(cluster: &RecoveryCluster<'_>) -> bool {
+    let may_return =
+        |it: &&MemberResources| it.lost.is_none() && it.reported_data(cluster.task).is_none();
+    cluster.resources.values().filter(may_return).count() * 2 > cluster.resources.len()
+}
+
+/// Returns the seed of a restore task. The seed backs up its own data, so it must have every acknowledged write.
+pub(super) fn select_restore_seed(
+    cluster: &RecoveryCluster<'_>,
+) -> Result<MemberName, RecoveryBlocker> {
+    match best_survivor(cluster)? {
+        Some(best) => Ok(best.name.clone()),
+        None => select_restorer(cluster.task, cluster.resources),
+    }
+}
+
+/// Returns the highest revision of any member or of the backup.
+pub(super) fn highest_revision(cluster: &RecoveryCluster<'_>) -> Revision {
+    let members = survivors(cluster).into_iter().map(|it| it.revision);
+    let highest = members.chain(cluster.result.backup_revision).max();
+    highest.and_then(Revision::new).unwrap_or(Revision::FIRST)
+}
+
+fn best_survivor<'a>(
+    cluster: &RecoveryCluster<'a>,
+) -> Result<Option<Survivor<'a>>, RecoveryBlocker> {
+    let candidates = in_current_cluster(&survivors(cluster))?;
+    // `max_by_key` returns the last maximum, so reversing breaks ties in favor of the first member.
+    Ok(candidates
+        .into_iter()
+        .rev()
+        .max_by_key(|it| it.log_position))
+}
+
+fn survivors<'a>(cluster: &RecoveryCluster<'a>) -> Vec<Survivor<'a>> {
+    let all = cluster.resources.iter();
+    all.filter_map(|(name, member)| survivor(name, member.reported_data(cluster.task)?))
+        .collect()
 }
 
 fn survivor<'a>(name: &'a MemberName, data: &'a MemberData) -> Option<Survivor<'a>> {
@@ -107,10 +172,10 @@ fn share_cluster_id(candidates: &[Survivor<'_>]) -> bool {
 }
 
 impl<'a> Survivor<'a> {
-    /// Returns the marker of an earlier recovery's restore on this volume, whether complete or not.
+    /// Returns the marker of an earlier order that gives this volume a new cluster ID, whether complete or not.
     fn restore_marker(&self) -> Option<&'a Memory> {
         self.recovered_by
-            .filter(|recovered_by| recovered_by.order == Order::Restore)
+            .filter(|it| matches!(it.order, Order::Restore | Order::Fork | Order::Rewind))
     }
 
     fn was_restored(&self) -> bool {

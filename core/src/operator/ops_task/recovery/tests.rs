@@ -1,14 +1,18 @@
 //! Tests of the recovery decision and each of its blockers, against a model of the members.
 
+mod histories;
+
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use serde_json::json;
 
 use super::*;
+use crate::backup::timeline::{REVISION_BUMP, TimelineId};
+use crate::etcd::Revision;
 use crate::etcd::cluster::{Listed, Status};
 use crate::etcd::member::MemberId;
 use crate::etcd::version::{Minor, Version};
-use crate::sidecar::recovery::{MemberData, Memory};
+use crate::sidecar::recovery::{Lineage, MemberData, Memory, SeedOutcome};
 
 const TASK: &str = "task";
 /// The start time of the current phase.
@@ -22,6 +26,7 @@ fn wanted(allow_data_loss: bool, remove_volumes: bool) -> Recovery {
         stop_timeout: SignedDuration::from_secs(60),
         pod_timeout: SignedDuration::from_secs(180),
         join_timeout: SignedDuration::from_secs(300),
+        restore: None,
     }
 }
 
@@ -54,6 +59,8 @@ struct ModelState {
     counter: u32,
     revision: i64,
     seconds: i64,
+    /// `None` models older sidecars, which do not bump the revision.
+    lineage: Option<Lineage>,
 }
 
 impl ModelState {
@@ -80,6 +87,7 @@ impl ModelState {
                     | Backup::None
                     | Backup::Deferred { .. }
                     | Backup::Unverified(_)
+                    | Backup::Tested(_)
                     | Backup::Corrupt(_) => None,
                 },
                 ..TaskResult::default()
@@ -89,6 +97,7 @@ impl ModelState {
             counter: 0,
             revision: 0,
             seconds: 0,
+            lineage: None,
         }
     }
 
@@ -196,6 +205,7 @@ impl ModelState {
             Deletion::Pod(name, uid) => {
                 let objects = self.resources.get_mut(name).unwrap();
                 assert_eq!(objects.pod.as_ref().map(|it| &it.uid), Some(uid));
+                self.cluster.retain(|it| it != name);
                 self.counter += 1;
                 objects.pod = Some(held(&format!("new-pod-{}", self.counter), true));
                 if objects.claim.as_ref().is_some_and(|it| it.deleting) {
@@ -241,12 +251,18 @@ impl ModelState {
                 .pod
                 .as_ref()
                 .is_some_and(|it| Some(&it.uid) != instruction.pod.as_ref());
-            let report = match instruction.order {
+            let mut report = match instruction.order {
                 Order::Hold if new => instruction.report(OrderProgress::Holds {
                     data: self.holds[name].clone(),
                 }),
                 Order::Hold => continue,
-                Order::Alone => {
+                Order::Rewind => {
+                    let revision = instruction.plan.unwrap().revision;
+                    self.revision =
+                        revision.map_or_else(|| present(&self.holds[name]).unwrap(), Revision::get);
+                    instruction.report(OrderProgress::Done)
+                }
+                Order::Alone | Order::Fork => {
                     let MemberData::Data { revision, .. } = self.holds[name] else {
                         panic!("{name} has nothing to go on with");
                     };
@@ -263,6 +279,16 @@ impl ModelState {
                 Order::Join if self.cluster.is_empty() => continue,
                 Order::Join => instruction.report(OrderProgress::Done),
             };
+            report.lineage.clone_from(&self.lineage);
+            report.outcome = instruction
+                .plan
+                .filter(|_| self.lineage.is_some())
+                .map(|plan| SeedOutcome {
+                    source: Revision::new(self.revision).unwrap(),
+                    bumped_to: Revision::new(plan.seen.get() + REVISION_BUMP).unwrap(),
+                    timeline: None,
+                    previous: present(&self.holds[name]).map(point),
+                });
             if report.course == OrderProgress::Done && !self.cluster.contains(name) {
                 self.cluster.push(name.clone());
             }
@@ -319,6 +345,28 @@ impl ModelState {
     }
 }
 
+fn present(data: &MemberData) -> Option<i64> {
+    match data {
+        MemberData::Data { revision, .. } => Some(*revision),
+        MemberData::Nothing | MemberData::Broken { .. } => None,
+    }
+}
+
+pub(super) fn point(revision: i64) -> Point {
+    Point {
+        timeline: TimelineId::INITIAL,
+        revision: Revision::new(revision).unwrap(),
+        before: Some(BEGAN),
+        after: None,
+    }
+}
+
+pub(super) fn restore(config: serde_json::Value) -> Result<Recovery, Unsupported> {
+    let config =
+        serde_json::from_value(config).map_err(|it| Unsupported::Unreadable(it.to_string()))?;
+    Recovery::of_restore(&config, "ns/m")
+}
+
 fn held(uid: &str, ran: bool) -> RemovableObject {
     RemovableObject {
         name: format!("name-of-{uid}"),
@@ -352,7 +400,7 @@ fn orders(steps: &[RecoveryStep]) -> Vec<(String, Order)> {
 
 fn seeds(steps: &[RecoveryStep]) -> Vec<(String, Order)> {
     let mut all = orders(steps);
-    all.retain(|(_, order)| matches!(order, Order::Alone | Order::Restore));
+    all.retain(|(_, order)| order.creates_cluster());
     all
 }
 
@@ -562,6 +610,7 @@ fn one_is_silent(allow: bool) -> ModelState {
         &[data(1, 5, 5), data(1, 6, 6), MemberData::Nothing],
         restorable_to(1),
     );
+    model.resources_of(1).pod = Some(held("pending", false));
     let next = model.next(&wanted(allow, false), true).unwrap();
     model.act(&next);
     for at in 0..3 {
@@ -669,6 +718,7 @@ fn pod_that_raced_the_hold_instruction_is_replaced_once() {
         // The instruction of m-0 already names a pod, so it is not repeated.
         let instruction = Instruction {
             pod: Some("early".to_owned()),
+            was_running: true,
             ..Instruction::new(TASK, Order::Hold)
         };
         let expected = BTreeMap::from([(MemberName("m-1".to_owned()), Some(instruction))]);
@@ -745,14 +795,10 @@ fn unrecoverable_data_is_reported() {
     let names = |at: usize| MemberName(format!("m-{at}"));
     assert_eq!(two, Err(RecoveryBlocker::TwoClusters(names(0), names(2))));
     // Corrupt data is moved aside.
-    let instruction = Instruction::new(TASK, Order::Restore);
     let restore = held(&[broken.clone(), broken], restorable_to(1));
     assert_eq!(
-        restore,
-        Ok(RecoveryStep::Instruct(BTreeMap::from([(
-            names(0),
-            Some(instruction)
-        )])))
+        seeds(&[restore.unwrap()]),
+        [("m-0".to_owned(), Order::Restore)]
     );
 }
 
@@ -860,8 +906,8 @@ fn lost_instructions_do_not_restart_the_recovery() {
     let next = model.next(&wanted(true, true), true).unwrap();
     assert_eq!(
         orders(&[next]),
-        [("m-1".to_owned(), Order::Hold)],
-        "a new volume first"
+        [("m-1".to_owned(), Order::Join)],
+        "a volume without a report is kept"
     );
     model.cluster.push(MemberName("m-1".to_owned()));
     let next = model.next(&wanted(false, false), true).unwrap();

@@ -92,8 +92,10 @@ fn resolve_seed(
         return release_members(cluster);
     };
     if instruction.revokes.is_none() {
-        let revoking =
-            Instruction::revoking(cluster.task, instruction.order, uid(resources.pod.as_ref()));
+        let revoking = Instruction {
+            plan: instruction.plan,
+            ..Instruction::revoking(cluster.task, instruction.order, uid(resources.pod.as_ref()))
+        };
         return WindUp::Instruct(BTreeMap::from([(seed.clone(), Some(revoking))]));
     }
     if let Some(deletion) = deletion(cluster.task, seed, resources) {

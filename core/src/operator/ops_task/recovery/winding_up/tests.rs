@@ -5,6 +5,7 @@ use std::collections::HashSet;
 
 use jiff::{SignedDuration, Timestamp};
 
+use super::super::tests::{point, restore};
 use super::super::{Backup, Recovery, RecoveryInputs, RecoveryStep, RemovableObject};
 use super::*;
 use crate::etcd::cluster::{Answered, ClusterState, Listed};
@@ -46,6 +47,8 @@ struct ModelState {
     faults: u8,
     /// The revision of the backup.
     backup: i64,
+    /// Whether the task restores that revision into a running cluster.
+    restores: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -58,6 +61,8 @@ enum Move {
     Acts { member: usize, answered: bool },
     /// A pod is killed.
     Restarts { member: usize },
+    /// A restore fails before it has replaced the data.
+    Fails { member: usize },
 }
 
 fn name(at: usize) -> MemberName {
@@ -88,6 +93,7 @@ impl ModelState {
             ended: false,
             faults: 2,
             backup,
+            restores: false,
         }
     }
 
@@ -160,15 +166,27 @@ impl ModelState {
             stop_timeout: timeout,
             pod_timeout: timeout,
             join_timeout: timeout,
+            restore: None,
+        };
+        let (wanted, backup) = if self.restores {
+            (
+                restore(serde_json::json!({"revision": self.backup})).unwrap(),
+                Backup::Tested(point(self.backup)),
+            )
+        } else {
+            (
+                wanted,
+                Backup::Restorable {
+                    revision: self.backup,
+                    written: None,
+                },
+            )
         };
         let next = wanted.next(&RecoveryInputs {
             cluster,
             since: Timestamp::UNIX_EPOCH,
             now: Timestamp::UNIX_EPOCH,
-            backup: &Backup::Restorable {
-                revision: self.backup,
-                written: None,
-            },
+            backup: &backup,
             hashes: None,
         });
         match next.ok()? {
@@ -221,7 +239,7 @@ impl ModelState {
             return;
         }
         let as_remembered = |memory: Option<&Memory>| match memory.map(|it| it.order) {
-            Some(Order::Alone | Order::Restore) => Running::Founded,
+            Some(Order::Alone | Order::Restore | Order::Fork | Order::Rewind) => Running::Founded,
             Some(Order::Join) => Running::Joined,
             Some(Order::Hold) | None => Running::Old,
         };
@@ -295,6 +313,12 @@ impl ModelState {
                 model.acts(member, answered);
                 !answered
             }
+            Move::Fails { member } => {
+                let member =
+                    Some(&mut model.members[member]).filter(|it| self.restores && it.midway)?;
+                (member.memory, member.midway) = (None, false);
+                true
+            }
             Move::Restarts { member } => {
                 model.restart(member);
                 true
@@ -311,6 +335,10 @@ impl ModelState {
                 .memory
                 .as_ref()
                 .is_some_and(|it| it.order.creates_cluster());
+            if self.restores && member.midway {
+                let plan = member.instruction.as_ref().and_then(|it| it.plan);
+                assert_eq!(plan.unwrap().revision, Some(point(self.backup).revision));
+            }
             let other = &self.members[1 - at];
             let beside = other.runs == Some(Running::Old);
             assert!(!(founds && beside), "two clusters: {self:#?}");
@@ -358,17 +386,18 @@ impl ModelState {
     }
 }
 
-fn search(backup: i64) -> usize {
+fn search(initial: ModelState) -> usize {
     let moves = || {
         let both = [true, false];
         let operates = both.map(|whole| Move::Operates { whole });
         let acts = both.map(|answered| [0, 1].map(|member| Move::Acts { member, answered }));
         let restarts = [0, 1].map(|member| Move::Restarts { member });
         let all = operates.into_iter().chain(acts.into_iter().flatten());
-        all.chain(restarts).chain([Move::Ends])
+        let fails = [0, 1].map(|member| Move::Fails { member });
+        all.chain(restarts).chain(fails).chain([Move::Ends])
     };
     let mut known = HashSet::new();
-    let mut open = vec![ModelState::new(backup)];
+    let mut open = vec![initial];
     let mut founded = 0;
     while let Some(model) = open.pop() {
         if !known.insert(format!("{model:?}")) {
@@ -387,9 +416,21 @@ fn search(backup: i64) -> usize {
 fn no_split_brain_and_no_member_stays_on_hold() {
     // The backup is either behind or ahead of the members.
     for backup in [5, 100] {
-        let states = search(backup);
+        let states = search(ModelState::new(backup));
         assert!(states > 1000, "{states}");
     }
+}
+
+#[test]
+fn restore_of_a_running_cluster_completes_or_leaves_it_unchanged() {
+    let mut initial = ModelState {
+        restores: true,
+        ..ModelState::new(5)
+    };
+    for member in &mut initial.members {
+        member.runs = Some(Running::Old);
+    }
+    assert!(search(initial) > 1000);
 }
 
 #[test]

@@ -1,0 +1,231 @@
+//! The restore task: a recovery whose source the user has chosen, and whose cluster may still serve.
+//!
+//! Admission resolves the target to a point and records it, so that every retry restores the same state. Clients write
+//! until the members stop, so only the seed can complete the backup that an undo needs ([`Order::Rewind`]).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use super::source::{highest_revision, select_restore_seed};
+use super::{
+    Backup, ClaimRemoval, MIN_TEST_RESTORES, Recovery, RecoveryBlocker, RecoveryInputs,
+    RecoveryStep, Unsupported, positive_duration,
+};
+use crate::api::{RestoreConfig, RestoreResult, TaskResult};
+use crate::backup::point::{Point, Target};
+use crate::etcd::Revision;
+use crate::etcd::cluster::Answer;
+use crate::sidecar::recovery::test_restore::RestoreTarget;
+use crate::sidecar::recovery::{Instruction, Order, SeedOutcome, SeedPlan};
+
+/// What a restore task adds to a recovery.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Restore {
+    /// The Etcd, as `namespace/name`.
+    pub etcd: String,
+    pub target: RestoreTarget,
+}
+
+impl Restore {
+    fn result(&self, point: &Point) -> RestoreResult {
+        RestoreResult {
+            etcd: self.etcd.clone(),
+            timeline: point.timeline.to_string(),
+            revision: point.revision.get(),
+            last_write: point.before.map(|it| it.to_string()),
+            next_write: point.after.map(|it| it.to_string()),
+            ..RestoreResult::default()
+        }
+    }
+
+    /// Returns the plan for the recorded point. The end of a timeline is not pinned: if the cluster is on that
+    /// timeline, the writes since the admission would be rolled back.
+    fn plan(&self, result: &TaskResult, seen: Revision) -> Option<SeedPlan> {
+        let pinned = result.restore.as_ref()?;
+        let is_latest = matches!(self.target.target(), Target::Latest);
+        Some(SeedPlan {
+            seen,
+            tested: None,
+            timeline: Some(pinned.timeline.parse().ok()?),
+            revision: (!is_latest).then_some(Revision::new(pinned.revision)?),
+        })
+    }
+}
+
+impl Recovery {
+    pub(in crate::operator::ops_task) fn of_restore(
+        config: &RestoreConfig,
+        etcd: &str,
+    ) -> Result<Self, Unsupported> {
+        let invalid = |field, text: &str, example| Unsupported::RestoreField {
+            field,
+            text: text.to_owned(),
+            example,
+        };
+        let timeout = |field, text: &str| {
+            positive_duration(text).ok_or_else(|| invalid(field, text, "90s or 5m"))
+        };
+        let timeline = |it: &str| {
+            it.parse()
+                .map_err(|_| invalid("timeline", it, "1 or 2-9f3c01ab"))
+        };
+        let revision =
+            |it: i64| Revision::new(it).ok_or_else(|| invalid("revision", &it.to_string(), "4711"));
+        let time = |it: &str| {
+            it.parse()
+                .map_err(|_| invalid("time", it, "2026-01-02T15:04:05Z"))
+        };
+        let target = RestoreTarget {
+            timeline: config.timeline.as_deref().map(timeline).transpose()?,
+            revision: config.revision.map(revision).transpose()?,
+            time: config.time.as_deref().map(time).transpose()?,
+        };
+        if target == RestoreTarget::default()
+            || (target.revision.is_some() && target.time.is_some())
+        {
+            return Err(Unsupported::RestoreTarget);
+        }
+        Ok(Self {
+            allow_data_loss: false,
+            remove_volumes: false,
+            claim_removal: ClaimRemoval::Automatic,
+            stop_timeout: timeout("scaleDownTimeout", &config.scale_down_timeout)?,
+            pod_timeout: timeout("podReadyTimeout", &config.pod_ready_timeout)?,
+            join_timeout: timeout("etcdReadyTimeout", &config.etcd_ready_timeout)?,
+            restore: Some(Box::new(Restore {
+                etcd: etcd.to_owned(),
+                target,
+            })),
+        })
+    }
+
+    /// Tests the restore and records its point before any member stops.
+    pub(super) fn admit_restore(
+        &self,
+        restore: &Restore,
+        inputs: &RecoveryInputs<'_>,
+    ) -> Result<RecoveryStep, RecoveryBlocker> {
+        require_one_minor_version(inputs)?;
+        // The operator could stop these members, but would never see the seed serve.
+        let ready = inputs.names_where(|it| it.pod.as_ref().is_some_and(|it| it.ready));
+        if inputs.cluster.serving.is_empty() && !ready.is_empty() {
+            let awaited = format!("the ready pods of {ready} to respond or become unready");
+            return inputs.wait(self.stop_timeout, awaited, || {
+                RecoveryBlocker::RestoreRefused(format!(
+                    "the pods of {ready} are ready, but no member responds to the operator; check its connection to \
+                     the members (NetworkPolicies, certificates)"
+                ))
+            });
+        }
+        let point = match inputs.backup {
+            Backup::Tested(point) => point,
+            Backup::NotChecked | Backup::Restorable { .. } => {
+                return Ok(RecoveryStep::VerifyBackup);
+            }
+            Backup::Deferred { tries, .. }
+                if *tries < MIN_TEST_RESTORES || inputs.within(self.pod_timeout) =>
+            {
+                return Ok(RecoveryStep::VerifyBackup);
+            }
+            Backup::Deferred { why, .. } | Backup::Unverified(why) | Backup::Corrupt(why) => {
+                return Err(RecoveryBlocker::RestoreRefused(why.clone()));
+            }
+            Backup::None => return Err(RecoveryBlocker::NoBackup),
+        };
+        let pinned = TaskResult {
+            restore: Some(Box::new(restore.result(point))),
+            ..TaskResult::default()
+        };
+        if *inputs.cluster.result == pinned {
+            Ok(RecoveryStep::Instruct(self.hold_instructions(inputs)))
+        } else {
+            Ok(RecoveryStep::Record(Box::new(pinned)))
+        }
+    }
+
+    /// Instructs the seed, after all members have reported their data.
+    pub(super) fn order_restore(
+        &self,
+        restore: &Restore,
+        inputs: &RecoveryInputs<'_>,
+    ) -> Result<RecoveryStep, RecoveryBlocker> {
+        let cluster = &inputs.cluster;
+        if let Some(member) = cluster.serving.keys().next() {
+            let awaited = format!("{member} to stop serving");
+            return inputs.wait(self.report_timeout(), awaited, || {
+                RecoveryBlocker::NotStopped(member.0.clone())
+            });
+        }
+        let member = select_restore_seed(cluster)?;
+        let plan = restore.plan(cluster.result, highest_revision(cluster));
+        if plan.is_none() {
+            let why = "status.result.restore no longer names the tested revision".to_owned();
+            return Err(RecoveryBlocker::RestoreFailed { member, why });
+        }
+        let instruction = Instruction {
+            plan,
+            ..Instruction::new(cluster.task, Order::Rewind)
+        };
+        Ok(RecoveryStep::Instruct(BTreeMap::from([(
+            member,
+            Some(instruction),
+        )])))
+    }
+}
+
+/// A seed on the later version would raise the cluster version, and the other members could not join it.
+fn require_one_minor_version(inputs: &RecoveryInputs<'_>) -> Result<(), RecoveryBlocker> {
+    let minors = inputs
+        .cluster
+        .etcd
+        .members
+        .values()
+        .filter_map(|it| match it {
+            Answer::Status(status) => Some(status.version.minor),
+            Answer::Silent(_) => None,
+        });
+    if minors.collect::<BTreeSet<_>>().len() > 1 {
+        let why = "the members run different minor versions of etcd; complete or roll back the upgrade first";
+        return Err(RecoveryBlocker::RestoreRefused(why.to_owned()));
+    }
+    Ok(())
+}
+
+impl RestoreResult {
+    /// Adds what the seed has reported.
+    pub(super) fn complete(&mut self, outcome: Option<&SeedOutcome>) {
+        let Some(outcome) = outcome else { return };
+        if self.revision != outcome.source.get() {
+            // The end of the timeline has moved since the admission.
+            (self.revision, self.last_write) = (outcome.source.get(), None);
+        }
+        if let Some(Point {
+            timeline, revision, ..
+        }) = &outcome.previous
+        {
+            self.previous_timeline = Some(timeline.to_string());
+            self.previous_revision = Some(revision.get());
+            self.undo = Some(format!(
+                "kubectl druid restore {} --timeline {timeline} --to-revision {revision} --confirm --wait",
+                self.etcd
+            ));
+        }
+    }
+}
+
+impl fmt::Display for RestoreResult {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "revision {} of timeline {}",
+            self.revision, self.timeline
+        )?;
+        if let Some(time) = &self.last_write {
+            write!(f, ", written at {time}")?;
+        }
+        if let Some(time) = &self.next_write {
+            write!(f, ", before the write at {time}")?;
+        }
+        Ok(())
+    }
+}
