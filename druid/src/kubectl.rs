@@ -15,6 +15,7 @@ mod preflight;
 mod reconciliation;
 mod recover;
 mod resources;
+mod restore;
 mod restore_plan;
 mod rollout;
 mod several;
@@ -140,6 +141,7 @@ async fn dispatch(args: Args) -> Result<ExitCode, KubectlError> {
         Command::Defrag(defrag) => maintenance::defrag(&cluster, defrag).await?,
         Command::Compact(compact) => maintenance::compact(&cluster, compact).await?,
         Command::Recover(recover) => recover::run(&cluster, recover).await?,
+        Command::Restore(restore) => restore::run(&cluster, restore).await?,
         Command::Tasks(tasks) => return tasks::run(&cluster, tasks).await,
         Command::Upgrade { command } => match command {
             UpgradeCommand::Status(status) => return upgrade::status(&cluster, status).await,

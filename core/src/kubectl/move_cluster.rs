@@ -193,6 +193,8 @@ fn parse(etcd: &Etcd) -> Result<Spec, Refusal> {
 pub fn target(source: &Etcd, namespace: &str, name: &str) -> Result<Etcd, Refusal> {
     let of_source = parse(source)?;
     let mut spec = source.spec.clone();
+    // The target gets its data from the source's members.
+    spec.bootstrap = None;
     (
         spec.etcd.additional_advertised_urls,
         spec.etcd.additional_advertise_peer_urls,

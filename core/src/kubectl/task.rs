@@ -5,7 +5,8 @@ use std::fmt::Write as _;
 use super::colour::Colours;
 use super::table::{Cell, lines};
 use crate::api::{
-    EtcdOpsTask, EtcdOpsTaskConfig, EtcdOpsTaskSpec, Int32, TaskMember, TaskSnapshot,
+    EtcdOpsTask, EtcdOpsTaskConfig, EtcdOpsTaskSpec, Int32, RestoreResult, TaskMember, TaskResult,
+    TaskSnapshot,
 };
 use crate::lines::{Line, Lines};
 use crate::operator::ops_task::State;
@@ -49,6 +50,9 @@ impl TaskSummary {
             None | Some(State::Pending | State::InProgress) => Self::Going(Line::new(line)),
             Some(State::Succeeded) => {
                 let result = status.result.clone().unwrap_or_default();
+                if let Some(restore) = &result.restore {
+                    return Self::Succeeded(restored(restore, &result));
+                }
                 Self::Succeeded(match (&result.snapshot, &result.members) {
                     (Some(snapshot), _) => taken(snapshot),
                     (None, Some(members)) => {
@@ -81,6 +85,25 @@ fn taken(snapshot: &TaskSnapshot) -> Lines {
     ];
     let line = |(name, it): (_, Option<&str>)| {
         Line::new(format_args!("{name:<11}{}", it.unwrap_or("unknown")))
+    };
+    all.into_iter().map(line).collect()
+}
+
+fn restored(restore: &RestoreResult, result: &TaskResult) -> Lines {
+    let all = [
+        ("restored revision", Some(restore.revision.to_string())),
+        ("from timeline", Some(restore.timeline.clone())),
+        ("last restored write", restore.last_write.clone()),
+        ("first dropped write", restore.next_write.clone()),
+        (
+            "new revision",
+            result.recovered_revision.map(|it| it.to_string()),
+        ),
+        ("new timeline", result.timeline.clone()),
+        ("undo", restore.undo.clone()),
+    ];
+    let line = |(name, it): (_, Option<String>)| {
+        Line::new(format_args!("{name:<22}{}", it.as_deref().unwrap_or("-")))
     };
     all.into_iter().map(line).collect()
 }

@@ -4,8 +4,11 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{ArgGroup, Subcommand, ValueEnum};
+use druid_core::backup::point::parse_time;
+use druid_core::backup::timeline::TimelineSelector;
 use druid_core::duration::{DurationError, GoDuration};
 use druid_core::kubectl::{Filter, Name, TargetArgs};
+use jiff::Timestamp;
 
 use super::connect::Connection;
 use crate::etcd::Endpoint;
@@ -69,6 +72,7 @@ Exit codes: 0 no blockers; 1 a blocker was found, or a check could not run.")]
     Defrag(DefragArgs),
     Compact(CompactArgs),
     Recover(RecoverArgs),
+    Restore(Box<RestoreArgs>),
     Tasks(TasksArgs),
     /// Trigger, suspend or resume the reconciliation of Etcds.
     Reconciliation {
@@ -532,7 +536,7 @@ pub(super) struct RecoverArgs {
     /// Continue even if there is no restorable backup, or if some members do not report their data.
     #[arg(long)]
     pub(super) allow_data_loss: bool,
-    /// Give the rejoining members new volumes.
+    /// Give the rejoining members new volumes, if they have reported their data.
     #[arg(long)]
     pub(super) remove_volumes: bool,
     /// The timeout for stopping the members.
@@ -546,6 +550,52 @@ pub(super) struct RecoverArgs {
     pub(super) ready_timeout: GoDuration,
     #[command(flatten)]
     pub(super) waiting: Waiting,
+}
+
+/// Restore an Etcd to an earlier time or revision from its backups.
+///
+/// Creates an `EtcdOpsTask`. The operator first runs a test restore. It then stops all members, backs up their latest
+/// writes, and restarts the cluster from the chosen state with a revision bump, so that watching clients resynchronize.
+/// The result includes the command that undoes the restore. Use `druid history` to find the revision.
+#[derive(Clone, Debug, clap::Args)]
+#[command(group = clap::ArgGroup::new("point").required(true).multiple(true))]
+#[command(after_long_help = "\
+Exit codes: 0 the task was created and, with --wait, has succeeded; 1 otherwise.
+
+Examples:
+  kubectl druid restore main --to-time 2026-01-02T15:04:05Z --confirm --wait
+  kubectl druid restore main --to-revision 4711 --confirm --wait
+  kubectl druid restore main --timeline 1 --confirm --wait")]
+pub(super) struct RestoreArgs {
+    #[command(flatten)]
+    pub(super) etcd: EtcdArg,
+    /// Restore the writes up to this time: RFC 3339, or relative such as "15m ago".
+    #[arg(long, group = "point", value_name = "TIME", value_parser = time, conflicts_with = "to_revision")]
+    pub(super) to_time: Option<Timestamp>,
+    /// Restore the writes up to and including this revision.
+    #[arg(long, group = "point", value_name = "N", value_parser = clap::value_parser!(i64).range(1..))]
+    pub(super) to_revision: Option<i64>,
+    /// The timeline to restore, as `druid inspect` lists it. Without a time or revision, restores its latest revision.
+    #[arg(long, group = "point", value_name = "ID")]
+    pub(super) timeline: Option<TimelineSelector>,
+    /// Confirm the restore: all members are stopped, and later writes are rolled back.
+    #[arg(long)]
+    pub(super) confirm: bool,
+    /// The timeout for stopping the members.
+    #[arg(long, default_value = "1m", value_name = "DURATION", value_parser = limit)]
+    pub(super) stop_timeout: GoDuration,
+    /// The timeout for a pod to start.
+    #[arg(long, default_value = "3m", value_name = "DURATION", value_parser = limit)]
+    pub(super) pod_timeout: GoDuration,
+    /// The timeout for all members to become ready afterwards.
+    #[arg(long, default_value = "5m", value_name = "DURATION", value_parser = limit)]
+    pub(super) ready_timeout: GoDuration,
+    #[command(flatten)]
+    pub(super) waiting: Waiting,
+}
+
+fn time(text: &str) -> Result<Timestamp, String> {
+    parse_time(text, crate::clock::now()).map_err(|it| it.to_string())
 }
 
 /// Defragment the members' databases to release free space to the file system.

@@ -27,6 +27,10 @@ pub(super) enum KubectlError {
     )]
     Unconfirmed { name: String, namespace: String },
     #[error(
+        "a restore stops all members of {namespace}/{name} and rolls back its later writes; add --confirm to proceed"
+    )]
+    RestoreUnconfirmed { name: String, namespace: String },
+    #[error(
         "ConfigMap {0} does not exist or has no config.yaml; specify the operator's namespace with \
          --operator-namespace, or its configuration file with --config"
     )]
@@ -152,6 +156,7 @@ impl KubectlError {
             Self::Answer { code, .. } => *code == 429 || *code >= 500,
             Self::NoKubeconfig { .. }
             | Self::Unconfirmed { .. }
+            | Self::RestoreUnconfirmed { .. }
             | Self::NoOperatorConfig(_)
             | Self::OperatorConfigNoYaml(_)
             | Self::OperatorConfig(_)

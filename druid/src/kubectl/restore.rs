@@ -1,0 +1,29 @@
+//! `kubectl druid restore`.
+
+use druid_core::api::RestoreConfig;
+use druid_core::kubectl::restore_task;
+
+use super::args::RestoreArgs;
+use super::connect::Cluster;
+use super::error::KubectlError;
+use super::task;
+
+pub(super) async fn run(cluster: &Cluster, args: &RestoreArgs) -> Result<(), KubectlError> {
+    let (cluster, name) = cluster.for_etcd(&args.etcd.name);
+    let etcd = cluster.etcd(&name).await?;
+    if !args.confirm {
+        return Err(KubectlError::RestoreUnconfirmed {
+            name: etcd.name,
+            namespace: etcd.namespace,
+        });
+    }
+    let config = RestoreConfig {
+        revision: args.to_revision,
+        time: args.to_time.map(|it| it.to_string()),
+        timeline: args.timeline.map(|it| it.to_string()),
+        scale_down_timeout: args.stop_timeout.to_string(),
+        pod_ready_timeout: args.pod_timeout.to_string(),
+        etcd_ready_timeout: args.ready_timeout.to_string(),
+    };
+    task::run(&cluster, &restore_task(&etcd.name, config), &args.waiting).await
+}
