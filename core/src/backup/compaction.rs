@@ -3,11 +3,15 @@
 //! Keeps the same rows as etcd 3.4.34 and 3.5.27, so that hashes of the data match: the last put of every live key, and
 //! tombstones at the latest revision itself, for watches that start there.
 
+mod admission;
+
 use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, Hash, Hasher};
 
 use sha2::{Digest as _, Sha256};
 use thiserror::Error;
+
+pub use admission::{NotAdmitted, admit};
 
 use super::codec::Codec;
 use super::database::{self, CopyError};

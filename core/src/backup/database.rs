@@ -1,6 +1,7 @@
 //! Reads, validates and copies the rows of an etcd database.
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 
 use thiserror::Error;
 
@@ -113,6 +114,13 @@ pub(super) fn meta<S: ReadAt, W>(
         Ok::<(), CopyError<_, _>>(())
     })?;
     Ok((rows, least))
+}
+
+/// Returns the lowest revision that a database can serve. A compaction counts from the moment it is scheduled.
+pub fn compaction_revision<S: ReadAt>(
+    source: S,
+) -> Result<Revision, CopyError<S::Error, Infallible>> {
+    Ok(meta(&mut open(source)?)?.1)
 }
 
 pub(super) fn write<R, K: Sink>(

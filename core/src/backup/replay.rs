@@ -6,10 +6,15 @@
 //!
 //! Events reference leases by ID. A lease granted after the base needs a new record, or its keys would never expire.
 //! etcd removes leases without keys by itself.
+//!
+//! A replay can end at a chosen revision. If the base is newer than that, its later rows are omitted, and the leases
+//! that were revoked since then need new records too.
 
 use std::collections::BTreeMap;
-use std::num::NonZeroU32;
+use std::fmt;
+use std::num::{NonZeroU32, NonZeroU64};
 
+use jiff::Timestamp;
 use thiserror::Error;
 
 use super::database::{self, CopyError};
@@ -28,9 +33,23 @@ pub struct Plan {
     pub consistent_index: u64,
     /// TTL in seconds for leases whose TTL the deltas do not record.
     pub unknown_ttl: NonZeroU32,
-    /// Increases the revision by this amount and marks all earlier revisions as compacted, so that no client resumes
-    /// from a lost revision.
-    pub bump: Option<NonZeroU32>,
+    pub bump: Option<Bump>,
+}
+
+/// Increases the revision and marks all earlier revisions as compacted, so that no client resumes from a lost revision.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Bump {
+    By(NonZeroU64),
+    To(Revision),
+}
+
+impl fmt::Display for Bump {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::By(amount) => write!(f, "by {amount}"),
+            Self::To(revision) => write!(f, "to {revision}"),
+        }
+    }
 }
 
 impl Plan {
@@ -75,9 +94,12 @@ pub enum ReplayError<R, W> {
     /// There is a gap between two deltas, or between the base and the first delta.
     #[error("revision {found} comes after {after}: the events between them are missing")]
     Hole { after: Revision, found: Revision },
-    /// The bumped revision overflows.
-    #[error("revision {revision} cannot be increased by {by}")]
-    Bump { revision: Revision, by: NonZeroU32 },
+    /// The bumped revision overflows, or is not higher.
+    #[error("revision {revision} cannot be increased {bump}")]
+    Bump { revision: Revision, bump: Bump },
+    /// The base lacks a revision above its compaction revision, or the deltas end early.
+    #[error("the replay ended at revision {reached} instead of {target}")]
+    Missed { reached: Revision, target: Revision },
 }
 
 /// A replay in progress. Nothing else may write to the sink between [`Self::begin`] and [`Self::finish`].
@@ -85,9 +107,13 @@ pub enum ReplayError<R, W> {
 pub struct Replay<S> {
     base: Reader<S>,
     plan: Plan,
+    /// The last revision to restore.
+    until: Option<Revision>,
+    /// The timestamps of that revision and of the next.
+    times: [Option<Timestamp>; 2],
     /// IDs of the base's leases, ascending.
     base_leases: Vec<u64>,
-    /// IDs and known TTLs of the leases that appear only in deltas.
+    /// IDs and known TTLs of the leases that have no record in the base.
     new_leases: BTreeMap<u64, Option<i64>>,
     /// Events of the current delta up to this revision are skipped.
     skip_through: Revision,
@@ -104,6 +130,16 @@ impl<S: ReadAt> Replay<S> {
         plan: Plan,
         sink: &mut K,
     ) -> Result<Self, CopyError<S::Error, K::Error>> {
+        Self::begin_until(base, plan, None, sink)
+    }
+
+    /// Like [`Self::begin`], but omits all rows and events after revision `until`.
+    pub fn begin_until<K: Sink>(
+        base: S,
+        plan: Plan,
+        until: Option<Revision>,
+        sink: &mut K,
+    ) -> Result<Self, CopyError<S::Error, K::Error>> {
         let mut base = database::open(base)?;
         let base_leases = leases(&mut base)?;
         let alarms = alarms(&mut base)?;
@@ -116,9 +152,17 @@ impl<S: ReadAt> Replay<S> {
         if let Some(minor) = layout.filter(|it| !MINORS.contains(it)) {
             return Err(CopyError::UnknownMinorVersion(minor));
         }
-        let mut rows = 0;
+        let (mut rows, mut revoked, mut is_rewound) = (0, BTreeMap::new(), false);
         sink.bucket(bucket::KEY).map_err(CopyError::Write)?;
-        database::history(&mut base, |key, _, row| {
+        database::history(&mut base, |key, record, row| {
+            if until.is_some_and(|until| key.main() > until) {
+                is_rewound = true;
+                return Ok(());
+            }
+            let lease = record.lease.cast_unsigned();
+            if lease != 0 && base_leases.binary_search(&lease).is_err() {
+                revoked.insert(lease, None);
+            }
             revision = revision.max(key.main());
             rows += 1;
             sink.row(row.key, row.value).map_err(CopyError::Write)
@@ -126,8 +170,10 @@ impl<S: ReadAt> Replay<S> {
         Ok(Self {
             base,
             plan,
+            until,
+            times: [None; 2],
             base_leases,
-            new_leases: BTreeMap::new(),
+            new_leases: if is_rewound { revoked } else { BTreeMap::new() },
             skip_through: revision,
             changes: 0,
             report: Report {
@@ -148,6 +194,11 @@ impl<S: ReadAt> Replay<S> {
         self.report.revision
     }
 
+    /// Returns the timestamps of the revision `until` and of the next revision, if their events were seen.
+    pub fn times(&self) -> [Option<Timestamp>; 2] {
+        self.times
+    }
+
     /// Starts the next delta. Events that are already applied are skipped: deltas from two writers overlap, and a base
     /// may contain more than its name indicates.
     pub fn delta(&mut self) {
@@ -160,6 +211,14 @@ impl<S: ReadAt> Replay<S> {
         event: &Event<'_>,
         sink: &mut K,
     ) -> Result<(), ReplayError<S::Error, K::Error>> {
+        if let Some(until) = self.until.filter(|it| event.revision >= *it) {
+            let [last, omitted] = &mut self.times;
+            if event.revision > until {
+                omitted.get_or_insert(event.time);
+                return Ok(());
+            }
+            last.get_or_insert(event.time);
+        }
         let after = self.report.revision;
         if event.revision <= self.skip_through {
             self.report.skipped += 1;
@@ -211,8 +270,12 @@ impl<S: ReadAt> Replay<S> {
         mut self,
         sink: &mut K,
     ) -> Result<Report, ReplayError<S::Error, K::Error>> {
-        if let Some(by) = self.plan.bump {
-            self.bump(by, sink)?;
+        let reached = self.report.revision;
+        if let Some(target) = self.until.filter(|it| *it != reached) {
+            return Err(ReplayError::Missed { reached, target });
+        }
+        if let Some(bump) = self.plan.bump {
+            self.bump(bump, sink)?;
         }
         self.write_leases(sink)?;
         self.write_meta(sink)?;
@@ -260,13 +323,18 @@ impl<S: ReadAt> Replay<S> {
 
     fn bump<K: Sink>(
         &mut self,
-        by: NonZeroU32,
+        bump: Bump,
         sink: &mut K,
     ) -> Result<(), ReplayError<S::Error, K::Error>> {
         let revision = self.report.revision;
-        let raised = revision.get().checked_add(i64::from(by.get()));
-        let raised = raised.and_then(Revision::new);
-        self.report.revision = raised.ok_or(ReplayError::Bump { revision, by })?;
+        let raised = match bump {
+            Bump::By(by) => revision
+                .get()
+                .checked_add_unsigned(by.get())
+                .and_then(Revision::new),
+            Bump::To(to) => (to > revision).then_some(to),
+        };
+        self.report.revision = raised.ok_or(ReplayError::Bump { revision, bump })?;
         self.changes = 0;
         self.record.clear();
         Ok(self.append(false, sink)?)

@@ -1,28 +1,29 @@
 //! Decides step by step how to restore from a backup store that may contain corrupt objects.
 //!
-//! Only reading an object proves that it is intact. The caller therefore calls [`next`], reads the requested objects,
-//! records the result in [`ReadSoFar`] and repeats. A corrupt object is skipped if other objects cover its revisions.
-//! Data is never lost silently: any loss requires [`Loss::Accepted`].
+//! Only reading an object proves that it is intact. The caller therefore calls [`Request::next`], reads the requested
+//! objects, records the result in [`ReadSoFar`] and repeats. A corrupt object is skipped if other objects cover its
+//! revisions. Data is never lost silently: any loss requires [`Loss::Accepted`].
 
-use std::collections::BTreeMap;
+mod latest;
+mod one_history;
+mod refusal;
+mod targeted;
+#[cfg(test)]
+mod tests;
 
 use jiff::Timestamp;
-use thiserror::Error;
 
-use super::listing::{self, Chain, Listing, Object};
-use super::names::{Key, Kind};
+pub use super::point::read_so_far::ReadSoFar;
+pub use refusal::Refusal;
+
+use super::agreement::Comparison;
+use super::listing::{Chain, Listing, Object};
+use super::names::Kind;
+use super::point::{Cause, Target};
+use super::timeline::TimelineId;
 use crate::etcd::Revision;
 
-/// Results for the objects read so far.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ReadSoFar {
-    /// The actual revision of each verified full snapshot. Never lower than the revision in its name.
-    pub holds: BTreeMap<Key, Revision>,
-    /// Corrupt objects, each with the reason.
-    pub damaged: BTreeMap<Key, String>,
-}
-
-/// Whether a restore may end before the latest revision in the store.
+/// Whether a restore may end before its target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Loss {
     Refused,
@@ -33,213 +34,253 @@ pub enum Loss {
 /// Which full snapshot to restore from.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BaseChoice {
-    /// The intact full snapshot with the highest revision.
+    /// The intact full snapshot that is nearest to the target.
     Newest,
-    /// The full snapshot with this name, key or path. Other full snapshots are ignored.
+    /// The full snapshot with this name, key or path, on any timeline. Other full snapshots are ignored.
     At(String),
+}
+
+impl BaseChoice {
+    fn admits(&self, object: &Object) -> bool {
+        let name = &object.key.name;
+        name.kind() == Kind::Full
+            && match self {
+                Self::Newest => true,
+                Self::At(path) => path.trim().rsplit('/').next() == Some(&*name.to_string()),
+            }
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Verify this full snapshot and record its revision.
-    ReadBase(Object),
+    Read(Read),
     /// Replay a chain whose base is verified.
-    Replay {
-        chain: Chain,
-        /// The accepted data loss, if any.
-        lost: Option<Box<Refusal>>,
-    },
+    Replay(Route),
 }
 
-/// Why a restore is refused.
-#[derive(Clone, Debug, PartialEq, Eq, Error)]
-pub enum Refusal {
-    /// The listing has no usable chain.
-    #[error(transparent)]
-    Nothing(listing::Refusal),
-    /// No full snapshot is intact.
-    #[error("none of the {count} full snapshots can be used; the newest is {object}: {why}")]
-    NoBase {
-        count: usize,
-        object: Box<Key>,
-        why: String,
-    },
-    #[error("full snapshot {name} does not exist: list the snapshots with `druid inspect`")]
-    NoSuchBase { name: String },
-    /// A snapshot was taken after the highest full snapshot but has a lower revision.
-    #[error(
-        "{younger} was taken after {newest} but has a lower revision: the store contains two histories; select a full \
-         snapshot with `druid restore --base NAME`"
-    )]
-    TwoHistories { newest: Box<Key>, younger: Box<Key> },
-    /// An object is corrupt, and no other object covers its revisions.
-    #[error(
-        "{object}: {why}; the backups reach revision {goal}, but only revision {reached} can be restored: use \
-         `druid restore --accept-loss` to accept the data loss"
-    )]
-    Damaged {
-        object: Box<Key>,
-        why: String,
-        reached: Revision,
-        goal: Revision,
-    },
-    /// An object is missing.
-    #[error(
-        "revisions {missing_from} to {missing_to} are missing before {next}; only revision {} can be restored: use \
-         `druid restore --accept-loss` to accept the data loss",
-        missing_from.get() - 1
-    )]
-    Hole {
-        missing_from: Revision,
-        missing_to: Revision,
-        next: Box<Key>,
-    },
+/// A read whose result belongs in [`ReadSoFar`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Read {
+    /// Verify this full snapshot, and record its revision and its compaction revision.
+    Base(Object),
+    /// Record where the time divides this delta.
+    Cut(Object, Timestamp),
+    Compare(Comparison),
 }
 
-/// Returns the next step of a restore.
-pub fn next(
-    listing: &Listing,
-    known: &ReadSoFar,
-    choice: &BaseChoice,
+/// What a restore replays.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Route {
+    /// The restore ends at [`Chain::to`], which may be inside the last delta or inside the base.
+    pub chain: Chain,
+    /// The accepted data loss, if any.
+    pub lost: Option<Box<Refusal>>,
+}
+
+/// Why there is no route yet.
+enum Stop {
+    Read(Box<Read>),
+    Refused(Refusal),
+}
+
+impl From<Read> for Stop {
+    fn from(read: Read) -> Self {
+        Self::Read(Box::new(read))
+    }
+}
+
+impl From<Refusal> for Stop {
+    fn from(refusal: Refusal) -> Self {
+        Self::Refused(refusal)
+    }
+}
+
+/// A restore whose timeline is selected.
+#[derive(Clone, Debug)]
+pub struct Request {
+    /// The timeline that contains the target is selected.
+    listing: Listing,
+    /// The timeline from which the target was looked up.
+    origin: TimelineId,
+    choice: BaseChoice,
+    target: Target,
     loss: Loss,
-) -> Result<Step, Refusal> {
-    let intact = listing.without(|key| known.damaged.contains_key(key));
-    let base = select_base(listing, &intact, known, choice)?;
-    if *choice == BaseChoice::Newest
-        && let Some(younger) = listing.newer_with_lower_revision().next()
-        && let Some(newest) = listing.bases().next()
-    {
-        return Err(Refusal::TwoHistories {
-            newest: Box::new(newest.key.clone()),
-            younger: Box::new(younger.key.clone()),
-        });
-    }
-    let Some(holds) = known.holds.get(&base.key) else {
-        return Ok(Step::ReadBase(base.clone()));
-    };
-    let (chain, broken) = longest_chain(&intact, base, *holds)?;
-    let goal = lossless_revision(listing, base, choice).max(chain.to);
-    let refusal = if chain.to < goal {
-        Some(explain_loss(listing, known, &chain, goal, broken))
-    } else {
-        None
-    };
-    match (refusal, loss) {
-        (Some(refusal), Loss::Refused) => Err(refusal),
-        (refusal, Loss::Accepted) => Ok(Step::Replay {
-            chain,
-            lost: refusal.map(Box::new),
-        }),
-        (None, Loss::Refused) => Ok(Step::Replay { chain, lost: None }),
-    }
 }
 
-/// Returns the requested full snapshot, or the newest that is not known to be corrupt.
-fn select_base<'a>(
-    listing: &Listing,
-    intact: &'a Listing,
-    known: &ReadSoFar,
-    choice: &BaseChoice,
-) -> Result<&'a Object, Refusal> {
-    let wanted = |it: &&Object| match choice {
-        BaseChoice::Newest => true,
-        BaseChoice::At(name) => name.trim().rsplit('/').next() == Some(&*it.key.name.to_string()),
-    };
-    if let Some(base) = intact.bases().filter(|it| it.readable()).find(wanted) {
-        return Ok(base);
-    }
-    let Some(newest) = listing.bases().find(wanted) else {
-        return Err(match (choice, listing.newest()) {
-            (BaseChoice::At(name), _) => Refusal::NoSuchBase { name: name.clone() },
-            (BaseChoice::Newest, Err(refusal)) => Refusal::Nothing(refusal),
-            // Not expected: the base of this chain would have been found above.
-            (BaseChoice::Newest, Ok(chain)) => no_base(listing, known, &chain.base),
-        });
-    };
-    Err(no_base(listing, known, newest))
-}
-
-fn no_base(listing: &Listing, known: &ReadSoFar, newest: &Object) -> Refusal {
-    let why = known.damaged.get(&newest.key).cloned();
-    let defect = || newest.defect().map(|it| it.to_string());
-    Refusal::NoBase {
-        count: listing.bases().count(),
-        object: Box::new(newest.key.clone()),
-        why: why.or_else(defect).unwrap_or_default(),
-    }
-}
-
-/// Returns the longest chain on a base and the reason, if any, why it cannot be extended.
-fn longest_chain(
-    intact: &Listing,
-    base: &Object,
-    holds: Revision,
-) -> Result<(Chain, Option<listing::Refusal>), Refusal> {
-    match intact.chain(base, holds) {
-        Ok(chain) => Ok((chain, None)),
-        Err(refusal) => match &refusal {
-            listing::Refusal::Delta { reach, .. } | listing::Refusal::Hole { reach, .. } => {
-                Ok((reach.as_ref().clone(), Some(refusal)))
+impl Request {
+    /// Selects the timeline of the chosen base, or else the timeline on which the listing's cluster had the target.
+    pub fn new(
+        listing: &Listing,
+        choice: &BaseChoice,
+        target: Target,
+        loss: Loss,
+        now: Timestamp,
+    ) -> Result<Self, Refusal> {
+        let (timelines, origin) = (listing.timelines(), origin(listing, choice)?);
+        let timeline = match (choice, target) {
+            (BaseChoice::At(_), _) | (BaseChoice::Newest, Target::Latest) => origin,
+            (BaseChoice::Newest, Target::Revision(revision)) => {
+                timelines.at_revision(origin, revision)
             }
-            listing::Refusal::Empty { .. }
-            | listing::Refusal::NoFull { .. }
-            | listing::Refusal::Base { .. }
-            | listing::Refusal::BaseHoldsLess { .. } => Err(Refusal::Nothing(refusal)),
-        },
-    }
-}
-
-/// Returns the revision that a lossless restore must reach, counting corrupt objects too. With an explicit base, other
-/// full snapshots do not count, because they may belong to another history.
-fn lossless_revision(listing: &Listing, base: &Object, choice: &BaseChoice) -> Revision {
-    let counts = |it: &&Object| match choice {
-        BaseChoice::Newest => true,
-        BaseChoice::At(_) => it.key.name.kind() != Kind::Full || it.key == base.key,
-    };
-    let all = listing.snapshots().iter().filter(counts);
-    let last = all.map(|it| it.key.name.last()).max();
-    last.unwrap_or(Revision::FIRST)
-}
-
-/// Explains why a chain ends before the goal: a corrupt object or a gap follows it.
-fn explain_loss(
-    listing: &Listing,
-    known: &ReadSoFar,
-    chain: &Chain,
-    goal: Revision,
-    broken: Option<listing::Refusal>,
-) -> Refusal {
-    let damaged = |it: &&Object| known.damaged.contains_key(&it.key) || !it.readable();
-    let past = |it: &&Object| it.key.name.last() > chain.to;
-    let culprit = listing.snapshots().iter().filter(damaged).find(past);
-    if let Some(culprit) = culprit {
-        let defect = || culprit.defect().map(|it| it.to_string());
-        let why = known.damaged.get(&culprit.key).cloned().or_else(defect);
-        return Refusal::Damaged {
-            object: Box::new(culprit.key.clone()),
-            why: why.unwrap_or_default(),
-            reached: chain.to,
-            goal,
+            (BaseChoice::Newest, Target::Time(time)) => timelines.at_time(origin, time),
         };
+        // Garbage collection may have emptied an ancestor.
+        let is_stored = timelines.populated().any(|it| it.id == timeline);
+        let request = Self {
+            listing: listing.on(if is_stored { timeline } else { origin }),
+            origin,
+            choice: choice.clone(),
+            target,
+            loss,
+        };
+        if matches!(target, Target::Time(time) if time > now) {
+            return Err(targeted::unreachable(
+                &request,
+                &ReadSoFar::default(),
+                Cause::Future { now },
+                None,
+            ));
+        }
+        Ok(request)
     }
-    match broken {
-        Some(listing::Refusal::Hole {
-            missing_from,
-            start,
-            next,
-            ..
-        }) => Refusal::Hole {
-            missing_from,
-            missing_to: Revision::new(start.get() - 1).unwrap_or(missing_from),
-            next,
-        },
-        Some(other) => Refusal::Nothing(other),
-        None => Refusal::Damaged {
-            object: Box::new(chain.base.key.clone()),
-            why: "the snapshots after it are missing".to_owned(),
-            reached: chain.to,
-            goal,
-        },
+
+    fn latest(listing: &Listing, loss: Loss) -> Result<Self, Refusal> {
+        Self::new(
+            listing,
+            &BaseChoice::Newest,
+            Target::Latest,
+            loss,
+            Timestamp::MAX,
+        )
+    }
+
+    /// Returns the listing in which the timeline of the target is selected.
+    pub fn listing(&self) -> &Listing {
+        &self.listing
+    }
+
+    /// Returns the next step of the restore.
+    pub fn next(&self, known: &ReadSoFar) -> Result<Step, Refusal> {
+        match self.route(known) {
+            Ok(route) => Ok(Step::Replay(route)),
+            Err(Stop::Read(read)) => Ok(Step::Read(*read)),
+            Err(Stop::Refused(refusal)) => Err(refusal),
+        }
+    }
+
+    fn route(&self, known: &ReadSoFar) -> Result<Route, Stop> {
+        let newest = self
+            .bases(known)
+            .next()
+            .ok_or_else(|| self.no_base(known))?;
+        let intact = self.listing.without(|key| known.damaged.contains_key(key));
+        let Route { mut chain, lost } = match self.target {
+            Target::Latest => latest::route(self, &intact, newest, known),
+            Target::Revision(revision) => targeted::to_revision(self, &intact, known, revision),
+            Target::Time(time) => targeted::to_time(self, &intact, newest, known, time),
+        }?;
+        if self.choice == BaseChoice::Newest
+            && let Some(refusal) =
+                one_history::second_history(&self.listing, &chain, known).map_err(Read::Compare)?
+        {
+            return Err(refusal.into());
+        }
+        let lost = match one_history::dispute(&intact, &chain, known).map_err(Read::Compare)? {
+            Some((undisputed, refusal)) => {
+                truncate(&mut chain, undisputed);
+                Some(refusal)
+            }
+            None => lost.map(|it| *it),
+        };
+        let lost = lost.map(|it| self.permit(it)).transpose()?;
+        Ok(Route { chain, lost })
+    }
+
+    /// Fails unless data loss is accepted.
+    fn permit(&self, lost: Refusal) -> Result<Box<Refusal>, Refusal> {
+        match self.loss {
+            Loss::Refused => Err(lost),
+            Loss::Accepted => Ok(Box::new(lost)),
+        }
+    }
+
+    /// Returns the eligible full snapshots, newest first.
+    fn bases(&self, known: &ReadSoFar) -> impl Iterator<Item = &Object> {
+        self.listing
+            .bases()
+            .filter(|it| known.is_usable(it) && self.choice.admits(it))
+    }
+
+    fn no_base(&self, known: &ReadSoFar) -> Refusal {
+        let listing = &self.listing;
+        let chosen = listing.bases().find(|it| self.choice.admits(it)).cloned();
+        let cause = match chosen.map_or_else(|| listing.newest().map(|it| it.base), Ok) {
+            Ok(newest) => Refusal::NoBase {
+                count: listing.bases().count(),
+                why: known.damage(&newest).unwrap_or_default(),
+                object: Box::new(newest.key),
+            },
+            Err(refusal) => Refusal::Nothing(refusal),
+        };
+        let others = listing
+            .all_snapshots()
+            .filter(|it| self.choice.admits(it) && known.is_usable(it));
+        match others.map(|it| listing.timelines().owner(&it.key)).max() {
+            Some(other) => Refusal::NoBaseOnTimeline {
+                timeline: listing.timeline().id,
+                cause: Box::new(cause),
+                other,
+            },
+            None => cause,
+        }
+    }
+}
+
+fn origin(listing: &Listing, choice: &BaseChoice) -> Result<TimelineId, Refusal> {
+    let BaseChoice::At(name) = choice else {
+        listing.require_unambiguous()?;
+        return Ok(listing.timeline().id);
+    };
+    // If timelines share a name, the directory decides, and otherwise the selected timeline, which is listed last.
+    let directory = name.rsplit('/').nth(1);
+    let named = listing.all_snapshots().filter(|it| choice.admits(it));
+    let base = named.max_by_key(|it| it.key.to_string().rsplit('/').nth(1) == directory);
+    let base = base.ok_or_else(|| Refusal::NoSuchBase { name: name.clone() })?;
+    Ok(listing.timelines().owner(&base.key))
+}
+
+/// Returns the actual revision of a full snapshot, or requests it.
+fn holds(base: &Object, known: &ReadSoFar) -> Result<Revision, Stop> {
+    let holds = known.holds.get(&base.key).copied();
+    holds.ok_or_else(|| Read::Base(base.clone()).into())
+}
+
+fn truncate(chain: &mut Chain, last: Revision) {
+    chain.to = chain.to.min(last);
+    chain.deltas.retain(|it| it.after < last);
+    chain.superfluous.retain(|it| it.key.name.last() <= last);
+}
+
+/// Predicts a restore of the latest revision. Unread objects are judged by their names.
+pub fn predict(listing: &Listing, known: &ReadSoFar, loss: Loss) -> Result<Route, Refusal> {
+    let assumed = ReadSoFar {
+        trusts_names: true,
+        ..known.with_named_revisions(listing)
+    };
+    let request = Request::latest(listing, loss)?;
+    match request.next(&assumed)? {
+        Step::Replay(route) => Ok(route),
+        // Not expected: the result of every read is known or assumed.
+        Step::Read(_) => Err(request.no_base(known)),
+    }
+}
+
+/// Returns a comparison whose result could change the prediction.
+pub fn pending_comparison(listing: &Listing, known: &ReadSoFar) -> Option<Comparison> {
+    let request = Request::latest(listing, Loss::Accepted).ok()?;
+    match request.next(&known.with_named_revisions(listing)).ok()? {
+        Step::Read(Read::Compare(comparison)) => Some(comparison),
+        Step::Read(Read::Base(_) | Read::Cut(..)) | Step::Replay(_) => None,
     }
 }
 
@@ -261,169 +302,4 @@ pub fn coverage_by_name(listing: &Listing) -> Option<BackupCoverage> {
             last: it.key.name.last(),
             written: it.key.name.created().time(),
         })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::super::names::Prefix;
-    use super::*;
-
-    const FULL: &str = "Full-00000000-00000101-10.gz";
-    const A: &str = "Incr-00000102-00000110-20.gz";
-    const B: &str = "Incr-00000111-00000120-30.gz";
-    const NEXT: &str = "Full-00000000-00000120-40.gz";
-    const C: &str = "Incr-00000121-00000130-50.gz";
-
-    fn listing(names: &[&str]) -> Listing {
-        let keys: Vec<String> = names.iter().map(|it| format!("p/v2/{it}")).collect();
-        let prefix = Prefix::parse("p").unwrap();
-        Listing::read(&prefix, keys.iter().map(|it| (it.as_str(), Some(100))))
-    }
-
-    fn key(name: &str) -> Key {
-        let prefix = Prefix::parse("p").unwrap();
-        Key::parse(&prefix, &format!("p/v2/{name}")).unwrap()
-    }
-
-    /// Marks the given objects as corrupt. Full snapshots contain the revision in their names.
-    fn known(listing: &Listing, damaged: &[&str]) -> ReadSoFar {
-        let holds = |it: &Object| (it.key.clone(), it.key.name.last());
-        ReadSoFar {
-            holds: listing.bases().map(holds).collect(),
-            damaged: damaged
-                .iter()
-                .map(|it| (key(it), "cut".to_owned()))
-                .collect(),
-        }
-    }
-
-    fn ask(names: &[&str], damaged: &[&str], loss: Loss) -> Result<(String, i64, bool), String> {
-        let listing = listing(names);
-        let known = known(&listing, damaged);
-        match next(&listing, &known, &BaseChoice::Newest, loss) {
-            Ok(Step::Replay { chain, lost }) => Ok((
-                chain.base.key.name.to_string(),
-                chain.to.get(),
-                lost.is_some(),
-            )),
-            Ok(Step::ReadBase(base)) => Err(format!("read {}", base.key.name)),
-            Err(refusal) => Err(refusal.to_string()),
-        }
-    }
-
-    #[test]
-    fn the_newest_base_is_read_before_anything_is_replayed() {
-        let listing = listing(&[FULL, A, B, NEXT, C]);
-        let step = next(
-            &listing,
-            &ReadSoFar::default(),
-            &BaseChoice::Newest,
-            Loss::Refused,
-        );
-        assert!(matches!(step, Ok(Step::ReadBase(base)) if base.key == key(NEXT)));
-        let intact = ask(&[FULL, A, B, NEXT, C], &[], Loss::Refused);
-        assert_eq!(intact, Ok((NEXT.to_owned(), 130, false)));
-    }
-
-    #[test]
-    fn corrupt_base_is_skipped_if_an_older_chain_covers_it() {
-        let passed = ask(&[FULL, A, B, NEXT, C], &[NEXT], Loss::Refused);
-        assert_eq!(passed, Ok((FULL.to_owned(), 130, false)));
-    }
-
-    #[test]
-    fn corrupt_delta_is_skipped_if_another_object_covers_it() {
-        let wide = "Incr-00000102-00000120-31.gz";
-        let passed = ask(&[FULL, A, B, wide], &[wide], Loss::Refused);
-        assert_eq!(passed, Ok((FULL.to_owned(), 120, false)));
-        let passed = ask(&[FULL, A, B, NEXT, C], &[A], Loss::Refused);
-        assert_eq!(passed, Ok((NEXT.to_owned(), 130, false)));
-    }
-
-    #[test]
-    fn data_loss_requires_explicit_acceptance() {
-        let refused = ask(&[FULL, A, B], &[B], Loss::Refused).unwrap_err();
-        assert!(refused.contains(B) && refused.contains("cut"), "{refused}");
-        assert!(
-            refused.contains("120") && refused.contains("110"),
-            "{refused}"
-        );
-        let accepted = ask(&[FULL, A, B], &[B], Loss::Accepted);
-        assert_eq!(accepted, Ok((FULL.to_owned(), 110, true)));
-        let refused = ask(&[FULL, A, B], &[A], Loss::Refused).unwrap_err();
-        assert!(refused.contains(A), "{refused}");
-        let accepted = ask(&[FULL, A, B], &[A], Loss::Accepted);
-        assert_eq!(accepted, Ok((FULL.to_owned(), 101, true)));
-    }
-
-    #[test]
-    fn corrupt_base_after_a_gap_is_data_loss() {
-        let refused = ask(&[FULL, A, NEXT], &[NEXT], Loss::Refused).unwrap_err();
-        assert!(refused.contains(NEXT), "{refused}");
-        let accepted = ask(&[FULL, A, NEXT], &[NEXT], Loss::Accepted);
-        assert_eq!(accepted, Ok((FULL.to_owned(), 110, true)));
-    }
-
-    #[test]
-    fn gap_error_names_the_missing_revisions() {
-        let refused = ask(&[FULL, B], &[], Loss::Refused).unwrap_err();
-        assert!(
-            refused.contains("102 to 110") && refused.contains(B),
-            "{refused}"
-        );
-        let accepted = ask(&[FULL, B], &[], Loss::Accepted);
-        assert_eq!(accepted, Ok((FULL.to_owned(), 101, true)));
-    }
-
-    #[test]
-    fn restore_requires_a_base_even_if_loss_is_accepted() {
-        for loss in [Loss::Refused, Loss::Accepted] {
-            let refused = ask(&[A, B], &[], loss).unwrap_err();
-            assert!(refused.contains("no full snapshot"), "{refused}");
-            let refused = ask(&[FULL, A], &[FULL], loss).unwrap_err();
-            assert!(
-                refused.contains("none of the 1") && refused.contains("cut"),
-                "{refused}"
-            );
-            assert!(ask(&[], &[], loss).is_err());
-        }
-    }
-
-    #[test]
-    fn two_histories_require_an_explicit_base() {
-        let younger = "Full-00000000-00000050-9999.gz";
-        let refused = ask(&[FULL, A, younger], &[], Loss::Accepted).unwrap_err();
-        assert!(refused.contains("--base"), "{refused}");
-        let listing = listing(&[FULL, A, younger]);
-        let known = known(&listing, &[]);
-        let chosen = |name: &str| {
-            next(
-                &listing,
-                &known,
-                &BaseChoice::At(name.to_owned()),
-                Loss::Refused,
-            )
-        };
-        assert!(matches!(chosen(FULL), Ok(Step::Replay { chain, .. }) if chain.to.get() == 110));
-        assert!(matches!(chosen("Full-x"), Err(Refusal::NoSuchBase { .. })));
-    }
-
-    #[test]
-    fn base_newer_than_its_name_restores_to_latest_revision() {
-        let listing = listing(&[FULL, A, B]);
-        let mut known = known(&listing, &[]);
-        known.holds.insert(key(FULL), Revision::new(115).unwrap());
-        let step = next(&listing, &known, &BaseChoice::Newest, Loss::Refused);
-        let Ok(Step::Replay { chain, lost: None }) = step else {
-            panic!("{step:?}");
-        };
-        assert_eq!((chain.to.get(), chain.deltas.len()), (120, 1));
-    }
-
-    #[test]
-    fn coverage_is_the_highest_readable_revision() {
-        let reach = coverage_by_name(&listing(&[FULL, A, B])).unwrap();
-        assert_eq!((reach.last.get(), reach.written.as_second()), (120, 30));
-        assert_eq!(coverage_by_name(&listing(&[])), None);
-    }
 }

@@ -283,7 +283,7 @@ fn lease_granted_after_the_base_gets_a_record() {
 
 #[test]
 fn revision_bump_marks_earlier_revisions_compacted() {
-    let bump = NonZeroU32::new(1000);
+    let bump = 1000.try_into().ok().map(Bump::By);
     let events = [put(b"a", 6, 0, None), put(b"b", 6, 0, None)];
     let (new, report) = replay(&base(), Plan { bump, ..plan() }, &[&events]).unwrap();
     let last = new[&b"key"[..]].last_key_value().unwrap();
@@ -301,6 +301,18 @@ fn revision_bump_marks_earlier_revisions_compacted() {
     let error = replay(&last, Plan { bump, ..plan() }, &[]).unwrap_err();
     let text = "revision 9223372036854774808 cannot be increased by 1000";
     assert_eq!(error.to_string(), text);
+}
+
+#[test]
+fn absolute_bump_must_increase_the_revision() {
+    let to = |revision| Plan {
+        bump: Revision::new(revision).map(Bump::To),
+        ..plan()
+    };
+    let (_, report) = replay(&base(), to(1 << 40), &[]).unwrap();
+    assert_eq!(report.revision.get(), 1 << 40);
+    let error = replay(&base(), to(5), &[]).unwrap_err();
+    assert_eq!(error.to_string(), "revision 5 cannot be increased to 5");
 }
 
 #[test]

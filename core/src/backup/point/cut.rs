@@ -1,0 +1,34 @@
+//! Divides the events of one delta at a time, never inside a transaction.
+
+use jiff::Timestamp;
+
+use crate::backup::delta::Event;
+use crate::etcd::Revision;
+
+/// Where a time divides one delta.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Cut {
+    time: Timestamp,
+    /// The last revision before the cut.
+    pub(super) through: Option<Revision>,
+    is_found: bool,
+}
+
+impl Cut {
+    pub fn at(time: Timestamp) -> Self {
+        Self {
+            time,
+            through: None,
+            is_found: false,
+        }
+    }
+
+    /// Adds the next event. Only the first event of a transaction counts, because etcd-backup-restore reads the clock
+    /// for each event.
+    pub fn push(&mut self, event: &Event<'_>) {
+        self.is_found |= self.through != Some(event.revision) && event.time > self.time;
+        if !self.is_found {
+            self.through = Some(event.revision);
+        }
+    }
+}
