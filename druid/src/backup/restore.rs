@@ -1,19 +1,24 @@
-//! Restores from a backup store. [`read`] verifies one object and [`survey`] all objects. [`database`] replays the
-//! newest chain into a file, which [`data_dir`] turns into a data directory and [`compact`] into a smaller full
-//! snapshot.
+//! Restores from a backup store. [`read`] verifies one object and [`survey`] all objects. [`database`] replays a chain
+//! into a file, which [`data_dir`] turns into a data directory, [`fork`] into the start of a new timeline, and
+//! [`compact`] into a smaller full snapshot.
 //!
 //! All functions block. `druid_core::backup::restorable` decides which object to read next and which data loss is
 //! acceptable.
 
+pub(crate) mod agreement;
 pub(crate) mod carry;
 pub(crate) mod compact;
 pub(crate) mod data_dir;
 pub(crate) mod database;
+mod evidence;
+pub(crate) mod fork;
 mod output;
 pub(crate) mod read;
 mod replay;
 pub(crate) mod source;
 pub(crate) mod survey;
+mod survey_error;
+pub(crate) mod upload;
 
 #[cfg(test)]
 mod tests;

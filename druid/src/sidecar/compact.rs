@@ -4,7 +4,9 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::ArgAction::Set;
+use druid_core::backup::point::Target;
 use druid_core::backup::restorable::{BaseChoice, Loss};
+use druid_core::backup::timeline::{SelectError, TimelineSelector};
 use druid_core::lines::Line;
 use serde::Serialize;
 use thiserror::Error;
@@ -39,6 +41,9 @@ pub(crate) struct Args {
     /// Temporary directory with space for twice the uncompressed database. Default: the system's temporary directory.
     #[arg(long, alias = "restoration-temp-snapshots-dir", value_name = "DIR")]
     temp_dir: Option<PathBuf>,
+    /// Timeline to compact, if more than one cluster writes to the backup store. Default: the current timeline.
+    #[arg(long, value_name = "ID")]
+    timeline: Option<TimelineSelector>,
     /// Output format.
     #[arg(long, short, value_enum, default_value_t)]
     output: Format,
@@ -73,6 +78,8 @@ enum Error {
     At(#[from] StoreAtError),
     #[error(transparent)]
     Store(#[from] StoreError),
+    #[error(transparent)]
+    Timeline(#[from] SelectError),
     #[error(transparent)]
     Compact(#[from] CompactError),
     #[error("--enable-snapshot-lease-renewal: {0}")]
@@ -153,7 +160,12 @@ async fn compact_latest(args: Args) -> Result<(Compacted, Leases), Error> {
         Leases::new(None)
     };
     let location = args.at.open()?;
-    let listing = location.listing().await?;
+    let namespace = std::env::var("POD_NAMESPACE").ok();
+    let writer = namespace.and_then(|it| writer(&it, &args.full_snapshot_lease_name));
+    let listing = location
+        .listing()
+        .await?
+        .select(args.timeline, writer.as_deref())?;
     let runtime = Handle::current();
     let work = tokio::task::spawn_blocking(move || {
         let path = args.temp_dir.unwrap_or_else(std::env::temp_dir);
@@ -165,16 +177,26 @@ async fn compact_latest(args: Args) -> Result<(Compacted, Leases), Error> {
             location: &location,
             listing: &listing,
             begin: BaseChoice::Newest,
+            target: Target::Latest,
             loss: Loss::Refused,
             spool: &path,
         };
         let mut shown = RestoreProgress::start();
         let now = clock::now();
-        let compacted = compact(&source, now, &mut |what: Progress<'_>| shown.show(&what))?;
+        let compacted = compact(&source, writer.as_deref(), now, &mut |what: Progress<
+            '_,
+        >| {
+            shown.show(&what)
+        })?;
         shown.end();
         Ok(compacted)
     });
     Ok((work.await??, leases))
+}
+
+/// Returns the Etcd of a compaction Job. The Job names it only as part of the Lease name.
+fn writer(namespace: &str, lease: &str) -> Option<String> {
+    Some(format!("{namespace}/{}", lease.strip_suffix("-full-snap")?))
 }
 
 fn report(compacted: &Compacted, milliseconds: u64, lease_renewed: bool) -> Report {

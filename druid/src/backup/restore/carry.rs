@@ -95,13 +95,21 @@ pub(crate) fn is_whole(
     location: &Location,
     object: &Object,
 ) -> Result<bool, ReadError> {
-    let read = read::open(runtime, &location.store, object);
-    let checked = read.and_then(|(codec, packed)| check(object, unpack(codec, packed, LIMIT)));
-    match checked {
+    match verify(runtime, location, object) {
         Ok(()) => Ok(true),
         Err(ReadError::Damaged(_)) => Ok(false),
         Err(error) => Err(error),
     }
+}
+
+/// Verifies the checksum of an object without using the disk.
+pub(super) fn verify(
+    runtime: &Handle,
+    location: &Location,
+    object: &Object,
+) -> Result<(), ReadError> {
+    let (codec, packed) = read::open(runtime, &location.store, object)?;
+    check(object, unpack(codec, packed, LIMIT))
 }
 
 fn check(object: &Object, mut unpacked: impl Read) -> Result<(), ReadError> {

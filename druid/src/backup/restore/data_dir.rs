@@ -1,10 +1,11 @@
-//! Restores the newest chain into a data directory, which is verified before it replaces the existing directory.
+//! Restores a snapshot chain into a data directory, which is verified before it replaces the existing directory.
 
+use std::fs::File;
 use std::io;
-use std::num::NonZeroU32;
+use std::num::{NonZeroU32, NonZeroU64};
 use std::path::PathBuf;
 
-use druid_core::backup::replay::Plan;
+use druid_core::backup::replay::{Bump, Plan};
 use druid_core::backup::restorable::coverage_by_name;
 use druid_core::etcd::bolt::{self, WalkError};
 use druid_core::etcd::data_dir::Identity;
@@ -23,7 +24,7 @@ pub(crate) struct Options {
     /// TTL in seconds for leases whose TTL the deltas do not record.
     pub(crate) unknown_ttl: NonZeroU32,
     /// `--bump-revision`, with `--mark-compacted`.
-    pub(crate) bump: Option<NonZeroU32>,
+    pub(crate) bump: Option<NonZeroU64>,
 }
 
 impl Default for Options {
@@ -64,19 +65,25 @@ pub(crate) fn restore(
     progress: &mut dyn FnMut(Progress<'_>),
 ) -> Result<Restored, RestoreDirError> {
     let building = into.begin()?;
-    let cluster = identity.cluster();
     let plan = Plan {
-        members: members::rows(cluster).into_iter().collect(),
-        consistent_index: cluster.count(),
         unknown_ttl: options.unknown_ttl,
-        bump: options.bump,
+        bump: options.bump.map(Bump::By),
+        ..plan(identity)
     };
-    let replayed = database::replay(source, &plan, building.database(), progress)?;
-    let copy = building.database().try_clone();
-    let copy = copy.map_err(|it| RestoreDirError::ReadBack(it.to_string()))?;
-    read_back(copy, &replayed)?;
-    // Record the revisions that were deliberately omitted, or the sidecar would restore them at startup.
-    let newest = coverage_by_name(source.listing).map(|it| it.last);
+    let replayed = replay_verified(source, &plan, building.database(), progress)?;
+    // Record the revisions that were deliberately omitted, or the sidecar would restore them at startup. It reads the
+    // current timeline, which need not be the restored one.
+    let listing = source.listing;
+    let timelines = [
+        replayed.point.timeline,
+        listing.timeline().id,
+        listing.timelines().current().id,
+    ];
+    let newest = timelines
+        .into_iter()
+        .filter_map(|it| coverage_by_name(&listing.on(it)))
+        .map(|it| it.last)
+        .max();
     if let Some(newest) = newest.filter(|it| *it > replayed.report.revision) {
         building.leave_in_store(newest)?;
     }
@@ -85,12 +92,37 @@ pub(crate) fn restore(
     Ok(Restored { replayed, aside })
 }
 
+/// Returns the default plan for a member of a new cluster.
+pub(super) fn plan(identity: &Identity) -> Plan {
+    let cluster = identity.cluster();
+    Plan {
+        members: members::rows(cluster).into_iter().collect(),
+        consistent_index: cluster.count(),
+        ..Plan::nobody()
+    }
+}
+
+pub(super) fn replay_verified(
+    source: &Source<'_>,
+    plan: &Plan,
+    into: &File,
+    progress: &mut dyn FnMut(Progress<'_>),
+) -> Result<Replayed, RestoreDirError> {
+    let replayed = database::replay(source, plan, into, progress)?;
+    read_back(&reader(into)?, &replayed)?;
+    Ok(replayed)
+}
+
+pub(super) fn reader(database: &File) -> Result<FileAt, RestoreDirError> {
+    let file = database.try_clone().and_then(FileAt::new);
+    file.map_err(|it| RestoreDirError::ReadBack(it.to_string()))
+}
+
 /// Verifies every page and row of the restored database.
-fn read_back(file: std::fs::File, replayed: &Replayed) -> Result<(), RestoreDirError> {
+fn read_back(file: &FileAt, replayed: &Replayed) -> Result<(), RestoreDirError> {
     let wrong = |why: String| RestoreDirError::ReadBack(why);
-    let file = FileAt::new(file).map_err(|it| wrong(it.to_string()))?;
     let mut rows = Rows::default();
-    let walked = bolt::walk(&file, |row| rows.row(row.bucket, row.key, row.value));
+    let walked = bolt::walk(file, |row| rows.row(row.bucket, row.key, row.value));
     walked.map_err(|error: WalkError<io::Error, RowDamage>| wrong(error.to_string()))?;
     let found = rows.done();
     let expected = replayed.report.revision;

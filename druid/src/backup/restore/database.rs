@@ -1,24 +1,28 @@
-//! Builds a database from the newest chain by executing the steps that `restorable` returns.
+//! Builds a database from a snapshot chain by executing the steps that `restorable` returns.
 
 use std::fs::File;
 use std::io;
 
 use druid_core::backup::listing::Chain;
 use druid_core::backup::names::Key;
+use druid_core::backup::point::Point;
 use druid_core::backup::replay::{Plan, Report};
-use druid_core::backup::restorable::{self, ReadSoFar, Refusal, Step};
+use druid_core::backup::restorable::{ReadSoFar, Refusal, Request, Route, Step};
 use druid_core::etcd::snapshot_file::SnapshotSummary;
 use thiserror::Error;
 
-use super::read::{self, Base, ReadError};
+use super::evidence::Evidence;
+use super::read::ReadError;
 use super::replay::{self, Failure};
 use super::source::{Progress, Source};
 use crate::backup::store::StoreError;
+use crate::clock;
 
 /// A database that is written but not yet synced to disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Replayed {
     pub(crate) chain: Chain,
+    pub(crate) point: Point,
     /// The accepted data loss, if any.
     pub(crate) lost: Option<Box<Refusal>>,
     pub(crate) report: Report,
@@ -44,64 +48,77 @@ pub(crate) enum RestoreError {
     Plan(String),
 }
 
-/// Replays the newest chain into a file, which is truncated first. Every object is verified. If an object is corrupt,
-/// the replay restarts without it.
+/// Replays the chain to the target into a file, which is truncated first. Every object is verified. If an object is
+/// corrupt, the replay restarts without it.
 pub(crate) fn replay(
     source: &Source<'_>,
     plan: &Plan,
     into: &File,
     progress: &mut dyn FnMut(Progress<'_>),
 ) -> Result<Replayed, RestoreError> {
+    let request = Request::new(
+        source.listing,
+        &source.begin,
+        source.target,
+        source.loss,
+        clock::now(),
+    )?;
+    let source = &Source {
+        listing: request.listing(),
+        ..source.clone()
+    };
     let mut known = ReadSoFar::default();
-    let mut spooled: Option<(Key, Base)> = None;
+    let mut evidence = Evidence::new(source.runtime, source.location, source.spool, &mut known);
     loop {
-        let step = restorable::next(source.listing, &known, &source.begin, source.loss)?;
-        match step {
-            Step::ReadBase(object) => {
-                // Free the disk space of the previous base first.
-                drop(spooled.take());
-                progress(Progress::Base(&object.key));
-                let bytes = |more| progress(Progress::Bytes(more));
-                let Source {
-                    runtime, location, ..
-                } = source;
-                match read::base(runtime, location, &object, source.spool, bytes) {
-                    Ok(base) => {
-                        known.holds.insert(object.key.clone(), base.holds);
-                        spooled = Some((object.key, base));
-                    }
-                    Err(error) => damaged(&mut known, object.key, error, source, progress)?,
-                }
+        let done = match request.next(evidence.known)? {
+            Step::Read(read) => evidence
+                .read(read, progress)
+                .map(|()| None)
+                .map_err(Failure::from),
+            Step::Replay(route) => {
+                follow(source, route, &mut evidence, plan, into, progress).map(Some)
             }
-            Step::Replay { chain, lost } => {
-                let Some((_, base)) = spooled.as_ref().filter(|(key, _)| *key == chain.base.key)
-                else {
-                    // Another base has replaced this base's temporary file, so read it again.
-                    known.holds.remove(&chain.base.key);
-                    continue;
-                };
-                match replay::chain(source, base, &chain, plan, into, progress) {
-                    Ok((report, bytes)) => {
-                        return Ok(Replayed {
-                            chain,
-                            lost,
-                            report,
-                            base: base.summary.clone(),
-                            bytes,
-                        });
-                    }
-                    Err(Failure::Object(key, error)) => {
-                        damaged(&mut known, *key, error, source, progress)?;
-                    }
-                    Err(Failure::Output(source)) => {
-                        let path = "the new database".into();
-                        return Err(RestoreError::Disk { path, source });
-                    }
-                    Err(Failure::Plan(why)) => return Err(RestoreError::Plan(why)),
-                }
+        };
+        match done {
+            Ok(Some(replayed)) => return Ok(replayed),
+            Ok(None) => {}
+            Err(Failure::Object(key, error)) => {
+                damaged(evidence.known, *key, error, source, progress)?
             }
+            Err(Failure::Output(source)) => {
+                let path = "the new database".into();
+                return Err(RestoreError::Disk { path, source });
+            }
+            Err(Failure::Plan(why)) => return Err(RestoreError::Plan(why)),
         }
     }
+}
+
+fn follow(
+    source: &Source<'_>,
+    Route { chain, lost }: Route,
+    evidence: &mut Evidence<'_>,
+    plan: &Plan,
+    into: &File,
+    progress: &mut dyn FnMut(Progress<'_>),
+) -> Result<Replayed, Failure> {
+    let base = evidence.base(&chain.base, progress)?;
+    let written = replay::chain(source, base, &chain, plan, into, progress)?;
+    let (base, [before, after]) = (base.summary.clone(), written.times);
+    let point = Point {
+        timeline: source.listing.timeline().id,
+        revision: chain.to,
+        before: before.or_else(|| evidence.time_of(source.listing, chain.to)),
+        after: after.or_else(|| evidence.time_of(source.listing, chain.to.next())),
+    };
+    Ok(Replayed {
+        chain,
+        point,
+        lost,
+        report: written.report,
+        base,
+        bytes: written.bytes,
+    })
 }
 
 /// Records a corrupt object. Any other error aborts the restore.

@@ -251,6 +251,24 @@ pub(crate) fn delta(
     drain(&mut unpack(codec, packed, LIMIT), object, progress)
 }
 
+/// Passes each event of a delta to `each`. The checksum comes last, so the events are unverified until this succeeds.
+pub(crate) fn events<E: From<ReadError>>(
+    runtime: &Handle,
+    location: &Location,
+    object: &Object,
+    mut each: impl FnMut(&Event<'_>) -> Result<(), E>,
+) -> Result<Summary, E> {
+    let (codec, packed) = open(runtime, &location.store, object)?;
+    let mut unpacked = unpack(codec, packed, LIMIT);
+    let (mut events, mut piece) = (Events::new(), vec![0; PIECE]);
+    loop {
+        match fill(&mut unpacked, &mut piece).map_err(|it| classify(&it))? {
+            0 => return Ok(events.finish(object)?),
+            length => events.take(&piece[..length], &mut each)?,
+        }
+    }
+}
+
 /// Verifies an object and returns the fingerprint of revision `at`, by default its last revision. Returns `None` if the
 /// object lacks those events. A full snapshot requires space in `directory`.
 pub(crate) fn fingerprint_at(

@@ -7,10 +7,12 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use druid_core::backup::database::CopyError;
 use druid_core::backup::listing::{Chain, Delta, Object};
 use druid_core::backup::names::Key;
-use druid_core::backup::replay::{Plan, Replay, ReplayError, Report};
+use druid_core::backup::replay::{Bump, Plan, Replay, ReplayError, Report};
 use druid_core::etcd::bolt::{DrainError, Sink};
 use druid_core::etcd::snapshot_file::Database;
+use jiff::Timestamp;
 
+use super::evidence::Unreadable;
 use super::output::{close, into_file};
 use super::read::{self, Base, Events, PIECE, ReadError};
 use super::source::{Progress, Source};
@@ -31,6 +33,21 @@ pub(super) enum Failure {
     Plan(String),
 }
 
+impl From<Unreadable> for Failure {
+    fn from(unreadable: Unreadable) -> Self {
+        let (key, error) = *unreadable;
+        Self::Object(Box::new(key), error)
+    }
+}
+
+pub(super) struct Written {
+    pub(super) report: Report,
+    /// The size of the database.
+    pub(super) bytes: u64,
+    /// See [`Replay::times`].
+    pub(super) times: [Option<Timestamp>; 2],
+}
+
 /// A message from the decompression thread.
 enum Piece {
     Bytes(Vec<u8>),
@@ -38,7 +55,7 @@ enum Piece {
     Failed(ReadError),
 }
 
-/// Replays a base and its deltas. Returns the report and the size of the database.
+/// Replays a base and its deltas. The last delta is read to its checksum even if the chain ends inside it.
 pub(super) fn chain(
     source: &Source<'_>,
     base: &Base,
@@ -46,17 +63,23 @@ pub(super) fn chain(
     plan: &Plan,
     into: &File,
     progress: &mut dyn FnMut(Progress<'_>),
-) -> Result<(Report, u64), Failure> {
+) -> Result<Written, Failure> {
     into.set_len(0).map_err(Failure::Output)?;
     let mut sink = into_file(into);
     let of_base = |error| of_copy(&chain.base.key, error);
     let database = Database::of(&base.file);
-    let mut replay = Replay::begin(database, plan.clone(), &mut sink).map_err(of_base)?;
+    let mut replay =
+        Replay::begin_until(database, plan.clone(), Some(chain.to), &mut sink).map_err(of_base)?;
     deltas(source, chain, &mut replay, &mut sink, progress)?;
+    let times = replay.times();
     let report = replay.finish(&mut sink);
     let report = report.map_err(|error| of_replay(&chain.base.key, error))?;
     let bytes = close(sink, into).map_err(Failure::Output)?;
-    Ok((report, bytes))
+    Ok(Written {
+        report,
+        bytes,
+        times,
+    })
 }
 
 /// Replays the deltas on this thread while another thread decompresses them.
@@ -156,10 +179,15 @@ fn unpack_one(
 fn of_replay(key: &Key, error: ReplayError<io::Error, DrainError<io::Error>>) -> Failure {
     match error {
         ReplayError::Copy(error) => of_copy(key, error),
-        ReplayError::Hole { .. } => {
+        ReplayError::Hole { .. } | ReplayError::Missed { .. } => {
             Failure::Object(Box::new(key.clone()), ReadError::Damaged(error.to_string()))
         }
-        ReplayError::Bump { .. } => Failure::Plan(format!("--bump-revision: {error}")),
+        ReplayError::Bump {
+            bump: Bump::To(_), ..
+        } => Failure::Plan(error.to_string()),
+        ReplayError::Bump {
+            bump: Bump::By(_), ..
+        } => Failure::Plan(format!("--bump-revision: {error}")),
     }
 }
 

@@ -4,6 +4,7 @@ use std::path::Path;
 
 use druid_core::backup::listing::Listing;
 use druid_core::backup::names::Key;
+use druid_core::backup::point::Target;
 use druid_core::backup::restorable::{BaseChoice, Loss};
 use tokio::runtime::Handle;
 
@@ -16,6 +17,7 @@ pub(crate) struct Source<'a> {
     pub(crate) location: &'a Location,
     pub(crate) listing: &'a Listing,
     pub(crate) begin: BaseChoice,
+    pub(crate) target: Target,
     pub(crate) loss: Loss,
     /// A directory with space for one uncompressed full snapshot.
     pub(crate) spool: &'a Path,

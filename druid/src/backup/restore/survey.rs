@@ -1,27 +1,18 @@
 //! Verifies every snapshot in a listing.
 
-use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::{Mutex, PoisonError};
 
 use druid_core::backup::listing::{Listing, Object};
-use druid_core::backup::names::{Key, Kind};
+use druid_core::backup::names::Kind;
 use druid_core::backup::restorable::ReadSoFar;
 use druid_core::etcd::Revision;
-use thiserror::Error;
 use tokio::runtime::Handle;
 
+use super::agreement;
 use super::read::{self, ReadError};
+pub(crate) use super::survey_error::SurveyError;
 use crate::backup::store::location::Location;
-
-/// A failure that leaves the integrity of an object unknown.
-#[derive(Debug, Error)]
-pub(crate) enum SurveyError {
-    #[error("{object}: {error}")]
-    Object { object: Key, error: ReadError },
-    #[error("{}: {source}; specify a --temp-dir with enough space for the database", path.display())]
-    Directory { path: PathBuf, source: io::Error },
-}
 
 /// Each object occupies one CPU core while it is decompressed.
 const PARALLEL_READS: usize = 2;
@@ -31,7 +22,7 @@ enum ObjectCheck {
     Damaged(String),
 }
 
-/// Verifies all snapshots and calls `progress` with the stored size of each. Blocks.
+/// Verifies all snapshots and their agreement, and calls `progress` with the stored size of each. Blocks.
 pub(crate) fn survey(
     runtime: &Handle,
     location: &Location,
@@ -59,7 +50,9 @@ pub(crate) fn survey(
             scope.spawn(work);
         }
     });
-    known.into_inner().unwrap_or_else(PoisonError::into_inner)
+    let mut known = known.into_inner().unwrap_or_else(PoisonError::into_inner)?;
+    agreement::verify(runtime, location, listing, &mut known, directory)?;
+    Ok(known)
 }
 
 fn note(

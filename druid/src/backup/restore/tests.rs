@@ -1,9 +1,15 @@
 //! Restore tests on local stores, both synthetic and written from a real etcd.
 
+mod agreement;
 mod carrying;
 mod cases;
 mod etcd;
 mod flips;
+mod forks;
+mod member;
+mod random;
+mod targets;
+mod timelines;
 mod writers;
 
 use std::collections::BTreeMap;
@@ -15,16 +21,18 @@ use std::sync::Arc;
 use druid_core::backup::delta::{Change, Encoder, Event};
 use druid_core::backup::listing::Listing;
 use druid_core::backup::names::Prefix;
+use druid_core::backup::point::Target;
 use druid_core::backup::replay::Plan;
 use druid_core::backup::restorable::{BaseChoice, Loss, ReadSoFar};
 use druid_core::etcd::Revision;
 use druid_core::etcd::bolt::{self, PageSize, Sink as _, Writer};
-use druid_core::etcd::mvcc::{KeyValue, Lease, RowKey, bucket};
+use druid_core::etcd::mvcc::{KeyValue, Lease, RowKey, bucket, meta};
 use jiff::Timestamp;
 use sha2::{Digest as _, Sha256};
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 
+use super::compact::{CompactError, Compacted, compact};
 use super::database::{self, Replayed, RestoreError};
 use super::source::Progress;
 use super::source::Source;
@@ -71,6 +79,20 @@ impl Fixture {
         self
     }
 
+    fn full(&self, history: &History, last: i64, created: i64) -> &Self {
+        self.put(
+            &format!("Full-00000000-{last:08}-{created}"),
+            &history.full(last, &[]),
+        )
+    }
+
+    fn delta(&self, history: &History, first: i64, last: i64, created: i64) -> &Self {
+        self.put(
+            &format!("Incr-{first:08}-{last:08}-{created}"),
+            &history.delta(first, last),
+        )
+    }
+
     fn location(&self) -> Location {
         Location {
             store: Arc::new(Local::new(self.root.path().join("store"))),
@@ -93,24 +115,42 @@ impl Fixture {
         self.restore_with(Loss::Refused, BaseChoice::Newest)
     }
 
-    #[expect(
-        clippy::unwrap_in_result,
-        reason = "the error is what is tested, not the disk"
-    )]
     fn restore_with(
         &self,
         loss: Loss,
         begin: BaseChoice,
     ) -> Result<RestoredDatabase, RestoreError> {
-        let mut passed_over = Vec::new();
-        let source = Source {
+        self.source(&self.listing(), Target::Latest, |source| {
+            self.replay(&Source {
+                begin,
+                loss,
+                ..source
+            })
+        })
+    }
+
+    fn restore_to(&self, target: Target) -> Result<RestoredDatabase, RestoreError> {
+        self.source(&self.listing(), target, |source| self.replay(&source))
+    }
+
+    fn source<T>(&self, listing: &Listing, target: Target, run: impl FnOnce(Source<'_>) -> T) -> T {
+        run(Source {
             runtime: self.runtime.handle(),
             location: &self.location(),
-            listing: &self.listing(),
-            begin,
-            loss,
+            listing,
+            begin: BaseChoice::Newest,
+            target,
+            loss: Loss::Refused,
             spool: self.root.path(),
-        };
+        })
+    }
+
+    #[expect(
+        clippy::unwrap_in_result,
+        reason = "the error is what is tested, not the disk"
+    )]
+    fn replay(&self, source: &Source<'_>) -> Result<RestoredDatabase, RestoreError> {
+        let mut passed_over = Vec::new();
         let plan = Plan {
             members: BTreeMap::new(),
             consistent_index: 1,
@@ -123,11 +163,17 @@ impl Fixture {
                 passed_over.push(key.name.to_string());
             }
         };
-        let replayed = database::replay(&source, &plan, &file, &mut message)?;
+        let replayed = database::replay(source, &plan, &file, &mut message)?;
         Ok(RestoredDatabase {
             replayed,
             passed_over,
             file,
+        })
+    }
+
+    fn compact(&self, listing: &Listing, writer: Option<&str>) -> Result<Compacted, CompactError> {
+        self.source(listing, Target::Latest, |source| {
+            compact(&source, writer, crate::clock::now(), &mut |_| ())
         })
     }
 
@@ -165,6 +211,14 @@ fn revision(number: i64) -> Revision {
     Revision::new(number).unwrap()
 }
 
+fn second(number: i64) -> Timestamp {
+    Timestamp::from_second(number).unwrap()
+}
+
+fn at_revision(number: i64) -> Target {
+    Target::Revision(revision(number))
+}
+
 /// The change made at one revision.
 #[derive(Clone)]
 enum Operation {
@@ -192,6 +246,15 @@ impl History {
                 .map(|at| put(&format!("k{}", at % 7), &at.to_string()))
                 .collect(),
         )
+    }
+
+    /// Like [`Self::puts`], with other values from revision `first` on.
+    fn diverged(first: i64, last: i64) -> Self {
+        let mut history = Self::puts(first - 1);
+        history
+            .0
+            .extend((first..=last).map(|at| put("other", &at.to_string())));
+        history
     }
 
     fn last(&self) -> i64 {
@@ -278,14 +341,45 @@ impl History {
 
     /// Returns an uncompressed full snapshot.
     fn full(&self, to: i64, leases: &[Lease]) -> Vec<u8> {
-        let mut buckets = BTreeMap::from([(bucket::KEY, self.rows(to))]);
+        Self::snapshot(self.rows(to), leases, Rows::new())
+    }
+
+    /// Like [`Self::full`], after a compaction at revision `at`. The history must have no deletions.
+    fn compacted(&self, to: i64, at: i64) -> Vec<u8> {
+        let rows = self.compacted_rows(to, at);
+        let mark = RowKey::new(revision(at), 0, false)
+            .bytes()
+            .as_ref()
+            .to_vec();
+        Self::snapshot(
+            rows,
+            &[],
+            Rows::from([(meta::FINISHED_COMPACTION.to_vec(), mark)]),
+        )
+    }
+
+    fn compacted_rows(&self, to: i64, at: i64) -> Rows {
+        let mut rows = self.rows(to);
+        let mut latest = BTreeMap::new();
+        for (row, record) in self.rows(at) {
+            if let Some(earlier) =
+                latest.insert(KeyValue::decode(&record).unwrap().key.to_vec(), row)
+            {
+                rows.remove(&earlier);
+            }
+        }
+        rows
+    }
+
+    fn snapshot(rows: Rows, leases: &[Lease], marks: Rows) -> Vec<u8> {
+        let mut buckets = BTreeMap::from([(bucket::KEY, rows)]);
         let leases = leases.iter().map(|lease| {
             let mut record = Vec::new();
             lease.encode(&mut record);
             (lease.id.to_be_bytes().to_vec(), record)
         });
         buckets.insert(bucket::LEASE, leases.collect());
-        buckets.insert(bucket::META, Rows::new());
+        buckets.insert(bucket::META, marks);
         let mut writer = Writer::new(PageSize::DEFAULT);
         for (name, rows) in buckets {
             writer.bucket(name).unwrap();
@@ -301,10 +395,26 @@ impl History {
         file
     }
 
-    /// Returns an uncompressed delta.
+    /// Returns an uncompressed delta in which revision N has the timestamp 10 N.
     fn delta(&self, from: i64, to: i64) -> Vec<u8> {
+        self.stamped(from, to, |at, _| 10 * at)
+    }
+
+    /// `stamp` maps a revision and the index of an event to Unix seconds.
+    fn stamped(&self, from: i64, to: i64, stamp: impl Fn(i64, i64) -> i64) -> Vec<u8> {
         let (mut encoder, mut out) = (Encoder::new(), Vec::new());
-        self.events(from, to, |_, event| encoder.push(event, &mut out).unwrap());
+        self.events(from, to, |sub, event| {
+            let time = second(stamp(event.revision.get(), sub.into()));
+            encoder
+                .push(
+                    &Event {
+                        time,
+                        ..event.clone()
+                    },
+                    &mut out,
+                )
+                .unwrap();
+        });
         encoder.finish(&mut out).unwrap();
         out
     }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use druid_core::backup::listing::Listing;
+use druid_core::backup::point::Target;
 use druid_core::backup::restorable::{BaseChoice, Loss};
 use druid_core::etcd::data_dir::{Identity, IdentityError, InitialCluster};
 use druid_core::etcd::member::MemberName;
@@ -138,6 +139,7 @@ impl Seed {
             listing: &self.listing,
             begin: self.begin.clone(),
             loss: self.loss,
+            target: Target::Latest,
             spool,
         };
         let mut damaged = Vec::new();

@@ -251,7 +251,7 @@ fn two_histories_are_refused_and_one_can_be_chosen() {
         .put("Full-00000000-00000040-100.gz", &gz(&history.full(40, &[])))
         .put(
             "Full-00000000-00000010-9999.gz",
-            &gz(&history.full(10, &[])),
+            &gz(&History::diverged(8, 10).full(10, &[])),
         );
     let refused = fixture.refused();
     assert!(

@@ -1,7 +1,6 @@
 //! Restores checked with a real etcd: every acknowledged write that the store covers is restored with the same hash, on
 //! the same etcd version and on others.
 
-use std::num::NonZeroU32;
 use std::time::Duration;
 
 use druid_core::backup::snapshotter::Answer;
@@ -109,6 +108,7 @@ fn restored(root: &TempDir, cluster: &Cluster, node: &Node, options: Options) ->
             location: &location,
             listing: &listing,
             begin: BaseChoice::Newest,
+            target: Target::Latest,
             loss: Loss::Refused,
             spool: root.path(),
         };
@@ -214,7 +214,7 @@ async fn revision_bump_prevents_resuming_from_a_lost_revision() {
     for release in [Release::V3_4_34, Release::V3_5_27] {
         let mut cluster = Cluster::prepare(&[release], "http", &[]);
         let options = Options {
-            bump: NonZeroU32::new(1000),
+            bump: 1000.try_into().ok(),
             ..Options::default()
         };
         let raised = restored_backup(&backup, &cluster, &cluster.nodes[0], options);

@@ -105,6 +105,7 @@ fn restored(root: &TempDir, cluster: &Cluster) -> ReadSoFar {
         location: &location,
         listing: &listing,
         begin: BaseChoice::Newest,
+        target: Target::Latest,
         loss: Loss::Refused,
         spool: root.path(),
     };

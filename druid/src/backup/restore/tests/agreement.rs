@@ -1,0 +1,90 @@
+//! Overlapping, late and misdated snapshots are judged by their content.
+
+use druid_core::backup::restorable::predict;
+
+use super::*;
+
+/// Checks that a restore and a verification both reach the end of the history.
+fn assert_restores(fixture: &Fixture, history: &History) {
+    assert_eq!(fixture.restore().unwrap().revision(), history.last());
+    let route = predict(&fixture.listing(), &fixture.survey(), Loss::Refused).unwrap();
+    assert_eq!(route.chain.to.get(), history.last());
+}
+
+fn assert_refused(fixture: &Fixture, expected: &str) {
+    let refused = fixture.refused();
+    assert!(refused.contains(expected), "{refused}");
+    let predicted = predict(&fixture.listing(), &fixture.survey(), Loss::Refused);
+    assert_eq!(predicted.unwrap_err().to_string(), refused);
+}
+
+#[test]
+fn overlapping_deltas_that_differ_restore_only_the_shared_revisions() {
+    let (fixture, own, other) = (Fixture::new(), History::puts(20), History::diverged(15, 60));
+    fixture
+        .full(&own, 10, 100)
+        .delta(&own, 11, 20, 200)
+        .delta(&other, 11, 60, 201);
+    assert_refused(&fixture, "differ at revision 15");
+    assert!(fixture.restore_to(at_revision(15)).is_err());
+    for restored in [
+        fixture.restore_to(at_revision(14)),
+        fixture.restore_with(Loss::Accepted, BaseChoice::Newest),
+    ] {
+        assert_eq!(restored.unwrap().rows(bucket::KEY), own.rows(14));
+    }
+}
+
+#[test]
+fn delta_of_another_history_does_not_extend_the_base() {
+    let (own, other) = (History::puts(20), History::diverged(15, 30));
+    let straddling = Fixture::new();
+    straddling.full(&own, 20, 200).delta(&other, 11, 30, 210);
+    assert_refused(&straddling, "differ at revision 15");
+
+    let adjacent = Fixture::new();
+    adjacent
+        .delta(&own, 11, 20, 199)
+        .full(&own, 20, 200)
+        .delta(&other, 11, 20, 201);
+    assert_restores(&adjacent, &own);
+    adjacent.delta(&other, 21, 30, 210);
+    assert_refused(&adjacent, "differ at revision 15");
+}
+
+#[test]
+fn late_delta_is_accepted_only_if_it_has_the_same_events() {
+    let (fixture, history) = (Fixture::new(), History::puts(40));
+    fixture
+        .full(&history, 30, 300)
+        .delta(&history, 31, 40, 400)
+        .delta(&history, 11, 20, 900);
+    assert_restores(&fixture, &history);
+    fixture.delta(&History::diverged(20, 20), 11, 20, 900);
+    assert_refused(&fixture, "the store contains two histories");
+}
+
+#[test]
+fn late_delta_is_compared_with_other_deltas_if_the_base_is_compacted() {
+    let (fixture, history) = (Fixture::new(), History::puts(30));
+    fixture
+        .put("Full-00000000-00000030-300", &history.compacted(30, 30))
+        .delta(&history, 11, 20, 900);
+    assert_refused(&fixture, "may contain two histories");
+    fixture.delta(&history, 11, 30, 299);
+    assert_restores(&fixture, &history);
+}
+
+#[test]
+fn clock_of_a_former_leader_may_be_ahead() {
+    for skew in [300, 86_400] {
+        let (fixture, history) = (Fixture::new(), History::puts(40));
+        fixture
+            .full(&history, 10, 100 + skew)
+            .delta(&history, 11, 20, 200 + skew)
+            .delta(&history, 21, 28, 280 + skew)
+            .put("Full-00000000-00000030-300", &history.compacted(30, 25))
+            .delta(&history, 31, 40, 400);
+        assert_restores(&fixture, &history);
+    }
+}

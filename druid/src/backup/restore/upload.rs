@@ -1,0 +1,89 @@
+//! Stores a local database as a full snapshot.
+
+use std::io::{self, Write as _};
+use std::sync::Arc;
+
+use druid_core::backup::listing::Object;
+use druid_core::backup::names::Key;
+use druid_core::etcd::bolt::ReadAt as _;
+use sha2::{Digest as _, Sha256};
+use thiserror::Error;
+use tokio::runtime::Handle;
+
+use super::read::{PIECE, ReadError};
+use crate::backup::codec::{Packer, Packing};
+use crate::backup::store::StoreError;
+use crate::backup::store::location::Location;
+use crate::backup::store::read::store_error;
+use crate::backup::store::upload::Upload;
+use crate::files::read_at::FileAt;
+
+/// Number of compression threads.
+const THREADS: usize = 2;
+
+#[derive(Debug, Error)]
+pub(crate) enum UploadError {
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    #[error("cannot read the new database for the upload: {0}")]
+    Disk(io::Error),
+    #[error("{object} failed verification after the upload and was deleted: {why}")]
+    ReadBack { object: Box<Key>, why: ReadError },
+}
+
+/// Uploads the database and its checksum with gzip. The snapshot becomes the base for restores, so it is deleted unless
+/// `verify` can read it back.
+pub(crate) fn store(
+    runtime: &Handle,
+    location: &Location,
+    key: Key,
+    database: &FileAt,
+    verify: impl FnOnce(&Object) -> Result<(), ReadError>,
+) -> Result<Object, UploadError> {
+    let bytes = database.size();
+    // Incompressible data grows slightly.
+    let at_most = Some(bytes + bytes / 100 + (1 << 20));
+    let mut upload = Upload::start(
+        runtime,
+        Arc::clone(&location.store),
+        key.to_string(),
+        at_most,
+    );
+    if let Err(error) = pack(database, bytes, &mut upload) {
+        upload.abandon();
+        return Err(match store_error(&error) {
+            Some(failure) => failure.clone().into(),
+            None => UploadError::Disk(error),
+        });
+    }
+    let object = Object {
+        key,
+        bytes: Some(upload.finish()?),
+    };
+    match verify(&object) {
+        Ok(()) => Ok(object),
+        Err(ReadError::Store(error)) => Err(error.into()),
+        Err(why) => {
+            runtime.block_on(location.store.delete(&object.key.to_string()))?;
+            let object = Box::new(object.key);
+            Err(UploadError::ReadBack { object, why })
+        }
+    }
+}
+
+fn pack(database: &FileAt, bytes: u64, upload: &mut Upload) -> io::Result<()> {
+    let mut packer = Packer::new(Packing::Gzip, THREADS, upload)?;
+    let mut digest = Sha256::new();
+    let mut piece = vec![0; PIECE];
+    let mut at = 0;
+    while at < bytes {
+        let length = usize::try_from(bytes - at).unwrap_or(PIECE).min(PIECE);
+        let piece = piece.get_mut(..length).unwrap_or_default();
+        database.read_at(at, piece)?;
+        digest.update(&*piece);
+        packer.write_all(piece)?;
+        at += length as u64;
+    }
+    packer.write_all(&digest.finalize())?;
+    packer.finish().map(drop)
+}
