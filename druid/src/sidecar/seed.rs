@@ -23,8 +23,8 @@ use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
 use tokio::sync::Mutex;
 
-use super::backups::{create_dir, identity};
 use super::parts;
+use super::restorer::{create_dir, identity};
 use super::verifier::Verifier;
 use crate::backup::restore::fork::{self, Fork, ForkError};
 use crate::backup::restore::read::{self, ReadError};

@@ -15,8 +15,8 @@ use serde_json::{Value, json};
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 
-use super::backups::create_dir;
 use super::parts::NoSnapshot;
+use super::restorer::create_dir;
 use crate::backup::restore::database::{self, Replayed, RestoreError};
 use crate::backup::restore::read;
 use crate::backup::restore::source::Source;

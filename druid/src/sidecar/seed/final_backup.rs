@@ -19,8 +19,8 @@ use crate::backup::restore::{read, upload};
 use crate::backup::timelines::{author, write_record};
 use crate::backup::upload::put_bytes;
 use crate::files::read_at::FileAt;
-use crate::sidecar::backups::create_dir;
 use crate::sidecar::parts::NoSnapshot;
+use crate::sidecar::restorer::create_dir;
 use crate::sidecar::verifier::Verifier;
 
 /// Returns the point that restores the data. Returns `None` for outdated data that the store has continued but can no

@@ -22,8 +22,8 @@ use super::Fallible;
 use crate::etcd::Endpoint;
 use crate::etcd::data_dir::DataDir;
 use crate::etcd::data_dir::inspect::Inspection;
-use crate::sidecar::backups::create_dir;
 use crate::sidecar::clients::Clients;
+use crate::sidecar::restorer::create_dir;
 
 /// The directory of the copy, next to the data directory.
 const COPY: &str = "wal-replay";
