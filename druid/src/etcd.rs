@@ -5,9 +5,12 @@
 //! [`transport`] is the route-independent interface, [`observe`] queries a whole cluster, [`data_dir`] manages a
 //! member's files, and [`shim`] starts an etcd that exits with its parent.
 
+mod auth_state;
 pub(crate) mod data_dir;
 pub(crate) mod endpoint;
 mod error;
+#[cfg(feature = "full")]
+pub(crate) mod etcdctl;
 mod http;
 mod login;
 #[cfg(feature = "full")]
@@ -35,6 +38,7 @@ use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
 use tonic::{Response, Status, Streaming};
 
+use crate::web::UnixConnector;
 pub(crate) use endpoint::{Endpoint, ParseEndpointError};
 pub(crate) use error::{Error, Kind};
 pub(crate) use http::{Compactions, Http};
@@ -112,7 +116,7 @@ impl Client {
             endpoint: endpoint.clone(),
             kind: error::of_transport(&error),
         };
-        let mut transport = Channel::from_shared(endpoint.as_str().to_owned())
+        let mut transport = Channel::from_shared(endpoint.origin())
             .map_err(|error| Error {
                 call: "connect",
                 endpoint: endpoint.clone(),
@@ -133,7 +137,10 @@ impl Client {
                 .map_err(failed)?;
         }
         Ok(Self {
-            channel: transport.connect_lazy(),
+            channel: match endpoint.socket() {
+                Some(path) => transport.connect_with_connector_lazy(UnixConnector(path.into())),
+                None => transport.connect_lazy(),
+            },
             endpoint,
             http,
             token: Token::default(),
@@ -359,6 +366,12 @@ impl Client {
     /// Returns the current revision, using a linearizable read.
     pub(crate) async fn revision(&self, deadline: Duration) -> Result<i64, Error> {
         let (_, revision) = self.get(b"\0", true, deadline).await?;
+        Ok(revision)
+    }
+
+    /// Returns the revision that this member has applied. Requires no quorum, so the cluster may be further.
+    pub(crate) async fn local_revision(&self, deadline: Duration) -> Result<i64, Error> {
+        let (_, revision) = self.get(b"\0", false, deadline).await?;
         Ok(revision)
     }
 

@@ -5,4 +5,4 @@ mod client;
 #[cfg(feature = "full")]
 pub(crate) mod serve;
 
-pub(crate) use client::{Answer, HttpClient, HttpError, Trust};
+pub(crate) use client::{Answer, HttpClient, HttpError, Trust, UnixConnector};

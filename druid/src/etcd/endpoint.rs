@@ -7,7 +7,7 @@ use std::sync::Arc;
 use http::Uri;
 use thiserror::Error;
 
-/// A member's URL: `http://HOST:PORT` or `https://HOST:PORT`.
+/// A member's URL: `http://HOST:PORT`, `https://HOST:PORT`, `unix://PATH` or `unixs://PATH`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Endpoint {
     tls: bool,
@@ -24,6 +24,43 @@ pub(crate) struct ParseEndpointError {
 }
 
 impl Endpoint {
+    /// Parses an endpoint from the command line. [`FromStr`] accepts no unix socket, because a URL from a custom
+    /// resource or a member list must not reach the local file system.
+    pub(crate) fn url_or_socket(text: &str) -> Result<Self, ParseEndpointError> {
+        let Some((scheme @ ("unix" | "unixs"), rest)) = text.trim().split_once(':') else {
+            return text.parse();
+        };
+        match rest.strip_prefix("//").unwrap_or(rest) {
+            "" => Err(ParseEndpointError {
+                text: text.to_owned(),
+                why: "it has no socket path",
+            }),
+            path => Ok(Self {
+                tls: scheme == "unixs",
+                text: format!("{scheme}://{path}").into(),
+                guessed: false,
+            }),
+        }
+    }
+
+    pub(super) fn socket(&self) -> Option<&str> {
+        self.text
+            .strip_prefix(if self.tls { "unixs://" } else { "unix://" })
+    }
+
+    /// Returns the scheme and authority for requests. A socket file named `HOST:PORT`, as etcd 3.4 requires, supplies
+    /// the host that the certificate must name.
+    pub(super) fn origin(&self) -> String {
+        match self.socket() {
+            None => self.text.to_string(),
+            Some(_) if !self.tls => "http://localhost".to_owned(),
+            Some(path) => {
+                let named = path.rsplit('/').next().and_then(|it| it.rsplit_once(':'));
+                format!("https://{}", named.map_or("localhost", |(host, _)| host))
+            }
+        }
+    }
+
     /// Defaults the scheme to `https`, as etcdctl does when certificates are specified.
     #[must_use]
     pub(crate) fn with_certificates(self) -> Self {
@@ -89,6 +126,25 @@ impl FromStr for Endpoint {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn sockets_are_accepted_only_from_the_command_line() {
+        for (text, path, origin) in [
+            (
+                "unix:///run/etcd.sock",
+                "/run/etcd.sock",
+                "http://localhost",
+            ),
+            ("unixs:etcd.sock", "etcd.sock", "https://localhost"),
+            ("unixs://etcd-0:2379", "etcd-0:2379", "https://etcd-0"),
+        ] {
+            let endpoint = Endpoint::url_or_socket(text).unwrap();
+            assert_eq!(endpoint.socket(), Some(path));
+            assert_eq!(endpoint.origin(), origin);
+            assert!(text.parse::<Endpoint>().is_err());
+        }
+        assert!(Endpoint::url_or_socket("unix://").is_err());
+    }
 
     #[test]
     fn urls_are_normalized() {

@@ -97,6 +97,14 @@ mod grpc_code {
 }
 
 impl Error {
+    /// Returns whether etcd rejected the credentials, or their absence.
+    pub(crate) fn is_access_denied(&self) -> bool {
+        matches!(
+            self.kind,
+            Kind::Unauthenticated(_) | Kind::PermissionDenied(_)
+        )
+    }
+
     /// Returns whether the failed write may have been applied, or may still be.
     pub(crate) fn is_ambiguous(&self) -> bool {
         match &self.kind {

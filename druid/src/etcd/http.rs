@@ -50,14 +50,17 @@ impl Http {
             endpoint: endpoint.clone(),
             kind,
         };
-        let client = match tls {
+        let client = match (tls, endpoint.socket()) {
+            (None, _) if endpoint.is_tls() => return Err(failed(Kind::Tls(NO_CA.to_owned()))),
+            (_, Some(path)) => {
+                HttpClient::for_socket(path.into(), tls.map(|it| it.http.as_ref().clone()))
+            }
             // Concurrent requests can open connections that end up unused. Without TLS, such a connection blocks etcd's
             // shutdown until it sends data or closes, so only TLS connections are pooled.
-            Some(tls) if endpoint.is_tls() => {
+            (Some(tls), None) if endpoint.is_tls() => {
                 HttpClient::with_tls(tls.http.as_ref().clone(), tls.server_name.as_deref(), 2)
             }
-            None if endpoint.is_tls() => return Err(failed(Kind::Tls(NO_CA.to_owned()))),
-            Some(_) | None => HttpClient::plain(),
+            (_, None) => HttpClient::plain(),
         };
         let client = client.map_err(|error| failed(Kind::Tls(error.to_string())))?;
         Ok(Self { endpoint, client })
@@ -121,6 +124,12 @@ impl Http {
         ))
     }
 
+    /// Returns the auth revision, or `None` if the metric is missing.
+    pub(super) async fn auth_revision(&self, deadline: Duration) -> Result<Option<u64>, Error> {
+        let body = self.ok("GET /metrics", "/metrics", deadline).await?;
+        Ok(metric(&body, "etcd_debugging_auth_revision"))
+    }
+
     /// Returns the compaction counter, or `None` if the metrics are missing.
     pub(crate) async fn compactions(
         &self,
@@ -152,7 +161,7 @@ impl Http {
         path: &'static str,
         deadline: Duration,
     ) -> Result<(StatusCode, Bytes), Error> {
-        let url = format!("{}{path}", self.endpoint);
+        let url = format!("{}{path}", self.endpoint.origin());
         let kind = match self.client.get(&url, deadline).await {
             Ok(answer) => return Ok((answer.status, answer.body)),
             Err(HttpError::Deadline { .. }) => Kind::DeadlineExceeded(deadline),

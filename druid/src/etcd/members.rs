@@ -10,7 +10,7 @@ use jiff::SignedDuration;
 use thiserror::Error;
 
 use crate::etcd::observe::{self, Survey};
-use crate::etcd::{self, Client, Endpoint, Http, Member, Tls, TlsError};
+use crate::etcd::{self, Client, Endpoint, Http, Login, Member, Tls, TlsError};
 
 /// Options for connecting to the members.
 #[derive(Clone, Debug, clap::Args)]
@@ -27,11 +27,21 @@ pub(crate) struct ConnectionArgs {
     /// HTTP URLs of the members, in the order of --endpoints. Default: the same as --endpoints
     ///
     /// Required if the members set `listen-client-http-urls`, because their client URLs then serve only gRPC.
-    #[arg(long, value_delimiter = ',', value_name = "URL")]
+    #[arg(long, value_delimiter = ',', value_name = "URL", value_parser = Endpoint::url_or_socket)]
     http_endpoints: Vec<Endpoint>,
     /// Timeout for each request to a member
     #[arg(long, default_value = "5s", value_name = "DURATION", value_parser = duration)]
     pub(crate) timeout: Duration,
+}
+
+impl ConnectionArgs {
+    pub(crate) fn tls(&self) -> Tls {
+        Tls {
+            ca: self.cacert.clone(),
+            cert: self.cert.clone(),
+            key: self.key.clone(),
+        }
+    }
 }
 
 /// Invalid connection flags.
@@ -59,11 +69,16 @@ impl Members {
         endpoints: &[Endpoint],
         reach: &ConnectionArgs,
     ) -> Result<Self, MembersError> {
-        let tls = Tls {
-            ca: reach.cacert.clone(),
-            cert: reach.cert.clone(),
-            key: reach.key.clone(),
-        };
+        Self::with_credentials(endpoints, reach, &reach.tls(), None)
+    }
+
+    /// Like [`Self::new`], with credentials that need not come from the flags.
+    pub(crate) fn with_credentials(
+        endpoints: &[Endpoint],
+        reach: &ConnectionArgs,
+        tls: &Tls,
+        login: Option<&Login>,
+    ) -> Result<Self, MembersError> {
         let tls = tls.read()?;
         let (http, grpc) = (reach.http_endpoints.len(), endpoints.len());
         if http != 0 && http != grpc {
@@ -71,7 +86,7 @@ impl Members {
         }
         let mut members: Vec<(MemberName, Client)> = Vec::new();
         for (at, endpoint) in endpoints.iter().enumerate() {
-            let mut client = Client::new(endpoint.clone(), tls.as_ref())?;
+            let mut client = Client::new(endpoint.clone(), tls.as_ref())?.with_login(login);
             let endpoint = client.endpoint().clone();
             let mut known = members.iter();
             if known.any(|(_, known)| known.endpoint() == &endpoint) {

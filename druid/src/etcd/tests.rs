@@ -4,6 +4,7 @@ use std::net::TcpListener;
 use std::path::Path;
 use std::time::Instant;
 
+use druid_core::backup::auth::AuthState;
 use druid_core::etcd::cluster::AlarmKind;
 use druid_core::etcd::version::{Minor, Version};
 use nix::sys::signal::Signal;
@@ -224,7 +225,15 @@ async fn a_snapshot_ends_with_its_own_digest(etcd: &Client) {
 
 async fn authentication_is_noticed(etcd: &Client) {
     assert_eq!(etcd.auth_probe(D).await.unwrap(), Switch::Off);
+    assert_eq!(etcd.auth_state(D).await, Ok(Some(AuthState::UNUSED)));
     etcd.auth_enable("secret", D).await.unwrap();
+    let index = etcd.status(D).await.unwrap().raft_index;
+    let enabled = AuthState {
+        revision: 4,
+        enabled: Some(true),
+    };
+    assert_eq!(etcd.auth_state(D).await, Ok(Some(enabled)));
+    assert_eq!(etcd.status(D).await.unwrap().raft_index, index);
     assert_eq!(etcd.auth_probe(D).await.unwrap(), Switch::On);
     let error = etcd.put(b"a", b"b", None, D).await.unwrap_err();
     assert!(
@@ -259,7 +268,12 @@ async fn calls_in_the_name_of_a_user_log_in(etcd: &Client) {
     assert!(why.contains("in sync with leader"), "{why}");
     fresh().member_remove(learner, D).await.unwrap();
     let etcd = fresh();
-    etcd.revision(D).await.unwrap();
+    let revision = etcd.revision(D).await.unwrap();
+    assert_eq!(fresh().local_revision(D).await, Ok(revision));
+    assert_eq!(
+        etcd.auth_state(D).await.unwrap().unwrap().enabled,
+        Some(true)
+    );
     etcd.put(b"a", b"b", None, D).await.unwrap();
     let error = named("wrong").revision(D).await.unwrap_err().to_string();
     assert!(error.contains("invalid user ID or password"), "{error}");
@@ -509,6 +523,8 @@ async fn mutual_tls_works(release: Release) {
         Release::V3_7_2 => Minor::new(3, 7),
     };
     assert_eq!(good.http().version(D).await.unwrap().server.minor, expected);
+
+    assert_eq!(good.auth_state(D).await.unwrap().unwrap().enabled, None);
 
     let wrong_ca = with(&Tls {
         ca: theirs.ca.clone(),

@@ -2,6 +2,8 @@
 //! one timeout covers the entire exchange. Remote backup stores use reqwest instead, which their library requires.
 //! reqwest shares the same hyper and is excluded from the rehearsal-only build.
 
+mod unix;
+
 use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -11,8 +13,8 @@ use http::{Request, StatusCode};
 use http_body_util::Full;
 use hyper::body::Bytes;
 use hyper_rustls::{FixedServerNameResolver, HttpsConnector, HttpsConnectorBuilder};
-use hyper_util::client::legacy::Client as Pool;
 use hyper_util::client::legacy::connect::HttpConnector;
+use hyper_util::client::legacy::{Client, ResponseFuture};
 use hyper_util::rt::TokioExecutor;
 use rustls::RootCertStore;
 use rustls::client::Resumption;
@@ -21,6 +23,7 @@ use thiserror::Error;
 
 use crate::body_budget;
 use crate::web::certificates::{self, Unreadable, certificates};
+pub(crate) use unix::UnixConnector;
 
 /// The maximum response size in bytes. `/metrics` of a busy member is on the order of 100 KiB.
 const MAX_BODY: usize = 16 << 20;
@@ -44,7 +47,22 @@ pub(crate) struct Trust {
 /// Connects on first use and pools idle connections.
 #[derive(Clone, Debug)]
 pub(crate) struct HttpClient {
-    pool: Pool<HttpsConnector<HttpConnector>, Full<Bytes>>,
+    pool: Pool,
+}
+
+#[derive(Clone, Debug)]
+enum Pool {
+    Tcp(Client<HttpsConnector<HttpConnector>, Full<Bytes>>),
+    Unix(Client<HttpsConnector<UnixConnector>, Full<Bytes>>),
+}
+
+impl Pool {
+    fn request(&self, request: Request<Full<Bytes>>) -> ResponseFuture {
+        match self {
+            Self::Tcp(client) => client.request(request),
+            Self::Unix(client) => client.request(request),
+        }
+    }
 }
 
 /// A response with any status code.
@@ -175,11 +193,31 @@ impl HttpClient {
         tcp.set_keepalive_interval(Some(KEEPALIVE_INTERVAL));
         tcp.set_keepalive_retries(Some(KEEPALIVE_RETRIES));
         let connector = builder.enable_http1().wrap_connector(tcp);
-        let pool = Pool::builder(TokioExecutor::new())
+        let pool = Client::builder(TokioExecutor::new())
             .pool_idle_timeout(Duration::from_secs(20))
             .pool_max_idle_per_host(max_idle)
             .build(connector);
-        Ok(Self { pool })
+        Ok(Self {
+            pool: Pool::Tcp(pool),
+        })
+    }
+
+    /// Creates a client that sends every request to a unix socket, without connection pooling.
+    pub(crate) fn for_socket(
+        path: PathBuf,
+        tls: Option<rustls::ClientConfig>,
+    ) -> Result<Self, HttpError> {
+        let tls = tls.map_or_else(|| Trust::default().config(), Ok)?;
+        let builder = HttpsConnectorBuilder::new()
+            .with_tls_config(tls)
+            .https_or_http();
+        let connector = builder.enable_http1().wrap_connector(UnixConnector(path));
+        let pool = Client::builder(TokioExecutor::new())
+            .pool_max_idle_per_host(0)
+            .build(connector);
+        Ok(Self {
+            pool: Pool::Unix(pool),
+        })
     }
 
     pub(crate) async fn get(&self, url: &str, deadline: Duration) -> Result<Answer, HttpError> {
