@@ -23,9 +23,23 @@ pub(crate) fn misread(error: &clap::Error) -> ExitCode {
             .for_each(output::eprint_line);
         return USAGE.into();
     }
-    // A closed stdout does not affect the exit code.
-    let _ = error.print();
+    if let Err(error) = error.print() {
+        output::record_failure(&error);
+    }
     ExitCode::SUCCESS
+}
+
+/// Reports output that could not be written, and turns success into failure. Other codes keep their meaning.
+pub(crate) fn after_output(code: ExitCode) -> ExitCode {
+    let Some(why) = output::failure() else {
+        return code;
+    };
+    let failure = fail(format_args!("cannot write to standard output: {why}"));
+    if code == ExitCode::SUCCESS {
+        failure
+    } else {
+        code
+    }
 }
 
 /// Runs a command on a single-threaded runtime. CPU-intensive work has its own threads, and a multi-threaded scheduler

@@ -2,10 +2,43 @@
 //! the terminal.
 
 use std::fmt::Display;
-use std::io::{self, Write as _};
+use std::io::{self, Write};
+use std::sync::OnceLock;
 
 use druid_core::lines::{Line, Lines, is_command, json as escaped};
 use serde::Serialize;
+
+static FAILURE: OnceLock<String> = OnceLock::new();
+
+/// Standard output that records its first failure for [`crate::exit::after_output`]. A caller needs to check the result
+/// of a write only to stop early.
+pub(crate) struct Stdout;
+
+impl Write for Stdout {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        io::stdout().write(bytes).inspect_err(record_failure)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        io::stdout().flush().inspect_err(record_failure)
+    }
+}
+
+/// Records a failed write to stdout. A closed pipe is no failure: the reader, such as `head`, has what it needs.
+pub(crate) fn record_failure(error: &io::Error) {
+    if !matches!(
+        error.kind(),
+        io::ErrorKind::BrokenPipe | io::ErrorKind::Interrupted
+    ) {
+        FAILURE.get_or_init(|| error.to_string());
+    }
+}
+
+/// Flushes stdout, and returns the cause if any output was lost.
+pub(crate) fn failure() -> Option<&'static String> {
+    let _ = Stdout.flush();
+    FAILURE.get()
+}
 
 /// Prints text to stdout. Fails if stdout is closed.
 pub(crate) fn say(text: impl Into<Lines>) -> io::Result<()> {
@@ -24,9 +57,8 @@ pub(crate) fn document(text: &str) -> io::Result<()> {
 }
 
 fn print(text: &str) -> io::Result<()> {
-    let mut out = io::stdout().lock();
-    writeln!(out, "{}", text.trim_end())?;
-    out.flush()
+    writeln!(Stdout, "{}", text.trim_end())?;
+    Stdout.flush()
 }
 
 /// Serializes to indented JSON.

@@ -26,11 +26,16 @@ struct WriteError {
 fn main() -> ExitCode {
     let args: Vec<_> = env::args_os().skip(1).collect();
     match args.as_slice() {
-        [word] if word == "--help" || word == "-h" => {
-            // A closed stdout does not affect the exit code.
-            let _ = writeln!(io::stdout(), "{}", usage());
-            ExitCode::SUCCESS
-        }
+        [word] if word == "--help" || word == "-h" => match writeln!(io::stdout(), "{}", usage()) {
+            Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
+                let _ = writeln!(
+                    io::stderr(),
+                    "druid-etcd: cannot write to standard output: {error}"
+                );
+                ExitCode::FAILURE
+            }
+            Ok(()) | Err(_) => ExitCode::SUCCESS,
+        },
         [directory] if !directory.as_encoded_bytes().starts_with(b"-") => {
             match unpack(Path::new(directory)) {
                 Ok(()) => ExitCode::SUCCESS,

@@ -23,13 +23,13 @@ pub(crate) enum Format {
 
 /// Prints JSON to standard output.
 pub(crate) fn json(value: &impl Serialize) {
-    // If stdout is closed, the exit code still reports the result.
+    // `exit::after_output` reports a failure.
     let _ = output::document(&output::json(value));
 }
 
 /// Prints one or more lines to standard output.
 pub(crate) fn say(text: impl Into<Lines>) {
-    // If stdout is closed, the exit code still reports the result.
+    // `exit::after_output` reports a failure.
     let _ = output::say(text);
 }
 
