@@ -1,5 +1,9 @@
 //! End-to-end tests of `druid snapshot` with a real etcd: exit codes, output and the resulting store.
 
+mod etcdctl;
+mod failures;
+mod output;
+
 use std::fs;
 use std::path::Path;
 use std::process::Stdio;
@@ -7,13 +11,21 @@ use std::time::{Duration, Instant};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use serde_json::{Value, json};
-use test_support::etcd::{Release, until};
+use serde_json::json;
+use test_support::etcd::{Cluster, Release, until};
 use test_support::etcd_gateway as gateway;
 use test_support::snapshotter::{Live, assert_same, restored};
 use test_support::workdir::{
-    druid, files, json, misused, refused, stderr, stdout, succeed, verified,
+    Workdir, druid, files, json, misused, refused, stderr, stdout, succeed, verified,
 };
+
+/// Starts a cluster without data.
+fn empty(members: usize) -> Live {
+    Live {
+        etcd: Cluster::start(&vec![Release::V3_4_34; members]),
+        workdir: Workdir::new(),
+    }
+}
 
 #[test]
 fn a_snapshot_and_a_delta_of_a_live_etcd_restore_to_what_it_has() {
@@ -179,16 +191,7 @@ fn backlog_of_large_values_uses_bounded_memory() {
 #[test]
 fn a_user_of_etcd_is_logged_in() {
     let live = Live::start(Release::V3_5_27);
-    let ask = |path: &str, body: Value| gateway::call(live.url(), path, &body);
-    ask(
-        "/v3/auth/user/add",
-        json!({"name": "root", "password": "secret"}),
-    );
-    ask(
-        "/v3/auth/user/grant",
-        json!({"user": "root", "role": "root"}),
-    );
-    ask("/v3/auth/enable", json!({}));
+    failures::enable_auth(live.url());
     for kind in ["full", "delta"] {
         let flags = ["--once", kind, "--etcd-snapshot-timeout=2s"];
         let output = live.snapshot(&flags).output().unwrap();
@@ -238,7 +241,7 @@ fn snapshot_failure_is_reported_in_one_line() {
         misused(&[&["snapshot", store.as_str()], misuse].concat());
     }
 
-    // An unreachable etcd and a store that cannot be created. Both are retried until the timeout.
+    // An unreachable etcd and a store that cannot be created.
     let port = test_support::etcd::free_ports(1)[0];
     let nobody = format!("http://127.0.0.1:{port}");
     fs::write(live.workdir.path("file"), "").unwrap();

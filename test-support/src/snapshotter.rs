@@ -3,6 +3,7 @@
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
+use std::time::{Duration, Instant};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -114,15 +115,27 @@ impl Running {
     }
 
     /// Terminates the process gracefully, and waits until it exits.
-    pub fn stop(mut self) {
+    pub fn stop(self) {
+        self.stop_with(0);
+    }
+
+    /// Like [`Self::stop`], with the expected exit code. Returns the log.
+    pub fn stop_with(mut self, code: i32) -> String {
         let pid = Pid::from_raw(self.child.id().try_into().unwrap());
         kill(pid, Signal::SIGTERM).unwrap();
-        let mut status = None;
-        until("it has ended", || {
-            status = self.child.try_wait().unwrap();
-            status.is_some()
-        });
-        assert_eq!(status.unwrap().code(), Some(0), "{}", self.log());
+        // A failing upload is retried for a minute.
+        let deadline = Instant::now() + Duration::from_secs(if code == 0 { 20 } else { 80 });
+        while self.child.try_wait().unwrap().is_none() {
+            assert!(Instant::now() < deadline, "still running: {}", self.log());
+            std::thread::sleep(Duration::from_millis(30));
+        }
+        assert_eq!(
+            self.child.wait().unwrap().code(),
+            Some(code),
+            "{}",
+            self.log()
+        );
+        self.log()
     }
 }
 

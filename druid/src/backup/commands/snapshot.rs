@@ -1,44 +1,58 @@
 //! `druid snapshot`: backs up a running etcd, once or continuously.
 
+mod continuous;
+mod endpoints;
+mod mode;
+mod once;
+mod pipe;
+mod warnings;
+
+use std::collections::BTreeSet;
+use std::io::{self, IsTerminal as _};
 use std::path::PathBuf;
 use std::process::ExitCode;
-use std::sync::Arc;
 use std::time::Duration;
 
-use clap::ValueEnum;
-use druid_core::backup::listing::Object;
-use druid_core::backup::snapshotter::{Answer, Denial, StoreView};
-use druid_core::etcd::Revision;
-use druid_core::lines::Line;
-use serde::Serialize;
+use clap::{ArgAction, ValueEnum};
+use druid_core::backup::snapshotter::Denial;
 use thiserror::Error;
-use tokio::signal::unix::{SignalKind, signal};
-use tokio::sync::{broadcast, mpsc, oneshot};
+use tokio::task::JoinHandle;
 
 use super::output::{self, Format};
-use crate::backup::full::{self, FullError, Request};
 use crate::backup::snapshot_args::{SnapshotArgs, SnapshotArgsError};
-use crate::backup::snapshots::{self, Leadership, Notice, Options};
-use crate::backup::store::StoreError;
+use crate::backup::snapshots::{Handle, OnceError, Options};
 use crate::backup::store::at::{StoreAt, StoreAtError};
 use crate::backup::store::credentials::Env;
 use crate::backup::store::location::Location;
 use crate::clock;
-use crate::etcd::{Client, Endpoint, Login, ParseEndpointError, Tls, TlsError};
+use crate::etcd::etcdctl::{self, LoginArgs, SettingsError};
+use crate::etcd::{Client, Endpoint, Tls, TlsError};
+use mode::{Mode, Specified};
+
+const DEFAULT_ENDPOINT: &str = "http://127.0.0.1:2379";
+/// Timeout for the last upload after a signal.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Back up a running etcd to a backup store, once or continuously.
 ///
 /// Without --once, takes full snapshots on --schedule and delta snapshots in between, deletes expired snapshots, and
 /// uploads pending changes on SIGTERM. Only one process may write to a backup store at a time.
+///
+/// --once full also works on a member that has lost quorum. With - as STORE, it writes the snapshot to standard output,
+/// uncompressed unless a compression flag is specified.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_long_help = "\
-Exit codes: 0 success or graceful shutdown, 1 failure.
+Exit codes: 0 everything that was captured is stored, 1 failure.
 
 Examples:
   druid snapshot --once full /backups/etcd-main --endpoints http://127.0.0.1:2379
+  druid snapshot --once full - | gpg --encrypt --recipient backup > etcd.db.gpg
   druid snapshot s3://bucket/etcd-main --endpoints https://10.0.0.1:2379 \\
       --cacert ca.crt --cert client.crt --key client.key --delta-snapshot-period 1m")]
 pub(crate) struct Args {
+    // This field must be first, because parsing the others removes their matches.
+    #[command(flatten)]
+    specified: Specified,
     #[command(flatten)]
     at: StoreAt,
     /// Take one snapshot, print its key and exit.
@@ -47,45 +61,27 @@ pub(crate) struct Args {
     /// Mark the full snapshot as final: the last one before the cluster is migrated.
     #[arg(long, requires = "once")]
     r#final: bool,
-    /// Client URL of a member; only the first URL of a list is used.
-    #[arg(
-        short,
-        long,
-        default_value = "http://127.0.0.1:2379",
-        value_parser = first,
-        value_name = "URL"
-    )]
-    endpoints: Endpoint,
-    /// CA certificate that verifies the member (PEM).
+    /// Comma-separated client URLs or unix sockets; the first available member is used. Default: `ETCDCTL_ENDPOINTS`,
+    /// then `http://127.0.0.1:2379`
+    #[arg(short, long, action = ArgAction::Set, value_delimiter = ',', value_parser = Endpoint::url_or_socket,
+        value_name = "URL")]
+    endpoints: Vec<Endpoint>,
+    /// CA certificate that verifies the member (PEM). Default: `ETCDCTL_CACERT`
     #[arg(long, value_name = "FILE")]
     cacert: Option<PathBuf>,
-    /// Client certificate (PEM).
+    /// Client certificate (PEM). Default: `ETCDCTL_CERT`
     #[arg(long, value_name = "FILE")]
     cert: Option<PathBuf>,
-    /// Private key of the client certificate (PEM).
+    /// Private key of the client certificate (PEM). Default: `ETCDCTL_KEY`
     #[arg(long, value_name = "FILE")]
     key: Option<PathBuf>,
-    /// etcd user name, if authentication is enabled.
-    #[arg(long, value_name = "NAME", requires = "etcd_password")]
-    etcd_username: Option<String>,
-    /// Password of the etcd user.
-    #[arg(
-        long,
-        value_name = "PASSWORD",
-        requires = "etcd_username",
-        env = "ETCD_PASSWORD",
-        hide_env_values = true
-    )]
-    etcd_password: Option<String>,
+    #[command(flatten)]
+    login: LoginArgs,
     #[command(flatten)]
     snapshots: SnapshotArgs,
     /// Output format.
     #[arg(long, short, value_enum, default_value_t)]
     output: Format,
-}
-
-fn first(urls: &str) -> Result<Endpoint, ParseEndpointError> {
-    urls.split(',').next().unwrap_or_default().parse()
 }
 
 /// `--once`.
@@ -108,9 +104,17 @@ enum Error {
     #[error(transparent)]
     Options(#[from] SnapshotArgsError),
     #[error(transparent)]
-    Store(#[from] StoreError),
+    Settings(#[from] SettingsError),
+    #[error("{0}")]
+    Usage(&'static str),
     #[error(transparent)]
-    Full(#[from] FullError),
+    Unavailable(#[from] endpoints::Unavailable),
+    #[error(transparent)]
+    Full(#[from] OnceError),
+    #[error("the snapshot on standard output is incomplete: {0}")]
+    Pipe(#[from] pipe::PipeError),
+    #[error("the backup is incomplete: {0}")]
+    Incomplete(String),
     #[error("{0}")]
     Denied(#[from] Denial),
     #[error("the snapshot timed out after {within:?} (--etcd-snapshot-timeout){last_failure}")]
@@ -119,158 +123,98 @@ enum Error {
         last_failure: String,
     },
     #[error("cannot install signal handlers: {0}")]
-    Signals(std::io::Error),
+    Signals(io::Error),
     #[error("the snapshotter terminated unexpectedly: {0}")]
     Died(#[from] tokio::task::JoinError),
 }
 
-/// The JSON output.
-#[derive(Serialize)]
-struct SnapshotReport {
-    object: Option<String>,
-    last: Option<i64>,
-    bytes: Option<u64>,
-}
-
-/// Timeout for the last upload after a signal.
-const SHUTDOWN_TIMEOUT: Duration = Duration::from_mins(1);
-
 pub(crate) async fn run(args: Args) -> ExitCode {
-    let output = args.output;
-    let taken = match args.once {
-        Some(once) => take_once(&args, once).await,
-        None => match until_stopped(&args).await {
-            Ok(()) => return ExitCode::SUCCESS,
-            Err(error) => Err(error),
-        },
-    };
-    match taken {
-        Err(error) => output::fail("snapshot", &error),
-        Ok(object) => {
-            let taken = SnapshotReport {
-                object: object.as_ref().map(|it| it.key.to_string()),
-                last: object.as_ref().map(|it| it.key.name.last().get()),
-                bytes: object.and_then(|it| it.bytes),
-            };
-            match output {
-                Format::Json => output::json(&taken),
-                Format::Text => {
-                    let object = taken.object.as_deref();
-                    output::say(Line::new(object.unwrap_or("no changes")));
-                }
-            }
-            ExitCode::SUCCESS
+    let warnings = args.once.map(|_| warnings::collect());
+    if warnings.is_none() {
+        crate::logging::start();
+    }
+    if let Err(error) = Box::pin(back_up(&args)).await {
+        let failure = output::fail("snapshot", &error);
+        let is_usage = matches!(error, Error::Usage(_) | Error::Settings(_));
+        return if is_usage {
+            crate::exit::USAGE.into()
+        } else {
+            failure
+        };
+    }
+    let mut printed = BTreeSet::new();
+    for warning in warnings.iter().flat_map(|it| it.try_iter()) {
+        if printed.insert(warning.clone()) {
+            output::warn("snapshot", &format!("warning: {warning}"));
         }
     }
+    ExitCode::SUCCESS
 }
 
-fn prepare(args: &Args) -> Result<(Client, Location, Options), Error> {
-    let flags = args.at.flags()?;
-    let location = flags.open(&Env::of_process()).map_err(StoreAtError::from)?;
-    let tls = Tls {
-        ca: args.cacert.clone(),
-        cert: args.cert.clone(),
-        key: args.key.clone(),
-    };
-    let login = args.etcd_username.clone().zip(args.etcd_password.clone());
-    let login = login.map(|(name, password)| Login::new(name, password));
-    let client = Client::new(args.endpoints.clone(), tls.read()?.as_ref())?;
-    let client = client.with_login(login.as_ref());
-    let temporary = args.at.temporary().to_owned();
-    let prefix = location.prefix.clone();
-    let now = clock::now();
-    let provider = flags.provider.ok_or(StoreAtError::Missing)?;
-    let snapshots = &args.snapshots;
-    let options = snapshots.options(provider, prefix, temporary, now)?;
-    Ok((client, location, options))
+async fn back_up(args: &Args) -> Result<(), Error> {
+    let (mode, clients) = (args.mode()?, args.clients()?);
+    for warning in args.specified.warnings(mode, &args.snapshots) {
+        tracing::warn!("{warning}");
+    }
+    match mode {
+        Mode::Continuous => continuous::run(args, clients).await,
+        Mode::Full => once::full(args, clients).await,
+        Mode::Delta => once::delta(args, &clients).await,
+        Mode::Pipe => pipe::run(args, &clients).await,
+    }
 }
 
-async fn take_once(args: &Args, once: Once) -> Result<Option<Object>, Error> {
-    let (client, location, options) = prepare(args)?;
-    match once {
-        Once::Full => {
-            require_not_behind_store(&client, &location).await?;
-            let request = Request {
-                prefix: options.prefix,
-                packing: options.packing,
-                threads: options.threads,
-                is_final: args.r#final,
-                skip_at_revision: None,
-                timeout: options.snapshot_timeout,
-            };
-            // Dropping the sender would cancel the snapshot.
-            let (_stop, cancel) = oneshot::channel();
-            let (say, mut answered) = mpsc::channel(4);
-            let listener = tokio::spawn(async move { while answered.recv().await.is_some() {} });
-            let taken = full::take(&request, &client, &location.store, &say, cancel).await;
-            drop(say);
-            listener.await?;
-            Ok(taken?)
-        }
-        Once::Delta => {
-            let within = options.snapshot_timeout;
-            let (handle, task) = snapshots::start(options, fixed_client(client), location.store);
-            let notices = handle.notices();
-            handle.lead(Leadership::Led).await;
-            let answer = handle.delta(within).await;
-            handle.stop(SHUTDOWN_TIMEOUT).await;
-            task.await?;
-            match answer {
-                Answer::Taken(object) => Ok(Some(*object)),
-                // The snapshotter may have taken the snapshot before it received the request.
-                Answer::Nothing => Ok(last_of(notices)),
-                Answer::Refused(Denial::TimedOut { last_failure }) => Err(Error::TimedOut {
-                    within,
-                    last_failure,
-                }),
-                Answer::Refused(denial) => Err(denial.into()),
-            }
+impl Args {
+    fn mode(&self) -> Result<Mode, Error> {
+        match (self.once, self.at.is_pipe()) {
+            (None, false) => Ok(Mode::Continuous),
+            (Some(Once::Full), false) => Ok(Mode::Full),
+            (Some(Once::Delta), false) => Ok(Mode::Delta),
+            (Some(Once::Full), true) if io::stdout().is_terminal() => Err(Error::Usage(
+                "standard output is a terminal; redirect it to a file or a pipe",
+            )),
+            (Some(Once::Full), true) => Ok(Mode::Pipe),
+            (Some(Once::Delta) | None, true) => Err(Error::Usage(
+                "standard output (-) takes a single full snapshot; specify --once full",
+            )),
         }
     }
-}
 
-/// Returns the most recent successful snapshot.
-fn last_of(mut notices: broadcast::Receiver<Notice>) -> Option<Object> {
-    let notices = std::iter::from_fn(|| notices.try_recv().ok());
-    let taken = notices.filter_map(|it| match it {
-        Notice::Full { outcome, .. } => outcome.ok().flatten(),
-        Notice::Delta { outcome, .. } => outcome.ok(),
-        Notice::Surveyed { .. } | Notice::SpoolLost | Notice::Collected(_) => None,
-    });
-    taken.last()
-}
+    /// Returns at least one client. Certificates are read only once.
+    fn clients(&self) -> Result<Vec<Client>, Error> {
+        etcdctl::warn_unsupported();
+        let login = self.login.login()?;
+        let mut endpoints = etcdctl::endpoints(&self.endpoints)?;
+        if endpoints.is_empty() {
+            endpoints.push(DEFAULT_ENDPOINT.parse().map_err(SettingsError::Endpoint)?);
+        }
+        let tls = etcdctl::tls(Tls {
+            ca: self.cacert.clone(),
+            cert: self.cert.clone(),
+            key: self.key.clone(),
+        });
+        let tls = tls.read()?;
+        let client = |endpoint| Ok(Client::new(endpoint, tls.as_ref())?.with_login(login.as_ref()));
+        endpoints.into_iter().map(client).collect()
+    }
 
-/// Fails if etcd is behind the store. The histories have then diverged, and the snapshot does not belong there.
-async fn require_not_behind_store(client: &Client, location: &Location) -> Result<(), Error> {
-    let store = StoreView::of(&location.listing().await?);
-    let etcd = Revision::new(client.revision(ETCD_CALL_TIMEOUT).await?).unwrap_or(Revision::FIRST);
-    match store.ahead_of(etcd) {
-        None => Ok(()),
-        Some(diverged) => Err(Denial::Diverged(diverged).into()),
+    fn open(&self) -> Result<(Location, Options), Error> {
+        let flags = self.at.flags()?;
+        let location = flags.open(&Env::of_process()).map_err(StoreAtError::from)?;
+        let provider = flags.provider.ok_or(StoreAtError::Missing)?;
+        let (prefix, temporary) = (location.prefix.clone(), self.at.temporary().to_owned());
+        let options = self
+            .snapshots
+            .options(provider, prefix, temporary, clock::now())?;
+        self.at.warn_unused();
+        Ok((location, options))
     }
 }
 
-const ETCD_CALL_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// Returns a factory that always yields the same client: this command does not reload certificates.
-fn fixed_client(client: Client) -> Arc<dyn Fn() -> Client + Send + Sync> {
-    Arc::new(move || client.clone())
-}
-
-async fn until_stopped(args: &Args) -> Result<(), Error> {
-    crate::logging::start();
-    let (client, location, options) = prepare(args)?;
-    let mut terminate = signal(SignalKind::terminate()).map_err(Error::Signals)?;
-    let mut interrupt = signal(SignalKind::interrupt()).map_err(Error::Signals)?;
-    tracing::info!(store = location.address, "snapshotter started");
-    let (handle, task) = snapshots::start(options, fixed_client(client), location.store);
-    handle.lead(Leadership::Led).await;
-    tokio::select! {
-        _ = terminate.recv() => {}
-        _ = interrupt.recv() => {}
-    }
-    tracing::info!("received shutdown signal");
+/// Stops the snapshotter, and fails unless it has stored everything.
+async fn stop(handle: &Handle, task: JoinHandle<()>) -> Result<(), Error> {
     handle.stop(SHUTDOWN_TIMEOUT).await;
     task.await?;
-    Ok(())
+    let incomplete = handle.state().borrow().incomplete.clone();
+    incomplete.map_or(Ok(()), |why| Err(Error::Incomplete(why)))
 }

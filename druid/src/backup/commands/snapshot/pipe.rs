@@ -1,0 +1,73 @@
+//! Streams a full snapshot to standard output.
+
+use std::fs::File;
+use std::io::{self, Write as _};
+use std::os::fd::AsFd as _;
+use std::time::Duration;
+
+use druid_core::etcd::snapshot_file::{SnapshotDamage, Trailer};
+use tokio::runtime::Handle;
+use tokio::task::spawn_blocking;
+use tokio::time::timeout;
+
+use super::endpoints::{first_with_quorum, newest_survivor};
+use super::{Args, Error};
+use crate::backup::codec::{Packer, Packing};
+use crate::etcd::{Client, Snapshot};
+
+const CHUNK_TIMEOUT: Duration = Duration::from_secs(30);
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum PipeError {
+    #[error(transparent)]
+    Etcd(#[from] crate::etcd::Error),
+    /// Includes a closed pipe, because the reader then has no backup.
+    #[error(transparent)]
+    Write(#[from] io::Error),
+    #[error(transparent)]
+    Damaged(#[from] SnapshotDamage),
+}
+
+pub(super) async fn run(args: &Args, clients: &[Client]) -> Result<(), Error> {
+    // etcdctl and etcdutl read only uncompressed snapshots, and a pipe has no file name that shows the format.
+    let flags = ["compress-snapshots", "compression-policy"];
+    let packing = if flags.iter().any(|it| args.specified.contains(it)) {
+        args.snapshots.packing()
+    } else {
+        Packing::Plain
+    };
+    let client = match first_with_quorum(clients).await {
+        Ok(client) => client,
+        Err(failures) => newest_survivor(clients, failures).await?,
+    };
+    let stream = client.snapshot(CHUNK_TIMEOUT).await?;
+    // `io::stdout` is line-buffered, and a write that blocks on it would also block the exit after a timeout.
+    let out = io::stdout()
+        .as_fd()
+        .try_clone_to_owned()
+        .map_err(PipeError::from)?;
+    let copying = spawn_blocking(move || copy(stream, packing, out.into()));
+    let within = args.snapshots.etcd_snapshot_timeout.0;
+    match timeout(within, copying).await {
+        Ok(copied) => Ok(copied??),
+        Err(_) => Err(Error::TimedOut {
+            within,
+            last_failure: String::new(),
+        }),
+    }
+}
+
+fn copy(mut stream: Snapshot, packing: Packing, out: File) -> Result<(), PipeError> {
+    let mut packer = Packer::new(packing, 1, out)?;
+    let mut trailer = Trailer::new();
+    while let Some(chunk) = Handle::current().block_on(stream.next(CHUNK_TIMEOUT))? {
+        trailer.feed(&chunk);
+        packer.write_all(&chunk)?;
+    }
+    trailer.finish()?;
+    let out = packer.finish()?;
+    if out.metadata()?.is_file() {
+        out.sync_all()?;
+    }
+    Ok(())
+}

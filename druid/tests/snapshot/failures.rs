@@ -1,0 +1,137 @@
+//! `druid snapshot` with members that are down, wrong credentials and a store that fails.
+
+use super::*;
+
+pub(super) fn enable_auth(url: &str) {
+    gateway::call(
+        url,
+        "/v3/auth/user/add",
+        &json!({"name": "root", "password": "secret"}),
+    );
+    gateway::call(
+        url,
+        "/v3/auth/user/grant",
+        &json!({"user": "root", "role": "root"}),
+    );
+    gateway::call(url, "/v3/auth/enable", &json!({}));
+}
+
+fn covers(live: &Live, last: i64) -> bool {
+    let mut names = files(&live.store()).into_keys();
+    names.any(|it| it.to_str().unwrap().contains(&format!("-{last:08}-")))
+}
+
+#[test]
+fn wrong_credentials_fail_at_once_in_every_mode() {
+    let live = empty(1);
+    enable_auth(live.url());
+    for mode in [&[][..], &["--once=full"], &["--once=delta"]] {
+        let mut command = assert_cmd::Command::from_std(live.snapshot(mode));
+        command
+            .arg("--user=root:mistyped")
+            .timeout(Duration::from_secs(20));
+        let text = stderr(command.assert().code(1).get_output());
+        assert!(
+            text.contains("invalid user ID or password") && !text.contains("mistyped"),
+            "{text}"
+        );
+    }
+}
+
+#[test]
+fn shutdown_without_a_backup_is_a_failure() {
+    let mut live = empty(1);
+    live.etcd.nodes[0].kill();
+    let running = live.running(&[]);
+    assert!(running.log().contains("cannot connect"));
+    let log = running.stop_with(1);
+    assert!(log.contains("the backup is incomplete"), "{log}");
+}
+
+#[test]
+fn shutdown_after_losing_access_is_a_failure() {
+    let live = empty(1);
+    let running = live.running(&["--delta-snapshot-period=1h"]);
+    until("there is a base", || {
+        running.log().contains("full snapshot taken")
+    });
+    enable_auth(live.url());
+    let log = running.stop_with(1);
+    assert!(log.contains("authentication is enabled"), "{log}");
+}
+
+#[test]
+#[ignore = "slow: the upload is retried for a minute"]
+fn shutdown_with_changes_that_cannot_be_stored_is_a_failure() {
+    let live = empty(1);
+    let running = live.running(&["--delta-snapshot-period=1h"]);
+    until("there is a base", || {
+        running.log().contains("full snapshot taken")
+    });
+    fs::remove_dir_all(live.store()).unwrap();
+    fs::write(live.store(), "").unwrap();
+    live.write(3);
+    let log = running.stop_with(1);
+    assert!(log.contains("the backup is incomplete"), "{log}");
+}
+
+#[test]
+fn backups_continue_on_the_next_member_and_without_quorum() {
+    let mut live = empty(3);
+    let all = format!("--endpoints={}", live.etcd.endpoints());
+    let survivor = live.etcd.nodes[2].client_url.clone();
+    let first = live.write(3);
+    let running = live.running(&[&all, "--delta-snapshot-period=1s"]);
+    until("there is a base", || covers(&live, first));
+    live.etcd.nodes[0].kill();
+    until("another member is selected", || {
+        running.log().contains(" instead")
+    });
+    live.etcd.nodes[2].await_health();
+    let last = gateway::put(&survivor, "after", b"failover");
+    running.stop();
+    assert!(covers(&live, last));
+
+    for mode in ["--once=delta", "--once=full"] {
+        let last = gateway::put(&survivor, mode, b"x");
+        let output = succeed(&mut live.snapshot(&[&all, mode, "-ojson"]));
+        assert_eq!(json(&output)["last"], last);
+        assert!(stderr(&output).contains(live.url()), "{output:?}");
+    }
+
+    let last = gateway::put(&survivor, "only", b"on the survivor");
+    live.etcd.nodes[1].kill();
+    let mut as_final = live.snapshot(&[&all, "--once=full", "--final"]);
+    let refusal = std::thread::spawn(move || refused(&mut as_final, "quorum"));
+    let output = succeed(&mut live.snapshot(&[&all, "--once=full", "-ojson"]));
+    refusal.join().unwrap();
+    assert!(
+        stderr(&output).contains("no listed member has quorum"),
+        "{output:?}"
+    );
+    assert_eq!(json(&output)["quorum"], false);
+    assert_eq!(json(&output)["last"], last);
+    let copy = restored(&live.store(), Release::V3_4_34);
+    assert_eq!(
+        gateway::everything(&copy.nodes[0].client_url),
+        gateway::everything(&survivor)
+    );
+}
+
+#[test]
+fn another_history_in_the_store_is_a_warning() {
+    let (live, other) = (empty(1), empty(1));
+    live.write(9);
+    gateway::put(other.url(), "other", b"x");
+    for mode in ["--once=full", "--once=delta"] {
+        assert_eq!(stderr(&succeed(&mut live.snapshot(&[mode]))), "");
+        let text = stderr(&succeed(&mut live.snapshot(&[mode, "-e", other.url()])));
+        assert!(text.contains("new timeline started"), "{text}");
+        assert_eq!(
+            text.matches("is backed up on timeline").count(),
+            1,
+            "{text}"
+        );
+        fs::remove_dir_all(live.store()).unwrap();
+    }
+}

@@ -1,0 +1,93 @@
+//! Snapshots to standard output, output that cannot be written, and warnings about flags.
+
+use super::*;
+
+fn full_disk() -> fs::File {
+    fs::File::options().write(true).open("/dev/full").unwrap()
+}
+
+fn closed_pipe() -> std::io::PipeWriter {
+    std::io::pipe().unwrap().1
+}
+
+#[test]
+fn lost_output_is_an_error_and_a_closed_pipe_is_not() {
+    let workdir = Workdir::genuine();
+    let store = workdir.text("store");
+    for words in [
+        &["verify", store.as_str(), "-ojson"][..],
+        &["inspect", &store],
+        &["history", &store],
+        &["crds", "etcdopstasks"],
+        &["completions", "bash"],
+        &["kubectl", "--help"],
+        &["--version"],
+    ] {
+        refused(druid(words).stdout(full_disk()), "No space left on device");
+        let text = stderr(&succeed(druid(words).stdout(closed_pipe())));
+        assert_eq!(text, "", "{words:?}");
+    }
+}
+
+#[test]
+fn a_dash_writes_the_snapshot_to_standard_output() {
+    let live = empty(1);
+    let last = live.write(100);
+    let piped = || {
+        let mut command = druid(&["snapshot", "-", "--once=full", "-e", live.url()]);
+        command.current_dir(live.workdir.path("volume"));
+        command
+    };
+    let (plain, file) = (
+        succeed(&mut piped()).stdout,
+        live.workdir.path("snapshot.db"),
+    );
+    assert_eq!(plain.len() % 512, 32, "a database and its SHA-256");
+    fs::write(&file, plain).unwrap();
+    assert_same(&live.etcd, &restored(&file, Release::V3_4_34), last);
+
+    let compressed = succeed(piped().arg("--compress-snapshots")).stdout;
+    live.workdir.put(
+        &format!("Full-00000000-{last:08}-1795355041.gz"),
+        &compressed,
+    );
+    assert_eq!(verified(&live.store())["restore"]["revision"], last);
+
+    refused(piped().stdout(full_disk()), "No space left on device");
+    refused(piped().stdout(closed_pipe()), "incomplete");
+    assert_eq!(
+        piped().arg("--once=delta").output().unwrap().status.code(),
+        Some(64)
+    );
+    assert!(live.workdir.volume().is_empty());
+}
+
+#[test]
+fn flags_without_effect_in_a_mode_are_reported() {
+    let live = empty(1);
+    for (mode, flag, expected) in [
+        ("--once=full", "-m7", "--max-backups has no effect"),
+        (
+            "--once=full",
+            "--schedule=0 0 * * *",
+            "--schedule has no effect",
+        ),
+        ("--once=full", "--compression-policy=lzw", "writing gzip"),
+        (
+            "--once=delta",
+            "--restore-window=1h",
+            "--restore-window has no effect",
+        ),
+        ("--once=delta", "--final", "--final has no effect"),
+    ] {
+        let text = stderr(&succeed(&mut live.snapshot(&[mode, flag])));
+        assert!(
+            text.contains(expected) && text.lines().count() == 1,
+            "{text}"
+        );
+    }
+    let log = live
+        .running(&["-ojson", "-m3", "--restore-window=1h"])
+        .log();
+    assert_eq!(log.matches("has no effect").count(), 2, "{log}");
+}
