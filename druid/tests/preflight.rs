@@ -461,6 +461,21 @@ fn authentication_is_refused_on_both_versions() {
 }
 
 #[test]
+fn removed_variable_in_a_stateful_set_is_refused() {
+    let (cluster, dir) = (Cluster::start(&[V3_4_34]), tempfile::tempdir().unwrap());
+    cluster.await_cluster_version("3.4");
+    let etcd =
+        json!({"name": "etcd", "env": [{"name": "ETCD_LOG_PACKAGE_LEVELS", "value": "raft=INFO"}]});
+    let template = json!({"spec": {"containers": [etcd]}});
+    let object =
+        json!({"apiVersion": "apps/v1", "kind": "StatefulSet", "spec": {"template": template}});
+    let file = write(&dir, "etcd.json", &object.to_string());
+    let ran = ask(&cluster.endpoints(), UP, &["--config", &file]);
+    let refusal = ran.refused_only("ConfigKeyUnsupported").to_string();
+    assert!(refusal.contains("ETCD_LOG_PACKAGE_LEVELS"), "{refusal}");
+}
+
+#[test]
 fn a_wrong_ca_is_named() {
     let dir = tempfile::tempdir().unwrap();
     let self_signed = || {

@@ -12,16 +12,17 @@ use druid_core::etcd::cluster::{Answered, ClusterState};
 use druid_core::etcd::member::MemberName;
 use druid_core::etcd::member_files::MemberFiles;
 use druid_core::etcd::version::Version;
-use druid_core::upgrade::config_keys::{self, Config};
+use druid_core::upgrade::config_keys;
 use druid_core::upgrade::preflight::{self, Preflight, PreflightRequest, PreflightVerdict};
-use druid_core::upgrade::{flags, manual, member_files};
+use druid_core::upgrade::{manual, member_files};
 use thiserror::Error;
 
 use crate::etcd::Endpoint;
 use crate::etcd::data_dir::{DataDir, DataDirError};
+use crate::etcd::etcdctl::{self, LoginArgs, SettingsError};
 use crate::etcd::members::{ConnectionArgs, Members, MembersError};
 use crate::etcd::observe;
-use config::Settings;
+use config::{Process, Settings};
 use output::Report;
 
 const EXAMPLES: &str = "\
@@ -46,21 +47,25 @@ Exit codes:
    3  refused; each blocker is listed with its remedy
   64  invalid command line
 
+The TLS flags default to ETCDCTL_CACERT, ETCDCTL_CERT and ETCDCTL_KEY.
 The command is read-only unless --probe-writes or --repair is set.";
 
 /// Check whether an etcd cluster can be upgraded or rolled back to another version.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct Args {
-    /// Comma-separated client URLs of all members
-    #[arg(long, required = true, value_delimiter = ',', value_name = "URL")]
+    /// Comma-separated client URLs or unix sockets of all members. Default: `ETCDCTL_ENDPOINTS`
+    #[arg(long, value_parser = Endpoint::url_or_socket, value_delimiter = ',', value_name = "URL")]
     endpoints: Vec<Endpoint>,
     /// Target etcd version, for example 3.5.27
     #[arg(long, value_name = "VERSION")]
     to: Version,
     #[command(flatten)]
     connection: ConnectionArgs,
-    /// The members' configuration file or pod manifest. Its keys or flags are checked against both versions
+    #[command(flatten)]
+    login: LoginArgs,
+    /// The members' configuration file, pod or StatefulSet manifest, environment file or systemd unit. Its settings
+    /// are checked against both versions
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
     /// Data directory of a member, which may be running; repeat for each member on this machine. It is checked for
@@ -74,7 +79,7 @@ pub(crate) struct Args {
     #[arg(long)]
     probe_writes: bool,
     /// Output format
-    #[arg(long, value_enum, default_value_t)]
+    #[arg(long, short, value_enum, default_value_t)]
     output: Output,
 }
 
@@ -90,6 +95,10 @@ enum Output {
 /// An invalid command line.
 #[derive(Debug, Error)]
 enum UsageError {
+    #[error("no members specified; set --endpoints or ETCDCTL_ENDPOINTS")]
+    NoEndpoints,
+    #[error(transparent)]
+    Settings(#[from] SettingsError),
     #[error(transparent)]
     Members(#[from] MembersError),
     #[error(transparent)]
@@ -99,8 +108,8 @@ enum UsageError {
 struct Inputs {
     members: Members,
     request: PreflightRequest,
-    /// The members' flags, if `--config` is a pod manifest.
-    flags: Option<Config>,
+    /// The members' flags and variables, unless `--config` is etcd's configuration file.
+    process: Option<Process>,
 }
 
 /// Prints the report and returns the exit code of its verdict.
@@ -129,7 +138,7 @@ pub(crate) async fn run(args: Args) -> ExitCode {
         (seen, found) = run_checks(&inputs, &args).await;
     }
     let report = Report::new(args.to, &seen, &found);
-    // If stdout is closed, the exit code still reports the verdict.
+    // `exit::after_output` reports a failure.
     let _ = match args.output {
         Output::Text => crate::output::say(report.text()),
         Output::Json => crate::output::document(&crate::output::json(&report)),
@@ -160,14 +169,20 @@ fn clear_removal_marks(paths: &[PathBuf]) {
 }
 
 fn read_inputs(args: &Args) -> Result<Inputs, UsageError> {
-    let members = Members::new(&args.endpoints, &args.connection)?;
-    let (config, flags) = match args.config.as_deref().map(config::read).transpose()? {
+    etcdctl::warn_unsupported();
+    let endpoints = etcdctl::endpoints(&args.endpoints)?;
+    if endpoints.is_empty() {
+        return Err(UsageError::NoEndpoints);
+    }
+    let (tls, login) = (etcdctl::tls(args.connection.tls()), args.login.login()?);
+    let members = Members::with_credentials(&endpoints, &args.connection, &tls, login.as_ref())?;
+    let (config, process) = match args.config.as_deref().map(config::read).transpose()? {
         Some(Settings::File(config)) => (Some(config), None),
-        Some(Settings::Flags(flags)) => (None, Some(flags)),
+        Some(Settings::Process(process)) => (None, Some(process)),
         None => (None, None),
     };
     Ok(Inputs {
-        flags,
+        process,
         members,
         request: PreflightRequest {
             to: args.to,
@@ -197,10 +212,9 @@ async fn run_checks(inputs: &Inputs, args: &Args) -> (ClusterState, Preflight) {
                 .warnings
                 .extend(config_keys::unchecked_warning(from, request.to));
         }
-        if let Some(flags) = &inputs.flags {
-            found
-                .refusals
-                .extend(flags::evaluate(flags, from, request.to));
+        if let Some(process) = &inputs.process {
+            found.refusals.extend(process.refusals(from, request.to));
+            found.warnings.extend(process.warnings());
         }
         if member_files::are_required(from, request.to) {
             found.warnings.extend(member_files::unchecked_warning(

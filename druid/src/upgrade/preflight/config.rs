@@ -1,12 +1,17 @@
-//! Reads a member's configuration file or pod manifest.
+//! Reads a member's configuration. The content determines the format, whatever the file name.
+
+mod manifest;
+mod process;
+mod systemd;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use druid_core::upgrade::config_keys::Config;
-use druid_core::upgrade::flags;
 use serde_json::Value;
 use thiserror::Error;
+
+pub(super) use process::Process;
 
 #[derive(Debug, Error)]
 pub(super) enum ConfigError {
@@ -15,8 +20,10 @@ pub(super) enum ConfigError {
         path: PathBuf,
         source: std::io::Error,
     },
-    /// The file is neither a YAML mapping of etcd keys nor a usable manifest.
-    #[error("--config {}: {why}; expected an etcd configuration file or a pod manifest in YAML", path.display())]
+    #[error(
+        "--config {}: {why}; expected etcd's configuration file, a manifest, an environment file or a systemd unit",
+        path.display()
+    )]
     Parse { path: PathBuf, why: String },
 }
 
@@ -25,8 +32,8 @@ pub(super) enum ConfigError {
 pub(super) enum Settings {
     /// With `--config-file`.
     File(Config),
-    /// With command-line flags.
-    Flags(Config),
+    /// With command-line flags and environment variables.
+    Process(Process),
 }
 
 /// Reads a file and flattens it.
@@ -35,42 +42,36 @@ pub(super) fn read(path: &Path) -> Result<Settings, ConfigError> {
         path: path.to_owned(),
         source,
     })?;
-    parse(&text).map_err(|why| ConfigError::Parse {
+    parse(&text, path).map_err(|why| ConfigError::Parse {
         path: path.to_owned(),
         why,
     })
 }
 
-fn parse(text: &str) -> Result<Settings, String> {
-    let value: Value = crate::text::yaml(text)?;
-    let Value::Object(top) = &value else {
-        return Err("the document is not a mapping".to_owned());
-    };
-    if top.contains_key("apiVersion") && top.contains_key("kind") {
-        let why = "the manifest has no container `etcd` that is configured with etcd's flags";
-        return flags_in(&value)
-            .map(Settings::Flags)
-            .ok_or_else(|| why.to_owned());
+fn parse(text: &str, path: &Path) -> Result<Settings, String> {
+    if let Some(process) = systemd::parse(text, path) {
+        return process.require_effective().map(Settings::Process);
     }
+    let documents: Vec<Value> =
+        serde_saphyr::from_multiple(text).map_err(|it| crate::text::place_in_yaml(&it))?;
+    if documents
+        .iter()
+        .any(|it| it.get("apiVersion").and(it.get("kind")).is_some())
+    {
+        return manifest::parse(&documents)?
+            .require_effective()
+            .map(Settings::Process);
+    }
+    let top = match documents.as_slice() {
+        [Value::Object(top)] => top,
+        [] | [_] => return Err("the document is not a mapping".to_owned()),
+        _ => return Err("the file has several YAML documents".to_owned()),
+    };
     let mut keys = BTreeMap::new();
     for (key, value) in top {
         flatten(key, value, &mut keys);
     }
     Ok(Settings::File(Config(keys)))
-}
-
-/// Returns etcd's flags from a pod, or from an object with a pod template.
-fn flags_in(object: &Value) -> Option<Config> {
-    let pod = object.pointer("/spec/template").unwrap_or(object);
-    let containers = pod.pointer("/spec/containers")?.as_array()?;
-    let etcd = containers.iter().find(|it| it["name"] == "etcd")?;
-    let words = ["command", "args"]
-        .into_iter()
-        .filter_map(|it| etcd[it].as_array());
-    let flags = flags::parse(words.flatten().filter_map(Value::as_str));
-    // Ignore the flags of a shell or a wrapper, and flags that a configuration file overrides.
-    let has = |flag| flags.0.contains_key(flag);
-    (has("data-dir") && !has("config-file")).then_some(flags)
 }
 
 fn flatten(key: &str, value: &Value, into: &mut BTreeMap<String, String>) {
@@ -96,36 +97,4 @@ fn scalar(value: &Value) -> String {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_file_is_flattened() {
-        let config = parse(
-            "name: m0\nlog-outputs: [stdout, stderr]\nnext-cluster-version-compatible: true\n\
-             quota-backend-bytes: 8589934592\nclient-transport-security:\n  cert-file: /x\n",
-        );
-        let expected = [
-            ("client-transport-security.cert-file", "/x"),
-            ("log-outputs", "stdout,stderr"),
-            ("name", "m0"),
-            ("next-cluster-version-compatible", "true"),
-            ("quota-backend-bytes", "8589934592"),
-        ];
-        let expected = expected.map(|(key, value)| (key.to_owned(), value.to_owned()));
-        assert_eq!(config, Ok(Settings::File(Config(expected.into()))));
-    }
-
-    #[test]
-    fn invalid_documents_are_rejected() {
-        for text in [
-            "- a\n",
-            "a: [",
-            "just text",
-            "",
-            "apiVersion: v1\nkind: Pod",
-        ] {
-            assert!(parse(text).is_err(), "{text:?}");
-        }
-    }
-}
+mod tests;

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::Command;
 
 use druid_core::etcd::version::Minor;
-use druid_core::upgrade::config_keys;
+use druid_core::upgrade::{config_keys, flags};
 
 use super::*;
 
