@@ -186,7 +186,7 @@ async fn compact_latest(args: Args) -> Result<(Compacted, Leases), Error> {
         let compacted = compact(&source, writer.as_deref(), now, &mut |what: Progress<
             '_,
         >| {
-            shown.show(&what)
+            shown.show(&what);
         })?;
         shown.end();
         Ok(compacted)

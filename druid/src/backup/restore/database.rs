@@ -83,7 +83,7 @@ pub(crate) fn replay(
             Ok(Some(replayed)) => return Ok(replayed),
             Ok(None) => {}
             Err(Failure::Object(key, error)) => {
-                damaged(evidence.known, *key, error, source, progress)?
+                damaged(evidence.known, *key, error, source, progress)?;
             }
             Err(Failure::Output(source)) => {
                 let path = "the new database".into();

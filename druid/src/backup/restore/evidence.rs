@@ -105,7 +105,7 @@ impl<'a> Evidence<'a> {
             .find_map(|delta| {
                 let mut time = None;
                 let read = self.events(delta, |it| {
-                    time = time.or((it.revision == revision).then_some(it.time))
+                    time = time.or((it.revision == revision).then_some(it.time));
                 });
                 read.ok().and(time)
             })
