@@ -141,6 +141,17 @@ fn without_quorum() -> Vec<TaskFailure> {
         RecoveryBlocker::SeedTimeout(text("main-0 to serve")),
         RecoveryBlocker::JoinTimeout(text("main-2 to join as a voting member")),
         RecoveryBlocker::HashMismatch(81),
+        RecoveryBlocker::UnknownHistory {
+            member: member("main-0"),
+            why: text("revision 81 cannot be compared with timeline 1"),
+        },
+        RecoveryBlocker::RestoreRefused(text(
+            "main-2 has no running pod; check the Events of its pod",
+        )),
+        RecoveryBlocker::RestoreFailed {
+            member: member("main-0"),
+            why: text("the disk is full"),
+        },
     ];
     let mut all: Vec<_> = obstacles.into_iter().map(TaskFailure::Recovery).collect();
     all.push(TaskFailure::Object {

@@ -276,7 +276,7 @@ impl Parts {
                     .journal(instruction)
                     .await
                     .ok()
-                    .and_then(|it| it.outcome)
+                    .and_then(|it| it.outcome);
             }
             OrderProgress::Holds { .. } | OrderProgress::Failed { .. } => {}
         }

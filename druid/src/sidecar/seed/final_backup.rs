@@ -63,7 +63,7 @@ pub(crate) fn store(seed: &Seed, runtime: &Handle, applied: &Applied) -> Fallibl
             Err(NoSnapshot::Damaged(_)) if stored > Some(revision) => return Ok(None),
             Err(error) if stored > Some(revision) => return Err(error.into()),
             Err(error) => {
-                tracing::warn!(%error, "test restore of the current state failed; storing a full snapshot")
+                tracing::warn!(%error, "test restore of the current state failed; storing a full snapshot");
             }
         }
     }
