@@ -291,7 +291,9 @@ fn goes_there_and_back(server: &dyn Server, release: Release) {
         listed.len() == 1 && listed[0].starts_with("Full-"),
         "{listed:?}"
     );
-    assert_eq!(server.left(&listed), Vec::<String>::new());
+    let mut left = server.left(&listed);
+    left.retain(|it| it != "etcd-main/timelines/1.from-1.json");
+    assert_eq!(left, Vec::<String>::new());
     assert_eq!(store.verified()["restore"]["revision"], last);
 }
 
@@ -411,7 +413,8 @@ fn alibabas_own_client_reads_and_writes_the_same_objects() {
     store.once("delta", &url);
 
     let copied = server.0.copy("etcd-main/", "copied/");
-    assert_eq!(copied.len(), 3, "{copied:?}");
+    // Three snapshots and the record of their timeline.
+    assert_eq!(copied.len(), 4, "{copied:?}");
     let restored = restored_by(store.druid_below("copied", &["restore"]), V3_4_34);
     assert_same(&etcd, &restored, last);
 }

@@ -158,8 +158,8 @@ pub struct Extent(u64);
 impl Extent {
     /// The number of leading bytes that [`Self::of`] requires, unless the snapshot is shorter.
     pub const HEAD: usize = 128 << 10;
-    /// The increment by which bbolt grows a file.
-    const GROWTH_BYTES: u64 = 16 << 20;
+    /// bbolt grows a file to 16 MiB and one page, of up to 64 KiB, beyond its last page.
+    const GROWTH_BYTES: u64 = (16 << 20) + (64 << 10);
 
     /// Derives the limit from the first [`Self::HEAD`] bytes.
     pub fn of(head: &[u8]) -> Result<Self, SnapshotDamage> {

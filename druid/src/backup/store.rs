@@ -1,6 +1,6 @@
 //! The provider-independent interface to a backup store.
 //!
-//! A key is the full path of an object, `<prefix>/v2/<name>`. Only `druid_core::backup::names` interprets keys. Every
+//! A key is the full path of an object, such as `<prefix>/v2/<name>`. Only `druid_core::backup` interprets keys. Every
 //! implementation applies timeouts, retries transient failures, and never exposes a partially written object.
 //!
 //! [`flags`] and [`credentials`] configure a store, and [`location`] opens it. [`read`] and [`upload`] are adapters for
@@ -10,6 +10,7 @@ pub(crate) mod at;
 pub(crate) mod credentials;
 pub(crate) mod digests;
 pub(crate) mod flags;
+pub(crate) mod input;
 pub(crate) mod local;
 pub(crate) mod location;
 pub(crate) mod one_file;

@@ -4,10 +4,15 @@ use std::path::Path;
 
 use thiserror::Error;
 
+use super::StoreError;
 use super::credentials::Env;
 use super::flags::{Provider, ProviderFlag, StoreArgs, StoreFlags};
 use super::location::{Location, OpenError};
 use super::one_file::{NoSnapshot, OneFile};
+use crate::output;
+
+/// The value of `STORE` that selects standard input or output.
+const PIPE: &str = "-";
 
 /// `STORE`, or the flags.
 #[derive(Clone, Debug, clap::Args)]
@@ -15,6 +20,7 @@ pub(crate) struct StoreAt {
     /// Backup store: the directory that contains v2/, `PROVIDER://CONTAINER/PREFIX`, or a snapshot file
     ///
     /// For example, /backups/etcd-main or `s3://bucket/etcd-main`. The store flags are an alternative to this argument.
+    /// The commands that only read also accept the URL of one snapshot in a bucket, and `-` for standard input.
     /// Credentials are read from the same environment variables as in etcd-backup-restore, for example
     /// `AWS_APPLICATION_CREDENTIALS=DIRECTORY`.
     #[arg(value_name = "STORE", conflicts_with_all = ["storage-provider", "store-container", "store-prefix"])]
@@ -40,6 +46,12 @@ pub(crate) enum StoreAtError {
     NoSnapshot { path: String, why: NoSnapshot },
     #[error(transparent)]
     Open(#[from] OpenError),
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    #[error(
+        "this command needs a backup store and cannot use a pipe (-): specify a directory or a URL"
+    )]
+    Pipe,
 }
 
 impl StoreAt {
@@ -59,35 +71,74 @@ impl StoreAt {
         self.flags.temporary()
     }
 
-    /// Opens the store for reading. Sends no request.
-    pub(crate) fn open(&self) -> Result<Location, StoreAtError> {
-        to_read(&self.flags()?)
+    /// Returns `STORE` as the user spelled it.
+    pub(crate) fn spelled(&self) -> Option<&str> {
+        self.store.as_deref()
     }
 
-    /// Opens like [`Self::open`], but also accepts a copy of a member's database, which has no checksum.
-    pub(crate) fn open_or_copied(&self) -> Result<Location, StoreAtError> {
-        let flags = self.flags()?;
-        let path = Path::new(&flags.container);
-        match OneFile::open(path) {
-            Ok(file) if is_path(&flags) => Ok(Location::one_file(file.or_copied(path), path)),
-            _ => to_read(&flags),
+    /// Returns whether `STORE` selects standard input or output.
+    pub(crate) fn is_pipe(&self) -> bool {
+        self.spelled() == Some(PIPE)
+    }
+
+    /// Opens an existing store. Sends no request. Commands that only read use [`Self::read`].
+    pub(crate) fn open(&self) -> Result<Location, StoreAtError> {
+        open_existing(&self.flags()?, self.spelled())
+    }
+
+    /// Prints a warning if a store flag has no effect on this provider.
+    pub(crate) fn warn_unused(&self) {
+        let provider = self.flags().ok().and_then(|it| it.provider);
+        let has_endpoint = matches!(provider, Some(Provider::S3 | Provider::Abs | Provider::Gcs));
+        if !has_endpoint && !self.flags.flags().endpoint.is_empty() {
+            output::eprint_line(
+                "druid: --store-endpoint-override has no effect: it applies only to S3, ABS and GCS",
+            );
+        }
+    }
+
+    /// Prints a warning for each flag that has no effect on a command that only reads.
+    pub(super) fn warn_upload_flags(&self) {
+        let given = self.flags.flags();
+        let default = StoreFlags::named(given.store_role);
+        for (flag, is_set) in [
+            (
+                "max-parallel-chunk-uploads",
+                given.parallel != default.parallel,
+            ),
+            ("min-chunk-size", given.min_chunk != default.min_chunk),
+            (
+                "snapstore-temp-directory",
+                self.temporary() != Path::new("/tmp"),
+            ),
+        ] {
+            if is_set {
+                output::eprint_line(format_args!(
+                    "druid: --{flag} has no effect: this command uploads nothing"
+                ));
+            }
         }
     }
 }
 
-fn is_path(flags: &StoreFlags) -> bool {
-    flags.provider == Some(Provider::Local) && flags.container.starts_with('/')
+/// Returns the local path, if the flags name one that is not a directory.
+pub(super) fn file_path(flags: &StoreFlags) -> Option<&Path> {
+    let path = Path::new(&flags.container);
+    (flags.provider == Some(Provider::Local) && path.is_absolute() && !path.is_dir())
+        .then_some(path)
 }
 
 /// Opens a store for reading. Sends no request.
 pub(crate) fn to_read(flags: &StoreFlags) -> Result<Location, StoreAtError> {
-    let path = Path::new(&flags.container);
-    if is_path(flags) && !path.is_dir() {
-        let no = |why| StoreAtError::NoSnapshot {
-            path: flags.container.clone(),
+    open_existing(flags, None)
+}
+
+fn open_existing(flags: &StoreFlags, spelled: Option<&str>) -> Result<Location, StoreAtError> {
+    if let Some(path) = file_path(flags) {
+        OneFile::open(path).map_err(|why| StoreAtError::NoSnapshot {
+            path: spelled.unwrap_or(&flags.container).to_owned(),
             why,
-        };
-        OneFile::open(path).map_err(no)?;
+        })?;
     }
     Ok(flags.open(&Env::of_process())?)
 }
@@ -96,6 +147,9 @@ pub(crate) fn to_read(flags: &StoreFlags) -> Result<Location, StoreAtError> {
 pub(crate) fn name(store: &str, flags: &mut StoreFlags) -> Result<(), StoreAtError> {
     if store.trim().is_empty() {
         return Err(StoreAtError::Missing);
+    }
+    if store == PIPE {
+        return Err(StoreAtError::Pipe);
     }
     let schemes = ["file://", "file:", "local://"];
     let path = schemes.iter().find_map(|it| store.strip_prefix(it));
@@ -187,6 +241,7 @@ mod tests {
         for (words, expected) in [
             (&[][..], "no backup store specified"),
             (&[""], "no backup store specified"),
+            (&["-"], "cannot use a pipe"),
             (&["ftp://x/y"], "unknown store scheme ftp://"),
             (&["s3:///y"], "has no container"),
             (&["/b", "--store-container=c"], "cannot be used with"),

@@ -3,6 +3,10 @@
 //! This is hand-written because no library provides the required durability: each object is written to a temporary
 //! file, synced and renamed, and then the directory is synced. A file with a snapshot name is therefore complete, even
 //! after a crash. A missing root is an empty store, as in etcd-backup-restore, and the first upload creates it.
+//!
+//! Symbolic links are followed. Deleting a linked object removes only the link.
+
+mod walk;
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
@@ -14,9 +18,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use nix::fcntl::OFlag;
 use tokio::sync::mpsc;
 
+use self::walk::{require_no_broken_link, walk};
 use super::timeouts;
 use super::{Answer, Body, ErrorKind, Listed, Piece, Store, StoreError};
 use crate::clock;
@@ -105,9 +109,7 @@ impl Store for Local {
     fn head<'a>(&'a self, key: &'a str) -> Answer<'a, Option<Listed>> {
         Box::pin(async move {
             let path = self.path("read", key)?;
-            let found = self
-                .run("read", key, move || fs::symlink_metadata(path))
-                .await;
+            let found = self.run("read", key, move || fs::metadata(path)).await;
             match found {
                 Ok(file) if file.is_file() => Ok(Some(listed(key.to_owned(), file.len()))),
                 Ok(_) => Ok(None),
@@ -200,57 +202,8 @@ fn create_error(directory: &Path, error: &io::Error) -> ErrorKind {
     kind
 }
 
-/// Lists the files whose keys start with `prefix`. Symlinks are not followed, because they could leave the store or
-/// list a file twice.
-fn walk(root: &Path, prefix: &str) -> io::Result<Vec<Listed>> {
-    let slash = if prefix.starts_with('/') { "/" } else { "" };
-    let relative = prefix.trim_start_matches('/');
-    let mut found = Vec::new();
-    // Only the directory that the prefix ends in has to be walked.
-    let start = relative
-        .rsplit_once('/')
-        .map_or("", |(directory, _)| directory);
-    if start.split('/').any(|it| matches!(it, "." | "..")) {
-        return Ok(found);
-    }
-    let mut to_do = vec![start.to_owned()];
-    while let Some(directory) = to_do.pop() {
-        let entries = match fs::read_dir(root.join(&directory)) {
-            Ok(entries) => entries,
-            // A directory that never existed or was just removed is empty.
-            Err(error) if of_io(&error) == ErrorKind::NotFound => continue,
-            Err(error) => return Err(error),
-        };
-        for entry in entries {
-            let entry = entry?;
-            let Ok(name) = entry.file_name().into_string() else {
-                continue;
-            };
-            let path = if directory.is_empty() {
-                name.clone()
-            } else {
-                format!("{directory}/{name}")
-            };
-            let file = match entry.metadata() {
-                Ok(file) => file,
-                Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
-                Err(error) => return Err(error),
-            };
-            if file.is_dir() {
-                to_do.push(path);
-            } else if file.is_file() && path.starts_with(relative) && !is_upload(&name) {
-                found.push(listed(format!("{slash}{path}"), file.len()));
-            }
-        }
-    }
-    Ok(found)
-}
-
 fn read(path: &Path, range: Range<u64>) -> io::Result<Bytes> {
-    let mut file = OpenOptions::new()
-        .read(true)
-        .custom_flags(OFlag::O_NOFOLLOW.bits())
-        .open(path)?;
+    let mut file = File::open(path)?;
     let there = file.metadata()?.len().saturating_sub(range.start);
     let wanted = range.end.saturating_sub(range.start).min(there);
     file.seek(SeekFrom::Start(range.start))?;
@@ -318,7 +271,7 @@ fn create_dir(directory: &Path) -> io::Result<()> {
     match fs::metadata(directory) {
         Ok(it) if it.is_dir() => return Ok(()),
         Ok(_) => return Err(io::ErrorKind::AlreadyExists.into()),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+        Err(error) if error.kind() == io::ErrorKind::NotFound => require_no_broken_link(directory)?,
         Err(error) => return Err(error),
     }
     let above = directory.parent().filter(|it| !it.as_os_str().is_empty());

@@ -54,6 +54,9 @@ use super::{Answer, Body, ErrorKind, Listed, Piece, Store, StoreError};
 /// Time for the server to notice a dropped connection.
 const ABORT_DELAY: Duration = Duration::from_millis(500);
 
+const PATH_STYLE_HINT: &str = "; if the server has no DNS name for each bucket, select path-style addressing with \
+    s3ForcePathStyle in the credentials, or AWS_S3_FORCE_PATH_STYLE=true";
+
 /// Creates a client. Sends no request.
 pub(super) fn connect(
     site: &Site,
@@ -73,6 +76,7 @@ struct Remote {
     container: String,
     limits: Limits,
     lists_sizes: bool,
+    needs_bucket_host: bool,
     versions: Option<Arc<Versions>>,
     tags: Option<Tags>,
     anonymous: Option<AnonymousClient>,
@@ -89,6 +93,7 @@ impl Remote {
             container: site.container.clone(),
             limits,
             lists_sizes: site.lists_sizes(),
+            needs_bucket_host: site.needs_bucket_host(),
             versions: site.may_keep_versions().then(Arc::default),
             tags: client.tags,
             anonymous: client.anonymous,
@@ -96,7 +101,12 @@ impl Remote {
         }
     }
 
-    fn failed(&self, verb: &'static str, key: &str, kind: ErrorKind) -> StoreError {
+    fn failed(&self, verb: &'static str, key: &str, mut kind: ErrorKind) -> StoreError {
+        if self.needs_bucket_host
+            && let ErrorKind::Unavailable { why, .. } | ErrorKind::NoListing(why) = &mut kind
+        {
+            why.push_str(PATH_STYLE_HINT);
+        }
         StoreError {
             verb,
             object: format!("{}/{key}", self.address),

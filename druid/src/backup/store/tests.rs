@@ -101,6 +101,7 @@ pub(super) async fn behaves(store: Arc<dyn Store>, ways: ProviderQuirks) {
     sizes(&*store, ways.empty).await;
     odd_keys(&*store, ways.backslash).await;
     neighbours(&*store).await;
+    timelines(&*store).await;
     abandoned(&*store).await;
     blocking(&store).await;
     many(&store, ways.page + 100).await;
@@ -113,6 +114,26 @@ async fn nothing_is_there(store: &dyn Store) {
     let missing = store.get("none/v2/a", 0..10).await.unwrap_err();
     assert_eq!(missing.kind, ErrorKind::NotFound, "{missing}");
     store.delete("none/v2/a").await.unwrap();
+}
+
+/// The name of a timeline's directory is a prefix of the name of its record.
+async fn timelines(store: &dyn Store) {
+    let all = [
+        "t/timelines/2-9f3c01ab.json",
+        "t/timelines/2-9f3c01ab/Full-00000000-00000005-1700000001.gz",
+        "t/timelines/3-0000beef.from-1000000009.json",
+        "t/v2/Full-00000000-00000009-1700000000.gz",
+    ];
+    for key in all {
+        put(store, key, &Bytes::from(key)).await;
+    }
+    assert_eq!(keys(store, "t/").await, all);
+    assert_eq!(keys(store, "t/timelines/").await, all[..3]);
+    for key in all {
+        assert_eq!(store.get(key, 0..1 << 16).await.unwrap(), key);
+        store.delete(key).await.unwrap();
+    }
+    assert_eq!(keys(store, "t/").await, [""; 0]);
 }
 
 async fn ranges(store: &dyn Store) {

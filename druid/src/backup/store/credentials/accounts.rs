@@ -20,8 +20,8 @@ pub(crate) struct S3Account {
     pub(crate) region: String,
     /// The service URL, including the scheme. `None` means AWS.
     pub(crate) endpoint: Option<String>,
-    /// Whether to use path-style instead of virtual-hosted-style addressing.
-    pub(crate) path_style: bool,
+    /// Whether to use path-style instead of virtual-hosted-style addressing. If `None`, the endpoint decides.
+    pub(crate) path_style: Option<bool>,
     /// Disables certificate verification.
     pub(crate) insecure: bool,
     /// A CA certificate (PEM) to trust in addition to the system CAs.
@@ -134,7 +134,10 @@ impl S3Account {
         Ok(Self {
             login,
             region,
-            path_style: fields.flag("s3ForcePathStyle")?,
+            path_style: match fields.get("s3ForcePathStyle")? {
+                Some(_) => Some(fields.flag("s3ForcePathStyle")?),
+                None => usual::aws::forces_path_style(env),
+            },
             insecure: fields.flag("insecureSkipVerify")?,
             trusted_ca: fields.get("trustedCaCert")?,
             sse,
@@ -151,8 +154,8 @@ impl S3Account {
                 machine: usual::aws::allows_instance_metadata(env),
             },
             region: region.ok_or_else(|| CredentialError::Variable("AWS_REGION".to_owned()))?,
-            endpoint: usual::aws::endpoint(env).map(|it| with_scheme(it, "https")),
-            path_style: false,
+            endpoint: usual::aws::endpoint(env).map(|it| with_scheme(&it, "https")),
+            path_style: usual::aws::path_style(env),
             insecure: false,
             trusted_ca: None,
             sse: None,
@@ -171,7 +174,7 @@ impl S3Account {
             },
             region: fields.need("region")?,
             endpoint: Some(with_scheme(&fields.need("endpoint")?, scheme)),
-            path_style: true,
+            path_style: Some(true),
             insecure: fields.flag("insecureSkipVerify")?,
             trusted_ca: None,
             sse: None,
@@ -194,7 +197,7 @@ impl S3Account {
                 secret: need("ECS_SECRET_ACCESS_KEY").map(Secret)?,
             },
             region: "US-Standard".to_owned(),
-            path_style: true,
+            path_style: Some(true),
             insecure: flag("ECS_INSECURE_SKIP_VERIFY"),
             trusted_ca: None,
             sse: None,

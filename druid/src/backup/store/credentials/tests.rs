@@ -39,7 +39,7 @@ fn trailing_newlines_are_trimmed() {
     };
     assert_eq!(account.login, key);
     assert!(account.checksums);
-    assert!(!account.path_style && !account.insecure);
+    assert!(account.path_style.is_none() && !account.insecure);
     assert!(!format!("{account:?}").contains("secret\""), "{account:?}");
 }
 
@@ -53,7 +53,7 @@ fn any_encoding_is_accepted_and_editor_files_are_ignored() {
     let dir = directory(&FILES);
     let read = || S3Account::s3(&env(&[(AWS, dir.path())]), StoreRole::Main);
     let clean = S3Account {
-        path_style: true,
+        path_style: Some(true),
         ..read().unwrap()
     };
     for (name, bytes) in [
@@ -137,7 +137,7 @@ fn json_variable_precedes_json_file_precedes_field_files() {
     assert_eq!(read(&[(AWS, dir.path())]).region, "eu-west-1");
     fs::write(dir.path().join("any.json"), json("inside")).unwrap();
     assert_eq!(read(&[(AWS, dir.path())]).region, "inside");
-    assert!(read(&[(AWS, dir.path())]).path_style);
+    assert!(read(&[(AWS, dir.path())]).path_style.unwrap());
     let file = dir.path().join("other");
     fs::write(&file, json("named")).unwrap();
     let both = [

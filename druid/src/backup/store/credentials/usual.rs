@@ -52,10 +52,12 @@ pub(super) mod aws {
     /// Returns the region from the environment or the active profile.
     pub(in super::super) fn region(env: &Env) -> Option<String> {
         let variable = first(env, &["AWS_REGION", "AWS_DEFAULT_REGION"]);
-        variable.map(str::to_owned).or_else(|| of_profile(env))
+        variable
+            .map(str::to_owned)
+            .or_else(|| of_profile(env, "region"))
     }
 
-    fn of_profile(env: &Env) -> Option<String> {
+    fn of_profile(env: &Env, key: &str) -> Option<String> {
         let given = env.get("AWS_CONFIG_FILE").map(PathBuf::from);
         let text = text::read(&given.or_else(|| of_home(env, ".aws/config"))?).ok()?;
         let file = Ini::load_from_str(&text).ok()?;
@@ -63,12 +65,28 @@ pub(super) mod aws {
             None | Some("default") => "default".to_owned(),
             Some(profile) => format!("profile {profile}"),
         };
-        file.get_from(Some(section), "region").map(str::to_owned)
+        file.get_from(Some(section), key).map(str::to_owned)
     }
 
     /// Returns the endpoint override.
-    pub(in super::super) fn endpoint(env: &Env) -> Option<&str> {
-        first(env, &["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"])
+    pub(in super::super) fn endpoint(env: &Env) -> Option<String> {
+        let variable = first(env, &["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"]);
+        variable
+            .map(str::to_owned)
+            .or_else(|| of_profile(env, "endpoint_url"))
+    }
+
+    pub(in super::super) fn forces_path_style(env: &Env) -> Option<bool> {
+        env.get("AWS_S3_FORCE_PATH_STYLE").and_then(boolean)
+    }
+
+    /// Returns the addressing style from the environment or the active profile.
+    pub(in super::super) fn path_style(env: &Env) -> Option<bool> {
+        forces_path_style(env).or_else(|| match of_profile(env, "addressing_style")?.as_str() {
+            "path" => Some(true),
+            "virtual" => Some(false),
+            _ => None,
+        })
     }
 }
 

@@ -56,23 +56,51 @@ async fn prefix_with_a_leading_slash_stays_under_the_root() {
 }
 
 #[tokio::test]
-async fn links_are_not_followed() {
+async fn links_are_followed_and_cycles_end() {
     let dir = TempDir::new().unwrap();
-    let store = Local::new(dir.path().join("root"));
+    let store = Local::new(dir.path().to_owned());
     store
         .put("p/a", body(&[bytes("x"), Piece::End]))
         .await
         .unwrap();
-    let root = dir.path().join("root");
-    symlink(&root, root.join("p/loop")).unwrap();
-    symlink(root.join("p/a"), root.join("p/link")).unwrap();
-    symlink("nowhere", root.join("p/broken")).unwrap();
-    let listed = store.list("").await.unwrap();
-    assert_eq!(listed.len(), 1, "{listed:?}");
-    assert_eq!(store.head("p/link").await.unwrap(), None);
-    assert!(store.get("p/link", 0..1).await.is_err());
+    for (target, link) in [(".", "p/v2"), ("a", "p/link"), ("nowhere", "p/latest")] {
+        symlink(target, dir.path().join(link)).unwrap();
+    }
+    let listed = store.list("p/").await.unwrap();
+    let mut keys: Vec<&str> = listed.iter().map(|it| it.key.as_str()).collect();
+    keys.sort_unstable();
+    assert_eq!(
+        keys.join(" "),
+        "p/a p/latest p/link p/v2/a p/v2/latest p/v2/link"
+    );
+    assert_eq!(store.head("p/link").await.unwrap().unwrap().bytes, Some(1));
+    assert_eq!(store.get("p/link", 0..1).await.unwrap(), "x");
     store.delete("p/link").await.unwrap();
-    assert_eq!(fs::read(root.join("p/a")).unwrap(), b"x");
+    assert_eq!(fs::read(dir.path().join("p/a")).unwrap(), b"x");
+}
+
+#[tokio::test]
+async fn broken_link_is_never_an_empty_store() {
+    for (link, prefix) in [
+        ("root", ""),
+        ("root", "p/"),
+        ("root/p", "p/"),
+        ("root/p/v2", "p/"),
+        ("root/p/v2/Incr-00000002-00000003-1700000000.gz", "p/"),
+        ("root/p/timelines", "p/"),
+        ("root/p/timelines/2-9f3c01ab", "p/"),
+    ] {
+        let dir = TempDir::new().unwrap();
+        let path = dir.path().join(link);
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        symlink("unmounted", &path).unwrap();
+        let expected = format!("symbolic link {}:", path.display());
+        let listed = Local::new(dir.path().join("root")).list(prefix).await;
+        let written = Local::new(path).put("a", body(&[Piece::End])).await;
+        for error in [listed.unwrap_err(), written.unwrap_err()] {
+            assert!(error.to_string().contains(&expected), "{error}");
+        }
+    }
 }
 
 #[tokio::test]

@@ -99,6 +99,15 @@ fn sovereign(region: &str) -> Option<String> {
     Some(format!("https://s3.{region}.{domain}"))
 }
 
+/// Returns whether an endpoint has a custom port or a local name. Such a server rarely has a DNS name for each bucket.
+fn is_self_hosted(endpoint: &str) -> bool {
+    endpoint.parse::<http::Uri>().is_ok_and(|uri| {
+        let host = uri.host().unwrap_or_default().trim_end_matches('.');
+        uri.port_u16().is_some_and(|it| !matches!(it, 80 | 443))
+            || matches!(host.rsplit_once('.'), None | Some((_, "svc" | "local")))
+    })
+}
+
 /// Trusts the given certificates in addition to the system CAs, both as CAs and as server certificates.
 fn trusting(pem: &str) -> Result<rustls::ClientConfig, SiteError> {
     let refused = |error: rustls::Error| SiteError::Refused(error.to_string());
@@ -194,7 +203,18 @@ impl Site {
         let endpoint = given.cloned().or_else(|| sovereign(&account.region));
         // A wildcard certificate does not match a bucket name that contains dots.
         let has_name = !self.container.contains('.') && !endpoint.as_deref().is_some_and(is_ip);
-        (endpoint, has_name && !account.path_style)
+        let path_style = account
+            .path_style
+            .unwrap_or_else(|| given.is_some_and(|it| is_self_hosted(it)));
+        (endpoint, has_name && !path_style)
+    }
+
+    /// Returns whether requests need a DNS name for the bucket below a custom endpoint.
+    pub(super) fn needs_bucket_host(&self) -> bool {
+        let Account::S3(account) = &self.account else {
+            return false;
+        };
+        (self.endpoint.is_some() || account.endpoint.is_some()) && self.s3_address(account).1
     }
 
     fn s3(&self, account: &S3Account) -> S3 {
@@ -248,6 +268,22 @@ mod tests {
     use super::*;
 
     #[test]
+    fn custom_ports_and_local_names_are_self_hosted() {
+        for endpoint in [
+            "http://minio",
+            "minio:9000",
+            "https://s3.example:9000",
+            "http://s3.ns.svc",
+            "http://s3.ns.svc.cluster.local.",
+        ] {
+            assert!(is_self_hosted(endpoint), "{endpoint}");
+        }
+        for endpoint in ["https://s3.example", "https://s3.example:443", "s3.example"] {
+            assert!(!is_self_hosted(endpoint), "{endpoint}");
+        }
+    }
+
+    #[test]
     fn virtual_hosted_style_is_used_where_possible() {
         for (bucket, region, given, endpoint, in_host) in [
             ("b", "eu-west-1", None, None, true),
@@ -299,7 +335,7 @@ mod tests {
                 login: S3Login::Usual { machine: false },
                 region: region.to_owned(),
                 endpoint: given.map(str::to_owned),
-                path_style: false,
+                path_style: None,
                 insecure: false,
                 trusted_ca: None,
                 sse: None,
@@ -313,7 +349,7 @@ mod tests {
             let (found, named) = site.s3_address(&account);
             assert_eq!((found.as_deref(), named), (endpoint, in_host), "{region}");
             let path_style = S3Account {
-                path_style: true,
+                path_style: Some(true),
                 ..account
             };
             assert!(!site.s3_address(&path_style).1);
