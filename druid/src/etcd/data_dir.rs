@@ -9,20 +9,25 @@
 //! <parent>/safe_guard                             the namespace that owns the volume
 //! <parent>/recovered                              the last recovery order on this volume
 //! <parent>/held                                   exists while a recovery keeps the member on hold
+//! <parent>/seeded                                 the result of the last order that made this member a seed
+//! <parent>/wal-replay                             a temporary copy, on which etcd applies the WAL for such an order
 //! ```
 //!
 //! A mount point cannot be renamed. If the data directory is one, only its `member` directory is swapped, and the
 //! siblings are `member.part-...` and `member.before-...`. Other entries, such as `lost+found`, are left in place.
+//! [`destination`] selects this layout in further cases for `druid restore`.
 //!
 //! All operations block. Only one process may change a directory, and only while etcd is stopped.
 
 pub(crate) mod alone;
 pub(crate) mod build;
+pub(crate) mod destination;
 pub(crate) mod inspect;
 mod member_files;
 mod rebuild;
 pub(crate) mod recovered;
 mod removal_marks;
+mod separate_wal;
 mod swap;
 pub(crate) mod volume;
 
@@ -53,9 +58,11 @@ pub(crate) struct DataDir {
     name: OsString,
     /// The subdirectory that is swapped. Empty for the entire data directory.
     exchanged: &'static str,
+    /// etcd's `--wal-dir`, unless that is `member/wal`. Only builds use it.
+    wal: Option<PathBuf>,
 }
 
-/// Why an operation failed. The data directory is unchanged.
+/// Why an operation failed. The data directory is unchanged, except after [`Self::WalNotReplaced`].
 #[derive(Debug, Error)]
 pub(crate) enum DataDirError {
     #[error("{}: {source}", path.display())]
@@ -91,6 +98,10 @@ pub(crate) enum DataDirError {
         path.display()
     )]
     NoExchange { path: PathBuf },
+    #[error(
+        "{0}; the data directory was replaced but its WAL was not, so etcd cannot start: run the restore again"
+    )]
+    WalNotReplaced(Box<Self>),
 }
 
 impl DataDirError {
@@ -134,6 +145,7 @@ impl DataDir {
             beside: parent.to_owned(),
             name: name.to_owned(),
             exchanged: "",
+            wal: None,
             path,
         };
         Ok(if dir.is_mount_point() {
@@ -153,6 +165,7 @@ impl DataDir {
         }
     }
 
+    /// Selects the layout of a mount point, in which only `member` is swapped.
     fn mounted(self) -> Self {
         Self {
             beside: self.path.clone(),

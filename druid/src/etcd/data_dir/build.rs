@@ -22,12 +22,15 @@ use super::{
 pub(crate) struct PartialDataDir {
     part: Part,
     database: File,
+    wal: Option<Part>,
 }
 
 /// A complete data directory that is synced to disk. It is deleted on drop.
 #[derive(Debug)]
 pub(crate) struct StagedDataDir {
     pub(super) part: Part,
+    /// The new WAL, if it is outside the data directory.
+    pub(super) wal: Option<Part>,
 }
 
 /// A directory that is deleted on drop, unless [`Part::keep`] was called.
@@ -68,10 +71,17 @@ impl DataDir {
         let part = self.part()?;
         create_dir(&part.path.join("member"))?;
         create_dir(&snap_dir(&part.path))?;
-        create_dir(&wal_dir(&part.path))?;
+        let wal = self.begin_separate_wal()?;
+        if wal.is_none() {
+            create_dir(&wal_dir(&part.path))?;
+        }
         let database = create_file(&database_of(&part.path))?;
         step();
-        Ok(PartialDataDir { part, database })
+        Ok(PartialDataDir {
+            part,
+            database,
+            wal,
+        })
     }
 
     /// Creates an empty sibling directory.
@@ -81,7 +91,7 @@ impl DataDir {
         Ok(part.path.clone())
     }
 
-    fn part(&self) -> Result<Part, DataDirError> {
+    pub(super) fn part(&self) -> Result<Part, DataDirError> {
         let mut last = None;
         for _ in 0..MAX_CREATE_ATTEMPTS {
             let random = RandomState::new().hash_one(&self.name);
@@ -164,7 +174,7 @@ impl DataDir {
     }
 }
 
-const PART: &str = ".part-";
+pub(super) const PART: &str = ".part-";
 
 fn is_part(ending: &str) -> bool {
     let digit = |byte: u8| matches!(byte, b'0'..=b'9' | b'a'..=b'f');
@@ -198,7 +208,9 @@ impl PartialDataDir {
         (log_name, log): &(String, Vec<u8>),
     ) -> Result<StagedDataDir, DataDirError> {
         let path = &self.part.path;
-        let (snap_dir, wal_dir) = (snap_dir(path), wal_dir(path));
+        let snap_dir = snap_dir(path);
+        let separate = self.wal.as_ref().map(|it| it.path.clone());
+        let wal_dir = separate.unwrap_or_else(|| wal_dir(path));
         step();
         write_synced(&snap_dir.join(snap_name), snap, None)?;
         step();
@@ -213,7 +225,10 @@ impl PartialDataDir {
             sync_dir(dir)?;
         }
         step();
-        Ok(StagedDataDir { part: self.part })
+        Ok(StagedDataDir {
+            part: self.part,
+            wal: self.wal,
+        })
     }
 }
 
@@ -233,7 +248,11 @@ fn create_file(path: &Path) -> Result<File, DataDirError> {
 }
 
 /// Writes and syncs a new file, padded with zeros to `length`.
-fn write_synced(path: &Path, bytes: &[u8], length: Option<u64>) -> Result<(), DataDirError> {
+pub(super) fn write_synced(
+    path: &Path,
+    bytes: &[u8],
+    length: Option<u64>,
+) -> Result<(), DataDirError> {
     let mut file = create_file(path)?;
     let written = file.write_all(bytes).and_then(|()| {
         if let Some(length) = length {

@@ -17,17 +17,30 @@ use crate::files::chown;
 
 impl StagedDataDir {
     /// Replaces the data directory, and returns the new path of the old one, or `None` if it was missing or empty.
-    ///
+    pub(crate) fn swap_in(mut self, now: Timestamp) -> Result<Option<PathBuf>, DataDirError> {
+        match self.wal.take() {
+            Some(wal) => self.swap_in_with_wal(&wal, now),
+            None => self.exchange(now),
+        }
+    }
+
     /// The staged directory is first renamed to `.before-...` and then exchanged. After a crash between these steps,
     /// that path has the new data, and the data directory is unchanged.
-    pub(crate) fn swap_in(mut self, now: Timestamp) -> Result<Option<PathBuf>, DataDirError> {
+    pub(super) fn exchange(mut self, now: Timestamp) -> Result<Option<PathBuf>, DataDirError> {
         let part = &mut self.part;
         let dir = part.dir.clone();
-        dir.is_there()?;
+        let exists = dir.is_there()?;
         let _held = dir.hold(FlockArg::LockExclusiveNonblock)?;
-        give_to_owner(&dir.path, &part.path)?;
-        step();
         let there = dir.exchanged(&dir.path);
+        // A volume often belongs to root, and only its `member` directory to etcd's user.
+        let is_of_root = fs::metadata(&dir.path).is_ok_and(|it| it.uid() == 0);
+        let owned = if exists && is_of_root {
+            &there
+        } else {
+            &dir.path
+        };
+        give_to_owner(owned, &part.path)?;
+        step();
         // This rename succeeds only if the target is missing or empty.
         match fs::rename(dir.exchanged(&part.path), &there) {
             Ok(()) => {
@@ -60,7 +73,7 @@ impl StagedDataDir {
 }
 
 /// Gives the new directory the owner of the old one, because etcd may run as a different user.
-fn give_to_owner(old: &Path, new: &Path) -> Result<(), DataDirError> {
+pub(super) fn give_to_owner(old: &Path, new: &Path) -> Result<(), DataDirError> {
     let owner = |path: &Path| fs::metadata(path).map(|it| (it.uid(), it.gid()));
     let Ok(before) = owner(old) else {
         return Ok(());
@@ -107,7 +120,6 @@ impl DataDir {
     }
 
     /// Returns the directories that were moved aside, oldest first. druid never deletes them.
-    #[cfg(test)]
     pub(crate) fn moved_aside(&self) -> Result<Vec<PathBuf>, DataDirError> {
         let siblings = self.siblings()?.into_iter();
         let aside = siblings.filter_map(|(path, ending)| Some((order(&ending)?, path)));
@@ -117,7 +129,11 @@ impl DataDir {
     }
 
     /// Renames a directory to the first free `.before-<time>-<n>` name.
-    fn rename_aside(&self, from: &Path, now: Timestamp) -> Result<PathBuf, DataDirError> {
+    pub(super) fn rename_aside(
+        &self,
+        from: &Path,
+        now: Timestamp,
+    ) -> Result<PathBuf, DataDirError> {
         let time = now.to_zoned(TimeZone::UTC).strftime("%Y%m%dT%H%M%SZ");
         for n in 1_u32.. {
             let aside = self.beside(&format!("{BEFORE}{time}-{n}"));
@@ -131,14 +147,12 @@ impl DataDir {
     }
 }
 
-const BEFORE: &str = ".before-";
+pub(super) const BEFORE: &str = ".before-";
 
 /// The timestamp and sequence number in a name.
-#[cfg(test)]
 type Order = (String, u32);
 
 /// Parses a name suffix. Returns `None` if druid did not create it.
-#[cfg(test)]
 fn order(ending: &str) -> Option<Order> {
     let (time, number) = ending.strip_prefix(BEFORE)?.split_once('-')?;
     let digit = |(place, byte): (usize, u8)| match place {
