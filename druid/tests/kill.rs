@@ -21,6 +21,11 @@ fn is_upload(path: &Path) -> bool {
     name.starts_with(".upload~")
 }
 
+/// Returns whether an object is the record of a timeline.
+fn is_record(path: &Path) -> bool {
+    path.extension().is_some_and(|it| it == "json")
+}
+
 fn objects(store: &Path) -> Objects {
     let mut objects = files(store);
     // The copy manifest is not a snapshot.
@@ -63,7 +68,11 @@ fn assert_whole(store: &Path, before: &Objects, revision: i64, after: &str) -> B
     assert_eq!(found["restore"]["revision"], revision, "{after}: {found}");
     let listed = found["snapshots"].as_array().unwrap().len();
     let parts = usize::try_from(found["parts"].as_u64().unwrap()).unwrap();
-    let all = before.len() + there.len();
+    let all = before
+        .keys()
+        .chain(there.keys())
+        .filter(|it| !is_record(it))
+        .count();
     assert_eq!(listed + parts, all, "{after}: {found}");
     there.into_keys().collect()
 }
@@ -132,6 +141,79 @@ fn restore_leaves_the_old_or_the_new_directory_intact() {
         assert_synced(&steps);
         println!("{} changes", steps.len());
     }
+}
+
+/// Kills a restore over older data at every step. Returns which states occurred: `old`, `new`, or `blocked` by a
+/// database that etcd cannot open.
+fn states_of_killed_restore(wal: &str, prepare: impl Fn(&Path)) -> BTreeSet<&'static str> {
+    let workdir = Workdir::genuine();
+    let volume = workdir.path("volume");
+    let (snap, wal) = (volume.join("data/member/snap"), volume.join(wal));
+    // The token determines the member ID in the database and in the WAL.
+    let restore = |token| {
+        workdir.restore_command(&[
+            "--initial-cluster-token",
+            token,
+            "--wal-dir",
+            wal.to_str().unwrap(),
+        ])
+    };
+    let state = || {
+        let mut files = tree(&wal);
+        files.retain(|path, _| path.iter().count() == 1);
+        files.extend(tree(&snap));
+        files
+    };
+    succeed(&mut restore("new"));
+    let new = state();
+    let mut seen = BTreeSet::new();
+    let steps = each_step(|question| {
+        fs::remove_dir_all(&volume).unwrap();
+        succeed(&mut restore("old"));
+        prepare(&volume.join("data"));
+        let old = state();
+        let traced = trace(&restore("new"), &volume, question);
+        seen.insert(match state() {
+            found if found == old => "old",
+            found if found == new => "new",
+            _ => {
+                let database = fs::read(snap.join("db")).unwrap();
+                assert!(
+                    database.starts_with(b"`druid restore`"),
+                    "{}",
+                    last(&traced)
+                );
+                "blocked"
+            }
+        });
+        succeed(&mut restore("new"));
+        assert!(state() == new, "{}", last(&traced));
+        let all = tree(&volume);
+        let is_kept = old.values().all(|file| all.values().any(|it| it == file));
+        let has_leftover = all.keys().any(|it| it.to_string_lossy().contains(".part-"));
+        assert!(is_kept && !has_leftover, "{}", last(&traced));
+        traced
+    });
+    assert_synced(&steps);
+    seen
+}
+
+/// Another file in the data directory selects the same layout as a parent without write access.
+#[test]
+fn restore_within_the_data_directory_leaves_the_old_or_the_new_member() {
+    let add_file = |data: &Path| fs::write(data.join("notes"), "").unwrap();
+    assert_eq!(
+        states_of_killed_restore("data/member/wal", add_file),
+        BTreeSet::from(["old", "new"])
+    );
+}
+
+#[test]
+fn restore_never_pairs_a_database_with_the_wrong_wal() {
+    assert_eq!(
+        states_of_killed_restore("log", |_| ()),
+        BTreeSet::from(["old", "blocked", "new"])
+    );
 }
 
 #[test]
@@ -257,6 +339,38 @@ fn a_full_snapshot_leaves_the_store_intact() {
     println!("{} changes", steps.len());
 }
 
+/// The cluster is ahead of the store, but has another history.
+#[test]
+#[ignore = "slow: restores two timelines after every step"]
+fn starting_a_timeline_leaves_both_histories_restorable() {
+    let (live, workdir) = (Live::start(Release::V3_5_27), Workdir::genuine());
+    let (store, data) = (live.store(), workdir.text("volume/data"));
+    let before = objects(&workdir.path("store"));
+    let path = store.to_str().unwrap();
+    let steps = each_step(|question| {
+        put_back(&store, &before);
+        let traced = trace(&live.snapshot(&["--once", "full"]), &store, question);
+        live.once("full");
+        let found = json(&run(&["inspect", path, "-o=json"]));
+        let timelines = found["timelines"].as_array().unwrap();
+        let newest = timelines.last().unwrap()["id"].as_str().unwrap();
+        for (timeline, revision) in [("1", 102), (newest, 301)] {
+            let restored = run(&[
+                "restore",
+                path,
+                "-d",
+                &data,
+                "-o=json",
+                "--timeline",
+                timeline,
+            ]);
+            assert_eq!(json(&restored)["revision"], revision, "{}", last(&traced));
+        }
+        traced
+    });
+    assert_synced(&steps);
+}
+
 #[test]
 fn a_delta_leaves_the_store_intact() {
     let live = Live::start(Release::V3_5_27);
@@ -318,8 +432,8 @@ fn garbage_collection_leaves_the_newest_chain_intact() {
     let all = objects(&store);
     let mut newest = all.clone();
     let base = base_of(&all);
-    newest.retain(|name, _| last_of(name) >= base);
-    assert_eq!((all.len(), newest.len()), (10, 4), "{:?}", all.keys());
+    newest.retain(|name, _| is_record(name) || last_of(name) >= base);
+    assert_eq!((all.len(), newest.len()), (11, 5), "{:?}", all.keys());
 
     let flags = [
         "--garbage-collection-policy=LimitBased",
@@ -353,7 +467,7 @@ fn garbage_collection_leaves_the_newest_chain_intact() {
         assert!(done());
         traced
     });
-    assert_eq!(seen, (4..=10).collect());
+    assert_eq!(seen, (5..=11).collect());
     assert_eq!(count(&steps, Call::Remove), 6, "{steps:#?}");
     assert_eq!(count(&steps, Call::Sync), 6, "{steps:#?}");
 }

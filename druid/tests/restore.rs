@@ -1,5 +1,10 @@
 //! End-to-end tests of `druid verify`, `inspect` and `restore`: exit codes, output and behavior on a full disk.
 
+mod destination;
+mod flags;
+mod input;
+mod point;
+
 use std::fs;
 use std::io::{Read as _, Write as _};
 use std::os::unix::fs::PermissionsExt as _;
@@ -339,10 +344,7 @@ fn operational_errors_exit_with_code_1_and_one_line() {
         (vec!["inspect", "s3://"], "has no container"),
         (vec!["verify", &missing], "nothing"),
         (vec!["inspect", &missing], "nothing"),
-        (
-            vec!["restore", &missing, "--data-dir", "/proc/x/y"],
-            "nothing",
-        ),
+        (vec!["restore", &missing, "--data-dir", &missing], "nothing"),
         (vec!["verify", &file], "notes.txt"),
         (vec!["verify"], "no backup store specified"),
         (
@@ -393,21 +395,25 @@ fn empty_store_fails_verify_and_restore() {
     assert_eq!(workdir.volume(), Vec::<String>::new());
 }
 
+/// Runs `druid` subject to file permissions, which for root requires dropping its capabilities.
+fn unprivileged(args: &[&str]) -> Output {
+    let mut command = Command::new("setpriv");
+    command.args(
+        rustix::process::geteuid()
+            .is_root()
+            .then_some("--bounding-set=-all"),
+    );
+    command
+        .arg("--inh-caps=-all")
+        .arg(test_support::druid_binary());
+    command.args(args).output().unwrap()
+}
+
 #[test]
 fn permission_error_is_not_reported_as_corruption() {
     let workdir = Workdir::genuine();
     let closed = fs::Permissions::from_mode(0o000);
     fs::set_permissions(workdir.path("store/v2").join(FULL), closed).unwrap();
-    let is_root = fs::read(workdir.path("store/v2").join(FULL)).is_ok();
-    let unprivileged = |args: &[&str]| {
-        // Without its capabilities, root is subject to file permissions.
-        let mut command = Command::new("setpriv");
-        command.args(is_root.then_some("--bounding-set=-all"));
-        command
-            .arg("--inh-caps=-all")
-            .arg(test_support::druid_binary());
-        command.args(args).output().unwrap()
-    };
     let (store, data) = (workdir.text("store"), workdir.text("volume/data"));
     for output in [
         unprivileged(&["verify", &store]),
@@ -468,7 +474,7 @@ fn a_full_disk_replaces_nothing() {
         test_support::skip("this user cannot mount file systems");
         return;
     }
-    let script = "mkdir -p \"$VOLUME\"/data/member && echo old > \"$VOLUME\"/data/member/x && \
+    let script = "mkdir -p \"$VOLUME\"/data/member/wal && echo old > \"$VOLUME\"/data/member/x && \
                   \"$0\" restore \"$1\" --data-dir \"$VOLUME\"/data; echo $?; ls \"$VOLUME\"; \
                   cat \"$VOLUME\"/data/member/x";
     // The disk is too small for the base, then for the database, then for the WAL.
@@ -572,16 +578,23 @@ fn an_etcd_that_was_never_written_to_is_backed_up_and_restored() {
 }
 
 #[test]
-fn an_etcd_that_is_behind_the_store_is_not_backed_up_into_it() {
+fn store_with_two_writers_is_restored_only_with_a_timeline() {
     let workdir = Workdir::genuine();
     let live = Cluster::start(&[Release::V3_5_27]);
     let url = &live.nodes[0].client_url;
-    let before = tree(&workdir.path("store"));
-    for once in ["--once=full", "--once=delta"] {
-        let refused = run(&["snapshot", &workdir.text("store"), once, "--endpoints", url]);
-        assert_eq!(refused.status.code(), Some(1), "{once}: {refused:?}");
-        let says = "etcd is at revision 1, but the backup store has revision 102";
-        assert!(stderr(&refused).contains(says), "{refused:?}");
+    let before = tree(&workdir.path("store/v2"));
+    let taken = run(&["snapshot", &workdir.text("store"), "--once=full", "-e", url]);
+    assert!(taken.status.success(), "{taken:?}");
+    assert!(tree(&workdir.path("store/v2")) == before);
+    // A recent snapshot shows that the first writer is still active.
+    let name = stdout(&taken);
+    let suffix = name.trim().rsplit('-').next().unwrap();
+    workdir.put(&format!("Incr-00000102-00000102-{suffix}"), &genuine(DELTA));
+    test_support::workdir::refused(&mut workdir.restore_command(&[]), "--timeline");
+    for (flag, revision) in [("--timeline=1", 102), ("--timeline=2", 1)] {
+        assert_eq!(
+            json(&workdir.restore(&[flag, "-o=json"]))["revision"],
+            revision
+        );
     }
-    assert!(tree(&workdir.path("store")) == before);
 }
