@@ -221,7 +221,10 @@ fn leases_report_the_leader_and_the_snapshot_revisions() {
     let last = full["lastRevision"].to_string();
     namespace.await_holder("a-full-snap", &last);
     let created = full["createdOn"].as_str().unwrap().replace('Z', ".000000Z");
-    assert_eq!(renewed(&namespace.leases(), "a-full-snap"), created);
+    // The first full snapshot has the same revision.
+    until("the Lease has the time of the snapshot", || {
+        renewed(&namespace.leases(), "a-full-snap") == created
+    });
     namespace.await_holder("a-delta-snap", "0");
     let last = put(leader, "a", "1");
     assert_eq!(ask(leader, "/snapshot/delta")["lastRevision"], last);

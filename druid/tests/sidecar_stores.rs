@@ -118,8 +118,8 @@ fn s3_outage_is_reported_and_loses_nothing() {
         reply.status == 503 && reply.body.contains("503")
     });
     let (requests, took) = (relay.refused(), began.elapsed());
-    // Each upload is tried five times with pauses.
-    assert!((6..=15).contains(&requests), "{requests} within {took:?}");
+    // Up to three uploads and two checks for a second writer are each tried five times, with pauses.
+    assert!((6..=25).contains(&requests), "{requests} within {took:?}");
     assert!(
         member
             .ask("/metrics")
@@ -184,7 +184,7 @@ fn etcd_with_authentication_is_backed_up_and_restored() {
 }
 
 #[test]
-fn store_ahead_of_etcd_is_reported_and_not_written_to() {
+fn store_ahead_of_etcd_is_reported_and_etcd_is_backed_up_beside_it() {
     let mut pods = with_store(V3_5_27, &[]);
     let member = &mut pods.members[0];
     member.start();
@@ -201,7 +201,7 @@ fn store_ahead_of_etcd_is_reported_and_not_written_to() {
     }
     let before = names(member);
     member.start_server();
-    let says = "etcd is at revision 1, but the backup store has revision 102";
+    let says = "of the backup store, which reaches revision 102";
     until("its health says so", || {
         get(member.sidecar, "/backup/healthz")
             .is_some_and(|reply| reply.status == 503 && reply.body.contains(says))
@@ -211,10 +211,11 @@ fn store_ahead_of_etcd_is_reported_and_not_written_to() {
         "/snapshot/delta",
         "/snapshot/full?final=true",
     ] {
-        let reply = member.ask(path);
-        assert_eq!(reply.status, 500, "{path}");
-        assert!(reply.body.contains(says), "{path}: {}", reply.body);
+        let last = put(member, path, "1");
+        assert_eq!(ask(member, path)["lastRevision"], last, "{path}");
     }
+    let metrics = member.ask("/metrics").body;
+    assert!(metrics.contains("druid_backup_healthy 1\n"), "{metrics}");
     put(member, "a", "1");
     terminate_server(member);
     assert_eq!(names(member), before);

@@ -13,8 +13,7 @@ use tokio::runtime::Handle;
 use super::bootstrap::Bootstrap;
 use super::data::blocking;
 use super::parts::{self, BoxFuture, RestoreRequest, Target};
-use super::restorer::{Restorer, list};
-pub(super) use super::restorer::{create_dir, identity};
+use super::restorer::{Restorer, create_dir, list};
 use crate::backup::restore::read::{self, ReadError};
 use crate::backup::store::location::Location;
 

@@ -1,7 +1,7 @@
 //! Stops an etcd whose cluster a recovery has replaced.
 //!
-//! A member with data starts even if its Lease is unreadable, so it can miss the order to join. The recovered cluster has
-//! another ID and cannot tell the member that it was removed, and a majority of such members would be a second cluster.
+//! A member with data starts even if its Lease is unreadable, so it can miss the order to join. The recovered cluster
+//! has another ID and cannot notify the member of its removal. A majority of such members would be a second cluster.
 
 use std::sync::Arc;
 

@@ -251,7 +251,7 @@ impl Parts {
                         self.backup_history(&inputs.store, *reached, known).await?;
                 }
                 Some(Probe::Peers(revision)) => {
-                    inputs.peers = Some(self.peers(config, *revision).await)
+                    inputs.peers = Some(self.peers(config, *revision).await);
                 }
                 Some(Probe::Cluster) => {
                     (inputs.cluster, inputs.unknown_member) =
@@ -418,7 +418,7 @@ impl Parts {
         Ok(report)
     }
 
-    /// Leaves the report for the next heartbeat. The API server may depend on this etcd, so the start cannot wait for it.
+    /// Leaves the report for the next heartbeat. The API server may depend on this etcd, so the start cannot wait.
     pub(super) async fn publish_restore(&self, config: &MemberConfig, report: RestoreReport) {
         tracing::warn!(member = %config.name, "{report}");
         if let Err(error) = self.data.set_unpublished_restore(Some(report)).await {

@@ -107,7 +107,7 @@ fn log_progress(progress: Progress<'_>) {
     match progress {
         Progress::Base(key) => tracing::info!(%key, "decompressing full snapshot"),
         Progress::Delta(key, number, of) => {
-            tracing::info!(%key, number, of, "applying delta snapshot")
+            tracing::info!(%key, number, of, "applying delta snapshot");
         }
         Progress::Damaged(key, why) => {
             tracing::warn!(%key, why, "snapshot is corrupt; other snapshots may cover its revisions");

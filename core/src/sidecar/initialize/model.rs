@@ -232,7 +232,6 @@ impl ModelState {
         let member = &self.members[at];
         let broken = || "broken".to_owned();
         let mut inputs = StartInputs {
-            volume: Volume::Ours,
             data: member.disk.map_or(Data::Absent, |disk| Data::Readable {
                 database: revision(disk.written),
                 log: OnDemand::Found(revision(disk.written)),
@@ -243,7 +242,6 @@ impl ModelState {
                 },
             }),
             rebuilt: OnDemand::NotYet,
-            memory: None,
             held: member.held && without != DisabledGuard::Held,
             ran: self.lease(at, without),
             instruction: self.instruction(at),

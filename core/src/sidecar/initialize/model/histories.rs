@@ -377,7 +377,7 @@ impl State {
             });
             when(true, &|it| back_up(&mut it.bucket, &served, OWN));
             when(!life.was_set_back && !is_legacy, &|it| {
-                it.life.snapshot = Some(served.clone())
+                it.life.snapshot = Some(served.clone());
             });
         }
         let may_set_back = is_stopped || (self.served().is_some() && !life.members[0].runs);
@@ -391,7 +391,7 @@ impl State {
         let waits =
             is_stopped && life.was_set_back && !matches!(self.decide(0, 0, false), Decision::Do(_));
         when(waits, &|it| {
-            it.life.kept = it.bucket.listing.timeline().last()
+            it.life.kept = it.bucket.listing.timeline().last();
         });
         when(
             is_legacy || self.scenario == Scenario::SecondWriter,
