@@ -71,7 +71,7 @@ impl DataDir {
             Some(wal) => {
                 dir.wal = dir
                     .check_wal(wal)
-                    .map_err(|why| refused("--wal-dir", wal, why))?
+                    .map_err(|why| refused("--wal-dir", wal, why))?;
             }
             None => dir.require_own_wal().map_err(of_data)?,
         }
