@@ -92,7 +92,7 @@ fn change_of_users_triggers_a_full_snapshot() {
         let taken = |count| {
             until("a full snapshot is taken", || {
                 running.log().matches("full snapshot taken").count() == count
-            })
+            });
         };
         taken(1);
         gateway::call(

@@ -10,9 +10,8 @@ use druid_core::backup::retention::{self, Policy};
 use druid_core::backup::timeline::TimelineId;
 use jiff::Timestamp;
 
-use crate::backup::store::location::Location;
+use crate::backup::store::location::{Location, read_listing};
 use crate::backup::store::{ErrorKind, Listed, StoreError};
-use crate::backup::timelines::read_listing;
 
 /// The `kind` label of `etcdbr_snapshot_gc_total`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -110,7 +110,7 @@ pub fn locate(listing: &Listing, cluster: &Cluster, evidence: &Evidence) -> Resu
                 ));
             }
             Relation::Unknown if timeline.id == timelines.current().id => {
-                unverified = Some(timeline)
+                unverified = Some(timeline);
             }
             Relation::Unknown | Relation::Differs => {}
         }

@@ -23,9 +23,9 @@ use super::{Options, STORE_TIMEOUT, timeout_message};
 use crate::backup::capture::history::of_etcd;
 use crate::backup::full::FullError;
 use crate::backup::restore::read::{self, ReadError};
-use crate::backup::store::location::Location;
+use crate::backup::store::location::{Location, read_listing};
 use crate::backup::store::{ErrorKind, Listed, StoreError};
-use crate::backup::timelines::{author, read_listing, write_record};
+use crate::backup::timelines::{author, write_record};
 use crate::etcd::Client;
 
 pub(super) const ETCD_CALL_TIMEOUT: Duration = Duration::from_secs(5);

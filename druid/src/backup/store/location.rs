@@ -19,7 +19,6 @@ use super::remote::connect;
 use super::site::{Account, Site, SiteError};
 use super::timeouts::Timeouts;
 use super::{ErrorKind, Listed, Store, StoreError};
-use crate::backup::timelines::read_listing;
 
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub(crate) enum OpenError {
@@ -110,6 +109,29 @@ impl Location {
         }
         Ok(())
     }
+}
+
+const MAX_RECORD_BYTES: u64 = 1 << 20;
+
+/// Parses listed keys and reads the records among them. A corrupt record does not block a restore, because its key
+/// alone assigns the snapshots.
+pub(crate) async fn read_listing(
+    location: &Location,
+    listed: &[Listed],
+) -> Result<Listing, StoreError> {
+    let objects = listed.iter().map(|it| (it.key.as_str(), it.bytes));
+    let listing = Listing::read(&location.prefix, objects);
+    let mut timelines = listing.timelines().all().to_vec();
+    for timeline in timelines.iter_mut().filter(|it| it.is_recorded) {
+        let key = timeline.record_key(&location.prefix);
+        match location.store.get(&key, 0..MAX_RECORD_BYTES).await {
+            Ok(bytes) => timeline.record = serde_json::from_slice(&bytes).ok(),
+            // Garbage collection has deleted the record since the listing.
+            Err(error) if error.kind == ErrorKind::NotFound => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(listing.with_timelines(timelines))
 }
 
 /// A store configuration with its credentials loaded. Equal values access the same objects with the same credentials.
