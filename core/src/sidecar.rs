@@ -10,6 +10,7 @@
 //! - The HTTP API: [`caller`] (authorization), [`snapshot`], [`member`] and [`metrics`].
 
 pub mod argv;
+#[cfg(feature = "kubernetes")]
 pub mod backup_report;
 pub mod caller;
 pub mod config;

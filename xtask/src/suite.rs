@@ -79,6 +79,9 @@ fn static_checks() -> Result<(), Box<dyn Error>> {
     check(&mut deny::command()?)?;
     let mut clippy = cargo(["clippy", "--workspace", "--locked", "--all-targets"]);
     check(clippy.args(["--", "--deny=warnings"]))?;
+    // `cargo xtask rehearse` builds without the default features, which no test does.
+    let mut reduced = cargo(["check", "--locked", "--package=druid", "--bin=druid"]);
+    check(reduced.arg("--no-default-features"))?;
     let mut doc = cargo(["doc", "--workspace", "--locked", "--no-deps"]);
     Ok(check(doc.env("RUSTDOCFLAGS", "--deny=warnings"))?)
 }
