@@ -486,7 +486,7 @@ fn bad_input_is_named_and_leaves_nothing_behind() {
             "use --members 3",
         ),
         (&["--dir", "/nowhere"], 1, "/nowhere"),
-        (&["--from-store", "/nowhere"], 1, "is not a directory"),
+        (&["--from-store", "/nowhere"], 1, "/nowhere does not exist"),
         (
             &["--from-store", "ftp://x"],
             1,
