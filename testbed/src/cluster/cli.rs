@@ -1,6 +1,8 @@
 //! `cargo xtask cluster`: manages local Kubernetes clusters for manual testing.
 #![expect(clippy::print_stdout, reason = "command output")]
 
+mod fault;
+
 use std::error::Error;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
@@ -12,8 +14,7 @@ use super::control_plane;
 use super::helm::helm_in;
 use super::name::ClusterName;
 use super::named::{Clusters, NamedError, Up as Was};
-use super::node::NodeError;
-use super::node::machine;
+use super::node::{NodeError, WORKERS, machine};
 use super::record::{Kind, Record};
 use super::tools::Tools;
 
@@ -24,7 +25,7 @@ const EXIT_NO_CONTAINERS: u8 = 3;
 pub enum Cluster {
     /// Start a cluster and wait until it is ready; a running cluster is left unchanged
     ///
-    /// The cluster has one node with kubelet, containerd, Services, volumes and DNS. Requires root, and installs
+    /// The cluster has real kubelets, containerd, Services, volumes and DNS. Requires root, and installs
     /// missing packages with apt-get. Only this machine can reach the cluster, and pods can reach no other machine.
     /// Exits with code 3 if this machine cannot run containers.
     Up(Up),
@@ -48,7 +49,7 @@ pub enum Cluster {
         #[arg(long, default_value_t)]
         name: ClusterName,
     },
-    /// Load an image archive into the node of a cluster
+    /// Load an image archive into the nodes of a cluster
     Load {
         /// An OCI archive, as written by `cargo xtask image`
         archive: PathBuf,
@@ -64,6 +65,8 @@ pub enum Cluster {
         #[arg(long)]
         control_plane_only: bool,
     },
+    #[command(flatten)]
+    Fault(fault::Fault),
 }
 
 #[derive(Debug, clap::Args)]
@@ -73,6 +76,13 @@ pub struct Up {
     /// Objects, watches, RBAC and CRDs work as usual. No controllers and no kubelet run.
     #[arg(long)]
     control_plane_only: bool,
+    /// The number of nodes
+    ///
+    /// With more than one, each node has its own network, zone and volumes, and can be powered off, drained and
+    /// partitioned. The control plane and DNS run outside the nodes.
+    #[arg(long, default_value_t = 1, conflicts_with = "control_plane_only")]
+    #[arg(value_parser = clap::value_parser!(u8).range(1..=i64::from(*WORKERS.end())))]
+    nodes: u8,
     /// The cluster name; several clusters can run at once
     #[arg(long, default_value_t)]
     name: ClusterName,
@@ -101,6 +111,7 @@ pub fn run(task: &Cluster) -> Result<ExitCode, Box<dyn Error>> {
             }
         },
         Cluster::Build { control_plane_only } => build(*control_plane_only)?,
+        Cluster::Fault(fault) => fault.run(&clusters)?,
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -119,8 +130,10 @@ fn up(clusters: &Clusters, options: &Up) -> Result<ExitCode, Box<dyn Error>> {
     let name = &options.name;
     let kind = if options.control_plane_only {
         Kind::ControlPlane
-    } else {
+    } else if options.nodes == 1 {
         Kind::Node
+    } else {
+        Kind::Workers(options.nodes)
     };
     match clusters.up(name, kind) {
         Ok(Was::Before) => println!("{name}: is up"),
@@ -149,7 +162,7 @@ fn status(clusters: &Clusters, name: Option<&ClusterName>) -> Result<ExitCode, N
     }
     let mut code = ExitCode::SUCCESS;
     for (name, record) in all {
-        if !print_status(clusters, &name, &record) {
+        if !print_status(clusters, &name, &record)? {
             code = ExitCode::FAILURE;
         }
     }
@@ -157,11 +170,20 @@ fn status(clusters: &Clusters, name: Option<&ClusterName>) -> Result<ExitCode, N
 }
 
 /// Prints the status of a cluster and returns whether it is ready.
-fn print_status(clusters: &Clusters, name: &ClusterName, record: &Record) -> bool {
+fn print_status(
+    clusters: &Clusters,
+    name: &ClusterName,
+    record: &Record,
+) -> Result<bool, NamedError> {
     let ended = record.ended().map(|it| format!("{it} has exited"));
     let missing = ended.or_else(|| {
         let missing = record.kind.missing(&clusters.layout(name));
         missing.map(ToOwned::to_owned)
+    });
+    let workers = clusters.workers(name, record)?;
+    let missing = missing.or_else(|| {
+        let failed = workers.iter().find(|it| !it.is_ready());
+        failed.map(|it| format!("{} is not Ready", it.name()))
     });
     let server = record.server.as_deref().unwrap_or("no address yet");
     match &missing {
@@ -177,7 +199,15 @@ fn print_status(clusters: &Clusters, name: &ClusterName, record: &Record) -> boo
         };
         println!("  {} {word}, PID {}", process.name, identity.pid());
     }
-    missing.is_none()
+    for worker in &workers {
+        let power = if worker.is_on() { "on" } else { "off" };
+        println!(
+            "  {} is powered {power}, {}",
+            worker.name(),
+            worker.address()
+        );
+    }
+    Ok(missing.is_none())
 }
 
 fn env(clusters: &Clusters, name: &ClusterName) -> Result<(), Box<dyn Error>> {
@@ -190,7 +220,7 @@ fn env(clusters: &Clusters, name: &ClusterName) -> Result<(), Box<dyn Error>> {
         ("AUDIT_LOG", layout.audit_log()),
     ];
     match record.kind {
-        Kind::ControlPlane => {}
+        Kind::ControlPlane | Kind::Workers(_) => {}
         Kind::Node => variables.push(("CONTAINERD_SOCK", layout.containerd_socket())),
     }
     for (variable, path) in variables {

@@ -75,9 +75,9 @@ impl Plan {
         tools: Tools,
         site: Site,
     ) -> Result<Self, ControlPlaneError> {
-        let (ports, is_node) = match site {
-            Site::Machine => (ports::free().map_err(ControlPlaneError::Ports)?, false),
-            Site::Node(_) => ([2379, 2380, NODE_PORT], true),
+        let (ports, nodes) = match site {
+            Site::Machine => (ports::free().map_err(ControlPlaneError::Ports)?, 0),
+            Site::Node { nodes, .. } => ([2379, 2380, NODE_PORT], nodes),
         };
         let [etcd_port, peer_port, port] = ports;
         let plan = Self {
@@ -99,7 +99,7 @@ impl Plan {
         .map(str::to_owned)
         .to_vec();
         names.extend([site.address(), site.service_of_the_api()].map(|it| it.to_string()));
-        pki::create(&plan.layout, &names, is_node)?;
+        pki::create(&plan.layout, &names, nodes)?;
         let path = plan.layout.kubeconfig();
         let failed = |path| |source| ControlPlaneError::File { path, source };
         let text =
@@ -118,7 +118,7 @@ impl Plan {
     pub(crate) fn components(&self) -> Result<[Component; 2], ControlPlaneError> {
         let (etcd, kube_apiserver) = match self.site {
             Site::Machine => (etcd()?, self.tools.kube_apiserver()),
-            Site::Node(_) => (
+            Site::Node { .. } => (
                 namespaces::ETCD.into(),
                 namespaces::component("kube-apiserver"),
             ),
@@ -197,7 +197,7 @@ impl Plan {
                 // This plugin requires the `default` service account, which a controller would create.
                 "--disable-admission-plugins=ServiceAccount".to_owned(),
             ]),
-            Site::Node(_) => arguments.extend([
+            Site::Node { .. } => arguments.extend([
                 // All addresses of the node, which this machine alone can reach.
                 "--bind-address=0.0.0.0".to_owned(),
                 flag(
@@ -207,6 +207,11 @@ impl Plan {
                 flag("--kubelet-client-key", &files.key(pki::KUBELET_CLIENT))?,
                 "--kubelet-preferred-address-types=InternalIP".to_owned(),
             ]),
+        }
+        if let Site::Node { nodes: 2.., .. } = self.site {
+            // By default, pods stay on a failed node for five minutes.
+            let taints = ["not-ready", "unreachable"];
+            arguments.extend(taints.map(|it| format!("--default-{it}-toleration-seconds=10")));
         }
         Ok(arguments)
     }

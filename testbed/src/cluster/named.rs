@@ -13,7 +13,7 @@ use super::control_plane::{ControlPlaneError, Plan, is_ready};
 use super::layout::Layout;
 use super::name::ClusterName;
 use super::node::namespaces::{Hold, Namespaces};
-use super::node::{self, NodeError, NodeResource, machine};
+use super::node::{self, NodeError, NodeResource, Worker, machine};
 use super::process::{Identity, ProcessError};
 use super::record::{self, Kind, Process, Record, RecordError, read};
 use super::site::Site;
@@ -45,6 +45,13 @@ pub(crate) enum NamedError {
         up_command(name, Some(Kind::Node))
     )]
     NoNode { name: ClusterName },
+    #[error(
+        "faults require several nodes; take the cluster {name} down and bring it up with `{}`",
+        up_command(name, Some(Kind::Workers(3)))
+    )]
+    NoWorkers { name: ClusterName },
+    #[error("there is no node {node:?}; choose one of {}", known.join(", "))]
+    UnknownNode { node: String, known: Vec<String> },
     #[error(transparent)]
     Tools(#[from] ToolsError),
     #[error(transparent)]
@@ -60,27 +67,26 @@ pub(crate) enum NamedError {
 }
 
 fn up_command(name: &ClusterName, kind: Option<Kind>) -> String {
-    let mut command = "cargo xtask cluster up".to_owned();
-    if kind == Some(Kind::ControlPlane) {
-        command += " --control-plane-only";
-    }
-    if *name != ClusterName::default() {
-        return format!("{command} --name {name}");
-    }
-    command
+    let flag = match kind {
+        Some(Kind::ControlPlane) => " --control-plane-only".to_owned(),
+        Some(Kind::Workers(count)) => format!(" --nodes {count}"),
+        Some(Kind::Node) | None => String::new(),
+    };
+    format!("cargo xtask cluster up{flag}{}", name.flag())
 }
 
 impl Kind {
-    fn words(self) -> &'static str {
+    fn words(self) -> String {
         match self {
-            Self::ControlPlane => "without a node",
-            Self::Node => "with a node",
+            Self::ControlPlane => "without a node".to_owned(),
+            Self::Node => "with a node".to_owned(),
+            Self::Workers(count) => format!("with {count} nodes"),
         }
     }
 
     /// Prepares the tools that this kind of cluster requires.
     fn tools(self) -> Result<Tools, NamedError> {
-        if self == Self::Node {
+        if self != Self::ControlPlane {
             machine::prepare().map_err(NodeError::from)?;
         }
         Ok(Tools::find()?)
@@ -94,6 +100,10 @@ impl Kind {
         match self {
             Self::ControlPlane => None,
             Self::Node => node::ready::missing(layout).map(|(what, _)| what),
+            // A node that is off or partitioned is no reason to recreate the cluster.
+            Self::Workers(_) => {
+                (!node::ready::have_workers_started(layout)).then_some("the nodes have not started")
+            }
         }
     }
 }
@@ -147,7 +157,8 @@ impl Clusters {
         created.map_err(file(directory))?;
         let started = match kind {
             Kind::ControlPlane => start_control_plane(&layout, tools),
-            Kind::Node => start_node(&layout, &tools),
+            Kind::Node => start_nodes(&layout, &tools, kind, 1),
+            Kind::Workers(count) => start_nodes(&layout, &tools, kind, count),
         };
         if started.is_err() {
             // Keep the logs until the next start.
@@ -181,29 +192,49 @@ impl Clusters {
         }
     }
 
-    /// Loads an image archive into a running cluster's node.
-    pub(crate) fn load(&self, name: &ClusterName, archive: &Path) -> Result<(), NamedError> {
-        let record = self.find(name)?;
-        match record.init() {
-            Some(init) => Ok(node::load(&Namespaces::of(init.clone()), archive)?),
-            None => Err(NamedError::NoNode { name: name.clone() }),
-        }
+    /// Returns the workers of a cluster with several nodes.
+    pub(crate) fn workers(
+        &self,
+        name: &ClusterName,
+        record: &Record,
+    ) -> Result<Vec<Worker>, NamedError> {
+        let (Kind::Workers(count), Some(network)) = (record.kind, record.network) else {
+            return Ok(Vec::new());
+        };
+        let (layout, control_plane) = (self.layout(name), namespaces(name, record)?);
+        Ok(Worker::all(
+            count,
+            &layout,
+            &Tools::find()?,
+            &control_plane,
+            network,
+        ))
     }
 
-    /// Removes a directory on a running cluster's node.
+    /// Loads an image archive into a running cluster's nodes.
+    pub(crate) fn load(&self, name: &ClusterName, archive: &Path) -> Result<(), NamedError> {
+        let record = self.find(name)?;
+        let workers = self.workers(name, &record)?;
+        Ok(node::load_everywhere(
+            &namespaces(name, &record)?,
+            &workers,
+            archive,
+        )?)
+    }
+
+    /// Removes a directory on all nodes that are running.
     pub(crate) fn remove_on_node(
         &self,
         name: &ClusterName,
         directory: &Path,
     ) -> Result<(), NamedError> {
         let record = self.find(name)?;
-        match record.init() {
-            Some(init) => Ok(node::remove_directory(
-                &Namespaces::of(init.clone()),
-                directory,
-            )?),
-            None => Err(NamedError::NoNode { name: name.clone() }),
+        let workers = self.workers(name, &record)?;
+        let running = workers.iter().filter_map(|it| it.namespaces().ok());
+        for namespaces in running.chain([namespaces(name, &record)?]) {
+            node::remove_directory(&namespaces, directory)?;
         }
+        Ok(())
     }
 
     /// Lists all recorded clusters, running or not.
@@ -235,6 +266,11 @@ impl Clusters {
             .and_then(|directory| directory.lock().map(|()| directory))
             .map_err(failed)
     }
+}
+
+fn namespaces(name: &ClusterName, record: &Record) -> Result<Namespaces, NamedError> {
+    let namespaces = record.init().cloned().map(Namespaces::of);
+    namespaces.ok_or_else(|| NamedError::NoNode { name: name.clone() })
 }
 
 /// Starts the components, each recorded as soon as it runs, and waits until all is ready.
@@ -269,8 +305,8 @@ fn remember(
     Ok(record.write(layout)?)
 }
 
-fn start_node(layout: &Layout, tools: &Tools) -> Result<(), NamedError> {
-    let mut record = Record::new(Kind::Node);
+fn start_nodes(layout: &Layout, tools: &Tools, kind: Kind, nodes: u8) -> Result<(), NamedError> {
+    let mut record = Record::new(kind);
     let mut remember = |resources: &[NodeResource]| {
         for resource in resources {
             match resource {
@@ -284,7 +320,7 @@ fn start_node(layout: &Layout, tools: &Tools) -> Result<(), NamedError> {
         }
         record.write(layout).map_err(|error| error.to_string())
     };
-    node::start(layout, tools, Hold::UntilDown, &mut remember)?;
+    node::start(layout, tools, nodes, Hold::UntilDown, &mut remember)?;
     Ok(())
 }
 
@@ -293,13 +329,12 @@ fn kill(layout: &Layout) -> Result<(), NamedError> {
     let Some(record) = read(layout)? else {
         return Ok(());
     };
-    let ran = record.init().is_some_and(Identity::is_running);
+    let link = record.init().and_then(|init| record.network?.link(init));
     for process in record.processes.iter().rev() {
         process.identity.kill(&process.name)?;
     }
     if let Some(init) = record.init() {
-        // If the node had already exited, another node may have reused its network.
-        node::remove(init, record.network.filter(|_| ran))?;
+        node::remove(init, link)?;
     }
     Ok(())
 }

@@ -1,8 +1,11 @@
-//! A single-node Kubernetes cluster that runs pods inside its own Linux namespaces. Pods, Services and the API server
+//! A Kubernetes cluster that runs pods inside its own Linux namespaces. Pods, Services and the API server
 //! are reachable only from this machine.
 //!
 //! `machine` checks the prerequisites, `namespaces` creates the namespaces, `network` and `cgroup` manage the kernel
 //! resources outside them, and `plan` configures the components.
+//!
+//! A single node shares its namespaces with the control plane. With several nodes, these namespaces hold only the
+//! control plane, and each node is a `worker` with its own `volumes`.
 
 pub(crate) mod cgroup;
 mod handle;
@@ -12,6 +15,8 @@ pub(crate) mod network;
 pub(crate) mod plan;
 pub(crate) mod ready;
 mod traces;
+pub(crate) mod volumes;
+mod worker;
 
 use std::fs::File;
 use std::io;
@@ -23,7 +28,7 @@ use thiserror::Error;
 
 use super::control_plane::{self, ControlPlaneError, etcd, kubectl};
 use super::layout::Layout;
-use super::process::{Component, Identity, ProcessError, last_lines};
+use super::process::{Component, Identity, ProcessError};
 use super::site::Site;
 use super::tools::{Tools, ToolsError};
 use crate::image::{self, ImageError};
@@ -31,9 +36,11 @@ use cgroup::CgroupError;
 pub use handle::Node;
 pub use machine::NoContainerSupport;
 use namespaces::{Hold, Namespaces, NamespacesError};
-use network::{Network, NetworkError};
-use plan::{PAUSE_IMAGE, Plan, file};
+use network::{Link, Network, NetworkError};
+use plan::{PAUSE_IMAGE, Plan, Role, file};
 pub use traces::Traces;
+pub(crate) use worker::WORKERS;
+pub use worker::{Partition, Worker};
 
 #[derive(Debug, Error)]
 pub enum NodeError {
@@ -80,6 +87,18 @@ pub enum NodeError {
     },
     #[error("cannot write the node's record: {0}")]
     Record(String),
+    #[error("cannot start {count} workers; choose {} to {}", WORKERS.start(), WORKERS.end())]
+    WorkerCount { count: u8 },
+    #[error("cannot {action} {node}: {why}")]
+    Worker {
+        action: &'static str,
+        node: String,
+        why: String,
+    },
+    #[error("{0} is powered off; power it on first")]
+    PoweredOff(String),
+    #[error("found no node-local volume for the PVC {0:?}; check that it exists and is bound")]
+    NoVolume(String),
 }
 
 /// A resource of a node, recorded as soon as it exists.
@@ -99,6 +118,8 @@ pub(crate) struct Started {
     components: Vec<Component>,
     namespaces: Namespaces,
     network: Network,
+    /// Empty in a cluster with one node.
+    workers: Vec<Worker>,
 }
 
 /// Records resources for later cleanup, before startup continues.
@@ -155,15 +176,7 @@ impl Started {
     /// Fails if a component has exited.
     fn check(&mut self, layout: &Layout) -> Result<(), NodeError> {
         for (component, child) in &mut self.running {
-            if !matches!(child.try_wait(), Ok(None)) {
-                let log = layout.log(component);
-                let last = last_lines(&log);
-                return Err(NodeError::Ended {
-                    component,
-                    log,
-                    last,
-                });
-            }
+            ready::require_running(component, child, layout)?;
         }
         Ok(())
     }
@@ -183,35 +196,33 @@ fn end(
     init: &Identity,
     network: Option<Network>,
 ) -> Result<(), NodeError> {
-    let ran = init.is_running();
+    let link = network.and_then(|it| it.link(init));
     init.kill("the node's init process")?;
     for (_, child) in running {
         // The process that this wrapper waits for has already exited.
         let _ = child.kill();
         let _ = child.wait();
     }
-    // If the node had already exited, another node may have reused its network.
-    remove(init, network.filter(|_| ran))
+    remove(init, link)
 }
 
 /// Releases the kernel resources of a node whose processes have exited.
-pub(crate) fn remove(init: &Identity, network: Option<Network>) -> Result<(), NodeError> {
-    if let Some(network) = network {
-        network.await_gone()?;
+pub(crate) fn remove(init: &Identity, link: Option<Link>) -> Result<(), NodeError> {
+    if let Some(link) = link {
+        link.remove()?;
     }
-    Ok(cgroup::remove(init)?)
+    Ok(cgroup::remove(&cgroup::name(init))?)
 }
 
-/// Starts a node and waits until it can run pods. Each resource is recorded before it is used, so that a partially
-/// started node can be removed.
+/// Starts a cluster and waits until it can run pods. Each resource is recorded before it is used, so that a partially
+/// started cluster can be removed.
 pub(crate) fn start(
     layout: &Layout,
     tools: &Tools,
+    nodes: u8,
     hold: Hold,
     remember: &mut ResourceRecorder<'_>,
 ) -> Result<Started, NodeError> {
-    let cni_plugins =
-        machine::cni_plugins().ok_or(NoContainerSupport::Packages(vec![machine::CNI_PACKAGE]))?;
     cgroup::sweep();
     let waiting = namespaces::create(layout, tools, &etcd()?, hold)?;
     let outer = Identity::of(&waiting.outer).map_err(NamespacesError::First)?;
@@ -237,8 +248,9 @@ pub(crate) fn start(
         components: Vec::new(),
         namespaces,
         network,
+        workers: Vec::new(),
     };
-    match bring_up(&mut started, layout, tools, &cni_plugins, remember) {
+    match bring_up(&mut started, layout, tools, nodes, remember) {
         Ok(()) => Ok(started),
         Err(error) => {
             let _ = started.end();
@@ -251,39 +263,60 @@ fn bring_up(
     started: &mut Started,
     layout: &Layout,
     tools: &Tools,
-    cni_plugins: &Path,
+    nodes: u8,
     remember: &mut ResourceRecorder<'_>,
 ) -> Result<(), NodeError> {
-    let site = Site::Node(started.network);
+    let site = Site::Node {
+        network: started.network,
+        nodes,
+    };
     let api = control_plane::Plan::prepare(layout.clone(), tools.clone(), site)?;
-    let server = api.server();
     let resources = [
         NodeResource::Network(started.network),
-        NodeResource::Server(server.clone()),
+        NodeResource::Server(api.server()),
     ];
     remember(&resources).map_err(NodeError::Record)?;
     let plan = Plan {
         layout,
         network: started.network,
-        server: &server,
         cgroup: &cgroup::name(started.namespaces.init()),
-        cni_plugins,
+        role: if nodes == 1 {
+            Role::Single
+        } else {
+            Role::ControlPlane
+        },
     };
     plan.write()?;
-    started.start_component(Plan::containerd(), layout, remember)?;
+    if plan.role == Role::Single {
+        started.start_component(plan.containerd(), layout, remember)?;
+    }
     for component in api.components()? {
         started.start_component(component, layout, remember)?;
     }
     let pause = layout.directory().join("pause.tar");
     image::pause(&tools.pause(), PAUSE_IMAGE, &pause)?;
-    ready::await_containerd(started, layout)?;
-    load(&started.namespaces, &pause)?;
+    if plan.role == Role::Single {
+        let (node, inside) = (started.namespaces.clone(), namespaces::seen());
+        ready::await_containerd(&node, &inside, layout, || started.check(layout))?;
+        load(&node, &inside, &pause)?;
+    }
     api.await_ready(&mut started.running)?;
     for component in plan.components() {
         started.start_component(component, layout, remember)?;
     }
-    apply(tools, layout, "StorageClass", &plan::storage_class())?;
-    ready::await_node(started, layout)
+    if plan.role == Role::Single {
+        apply(tools, layout, "StorageClass", &plan::storage_class())?;
+        return ready::await_node(started, layout);
+    }
+    started.network.set_up_router(&started.namespaces)?;
+    started.workers = Worker::all(nodes, layout, tools, &started.namespaces, started.network);
+    started
+        .workers
+        .iter()
+        .try_for_each(|it| it.create(&pause))?;
+    started.workers.iter().try_for_each(Worker::await_ready)?;
+    ready::await_node(started, layout)?;
+    apply(tools, layout, "StorageClass", &volumes::storage_class())
 }
 
 fn apply(
@@ -312,8 +345,19 @@ fn succeeded(output: io::Result<Output>) -> Result<(), String> {
     }
 }
 
-/// Imports an archive from `docker save` or [`crate::image`] into containerd.
-pub(crate) fn load(namespaces: &Namespaces, archive: &Path) -> Result<(), NodeError> {
+/// Imports an archive from `docker save` or [`crate::image`] into all workers, or else into the single node.
+pub(crate) fn load_everywhere(
+    namespaces: &Namespaces,
+    workers: &[Worker],
+    archive: &Path,
+) -> Result<(), NodeError> {
+    if workers.is_empty() {
+        return load(namespaces, &namespaces::seen(), archive);
+    }
+    workers.iter().try_for_each(|worker| worker.load(archive))
+}
+
+fn load(namespaces: &Namespaces, inside: &Layout, archive: &Path) -> Result<(), NodeError> {
     let failed = |why: String| NodeError::Load {
         archive: archive.to_owned(),
         why,
@@ -323,7 +367,7 @@ pub(crate) fn load(namespaces: &Namespaces, archive: &Path) -> Result<(), NodeEr
         .command("ctr")
         .arg(format!(
             "--address={}",
-            namespaces::seen().containerd_socket().display()
+            inside.containerd_socket().display()
         ))
         .args(["--namespace=k8s.io", "images", "import", "-"])
         .stdin(bytes)

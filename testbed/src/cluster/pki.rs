@@ -10,12 +10,12 @@ use rcgen::{
 use thiserror::Error;
 
 use super::layout::{self, Layout};
+use super::node::plan::node_name;
 
 /// The file stems of the keys and certificates.
 pub(crate) const API_SERVER: &str = "apiserver";
 pub(crate) const ADMIN: &str = "admin";
 pub(crate) const SERVICE_ACCOUNT: &str = "service-account";
-pub(crate) const KUBELET: &str = "kubelet";
 pub(crate) const KUBELET_CLIENT: &str = "kubelet-client";
 pub(crate) const CONTROLLER_MANAGER: &str = "kube-controller-manager";
 pub(crate) const SCHEDULER: &str = "kube-scheduler";
@@ -27,9 +27,8 @@ const CA: &str = "ca";
 const MASTERS: &str = "system:masters";
 
 /// The additional clients in a cluster with a node: file stem, user and group. Components have unrestricted access,
-/// under distinct names for the audit log. The kubelet gets its permissions from the `Node` authorizer.
-const NODE_CLIENTS: [(&str, &str, &str); 6] = [
-    (KUBELET, "system:node:node-0", "system:nodes"),
+/// under distinct names for the audit log.
+const NODE_CLIENTS: [(&str, &str, &str); 5] = [
     (KUBELET_CLIENT, "kube-apiserver", MASTERS),
     (
         CONTROLLER_MANAGER,
@@ -46,22 +45,27 @@ pub enum PkiError {
     #[error("cannot create the certificate {name}: {source}")]
     Make {
         /// The file stem.
-        name: &'static str,
+        name: String,
         source: rcgen::Error,
     },
     #[error("cannot write {}: {source}; free some space or choose another directory", path.display())]
     Write { path: PathBuf, source: io::Error },
 }
 
-/// Creates the keys and certificates in `pki/`. `names` are the API server's DNS names and IP addresses. If `node` is
-/// set, the node's components get certificates too.
-pub(crate) fn create(layout: &Layout, names: &[String], node: bool) -> Result<(), PkiError> {
+/// Creates the keys and certificates in `pki/`. `names` are the API server's DNS names and IP addresses. If there are
+/// `nodes`, their components get certificates too.
+pub(crate) fn create(layout: &Layout, names: &[String], nodes: u8) -> Result<(), PkiError> {
     let authority = Authority::new(layout)?;
     authority.sign(API_SERVER, Holder::Server(names))?;
     let name = "druid-admin";
     let group = MASTERS;
     authority.sign(ADMIN, Holder::Client { name, group })?;
-    if node {
+    for node in (0..nodes).map(node_name) {
+        // A kubelet gets its permissions from the `Node` authorizer.
+        let (name, group) = (&format!("system:node:{node}"), "system:nodes");
+        authority.sign(&kubelet(&node), Holder::Client { name, group })?;
+    }
+    if nodes > 0 {
         for (file, name, group) in NODE_CLIENTS {
             authority.sign(file, Holder::Client { name, group })?;
         }
@@ -69,6 +73,11 @@ pub(crate) fn create(layout: &Layout, names: &[String], node: bool) -> Result<()
     let pair = generate(SERVICE_ACCOUNT)?;
     write(&layout.key(SERVICE_ACCOUNT), &pair.serialize_pem())?;
     write(&layout.service_account_public(), &pair.public_key_pem())
+}
+
+/// Returns the file stem of a kubelet's key and certificate.
+pub(crate) fn kubelet(node: &str) -> String {
+    format!("kubelet-{node}")
 }
 
 /// The subject of a certificate.
@@ -95,9 +104,10 @@ impl<'a> Authority<'a> {
         params
             .distinguished_name
             .push(DnType::CommonName, "druid throwaway cluster");
-        let certificate = params
-            .self_signed(&pair)
-            .map_err(|source| PkiError::Make { name: CA, source })?;
+        let certificate = params.self_signed(&pair).map_err(|source| PkiError::Make {
+            name: CA.to_owned(),
+            source,
+        })?;
         let pki = layout.pki();
         std::fs::create_dir_all(&pki).map_err(|source| PkiError::Write { path: pki, source })?;
         write(&layout.ca(), &certificate.pem())?;
@@ -106,8 +116,11 @@ impl<'a> Authority<'a> {
     }
 
     /// Signs a certificate and writes it beside its key.
-    fn sign(&self, name: &'static str, holder: Holder<'_>) -> Result<(), PkiError> {
-        let failed = |source| PkiError::Make { name, source };
+    fn sign(&self, name: &str, holder: Holder<'_>) -> Result<(), PkiError> {
+        let failed = |source| PkiError::Make {
+            name: name.to_owned(),
+            source,
+        };
         let pair = generate(name)?;
         let mut params = match holder {
             Holder::Server(names) => {
@@ -135,8 +148,11 @@ impl<'a> Authority<'a> {
     }
 }
 
-fn generate(name: &'static str) -> Result<KeyPair, PkiError> {
-    KeyPair::generate().map_err(|source| PkiError::Make { name, source })
+fn generate(name: &str) -> Result<KeyPair, PkiError> {
+    KeyPair::generate().map_err(|source| PkiError::Make {
+        name: name.to_owned(),
+        source,
+    })
 }
 
 fn write(path: &Path, text: &str) -> Result<(), PkiError> {

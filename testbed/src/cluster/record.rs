@@ -31,6 +31,8 @@ pub(crate) enum Kind {
     ControlPlane,
     /// With a node that runs pods.
     Node,
+    /// With this many nodes beside the control plane.
+    Workers(u8),
 }
 
 /// The content of `cluster.json`, rewritten after each process starts.
@@ -66,7 +68,7 @@ impl Record {
     pub(crate) fn init(&self) -> Option<&Identity> {
         let mut processes = self.processes.iter();
         processes
-            .find(|process| self.kind == Kind::Node && process.name == "init")
+            .find(|process| self.kind != Kind::ControlPlane && process.name == "init")
             .map(|process| &process.identity)
     }
 

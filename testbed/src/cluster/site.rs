@@ -14,8 +14,8 @@ pub(super) const NODE_PORT: u16 = 6443;
 pub(crate) enum Site {
     /// On the machine, on free ports of 127.0.0.1.
     Machine,
-    /// Inside a node, which has its own root file system and network.
-    Node(Network),
+    /// Inside a node, which has its own root file system and network. `nodes` is the size of the cluster.
+    Node { network: Network, nodes: u8 },
 }
 
 impl Site {
@@ -23,7 +23,7 @@ impl Site {
     pub(super) fn address(self) -> Ipv4Addr {
         match self {
             Self::Machine => Ipv4Addr::LOCALHOST,
-            Self::Node(network) => network.node(),
+            Self::Node { network, .. } => network.node(),
         }
     }
 
@@ -31,7 +31,7 @@ impl Site {
     pub(super) fn services(self) -> String {
         match self {
             Self::Machine => "10.96.0.0/16".to_owned(),
-            Self::Node(network) => network.services(),
+            Self::Node { network, .. } => network.services(),
         }
     }
 
@@ -39,7 +39,7 @@ impl Site {
     pub(super) fn service_of_the_api(self) -> Ipv4Addr {
         match self {
             Self::Machine => Ipv4Addr::new(10, 96, 0, 1),
-            Self::Node(network) => network.service_of_the_api(),
+            Self::Node { network, .. } => network.service_of_the_api(),
         }
     }
 
@@ -47,7 +47,7 @@ impl Site {
     pub(super) fn seen(self, layout: &Layout) -> Layout {
         match self {
             Self::Machine => layout.clone(),
-            Self::Node(_) => namespaces::seen(),
+            Self::Node { .. } => namespaces::seen(),
         }
     }
 }

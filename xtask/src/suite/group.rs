@@ -19,14 +19,18 @@ pub(super) const SLOTS: usize = 4;
 /// The tests that share one node and one operator.
 const SHARED_NODE: &str = "druid operator_node";
 
+/// The tests that each start a cluster with three nodes.
+const ZONES: &str = "testbed zones";
+
 /// The prefixes of the groups that start a node or create a network namespace.
-const REQUIRE_ROOT: [&str; 6] = [
+const REQUIRE_ROOT: [&str; 7] = [
     SHARED_NODE,
     "druid kubernetes_node",
     "druid operator_chart",
     "testbed cluster",
     "testbed demo",
     "testbed fleet",
+    ZONES,
 ];
 
 /// Tests call fsync on thousands of small files, which takes minutes on a disk.
@@ -152,7 +156,7 @@ impl Group {
     pub(super) fn slots(&self) -> usize {
         match (self.kind, self.scope.as_str()) {
             (Kind::Timing, _) => SLOTS,
-            (_, SHARED_NODE) => 2,
+            (_, SHARED_NODE | ZONES) => 2,
             _ => 1,
         }
     }
@@ -161,7 +165,7 @@ impl Group {
     /// it, so with one thread each test would start its own.
     pub(super) fn threads(&self) -> usize {
         match (self.kind, self.scope.as_str()) {
-            (Kind::Timing, _) => 1,
+            (Kind::Timing, _) | (_, ZONES) => 1,
             (_, SHARED_NODE) => 3,
             _ => 2,
         }

@@ -58,14 +58,29 @@ fn is_unified() -> bool {
     Path::new(MOUNTED).join("cgroup.controllers").exists()
 }
 
-pub(crate) fn create(init: &Identity) -> Result<(), CgroupError> {
+fn enable_controllers(parent: &Path) {
     if is_unified() {
-        let control = Path::new(MOUNTED).join("cgroup.subtree_control");
+        let control = parent.join("cgroup.subtree_control");
         for controller in CONTROLLERS {
             // The kubelet reports any missing controller that it requires.
             let _ = std::fs::write(&control, format!("+{controller}"));
         }
     }
+}
+
+/// Creates a worker's cgroups inside those of the control plane.
+pub(crate) fn create_nested(init: &Identity, worker: &str) -> Result<(), CgroupError> {
+    for hierarchy in hierarchies()? {
+        let parent = hierarchy.join(name(init));
+        enable_controllers(&parent);
+        let path = parent.join(worker);
+        std::fs::create_dir(&path).map_err(failed(&path))?;
+    }
+    Ok(())
+}
+
+pub(crate) fn create(init: &Identity) -> Result<(), CgroupError> {
+    enable_controllers(Path::new(MOUNTED));
     for hierarchy in hierarchies()? {
         let path = hierarchy.join(name(init));
         std::fs::create_dir(&path).map_err(failed(&path))?;
@@ -107,9 +122,9 @@ pub(crate) fn system(init: &Identity) -> Result<Option<PathBuf>, CgroupError> {
 }
 
 /// Removes the cgroups of a stopped node.
-pub(crate) fn remove(init: &Identity) -> Result<(), CgroupError> {
+pub(crate) fn remove(name: &str) -> Result<(), CgroupError> {
     for hierarchy in hierarchies()? {
-        let path = hierarchy.join(name(init));
+        let path = hierarchy.join(name);
         let start = Instant::now();
         while let Err(error) = remove_tree(&path) {
             if start.elapsed() > EMPTY_WITHIN {

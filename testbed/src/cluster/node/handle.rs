@@ -1,4 +1,4 @@
-//! A single-node cluster owned by a test.
+//! A cluster that runs pods and is owned by a test.
 
 use std::fs::File;
 use std::io;
@@ -16,10 +16,11 @@ use super::super::process::Identity;
 use super::super::tools::Tools;
 use super::namespaces::Hold;
 use super::plan::file;
-use super::{NodeError, Started, Traces, load, machine, start};
+use super::volumes::{Mounts, set_mounts};
+use super::{NodeError, Started, Traces, WORKERS, Worker, load_everywhere, machine, start};
 
-/// A single-node cluster that stops when it is dropped or the test process exits. After an abnormal exit, the next node
-/// to start removes the files.
+/// A single-node cluster, or the control plane of several [`Worker`]s. It stops when it is dropped or the test process
+/// exits. After an abnormal exit, the next node to start removes the files.
 #[derive(Debug)]
 pub struct Node {
     layout: Layout,
@@ -32,11 +33,24 @@ impl Node {
     /// Starts a node and waits until it can run pods: about 15 s, plus a few minutes on first use. Returns
     /// [`NodeError::NoContainerSupport`] if the machine cannot run containers.
     pub fn start() -> Result<Self, NodeError> {
+        Self::start_nodes(1)
+    }
+
+    /// Starts a control plane that runs no pods, and `count` nodes that do. The control plane, DNS and this machine's
+    /// access to Services survive the loss of any of them.
+    pub fn start_with_workers(count: u8) -> Result<Self, NodeError> {
+        if !WORKERS.contains(&count) {
+            return Err(NodeError::WorkerCount { count });
+        }
+        Self::start_nodes(count)
+    }
+
+    fn start_nodes(nodes: u8) -> Result<Self, NodeError> {
         machine::prepare()?;
         let tools = Tools::find()?;
         let layout = Layout::new(&fresh_directory()?);
         let mut server = String::new();
-        let started = start(&layout, &tools, Hold::WhileWeRun, &mut |resources| {
+        let started = start(&layout, &tools, nodes, Hold::WhileWeRun, &mut |resources| {
             for resource in resources {
                 if let super::NodeResource::Server(it) = resource {
                     server.clone_from(it);
@@ -69,7 +83,38 @@ impl Node {
 
     /// Imports an image archive from [`crate::image`] or `docker save`.
     pub fn load(&self, archive: &Path) -> Result<(), NodeError> {
-        load(&self.started.namespaces, archive)
+        load_everywhere(&self.started.namespaces, self.workers(), archive)
+    }
+
+    /// Returns the nodes of [`Self::start_with_workers`], including those that are off or lost.
+    pub fn workers(&self) -> &[Worker] {
+        &self.started.workers
+    }
+
+    pub fn worker(&self, name: &str) -> Option<&Worker> {
+        self.workers().iter().find(|it| it.name() == name)
+    }
+
+    /// Keeps new pods from mounting the volume of a bound PVC on a worker. A running pod is not affected.
+    pub fn delay_volume(&self, namespace: &str, pvc: &str) -> Result<(), NodeError> {
+        set_mounts(
+            &self.layout,
+            self.workers(),
+            namespace,
+            pvc,
+            Mounts::Delayed,
+        )
+    }
+
+    /// Ends [`Self::delay_volume`]. The kubelet's backoff can take as long again as the pod has waited.
+    pub fn resume_volume(&self, namespace: &str, pvc: &str) -> Result<(), NodeError> {
+        set_mounts(
+            &self.layout,
+            self.workers(),
+            namespace,
+            pvc,
+            Mounts::Allowed,
+        )
     }
 
     /// Returns the node's address, where cluster DNS listens on port 53.
@@ -82,7 +127,7 @@ impl Node {
         self.started.network.machine()
     }
 
-    /// Returns the directory that has one subdirectory per volume.
+    /// Returns the directory that has one subdirectory per volume of a single node. See also [`Worker::volumes`].
     pub fn volumes(&self) -> PathBuf {
         self.layout.directory().join("tmp/hostpath_pv")
     }

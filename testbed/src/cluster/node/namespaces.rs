@@ -57,7 +57,7 @@ pub(crate) enum Hold {
     UntilDown,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Namespaces {
     init: Identity,
 }
@@ -115,7 +115,7 @@ pub(crate) fn create(
             .collect(),
     };
     let mut outer = unshare.held(layout)?;
-    match await_init(&mut outer, layout) {
+    match await_child(&mut outer, layout) {
         Ok(init) => Ok(Waiting {
             outer,
             init,
@@ -131,7 +131,7 @@ pub(crate) fn create(
     }
 }
 
-fn await_init(outer: &mut Child, layout: &Layout) -> Result<Identity, NamespacesError> {
+fn await_child(outer: &mut Child, layout: &Layout) -> Result<Identity, NamespacesError> {
     let it = Identity::of(outer).map_err(NamespacesError::First)?;
     let start = Instant::now();
     loop {
@@ -147,6 +147,25 @@ fn await_init(outer: &mut Child, layout: &Layout) -> Result<Identity, Namespaces
         }
         std::thread::sleep(POLL_EVERY);
     }
+}
+
+/// Waits until a worker has set up its namespaces. `outer` is `nsenter`, whose child `unshare` starts the init process.
+pub(super) fn await_worker(
+    outer: &mut Child,
+    layout: &Layout,
+) -> Result<Namespaces, NamespacesError> {
+    let unshare = await_child(outer, layout)?;
+    let start = Instant::now();
+    while start.elapsed() < ENTERED_WITHIN && unshare.is_running() {
+        if let Some(namespaces) = unshare.child().ok().flatten().map(Namespaces::of)
+            && namespaces.path(Path::new("/run/booted")).exists()
+        {
+            return Ok(namespaces);
+        }
+        std::thread::sleep(POLL_EVERY);
+    }
+    unshare.kill("unshare")?;
+    Err(not_entered(layout))
 }
 
 fn not_entered(layout: &Layout) -> NamespacesError {
@@ -181,7 +200,7 @@ impl Waiting {
             Hold::UntilDown => drop(self.outer.stdin.take()),
         }
         // The script creates this file last, inside the new root.
-        let ready = PathBuf::from(format!("/proc/{}/root/run/entered", namespaces.init.pid()));
+        let ready = namespaces.path(Path::new("/run/entered"));
         let start = Instant::now();
         while !ready.exists() {
             if start.elapsed() > ENTERED_WITHIN || !matches!(self.outer.try_wait(), Ok(None)) {
@@ -201,6 +220,12 @@ impl Namespaces {
 
     pub(crate) fn init(&self) -> &Identity {
         &self.init
+    }
+
+    /// Returns the path at which this machine reaches a file inside the node.
+    pub(crate) fn path(&self, inside: &Path) -> PathBuf {
+        let root = PathBuf::from(format!("/proc/{}/root", self.init.pid()));
+        root.join(inside.strip_prefix("/").unwrap_or(inside))
     }
 
     fn nsenter_args(&self) -> Vec<String> {

@@ -1,7 +1,7 @@
 //! Readiness checks for a node.
 
 use std::os::unix::net::UnixStream;
-use std::path::PathBuf;
+use std::process::Child;
 use std::time::{Duration, Instant};
 
 use serde::Deserialize;
@@ -10,21 +10,44 @@ use super::super::control_plane::POLL_EVERY;
 use super::super::layout::Layout;
 use super::super::probe;
 use super::super::process::last_lines;
+use super::namespaces::Namespaces;
 use super::plan::NODE;
-use super::{NodeError, Started, namespaces};
+use super::{NodeError, Started, volumes};
 
 /// The timeout, from the start of the kubelet. Startup takes 5 s on two idle cores.
 pub(super) const WITHIN: Duration = Duration::from_mins(3);
 
-/// Waits until containerd accepts connections.
-pub(super) fn await_containerd(started: &mut Started, layout: &Layout) -> Result<(), NodeError> {
+pub(super) const NOT_READY: &str = "the node is not Ready";
+
+pub(super) fn require_running(
+    component: &'static str,
+    child: &mut Child,
+    layout: &Layout,
+) -> Result<(), NodeError> {
+    if matches!(child.try_wait(), Ok(None)) {
+        return Ok(());
+    }
+    let log = layout.log(component);
+    let last = last_lines(&log);
+    Err(NodeError::Ended {
+        component,
+        log,
+        last,
+    })
+}
+
+/// Waits until containerd accepts connections or `check` fails. `inside` is `layout` as the node sees it.
+pub(super) fn await_containerd(
+    namespaces: &Namespaces,
+    inside: &Layout,
+    layout: &Layout,
+    mut check: impl FnMut() -> Result<(), NodeError>,
+) -> Result<(), NodeError> {
     let start = Instant::now();
     // The host path may exceed the length limit of socket paths.
-    let root = PathBuf::from(format!("/proc/{}/root", started.namespaces.init().pid()));
-    let socket = namespaces::seen().containerd_socket();
-    let socket = root.join(socket.strip_prefix("/").unwrap_or(&socket));
+    let socket = namespaces.path(&inside.containerd_socket());
     while UnixStream::connect(&socket).is_err() {
-        started.check(layout)?;
+        check()?;
         if start.elapsed() > WITHIN {
             return Err(not_ready("containerd", layout, "containerd"));
         }
@@ -33,7 +56,7 @@ pub(super) fn await_containerd(started: &mut Started, layout: &Layout) -> Result
     Ok(())
 }
 
-fn not_ready(missing: &'static str, layout: &Layout, component: &str) -> NodeError {
+pub(super) fn not_ready(missing: &'static str, layout: &Layout, component: &str) -> NodeError {
     let log = layout.log(component);
     let last = last_lines(&log);
     NodeError::NotReady { missing, log, last }
@@ -56,15 +79,24 @@ pub(super) fn await_node(started: &mut Started, layout: &Layout) -> Result<(), N
 
 /// Returns the first unmet readiness condition and the responsible component.
 pub(crate) fn missing(layout: &Layout) -> Option<(&'static str, &'static str)> {
-    let get = |path: &str| probe::get(layout, path);
-    if get(&format!("/api/v1/nodes/{NODE}")).is_none_or(|node| !is_ready(&node)) {
-        return Some(("the node is not Ready", "kubelet"));
+    if !is_node_ready(layout, NODE) {
+        return Some((NOT_READY, "kubelet"));
     }
-    if get("/api/v1/namespaces/default/serviceaccounts/default").is_none() {
+    if probe::get(layout, "/api/v1/namespaces/default/serviceaccounts/default").is_none() {
         let what = "the namespace `default` has no service account";
         return Some((what, "kube-controller-manager"));
     }
     None
+}
+
+/// Returns whether all workers have been `Ready` once. Their storage class is created last.
+pub(crate) fn have_workers_started(layout: &Layout) -> bool {
+    let path = format!("/apis/storage.k8s.io/v1/storageclasses/{}", volumes::CLASS);
+    probe::get(layout, &path).is_some()
+}
+
+pub(super) fn is_node_ready(layout: &Layout, name: &str) -> bool {
+    probe::get(layout, &format!("/api/v1/nodes/{name}")).is_some_and(|node| is_ready(&node))
 }
 
 /// Checks the `Ready` condition of a `Node` in JSON.

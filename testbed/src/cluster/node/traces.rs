@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::super::process::Identity;
 use super::cgroup;
+use super::network::interface_index;
 
 /// The resources of one node. They can be serialized for another process.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -24,7 +25,7 @@ pub struct Traces {
 impl Traces {
     /// Captures the resources of a running node from its init PID, its network device, if any, and its directory.
     pub fn of(init: i32, device: Option<&str>, directory: &Path) -> io::Result<Self> {
-        let device = device.map(number_of_device).transpose()?;
+        let device = device.map(interface_index).transpose()?;
         Ok(Self {
             directory: directory.to_owned(),
             cgroup: cgroup::name(&Identity::read(init)?),
@@ -65,7 +66,7 @@ impl Traces {
         }
         for entry in std::fs::read_dir("/sys/class/net")? {
             let name = entry?.file_name().to_string_lossy().into_owned();
-            if self.device.is_some() && number_of_device(&name).ok() == self.device {
+            if self.device.is_some() && interface_index(&name).ok() == self.device {
                 left.push(format!("the network device {name}"));
             }
         }
@@ -86,10 +87,4 @@ fn ticks() -> io::Result<u64> {
     let text = std::fs::read_to_string("/proc/uptime")?;
     let uptime = text.split_whitespace().next().unwrap_or_default();
     uptime.replace('.', "").parse().map_err(io::Error::other)
-}
-
-fn number_of_device(name: &str) -> io::Result<u32> {
-    let path = Path::new("/sys/class/net").join(name).join("ifindex");
-    let text = std::fs::read_to_string(path)?;
-    text.trim().parse().map_err(io::Error::other)
 }
