@@ -48,14 +48,16 @@ enum Task {
         #[command(subcommand)]
         what: demo::Demo,
     },
-    /// Inject concurrent faults on a dedicated node and verify that no write is lost
+    /// Inject concurrent faults in a dedicated cluster and verify that no write is lost
     ///
     /// A cluster of three members, later five, is upgraded, rolled back, snapshotted, defragmented and compacted under
     /// load. Meanwhile members, sidecars, the operator and the API server are killed or frozen, volumes are lost or
-    /// filled, the network is partitioned and the object store fails.
+    /// filled, the network is partitioned and the object store fails. With `--nodes 3`, the cluster keeps three members;
+    /// nodes are also powered off, lost, drained and partitioned, and spec changes are reverted.
     ///
-    /// The run passes if no acknowledged write is lost, the history is linearizable, all members have the same data and
-    /// no task is stuck. Requires root. Exits with code 0 if the run passes, and 2 if it fails.
+    /// The run passes if no acknowledged write is lost, the history is linearizable, only one cluster acknowledges
+    /// writes, all members have the same data and no task is stuck. Requires root. Exits with code 0 if the run passes,
+    /// and 2 if it fails.
     Chaos(chaos::Chaos),
     /// Regenerate the CRDs from the Rust types, and deploy/ from the Helm chart
     ///

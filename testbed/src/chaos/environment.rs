@@ -1,4 +1,4 @@
-//! The system under test: a dedicated node, the operator, an object store and an Etcd.
+//! The system under test: a dedicated Kubernetes cluster, the operator, an object store and an Etcd.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -9,11 +9,14 @@ use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
 use serde_json::{Value, json};
-use testbed::cluster::Node;
+use testbed::cluster::{Node, Worker};
 use testbed::deploy::{self, Build};
 use testbed::{debian, image};
 
-use super::observed::{ETCD, NAMESPACE, ObservedObjects};
+use super::api::Api;
+use super::observed::{ETCD, Member, NAMESPACE, ObservedObjects};
+use super::plan::{Fault, Nodes, Plan};
+use super::pod_logs::PodLogs;
 use super::store::{BUCKET, Store};
 use crate::demo::now;
 use xtask::command::{Profile, build_druid, output};
@@ -21,10 +24,15 @@ use xtask::command::{Profile, build_druid, output};
 /// The initial cluster size.
 pub(super) const MEMBERS: u32 = 3;
 /// The directory of the persistent volumes on the node.
-pub(super) const VOLUMES: &str = "/tmp/hostpath_pv";
+const VOLUMES: &str = "/tmp/hostpath_pv";
 const PROVISIONER: &str = "kube-controller-manager";
 /// Mount options of the tmpfs that all volumes share.
 const VOLUMES_SIZE: &str = "size=6g,mode=777";
+/// The size of each node's tmpfs, if there are several nodes.
+const WORKER_VOLUMES_SIZE: &str = "1g";
+const POD_LOGS: &str = "var/log/pods";
+/// The file that fills a tmpfs.
+const BALLAST: &str = "ballast";
 /// The backup store prefix.
 pub(super) const PREFIX: &str = "chaos--main";
 /// The library that skews the clock, and its Debian package.
@@ -42,7 +50,7 @@ const LEASE: &str = "druid-leader-election";
 /// How long the operator and the members may take to be ready.
 const READY: Duration = Duration::from_mins(3);
 /// A short timeout, because the API server may be down.
-const REQUEST: &str = "--request-timeout=3s";
+const REQUEST: &str = "--request-timeout=10s";
 
 /// The environment is torn down on drop.
 pub(super) struct Environment {
@@ -50,48 +58,133 @@ pub(super) struct Environment {
     pub(super) store: Store,
     /// The druid binary on the host.
     pub(super) druid: PathBuf,
+    pub(super) pod_logs: PodLogs,
+    api: Api,
 }
 
 impl Environment {
-    /// Starts an empty node and object store.
-    pub(super) fn start(druid: Option<&Path>, debug: bool) -> Result<Self, Box<dyn Error>> {
+    /// Starts an empty cluster and object store. Container logs go to `directory`.
+    pub(super) fn start(
+        druid: Option<&Path>,
+        debug: bool,
+        nodes: Nodes,
+        directory: &Path,
+    ) -> Result<Self, Box<dyn Error>> {
         let druid = match druid {
             Some(druid) => druid.to_owned(),
             None if debug => build_druid(Profile::Dev)?,
             None => build_druid(Profile::Release)?,
         };
-        let node = Node::start()?;
+        let node = match nodes {
+            Nodes::One => Node::start()?,
+            Nodes::Three => Node::start_with_workers(3)?,
+        };
+        let logs = match nodes {
+            Nodes::One => vec![node.layout().directory().join(POD_LOGS)],
+            Nodes::Three => node
+                .workers()
+                .iter()
+                .map(|it| it.layout().directory().join(POD_LOGS))
+                .collect(),
+        };
+        let pod_logs = PodLogs::new(logs, directory);
+        let api = Api::connect(node.layout())?;
         let store = Store::start(node.machine())?;
-        Ok(Self { node, store, druid })
+        Ok(Self {
+            node,
+            store,
+            druid,
+            pod_logs,
+            api,
+        })
     }
 
     /// Creates the operator and the Etcd, and waits until all members are ready.
-    pub(super) fn create(&mut self) -> Result<(), Box<dyn Error>> {
-        self.prepare_node(&fake_clock()?)?;
+    pub(super) fn create(&mut self, plan: &Plan) -> Result<(), Box<dyn Error>> {
+        self.mount_volumes(plan.nodes)?;
         let archive = self.node.layout().directory().join("druid.tar");
         image::druid(&self.druid, &image::RELEASES, &archive)?;
         self.node.load(&archive)?;
         let build = Build::of(&archive)?;
         std::fs::remove_file(archive)?;
-        self.apply(&with_another_clock(deploy::objects(false, Some(&build))?))?;
-        self.await_operator()?;
-        self.try_clock()?;
-        self.apply(&self.etcd())?;
+        let operator = deploy::objects(false, Some(&build))?;
+        if plan
+            .faults
+            .iter()
+            .any(|it| matches!(it.what, Fault::SkewOperator { .. }))
+        {
+            self.install_clock()?;
+            self.apply(&with_another_clock(operator))?;
+            self.await_operator()?;
+            self.try_clock()?;
+        } else {
+            self.apply(&operator)?;
+            self.await_operator()?;
+        }
+        self.apply(&self.etcd(plan.nodes))?;
         self.await_members()
     }
 
-    /// Mounts a size-limited file system for volumes and installs libfaketime.
-    fn prepare_node(&mut self, fake_clock: &Path) -> Result<(), Box<dyn Error>> {
+    /// Returns the node that a member's pod is scheduled on.
+    pub(super) fn node_of(&self, member: &Member) -> Result<Worker, Box<dyn Error>> {
+        let worker = self.node.worker(&member.node).cloned();
+        worker.ok_or_else(|| format!("{} is not scheduled", member.name()).into())
+    }
+
+    /// Mounts size-limited file systems for the volumes.
+    fn mount_volumes(&mut self, nodes: Nodes) -> Result<(), Box<dyn Error>> {
+        if nodes == Nodes::Three {
+            for worker in self.node.workers() {
+                worker.keep_volumes_in_memory(WORKER_VOLUMES_SIZE)?;
+            }
+            return Ok(());
+        }
         self.on_node("mkdir", &["-p", "--mode=777", VOLUMES])?;
         let options = ["-t", "tmpfs", "-o", VOLUMES_SIZE, "tmpfs", VOLUMES];
         self.on_node("mount", &options)?;
         // Restart the provisioner so that it sees the new mount.
         self.node
             .signal(PROVISIONER, rustix::process::Signal::KILL)?;
-        self.node.start_again(PROVISIONER)?;
+        Ok(self.node.start_again(PROVISIONER)?)
+    }
+
+    /// Returns a command for each file system of volumes, and the path of the ballast file as the command sees it.
+    fn on_volumes(&self, program: &str) -> Vec<(Command, PathBuf)> {
+        match self.node.workers() {
+            [] => vec![(self.node.command(program), Path::new(VOLUMES).join(BALLAST))],
+            workers => workers
+                .iter()
+                .map(|it| (Command::new(program), it.volumes().join(BALLAST)))
+                .collect(),
+        }
+    }
+
+    pub(super) fn fill_volumes(&self) -> Result<(), Box<dyn Error>> {
+        for (mut dd, ballast) in self.on_volumes("dd") {
+            // The count protects the host's disk in case the tmpfs is not mounted.
+            dd.args(["if=/dev/zero", "bs=1M", "count=7K"])
+                .arg(format!("of={}", ballast.display()));
+            let output = dd.stdin(Stdio::null()).env("LC_ALL", "C").output()?;
+            let text = String::from_utf8_lossy(&output.stderr);
+            if !text.contains("No space left") {
+                self.free_volumes()?;
+                return Err(format!("cannot fill the volumes: {}", text.trim()).into());
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn free_volumes(&self) -> Result<(), Box<dyn Error>> {
+        for (mut rm, ballast) in self.on_volumes("rm") {
+            output(rm.arg("-f").arg(ballast).stdin(Stdio::null()))?;
+        }
+        Ok(())
+    }
+
+    fn install_clock(&self) -> Result<(), Box<dyn Error>> {
         let directory = self.clock();
         std::fs::create_dir_all(&directory)?;
-        std::fs::copy(fake_clock, directory.join("libfaketime.so.1"))?;
+        std::fs::copy(fake_clock()?, directory.join("libfaketime.so.1"))?;
         self.set_clock(0)
     }
 
@@ -140,7 +233,7 @@ impl Environment {
     }
 
     /// Runs a command on the node. Fails on a nonzero exit code.
-    pub(super) fn on_node(&self, program: &str, args: &[&str]) -> Result<String, Box<dyn Error>> {
+    fn on_node(&self, program: &str, args: &[&str]) -> Result<String, Box<dyn Error>> {
         let mut command = self.node.command(program);
         Ok(output(command.args(args).stdin(Stdio::null()))?)
     }
@@ -152,8 +245,16 @@ impl Environment {
         output_of(kubectl.stdin(Stdio::null()))
     }
 
+    /// Sends a merge patch for the Etcd.
+    pub(super) fn patch(&self, patch: &Value) -> Result<(), Box<dyn Error>> {
+        let patch = patch.to_string();
+        self.kubectl(&["patch", "etcd", ETCD, "--type=merge", "--patch", &patch])
+            .map(drop)
+    }
+
     pub(super) fn apply(&self, objects: &[Value]) -> Result<(), Box<dyn Error>> {
-        let list = json!({ "apiVersion": "v1", "kind": "List", "items": objects });
+        // For a `List`, kubectl would fetch and parse the schemas of the whole API.
+        let documents: String = objects.iter().map(Value::to_string).collect();
         let mut kubectl = self.node.kubectl();
         kubectl.args([
             "apply",
@@ -167,7 +268,7 @@ impl Environment {
             .stderr(Stdio::piped())
             .spawn()?;
         if let Some(stdin) = &mut child.stdin {
-            stdin.write_all(list.to_string().as_bytes())?;
+            stdin.write_all(documents.as_bytes())?;
         }
         drop(child.stdin.take());
         let output = child.wait_with_output()?;
@@ -179,15 +280,15 @@ impl Environment {
 
     /// Lists the relevant objects. Fails if the API server does not respond.
     pub(super) fn observe(&self) -> Result<ObservedObjects, Box<dyn Error>> {
-        let mut kubectl = self.node.kubectl();
-        kubectl.args([
-            "get",
-            "etcds,etcdopstasks,pods",
-            "--all-namespaces",
-            REQUEST,
-        ]);
-        let text = output_of(kubectl.arg("--output=json").stdin(Stdio::null()))?;
-        Ok(ObservedObjects::of(&serde_json::from_str(&text)?))
+        let custom = |kind| {
+            self.api
+                .list(&format!("/apis/druid.gardener.cloud/v1alpha1/{kind}"))
+        };
+        Ok(ObservedObjects {
+            etcd: custom("etcds")?.pop().ok_or("the Etcd is missing")?,
+            tasks: custom("etcdopstasks")?,
+            pods: self.api.list("/api/v1/pods")?,
+        })
     }
 
     fn await_operator(&self) -> Result<(), Box<dyn Error>> {
@@ -197,7 +298,18 @@ impl Environment {
         output_of(kubectl.stdin(Stdio::null())).map(|_| ())
     }
 
-    fn etcd(&self) -> Vec<Value> {
+    fn etcd(&self, nodes: Nodes) -> Vec<Value> {
+        let constraints = match nodes {
+            Nodes::One => json!({}),
+            Nodes::Three => json!({ "affinity": { "podAntiAffinity": {
+                "requiredDuringSchedulingIgnoredDuringExecution": [{
+                    "topologyKey": "topology.kubernetes.io/zone",
+                    "labelSelector": { "matchExpressions": [
+                        { "key": "statefulset.kubernetes.io/pod-name", "operator": "Exists" },
+                    ] },
+                }],
+            } } }),
+        };
         let fields = BTreeMap::from(self.store.secret());
         vec![
             json!({
@@ -216,6 +328,7 @@ impl Environment {
                     "replicas": MEMBERS,
                     "labels": { "app": ETCD },
                     "etcd": {},
+                    "schedulingConstraints": constraints,
                     "backup": {
                         "deltaSnapshotPeriod": "20s",
                         "garbageCollectionPeriod": "2m",
@@ -265,7 +378,8 @@ impl Environment {
     }
 
     /// Saves diagnostics to the report directory.
-    pub(super) fn collect(&self, directory: &Path) {
+    pub(super) fn collect(&mut self, directory: &Path) {
+        self.pod_logs.copy();
         let kubectl = |args: &[&str], name: &str| {
             let mut kubectl = self.node.kubectl();
             let output = kubectl.args(args).stdin(Stdio::null()).output();
@@ -279,26 +393,14 @@ impl Environment {
             &["get", all, "etcds,etcdopstasks", "-o", "yaml"],
             "etcds.yaml",
         );
-        kubectl(&["get", all, "pods,pvc,leases", "-o", "yaml"], "pods.yaml");
+        kubectl(
+            &["get", all, "pods,pvc,leases,pdb,nodes", "-o", "yaml"],
+            "pods.yaml",
+        );
         kubectl(
             &["get", all, "events", "--sort-by=.lastTimestamp"],
             "events.txt",
         );
-        let operator = ["--namespace", deploy::NAMESPACE, "logs", "deployment/druid"];
-        kubectl(&operator, "operator.log");
-        kubectl(
-            &[&operator[..], &["--previous"]].concat(),
-            "operator-before.log",
-        );
-        for member in 0..5 {
-            let pod = format!("{ETCD}-{member}");
-            for container in ["etcd", "backup-restore"] {
-                let logs = ["--namespace", NAMESPACE, "logs", &pod, "-c", container];
-                kubectl(&logs, &format!("{pod}-{container}.log"));
-                let before = [&logs[..], &["--previous"]].concat();
-                kubectl(&before, &format!("{pod}-{container}-before.log"));
-            }
-        }
         let audit = self.node.layout().audit_log();
         let _ = std::fs::copy(audit, directory.join("audit.log"));
         let _ = std::fs::copy(self.store.log(), directory.join("store.log"));

@@ -1,5 +1,7 @@
 //! The fault lane: injects one fault at a time and undoes it before the next.
 
+mod node;
+
 use std::collections::VecDeque;
 use std::error::Error;
 use std::net::IpAddr;
@@ -8,18 +10,21 @@ use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
 use nix::unistd::Pid;
+use serde_json::{Value, json};
 use testbed::cluster::processes;
 use testbed::relay::Mode;
 
 use super::RunLog;
-use super::environment::{Environment, VOLUMES};
+use super::environment::{Environment, MEMBERS};
 use super::may::may;
 use super::observed::{ETCD, Member, ObservedObjects};
-use super::plan::{Fault, Plan, Turn};
+use super::plan::{Change, Fault, NodeFault, Plan, Turn};
+use super::replacement::Replacement;
 use super::verdict::FaultResult;
+use node::DisruptedNode;
 use xtask::command::output;
 
-/// How long a fault may be postponed before it is skipped.
+/// How long a fault may be postponed, or its target be missing, before the fault is skipped.
 const TIMEOUT: Duration = Duration::from_secs(90);
 const API_SERVER: &str = "kube-apiserver";
 
@@ -38,6 +43,9 @@ enum Undo {
     Clock,
     /// Free the disk space.
     DiskSpace,
+    Node(Box<DisruptedNode>),
+    /// Send this patch for the Etcd.
+    Revert(Value),
 }
 
 #[derive(Debug)]
@@ -50,7 +58,7 @@ enum State {
 pub(super) struct Faults {
     turns: VecDeque<Turn<Fault>>,
     state: State,
-    last: Instant,
+    pub(super) replacement: Replacement,
     /// Every fault that was injected or skipped.
     pub(super) seen: Vec<FaultResult>,
 }
@@ -64,7 +72,7 @@ impl Faults {
         Self {
             turns,
             state: State::Resting(Instant::now() + Duration::from_secs(rest.into())),
-            last: Instant::now(),
+            replacement: Replacement::default(),
             seen: Vec::new(),
         }
     }
@@ -77,9 +85,9 @@ impl Faults {
         )
     }
 
-    /// Returns when the last fault ended.
-    pub(super) fn last(&self) -> Instant {
-        self.last
+    /// Returns whether the Etcd has a change that will be reverted. The revert would also undo other changes.
+    pub(super) fn awaits_revert(&self) -> bool {
+        matches!(self.state, State::Lasting(Undo::Revert(_), _))
     }
 
     /// Advances the lane if its next step is due.
@@ -97,14 +105,11 @@ impl Faults {
             },
             State::Waiting(fault, since) => {
                 let (fault, since) = (*fault, *since);
-                let wanted = usize::try_from(seen.replicas()).unwrap_or(0);
-                let health = if fault.destroys() {
-                    seen.health()
-                } else {
-                    Vec::new()
-                };
-                match may(fault, wanted, &health) {
-                    Ok(()) => self.begin(fault, environment, seen, log),
+                let injected = self
+                    .check(fault, seen)
+                    .and_then(|()| inject(fault, environment, seen));
+                match injected {
+                    Ok(undo) => self.begin(fault, undo, seen, log),
                     Err(why) if since.elapsed() > TIMEOUT => self.skip(fault, &why, log),
                     Err(_) => {}
                 }
@@ -115,24 +120,43 @@ impl Faults {
         Ok(())
     }
 
+    /// Fails if the fault must be postponed.
+    fn check(&self, fault: Fault, seen: &ObservedObjects) -> Result<(), InjectionError> {
+        if !fault.destroys() {
+            return Ok(());
+        }
+        if let Some(why) = self.replacement.missing() {
+            return Err(why.into());
+        }
+        Ok(may(
+            fault,
+            usize::try_from(seen.replicas())?,
+            &seen.health(),
+        )?)
+    }
+
     fn begin(
         &mut self,
         fault: Fault,
-        environment: &Environment,
+        undo: Option<Undo>,
         seen: &ObservedObjects,
         log: &mut RunLog,
     ) {
-        match inject(fault, environment, seen) {
-            Ok(undo) => {
-                log.say(&format!("fault: {}", named(fault, seen)));
-                self.note(fault, None);
-                let seconds = Duration::from_secs(fault.seconds().unwrap_or(0).into());
-                match undo {
-                    Some(undo) => self.state = State::Lasting(undo, Instant::now() + seconds),
-                    None => self.rest(),
-                }
-            }
-            Err(why) => self.skip(fault, &why, log),
+        log.say(&format!("fault: {}", named(fault, seen)));
+        self.note(fault, None);
+        if let Fault::Node {
+            member,
+            fault: NodeFault::Lose,
+            ..
+        } = fault
+            && let Some(member) = seen.member(member)
+        {
+            self.replacement.request(member);
+        }
+        let seconds = Duration::from_secs(fault.seconds().unwrap_or(0).into());
+        match undo {
+            Some(undo) => self.state = State::Lasting(undo, Instant::now() + seconds),
+            None => self.rest(),
         }
     }
 
@@ -152,8 +176,8 @@ impl Faults {
         environment: &mut Environment,
         log: &mut RunLog,
     ) -> Result<(), Box<dyn Error>> {
-        if let State::Lasting(undo, _) = &self.state {
-            heal(undo, environment)?;
+        if let State::Lasting(undo, _) = &mut self.state {
+            heal(undo, environment, log)?;
             log.say("  fault cleared");
         }
         self.rest();
@@ -161,10 +185,9 @@ impl Faults {
     }
 
     fn rest(&mut self) {
-        self.last = Instant::now();
         // Once the plan is exhausted, the lane only idles.
         let rest = self.turns.front().map_or(60, |it| it.rest);
-        self.state = State::Resting(self.last + Duration::from_secs(rest.into()));
+        self.state = State::Resting(Instant::now() + Duration::from_secs(rest.into()));
     }
 }
 
@@ -195,6 +218,12 @@ fn signal(all: &[Pid], signal: Signal) {
     }
 }
 
+/// Kills a pod's processes, which leaves nothing to undo.
+fn kill(uid: &str, program: &str, argument: Option<&str>) -> Result<Option<Undo>, InjectionError> {
+    signal(&running(uid, program, argument)?, Signal::SIGKILL);
+    Ok(None)
+}
+
 /// Injects a fault. Returns how to undo it unless it is instantaneous.
 fn inject(
     fault: Fault,
@@ -206,26 +235,17 @@ fn inject(
         member.ok_or_else(|| InjectionError::from("the member has no pod"))
     };
     let undo = match fault {
-        Fault::KillMember { member: number } => {
-            let uid = member(number)?.uid;
-            signal(&running(&uid, "etcd", None)?, Signal::SIGKILL);
-            None
-        }
+        Fault::KillMember { member: number } => kill(&member(number)?.uid, "etcd", None)?,
         Fault::HangMember { member: number, .. } => {
             let etcd = running(&member(number)?.uid, "etcd", None)?;
             signal(&etcd, Signal::SIGSTOP);
             Some(Undo::Resume(etcd))
         }
         Fault::KillStarter { member: number } => {
-            let uid = member(number)?.uid;
-            let first = running(&uid, "druid", Some("start-etcd"))?;
-            signal(&first, Signal::SIGKILL);
-            None
+            kill(&member(number)?.uid, "druid", Some("start-etcd"))?
         }
         Fault::KillSidecar { member: number } => {
-            let uid = member(number)?.uid;
-            signal(&running(&uid, "druid", Some("server"))?, Signal::SIGKILL);
-            None
+            kill(&member(number)?.uid, "druid", Some("server"))?
         }
         Fault::DeletePod { member: number } => {
             let pod = member(number)?.name();
@@ -251,7 +271,18 @@ fn inject(
             let other = member(number + 1)?;
             Some(Undo::Connect(part(&it, &[other])?))
         }
+        Fault::Node {
+            member: number,
+            fault,
+            seconds,
+        } => {
+            let worker = environment.node_of(&member(number)?)?;
+            Some(Undo::Node(Box::new(DisruptedNode::disrupt(
+                worker, fault, seconds,
+            )?)))
+        }
         Fault::KillOperator
+        | Fault::Revert { .. }
         | Fault::SkewOperator { .. }
         | Fault::RestartApiServer { .. }
         | Fault::HangApiServer { .. }
@@ -273,8 +304,7 @@ fn inject_global(
         Fault::KillOperator => {
             let all = seen.operators();
             let uid = all.first().ok_or("the operator has no pod")?;
-            signal(&running(uid, "druid", Some("operator"))?, Signal::SIGKILL);
-            None
+            kill(uid, "druid", Some("operator"))?
         }
         Fault::SkewOperator { by, .. } => {
             environment.set_clock(by)?;
@@ -297,18 +327,14 @@ fn inject_global(
             Some(Undo::Store)
         }
         Fault::FullDisk { .. } => {
-            let of = format!("of={VOLUMES}/ballast");
-            // `dd` is expected to fail once the disk is full.
-            let mut fill = environment.node.command("dd");
-            fill.args(["if=/dev/zero", &of, "bs=1M"])
-                .stdin(Stdio::null());
-            let output = fill.env("LC_ALL", "C").output()?;
-            let text = String::from_utf8_lossy(&output.stderr);
-            if !text.contains("No space left") {
-                free_disk_space(environment)?;
-                return Err(format!("cannot fill the volumes: {}", text.trim()).into());
-            }
+            environment.fill_volumes()?;
             Some(Undo::DiskSpace)
+        }
+        Fault::Revert { change, .. } => {
+            // The last observation may predate the latest upgrade request.
+            let [change, revert] = patches(change, &environment.observe()?);
+            environment.patch(&change)?;
+            Some(Undo::Revert(revert))
         }
         Fault::KillMember { .. }
         | Fault::HangMember { .. }
@@ -317,9 +343,24 @@ fn inject_global(
         | Fault::DeletePod { .. }
         | Fault::LoseVolume { .. }
         | Fault::Isolate { .. }
+        | Fault::Node { .. }
         | Fault::Part { .. } => None,
     };
     Ok(undo)
+}
+
+/// Returns the patches that apply and revert a change.
+fn patches(change: Change, seen: &ObservedObjects) -> [Value; 2] {
+    let specs = match change {
+        Change::Version => {
+            let enabled = seen.etcd["spec"]["upgrade"]["enabled"] == true;
+            [!enabled, enabled].map(|it| json!({ "upgrade": { "enabled": it } }))
+        }
+        Change::Replicas => [MEMBERS + 2, MEMBERS].map(|it| json!({ "replicas": it })),
+        Change::Resources => [json!({ "requests": { "cpu": "1000" } }), Value::Null]
+            .map(|it| json!({ "etcd": { "resources": it } })),
+    };
+    specs.map(|spec| json!({ "spec": spec }))
 }
 
 /// Drops a pod's traffic to `others`. Adds either all routes or none.
@@ -354,7 +395,11 @@ fn route(pause_pid: Pid, verb: &str, ip: IpAddr) -> Result<(), InjectionError> {
     Ok(())
 }
 
-fn heal(undo: &Undo, environment: &mut Environment) -> Result<(), Box<dyn Error>> {
+fn heal(
+    undo: &mut Undo,
+    environment: &mut Environment,
+    log: &mut RunLog,
+) -> Result<(), Box<dyn Error>> {
     match undo {
         Undo::Resume(all) => signal(all, Signal::SIGCONT),
         Undo::Connect(all) => {
@@ -372,12 +417,9 @@ fn heal(undo: &Undo, environment: &mut Environment) -> Result<(), Box<dyn Error>
             .signal(API_SERVER, rustix::process::Signal::CONT)?,
         Undo::Store => environment.store.set_mode(Mode::Up),
         Undo::Clock => environment.set_clock(0)?,
-        Undo::DiskSpace => free_disk_space(environment)?,
+        Undo::DiskSpace => environment.free_volumes()?,
+        Undo::Node(node) => node.heal(log)?,
+        Undo::Revert(patch) => environment.patch(patch)?,
     }
-    Ok(())
-}
-
-fn free_disk_space(environment: &Environment) -> Result<(), Box<dyn Error>> {
-    environment.on_node("rm", &["-f", &format!("{VOLUMES}/ballast")])?;
     Ok(())
 }

@@ -11,6 +11,7 @@ use std::time::Duration;
 use druid_core::rehearse::demo::{Account, LoadRequest, LoadResponse};
 use jiff::Timestamp;
 
+use super::environment::MEMBERS;
 use super::observed::{ETCD, NAMESPACE};
 
 const START_TIMEOUT: Duration = Duration::from_mins(1);
@@ -30,7 +31,7 @@ impl Load {
     /// Starts the load generator against the initial members.
     pub(super) fn start(
         druid: &Path,
-        members: u32,
+        writes_per_second: u32,
         seed: u64,
         origin: Timestamp,
         names: Ipv4Addr,
@@ -41,7 +42,7 @@ impl Load {
         let url = |it: u32| {
             format!("{ETCD}-{it}=http://{ETCD}-{it}.{ETCD}-peer.{NAMESPACE}.svc.cluster.local:2379")
         };
-        let members: Vec<_> = (0..members).map(url).collect();
+        let members: Vec<_> = (0..MEMBERS).map(url).collect();
         let mut child = Command::new("unshare")
             .args(["--mount", "--", "sh", "-ec", WITH_NAMES, "sh"])
             .arg(&resolv)
@@ -49,6 +50,7 @@ impl Load {
             .arg("load")
             .arg(format!("--members={}", members.join(",")))
             .arg(format!("--seed={seed}"))
+            .arg(format!("--writes-per-second={writes_per_second}"))
             .arg(format!("--origin={origin}"))
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())

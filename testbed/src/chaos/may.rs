@@ -8,15 +8,15 @@ use super::plan::Fault;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Health {
     /// The member responds, votes, has a leader and has applied all but the in-flight entries.
-    Well,
-    Unwell,
+    Healthy,
+    Unhealthy,
 }
 
 /// Why a fault has to wait.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub(crate) enum Postponed {
     #[error("member {member} is unhealthy, so destroying a volume could lose acknowledged writes")]
-    Unwell { member: u32 },
+    Unhealthy { member: u32 },
     #[error("{there} of {wanted} members exist")]
     Missing { there: usize, wanted: usize },
 }
@@ -37,8 +37,10 @@ pub(crate) fn may(fault: Fault, wanted: usize, members: &[(u32, Health)]) -> Res
     if there != wanted {
         return Err(Postponed::Missing { there, wanted });
     }
-    let unhealthy = members.iter().find(|(_, health)| *health != Health::Well);
-    unhealthy.map_or(Ok(()), |&(member, _)| Err(Postponed::Unwell { member }))
+    let unhealthy = members
+        .iter()
+        .find(|(_, health)| *health != Health::Healthy);
+    unhealthy.map_or(Ok(()), |&(member, _)| Err(Postponed::Unhealthy { member }))
 }
 
 #[cfg(test)]
@@ -49,21 +51,25 @@ mod tests {
 
     #[test]
     fn a_volume_is_lost_only_while_all_members_are_healthy() {
-        let well = [(0, Health::Well), (1, Health::Well), (2, Health::Well)];
-        assert_eq!(may(LOSE, 3, &well), Ok(()));
-        let mut one = well;
-        one[2].1 = Health::Unwell;
-        assert_eq!(may(LOSE, 3, &one), Err(Postponed::Unwell { member: 2 }));
+        let healthy = [
+            (0, Health::Healthy),
+            (1, Health::Healthy),
+            (2, Health::Healthy),
+        ];
+        assert_eq!(may(LOSE, 3, &healthy), Ok(()));
+        let mut one = healthy;
+        one[2].1 = Health::Unhealthy;
+        assert_eq!(may(LOSE, 3, &one), Err(Postponed::Unhealthy { member: 2 }));
         let missing = Postponed::Missing {
             there: 3,
             wanted: 5,
         };
-        assert_eq!(may(LOSE, 5, &well), Err(missing));
+        assert_eq!(may(LOSE, 5, &healthy), Err(missing));
     }
 
     #[test]
     fn non_destructive_faults_are_never_postponed() {
-        let unhealthy = [(0, Health::Unwell)];
+        let unhealthy = [(0, Health::Unhealthy)];
         for fault in [Fault::KillMember { member: 0 }, Fault::KillOperator] {
             assert_eq!(may(fault, 3, &unhealthy), Ok(()));
         }

@@ -13,14 +13,14 @@ use super::verdict::TaskResult;
 const TIMEOUT: Duration = Duration::from_millis(700);
 /// The number of entries by which a healthy member may lag.
 const MAX_LAG: f64 = 2_000.0;
-const CLIENT_PORT: u16 = 2379;
+pub(super) const CLIENT_PORT: u16 = 2379;
 
 /// The objects returned by one observation.
 #[derive(Clone, Debug, Default)]
 pub(super) struct ObservedObjects {
     pub(super) etcd: Value,
     pub(super) tasks: Vec<Value>,
-    pods: Vec<Value>,
+    pub(super) pods: Vec<Value>,
 }
 
 /// A member's pod.
@@ -29,6 +29,11 @@ pub(super) struct Member {
     pub(super) ordinal: u32,
     pub(super) uid: String,
     pub(super) ip: Option<IpAddr>,
+    /// Empty until the pod is scheduled.
+    pub(super) node: String,
+    pub(super) image: String,
+    pub(super) ready: bool,
+    pub(super) terminating: bool,
 }
 
 impl Member {
@@ -42,20 +47,6 @@ pub(super) fn text(value: &Value) -> &str {
 }
 
 impl ObservedObjects {
-    /// Extracts the relevant objects from a list of mixed kinds and namespaces.
-    pub(super) fn of(list: &Value) -> Self {
-        let mut seen = Self::default();
-        for item in list["items"].as_array().into_iter().flatten() {
-            match text(&item["kind"]) {
-                "Etcd" => seen.etcd = item.clone(),
-                "EtcdOpsTask" => seen.tasks.push(item.clone()),
-                "Pod" => seen.pods.push(item.clone()),
-                _ => {}
-            }
-        }
-        seen
-    }
-
     /// Returns the desired number of members.
     pub(super) fn replicas(&self) -> u32 {
         let replicas = self.etcd["spec"]["replicas"].as_u64();
@@ -76,6 +67,10 @@ impl ObservedObjects {
                     ordinal: ordinal.parse().ok()?,
                     uid: text(&pod["metadata"]["uid"]).to_owned(),
                     ip: text(&pod["status"]["podIP"]).parse().ok(),
+                    node: text(&pod["spec"]["nodeName"]).to_owned(),
+                    image: text(&pod["spec"]["containers"][0]["image"]).to_owned(),
+                    ready: condition(pod, "Ready") == "True",
+                    terminating: !pod["metadata"]["deletionTimestamp"].is_null(),
                 })
             })
             .collect();
@@ -106,20 +101,23 @@ impl ObservedObjects {
         let applied = answers.iter().flatten().map(|it| it.applied);
         let farthest = applied.fold(0.0, f64::max);
         let judged = members.iter().zip(&answers).map(|(member, answer)| {
-            let well = answer
+            let healthy = answer
                 .as_ref()
-                .is_some_and(|it| it.led && it.votes && it.applied + MAX_LAG >= farthest);
-            let health = if well { Health::Well } else { Health::Unwell };
+                .is_some_and(|it| it.has_leader && it.votes && it.applied + MAX_LAG >= farthest);
+            let health = if healthy && !member.terminating {
+                Health::Healthy
+            } else {
+                Health::Unhealthy
+            };
             (member.ordinal, health)
         });
         judged.collect()
     }
 
-    fn condition(&self, kind: &str) -> &str {
-        let all = self.etcd["status"]["conditions"].as_array();
-        let mut all = all.into_iter().flatten();
-        all.find(|it| it["type"] == kind)
-            .map_or("", |it| text(&it["status"]))
+    /// Queries the members for the leader.
+    pub(super) fn leader(&self) -> Option<Member> {
+        let leads = |member: &Member| member.ip.and_then(ask).is_some_and(|it| it.is_leader);
+        self.members().into_iter().find(leads)
     }
 
     /// Returns why the Etcd is not ready according to its status.
@@ -135,9 +133,9 @@ impl ObservedObjects {
         }
         let unmet = ["AllMembersReady", "Ready"]
             .into_iter()
-            .find(|it| self.condition(it) != "True");
+            .find(|it| condition(&self.etcd, it) != "True");
         if let Some(kind) = unmet {
-            let is = self.condition(kind);
+            let is = condition(&self.etcd, kind);
             return Some(format!("the condition {kind} is `{is}`"));
         }
         None
@@ -148,6 +146,12 @@ impl ObservedObjects {
         self.tasks.iter().map(task).collect()
     }
 
+    /// Returns the last error or operation of a task.
+    pub(super) fn reason(&self, name: &str) -> String {
+        let task = self.tasks().into_iter().find(|it| it.name == name);
+        task.and_then(|it| it.reason).unwrap_or_default()
+    }
+
     /// Returns the state of a task, or `None` if it does not exist.
     pub(super) fn state(&self, name: &str) -> Option<&str> {
         let mut all = self.tasks.iter();
@@ -156,9 +160,20 @@ impl ObservedObjects {
     }
 }
 
+fn condition<'a>(object: &'a Value, kind: &str) -> &'a str {
+    let mut all = object["status"]["conditions"]
+        .as_array()
+        .into_iter()
+        .flatten();
+    all.find(|it| it["type"] == kind)
+        .map_or("", |it| text(&it["status"]))
+}
+
 fn task(task: &Value) -> TaskResult {
     let status = &task["status"];
-    let errors = status["lastErrors"].as_array();
+    let errors = status["lastErrors"]
+        .as_array()
+        .filter(|_| status["state"] != "Succeeded");
     let error = errors.and_then(|it| it.last()).map(|it| &it["description"]);
     let operation = &status["lastOperation"]["description"];
     let reasons = error.into_iter().chain([operation]);
@@ -180,7 +195,8 @@ pub(super) fn is_over(state: &str) -> bool {
 
 /// A member's self-reported status.
 struct Answer {
-    led: bool,
+    has_leader: bool,
+    is_leader: bool,
     votes: bool,
     applied: f64,
 }
@@ -203,7 +219,8 @@ fn ask(ip: IpAddr) -> Option<Answer> {
     }
     let is = |name: &str| all.get(name).map(|value| *value > 0.5);
     Some(Answer {
-        led: is("etcd_server_has_leader")?,
+        has_leader: is("etcd_server_has_leader")?,
+        is_leader: is("etcd_server_is_leader")?,
         votes: !is("etcd_server_is_learner")?,
         applied: *all.get("etcd_server_proposals_applied_total")?,
     })
@@ -277,7 +294,7 @@ mod tests {
             let start = std::time::Instant::now();
             let answer = loop {
                 match ask(ip.parse().unwrap()) {
-                    Some(answer) if answer.led => break answer,
+                    Some(answer) if answer.has_leader => break answer,
                     _ => assert!(start.elapsed() < Duration::from_secs(20)),
                 }
             };
@@ -287,11 +304,12 @@ mod tests {
 
     #[test]
     fn a_plan_counts_members_around() {
-        let pod = |name: &str| json!({ "kind": "Pod", "metadata": { "name": name, "namespace": NAMESPACE, "uid": name } });
-        let seen = ObservedObjects::of(&json!({ "items": [
-            { "kind": "Etcd", "metadata": { "name": ETCD }, "spec": { "replicas": 3 } },
-            pod("main-2"), pod("main-0"), pod("load"),
-        ] }));
+        let pod = |name: &str| json!({ "metadata": { "name": name, "namespace": NAMESPACE, "uid": name } });
+        let seen = ObservedObjects {
+            etcd: json!({ "spec": { "replicas": 3 } }),
+            tasks: Vec::new(),
+            pods: vec![pod("main-2"), pod("main-0"), pod("load")],
+        };
         assert_eq!(seen.member(5).unwrap().uid, "main-2");
         assert_eq!(seen.member(3).unwrap().uid, "main-0");
         assert!(seen.member(4).is_none());

@@ -44,6 +44,50 @@ pub(crate) enum Fault {
     StoreMute { seconds: u32 },
     /// The file system of all volumes is full.
     FullDisk { seconds: u32 },
+    /// Disrupts the node that the member runs on.
+    Node {
+        member: u32,
+        fault: NodeFault,
+        seconds: u32,
+    },
+    /// Changes the Etcd and reverts the change after `seconds`, as a revert in Git does.
+    Revert { change: Change, seconds: u32 },
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) enum NodeFault {
+    PowerOff,
+    /// Destroys the node and its volumes. A task replaces the member, and a new machine arrives when the fault ends.
+    Lose,
+    Drain,
+    /// Drops all packets of the node.
+    Isolate,
+    /// Drops the packets to and from other nodes. Clients and the API server still reach the node.
+    Partition,
+}
+
+/// A change of the Etcd that is reverted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) enum Change {
+    /// Requests the other etcd version.
+    Version,
+    /// Adds two members, for which there are no nodes.
+    Replicas,
+    /// Requests more CPUs than any node has.
+    Resources,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
+#[serde(rename_all = "camelCase")]
+pub(crate) enum Nodes {
+    /// All members share a node
+    #[value(name = "1")]
+    One,
+    /// Each member has its own node and zone
+    #[value(name = "3")]
+    Three,
 }
 
 impl Fault {
@@ -57,6 +101,7 @@ impl Fault {
             | Self::DeletePod { member }
             | Self::LoseVolume { member }
             | Self::Isolate { member, .. }
+            | Self::Node { member, .. }
             | Self::Part { member, .. } => Some(member),
             Self::KillOperator
             | Self::SkewOperator { .. }
@@ -64,13 +109,21 @@ impl Fault {
             | Self::HangApiServer { .. }
             | Self::StoreBusy { .. }
             | Self::StoreMute { .. }
+            | Self::Revert { .. }
             | Self::FullDisk { .. } => None,
         }
     }
 
     /// Returns whether the fault destroys a member's data.
     pub(crate) fn destroys(self) -> bool {
-        matches!(self, Self::LoseVolume { .. })
+        matches!(
+            self,
+            Self::LoseVolume { .. }
+                | Self::Node {
+                    fault: NodeFault::Lose,
+                    ..
+                }
+        )
     }
 
     /// Returns the duration in seconds, or `None` for an instantaneous fault.
@@ -84,6 +137,8 @@ impl Fault {
             | Self::HangApiServer { seconds }
             | Self::StoreBusy { seconds }
             | Self::StoreMute { seconds }
+            | Self::Node { seconds, .. }
+            | Self::Revert { seconds, .. }
             | Self::FullDisk { seconds } => Some(seconds),
             Self::KillMember { .. }
             | Self::KillStarter { .. }
@@ -112,6 +167,18 @@ impl Fault {
             Self::StoreBusy { .. } => "the object store returns 503",
             Self::StoreMute { .. } => "the object store does not respond",
             Self::FullDisk { .. } => "the volumes are full",
+            Self::Node { fault, .. } => match fault {
+                NodeFault::PowerOff => "a node is powered off",
+                NodeFault::Lose => "a node is lost",
+                NodeFault::Drain => "a node is drained",
+                NodeFault::Isolate => "a node is isolated",
+                NodeFault::Partition => "a node is partitioned from the other nodes",
+            },
+            Self::Revert { change, .. } => match change {
+                Change::Version => "a version change is reverted",
+                Change::Replicas => "an unschedulable scale-out is reverted",
+                Change::Resources => "an unschedulable CPU request is reverted",
+            },
         }
     }
 }
@@ -157,6 +224,10 @@ impl fmt::Display for Fault {
                 write!(f, "the object store does not respond for {seconds} s")
             }
             Self::FullDisk { seconds } => write!(f, "the volumes are full for {seconds} s"),
+            Self::Node {
+                member, seconds, ..
+            } => write!(f, "{} for {seconds} s, with member {member}", self.kind()),
+            Self::Revert { seconds, .. } => write!(f, "{} after {seconds} s", self.kind()),
         }
     }
 }
@@ -219,25 +290,44 @@ pub(crate) struct Turn<T> {
 pub(crate) struct Plan {
     pub seed: u64,
     pub minutes: u32,
+    pub nodes: Nodes,
     pub faults: Vec<Turn<Fault>>,
     pub rolls: Vec<Turn<Roll>>,
     pub tasks: Vec<Turn<Task>>,
 }
 
-/// The cluster size after scaling out. Plans never scale in.
+/// The cluster size after scaling out. Plans never scale in, and scale out only on a single node.
 const MEMBERS: u32 = 5;
 /// Every kind of fault occurs once before any kind repeats.
 const KINDS: usize = 16;
+/// The additional kinds on three nodes.
+const MULTI_NODE_KINDS: usize = 8;
 
 impl Plan {
+    /// Returns a plan without steps, for a scenario that acts on its own.
+    pub(crate) fn empty(seed: u64) -> Self {
+        Self {
+            seed,
+            minutes: 0,
+            nodes: Nodes::Three,
+            faults: Vec::new(),
+            rolls: Vec::new(),
+            tasks: Vec::new(),
+        }
+    }
+
     /// Generates slightly more steps than fit into `minutes`.
-    pub(crate) fn new(seed: u64, minutes: u32) -> Self {
+    pub(crate) fn new(seed: u64, minutes: u32, nodes: Nodes) -> Self {
+        let kinds = match nodes {
+            Nodes::One => KINDS,
+            Nodes::Three => KINDS + MULTI_NODE_KINDS,
+        };
         let seconds = minutes.max(1) * 60;
         let mut random = Random(seed ^ 0xfa01);
         let mut faults = Vec::new();
         let mut planned = 0;
         while planned < seconds {
-            for kind in random.shuffled(KINDS) {
+            for kind in random.shuffled(kinds) {
                 let (rest, what) = (random.between(3, 12), fault(kind, &mut random));
                 planned += rest + what.seconds().unwrap_or(0);
                 faults.push(Turn { rest, what });
@@ -247,7 +337,7 @@ impl Plan {
         let scaled = random.between(1, 3);
         let mut upgraded = false;
         let rolls = (0..2 + seconds / 30).map(|number| {
-            let what = if number == scaled {
+            let what = if number == scaled && nodes == Nodes::One {
                 Roll::Scale(MEMBERS)
             } else {
                 upgraded = !upgraded;
@@ -272,6 +362,7 @@ impl Plan {
         Self {
             seed,
             minutes,
+            nodes,
             faults,
             rolls,
             tasks,
@@ -287,10 +378,20 @@ const ALL_TASKS: [Task; 5] = [
     Task::CompactSnapshots,
 ];
 
-/// Generates a fault of one of the [`KINDS`].
+/// Generates a fault of one of the [`KINDS`] or [`MULTI_NODE_KINDS`].
 fn fault(kind: usize, random: &mut Random) -> Fault {
     let member = random.between(0, 14);
     let seconds = random.between(2, 15);
+    // The longer node faults outlast the toleration, so that Kubernetes evicts the node's pods.
+    let node = |fault| Fault::Node {
+        member,
+        fault,
+        seconds: seconds * 3,
+    };
+    let revert = |change| Fault::Revert {
+        change,
+        seconds: seconds * 2,
+    };
     match kind {
         0 => Fault::HangMember { member, seconds },
         1 => Fault::KillSidecar { member },
@@ -316,7 +417,15 @@ fn fault(kind: usize, random: &mut Random) -> Fault {
         },
         13 => Fault::FullDisk { seconds },
         14 => Fault::KillStarter { member },
-        _ => Fault::KillMember { member },
+        15 => Fault::KillMember { member },
+        16 => node(NodeFault::PowerOff),
+        17 => node(NodeFault::Lose),
+        18 => node(NodeFault::Drain),
+        19 => node(NodeFault::Isolate),
+        20 => node(NodeFault::Partition),
+        21 => revert(Change::Version),
+        22 => revert(Change::Replicas),
+        _ => revert(Change::Resources),
     }
 }
 
@@ -345,10 +454,13 @@ mod tests {
 
     #[test]
     fn a_seed_is_one_plan_and_another_seed_another() {
-        assert_eq!(Plan::new(7, 20), Plan::new(7, 20));
-        assert_ne!(Plan::new(7, 20).faults, Plan::new(8, 20).faults);
+        assert_eq!(Plan::new(7, 20, Nodes::One), Plan::new(7, 20, Nodes::One));
+        assert_ne!(
+            Plan::new(7, 20, Nodes::One).faults,
+            Plan::new(8, 20, Nodes::One).faults
+        );
         // A shorter plan is a prefix of a longer plan.
-        let (long, short) = (Plan::new(7, 20), Plan::new(7, 5));
+        let (long, short) = (Plan::new(7, 20, Nodes::One), Plan::new(7, 5, Nodes::One));
         assert!(long.faults.starts_with(&short.faults));
         assert!(long.rolls.starts_with(&short.rolls));
         assert!(long.tasks.starts_with(&short.tasks));
@@ -357,7 +469,7 @@ mod tests {
     #[test]
     fn everything_comes_up_and_lasts_long_enough() {
         for seed in 0..50 {
-            let plan = Plan::new(seed, 20);
+            let plan = Plan::new(seed, 20, Nodes::One);
             let kinds: Vec<_> = plan.faults.iter().map(|it| it.what.kind()).collect();
             for deck in kinds.chunks(KINDS) {
                 let different: BTreeSet<_> = deck.iter().collect();
@@ -377,7 +489,7 @@ mod tests {
     #[test]
     fn up_and_down_take_turns_and_once_it_is_scaled() {
         for seed in 0..50 {
-            let plan = Plan::new(seed, 20);
+            let plan = Plan::new(seed, 20, Nodes::One);
             let rolls: Vec<_> = plan.rolls.iter().map(|it| it.what).collect();
             let early = rolls.iter().take(4);
             let scaled = early.filter(|it| **it == Roll::Scale(MEMBERS)).count();
@@ -393,8 +505,16 @@ mod tests {
     }
 
     #[test]
+    fn three_nodes_add_node_faults_and_reverts_and_keep_three_members() {
+        let plan = Plan::new(1, 20, Nodes::Three);
+        let kinds: BTreeSet<_> = plan.faults.iter().map(|it| it.what.kind()).collect();
+        assert_eq!(kinds.len(), KINDS - 1 + MULTI_NODE_KINDS);
+        assert!(plan.rolls.iter().all(|it| it.what != Roll::Scale(MEMBERS)));
+    }
+
+    #[test]
     fn a_plan_survives_a_file() {
-        let plan = Plan::new(3, 1);
+        let plan = Plan::new(3, 1, Nodes::One);
         let text = serde_json::to_string(&plan).unwrap();
         assert_eq!(serde_json::from_str::<Plan>(&text).unwrap(), plan);
     }

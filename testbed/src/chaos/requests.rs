@@ -50,6 +50,11 @@ impl Rolls {
         }
     }
 
+    /// Requests a change that is not in the plan.
+    pub(super) fn request(&mut self, roll: Roll) {
+        self.state = State::Asking(roll);
+    }
+
     /// Advances the lane. Requests a new change only if `more` is true.
     pub(super) fn go_on(
         &mut self,
@@ -59,6 +64,7 @@ impl Rolls {
         log: &mut RunLog,
     ) {
         self.show(seen, log);
+        self.acknowledge(environment, seen, log);
         match &self.state {
             State::Resting(until) if *until <= Instant::now() && more => {
                 match self.turns.pop_front() {
@@ -69,7 +75,7 @@ impl Rolls {
             State::Resting(_) => {}
             State::Asking(roll) => {
                 let roll = *roll;
-                if patch(environment, &upgrade_spec(roll)).is_ok() {
+                if environment.patch(&upgrade_spec(roll)).is_ok() {
                     log.say(&format!("requested: {roll}"));
                     self.state = State::Asked(roll, Instant::now());
                 }
@@ -81,8 +87,6 @@ impl Rolls {
                     log.say(&format!("done after {took} s: {roll}"));
                     self.done.push(roll);
                     self.state = State::Resting(after(&self.turns));
-                } else {
-                    self.acknowledge(environment, seen, log);
                 }
             }
         }
@@ -90,12 +94,14 @@ impl Rolls {
 
     /// Returns why the requested change is unfinished, if there is one.
     pub(super) fn missing(&self, seen: &ObservedObjects) -> Option<String> {
-        let (State::Asked(roll, _) | State::Asking(roll)) = &self.state else {
-            return None;
-        };
         let upgrade = &seen.etcd["status"]["upgrade"];
         let (phase, message) = (text(&upgrade["phase"]), text(&upgrade["message"]));
-        Some(format!("{roll} is not done: {phase}: {message}"))
+        let change = match &self.state {
+            State::Asked(roll, _) | State::Asking(roll) => roll.to_string(),
+            State::Resting(_) if matches!(phase, "" | "Succeeded") => return None,
+            State::Resting(_) => "a revert".to_owned(),
+        };
+        Some(format!("{change} is not done: {phase}: {message}"))
     }
 
     /// Acknowledges a halted upgrade, as an administrator would.
@@ -107,18 +113,17 @@ impl Rolls {
             return;
         }
         let annotations = json!({ ACKNOWLEDGE_HALT: attempt });
-        if patch(
-            environment,
-            &json!({ "metadata": { "annotations": annotations } }),
-        )
-        .is_ok()
+        if environment
+            .patch(&json!({ "metadata": { "annotations": annotations } }))
+            .is_ok()
         {
             log.say(&format!("acknowledged: the halt of attempt {attempt}"));
             self.acknowledged = attempt;
         }
     }
 
-    fn show(&mut self, seen: &ObservedObjects, log: &mut RunLog) {
+    /// Logs the status of the upgrade if it has changed.
+    pub(super) fn show(&mut self, seen: &ObservedObjects, log: &mut RunLog) {
         let upgrade = &seen.etcd["status"]["upgrade"];
         let (phase, message) = (text(&upgrade["phase"]), text(&upgrade["message"]));
         let shown = format!("  upgrade {phase}: {message}");
@@ -135,11 +140,6 @@ fn upgrade_spec(roll: Roll) -> Value {
         Roll::Rollback => json!({ "spec": { "upgrade": { "enabled": false } } }),
         Roll::Scale(members) => json!({ "spec": { "replicas": members } }),
     }
-}
-
-fn patch(environment: &Environment, patch: &Value) -> Result<String, Box<dyn std::error::Error>> {
-    let patch = patch.to_string();
-    environment.kubectl(&["patch", "etcd", ETCD, "--type=merge", "--patch", &patch])
 }
 
 fn is_done(roll: Roll, seen: &ObservedObjects) -> bool {
@@ -200,8 +200,7 @@ impl Tasks {
                 let state = seen.state(name).unwrap_or_default();
                 let took = since.elapsed().as_secs();
                 if is_over(state) {
-                    let seen = seen.tasks().into_iter().find(|it| it.name == *name);
-                    let reason = seen.and_then(|it| it.reason).unwrap_or_default();
+                    let reason = seen.reason(name);
                     log.say(&format!(
                         "{state} after {took} s: {name}, a {task}: {reason}"
                     ));
@@ -226,6 +225,10 @@ pub(super) fn object(task: Task, name: &str) -> Value {
         } }),
         Task::CompactSnapshots => json!({ "onDemandSnapshotCompaction": {} }),
     };
+    task_with_config(name, &config)
+}
+
+pub(super) fn task_with_config(name: &str, config: &Value) -> Value {
     json!({
         "apiVersion": "druid.gardener.cloud/v1alpha1", "kind": "EtcdOpsTask",
         "metadata": { "name": name, "namespace": NAMESPACE },

@@ -7,10 +7,13 @@ use thiserror::Error;
 
 use druid_core::rehearse::demo::Account;
 
-use super::plan::{Fault, Plan, Roll};
+use super::plan::{Fault, Nodes, Plan, Roll};
+use super::write_probe::ClusterId;
 
 /// A run of at least this many minutes must inject every planned kind of fault.
 const EVERY_KIND: u32 = 10;
+/// The same on three nodes, where there are more kinds.
+const EVERY_MULTI_NODE_KIND: u32 = 15;
 
 /// A violated invariant.
 #[derive(Clone, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
@@ -53,6 +56,14 @@ pub(crate) enum Finding {
     },
     #[error("no upgrade or rollback was completed")]
     NoRoll,
+    #[error("several clusters acknowledged writes, in this order: {}", .0.join(", "))]
+    SeveralClusters(Vec<String>),
+    #[error("the cluster ID is unknown, because no member acknowledged a probe write")]
+    NoClusterId,
+    #[error("a write was acknowledged at revision {0}, which was already in use")]
+    ReusedRevision(i64),
+    #[error("a step failed: {0}")]
+    Step(String),
 }
 
 fn last(why: Option<&String>) -> String {
@@ -113,6 +124,23 @@ pub(crate) struct RunResult {
     pub faults: Vec<FaultResult>,
     /// The completed cluster changes.
     pub rolls: Vec<Roll>,
+    /// The clusters that acknowledged writes, with one entry per change.
+    pub cluster_ids: Vec<ClusterId>,
+    /// The number of entries in `cluster_ids` when a quorum-loss recovery was requested.
+    pub cluster_ids_before_recovery: Option<usize>,
+    pub reused_revision: Option<i64>,
+    /// Why the scenario or the fault injection ended early.
+    pub failed_step: Option<String>,
+    pub time_to_recover: Option<TimeToRecover>,
+}
+
+/// The time until all members were healthy, and all requested changes and tasks had finished.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct TimeToRecover {
+    pub seconds_since_first_fault: u64,
+    /// Counted from the end of the last fault.
+    pub seconds_since_last_fault: u64,
 }
 
 /// Returns all violated invariants.
@@ -130,6 +158,9 @@ pub(crate) fn judge(plan: &Plan, result: &RunResult) -> Vec<Finding> {
     if account.hash_kv.equal != Some(true) {
         findings.push(Finding::Unequal);
     }
+    findings.extend(require_one_cluster(result));
+    findings.extend(result.reused_revision.map(Finding::ReusedRevision));
+    findings.extend(result.failed_step.clone().map(Finding::Step));
     findings.extend(account.broken.iter().cloned().map(Finding::Load));
     if let Some((seconds, what)) = result.not_whole.clone() {
         findings.push(Finding::NotWhole { seconds, what });
@@ -139,6 +170,18 @@ pub(crate) fn judge(plan: &Plan, result: &RunResult) -> Vec<Finding> {
     findings.extend(result.restored.iter().cloned().map(Finding::Restored));
     findings.extend(calm(plan, result));
     findings
+}
+
+/// Only a recovery may change the cluster ID, and the old cluster must never acknowledge a write afterwards.
+fn require_one_cluster(result: &RunResult) -> Option<Finding> {
+    match result.cluster_ids.as_slice() {
+        [] => Some(Finding::NoClusterId),
+        [_] => None,
+        [_, _] if result.cluster_ids_before_recovery == Some(1) => None,
+        all => Some(Finding::SeveralClusters(
+            all.iter().map(ClusterId::to_string).collect(),
+        )),
+    }
 }
 
 /// Reports planned faults and changes that never happened.
@@ -154,9 +197,13 @@ fn calm(plan: &Plan, result: &RunResult) -> Vec<Finding> {
             why: skipped.and_then(|(_, it)| it.skipped.clone()),
         }
     });
-    let long = plan.minutes >= EVERY_KIND;
+    let long = match plan.nodes {
+        Nodes::One => plan.minutes >= EVERY_KIND,
+        Nodes::Three => plan.minutes >= EVERY_MULTI_NODE_KIND,
+    };
     let rolled = |it: &Roll| matches!(it, Roll::Upgrade | Roll::Rollback);
-    let calm = (!result.rolls.iter().any(rolled)).then_some(Finding::NoRoll);
+    let calm =
+        (!plan.rolls.is_empty() && !result.rolls.iter().any(rolled)).then_some(Finding::NoRoll);
     missing.filter(|_| long).chain(calm).collect()
 }
 
@@ -182,7 +229,7 @@ mod tests {
     use druid_core::rehearse::report::HashKv;
 
     fn plan() -> Plan {
-        Plan::new(1, EVERY_KIND)
+        Plan::new(1, EVERY_KIND, Nodes::One)
     }
 
     fn good() -> RunResult {
@@ -193,6 +240,7 @@ mod tests {
         RunResult {
             faults: plan().faults.iter().map(|it| took_place(it.what)).collect(),
             rolls: vec![Roll::Upgrade],
+            cluster_ids: vec![ClusterId(1)],
             account: Account {
                 linearizable: Some(true),
                 hash_kv: HashKv {
@@ -249,6 +297,10 @@ mod tests {
                 |it| it.account.hash_kv.equal = None,
                 "the members' data differs or could not be compared",
             ),
+            (
+                |it| it.reused_revision = Some(8),
+                "a write was acknowledged at revision 8, which was already in use",
+            ),
             (|it| it.account.broken.push("a gap".to_owned()), "a gap"),
             (
                 |it| it.not_whole = Some((240, "main-1 is not ready".to_owned())),
@@ -291,6 +343,41 @@ mod tests {
     }
 
     #[test]
+    fn only_a_recovery_may_change_the_cluster_id_and_only_once() {
+        let passes = |ids: &[u64], cluster_ids_before_recovery| {
+            let cluster_ids = ids.iter().copied().map(ClusterId).collect();
+            judge(
+                &plan(),
+                &RunResult {
+                    cluster_ids,
+                    cluster_ids_before_recovery,
+                    ..good()
+                },
+            )
+            .is_empty()
+        };
+        assert!(passes(&[1], Some(1)));
+        assert!(passes(&[1, 2], Some(1)));
+        assert!(!passes(&[], None));
+        assert!(!passes(&[1, 2], None));
+        assert!(!passes(&[1, 2], Some(2)));
+        assert!(!passes(&[1, 2, 1], Some(1)));
+    }
+
+    #[test]
+    fn a_scenario_needs_no_upgrade_but_must_complete_its_steps() {
+        let result = RunResult {
+            rolls: Vec::new(),
+            failed_step: Some("no leader".to_owned()),
+            ..good()
+        };
+        assert_eq!(
+            output_of(&Plan::empty(1), &result),
+            ["a step failed: no leader"]
+        );
+    }
+
+    #[test]
     fn always_skipped_fault_is_reported_with_the_last_reason() {
         let mut result = good();
         for seen in &mut result.faults {
@@ -302,7 +389,10 @@ mod tests {
             attempt: it has no pod)";
         assert_eq!(output_of(&plan(), &result), [expected]);
         // A short run need not cover every kind.
-        assert_eq!(output_of(&Plan::new(1, EVERY_KIND - 1), &result), [""; 0]);
+        assert_eq!(
+            output_of(&Plan::new(1, EVERY_KIND - 1, Nodes::One), &result),
+            [""; 0]
+        );
         // Once is enough.
         result.faults.push(FaultResult {
             fault: Fault::KillOperator,
