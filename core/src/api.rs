@@ -31,15 +31,17 @@ pub use etcd::{
     AdditionalPeerUrls, AdvertisedUrls, Backup, Bootstrap, BootstrapPhase, BootstrapRestore,
     BootstrapStatus, CaReference, ClientService, Compression, CrossVersionObjectReference, Etcd,
     EtcdConfig, EtcdMember, EtcdSpec, EtcdStatus, ExistingCluster, ExistingMember, HaltRecord,
-    JoinedCluster, JoinedMember, LeaderElection, MAX_MEMBERS, MemberRecord, MemberUrls, PeerTls,
-    ProblemRecord, ReplacementRecord, RevisionRecord, SchedulingConstraints, SharedConfig,
-    SnapshotCompaction, SnapshotRecord, Tls, Upgrade, UpgradeHistory, UpgradeMember, UpgradeRecord,
-    UpgradeSnapshot, UpgradeStatus, UrlsOfMembers, WaitRecord,
+    JoinedCluster, JoinedMember, LeaderElection, MAX_MEMBERS, Maintenance, ManagedSecret,
+    ManagedTls, MemberRecord, MemberUrls, PeerTls, ProblemRecord, ReplacementRecord,
+    RevisionRecord, SchedulingConstraints, SharedConfig, SnapshotCompaction, SnapshotRecord, Tls,
+    Upgrade, UpgradeHistory, UpgradeMember, UpgradeRecord, UpgradeSnapshot, UpgradeStatus,
+    UrlsOfMembers, WaitRecord,
 };
 pub use number::Int32;
 pub use ops_task::{
     EtcdOpsTask, EtcdOpsTaskConfig, EtcdOpsTaskSpec, EtcdOpsTaskStatus, InvalidConfigAnnotation,
     OnDemandMaintenance, OnDemandSnapshot, OnDemandSnapshotCompaction, RecoverFromQuorumLoss,
-    RestoreConfig, RestoreResult, TaskMember, TaskOperation, TaskResult, TaskSnapshot,
+    RecoveryTimeouts, ReplaceMember, ReplacementResult, RestoreConfig, RestoreResult, RotateCa,
+    TaskMember, TaskOperation, TaskResult, TaskSnapshot,
 };
 pub use time::Time;

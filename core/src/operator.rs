@@ -15,6 +15,7 @@ pub mod flags;
 pub mod gates;
 pub mod images;
 pub mod jobs;
+pub mod maintenance;
 pub mod metrics;
 pub mod ops_task;
 pub mod permissions;
@@ -24,6 +25,7 @@ pub mod render;
 pub mod rollout;
 pub mod secrets;
 pub mod status;
+pub mod tls;
 pub mod webhook;
 
 pub use config::{Config, ConfigErrors, LoadedConfig};

@@ -40,6 +40,8 @@ use tonic::{Response, Status, Streaming};
 
 use crate::web::UnixConnector;
 pub(crate) use endpoint::{Endpoint, ParseEndpointError};
+#[cfg(feature = "full")]
+pub(crate) use error::is_certificate_failure;
 pub(crate) use error::{Error, Kind};
 pub(crate) use http::{Compactions, Http};
 pub(crate) use login::Login;
@@ -559,6 +561,17 @@ impl Client {
     ) -> Result<(), Error> {
         let action = pb::alarm_request::AlarmAction::Deactivate;
         self.alarm(action, member, pb::AlarmType::Nospace, deadline)
+            .await
+    }
+
+    /// Disarms the CORRUPT alarm that names a member, which may have been removed.
+    pub(crate) async fn alarm_disarm_corrupt(
+        &self,
+        member: MemberId,
+        deadline: Duration,
+    ) -> Result<(), Error> {
+        let action = pb::alarm_request::AlarmAction::Deactivate;
+        self.alarm(action, member, pb::AlarmType::Corrupt, deadline)
             .await
     }
 

@@ -25,6 +25,7 @@ mod run;
 mod secrets;
 mod settings;
 pub(crate) mod store;
+mod tls;
 mod watch;
 mod webhook;
 mod workqueue;

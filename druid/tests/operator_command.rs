@@ -560,7 +560,6 @@ fn the_manifests_grant_only_the_required_permissions() {
         cluster.kubectl(&[account, "create", "--filename", file.to_str().unwrap()]);
     }
     for (verb, resource) in [
-        ("create", "secrets"),
         ("get", "nodes"),
         ("create", "pods"),
         ("create", "persistentvolumeclaims"),

@@ -7,6 +7,7 @@
 mod backup;
 mod bootstrap;
 mod external;
+mod maintenance;
 mod member;
 mod record;
 mod rules;
@@ -31,6 +32,7 @@ pub use self::external::{
     AdvertisedUrls, ExistingCluster, ExistingMember, JoinedCluster, JoinedMember, MemberUrls,
     UrlsOfMembers,
 };
+pub use self::maintenance::Maintenance;
 pub use self::member::{AdditionalPeerUrls, ClientService, EtcdConfig};
 pub use self::record::{
     HaltRecord, MemberRecord, ProblemRecord, ReplacementRecord, SnapshotRecord, UpgradeRecord,
@@ -38,7 +40,7 @@ pub use self::record::{
 };
 pub(super) use self::rules::ROOT_RULES;
 pub use self::status::{CrossVersionObjectReference, EtcdMember, EtcdStatus};
-pub use self::tls::{CaReference, PeerTls, Tls};
+pub use self::tls::{CaReference, ManagedSecret, ManagedTls, PeerTls, Tls};
 pub use self::upgrade::{
     RevisionRecord, Upgrade, UpgradeHistory, UpgradeMember, UpgradeSnapshot, UpgradeStatus,
 };
@@ -175,6 +177,12 @@ pub struct EtcdSpec {
     pub etcd: EtcdConfig,
     /// Configuration of backups and the sidecar container.
     pub backup: Backup,
+    /// Certificates that the operator issues and renews. Default: none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tls: Option<ManagedTls>,
+    /// Automatic defragmentation, recovery from NOSPACE, and hash comparison. Default: enabled.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub maintenance: Option<Maintenance>,
     /// Configuration shared by etcd and the sidecar.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub shared_config: Option<SharedConfig>,

@@ -23,6 +23,7 @@ mod healing;
 mod image_check_job;
 mod inputs;
 mod lease;
+mod managed_tls;
 mod meta;
 mod objects;
 mod owned;
@@ -41,6 +42,7 @@ mod store;
 
 #[cfg(test)]
 mod tests;
+mod tuning;
 
 pub mod deviations;
 pub mod stored;
@@ -53,16 +55,17 @@ pub use copy_job::{
     Bucket, COPY_JOB, CopySpec, Wait, accepts_loss, copy_accepts_loss, copy_job, copy_job_name,
 };
 pub use difference::{Difference, compare};
-pub use disruption_budget::disruption_budget;
+pub use disruption_budget::{disruption_budget, required_pods};
 pub use external_members::Source;
 pub use healing::{applicable, before_apply};
 pub use image_check_job::{IMAGE_CHECK, image_check_job};
 pub use inputs::{BUCKETS, HostPaths, Images, Release, RenderInputs, Settings};
 pub use lease::{member_leases, snapshot_leases};
+pub(crate) use managed_tls::check_tls_change;
 pub(crate) use meta::of_etcd as owned_metadata;
 pub use meta::owner_labels;
 pub use objects::{Objects, Runtime, Services, objects};
-pub use ownership::{NotOwned, check_ownership};
+pub use ownership::{NotOwned, check_ownership, detach, is_owned_by};
 pub use problem::{Notice, SpecError, SpecErrors};
 pub use secrets::{
     CertificateReference, SecretReference, TLS_CERTIFICATE, certificates, missing_secrets,
@@ -77,3 +80,4 @@ pub use spec::{
 };
 pub use stateful_set::stateful_set;
 pub use store::{Cloud, Provider, Store};
+pub use tuning::Tuning;

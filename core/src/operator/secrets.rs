@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::api::{Etcd, names};
+use crate::api::{Etcd, ManagedSecret, names};
 use crate::operator::render::secret_references;
 
 /// The metadata of a Secret.
@@ -24,6 +24,19 @@ pub struct Change {
     pub finalizers: Vec<String>,
 }
 
+/// Returns the names of the Secrets that an Etcd depends on.
+pub fn used_secrets(etcd: &Etcd) -> BTreeSet<String> {
+    let managed = etcd
+        .metadata
+        .name
+        .as_deref()
+        .filter(|_| etcd.spec.has_managed_tls());
+    let referenced = secret_references(etcd).into_iter().map(|it| it.name);
+    referenced
+        .chain(managed.map(ManagedSecret::ca_name))
+        .collect()
+}
+
 /// Returns the finalizer updates for a namespace. `etcds` must contain all of its Etcds, with `None` for each
 /// unreadable object.
 pub fn changes<'a>(
@@ -34,7 +47,7 @@ pub fn changes<'a>(
     let mut all_known = true;
     for etcd in etcds {
         match etcd {
-            Some(etcd) => needed.extend(secret_references(etcd).into_iter().map(|it| it.name)),
+            Some(etcd) => needed.extend(used_secrets(etcd)),
             None => all_known = false,
         }
     }

@@ -5,6 +5,7 @@ use std::fmt::Write as _;
 use std::path::Path;
 
 use druid_core::backup::Hole;
+use druid_core::operator::ops_task::replacement::ReplacementBlocker;
 use druid_core::operator::ops_task::{RecoveryBlocker, TaskFailure, Unsupported};
 use druid_core::operator::render::SpecError;
 use jiff::SignedDuration;
@@ -138,6 +139,15 @@ fn without_quorum() -> Vec<TaskFailure> {
         RecoveryBlocker::NoDataReport(text("main-2")),
         RecoveryBlocker::TwoClusters(member("main-0"), member("main-2")),
         RecoveryBlocker::NoData,
+        RecoveryBlocker::NotRestarted(text("main-0")),
+        RecoveryBlocker::BrokenDisk {
+            member: member("main-0"),
+            why: text("Read-only file system"),
+        },
+        RecoveryBlocker::RunsOnLostClaim(member("main-0")),
+        RecoveryBlocker::OutsideMembers(text("next-0, next-1")),
+        RecoveryBlocker::RivalTask(text("next-recover")),
+        RecoveryBlocker::TwoBackups,
         RecoveryBlocker::SeedTimeout(text("main-0 to serve")),
         RecoveryBlocker::JoinTimeout(text("main-2 to join as a voting member")),
         RecoveryBlocker::HashMismatch(81),
@@ -158,6 +168,39 @@ fn without_quorum() -> Vec<TaskFailure> {
         what: text("patching Lease main-0"),
         why: text("refused"),
     });
+    all
+}
+
+/// Returns the failures of a member replacement.
+fn replacement() -> Vec<TaskFailure> {
+    let text = str::to_owned;
+    let refusals = [
+        ReplacementBlocker::NoSuchMember {
+            name: text("main-7"),
+            pods: ["main-0", "main-1", "main-2"].map(text).into(),
+        },
+        ReplacementBlocker::OnlyMember("main-0".into()),
+        ReplacementBlocker::AlreadyReplaced("main-1".into()),
+        ReplacementBlocker::MembersUnknown(text("no member responds")),
+        ReplacementBlocker::NoQuorum {
+            serving: 1,
+            needed: 2,
+            down: vec![text("main-2 is not ready")],
+        },
+        ReplacementBlocker::PeerDown("main-2".into()),
+        ReplacementBlocker::Moving("next-0".into()),
+        ReplacementBlocker::LastOnVersion("3.4".parse().unwrap()),
+        ReplacementBlocker::NotComparable(text("the members have different compact revisions")),
+        ReplacementBlocker::NoAgreement,
+    ];
+    let mut all = Vec::from(refusals.map(TaskFailure::ReplacementRefused));
+    all.extend([
+        TaskFailure::ReplacementFailed(ReplacementBlocker::NewMemberDiffers),
+        TaskFailure::ReplacementFailed(ReplacementBlocker::TimedOut(text("pod main-1 to get a node and a volume"))),
+        TaskFailure::CaRotationRefused(text("the Etcd does not use spec.tls.managed; rotate your own CAs in their Secrets (docs/tls.md)")),
+        TaskFailure::CaRotationFailed(text("the Etcd is hibernated; fix the cause, and create a new task, which continues the rotation")),
+        TaskFailure::ReplacementStep { step: text("Deleting the PVC"), why: text("refused") },
+    ]);
     all
 }
 
@@ -188,7 +231,15 @@ fn after() -> Vec<TaskFailure> {
 #[test]
 fn every_failure_matches_its_golden_message() {
     let mut text = String::new();
-    for problem in [before(), meanwhile(), without_quorum(), after()].concat() {
+    for problem in [
+        before(),
+        meanwhile(),
+        without_quorum(),
+        replacement(),
+        after(),
+    ]
+    .concat()
+    {
         let again = if problem.is_transient() {
             "again"
         } else {

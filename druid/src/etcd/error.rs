@@ -11,6 +11,8 @@ use tonic::{Code, Status};
 use super::Endpoint;
 
 const HANDSHAKE_EOF: &str = "tls handshake eof";
+const UNTRUSTED_SERVER: &str = "the member's certificate is not valid";
+const REJECTED_CLIENT: &str = "the member rejected the TLS handshake";
 const NOT_TLS: &str =
     "the member does not appear to use TLS on this port; use http:// instead of https://";
 
@@ -263,9 +265,15 @@ fn causes<'a>(error: &'a (dyn StdError + 'static)) -> Vec<&'a (dyn StdError + 's
     found
 }
 
+/// Returns whether the message of a failed call reports that either side rejected a certificate.
+#[cfg(feature = "full")]
+pub(crate) fn is_certificate_failure(message: &str) -> bool {
+    message.contains(UNTRUSTED_SERVER) || message.contains(REJECTED_CLIENT)
+}
+
 fn tls_advice(error: &rustls::Error) -> String {
     if let rustls::Error::InvalidCertificate(why) = error {
-        format!("the member's certificate is not valid ({why:?}); --cacert must name its CA")
+        format!("{UNTRUSTED_SERVER} ({why:?}); --cacert must name its CA")
     } else if matches!(error, rustls::Error::AlertReceived(_)) {
         refused_certificate(&error.to_string())
     } else if matches!(error, rustls::Error::InvalidMessage(_)) {
@@ -277,6 +285,6 @@ fn tls_advice(error: &rustls::Error) -> String {
 
 fn refused_certificate(alert: &str) -> String {
     format!(
-        "the member rejected the TLS handshake ({alert}); set --cert and --key to a client certificate that it trusts"
+        "{REJECTED_CLIENT} ({alert}); set --cert and --key to a client certificate that it trusts"
     )
 }

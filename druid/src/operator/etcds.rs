@@ -10,10 +10,13 @@ mod children;
 mod claims;
 mod cluster_objects;
 mod disruption_budget;
+mod fence;
 mod hibernation;
 mod images;
 mod in_sync;
 mod invalid_spec;
+mod local_store;
+mod maintenance;
 mod member_access;
 mod members;
 mod metrics;
@@ -32,12 +35,14 @@ mod roll;
 mod rollout;
 mod scale_in;
 mod scale_out;
+mod sharing;
 mod sidecar;
 #[cfg(test)]
 mod simulation;
 mod source;
 mod state;
 mod sync;
+mod tls;
 mod wal_replay;
 mod watches;
 mod write_gap;
@@ -48,6 +53,7 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use druid_core::operator::config::EtcdController;
+use druid_core::operator::etcds::local_store::SeenNodes;
 use druid_core::operator::etcds::{Releases, UpgradeProgress, UpgradeSlots};
 use druid_core::operator::gates::Gates;
 use druid_core::operator::images::ImageVector;
@@ -58,6 +64,7 @@ use k8s_openapi::api::core::v1::LocalObjectReference;
 use kube::Client;
 
 pub(super) use apis::{Apis, changes, warning};
+pub(super) use member_access::replacement::ReplacementSurvey;
 pub(super) use member_access::{Cluster, Survivors};
 pub(crate) use metrics::Counts;
 
@@ -123,6 +130,7 @@ struct Context {
     queue: workqueue::Sender,
     /// Whether the Etcd CRD pruned the mirror of the operator's state from the last status that was written.
     status_is_pruned: AtomicBool,
+    seen_nodes: Mutex<SeenNodes>,
 }
 
 impl Context {
@@ -174,6 +182,7 @@ impl Context {
             upgrade_slots: Mutex::new(UpgradeSlots::new(max_upgrades)),
             queue,
             status_is_pruned: AtomicBool::new(false),
+            seen_nodes: Mutex::default(),
         }
     }
 
@@ -238,6 +247,7 @@ impl Context {
 pub(crate) async fn run(
     client: Client,
     settings: Settings,
+    (queue, changes): (workqueue::Sender, workqueue::Receiver),
     shutdown: impl Future<Output = ()> + Send,
 ) {
     let releases = match Releases::new(&settings.images) {
@@ -247,7 +257,6 @@ pub(crate) async fn run(
             return;
         }
     };
-    let (queue, changes) = workqueue::channel();
     let context = Context::new(client, settings, releases, Network::Real, queue);
     tokio::select! {
         () = reconcile_all(Arc::new(context), changes) => {}

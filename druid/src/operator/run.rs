@@ -284,6 +284,7 @@ fn tasks(
         concurrent_syncs: NonZeroU16::try_from(workers).unwrap_or(NonZeroU16::MAX),
         limits: Limits::default(),
         namespace: None,
+        watched: bounds.namespaces.clone(),
         host_paths: bounds.host_paths.clone(),
         instance: myself.pod.clone(),
         metrics_wait: GoDuration(metrics_wait.unwrap_or_default().unsigned_abs()),
@@ -446,13 +447,27 @@ impl Operator {
             }));
         }
         let (client, mut stopped) = (self.client.clone(), self.stopped.clone());
+        let etcd_channel = super::workqueue::channel();
+        let etcd_queue = etcd_channel.0.clone();
         controllers.spawn(CONTROLLER.scope("secret", async move {
-            secrets::run(client, self.secrets, stop_requested(&mut stopped)).await;
+            secrets::run(
+                client,
+                self.secrets,
+                etcd_queue,
+                stop_requested(&mut stopped),
+            )
+            .await;
             "Secret"
         }));
         let (client, mut stopped) = (self.client, self.stopped.clone());
         controllers.spawn(CONTROLLER.scope("etcd", async move {
-            etcds::run(client, self.etcds, stop_requested(&mut stopped)).await;
+            etcds::run(
+                client,
+                self.etcds,
+                etcd_channel,
+                stop_requested(&mut stopped),
+            )
+            .await;
             "Etcd"
         }));
         let mut stopped = self.stopped.clone();

@@ -26,15 +26,16 @@ pub(crate) struct Settings {
     pub(crate) namespaces: Namespaces,
 }
 
-/// Runs the controller until `shutdown` completes.
+/// Runs the controller until `shutdown` completes. Its watch also sends the Etcds of a changed Secret to `etcd_queue`.
 pub(crate) async fn run(
     client: Client,
     settings: Settings,
+    etcd_queue: workqueue::Sender,
     shutdown: impl Future<Output = ()> + Send,
 ) {
     let (queue, changes) = workqueue::channel();
     for namespace in settings.namespaces.watched() {
-        watches::start_watches(&client, namespace, &queue);
+        watches::start_watches(&client, namespace, &queue, etcd_queue.clone());
     }
     let workers = usize::try_from(settings.workers.get()).unwrap_or(usize::MAX);
     let reconcile = |key: super::object_key::ObjectKey, _| {

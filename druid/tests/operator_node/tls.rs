@@ -1,6 +1,8 @@
 //! TLS for clients, peers and sidecars, each with its own CA. Only the leader's sidecar receives snapshot requests.
 //! During a rolling update, Secrets are deleted and then recreated with new certificates from the same CA.
 
+pub(crate) mod managed;
+
 use std::time::Duration;
 
 use base64::Engine as _;
@@ -10,7 +12,7 @@ use serde_json::{Value, json};
 use super::edits::{held, upgrade};
 use test_support::ca::Authority;
 use test_support::operator::etcd::{Address, Tls};
-use test_support::operator::namespace::{Namespace, enabled};
+use test_support::operator::namespace::{Namespace, condition, enabled};
 use test_support::operator::writer::Writer;
 use test_support::operator::{NEW, OLD, Operator, eventually};
 
@@ -107,6 +109,58 @@ fn await_expiries(ns: &Namespace) {
         };
         certificates.iter().all(reported).then_some(())
     });
+}
+
+#[test]
+#[ignore = "slow: three rolling updates"]
+fn own_secrets_are_added_to_a_running_cluster_and_their_ca_is_rotated() {
+    let Some(operator) = Operator::shared() else {
+        return;
+    };
+    let _shared = Operator::share();
+    let ns = Namespace::new(operator, "tls-own-ca");
+    let mut spec = ns.spec("main");
+    ns.ready("main", &spec);
+    let writer = Writer::start(Address::plain(ns.client("main")));
+    let (old, tls) = on_all_paths(&ns, &mut spec);
+    let address = |tls| Address {
+        ip: ns.client("main"),
+        tls: Some(tls),
+    };
+    ns.patch("main", &json!({ "spec": spec }));
+    let writer = writer.move_to(address(tls));
+    managed::await_peer_tls(&ns, true);
+
+    let mut new = Authority::new();
+    let (certificate, key) = new.issue(&["client".to_owned()]);
+    let untrusted = secret(
+        &ns,
+        "client-client",
+        &[("tls.crt", &certificate), ("tls.key", &key)],
+    );
+    ns.operator.cluster.apply(&[untrusted]);
+    let handshakes = |status| {
+        ns.until("main", "reports handshakes", |it| {
+            (condition(it, "TLSHandshakeSucceeded") == status).then_some(())
+        })
+    };
+    handshakes("False");
+    path(&ns, "client", &old);
+    handshakes("True");
+
+    let (before, since) = (ns.pods("main"), ns.mark());
+    new.pem += &old.pem;
+    ns.operator
+        .cluster
+        .apply(&[secret(&ns, "client-ca", &[("ca.crt", &new.pem)])]);
+    for pods in 1..=3 {
+        eventually("a pod is replaced", || {
+            (ns.restarts_since(since).len() >= pods).then_some(())
+        });
+    }
+    managed::await_peer_tls(&ns, true);
+    writer.move_to(address(path(&ns, "client", &new))).finish();
+    ns.restarted_once("main", &before, since);
 }
 
 #[test]

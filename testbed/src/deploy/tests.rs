@@ -192,13 +192,16 @@ fn image_vector_overrides_every_member_image() {
 }
 
 #[test]
-fn rbac_has_no_wildcards_and_cannot_create_or_delete_secrets() {
+fn rbac_has_no_wildcards_and_cannot_delete_secrets() {
     for rule in rules() {
         let text = rule.to_string();
         assert!(!text.contains('*'), "{text}");
         let is = |resource: &str| rule["resources"] == json!([resource]);
         if is("secrets") {
-            assert_eq!(rule["verbs"], json!(["get", "list", "patch", "watch"]));
+            assert_eq!(
+                rule["verbs"],
+                json!(["create", "get", "list", "patch", "watch"])
+            );
         }
     }
 }

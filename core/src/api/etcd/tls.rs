@@ -1,8 +1,11 @@
 //! TLS configuration: references to the Secrets that contain certificates.
 
+use std::borrow::Cow;
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::{Etcd, EtcdSpec};
 use crate::api::SecretReference;
 
 /// TLS configuration of a server and its clients.
@@ -56,4 +59,87 @@ pub struct CaReference {
     /// Key of the CA certificate in the Secret. Default: `ca.crt`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub data_key: Option<String>,
+}
+
+/// Certificates that the operator issues and renews.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct ManagedTls {
+    /// Whether the operator provides mutual TLS for clients, peers and the sidecar. Applications mount the Secret
+    /// `NAME-client-tls`. Excludes `clientUrlTls`, `peerUrlTls` and `backup.tls`. To disable it, set it to false;
+    /// removing the field is refused. Default: false.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub managed: Option<bool>,
+    /// Additional DNS names or IP addresses in the server certificate.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 100))]
+    pub dns_names: Option<Vec<String>>,
+}
+
+/// A Secret with a managed certificate, its key and its CA bundle.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ManagedSecret {
+    Client,
+    Peer,
+    /// Served by etcd's client port and by the sidecar.
+    Server,
+}
+
+impl ManagedSecret {
+    /// In the order of writing, so that a pod that serves a new certificate also has the new client certificate.
+    pub const ALL: [Self; 3] = [Self::Client, Self::Peer, Self::Server];
+
+    pub fn name(self, etcd: &str) -> String {
+        match self {
+            Self::Client => format!("{etcd}-client-tls"),
+            Self::Peer => format!("{etcd}-peer-tls"),
+            Self::Server => format!("{etcd}-server-tls"),
+        }
+    }
+
+    /// Returns the name of the Secret with the CA keys.
+    pub fn ca_name(etcd: &str) -> String {
+        format!("{etcd}-ca-keys")
+    }
+}
+
+impl EtcdSpec {
+    pub fn has_managed_tls(&self) -> bool {
+        self.tls.as_ref().is_some_and(|it| it.managed == Some(true))
+    }
+}
+
+impl Etcd {
+    /// Returns the spec with `tls.managed` expanded into Secret references.
+    pub fn expanded_spec(&self) -> Cow<'_, EtcdSpec> {
+        if !self.spec.has_managed_tls() {
+            return Cow::Borrowed(&self.spec);
+        }
+        let name =
+            |it: ManagedSecret| Some(it.name(self.metadata.name.as_deref().unwrap_or_default()));
+        let secret = |it| SecretReference {
+            name: name(it),
+            ..SecretReference::default()
+        };
+        let ca = |it| CaReference {
+            name: name(it),
+            ..CaReference::default()
+        };
+        let clients = || Tls {
+            ca: ca(ManagedSecret::Server),
+            server: secret(ManagedSecret::Server),
+            client: Some(secret(ManagedSecret::Client)),
+        };
+        let mut spec = self.spec.clone();
+        spec.etcd.client_url_tls.get_or_insert_with(clients);
+        spec.backup.tls.get_or_insert_with(clients);
+        spec.etcd.peer_url_tls.get_or_insert_with(|| PeerTls {
+            ca: ca(ManagedSecret::Peer),
+            server: secret(ManagedSecret::Peer),
+            client: None,
+            // The check needs reverse DNS and the cluster domain, and the peer CA signs for this Etcd only.
+            skip_client_san_verification: Some(true),
+        });
+        Cow::Owned(spec)
+    }
 }

@@ -2,8 +2,9 @@
 
 use serde_json::Value;
 
+use super::sharing::{Role, Stop, stop};
 use crate::api::{Etcd, EtcdSpec, EtcdStatus, names};
-use crate::operator::render::{Spec, SpecError, SpecErrors};
+use crate::operator::render::{Spec, SpecError, SpecErrors, check_tls_change};
 
 /// The spec that is reconciled.
 #[derive(Clone, Debug, PartialEq)]
@@ -40,7 +41,14 @@ pub fn effective_spec(etcd: &Etcd, approved: bool) -> Result<EffectiveSpec, Spec
         Ok(spec) => spec.pods.as_ref().err().cloned(),
         Err(problems) => Some(problems.clone()),
     };
-    let problems = problems.map(|it| it.0).unwrap_or_default();
+    let mut problems = problems.map(|it| it.0).unwrap_or_default();
+    let had_tls = status
+        .and_then(|it| it.observed_spec.as_ref()?.get("tls"))
+        .is_some();
+    if had_tls || etcd.spec.has_managed_tls() {
+        problems
+            .extend(last_applied(etcd).and_then(|(applied, _)| check_tls_change(&applied, etcd)));
+    }
     if (!is_approved || !problems.is_empty())
         && let Some((etcd, spec)) = last_applied(etcd)
     {
@@ -77,6 +85,42 @@ impl EffectiveSpec {
         if hibernates || replicas >= members || !self.spec.has_pods() {
             return self;
         }
+        let mut previous = self.previous(known, members);
+        previous.after_scale_in = Some(Box::new(self));
+        previous
+    }
+
+    /// Withholds a replica count that a move does not allow, and returns why. `in_set` is the StatefulSet's count.
+    pub fn limit_for_move(&mut self, in_set: u16) -> Option<&'static str> {
+        let (role, replicas) = (Role::of(&self.etcd), self.spec.replicas);
+        if role == Role::Retired && replicas > 0 {
+            (self.spec.replicas, self.newest) = (0, false);
+            return Some(
+                "the cluster has moved to another Etcd; set spec.replicas to 0, or delete this Etcd",
+            );
+        }
+        if in_set == 0 || stop(&self.etcd) != Stop::AfterMove {
+            return None;
+        }
+        let known = last_applied(&self.etcd).filter(|(_, it)| it.replicas > 0);
+        let members = known.as_ref().map_or(in_set, |(_, it)| it.replicas);
+        // The target's spec lists the members of the source, so a source cannot scale either.
+        let is_withheld = replicas == 0 || role == Role::Source && replicas != members;
+        if is_withheld {
+            let source = self.spec.source.clone();
+            *self = self.previous(known, members);
+            self.spec.source = source;
+        }
+        if self.etcd.metadata.deletion_timestamp.is_some() {
+            return Some(
+                "the deletion waits until the move has ended; see the condition ClusterShared",
+            );
+        }
+        is_withheld.then_some("the change of spec.replicas waits until the move has ended; see the condition ClusterShared")
+    }
+
+    /// Returns the last applied spec. If that is not `known`, suspends this spec at the given number of members.
+    fn previous(&self, known: Option<(Etcd, Spec)>, members: u16) -> Self {
         let (etcd, spec) = known.unwrap_or_else(|| {
             let mut spec = self.spec.clone();
             (spec.replicas, spec.suspended) = (members, true);
@@ -88,7 +132,7 @@ impl EffectiveSpec {
             applies: self.applies,
             newest: false,
             problems: self.problems.clone(),
-            after_scale_in: Some(Box::new(self)),
+            after_scale_in: None,
         }
     }
 }
@@ -257,6 +301,35 @@ mod tests {
                 found.clone().with_all_members(in_set),
                 found,
                 "{replicas} {in_set}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_joined_source_keeps_its_replicas_and_a_retired_source_gets_none() {
+        for (reason, replicas, in_set, expected) in [
+            ("MoveSource", 0, 3, 3),
+            ("MoveSource", 5, 3, 3),
+            ("MoveSource", 3, 0, 3),
+            ("MoveSourceStopped", 0, 3, 0),
+            ("Retired", 3, 0, 0),
+        ] {
+            let mut etcd = scaled(true, replicas);
+            let condition = json!([{
+                "type": "ClusterShared", "status": "", "reason": reason, "message": "",
+                "lastTransitionTime": "", "lastUpdateTime": "",
+            }]);
+            etcd.status.as_mut().unwrap().conditions = serde_json::from_value(condition).unwrap();
+            let mut found = effective_spec(&etcd, true).unwrap();
+            assert_eq!(
+                found.limit_for_move(in_set).is_some(),
+                replicas != expected,
+                "{reason} {replicas}"
+            );
+            assert_eq!(
+                found.with_all_members(in_set).spec.replicas,
+                expected,
+                "{reason} {replicas}"
             );
         }
     }

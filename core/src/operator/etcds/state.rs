@@ -12,10 +12,14 @@ use serde_json::Value;
 use thiserror::Error;
 
 use super::pinned_images::PinnedImages;
+use super::sharing::Role;
+use crate::api::names::MAINTENANCE;
 use crate::api::upgrade_settings::{UPGRADE_ANNOTATION, valid_upgrade_annotation};
 use crate::api::{BootstrapStatus, Etcd, EtcdStatus, UpgradeRecord, UpgradeStatus};
 use crate::etcd::version::Version;
-use crate::operator::render::{Identity, owned_metadata};
+use crate::operator::maintenance::{self, History};
+use crate::operator::render::{Identity, detach, owned_metadata};
+use crate::operator::tls::TlsState;
 
 /// The value of the ConfigMap's component label.
 pub const COMPONENT: &str = "etcd-operator-state";
@@ -43,6 +47,14 @@ pub struct State {
     /// that must not resume a paused upgrade.
     #[serde(skip_serializing_if = "Option::is_none")]
     upgrade_annotation: Option<String>,
+    /// The last valid value of [`MAINTENANCE`], for the same reason.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    maintenance_annotation: Option<String>,
+    #[serde(skip_serializing_if = "History::is_empty")]
+    pub maintenance: History,
+    /// Whether the ConfigMap has no owner reference, like the other objects of an Etcd that shares its cluster.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    is_detached: bool,
     /// The etcd version that was the target when a version was last approved.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub approved_version: Option<Version>,
@@ -52,6 +64,8 @@ pub struct State {
     /// The etcd image of each version in use.
     #[serde(skip_serializing_if = "PinnedImages::is_empty")]
     pub pinned_images: PinnedImages,
+    #[serde(skip_serializing_if = "TlsState::is_empty")]
+    pub tls: TlsState,
 }
 
 /// The content of the ConfigMap: the state, and the Etcd as the writer had read it.
@@ -136,9 +150,13 @@ impl State {
             status.upgrade.clone_from(&self.upgrade);
             status.bootstrap.clone_from(&self.bootstrap);
         }
-        if let Some(value) = &self.upgrade_annotation {
+        for (name, value) in [
+            (UPGRADE_ANNOTATION, &self.upgrade_annotation),
+            (MAINTENANCE, &self.maintenance_annotation),
+        ] {
+            let Some(value) = value else { continue };
             let annotations = etcd.metadata.annotations.get_or_insert_default();
-            let entry = annotations.entry(UPGRADE_ANNOTATION.to_owned());
+            let entry = annotations.entry(name.to_owned());
             entry.or_insert_with(|| value.clone());
         }
     }
@@ -153,9 +171,15 @@ impl State {
             upgrade: status.and_then(|it| it.upgrade.clone()),
             bootstrap: status.and_then(|it| it.bootstrap.clone()),
             upgrade_annotation: annotation.or(self.upgrade_annotation.as_ref()).cloned(),
+            maintenance_annotation: maintenance::valid_annotation(etcd)
+                .or(self.maintenance_annotation.as_ref())
+                .cloned(),
+            maintenance: self.maintenance.clone(),
+            is_detached: Role::recorded(status).is_shared(),
             approved_version: self.approved_version,
             pod_specs: self.pod_specs.clone(),
             pinned_images: self.pinned_images.clone(),
+            tls: self.tls.clone(),
         }
     }
 
@@ -172,8 +196,14 @@ impl State {
             replaced_record: upgrade.and_then(|it| it.record.clone()),
             state: self.clone(),
         };
+        let mut metadata = owned_metadata(identity, config_map_name(&identity.name), COMPONENT);
+        if self.is_detached {
+            detach(&mut metadata);
+            // The ConfigMap is written with a merge patch, which would keep an omitted list.
+            metadata.owner_references = Some(Vec::new());
+        }
         Ok(ConfigMap {
-            metadata: owned_metadata(identity, config_map_name(&identity.name), COMPONENT),
+            metadata,
             data: Some([(KEY.to_owned(), serde_json::to_string(&document)?)].into()),
             ..ConfigMap::default()
         })

@@ -10,10 +10,13 @@ use crate::api::EtcdSpec;
 use crate::etcd::member_template::TemplateHash;
 
 /// Spec fields that require no restart: they concern other objects or the replica count, or are immutable.
-const IGNORED_FIELDS: [&[&str]; 9] = [
+const IGNORED_FIELDS: [&[&str]; 11] = [
     &["replicas"],
     &["persistentVolumeClaimRetentionPolicy"],
     &["upgrade"],
+    &["maintenance"],
+    // The Secret references that it expands to are part of the fingerprint.
+    &["tls"],
     &["selector"],
     &["storageClass"],
     &["storageCapacity"],

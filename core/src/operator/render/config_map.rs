@@ -12,6 +12,7 @@ use super::inputs::Release;
 use super::meta;
 use super::spec::{AdvertisedUrls, Spec};
 use crate::etcd::snapshot_file::hex;
+use crate::etcd::version::Minor;
 
 /// The only key of the ConfigMap.
 pub(super) const FILE: &str = "etcd.conf.yaml";
@@ -51,9 +52,9 @@ pub fn file_checksum(file: &str) -> String {
 fn file(spec: &Spec, release: Release) -> String {
     let config = &spec.config;
     let client = scheme(config.client_ca.is_some());
-    let peer = scheme(config.peer_ca.is_some());
+    let peer = scheme(config.peer_ca.as_ref().is_some_and(|it| it.listens));
     let ports = spec.ports;
-    let mut keys: BTreeMap<String, Yaml> = BTreeMap::new();
+    let mut keys = config.tuning.keys(minor(release));
     let mut set = |key: &str, value: Yaml| keys.insert(key.to_owned(), value);
     set(
         "advertise-client-urls",
@@ -123,6 +124,14 @@ fn file(spec: &Spec, release: Release) -> String {
     go_yaml::write(&keys)
 }
 
+fn minor(release: Release) -> Minor {
+    match release {
+        Release::Base => Minor::new(3, 4),
+        Release::Next => Minor::new(3, 5),
+        Release::Later(version) => version.minor,
+    }
+}
+
 /// Renders the TLS settings for client or peer connections.
 fn security(directory: &str, key: &str, skip_san_verification: bool) -> Yaml {
     let mut keys = vec![
@@ -156,7 +165,7 @@ pub fn client_urls(spec: &Spec) -> Vec<(String, Vec<String>)> {
 }
 
 pub fn peer_urls(spec: &Spec) -> Vec<(String, Vec<String>)> {
-    let scheme = scheme(spec.config.peer_ca.is_some());
+    let scheme = scheme(spec.config.peer_ca.as_ref().is_some_and(|it| it.listens));
     urls(spec, scheme, spec.ports.peer, &spec.config.peer_urls)
 }
 

@@ -13,7 +13,8 @@ use super::spec::{
     Pods, Ports, Sidecar, Spec, Tls, UpgradeSpec, User, Volume,
 };
 use super::store::{self, Store};
-use super::{advertised, bootstrap, external_members};
+use super::tuning::Tuning;
+use super::{advertised, bootstrap, external_members, managed_tls};
 use crate::api::upgrade_settings::{parse_timeout, upgrade_settings};
 use crate::api::{self, names};
 use crate::quantity::Quantity;
@@ -29,7 +30,7 @@ impl Spec {
     pub fn parse(etcd: &api::Etcd) -> Result<Self, SpecErrors> {
         let mut reader = Reader::default();
         let identity = identity(etcd, &mut reader);
-        let wanted = &etcd.spec;
+        let wanted = &*etcd.expanded_spec();
         let quota = reader.positive(
             "spec.etcd.quota",
             wanted.etcd.quota.as_ref(),
@@ -49,6 +50,7 @@ impl Spec {
             ports: ports(wanted, &mut reader),
             config: config(wanted, quota, &mut reader),
             client_service: client_service(wanted, &mut reader),
+            managed_tls: managed_tls::parse(&etcd.spec, &mut reader),
             has_store: wanted.backup.store.is_some(),
             snapshot_first: !annotated(etcd, names::SKIP_UPDATE_SNAPSHOT),
             bootstrap: bootstrap::parse(etcd, pods.as_ref().ok(), &mut reader),
@@ -152,6 +154,7 @@ fn config(wanted: &api::EtcdSpec, quota: Quantity, reader: &mut Reader) -> Confi
         peer_ca: etcd.peer_url_tls.as_ref().map(|it| PeerCa {
             key: ca_key(&it.ca),
             skip_san_verification: it.skip_client_san_verification.unwrap_or(false),
+            listens: true,
         }),
         client_urls: advertised::for_clients(etcd),
         peer_urls: advertised::for_peers(etcd),
@@ -175,6 +178,7 @@ fn config(wanted: &api::EtcdSpec, quota: Quantity, reader: &mut Reader) -> Confi
             &["basic", "extensive"],
         ),
         quota: quota.value(),
+        tuning: Tuning::parse(etcd.config.as_ref(), reader),
         snapshot_count: reader.number(
             "spec.etcd.snapshotCount",
             etcd.snapshot_count.map(api::Int32),

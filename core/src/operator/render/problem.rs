@@ -59,6 +59,33 @@ pub enum SpecError {
         found: String,
         allowed: &'static [&'static str],
     },
+    /// `spec.etcd.config` has a key that the operator sets.
+    #[error("spec.etcd.config: the operator sets {key:?}")]
+    ConfigKeyReserved { key: String, field: &'static str },
+    /// `spec.etcd.config` has a key of etcd that is not a supported tuning key.
+    #[error("spec.etcd.config: {key:?} is not a supported tuning key")]
+    ConfigKeyNotTunable { key: String },
+    /// `spec.etcd.config` has a key that no etcd version has.
+    #[error("spec.etcd.config: no etcd version has the key {key:?}")]
+    ConfigKeyUnknown {
+        key: String,
+        similar: Option<&'static str>,
+    },
+    /// `spec.etcd.config` has a key both with and without the prefix `experimental-`.
+    #[error("spec.etcd.config: {key} is set twice")]
+    ConfigKeyRepeated { key: &'static str },
+    /// A value in `spec.etcd.config` has the wrong type or is out of range.
+    #[error("spec.etcd.config: {found} is not a valid {key}")]
+    ConfigValue {
+        key: &'static str,
+        found: String,
+        expected: String,
+    },
+    /// The election timeout is shorter than five heartbeat intervals, so etcd would not start.
+    #[error(
+        "spec.etcd.config: election-timeout ({election} ms) is below 5 times heartbeat-interval ({heartbeat} ms)"
+    )]
+    ElectionTimeout { heartbeat: i64, election: i64 },
     /// The storage provider is unknown.
     #[error("{field}: unknown storage provider \"{found}\"")]
     Provider { field: &'static str, found: String },
@@ -105,7 +132,7 @@ pub enum SpecError {
          name"
     )]
     Addresses,
-    /// A recovery is not possible, because members outside this Etcd may have quorum.
+    /// A restore is not possible, because members outside this Etcd may have quorum.
     #[error("the cluster has members outside this Etcd, which may have a quorum")]
     ExistingCluster,
     /// `spec.etcd.bootstrapWithExistingCluster` was removed before all members had joined.
@@ -134,6 +161,20 @@ pub enum SpecError {
     /// `spec.bootstrap` was removed before the backup was restored.
     #[error("spec.bootstrap was removed before the backup was restored")]
     BootstrapUnfinished,
+    /// An additional name of the server certificate is invalid.
+    #[error("spec.tls.dnsNames: {found:?} is neither a DNS name nor an IP address")]
+    DnsName { found: String },
+    /// `spec.tls.managed` was removed, or a CRD pruned it. TLS stays enabled.
+    #[error("spec.tls.managed was removed from an Etcd that uses it")]
+    ManagedTlsRemoved,
+    /// Switching between managed certificates and other Secrets would split a running cluster.
+    #[error(
+        "changing spec.tls.managed replaces the peer CA, so a restarted member could not rejoin"
+    )]
+    PeerCaReplaced,
+    /// The keys of the managed CAs are unavailable. The issued certificates work until they expire.
+    #[error("managed certificates cannot be renewed: {cause}")]
+    ManagedCaLost { cause: String },
     /// A referenced Secret does not exist.
     #[error("Secret `{name}`, referenced by {field}, does not exist")]
     SecretMissing { field: &'static str, name: String },
@@ -166,6 +207,8 @@ pub enum SpecError {
     /// The annotation that stands in for `spec.upgrade` cannot be parsed.
     #[error("annotation {UPGRADE_ANNOTATION} is invalid, so upgrades are paused: {cause}")]
     InvalidUpgradeAnnotation { cause: String },
+    #[error("automatic maintenance is disabled, because its settings are invalid: {cause}")]
+    InvalidMaintenance { cause: String },
     /// The API server rejected the expansion of a PVC.
     #[error("cannot expand PVC {claim} to {wanted}: {why}")]
     VolumeStays {
@@ -203,6 +246,16 @@ impl SpecError {
             }
             Self::RestoreTime { .. } => "spec.bootstrap.restore.time",
             Self::Timeline { .. } => "spec.bootstrap.restore.timeline",
+            Self::ConfigKeyReserved { .. }
+            | Self::ConfigKeyNotTunable { .. }
+            | Self::ConfigKeyUnknown { .. }
+            | Self::ConfigKeyRepeated { .. }
+            | Self::ConfigValue { .. }
+            | Self::ElectionTimeout { .. } => "spec.etcd.config",
+            Self::DnsName { .. } => "spec.tls.dnsNames",
+            Self::ManagedTlsRemoved | Self::PeerCaReplaced | Self::ManagedCaLost { .. } => {
+                "spec.tls.managed"
+            }
             Self::SameStore => "spec.backup.store.prefix",
             Self::VolumeExists { .. } | Self::BootstrapUnfinished => "spec.bootstrap",
             Self::FewerThanMembers { .. } => "spec.replicas",
@@ -210,6 +263,7 @@ impl SpecError {
             Self::ImageUnusable { .. } => "spec.etcd.image",
             Self::NoImage { .. } => "spec.upgrade.version",
             Self::InvalidUpgradeAnnotation { .. } => "metadata.annotations",
+            Self::InvalidMaintenance { .. } => "spec.maintenance",
         }
     }
 }
@@ -226,6 +280,12 @@ impl Diagnostic for SpecError {
             Self::Quantity { .. } => "Quantity",
             Self::Duration { .. } => "Duration",
             Self::Word { .. } => "Word",
+            Self::ConfigKeyReserved { .. } => "ConfigKeyReserved",
+            Self::ConfigKeyNotTunable { .. } => "ConfigKeyNotTunable",
+            Self::ConfigKeyUnknown { .. } => "ConfigKeyUnknown",
+            Self::ConfigKeyRepeated { .. } => "ConfigKeyRepeated",
+            Self::ConfigValue { .. } => "ConfigValue",
+            Self::ElectionTimeout { .. } => "ElectionTimeout",
             Self::Provider { .. } => "UnknownProvider",
             Self::NoSecret { .. } => "NoSecret",
             Self::NoCredentials { .. } => "NoCredentials",
@@ -240,6 +300,10 @@ impl Diagnostic for SpecError {
             Self::MutuallyExclusive { .. } => "MutuallyExclusive",
             Self::RestoreTime { .. } => "RestoreTime",
             Self::Timeline { .. } => "Timeline",
+            Self::DnsName { .. } => "DnsName",
+            Self::ManagedTlsRemoved => "ManagedTlsRemoved",
+            Self::PeerCaReplaced => "PeerCaReplaced",
+            Self::ManagedCaLost { .. } => "ManagedCaLost",
             Self::SameStore => "SameStore",
             Self::VolumeExists { .. } => "VolumeExists",
             Self::BootstrapUnfinished => "BootstrapUnfinished",
@@ -251,6 +315,7 @@ impl Diagnostic for SpecError {
             Self::ImageUnusable { .. } => "ImageUnusable",
             Self::NoImage { .. } => "NoImage",
             Self::InvalidUpgradeAnnotation { .. } => "InvalidUpgradeAnnotation",
+            Self::InvalidMaintenance { .. } => "InvalidMaintenance",
         }
     }
 
@@ -263,18 +328,20 @@ impl Diagnostic for SpecError {
                     .to_owned()
             }
             Self::NameTooLong { most, .. } => format!("recreate the Etcd with a name of at most {most} characters"),
-            Self::MemberNameTooLong { .. } => {
-                "recreate the Etcd with a shorter name or memberNamePrefix".to_owned()
-            }
-            Self::Number {
-                field, least, most, ..
-            } => {
-                format!("set {field} to a number from {least} to {most}")
-            }
+            Self::MemberNameTooLong { .. } => "recreate the Etcd with a shorter name or memberNamePrefix".to_owned(),
+            Self::Number { field, least, most, .. } => format!("set {field} to a number from {least} to {most}"),
             Self::SamePort { one, other, .. } => format!("set {one} or {other} to another port"),
             Self::Quantity { field, .. } => format!("set {field} to a quantity such as 8Gi"),
             Self::Duration { field, .. } => format!("set {field} to a duration such as 10s or 1h30m"),
             Self::Word { field, allowed, .. } => format!("set {field} to one of {}", allowed.join(", ")),
+            Self::ConfigKeyReserved { field, .. } => format!("remove the key, and use {field}"),
+            Self::ConfigKeyUnknown { similar: Some(name), .. } => format!("rename it to {name}"),
+            Self::ConfigKeyUnknown { .. } | Self::ConfigKeyNotTunable { .. } => {
+                "remove the key; docs/etcd.md lists the supported keys".to_owned()
+            }
+            Self::ConfigKeyRepeated { .. } => "remove the key with the prefix experimental-".to_owned(),
+            Self::ConfigValue { expected, .. } => format!("use {expected}"),
+            Self::ElectionTimeout { heartbeat, .. } => format!("set election-timeout to at least {}", 5 * heartbeat),
             Self::Provider { field, .. } => format!("set {field} to one of {PROVIDERS}"),
             Self::NoSecret { field } => format!("set {field} to the name of a Secret in the same namespace"),
             Self::NoCredentials { field, .. } => format!(
@@ -285,16 +352,18 @@ impl Diagnostic for SpecError {
             ),
             Self::NoContainer { field } => format!("set {field} to the name of the bucket"),
             Self::Taken { field, .. } => format!("use another name or path in {field}"),
-            Self::Url { field, .. } => {
-                format!("use URLs such as https://10.0.0.1:2380 in {field}, without a path")
-            }
+            Self::Url { field, .. } => format!("use URLs such as https://10.0.0.1:2380 in {field}, without a path"),
             Self::ExternalMembers => "use the system that manages these members".to_owned(),
             Self::Addresses => "specify one lowercase address for each member".to_owned(),
-            Self::ExistingCluster => "start a majority of all members; or stop this Etcd's members and recover the source Etcd".to_owned(),
+            Self::ExistingCluster => "finish or roll back the move first, after kubectl druid recover if quorum is lost".to_owned(),
             Self::JoinUnfinished => "wait until all members have joined; if none has a pod yet, delete the Etcd".to_owned(),
             Self::MutuallyExclusive { .. } => "remove one of the two".to_owned(),
             Self::RestoreTime { .. } => "use a past time with a time zone, such as 2026-01-02T15:04:05Z".to_owned(),
             Self::Timeline { .. } => "use an ID that `druid inspect` lists, such as 1 or 2-9f3c01ab".to_owned(),
+            Self::DnsName { .. } => "use a name such as etcd.example.org, without a scheme or port".to_owned(),
+            Self::ManagedTlsRemoved => "set it to true, or to false to disable it; both need druid's CRDs".to_owned(),
+            Self::PeerCaReplaced => "revert the change, and first disable peer TLS or hibernate the Etcd".to_owned(),
+            Self::ManagedCaLost { .. } => "restore the Secret, or remove it and run kubectl druid rotate-ca".to_owned(),
             Self::SameStore => "set spec.backup.store.prefix to an unused prefix".to_owned(),
             Self::VolumeExists { .. } => "remove spec.bootstrap to keep that data, or use another Etcd name".to_owned(),
             Self::BootstrapUnfinished => "set the field again; for an empty cluster, recreate the Etcd".to_owned(),
@@ -313,6 +382,7 @@ impl Diagnostic for SpecError {
             Self::VolumeSmaller { has, .. } => format!("set spec.storageCapacity to {has}"),
             Self::ImageUnusable { .. } => IMAGE_REMEDY.to_owned(),
             Self::NoImage { series } => format!("add an image named etcd-wrapper-{series}.PATCH to the image vector"),
+            Self::InvalidMaintenance { .. } => "correct the field, or remove it to get the default".to_owned(),
             Self::InvalidUpgradeAnnotation { .. } => {
                 r#"set it to the fields of spec.upgrade as JSON, such as {"paused":true}"#.to_owned()
             }

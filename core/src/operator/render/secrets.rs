@@ -21,7 +21,8 @@ pub struct SecretReference {
 
 /// Returns all references in field order. Each referenced Secret gets a finalizer.
 pub fn secret_references(etcd: &api::Etcd) -> Vec<SecretReference> {
-    let (members, backup) = (&etcd.spec.etcd, &etcd.spec.backup);
+    let spec = etcd.expanded_spec();
+    let (members, backup) = (&spec.etcd, &spec.backup);
     let mut found = Vec::new();
     let mut add = |field, name: Option<&String>| {
         if let Some(name) = name.filter(|it| !it.is_empty()) {

@@ -43,7 +43,7 @@ pub(super) fn container(spec: &Spec, pods: &Pods, inputs: &RenderInputs<'_>) -> 
     if let Some(tls) = pods
         .backup_tls
         .as_ref()
-        .filter(|_| inputs.settings.known_clients)
+        .filter(|_| inputs.settings.known_clients || spec.managed_tls.is_some())
     {
         require_client_certificates(tls, &mut container);
     }

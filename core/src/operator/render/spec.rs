@@ -11,6 +11,7 @@ use k8s_openapi::api::core::v1::{Container, EnvVar, LocalObjectReference, Volume
 use super::external_members::Source;
 use super::problem::{Notice, SpecErrors};
 use super::store::Store;
+use super::tuning::Tuning;
 use crate::backup::point::Target;
 use crate::backup::timeline::TimelineSelector;
 use crate::duration::GoDuration;
@@ -45,6 +46,8 @@ pub struct Spec {
     pub ports: Ports,
     pub config: Config,
     pub client_service: ClientService,
+    /// With managed certificates, the additional names of the server certificate.
+    pub managed_tls: Option<Vec<String>>,
     /// Whether a backup store is configured. The details are in [`Pods::store`].
     pub has_store: bool,
     /// False if the user has disabled the snapshot before an upgrade.
@@ -105,6 +108,7 @@ pub struct Config {
     pub quota: i64,
     /// The number of entries between raft snapshots.
     pub snapshot_count: i64,
+    pub tuning: Tuning,
 }
 
 /// The additional URLs of a member, without duplicates.
@@ -120,6 +124,8 @@ pub struct PeerCa {
     /// The Secret key of the CA certificate.
     pub key: String,
     pub skip_san_verification: bool,
+    /// False in the intermediate stage of enabling or disabling peer TLS.
+    pub listens: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -10,6 +10,7 @@ use druid_core::etcd::version::Version;
 use druid_core::operator::etcds::{self, RevisionHistory, manually_changed_template, process};
 use druid_core::operator::render::Spec;
 use druid_core::operator::render::check_ownership;
+use druid_core::operator::tls::peer_stage::PeerStage;
 use druid_core::quantity::Quantity;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::Pod;
@@ -161,6 +162,17 @@ impl ClusterObjects {
                 && status.ready.is_ok()
             {
                 status.ready = self.takes_traffic(pod);
+                // Two members in this state could not connect to each other, so the next restart must wait.
+                let listed = survey
+                    .listed
+                    .iter()
+                    .find(|it| it.name == name && spec.replicas > 1);
+                if pod
+                    .zip(listed)
+                    .is_some_and(|(pod, it)| PeerStage::of_pod(pod).contradicts(&it.peer_urls))
+                {
+                    status.ready = Err("the scheme of its peer URL is not updated yet".to_owned());
+                }
             }
         }
         let others = reached.others.iter();

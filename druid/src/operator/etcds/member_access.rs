@@ -1,5 +1,8 @@
 //! Access to the members of an Etcd for tasks and compaction.
 
+pub(super) mod replacement;
+mod rotation;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use druid_core::api;
@@ -10,7 +13,7 @@ use druid_core::operator::etcds::effective_spec;
 use druid_core::operator::ops_task::{
     self, Deletion, MemberResources, Owner, Sidecar, TaskFailure,
 };
-use druid_core::operator::render::{HostPaths, Provider, Settings, Spec};
+use druid_core::operator::render::{HostPaths, Provider, Settings, Source, Spec};
 use druid_core::sidecar::recovery::Instruction;
 use jiff::SignedDuration;
 use k8s_openapi::api::batch::v1::Job;
@@ -133,8 +136,27 @@ impl Cluster {
             resources,
             members,
             etcd,
+            shared: ops_task::EtcdMembers::shared_in(&leases),
+            source: spec.source,
             fresh,
         })
+    }
+
+    /// Returns the name of a recovery of this Etcd that is in progress and does not have this UID.
+    ///
+    /// # Errors
+    /// Fails if the tasks cannot be listed.
+    pub(in crate::operator) async fn recovery_other_than(
+        &self,
+        uid: &str,
+    ) -> Result<Option<String>, TaskFailure> {
+        let tasks = self
+            .apis
+            .tasks(&self.key.namespace)
+            .await
+            .map_err(|error| failed(&error))?;
+        let others = tasks.iter().filter(|it| it.recovers && it.uid != uid);
+        Ok(ops_task::recovering(&self.key.name, others).map(str::to_owned))
     }
 
     /// Writes recovery instructions into the member Leases, or removes them. `found` is the observation that the
@@ -278,6 +300,9 @@ pub(in crate::operator) struct Survivors {
     /// The members that have an address.
     pub(in crate::operator) members: Vec<(MemberName, MemberClient)>,
     pub(in crate::operator) etcd: ClusterState,
+    pub(in crate::operator) source: Source,
+    /// The members of other Etcds that the Leases list.
+    pub(in crate::operator) shared: Vec<api::JoinedMember>,
     /// The members whose Leases were renewed within [`FRESH_LEASE`].
     fresh: BTreeSet<MemberName>,
 }

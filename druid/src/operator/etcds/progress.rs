@@ -2,10 +2,13 @@
 //! last.
 
 use druid_core::operator::etcds::DeferredScaleOut;
+use druid_core::operator::etcds::sharing::Sharing;
+use druid_core::operator::maintenance::Assessment;
 use druid_core::operator::render::SpecError;
 use druid_core::operator::status::ScaleIn;
 use druid_core::operator::status::metrics::Expiries;
 use druid_core::operator::status::operation::{Code, Component, Failure};
+use druid_core::operator::tls::Handshakes;
 use druid_core::upgrade::{Step, UpgradeSummary};
 
 use crate::operator::object_key::ObjectKey;
@@ -21,6 +24,7 @@ pub(super) struct Progress {
     pub(super) is_spec_applied: bool,
     /// The certificate expiry times, once the Secrets have been read.
     pub(super) expiries: Option<Expiries>,
+    pub(super) handshakes: Handshakes,
     /// Errors that block all changes to pods.
     pub(super) failures: Vec<Failure>,
     /// Parts of the spec that cannot be applied. They do not block the rest of the reconcile.
@@ -34,6 +38,9 @@ pub(super) struct Progress {
     /// The summary of the rolling update for the status.
     pub(super) shown: Option<UpgradeSummary>,
     pub(super) waiting_for: Option<WaitingFor>,
+    /// The Etcd's role in a move, once it has been assessed.
+    pub(super) sharing: Option<Sharing>,
+    pub(super) maintenance: Assessment,
 }
 
 /// An external event that the Etcd is waiting for, with the message for its status.

@@ -12,6 +12,7 @@ use std::time::Duration;
 use druid_core::api::{self, names};
 use druid_core::etcd::member_template::MemberTemplate;
 use druid_core::etcd::version::Version;
+use druid_core::operator::etcds::sharing::Stop;
 use druid_core::operator::etcds::{
     EffectiveSpec, RevisionHistory, effective_spec, is_reconcile_requested,
 };
@@ -26,7 +27,7 @@ use super::cluster_objects::{cluster_objects, revision};
 use super::members::ReachableMembers;
 use super::observed::ObservedCluster;
 use super::progress::{Progress, WaitingFor};
-use super::removal::{must_leave_source_first, remove};
+use super::removal::{prepare_deletion, remove};
 use super::state::{StateError, StateStore};
 use super::{Context, bootstrap, hibernation, invalid_spec, scale_out};
 use crate::operator::object_key::ObjectKey;
@@ -43,6 +44,8 @@ pub(super) enum ReconcileError {
     Api(#[from] ApiError),
     #[error("the StatefulSet controller has not observed the latest pod template")]
     Behind,
+    #[error("an EtcdOpsTask has started on the members")]
+    TaskStarted,
     #[error(transparent)]
     Outdated(#[from] Outdated),
     #[error(transparent)]
@@ -82,6 +85,7 @@ impl ReconcileError {
             Self::State(_) => (Code::Get(Component::ConfigMap), "the operator's state"),
             Self::Api(_)
             | Self::Behind
+            | Self::TaskStarted
             | Self::Outdated(_)
             | Self::Json(_)
             | Self::Unobserved(_) => return None,
@@ -123,7 +127,9 @@ pub(super) async fn reconcile(context: &Context, key: &ObjectKey) -> Next {
             tracing::debug!(%error, namespace = key.namespace, name = key.name, "write conflict; retrying");
             Next::RequeueAfter(Duration::ZERO)
         }
-        Err(ReconcileError::Behind) => Next::RequeueAfter(Duration::from_millis(100)),
+        Err(ReconcileError::Behind | ReconcileError::TaskStarted) => {
+            Next::RequeueAfter(Duration::from_millis(100))
+        }
         Err(error) => {
             context.metrics.reconciled(true);
             tracing::warn!(%error, namespace = key.namespace, name = key.name, "reconcile failed");
@@ -151,17 +157,14 @@ async fn try_reconcile(
     };
     cache.reset_unless_for(metadata.uid.as_ref());
     let deleted = metadata.deletion_timestamp.is_some();
-    if let Ok(etcd) = &mut etcd
-        && deleted
-        && must_leave_source_first(&context.apis, key, etcd).await?
-    {
-        etcd.spec.replicas.0 = 0;
-        // These lists are invalid if they name a member beyond `replicas`.
-        (
-            etcd.spec.etcd.additional_advertised_urls,
-            etcd.spec.etcd.additional_advertise_peer_urls,
-        ) = (None, None);
-    } else if deleted {
+    let auto_reconcile = context.config.auto_reconcile;
+    let stop = match &mut etcd {
+        Ok(etcd) if deleted => {
+            Box::pin(prepare_deletion(&context.apis, key, etcd, auto_reconcile)).await?
+        }
+        Ok(_) | Err(_) => Stop::Now,
+    };
+    if deleted && stop == Stop::Now {
         let gone = remove(&context.apis, key, &metadata, etcd.as_ref().ok()).await?;
         return Ok(Some(if gone {
             Next::AwaitChange
@@ -183,7 +186,7 @@ async fn try_reconcile(
     let is_new = !has_finalizer(&etcd);
     let mut etcd = with_finalizer(context, etcd).await?;
     let mut state = Box::pin(StateStore::load(&context.apis, &mut etcd)).await?;
-    let approved = context.config.auto_reconcile || deleted;
+    let approved = auto_reconcile || stop == Stop::AfterLeaving;
     if let Some(problems) = Box::pin(bootstrap::advance(
         &context.apis,
         &mut etcd,
@@ -260,11 +263,12 @@ impl<'a> Reconcile<'a> {
     async fn begin(
         context: &'a Context,
         key: &'a ObjectKey,
-        desired: EffectiveSpec,
+        mut desired: EffectiveSpec,
         state: StateStore,
         cache: &'a mut ReconcileCache,
     ) -> Result<(Self, Progress), ReconcileError> {
         let objects = cluster_objects(&context.apis, key, &desired.spec).await?;
+        let withheld = desired.limit_for_move(objects.replicas()).map(String::from);
         let mut desired = desired.with_all_members(objects.replicas());
         let limited = bootstrap::limit_to_first_member(&context.apis, key, &mut desired);
         Box::pin(limited).await?;
@@ -289,7 +293,10 @@ impl<'a> Reconcile<'a> {
                 .chain(objects.update_revision()),
         );
         let deferred_scale_out = if scale_out::adds_members(&desired, &objects) {
-            let (apis, template) = (&context.apis, revisions.template_hash(&desired.etcd.spec)?);
+            let (apis, template) = (
+                &context.apis,
+                revisions.template_hash(&state.current.tls.template_spec(&desired.etcd))?,
+            );
             let deferred =
                 scale_out::deferred(apis, key, &desired, &objects, &revisions, &template);
             Box::pin(deferred).await?
@@ -317,8 +324,9 @@ impl<'a> Reconcile<'a> {
         reconcile.template = reconcile.template()?;
         reconcile.note_approval();
         let progress = Progress {
-            waiting_for: hibernation_blocker.map(WaitingFor::Others),
+            waiting_for: hibernation_blocker.or(withheld).map(WaitingFor::Others),
             deferred_scale_out,
+            handshakes: reconcile.handshakes(),
             conflict: reconcile
                 .cache
                 .conflicts
@@ -329,7 +337,7 @@ impl<'a> Reconcile<'a> {
         Ok((reconcile, progress))
     }
 
-    /// Scales in, applies the Etcd's objects, runs the rolling update, and writes the status.
+    /// Scales in, applies the Etcd's objects, runs the rolling update and maintenance, and writes the status.
     async fn run(&mut self, progress: Progress, is_new: bool) -> Result<Next, ReconcileError> {
         let progress = match Box::pin(self.scale_in(progress)).await? {
             Continue(progress) => progress,
@@ -341,7 +349,13 @@ impl<'a> Reconcile<'a> {
         };
         let mut progress = Box::pin(self.roll(progress)).await?;
         progress.conflict = None;
-        let reported = self.report(&progress).await?;
+        let mut leases = self.context.apis.leases(self.key).await?;
+        Box::pin(self.fence_replaced_members(&leases)).await?;
+        if Box::pin(self.assess_sharing(&leases, &mut progress)).await? {
+            return Ok(Next::RequeueAfter(Duration::ZERO));
+        }
+        Box::pin(self.maintain(&mut leases, &mut progress)).await;
+        let reported = self.report_with(leases, &progress).await?;
         self.acknowledge_request(&progress).await?;
         Ok(self.requeue(&progress, reported))
     }

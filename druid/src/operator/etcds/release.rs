@@ -158,7 +158,7 @@ impl Reconcile<'_> {
             Some(member_template) => member_template.template.clone(),
             // After a takeover, the StatefulSet matches the spec only if this generation was reconciled.
             None if observed == self.desired.etcd.metadata.generation => {
-                self.revisions.template_hash(&self.desired.etcd.spec)?
+                self.revisions.template_hash(&self.template_spec())?
             }
             None => TemplateHash("unknown".to_owned()),
         };
@@ -202,7 +202,7 @@ impl Reconcile<'_> {
         if is_reconcile_requested(&self.desired.etcd)
             && self.revisions.hides_changes(newest, pod_specs, of_pods)
         {
-            self.template.template = self.revisions.restart_hash(&self.desired.etcd.spec)?;
+            self.template.template = self.revisions.restart_hash(&self.template_spec())?;
             self.note_revision();
         }
         Ok(())

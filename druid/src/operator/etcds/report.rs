@@ -9,6 +9,7 @@ use druid_core::certificate;
 use druid_core::etcd::cluster::Answered;
 use druid_core::etcd::member::MemberName;
 use druid_core::operator::etcds::{Process, StatusWrite, process, ready, record_applied_spec};
+use druid_core::operator::maintenance::Reports;
 use druid_core::operator::render::{SpecError, has_source_store};
 use druid_core::operator::rollout::record_history;
 use druid_core::operator::status::metrics::EtcdSeries;
@@ -17,6 +18,7 @@ use druid_core::operator::status::{
     Backup, BackupPlan, Lookup, MemberLease, Pod, SnapshotLease, StatefulSet, StatusInputs,
     backup_events, next_change, not_started, status,
 };
+use druid_core::operator::tls::peer_stage::PeerStage;
 use druid_core::sidecar::backup_report::{RestoreReport, standing};
 use druid_core::sidecar::lease::START;
 use jiff::{SignedDuration, Timestamp};
@@ -48,24 +50,41 @@ impl Reconcile<'_> {
     /// Computes the status and updates the metrics. Writes the status unless it is unchanged or the write is batched.
     pub(super) async fn report(&mut self, progress: &Progress) -> Result<Reported, ReconcileError> {
         let leases = self.context.apis.leases(self.key).await?;
+        self.report_with(leases, progress).await
+    }
+
+    /// Like [`Self::report`], with Leases that have just been listed.
+    pub(super) async fn report_with(
+        &mut self,
+        leases: Vec<Lease>,
+        progress: &Progress,
+    ) -> Result<Reported, ReconcileError> {
+        let compared_at = Reports::of(&self.desired.spec, &leases).compared_at();
         self.cache.has_leaving_members = leases.iter().any(is_leaving);
         let inputs = self.status_inputs(&leases, progress);
         drop(leases);
+        Box::pin(self.warn_about_local_store()).await;
         let (status, until) = self.status(&inputs, progress)?;
         let shown_until = progress.shown.as_ref().and_then(|it| it.next_change);
         let at = now();
-        // This controller does not watch Secrets, so it polls for renewed certificates.
+        // No watch reports that a managed certificate is due for renewal.
         let first_expiry = progress.expiries.iter().flat_map(|it| it.values()).min();
         let renewed = first_expiry.map(|it| certificate::recheck_at(*it, at));
-        let first =
-            |until: Option<Timestamp>| until.into_iter().chain(shown_until).chain(renewed).min();
+        let first = |until: Option<Timestamp>| {
+            until
+                .into_iter()
+                .chain(shown_until)
+                .chain(renewed)
+                .chain(progress.maintenance.recheck_at)
+                .min()
+        };
         let (until, idle_until) = (first(until), first(next_change_if_renewed(inputs)));
         let members = if self.desired.spec.runtime_components {
             self.desired.spec.replicas
         } else {
             0
         };
-        let series = EtcdSeries::new(&status, members);
+        let series = EtcdSeries::new(&status, members).with_comparison(compared_at);
         self.context
             .metrics
             .set_etcd(self.key, series, progress.expiries.clone());
@@ -188,6 +207,11 @@ impl Reconcile<'_> {
         if let Some(shown) = &progress.shown {
             shown.apply(&mut after, at);
         }
+        if let Some(sharing) = &progress.sharing {
+            sharing.apply(&mut after, at);
+        }
+        progress.maintenance.apply(&mut after, at);
+        progress.handshakes.apply(&mut after, at);
         let operation = Operation {
             kind: OperationKind::Reconcile,
             outcome: self.outcome(progress),
@@ -327,6 +351,9 @@ impl Reconcile<'_> {
         if self.observed.objects.update_revision().is_none() {
             return Some("the pod template has just changed".to_owned());
         }
+        if PeerStage::of_spec(&self.desired.spec) == PeerStage::Dial {
+            return Some("peer TLS is being switched, which takes two rolling updates".to_owned());
+        }
         let old = self.templates_of_pods().filter(|it| *it != self.template);
         let old = if self.desired.spec.suspended {
             0
@@ -465,6 +492,7 @@ impl Reconcile<'_> {
             let mut conditions = conditions.into_iter().flatten();
             let known = Pod {
                 revision: cluster_objects::revision(pod).map(str::to_owned),
+                is_scheduled: pod.spec.as_ref().is_some_and(|it| it.node_name.is_some()),
                 containers_ready: conditions
                     .any(|it| it.type_ == "ContainersReady" && it.status == "True"),
             };

@@ -6,6 +6,7 @@ use druid_core::api::conditions::{Kind, find};
 use druid_core::operator::etcds::scale_in::ScaleInBlocker;
 use druid_core::operator::etcds::{Pace, StatusWrite, is_progressing, ready};
 use druid_core::operator::status::operation::Outcome;
+use druid_core::operator::tls::Handshakes;
 use druid_core::upgrade::Step;
 use jiff::{SignedDuration, Timestamp};
 
@@ -82,6 +83,21 @@ impl Reconcile<'_> {
         // No watch reports the end of the update that a scale-out waits for.
         if progress.deferred_scale_out.is_some() && progress.step == Some(Step::Done) {
             pace = pace.or(Pace::Soon);
+        }
+        // No watch reports that kubelet has refreshed a certificate.
+        if !self.observed.objects.pods.is_empty()
+            && self
+                .desired
+                .etcd
+                .status
+                .as_ref()
+                .is_some_and(Handshakes::are_failing)
+        {
+            pace = pace.or(Pace::Seldom);
+        }
+        // No watch reports what the other Etcd of a move does.
+        if self.role().is_shared() && self.desired.spec.replicas > 0 {
+            pace = pace.or(Pace::Seldom);
         }
         if progress.image_check.is_some() {
             pace = pace.or(Pace::Often);

@@ -121,7 +121,7 @@ impl Reconcile<'_> {
         Ok(config)
     }
 
-    fn pod_template(&self) -> Option<&PodTemplateSpec> {
+    pub(super) fn pod_template(&self) -> Option<&PodTemplateSpec> {
         template_of(self.observed.objects.set.as_ref()?)
     }
 

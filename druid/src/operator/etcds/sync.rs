@@ -21,6 +21,7 @@ use kube::api::ApiResource;
 
 use super::children::{self, Owner};
 use super::cluster_objects::cluster_objects;
+use super::disruption_budget::with_min_available;
 use super::progress::Progress;
 use super::reconcile::{Reconcile, ReconcileError};
 use crate::clock::now;
@@ -72,7 +73,11 @@ impl Reconcile<'_> {
             .desired
             .spec
             .with_etcd_image(self.catalog().image(version)?);
-        Ok(render::objects(&spec, &self.render_inputs(version)))
+        let mut objects = render::objects(&spec, &self.render_inputs(version));
+        if self.role().is_shared() {
+            objects.detach();
+        }
+        Ok(objects)
     }
 
     /// Applies the effective spec, keeping the etcd version of the pod template. `is_new` marks the Etcd's first
@@ -87,7 +92,8 @@ impl Reconcile<'_> {
         }
         self.adopt(&progress).await?;
         self.report_scaling(&progress).await?;
-        self.read_secrets(&mut progress).await?;
+        Box::pin(self.stage_peer_tls()).await?;
+        Box::pin(self.read_secrets(&mut progress)).await?;
         if !is_new {
             self.require_all_members(&mut progress).await?;
         }
@@ -104,10 +110,12 @@ impl Reconcile<'_> {
                 return Ok(Continue(progress));
             }
         }
+        let budget = self.min_available().await?;
         let in_sync = &self.context.in_sync;
-        if in_sync.is_due(self.key, self.render_fingerprint(version), now()) || self.must_rewrite()
+        if in_sync.is_due(self.key, self.render_fingerprint(version, budget), now())
+            || self.must_rewrite()
         {
-            let applied = Box::pin(self.apply(version, &mut progress, is_new)).await;
+            let applied = Box::pin(self.apply(version, budget, &mut progress, is_new)).await;
             if !matches!(applied, Ok(Applied::All)) || !progress.failures.is_empty() {
                 in_sync.forget(self.key);
             }
@@ -120,7 +128,7 @@ impl Reconcile<'_> {
             let before = self.template.clone();
             self.template = MemberTemplate {
                 version,
-                template: self.revisions.template_hash(&self.desired.etcd.spec)?,
+                template: self.revisions.template_hash(&self.template_spec())?,
             };
             if self.template != before {
                 tracing::info!(name = self.key.name, version = %self.template.version,
@@ -147,7 +155,7 @@ impl Reconcile<'_> {
     }
 
     /// Returns a fingerprint of all render inputs and of the observed StatefulSet.
-    fn render_fingerprint(&self, version: Version) -> u64 {
+    fn render_fingerprint(&self, version: Version, budget: i32) -> u64 {
         let mut hasher = DefaultHasher::new();
         let set = self.observed.objects.set.iter().map(|it| &it.metadata);
         for it in set.chain([&self.desired.etcd.metadata]) {
@@ -165,7 +173,8 @@ impl Reconcile<'_> {
             .hash(&mut hasher);
         let image = self.catalog().image(version).ok();
         (version, image, &self.host_paths.by_secret).hash(&mut hasher);
-        self.tightened_budget().hash(&mut hasher);
+        (budget, self.role()).hash(&mut hasher);
+        self.state.current.tls.annotations().hash(&mut hasher);
         hasher.finish()
     }
 
@@ -173,6 +182,7 @@ impl Reconcile<'_> {
     async fn apply(
         &mut self,
         version: Version,
+        budget: i32,
         progress: &mut Progress,
         is_new: bool,
     ) -> Result<Applied, ReconcileError> {
@@ -186,7 +196,7 @@ impl Reconcile<'_> {
         if let Err(problems) = &objects.stateful_set {
             progress.refuse(self.key, problems.0.iter().map(ToString::to_string));
         }
-        let objects = self.with_tightened_budget(objects);
+        let objects = with_min_available(objects, budget);
         let mut all = children::children(&objects)?;
         for child in &mut all {
             child.rewrite = child.component == Component::StatefulSet && self.must_rewrite();
@@ -197,6 +207,9 @@ impl Reconcile<'_> {
         let all: Vec<_> = all
             .into_iter()
             .filter(|it| !is_blocked || it.component != Component::StatefulSet)
+            .filter(|it| {
+                !(is_blocked && it.component == Component::ConfigMap && self.is_changing_tls())
+            })
             .collect();
         let apis = &self.context.apis;
         // Only the first reconcile assumes that no object exists. An interrupted reconcile may have created some.
@@ -249,24 +262,29 @@ impl Reconcile<'_> {
         Ok(())
     }
 
-    /// Reads the referenced Secrets for the host path of a Local backup store and for certificate expiry times. A
+    /// Reads the referenced Secrets for the host path of a Local backup store, expiry times and CA bundles. A
     /// missing Secret blocks all changes to pods, because a restarted pod could not start.
     async fn read_secrets(&mut self, progress: &mut Progress) -> Result<(), ReconcileError> {
-        let mut existing = BTreeSet::new();
+        let mut secrets = self.issue_certificates(progress).await?;
+        let is_issued = progress.failures.is_empty();
         let pods = self.desired.spec.pods.as_ref();
         let certificates = pods.map(render::certificates).unwrap_or_default();
         let mut expiries = Expiries::new();
-        for reference in render::secret_references(&self.desired.etcd) {
-            let name = &reference.name;
-            if existing.contains(name) {
-                continue;
+        let referenced = render::secret_references(&self.desired.etcd)
+            .into_iter()
+            .map(|it| it.name);
+        let mounted = certificates.iter().map(|it| it.secret.to_owned());
+        let names: BTreeSet<_> = referenced.chain(mounted).collect();
+        for name in &names {
+            if !secrets.contains_key(name) {
+                let found = self.context.apis.secret(&self.key.namespace, name).await?;
+                secrets.extend(found.map(|it| (name.clone(), it)));
             }
-            let Some(secret) = self.context.apis.secret(&self.key.namespace, name).await? else {
+            let Some(secret) = secrets.get(name) else {
                 continue;
             };
-            existing.insert(name.clone());
             for of in certificates.iter().filter(|it| it.secret == name) {
-                if let Some(expires) = expiry(&secret, of) {
+                if let Some(expires) = expiry(secret, of) {
                     expiries.insert((name.clone(), of.key.to_owned()), expires);
                 }
             }
@@ -277,12 +295,16 @@ impl Reconcile<'_> {
                 Provider::Unset | Provider::Ecs { .. } | Provider::Cloud { .. } => false,
             });
             if local {
-                self.host_paths.add(name, &secret);
+                self.host_paths.add(name, secret);
             }
         }
         progress.expiries = Some(expiries);
-        let missing = render::missing_secrets(&self.desired.etcd, &existing);
-        progress.refuse(self.key, missing.iter().map(Diagnostic::with_remedy));
+        if is_issued {
+            let missing =
+                render::missing_secrets(&self.desired.etcd, &secrets.keys().cloned().collect());
+            progress.refuse(self.key, missing.iter().map(Diagnostic::with_remedy));
+        }
+        self.follow_ca_bundles(&secrets, progress);
         Ok(())
     }
 

@@ -29,7 +29,13 @@ fn operator(ns: &TestNamespace) -> Operator {
         namespaces: Namespaces(vec![ns.fixture.namespace.clone()]),
     };
     let client = ns.fixture.client.clone();
-    Operator(tokio::spawn(run(client, settings, std::future::pending())))
+    let (etcd_queue, _) = crate::operator::workqueue::channel();
+    Operator(tokio::spawn(run(
+        client,
+        settings,
+        etcd_queue,
+        std::future::pending(),
+    )))
 }
 
 async fn secret(ns: &TestNamespace, name: &str, finalizers: &[&str]) {

@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, PoisonError, RwLock};
 
 use druid_core::api::{Etcd, names};
-use druid_core::operator::render::secret_references;
+use druid_core::operator::secrets::used_secrets;
 use futures_util::{Stream, StreamExt as _};
 use k8s_openapi::api::core::v1::Secret;
 use kube::api::PartialObjectMeta;
@@ -22,14 +22,25 @@ type Object = DeserializeGuard<Etcd>;
 /// The names of the Secrets that each Etcd refers to, by namespace and Etcd name.
 type References = Arc<RwLock<HashMap<String, HashMap<String, BTreeSet<String>>>>>;
 
-/// Starts the watches, which send each affected namespace to `queue` as a key with an empty name.
-pub(super) fn start_watches(client: &Client, namespace: Option<&str>, queue: &workqueue::Sender) {
+/// Starts the watches, which send each affected namespace to `queue` as a key with an empty name, and the
+/// Etcds of each changed Secret to `etcd_queue`.
+pub(super) fn start_watches(
+    client: &Client,
+    namespace: Option<&str>,
+    queue: &workqueue::Sender,
+    etcd_queue: workqueue::Sender,
+) {
     let references = References::default();
     let etcds = watch(api(client, namespace), watch_config());
     let etcds = watch_etcds(etcds, Arc::clone(&references), queue.clone());
     tokio::spawn(etcds);
     let secrets = watch(api(client, namespace), watch_config());
-    tokio::spawn(watch_secrets(secrets, references, queue.clone()));
+    tokio::spawn(watch_secrets(
+        secrets,
+        references,
+        queue.clone(),
+        etcd_queue,
+    ));
 }
 
 async fn watch_etcds(
@@ -78,10 +89,7 @@ async fn watch_etcds(
 fn update_references(references: &References, object: &Object, queue: &workqueue::Sender) {
     let Ok(etcd) = &object.0 else { return };
     let key = ObjectKey::of(&etcd.metadata);
-    let all: BTreeSet<String> = secret_references(etcd)
-        .into_iter()
-        .map(|it| it.name)
-        .collect();
+    let all = used_secrets(etcd);
     let mut known = references.write().unwrap_or_else(PoisonError::into_inner);
     let etcds = known.entry(key.namespace.clone()).or_default();
     let before = etcds.insert(key.name, all.clone());
@@ -95,7 +103,10 @@ async fn watch_secrets(
     events: impl Stream<Item = watcher::Result<Event<PartialObjectMeta<Secret>>>>,
     references: References,
     queue: workqueue::Sender,
+    etcd_queue: workqueue::Sender,
 ) {
+    // The resource versions of the used Secrets, so that a relist queues no Etcd.
+    let mut versions = HashMap::new();
     let mut events = std::pin::pin!(events);
     while let Some(event) = events.next().await {
         match event {
@@ -104,21 +115,40 @@ async fn watch_secrets(
                 let key = ObjectKey::of(&secret.metadata);
                 // A Secret with the correct finalizer needs a reconcile only if the finalizer blocks its deletion.
                 let deleting = secret.metadata.deletion_timestamp.is_some();
-                if held != is_needed(&references, &key) || (held && deleting) {
+                let users = users(&references, &key);
+                if held == users.is_empty() || (held && deleting) {
                     enqueue(&queue, &key.namespace);
                 }
+                let version = secret.resource_version();
+                if (held || !users.is_empty())
+                    && versions.insert(key, version.clone()) != Some(version)
+                {
+                    for etcd in users {
+                        etcd_queue.changed(etcd);
+                    }
+                }
             }
-            Ok(Event::Init | Event::InitDone | Event::Delete(_)) => {}
+            Ok(Event::Delete(secret)) => {
+                let key = ObjectKey::of(&secret.metadata);
+                versions.remove(&key);
+                for etcd in users(&references, &key) {
+                    etcd_queue.changed(etcd);
+                }
+            }
+            Ok(Event::Init | Event::InitDone) => {}
             Err(error) => tracing::warn!(%error, "watch of Secrets failed; retrying"),
         }
     }
 }
 
-fn is_needed(references: &References, secret: &ObjectKey) -> bool {
+/// Returns the Etcds that use a Secret.
+fn users(references: &References, secret: &ObjectKey) -> Vec<ObjectKey> {
     let known = references.read().unwrap_or_else(PoisonError::into_inner);
     let etcds = known.get(&secret.namespace).into_iter();
-    let mut all = etcds.flat_map(HashMap::values);
-    all.any(|it| it.contains(&secret.name))
+    let users = etcds
+        .flatten()
+        .filter(|(_, used)| used.contains(&secret.name));
+    users.map(|(etcd, _)| secret.sibling(etcd)).collect()
 }
 
 fn enqueue(queue: &workqueue::Sender, namespace: &str) {

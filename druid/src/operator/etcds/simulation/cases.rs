@@ -6,6 +6,7 @@ mod images;
 mod relay;
 mod remedies;
 mod restarts;
+mod tls;
 mod wal_replay;
 mod waves;
 

@@ -1,0 +1,84 @@
+//! Managed certificates are enabled on a running cluster, rotated by a crashing operator, and disabled.
+
+use serde_json::json;
+
+use crate::operator_node::docs::Shell;
+use crate::operator_node::tls::managed::{address, await_peer_tls, credentials, rotate};
+use test_support::operator::Operator;
+use test_support::operator::etcd::Address;
+use test_support::operator::namespace::Namespace;
+use test_support::operator::writer::Writer;
+
+/// Starts writing in plaintext, and continues with the generated Secret.
+fn enable(ns: &Namespace) -> Writer {
+    let writer = Writer::start(Address::plain(ns.client("main")));
+    ns.patch("main", &json!({ "spec": { "tls": { "managed": true } } }));
+    writer.move_to(address(ns, credentials(ns, "main-client-tls")))
+}
+
+#[test]
+#[ignore = "slow: six rolling updates"]
+fn three_members_keep_quorum_although_the_operator_is_killed_in_each_phase() {
+    let Some(operator) = Operator::shared() else {
+        return;
+    };
+    let _alone = Operator::alone();
+    let ns = Namespace::new(operator, "tls-switch");
+    ns.ready("main", &ns.spec("main"));
+    let writer = enable(&ns);
+    ns.operator.replace();
+    await_peer_tls(&ns, true);
+    writer.check_gap("enabling");
+
+    let mut killed_in = String::new();
+    let writer = rotate(&ns, writer, "5s", |step| {
+        killed_in += step;
+        ns.operator.replace();
+    });
+    assert!(
+        ["TrustBoth", "Reissue", "DropOld"]
+            .iter()
+            .all(|it| killed_in.contains(it)),
+        "{killed_in}"
+    );
+
+    ns.patch("main", &json!({ "spec": { "tls": { "managed": false } } }));
+    let writer = writer.move_to(Address::plain(ns.client("main")));
+    await_peer_tls(&ns, false);
+    writer.check_gap("disabling");
+    writer.finish();
+}
+
+#[test]
+#[ignore = "slow: waits for kubelet to refresh a Secret"]
+fn a_single_member_gets_certificates_and_a_rotation_replaces_lost_ca_keys() {
+    let Some(operator) = Operator::shared() else {
+        return;
+    };
+    let _shared = Operator::share();
+    let ns = Namespace::new(operator, "tls-lost-ca");
+    ns.ready("main", &ns.single("main"));
+    let writer = enable(&ns);
+    ns.kubectl(&["delete", "secret", "main-ca-keys", "--wait=false"]);
+    ns.kubectl(&[
+        "patch",
+        "secret",
+        "main-ca-keys",
+        "--type=merge",
+        "-p",
+        r#"{"metadata":{"finalizers":null}}"#,
+    ]);
+    ns.until("main", "reports the loss", |it| {
+        it["status"]["lastErrors"]
+            .to_string()
+            .contains("rotate-ca")
+            .then_some(())
+    });
+    Shell::new(&ns).run(
+        "kubectl druid rotate-ca main --client-wait 0s --limit 6m --wait",
+        0,
+    );
+    writer
+        .move_to(address(&ns, credentials(&ns, "main-client-tls")))
+        .finish();
+}
