@@ -178,6 +178,7 @@ fn pods(name: &str, count: u16) -> BTreeMap<String, Pod> {
     let pod = Pod {
         revision: Some("r1".to_owned()),
         containers_ready: false,
+        is_scheduled: true,
     };
     (0..count)
         .map(|ordinal| (format!("{name}-{ordinal}"), pod.clone()))

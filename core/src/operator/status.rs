@@ -50,6 +50,7 @@ pub use inputs::{
     StatefulSet, StatusInputs, Thresholds,
 };
 pub(crate) use quorum::NOT_CHECKED;
+pub use scaling::is_scale_out_reason;
 
 use self::members::{Member, State};
 use self::timing::Timing;
@@ -97,7 +98,7 @@ pub fn status(inputs: &StatusInputs, now: Timestamp) -> StatusUpdate {
     restored::note(inputs, &mut status, now);
     joining::note(inputs, all_ready, &mut status, now);
     if (inputs.replicas > 0 || !inputs.source.is_empty())
-        && let Some(scaled) = scaling::complete(inputs, all_ready)
+        && let Some(scaled) = scaling::complete(inputs, all_ready, &mut timing)
     {
         merge(&mut status, &[scaled.kind], vec![scaled], now);
     }

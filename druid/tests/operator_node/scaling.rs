@@ -61,3 +61,53 @@ fn scaling_from_five_to_three_to_one_to_three_loses_no_write() {
     writer.check_gap(&format!("5, 3, 1 and 3 members in {took:.1?}"));
     writer.finish();
 }
+
+/// Scales out while a quota admits only `admitted` members, and waits until these serve and the scale-out has stalled.
+fn stall(ns: &Namespace, replicas: usize, admitted: usize) {
+    let limit = format!("--hard=persistentvolumeclaims={admitted}");
+    ns.kubectl(&["create", "quota", "volumes", &limit]);
+    ns.until("main", "has an enforced quota", |_| {
+        let quota = ns.list("resourcequotas").pop()?;
+        quota["status"]["used"].is_object().then_some(())
+    });
+    ns.patch("main", &json!({ "spec": { "replicas": replicas } }));
+    ns.until("main", "has stalled", |it| {
+        let mut conditions = it["status"]["conditions"].as_array()?.iter();
+        let is_stalled = conditions.any(|it| it["reason"] == "ScaleOutStalled");
+        (is_stalled && it["status"]["readyReplicas"] == admitted).then_some(())
+    });
+}
+
+/// Stalls a scale-out by two members under write load, and reverts it.
+fn revert_scale_out(name: &'static str, members: usize, admitted: usize, min_available: usize) {
+    let Some(operator) = Operator::shared() else {
+        return;
+    };
+    let _shared = Operator::share();
+    let ns = Namespace::new(operator, name);
+    let mut spec = ns.spec("main");
+    spec["replicas"] = json!(members);
+    ns.ready("main", &spec);
+    let writer = Writer::start(Address::plain(ns.client("main")));
+    stall(&ns, members + 2, admitted);
+    ns.until("main", "has a budget for its voters", |_| {
+        let budget = ns.list("poddisruptionbudgets").pop()?;
+        (budget["spec"]["minAvailable"] == min_available).then_some(())
+    });
+    scale(&ns, members);
+    ns.await_ready("main");
+    writer.await_more();
+    writer.finish();
+}
+
+#[test]
+fn a_stalled_scale_out_is_reverted_after_one_of_two_members_has_joined() {
+    revert_scale_out("stalls-partly", 1, 2, 2);
+}
+
+#[test]
+#[ignore = "slow: two more scale-outs"]
+fn a_stalled_scale_out_without_new_members_allows_drains_and_is_reverted() {
+    revert_scale_out("stalls-one", 1, 1, 0);
+    revert_scale_out("stalls-three", 3, 3, 2);
+}

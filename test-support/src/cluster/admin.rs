@@ -116,6 +116,7 @@ fn path(namespace: &str, kind: &str) -> String {
         "configmap" => ("api/v1", "configmaps"),
         "persistentvolumeclaims" | "pvc" => ("api/v1", "persistentvolumeclaims"),
         "pod" | "pods" => ("api/v1", "pods"),
+        "resourcequotas" => ("api/v1", "resourcequotas"),
         "service" | "services" => ("api/v1", "services"),
         "deployment" => ("apis/apps/v1", "deployments"),
         "statefulset" | "statefulsets" => ("apis/apps/v1", "statefulsets"),

@@ -209,6 +209,8 @@ pub struct Pod {
     pub revision: Option<String>,
     /// The `ContainersReady` condition.
     pub containers_ready: bool,
+    /// Whether the pod is bound to a node.
+    pub is_scheduled: bool,
 }
 
 /// A warning Event about a PVC.

@@ -15,6 +15,7 @@ mod backups;
 mod lasting;
 mod live;
 mod reports;
+mod stalled;
 
 fn at(second: i64) -> Timestamp {
     Timestamp::from_second(1_800_000_000 + second).unwrap()
@@ -29,6 +30,7 @@ fn inputs() -> StatusInputs {
     let pod = || Pod {
         revision: Some("r1".to_owned()),
         containers_ready: true,
+        is_scheduled: true,
     };
     let lease = |ordinal: i64| MemberLease {
         start: None,
