@@ -332,28 +332,62 @@ fn removed_key(key: &str, to: Version) -> Refusal {
     }
 }
 
+/// The name under which a minor version accepts a setting.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Spelling {
+    Key(String),
+    /// An entry of `feature-gates`.
+    Gate(&'static str),
+}
+
+/// Translates a key of any version for `minor`. Returns `None` if that version lacks the setting.
+pub fn translate(key: &str, minor: Minor) -> Option<Spelling> {
+    let known = keys(minor)?;
+    spelling(key, minor, |name| known.contains(name))
+}
+
+/// Returns whether any supported version has this key.
+pub fn is_known(key: &str) -> bool {
+    [V3_4, V3_5, V3_6, V3_7]
+        .into_iter()
+        .any(|minor| translate(key, minor).is_some())
+}
+
+/// Returns the name of a setting without its `experimental-` prefix.
+pub fn stable_name(key: &str) -> &str {
+    match key {
+        "experimental-snapshot-catch-up-entries" => "snapshot-catchup-entries",
+        _ => key.strip_prefix("experimental-").unwrap_or(key),
+    }
+}
+
+fn spelling(key: &str, minor: Minor, exists: impl Fn(&str) -> bool) -> Option<Spelling> {
+    let stable = stable_name(key);
+    let experimental = format!("experimental-{stable}");
+    let gate = GATES_3_6.iter().find(|(_, of)| *of == experimental);
+    if let Some((gate, _)) = gate.filter(|_| minor >= V3_6) {
+        return Some(Spelling::Gate(gate));
+    }
+    let renamed = match stable {
+        "debug" | "log-package-levels" => "log-level",
+        "log-output" => "log-outputs",
+        "snapshot-catchup-entries" => "experimental-snapshot-catch-up-entries",
+        _ => stable,
+    };
+    let name = [stable, &experimental, renamed]
+        .into_iter()
+        .find(|it| exists(it))?;
+    Some(Spelling::Key(name.to_owned()))
+}
+
 /// Returns the remedy for a key or a flag that a minor version lacks. `exists` reports whether it accepts a name.
 pub(super) fn replacement_remedy(key: &str, minor: Minor, exists: impl Fn(&str) -> bool) -> String {
-    let gate = GATES_3_6.iter().find(|(_, of)| *of == key);
-    if let Some((gate, _)) = gate.filter(|_| minor >= V3_6) {
-        return format!("set `{gate}` in `feature-gates` instead");
-    }
     if key == "feature-gates" {
         return "replace each gate in `feature-gates` with its `experimental-` option".to_owned();
     }
-    let renamed = match key {
-        "debug" | "log-package-levels" => "log-level",
-        "log-output" => "log-outputs",
-        "experimental-snapshot-catch-up-entries" => "snapshot-catchup-entries",
-        "snapshot-catchup-entries" => "experimental-snapshot-catch-up-entries",
-        _ => key.trim_start_matches("experimental-"),
-    };
-    let experimental = format!("experimental-{key}");
-    match [experimental.as_str(), renamed]
-        .into_iter()
-        .find(|it| exists(it))
-    {
-        Some(name) => format!("use `{name}` instead"),
+    match spelling(key, minor, exists) {
+        Some(Spelling::Gate(gate)) => format!("set `{gate}` in `feature-gates` instead"),
+        Some(Spelling::Key(name)) => format!("use `{name}` instead"),
         None => format!("remove `{key}`"),
     }
 }

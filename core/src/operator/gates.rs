@@ -75,24 +75,8 @@ pub fn is_foreign(name: &str) -> bool {
     Gate::ALL.into_iter().all(|gate| {
         let ours = letters(gate.word());
         let is_truncated = ours.contains(&name) && name.len() * 2 >= ours.len();
-        !is_truncated && edit_distance(&name, &ours) > MAX_TYPOS
+        !is_truncated && text::edit_distance(&name, &ours) > MAX_TYPOS
     })
-}
-
-/// The Levenshtein distance, in bytes.
-fn edit_distance(one: &str, other: &str) -> usize {
-    let mut row: Vec<usize> = (1..=other.len()).collect();
-    let mut distance = other.len();
-    for (done, letter) in one.bytes().enumerate() {
-        let mut diagonal = done;
-        distance = done + 1;
-        for (above, wanted) in row.iter_mut().zip(other.bytes()) {
-            let replaced = diagonal + usize::from(letter != wanted);
-            distance = replaced.min(distance + 1).min(*above + 1);
-            diagonal = std::mem::replace(above, distance);
-        }
-    }
-    distance
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -190,6 +174,7 @@ pub fn pairs(text: &str) -> Result<BTreeMap<String, bool>, Vec<GateError>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::text::edit_distance;
 
     fn gates(text: &str) -> Result<Gates, Vec<String>> {
         let messages = |errors: Vec<GateError>| errors.iter().map(ToString::to_string).collect();
@@ -282,7 +267,10 @@ mod tests {
         for name in ["QuorumAwareUpdatesWithOnDelete", "UseEtcdSteward", "Etcd"] {
             assert_eq!(gates(&format!("{name}=true")), Ok(Gates::default()));
         }
-        assert_eq!(edit_distance("kitten", "sitting"), 3);
-        assert_eq!((edit_distance("", "ab"), edit_distance("ab", "")), (2, 2));
+        assert_eq!(text::edit_distance("kitten", "sitting"), 3);
+        assert_eq!(
+            (text::edit_distance("", "ab"), text::edit_distance("ab", "")),
+            (2, 2)
+        );
     }
 }

@@ -85,6 +85,11 @@ pub struct EtcdConfig {
     /// Maximum size of the database (etcd's `quota-backend-bytes`). Default: 8Gi.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub quota: Option<Quantity>,
+    /// Tuning keys of etcd, such as `heartbeat-interval`, `election-timeout`, `max-request-bytes` and `max-txn-ops`. The
+    /// operator validates them and translates them for each etcd version. Default: etcd's defaults.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("additionalProperties" = { "x-kubernetes-preserve-unknown-fields": true }))]
+    pub config: Option<BTreeMap<String, serde_json::Value>>,
     /// Number of applied raft entries that triggers a raft snapshot. Default: 10000.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub snapshot_count: Option<i64>,

@@ -9,7 +9,7 @@ use test_support::docs::example;
 use test_support::operator::etcd::{self, Address};
 use test_support::operator::namespace::Namespace;
 use test_support::operator::writer::Writer;
-use test_support::operator::{OLD, Operator};
+use test_support::operator::{OLD, Operator, eventually};
 
 const LATER: [&str; 3] = ["3.5.34", "3.6.15", "3.7.2"];
 
@@ -57,6 +57,19 @@ fn upgrade_to_3_6_and_rollback_lose_no_write() {
     ns.operator.install(false);
 }
 
+/// Checks that etcd rejects a value that its default `max-request-bytes` allows.
+fn assert_request_limit(client: &Address) {
+    let value = "x".repeat(100_000);
+    eventually("etcd rejects the large request", || {
+        let result = etcd::block(async { etcd::put(&client.channel(), "large", &value).await });
+        result
+            .unwrap_err()
+            .message()
+            .contains("too large")
+            .then_some(())
+    });
+}
+
 #[test]
 fn a_never_written_cluster_upgrades_from_3_4_to_3_7_and_rolls_back() {
     let Some(operator) = Operator::shared() else {
@@ -65,9 +78,12 @@ fn a_never_written_cluster_upgrades_from_3_4_to_3_7_and_rolls_back() {
     let _alone = Operator::alone();
     install_with_versions(&operator, &LATER);
     let ns = Namespace::new(operator, "never-written");
-    ns.ready("main", &ns.spec("main"));
+    let mut spec = ns.spec("main");
+    spec["etcd"]["config"] = json!({ "max-request-bytes": "64Ki", "warning-apply-duration": "1s" });
+    ns.ready("main", &spec);
     let client = Address::plain(ns.client("main"));
     assert_eq!(etcd::revision(&client).unwrap(), 1);
+    assert_request_limit(&client);
     let before = ns.pods("main");
     for (minor, steps) in [("3.7", LATER), ("3.4", [LATER[1], LATER[0], OLD])] {
         ns.patch(
@@ -78,6 +94,7 @@ fn a_never_written_cluster_upgrades_from_3_4_to_3_7_and_rolls_back() {
             ns.until("main", &format!("moves to {version}"), |it| {
                 (it["status"]["upgrade"]["to"] == version).then_some(())
             });
+            assert_request_limit(&client);
         }
         ns.await_release("main", steps[2]);
         ns.await_ready("main");
