@@ -93,6 +93,21 @@ pub struct SizeError {
     text: String,
 }
 
+/// Formats a size in binary units, as used for quotas.
+pub fn format_bytes(size: u64) -> String {
+    let units = ["KiB", "MiB", "GiB", "TiB"];
+    if size < 1024 {
+        return format!("{size} B");
+    }
+    let mut tenths = size.saturating_mul(10) / 1024;
+    let mut unit = 0;
+    while tenths >= 10_240 && unit + 1 < units.len() {
+        tenths /= 1024;
+        unit += 1;
+    }
+    format!("{}.{} {}", tenths / 10, tenths % 10, units[unit])
+}
+
 /// Parses a size in bytes: `8Gi`, `8GiB`, `8 GB`, `8589934592`. `8m` is rejected as ambiguous: users mean megabytes,
 /// but Kubernetes reads thousandths.
 ///

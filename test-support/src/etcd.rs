@@ -3,7 +3,8 @@
 use std::fs::File;
 use std::io::{Read, Write};
 use std::net::TcpStream;
-use std::path::PathBuf;
+use std::os::unix::fs::FileExt as _;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
@@ -14,6 +15,29 @@ use tempfile::TempDir;
 
 /// The timeout for any awaited condition.
 const TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Changes one byte of a value in a member's database, as a faulty disk would. A running etcd maps the file, so it sees
+/// the change too.
+pub fn alter_database(data_dir: &Path, value: &str) {
+    let path = data_dir.join("member/snap/db");
+    let offsets = || {
+        let bytes = std::fs::read(&path).unwrap();
+        let found = (0_u64..)
+            .zip(bytes.windows(value.len()))
+            .filter(|(_, it)| *it == value.as_bytes());
+        found.map(|(offset, _)| offset).collect::<Vec<_>>()
+    };
+    until("the value is in the database", || !offsets().is_empty());
+    let file = File::options().write(true).open(&path).unwrap();
+    // An open transaction can write its own copy of the page afterwards.
+    until("every copy is altered", || {
+        for offset in offsets() {
+            file.write_all_at(b"#", offset).unwrap();
+        }
+        std::thread::sleep(Duration::from_millis(200));
+        offsets().is_empty()
+    });
+}
 
 /// Asserts that machine-readable fields exist. Each is a JSON pointer without the leading slash.
 #[track_caller]

@@ -14,13 +14,17 @@ pub enum Kind {
     BackupReady,
     Bootstrapped,
     ClusterIdMismatch,
+    ClusterShared,
     BootstrappedWithExistingCluster,
     DataVolumesReady,
+    DatabaseSpaceAvailable,
     /// Written by the compaction controller.
     LastSnapshotCompactionSucceeded,
+    MemberDataConsistent,
     Ready,
     Restored,
     ScaleOperationComplete,
+    TlsHandshakeSucceeded,
     UpgradeComplete,
 }
 
@@ -35,7 +39,7 @@ pub(crate) const BY_STATUS: [Kind; 6] = [
 ];
 
 impl Kind {
-    pub const ALL: [Self; 13] = [
+    pub const ALL: [Self; 17] = [
         Self::AllMembersReady,
         Self::AllMembersUpdated,
         Self::BackupHistoryConsistent,
@@ -43,11 +47,15 @@ impl Kind {
         Self::Bootstrapped,
         Self::BootstrappedWithExistingCluster,
         Self::ClusterIdMismatch,
+        Self::ClusterShared,
         Self::DataVolumesReady,
+        Self::DatabaseSpaceAvailable,
         Self::LastSnapshotCompactionSucceeded,
+        Self::MemberDataConsistent,
         Self::Ready,
         Self::Restored,
         Self::ScaleOperationComplete,
+        Self::TlsHandshakeSucceeded,
         Self::UpgradeComplete,
     ];
 
@@ -61,11 +69,15 @@ impl Kind {
             Self::Bootstrapped => "Bootstrapped",
             Self::BootstrappedWithExistingCluster => "BootstrappedWithExistingCluster",
             Self::ClusterIdMismatch => "ClusterIDMismatch",
+            Self::ClusterShared => "ClusterShared",
             Self::DataVolumesReady => "DataVolumesReady",
+            Self::DatabaseSpaceAvailable => "DatabaseSpaceAvailable",
             Self::LastSnapshotCompactionSucceeded => "LastSnapshotCompactionSucceeded",
+            Self::MemberDataConsistent => "MemberDataConsistent",
             Self::Ready => "Ready",
             Self::Restored => "Restored",
             Self::ScaleOperationComplete => "ScaleOperationComplete",
+            Self::TlsHandshakeSucceeded => "TLSHandshakeSucceeded",
             Self::UpgradeComplete => "UpgradeComplete",
         }
     }
@@ -88,11 +100,23 @@ impl Kind {
             Self::ClusterIdMismatch => {
                 "members belong to different clusters; investigate immediately"
             }
+            Self::ClusterShared => {
+                "a move has joined this Etcd and another into one cluster; false for a retired source"
+            }
             Self::DataVolumesReady => "the data volumes have no warnings",
+            Self::DatabaseSpaceAvailable => {
+                "there is no NOSPACE alarm, and live data does not fill the quota; absent until it is first false"
+            }
             Self::LastSnapshotCompactionSucceeded => "the last snapshot compaction succeeded",
+            Self::MemberDataConsistent => {
+                "the last hash comparison found no difference between members; absent until the first mismatch"
+            }
             Self::Ready => "a majority of the members is ready, so the cluster has quorum",
             Self::Restored => "the cluster was restored; the message describes the last restore",
             Self::ScaleOperationComplete => "the cluster has the desired number of members",
+            Self::TlsHandshakeSucceeded => {
+                "the operator can connect to a member; absent until a certificate is first rejected"
+            }
             Self::UpgradeComplete => "all members run the desired etcd version",
         }
     }

@@ -124,6 +124,12 @@ impl Http {
         ))
     }
 
+    /// Returns the start time of the process in Unix seconds, or `None` if the metric is missing.
+    pub(crate) async fn start_time(&self, deadline: Duration) -> Result<Option<u64>, Error> {
+        let body = self.ok("GET /metrics", "/metrics", deadline).await?;
+        Ok(metric(&body, "process_start_time_seconds"))
+    }
+
     /// Returns the auth revision, or `None` if the metric is missing.
     pub(super) async fn auth_revision(&self, deadline: Duration) -> Result<Option<u64>, Error> {
         let body = self.ok("GET /metrics", "/metrics", deadline).await?;

@@ -8,8 +8,9 @@ use super::{Deltas, Estimate, Plan, Restorability, Snapshot, Source};
 use crate::api::Time;
 use crate::etcd::cluster::Answered;
 use crate::kubectl::age::age_of;
-use crate::kubectl::doctor::page::{bytes, describe};
+use crate::kubectl::doctor::page::describe;
 use crate::lines::Lines;
+use crate::quantity::format_bytes;
 
 impl Plan {
     pub fn text(&self, now: Timestamp) -> Lines {
@@ -38,7 +39,7 @@ impl Plan {
         }
         let revision = |it: &Option<i64>| it.map_or_else(|| "none".to_owned(), |it| it.to_string());
         fact("up to revision", &describe(&self.revision, revision));
-        fact("total size", &describe(&self.size, |it| bytes(*it)));
+        fact("total size", &describe(&self.size, |it| format_bytes(*it)));
         fact("duration", &describe(&self.estimate, Estimate::describe));
         fact(
             "current",
@@ -123,7 +124,7 @@ impl Snapshot {
         let ago = age_of(self.taken_at.as_ref(), now);
         let mut words = format!("revision {}, {ago} ago", self.revision);
         if let Some(size) = self.size {
-            let _ = write!(words, ", {}", bytes(size));
+            let _ = write!(words, ", {}", format_bytes(size));
         }
         if let Some(name) = &self.name {
             let _ = write!(words, ", {name}");
@@ -137,7 +138,9 @@ impl Deltas {
         let Some(last) = &self.last else {
             return "none".to_owned();
         };
-        let size = self.size.map(|it| format!(", {} in total", bytes(it)));
+        let size = self
+            .size
+            .map(|it| format!(", {} in total", format_bytes(it)));
         let (count, size) = (self.count, size.unwrap_or_default());
         format!("{count}{size}; latest: {}", last.describe(now))
     }

@@ -13,6 +13,7 @@ use crate::duration::GoDuration;
 use crate::etcd::cluster::{AlarmKind, Answered, ClusterState};
 use crate::etcd::member::{MemberId, MemberName};
 use crate::sidecar::defragment::{self, DefragmentBlocker, DefragmentScope, Round};
+use crate::sidecar::maintenance::has_headroom;
 
 /// A validated `onDemandMaintenance` config.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -87,6 +88,13 @@ impl Maintenance {
         })
     }
 
+    /// Returns the revision that the backups should reach before the compaction. If space is short, the history since
+    /// the last snapshot may be what fills the database.
+    pub fn revision_to_back_up(&self, cluster: &ClusterState) -> Option<i64> {
+        let is_short = cluster.has_alarm(AlarmKind::NoSpace) || !has_quota_headroom(cluster);
+        (is_short && self.compact == Some(CompactionTarget::Covered)).then(|| cluster.revision())
+    }
+
     /// Returns the next step. `result` records the completed steps, so a restarted operator does not repeat them.
     ///
     /// # Errors
@@ -126,7 +134,12 @@ impl Maintenance {
             let found = all.find(|(_, status)| status.id == id);
             found.map_or_else(|| MemberName(id.to_string()), |(name, _)| name.clone())
         };
-        Ok(match round.next(&statuses) {
+        let next = round.next(&statuses);
+        // Under NOSPACE, the upgrade cannot finish, and no writes can make a member lag and need a raft snapshot.
+        if next != defragment::Next::Finished && !cluster.has_alarm(AlarmKind::NoSpace) {
+            defragment::require_same_version(cluster).map_err(|_| TaskFailure::Rolling)?;
+        }
+        Ok(match next {
             defragment::Next::TransferLeadership { from, to } => Next::HandOver {
                 from: name_of(from),
                 to: name_of(to),
@@ -204,12 +217,39 @@ fn members_with_nospace_alarm(cluster: &ClusterState) -> Vec<MemberId> {
     full.map(|it| it.member).collect()
 }
 
-/// Returns whether at least 20% of each member's quota is free. With less, the alarm would soon return.
 fn has_quota_headroom(cluster: &ClusterState) -> bool {
-    cluster.answers().all(|(_, status)| {
-        let quota = status.quota.unwrap_or_default();
-        status.db_size <= quota - quota / 5
-    })
+    cluster
+        .answers()
+        .all(|(_, it)| has_headroom(it.db_size, it.quota.unwrap_or_default()))
+}
+
+impl Next {
+    /// Checks that a member's volume has room for the copy that a defragmentation writes. `free` has the free bytes of
+    /// each pod whose sidecar reports them.
+    pub fn require_volume_space(
+        &self,
+        cluster: &ClusterState,
+        free: &[(String, u64)],
+    ) -> Result<(), TaskFailure> {
+        let Self::Defragment(name) = self else {
+            return Ok(());
+        };
+        let status = cluster.members.get(name).and_then(|it| it.status());
+        let needed = status.map_or(0, |it| it.db_size_in_use);
+        // A member's name is the name of its pod, after an optional prefix.
+        match free
+            .iter()
+            .find(|(pod, free)| name.0.ends_with(pod) && *free < needed)
+        {
+            None => Ok(()),
+            Some((_, free)) => Err(TaskFailure::Step {
+                step: self.to_string(),
+                why: format!(
+                    "the new file needs {needed} bytes, but {free} are free; raise spec.storageCapacity"
+                ),
+            }),
+        }
+    }
 }
 
 impl TaskResult {

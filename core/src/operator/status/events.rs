@@ -1,5 +1,5 @@
-//! Derives the Events about restores and backup conflicts from a status change. The stored conditions keep a restarted
-//! operator from repeating an Event.
+//! Derives the Events about restores, backup conflicts and maintenance from a status change. The stored conditions keep
+//! a restarted operator from repeating an Event.
 
 use super::restored::LOSSY;
 use crate::api::conditions::{Kind, Truth, find};
@@ -33,6 +33,11 @@ pub fn backup_events(before: Option<&EtcdStatus>, after: &EtcdStatus) -> Vec<(St
     }
     if let Some(it) = with_new_reason(Kind::BackupHistoryConsistent) {
         events.push(("Backup".to_owned(), event(it, is_false(it))));
+    }
+    for kind in [Kind::DatabaseSpaceAvailable, Kind::MemberDataConsistent] {
+        events.extend(
+            with_new_reason(kind).map(|it| ("Maintenance".to_owned(), event(it, is_false(it)))),
+        );
     }
     if let Some(it) = with_new_reason(Kind::Bootstrapped) {
         let phase = after.bootstrap.as_ref().map(|it| it.phase());

@@ -24,6 +24,7 @@ pub struct EtcdSeries {
     conditions: Vec<(Kind, String)>,
     /// `status.upgrade.phase`, if there ever was an upgrade.
     phase: Option<String>,
+    compared_at: Option<Timestamp>,
 }
 
 /// Certificate expiry times, by Secret name and key.
@@ -54,6 +55,16 @@ impl EtcdSeries {
             ready: u16::try_from(ready).unwrap_or(u16::MAX),
             conditions: conditions.collect(),
             phase: status.upgrade.as_ref().and_then(|it| it.phase.clone()),
+            compared_at: None,
+        }
+    }
+
+    /// Adds the time of the last conclusive hash comparison.
+    #[must_use]
+    pub fn with_comparison(self, compared_at: Option<Timestamp>) -> Self {
+        Self {
+            compared_at,
+            ..self
         }
     }
 
@@ -190,6 +201,9 @@ impl Display for EtcdMetrics {
             let halted = StatusPhase::read(phase).is_some_and(StatusPhase::is_halted);
             Some(u8::from(halted))
         })?;
+        let name = "druid_etcd_hash_comparison_timestamp_seconds";
+        let help = "Time of an Etcd's last conclusive scheduled hash comparison, in Unix seconds.";
+        self.write_gauge(text, name, help, |it| Some(it.compared_at?.as_second()))?;
         self.expiries(text)
     }
 }

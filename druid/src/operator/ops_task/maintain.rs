@@ -9,8 +9,12 @@ use druid_core::etcd::call::Call;
 use druid_core::etcd::cluster::{Answer, ClusterState};
 use druid_core::etcd::member::MemberName;
 use druid_core::operator::ops_task::{
-    Attempt, Backups, Covered, Maintenance, Next, Progress, TaskFailure, TaskOutput, covered,
+    Attempt, Backups, Covered, Maintenance, Next, Progress, SnapshotRequest, TaskFailure,
+    TaskOutput, covered, restore_check,
 };
+use druid_core::sidecar::recovery::test_restore::Capacity;
+use druid_core::sidecar::relay::SidecarRequest;
+use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 
 use super::api::Apis;
@@ -19,7 +23,7 @@ use crate::clock::now;
 use crate::etcd::transport::call;
 use crate::etcd::{self, Compactions, Kind};
 use crate::operator::etcds::Cluster;
-use crate::operator::leading::{self, LIST_TIMEOUT, Sidecars};
+use crate::operator::leading::{self, LIST_TIMEOUT, SidecarClient, Sidecars};
 use crate::operator::relay::MemberClient;
 
 /// The timeout of inexpensive etcd requests.
@@ -27,6 +31,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How long one attempt waits for unhealthy members before each step.
 const HEALTH_TIMEOUT: Duration = Duration::from_mins(1);
+const DELTA_TIMEOUT: Duration = Duration::from_mins(1);
 /// How long the members may take to free the compacted revisions.
 const COMPACTION_TIMEOUT: Duration = Duration::from_mins(5);
 
@@ -56,13 +61,16 @@ pub(super) async fn attempt(
     reporter: &ProgressReporter,
 ) -> Result<TaskOutput, TaskFailure> {
     let compacts = wanted.compact.is_some() && attempt.result.compacted_revision.is_none();
+    let mut cluster = Cluster::new(apis.client.clone(), &attempt.sidecar);
     let backups = if attempt.store && compacts {
-        Backups::Covering(backups(apis, sidecars, attempt).await?)
+        let revision = wanted.revision_to_back_up(&cluster.ask().await?.1);
+        Backups::Covering(Box::pin(backups(apis, sidecars, attempt, revision)).await?)
     } else {
         Backups::None
     };
     let mut work = Work {
-        cluster: Cluster::new(apis.client.clone(), &attempt.sidecar),
+        cluster,
+        free: Box::pin(free_space(apis, sidecars, attempt)).await,
         wanted,
         backups,
         result: attempt.result.clone(),
@@ -74,14 +82,62 @@ pub(super) async fn attempt(
     Ok(TaskOutput::Maintained(Box::new(work.result)))
 }
 
+/// Lists the latest snapshots, after an attempt to back up `revision`. A delta snapshot usually suffices, but not if
+/// deltas are disabled, or the chain has a gap or is too long for the relay.
 async fn backups(
     apis: &Apis,
     sidecars: &Sidecars,
     attempt: &Attempt,
+    revision: Option<i64>,
 ) -> Result<Vec<Covered>, TaskFailure> {
-    let leading = leading::find(&apis.client, sidecars, &attempt.sidecar).await?;
-    let answer = leading.latest(LIST_TIMEOUT).await?;
+    let leader = leading::find(&apis.client, sidecars, &attempt.sidecar).await?;
+    let Some(revision) = revision else {
+        return list(&leader).await;
+    };
+    if let Ok(all) = take_and_list(&leader, SnapshotRequest::Delta, DELTA_TIMEOUT).await
+        && all.iter().any(|it| it.revision >= revision)
+    {
+        return Ok(all);
+    }
+    take_and_list(
+        &leader,
+        SnapshotRequest::Full { is_final: false },
+        attempt.limit.unsigned_abs() / 2,
+    )
+    .await
+}
+
+/// A failed snapshot is no error, because compacting what is already backed up may free enough.
+async fn take_and_list(
+    leader: &SidecarClient,
+    take: SnapshotRequest,
+    timeout: Duration,
+) -> Result<Vec<Covered>, TaskFailure> {
+    if let Err(error) = leader.take(take, timeout).await {
+        tracing::warn!(%error, "snapshot before the compaction failed");
+    }
+    list(leader).await
+}
+
+async fn list(leader: &SidecarClient) -> Result<Vec<Covered>, TaskFailure> {
+    let answer = leader.latest(LIST_TIMEOUT).await?;
     covered(answer.status.as_u16(), &answer.body)
+}
+
+/// Returns the free bytes on the volume of each pod. Older sidecars do not report them.
+async fn free_space(apis: &Apis, sidecars: &Sidecars, attempt: &Attempt) -> Vec<(String, u64)> {
+    let all = leading::all(&apis.client, sidecars, &attempt.sidecar)
+        .await
+        .unwrap_or_default();
+    let requests = all.into_iter().map(|(pod, sidecar)| async move {
+        let answer = sidecar?
+            .request(SidecarRequest::Capacity, REQUEST_TIMEOUT)
+            .await
+            .ok()?;
+        let capacity: Capacity = restore_check(answer.status.as_u16(), &answer.body).ok()?;
+        Some((pod, capacity.free))
+    });
+    join_all(requests).await.into_iter().flatten().collect()
 }
 
 /// The state of a maintenance attempt.
@@ -89,6 +145,8 @@ pub(super) struct Work<'a, P, T> {
     pub(super) cluster: P,
     pub(super) wanted: &'a Maintenance,
     pub(super) backups: Backups,
+    /// The free bytes on the volume of each pod.
+    pub(super) free: Vec<(String, u64)>,
     /// The result of the completed steps.
     pub(super) result: TaskResult,
     pub(super) deadline: Instant,
@@ -116,6 +174,7 @@ impl<P: MemberSource, T: Fn(Progress)> Work<'_, P, T> {
             if next == Next::Finished {
                 return Ok(());
             }
+            next.require_volume_space(&state, &self.free)?;
             tracing::info!("{next}");
             self.report(&next);
             let done = self.step(&next, &members, &state).await;
@@ -238,7 +297,7 @@ async fn compactions(members: &[(MemberName, MemberClient)]) -> CompactionCounts
         let count = count.ok().flatten();
         count.map(|count| (name.clone(), count))
     };
-    let all = futures_util::future::join_all(members.iter().map(ask)).await;
+    let all = join_all(members.iter().map(ask)).await;
     all.into_iter().flatten().collect()
 }
 

@@ -215,6 +215,42 @@ fn clears_nospace_after_defragmentation_if_quota_has_headroom() {
     assert_eq!(next(&COMPACT, &result, &full(1)), Ok(Next::Finished));
 }
 
+#[test]
+fn mixed_versions_are_defragmented_only_to_end_nospace() {
+    let mix = |all: &mut [Status; 3]| all[2].version = Version::new(3, 4, 34);
+    let result = TaskResult::default();
+    assert_eq!(
+        next(&DEFRAGMENT, &result, &seen(mix)),
+        Err(TaskFailure::Rolling)
+    );
+    assert_eq!(
+        next(&DEFRAGMENT, &result, &alarmed(AlarmKind::NoSpace, mix)),
+        Ok(Next::Defragment(of("e-1")))
+    );
+}
+
+#[test]
+fn defragmentation_needs_room_on_the_volume_of_its_member() {
+    let free = [("e-0".to_owned(), 9 << 20), ("e-1".to_owned(), 10 << 20)];
+    let fits = |name| {
+        Next::Defragment(of(name))
+            .require_volume_space(&well_seen(), &free)
+            .is_ok()
+    };
+    assert_eq!(["e-0", "e-1", "e-2"].map(fits), [false, true, true]);
+}
+
+#[test]
+fn backs_up_before_compacting_only_if_space_is_short() {
+    assert_eq!(COMPACT.revision_to_back_up(&well_seen()), None);
+    for short in [
+        alarmed(AlarmKind::NoSpace, |_| {}),
+        seen(|all| all[1].db_size = 81 << 20),
+    ] {
+        assert_eq!(COMPACT.revision_to_back_up(&short), Some(100));
+    }
+}
+
 /// Returns three snapshots that reach revision 80.
 fn chain() -> Backups {
     let created = |revision, time: &str| Covered {

@@ -54,6 +54,7 @@ async fn maintained(
         cluster: target,
         wanted,
         backups: Backups::None,
+        free: Vec::new(),
         result,
         deadline: Instant::now() + Duration::from_mins(2),
         timeout,
@@ -79,7 +80,7 @@ async fn fill(client: &Client, pieces: u32) -> i64 {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn all_members_reclaim_space_under_write_load() {
     let patient = ["--heartbeat-interval=100", "--election-timeout=5000"].map(str::to_owned);
-    let releases = [Release::V3_4_34, Release::V3_5_27, Release::V3_5_27];
+    let releases = [Release::V3_4_34; 3];
     let cluster = Members::start_with(&releases, "http", &patient);
     cluster.await_cluster_version("3.4");
     let members = Fixed::of(&cluster).0;

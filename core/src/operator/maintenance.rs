@@ -1,0 +1,16 @@
+//! Automatic maintenance: turns the sidecars' reports into maintenance tasks and conditions.
+//!
+//! [`History`] decides when the next task is due. It is part of the operator's stored state, so the rate limits survive
+//! a restart and the expiry of a task. The task itself checks the members before each step.
+
+mod conditions;
+mod history;
+mod reports;
+mod settings;
+#[cfg(test)]
+mod tests;
+
+pub use conditions::{Assessment, diverged_pods};
+pub use history::{Blocker, History, Plan};
+pub use reports::Reports;
+pub use settings::{Settings, valid_annotation};

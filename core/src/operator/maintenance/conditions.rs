@@ -1,0 +1,173 @@
+//! The conditions `DatabaseSpaceAvailable` and `MemberDataConsistent`. Each is absent until it is first false, so a
+//! healthy Etcd has no status change. Neither affects `status.ready`, which Gardener's health check reads.
+
+use jiff::{SignedDuration, Timestamp};
+
+use super::history::{Blocker, Full, History, Plan};
+use super::reports::Reports;
+use crate::api::conditions::{Finding, Kind, Truth, find, merge};
+use crate::api::{EtcdStatus, Time};
+use crate::duration::later;
+use crate::quantity::format_bytes;
+use crate::sidecar::maintenance::Pressure;
+
+/// A blocker is read from the previous status, and no watch reports a change of the status.
+const URGENT_RECHECK: SignedDuration = SignedDuration::from_secs(15);
+const ROUTINE_RECHECK: SignedDuration = SignedDuration::from_mins(10);
+const MINORITY: &str = "Members whose data differs from the majority: ";
+
+/// The result of the maintenance step of a reconcile.
+#[derive(Clone, Debug, Default)]
+pub struct Assessment {
+    findings: Vec<Finding>,
+    /// When the step has to run again although no report has changed.
+    pub recheck_at: Option<Timestamp>,
+}
+
+impl Assessment {
+    pub fn new(
+        etcd: &str,
+        history: &History,
+        reports: &Reports,
+        plan: Plan,
+        now: Timestamp,
+    ) -> Self {
+        let is_urgent = reports.pressure() > Some(Pressure::Fragmented);
+        let recheck_at = match plan {
+            Plan::WaitUntil(due) => Some(due),
+            Plan::CreateTask { .. }
+            | Plan::Blocked(Blocker::Moving | Blocker::Updating | Blocker::MembersNotReady) => {
+                Some(later(
+                    now,
+                    if is_urgent {
+                        URGENT_RECHECK
+                    } else {
+                        ROUTINE_RECHECK
+                    },
+                ))
+            }
+            Plan::Nothing
+            | Plan::AwaitTask
+            | Plan::Blocked(Blocker::Disabled | Blocker::ExternalMembers | Blocker::Suspended) => {
+                None
+            }
+        };
+        Self {
+            findings: vec![
+                space(etcd, history, reports, plan),
+                consistency(etcd, reports),
+            ],
+            recheck_at,
+        }
+    }
+
+    /// Requests an early recheck, because an API request has failed.
+    pub fn retry(&mut self, now: Timestamp) {
+        self.recheck_at = Some(later(now, URGENT_RECHECK));
+    }
+
+    pub fn apply(&self, status: &mut EtcdStatus, now: Timestamp) {
+        for finding in &self.findings {
+            if finding.status == Truth::False.word() || find(status, finding.kind).is_some() {
+                merge(status, &[finding.kind], vec![finding.clone()], now);
+            }
+        }
+    }
+}
+
+fn space(etcd: &str, history: &History, reports: &Reports, plan: Plan) -> Finding {
+    let kind = Kind::DatabaseSpaceAvailable;
+    if let Some(full) = &history.full {
+        return Finding::new(
+            kind,
+            Truth::False,
+            "LiveDataFillsQuota",
+            live_data(etcd, full, reports),
+        );
+    }
+    if !reports.has_nospace_alarm() {
+        return Finding::new(
+            kind,
+            Truth::True,
+            "SpaceAvailable",
+            "No member reports a NOSPACE alarm",
+        );
+    }
+    let task = history.last_task(etcd);
+    let next = match plan {
+        Plan::AwaitTask => format!("EtcdOpsTask {task} is reclaiming space"),
+        Plan::Blocked(blocker) => format!("automatic maintenance {blocker}"),
+        Plan::WaitUntil(due) if history.has_failed => format!(
+            "EtcdOpsTask {task} did not clear it, so check that task and the backups; the next task starts at {}",
+            Time::seconds(due)
+        ),
+        Plan::WaitUntil(due) => {
+            format!("the next maintenance task starts at {}", Time::seconds(due))
+        }
+        Plan::Nothing | Plan::CreateTask { .. } => {
+            "no maintenance task could be created; see the operator's log".to_owned()
+        }
+    };
+    let message = format!("The NOSPACE alarm is active, so etcd rejects writes; {next}");
+    Finding::new(kind, Truth::False, "NoSpaceAlarm", message)
+}
+
+fn live_data(etcd: &str, full: &Full, reports: &Reports) -> String {
+    let scanned = reports.prefixes.iter().find(|it| it.scan == full.task);
+    let largest = scanned.iter().flat_map(|it| &it.prefixes);
+    let largest: Vec<_> = largest
+        .map(|it| {
+            format!(
+                "{}* ({}, keys: {})",
+                it.prefix,
+                format_bytes(it.bytes),
+                it.keys
+            )
+        })
+        .collect();
+    format!(
+        "After compaction and defragmentation, the database still uses {} of its {} quota{}. Largest key prefixes \
+         (estimated): {}. Raise spec.etcd.quota, or delete keys and run `kubectl druid compact {etcd} --defrag`",
+        format_bytes(full.bytes),
+        format_bytes(full.quota),
+        if reports.has_nospace_alarm() {
+            ", and etcd rejects writes"
+        } else {
+            ""
+        },
+        if largest.is_empty() {
+            "not known yet".to_owned()
+        } else {
+            largest.join(", ")
+        },
+    )
+}
+
+fn consistency(etcd: &str, reports: &Reports) -> Finding {
+    let kind = Kind::MemberDataConsistent;
+    let Some(minority) = reports.minority() else {
+        let message = "The last hash comparison found no difference between the current members";
+        return Finding::new(kind, Truth::True, "NoMismatch", message);
+    };
+    let Some(first) = minority.first() else {
+        let message = "The members' data differs, and no majority agrees; determine which member has the correct data, \
+                       or restore a backup";
+        return Finding::new(kind, Truth::False, "NoMajority", message);
+    };
+    let message = format!(
+        "{MINORITY}{}; replace each with a replaceMember task: `kubectl druid replace {etcd} {first}`",
+        minority.join(", ")
+    );
+    Finding::new(kind, Truth::False, "HashMismatch", message)
+}
+
+/// Returns the pods that the condition `MemberDataConsistent` names. Unlike a status field, a condition's message
+/// survives every CRD.
+pub fn diverged_pods(status: &EtcdStatus) -> Vec<&str> {
+    let condition = find(status, Kind::MemberDataConsistent);
+    let named = condition.and_then(|it| it.message.strip_prefix(MINORITY)?.split_once(';'));
+    named
+        .into_iter()
+        .flat_map(|(pods, _)| pods.split(", "))
+        .collect()
+}
