@@ -151,7 +151,7 @@ fn etcds(now: Timestamp) -> String {
             metrics.set_etcd(
                 status_is,
                 name,
-                EtcdSeries::new(&status, 3),
+                EtcdSeries::new(&status, 3).with_comparison(Some(now)),
                 Some(certificates),
             );
         }
