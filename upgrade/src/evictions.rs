@@ -3,7 +3,7 @@
 //! that an eviction has moved to a broken version is reverted like one that the engine restarted.
 
 use super::refusal::Refusal;
-use super::{Act, Halt, MemberPhase, Phase, Replacement, Round, Step, WaitReason};
+use super::{Act, Halt, MemberPhase, Phase, Replacement, Round, SnapshotState, Step, WaitReason};
 use crate::etcd::cluster::{ImageCheck, Process};
 use crate::etcd::member::MemberName;
 use crate::etcd::member_template::TemplateHash;
@@ -51,6 +51,29 @@ impl Round<'_> {
         let is_running = answers
             .any(|(name, status)| status.version == old && self.created_on(name) == Some(old));
         is_running.then_some(Step::Act(Act::SetTemplate(old)))
+    }
+
+    /// Returns the template to the target if the last old member was lost during a hold that has now ended. The cluster
+    /// version rises when that member is replaced, so its successor could not join on the old version.
+    pub(super) fn restore_withdrawn_template(&mut self) -> Option<Step> {
+        let (record, policy, etcd) = (&self.record, &self.want.policy, &self.seen.etcd);
+        let is_upgraded = |name| record.members.get(name) == Some(&MemberPhase::Replaced);
+        let others_are_upgraded = etcd.leader().is_some()
+            && etcd.answers().count() + 1 == self.seen.processes.len()
+            && etcd
+                .answers()
+                .all(|(name, it)| it.version == record.to.version && is_upgraded(name));
+        let may_upgrade = record.direction() == Direction::Upgrade
+            && !policy.hold_last
+            && policy.pause_after.is_none()
+            && self.seen.images == ImageCheck::NoObjection
+            && (!self.want.snapshot
+                || matches!(record.snapshot.state, SnapshotState::Verified { .. }));
+        if others_are_upgraded && may_upgrade {
+            self.update_template()
+        } else {
+            None
+        }
     }
 
     /// Treats a member that fails on the target as the current replacement, although the engine has not restarted it.

@@ -98,7 +98,7 @@ struct Round<'a> {
 impl Round<'_> {
     /// The first rule that returns a step decides. The order is the safety argument: each rule can rely on the checks
     /// of all earlier rules.
-    const RULES: [fn(&mut Self) -> Option<Step>; 21] = [
+    const RULES: [fn(&mut Self) -> Option<Step>; 22] = [
         // Finish the work in progress, and recover from failures.
         Self::revert_failed_members,
         Self::stay_halted,
@@ -110,6 +110,7 @@ impl Round<'_> {
         // Check that another member may restart.
         Self::require_preflight,
         Self::wait_if_paused,
+        Self::restore_withdrawn_template,
         Self::require_membership_and_no_alarm,
         Self::require_healthy_members,
         Self::require_leader,

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use jiff::{SignedDuration, Timestamp};
 
 use super::*;
-use crate::etcd::cluster::{Hashes, Listed, Process, SnapshotWork, Verifier};
+use crate::etcd::cluster::{Answer, Hashes, Listed, Process, SnapshotWork, Verifier};
 use crate::etcd::member::MemberId;
 use crate::etcd::member_template::{MemberTemplate, TemplateHash};
 use crate::etcd::version::Version;
@@ -695,6 +695,26 @@ fn policy_pauses_and_holds_the_upgrade() {
     };
     assert_eq!(wait.why, WaitReason::HeldLast { member: name(1) });
     assert_eq!((wait.deadline, wait.overdue), (None, false));
+}
+
+#[test]
+fn template_returns_to_the_target_if_the_held_member_is_lost() {
+    let (mut seen, mut record) = (seen(OLD), ready(OLD, NEW));
+    let names: Vec<_> = seen.processes.keys().cloned().collect();
+    for (number, name) in (1..=2).zip(&names) {
+        seen.runs(number, NEW, 2);
+        record.members.insert(name.clone(), MemberPhase::Replaced);
+    }
+    seen.etcd
+        .members
+        .insert(names[2].clone(), Answer::Silent("timed out".to_owned()));
+    let mut want = want(NEW);
+    assert_eq!(
+        step(&want, &record, &seen),
+        Step::Act(Act::SetTemplate(NEW))
+    );
+    want.policy.hold_last = true;
+    assert!(matches!(step(&want, &record, &seen), Step::Wait(_)));
 }
 
 #[test]
