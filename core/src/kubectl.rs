@@ -3,6 +3,7 @@
 //! Control characters are removed from the output, so that no object can manipulate the user's terminal.
 
 pub(crate) mod age;
+mod ca_rotation;
 mod change;
 pub(crate) mod colour;
 pub mod doctor;
@@ -16,6 +17,7 @@ mod preflight;
 mod progress;
 mod reconciliation;
 mod recovery;
+mod replacement;
 mod resources;
 pub mod restore_plan;
 pub mod rollout;
@@ -28,6 +30,7 @@ mod task;
 mod tasks;
 mod version;
 
+pub use ca_rotation::ca_rotation_task;
 pub use change::{ChangeRequest, ChangeResult, InvalidChange, NotHalted, Outcome, PlannedChange};
 pub use colour::Colours;
 pub use documents::{Document, Documents, NamedRow};
@@ -37,7 +40,8 @@ pub use maintenance::{CompactTo, maintenance_task};
 pub use preflight::{PreflightInputs, PreflightReport, UpgradeBlocker, judge};
 pub use progress::{Changes, Progress, bars};
 pub use reconciliation::{Reconciliation, ReconciliationState, reconciliations};
-pub use recovery::{Recover, recovery_task, restore_task};
+pub use recovery::{recovery_task, restore_task};
+pub use replacement::replacement_task;
 pub use resources::{
     Filter, NoFilter, OwnedObject, OwnedObjects, Resource, Unlisted, owned_objects, part_of, raw,
 };

@@ -14,10 +14,12 @@ mod output;
 mod preflight;
 mod reconciliation;
 mod recover;
+mod replace;
 mod resources;
 mod restore;
 mod restore_plan;
 mod rollout;
+mod rotate_ca;
 mod several;
 mod sidecar;
 mod snapshot;
@@ -140,8 +142,10 @@ async fn dispatch(args: Args) -> Result<ExitCode, KubectlError> {
         Command::Snapshot(snapshot) => snapshot::run(&cluster, snapshot).await?,
         Command::Defrag(defrag) => maintenance::defrag(&cluster, defrag).await?,
         Command::Compact(compact) => maintenance::compact(&cluster, compact).await?,
+        Command::Replace(replace) => replace::run(&cluster, replace).await?,
         Command::Recover(recover) => recover::run(&cluster, recover).await?,
         Command::Restore(restore) => restore::run(&cluster, restore).await?,
+        Command::RotateCa(rotate) => rotate_ca::run(&cluster, rotate).await?,
         Command::Tasks(tasks) => return tasks::run(&cluster, tasks).await,
         Command::Upgrade { command } => match command {
             UpgradeCommand::Status(status) => return upgrade::status(&cluster, status).await,

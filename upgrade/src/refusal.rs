@@ -155,7 +155,7 @@ pub const MAX_QUOTA_PERCENT: u64 = 80;
 const REPAIR: &str =
     "Etcd: the annotation druid.gardener.cloud/repair; other clusters: `druid preflight --repair`";
 /// How to replace a member.
-const REPLACE: &str = "Etcd: delete its PVC and its pod; other clusters: remove the member, empty its data \
+const REPLACE: &str = "Etcd: `kubectl druid replace`; other clusters: remove the member, empty its data \
                        directory and add it again";
 /// How to get below the database quota.
 const FREE_SPACE: &str = "raise the quota (Etcd: spec.etcd.quota; other clusters: --quota-backend-bytes), or \

@@ -5,6 +5,7 @@
 )]
 
 mod pruning;
+mod replace;
 mod restore;
 
 use kube_derive::CustomResource;
@@ -12,6 +13,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub use pruning::InvalidConfigAnnotation;
+pub use replace::{ReplaceMember, ReplacementResult};
 pub use restore::{RestoreConfig, RestoreResult};
 
 use super::common::LastError;
@@ -90,6 +92,12 @@ pub struct EtcdOpsTaskConfig {
     /// `druid.gardener.cloud/confirm-restore: "true"` on the task.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub restore: Option<RestoreConfig>,
+    /// Replaces a member that is dead, has diverged, or is bound to a lost node. The other members must have quorum.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub replace_member: Option<ReplaceMember>,
+    /// Replaces the CAs of `spec.tls.managed`.
+    #[serde(rename = "rotateCA", skip_serializing_if = "Option::is_none")]
+    pub rotate_ca: Option<RotateCa>,
 }
 
 /// Takes a snapshot.
@@ -165,8 +173,8 @@ pub struct OnDemandMaintenance {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RecoverFromQuorumLoss {
-    /// Whether to proceed without a restorable backup, or without the data of members whose pods do not start. This can
-    /// lose more data than necessary. Default: false.
+    /// Whether to proceed without an intact backup, or without the data of members whose pods do not start or whose
+    /// disks are broken. This can lose more data than necessary. Default: false.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub allow_data_loss: Option<bool>,
     /// Whether to replace the PVCs of the members that rejoin. If false, their old data is moved aside on the same
@@ -174,18 +182,29 @@ pub struct RecoverFromQuorumLoss {
     /// false.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub remove_volumes: Option<bool>,
+    /// Whether to recover without the members of a joined Etcd that the operator cannot reach, for example in another
+    /// Kubernetes cluster. They must be stopped. Writes that only they or their backup have are lost. Default: false.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub abandon_other_etcd: Option<bool>,
+    #[serde(flatten)]
+    pub timeouts: RecoveryTimeouts,
+}
+
+/// Timeouts of the steps of a recovery or a restore.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct RecoveryTimeouts {
     /// Timeout for the members to stop.
-    #[serde(default = "minute")]
+    #[serde(rename = "scaleDownTimeout", default = "minute")]
     #[schemars(extend("pattern" = DURATION))]
-    pub scale_down_timeout: String,
-    /// Timeout for a pod to start. The seed member has twice this time to serve, because it may restore a backup.
-    #[serde(default = "three_minutes")]
+    pub scale_down: String,
+    /// Timeout for a pod to start. The seed member has twice this time to serve, and 30 minutes more in a restore task.
+    #[serde(rename = "podReadyTimeout", default = "three_minutes")]
     #[schemars(extend("pattern" = DURATION))]
-    pub pod_ready_timeout: String,
+    pub pod_ready: String,
     /// Timeout for all other members to rejoin after the seed member has started serving.
-    #[serde(default = "five_minutes")]
+    #[serde(rename = "etcdReadyTimeout", default = "five_minutes")]
     #[schemars(extend("pattern" = DURATION))]
-    pub etcd_ready_timeout: String,
+    pub etcd_ready: String,
 }
 
 /// Merges the latest full snapshot and its delta snapshots into a new full snapshot.
@@ -196,6 +215,29 @@ pub struct OnDemandSnapshotCompaction {
     #[serde(default = "three_hours")]
     #[schemars(range(min = 60))]
     pub timeout_seconds: Int32,
+}
+
+/// Replaces the client CA and the peer CA of `spec.tls.managed`.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct RotateCa {
+    /// Time for applications to load the Secret `NAME-client-tls`, in seconds. The task waits twice: after adding the
+    /// new CA, and after issuing new certificates.
+    #[serde(default = "default_client_wait")]
+    #[schemars(range(min = 0))]
+    pub client_wait_seconds: Int32,
+    /// Timeout of the rotation, excluding the two waits, in seconds.
+    #[serde(default = "half_an_hour")]
+    #[schemars(range(min = 10))]
+    pub timeout_seconds: Int32,
+}
+
+fn default_client_wait() -> Int32 {
+    Int32(300)
+}
+
+fn half_an_hour() -> Int32 {
+    Int32(1800)
 }
 
 fn an_hour() -> Int32 {
@@ -310,6 +352,15 @@ pub struct TaskResult {
     /// Human-readable description of the writes that may have been lost.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub possible_loss: Option<String>,
+    /// Etcd that shares the cluster, as `namespace/name`. The recovery includes its members and its backup.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub joined_etcd: Option<String>,
+    /// Members whose data `allowDataLoss` has skipped. The recovery keeps their PVCs.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub skipped_members: Option<Vec<String>>,
+    /// Members that had not rejoined when the recovery ended, because their nodes are down or their disks are broken.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub missing_members: Option<Vec<String>>,
     /// Revision of the seed member's data before the revision bump. Absent if the revision was not bumped.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub source_revision: Option<i64>,
@@ -319,6 +370,9 @@ pub struct TaskResult {
     /// State that a restore has chosen, and how to undo the restore.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub restore: Option<Box<RestoreResult>>,
+    /// Member that the task replaces.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub replacement: Option<Box<ReplacementResult>>,
 }
 
 /// A member that was defragmented.

@@ -36,6 +36,8 @@ pub enum Call {
     Defragment,
     /// Disarms the NOSPACE alarm of this member.
     Disarm(MemberId),
+    /// Disarms the CORRUPT alarm that names this member.
+    DisarmCorrupt(MemberId),
     /// The member's compaction counters.
     Compactions,
     /// How many raft snapshots the member has saved since it started.
@@ -66,6 +68,7 @@ impl Call {
             | Self::Compact(_)
             | Self::Defragment
             | Self::Disarm(_)
+            | Self::DisarmCorrupt(_)
             | Self::AppendEntries => true,
         }
     }
@@ -85,7 +88,7 @@ impl Call {
             Self::RemoveMember(_) => "MemberRemove",
             Self::Compact(_) => "Compact",
             Self::Defragment => "Defragment",
-            Self::Disarm(_) | Self::AppendEntries => "Alarm",
+            Self::Disarm(_) | Self::DisarmCorrupt(_) | Self::AppendEntries => "Alarm",
             Self::Compactions | Self::RaftSnapshots => "GET /metrics",
         }
     }

@@ -20,6 +20,7 @@ mod metrics;
 mod progress;
 mod recovery;
 mod recovery_blocker;
+pub mod replacement;
 mod status;
 mod task;
 #[cfg(test)]
@@ -42,9 +43,12 @@ pub use leading::{SidecarRole, answering, leading, pod_addresses};
 pub use maintenance::{Backups, CompactionTarget, Maintenance, Next};
 pub use metrics::{Labels, PresentTasks, TaskMetrics};
 pub use progress::Progress;
+#[cfg(test)]
+pub(crate) use recovery::tests::two_etcds::recovery_seed;
 pub use recovery::{
-    Backup, ClaimRemoval, Deletion, MemberResources, Phase, Recovery, RecoveryCluster,
-    RecoveryInputs, RecoveryStep, RemovableObject, Restore, TEST_RESTORE_TIMEOUT, WindUp, wind_up,
+    Backup, ClaimRemoval, Deletion, EtcdMembers, Joined, MemberResources, Phase, Recovery,
+    RecoveryCluster, RecoveryInputs, RecoveryStep, RemovableObject, Restore, Side,
+    TEST_RESTORE_TIMEOUT, WindUp, are_linked, wind_up,
 };
 pub use recovery_blocker::RecoveryBlocker;
 pub use status::TaskEvent;
@@ -338,7 +342,7 @@ impl Round<'_> {
     }
 
     /// Starts the next attempt once the retry delay has passed, if the Etcd meets the operation's preconditions. A new
-    /// task other than a recovery also waits for a rolling update or scale-in to finish.
+    /// task other than a recovery or a replacement also waits for a rolling update or scale-in to finish.
     fn start_attempt(&self) -> Option<Decision> {
         let operation = self.inputs.task.wanted.as_ref().ok()?;
         let (started, failed) = match self.inputs.task.stage {

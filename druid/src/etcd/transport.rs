@@ -147,6 +147,9 @@ async fn execute(client: &Client, call: Call, deadline: Duration) -> Result<Repl
         Call::Compact(revision) => Reply::Done(client.compact(revision, true, deadline).await?),
         Call::Defragment => Reply::Done(client.defragment(deadline).await?),
         Call::Disarm(member) => Reply::Done(client.alarm_disarm(member, deadline).await?),
+        Call::DisarmCorrupt(member) => {
+            Reply::Done(client.alarm_disarm_corrupt(member, deadline).await?)
+        }
         Call::Compactions => Reply::Compactions(client.http().compactions(deadline).await?),
         Call::RaftSnapshots => Reply::Count(client.http().raft_snapshots(deadline).await?),
         Call::AppendEntries => Reply::Done(append_entries(client, deadline).await?),

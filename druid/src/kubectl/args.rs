@@ -71,8 +71,10 @@ Exit codes: 0 no blockers; 1 a blocker was found, or a check could not run.")]
     Snapshot(SnapshotArgs),
     Defrag(DefragArgs),
     Compact(CompactArgs),
+    Replace(ReplaceArgs),
     Recover(RecoverArgs),
     Restore(Box<RestoreArgs>),
+    RotateCa(RotateCaArgs),
     Tasks(TasksArgs),
     /// Trigger, suspend or resume the reconciliation of Etcds.
     Reconciliation {
@@ -490,7 +492,7 @@ pub(super) struct Waiting {
     pub(super) output: Format,
 }
 
-/// The arguments shared by compaction and defragmentation.
+/// The arguments shared by compaction, defragmentation and member replacement.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct MaintenanceArgs {
     #[command(flatten)]
@@ -511,6 +513,49 @@ fn limit(text: &str) -> Result<GoDuration, String> {
     Ok(limit)
 }
 
+/// Replace the CAs of an Etcd with managed certificates.
+///
+/// Creates an `EtcdOpsTask`. The operator adds new CAs to the trusted bundles, issues new certificates, and then removes
+/// the old CAs. The members restart one at a time. Applications must reload the Secret NAME-client-tls during each of
+/// the two waits.
+#[derive(Clone, Debug, clap::Args)]
+#[command(after_long_help = "\
+Exit codes: 0 the task was created and, with --wait, has succeeded; 1 otherwise.
+
+Examples:
+  kubectl druid rotate-ca main --wait")]
+pub(super) struct RotateCaArgs {
+    #[command(flatten)]
+    pub(super) etcd: EtcdArg,
+    /// How long applications get to load the new CA, and again to load their new certificate.
+    #[arg(long, default_value = "5m", value_name = "DURATION")]
+    pub(super) client_wait: GoDuration,
+    /// The timeout of the task, excluding the two waits.
+    #[arg(long, default_value = "30m", value_name = "DURATION", value_parser = limit)]
+    pub(super) limit: GoDuration,
+    #[command(flatten)]
+    pub(super) waiting: Waiting,
+}
+
+/// Replace a member that is dead, has diverged, or is bound to a lost node.
+///
+/// Creates an `EtcdOpsTask`. The operator first checks that the other members are a quorum with identical data;
+/// otherwise it changes nothing. It then removes the member from the cluster, deletes its pod and its PVC, and waits
+/// until a new member has joined on a new volume. The cluster keeps serving.
+#[derive(Clone, Debug, clap::Args)]
+#[command(after_long_help = "\
+Exit codes: 0 the task was created and, with --wait, has succeeded; 1 otherwise.
+
+Examples:
+  kubectl druid replace main main-1 --wait")]
+pub(super) struct ReplaceArgs {
+    #[command(flatten)]
+    pub(super) common: MaintenanceArgs,
+    /// The name of the member's pod.
+    #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    pub(super) member: String,
+}
+
 /// Recover a cluster from permanent quorum loss.
 ///
 /// Creates an `EtcdOpsTask`. The operator first checks that no member has a quorum and that a sidecar's test restore of
@@ -518,6 +563,8 @@ fn limit(text: &str) -> Result<GoDuration, String> {
 /// up-to-date member restarts as a single-member cluster. If the backup is newer than every member, the backup is
 /// restored instead. The other members rejoin, and their old data is moved aside on their volumes. The task status
 /// reports the recovery source and the possible data loss.
+///
+/// During a move, the recovery covers the members and the backups of both Etcds.
 ///
 /// Members that are only temporarily down rejoin automatically and do not need this command.
 #[derive(Clone, Debug, clap::Args)]
@@ -527,29 +574,39 @@ Exit codes: 0 the task was created and, with --wait, has succeeded; 1 otherwise.
 Examples:
   kubectl druid recover main --confirm --wait
   kubectl druid recover main --confirm --allow-data-loss --remove-volumes --wait")]
+#[expect(clippy::struct_excessive_bools, reason = "independent flags")]
 pub(super) struct RecoverArgs {
     #[command(flatten)]
     pub(super) etcd: EtcdArg,
     /// Confirm the recovery: all members are stopped, and data that only the lost members had is discarded.
     #[arg(long)]
     pub(super) confirm: bool,
-    /// Continue even if there is no restorable backup, or if some members do not report their data.
+    /// Continue even if the backup is damaged or missing, or if members are down or have broken disks.
     #[arg(long)]
     pub(super) allow_data_loss: bool,
     /// Give the rejoining members new volumes, if they have reported their data.
     #[arg(long)]
     pub(super) remove_volumes: bool,
-    /// The timeout for stopping the members.
-    #[arg(long, default_value = "1m", value_name = "DURATION", value_parser = limit)]
-    pub(super) stop_timeout: GoDuration,
-    /// The timeout for a pod to start, and then for it to restore the backup.
-    #[arg(long, default_value = "3m", value_name = "DURATION", value_parser = limit)]
-    pub(super) pod_timeout: GoDuration,
-    /// The timeout for all members to become ready afterwards.
-    #[arg(long, default_value = "5m", value_name = "DURATION", value_parser = limit)]
-    pub(super) ready_timeout: GoDuration,
+    /// Give up the data of a joined Etcd that the operator cannot reach. Stop its members first.
+    #[arg(long)]
+    pub(super) abandon_other_etcd: bool,
+    #[command(flatten)]
+    pub(super) timeouts: RecoveryTimeoutArgs,
     #[command(flatten)]
     pub(super) waiting: Waiting,
+}
+
+#[derive(Clone, Debug, clap::Args)]
+pub(super) struct RecoveryTimeoutArgs {
+    /// The timeout for stopping the members.
+    #[arg(long = "stop-timeout", default_value = "1m", value_name = "DURATION", value_parser = limit)]
+    pub(super) stop: GoDuration,
+    /// The timeout for a pod to start.
+    #[arg(long = "pod-timeout", default_value = "3m", value_name = "DURATION", value_parser = limit)]
+    pub(super) pod: GoDuration,
+    /// The timeout for all members to become ready afterwards.
+    #[arg(long = "ready-timeout", default_value = "5m", value_name = "DURATION", value_parser = limit)]
+    pub(super) ready: GoDuration,
 }
 
 /// Restore an Etcd to an earlier time or revision from its backups.
@@ -581,15 +638,8 @@ pub(super) struct RestoreArgs {
     /// Confirm the restore: all members are stopped, and later writes are rolled back.
     #[arg(long)]
     pub(super) confirm: bool,
-    /// The timeout for stopping the members.
-    #[arg(long, default_value = "1m", value_name = "DURATION", value_parser = limit)]
-    pub(super) stop_timeout: GoDuration,
-    /// The timeout for a pod to start.
-    #[arg(long, default_value = "3m", value_name = "DURATION", value_parser = limit)]
-    pub(super) pod_timeout: GoDuration,
-    /// The timeout for all members to become ready afterwards.
-    #[arg(long, default_value = "5m", value_name = "DURATION", value_parser = limit)]
-    pub(super) ready_timeout: GoDuration,
+    #[command(flatten)]
+    pub(super) timeouts: RecoveryTimeoutArgs,
     #[command(flatten)]
     pub(super) waiting: Waiting,
 }

@@ -10,7 +10,9 @@ mod compaction;
 mod maintain;
 mod reconcile;
 mod recover;
+mod replace;
 mod restore;
+mod rotate_ca;
 mod running_tasks;
 #[cfg(test)]
 pub(super) mod tests;
@@ -31,6 +33,7 @@ use kube::core::DeserializeGuard;
 use kube::runtime::reflector::{self, Store};
 
 use crate::operator::leading::Sidecars;
+use crate::operator::store::Namespaces;
 use crate::operator::workqueue::{self, Urgency};
 use api::Apis;
 use reconcile::{Context, reconcile};
@@ -47,6 +50,8 @@ pub(crate) struct Settings {
     pub(crate) limits: Limits,
     /// The namespace to watch, or `None` for all namespaces.
     pub(crate) namespace: Option<String>,
+    /// All of the operator's namespaces, in which a recovery searches for a joined Etcd.
+    pub(crate) watched: Namespaces,
     /// The reporting instance in Events: the name of the operator's pod.
     pub(crate) instance: Option<String>,
     /// How long a compaction Job waits for its metrics to be scraped:

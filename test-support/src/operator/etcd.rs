@@ -72,6 +72,16 @@ struct StatusOf {
     raft_term: u64,
 }
 
+#[derive(Clone, PartialEq, prost::Message)]
+struct Alarm {
+    #[prost(int32, tag = "1")]
+    action: i32,
+    #[prost(uint64, tag = "2")]
+    member_id: u64,
+    #[prost(int32, tag = "3")]
+    kind: i32,
+}
+
 /// The client endpoint of an etcd.
 #[derive(Clone, Debug)]
 pub struct Address {
@@ -176,6 +186,18 @@ pub fn term(address: &Address) -> Result<u64, Status> {
 pub fn leads(address: &Address) -> Result<bool, Status> {
     let status = status(address)?;
     Ok(status.leader == status.header.unwrap_or_default().member_id)
+}
+
+/// Raises a CORRUPT alarm that names this member.
+pub fn raise_corrupt(address: &Address) -> Result<(), Status> {
+    let member_id = status(address)?.header.unwrap_or_default().member_id;
+    let request = Alarm {
+        action: 1,
+        member_id,
+        kind: 2,
+    };
+    let path = "/etcdserverpb.Maintenance/Alarm";
+    block(async { call(&address.channel(), path, request).await }).map(|Nothing {}| ())
 }
 
 fn status(address: &Address) -> Result<StatusOf, Status> {

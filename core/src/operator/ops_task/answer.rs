@@ -27,6 +27,8 @@ pub enum TaskOutput {
     /// Snapshot compaction produced this full snapshot.
     Compacted(Snapshot),
     Recovered(Box<TaskResult>),
+    Replaced(Box<TaskResult>),
+    CaRotated,
 }
 
 /// A snapshot in the backup store.

@@ -4,6 +4,7 @@ use jiff::{SignedDuration, Timestamp};
 use thiserror::Error;
 
 use super::recovery_blocker::RecoveryBlocker;
+use super::replacement::ReplacementBlocker;
 use super::unsupported::Unsupported;
 use crate::backup::Hole;
 use crate::operator::render::SpecError;
@@ -45,6 +46,17 @@ pub enum TaskFailure {
     Unsupported(#[from] Unsupported),
     #[error(transparent)]
     Recovery(#[from] RecoveryBlocker),
+    /// A replacement was not admitted, and has changed nothing.
+    #[error(transparent)]
+    ReplacementRefused(ReplacementBlocker),
+    #[error(transparent)]
+    ReplacementFailed(ReplacementBlocker),
+    #[error("{step}: {why}; fix the cause, and create a new task, which continues the replacement")]
+    ReplacementStep { step: String, why: String },
+    #[error("{0}")]
+    CaRotationRefused(String),
+    #[error("{0}")]
+    CaRotationFailed(String),
     /// The Etcd's spec rules out the operation.
     #[error("{0}; {remedy}", remedy = .0.remedy())]
     Spec(SpecError),
@@ -197,6 +209,10 @@ impl TaskFailure {
             Self::NotReady { .. } | Self::Hibernated(_) => "ERR_ETCD_NOT_READY",
             Self::Unsupported(_) | Self::Spec(_) | Self::OneMember(_) => "ERR_UNSUPPORTED_CONFIG",
             Self::Recovery(blocker) => blocker.code(),
+            Self::CaRotationRefused(_) => "ERR_CA_ROTATION_REFUSED",
+            Self::CaRotationFailed(_) => "ERR_CA_ROTATION",
+            Self::ReplacementRefused(_) => "ERR_REPLACEMENT_REFUSED",
+            Self::ReplacementFailed(_) | Self::ReplacementStep { .. } => "ERR_REPLACEMENT",
             Self::Object { .. } => "ERR_API_SERVER",
             Self::CaUnnamed(_) | Self::CaUnknown(_) | Self::CaSecret { .. } => "ERR_GET_CA_SECRET",
             Self::CaKey { .. } => "ERR_CA_DATA_KEY_NOT_FOUND",
@@ -239,6 +255,12 @@ impl TaskFailure {
                 "operation is not supported"
             }
             Self::Recovery(blocker) => blocker.message(),
+            Self::CaRotationRefused(_) => "CA rotation was refused",
+            Self::CaRotationFailed(_) => "CA rotation failed",
+            Self::ReplacementRefused(_) => "member replacement was refused",
+            Self::ReplacementFailed(_) | Self::ReplacementStep { .. } => {
+                "member replacement failed"
+            }
             Self::Object { .. } => "API request failed",
             Self::CaUnnamed(_) | Self::CaUnknown(_) | Self::CaSecret { .. } => {
                 "failed to get CA secret"
@@ -273,6 +295,10 @@ impl TaskFailure {
     /// Returns whether this failure of a first attempt rejects the task instead of failing it.
     pub fn rejects(&self) -> bool {
         matches!(self, Self::Recovery(blocker) if blocker.rejects())
+            || matches!(
+                self,
+                Self::OneMember(_) | Self::ReplacementRefused(_) | Self::CaRotationRefused(_)
+            )
     }
 
     /// Returns whether the failure is transient, so that a retry within seconds may succeed.
@@ -290,6 +316,7 @@ impl TaskFailure {
             | Self::Members(_)
             | Self::Rolling
             | Self::Object { .. }
+            | Self::ReplacementStep { .. }
             | Self::Step { .. } => true,
             Self::NotTaken { status, .. } => is_transient_status(*status),
             Self::EtcdMissing { .. }
@@ -302,6 +329,10 @@ impl TaskFailure {
             | Self::Unsupported(_)
             | Self::Spec(_)
             | Self::Recovery(_)
+            | Self::CaRotationRefused(_)
+            | Self::CaRotationFailed(_)
+            | Self::ReplacementRefused(_)
+            | Self::ReplacementFailed(_)
             | Self::OneMember(_)
             | Self::Port { .. }
             | Self::CaSecret { .. }

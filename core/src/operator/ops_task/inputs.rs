@@ -92,7 +92,8 @@ impl Cluster {
     pub fn of(object: &Etcd) -> Self {
         let metadata = &object.metadata;
         let name = metadata.name.clone().unwrap_or_default();
-        let backup = &object.spec.backup;
+        let spec = object.expanded_spec();
+        let backup = &spec.backup;
         let port = backup
             .port
             .map_or(i64::from(DEFAULT_SIDECAR_PORT), |port| port.0);
@@ -142,7 +143,10 @@ fn rolling(upgrade: &UpgradeStatus) -> bool {
     let phase = upgrade.phase.as_deref().unwrap_or_default();
     let record = upgrade.record.as_ref();
     let started = record.is_some_and(|it| it.touched || it.current.is_some());
-    ROLLING_PHASES.contains(&phase) || phase == WAITING_PHASE && started
+    // An upgrade restarts no member during a NOSPACE alarm, and only maintenance can end that alarm.
+    let awaits_alarm = upgrade.reason.as_deref() == Some("AlarmActive")
+        && record.is_some_and(|it| it.current.is_none());
+    ROLLING_PHASES.contains(&phase) || phase == WAITING_PHASE && started && !awaits_alarm
 }
 
 /// Returns whether members are being removed permanently.
@@ -205,7 +209,7 @@ impl EtcdLookup {
         let (needs_store, needs_ready) = match &operation.kind {
             Kind::Snapshot(_) => (true, true),
             Kind::SnapshotCompaction => (true, false),
-            Kind::Maintenance(_) => (false, false),
+            Kind::Maintenance(_) | Kind::Replacement(_) | Kind::CaRotation(_) => (false, false),
             Kind::Recovery(recovery) => (recovery.restore.is_some(), false),
         };
         let recovers = matches!(operation.kind, Kind::Recovery(_));
@@ -213,11 +217,8 @@ impl EtcdLookup {
         if (recovers || !needs_store) && !cluster.sidecar.addresses.is_empty() {
             return Err(TaskFailure::Spec(SpecError::ExternalMembers));
         }
-        if recovers && cluster.shared {
+        if restores && cluster.shared {
             return Err(TaskFailure::Spec(SpecError::ExistingCluster));
-        }
-        if recovers && !restores && cluster.replicas == 1 {
-            return Err(TaskFailure::OneMember(name));
         }
         if restores && cluster.replicas == 0 {
             return Err(TaskFailure::Hibernated(name));
@@ -241,6 +242,16 @@ impl EtcdLookup {
 }
 
 impl Task {
+    /// Returns whether the task applies to this Etcd of its namespace. A recovery also applies to a joined Etcd.
+    fn covers(&self, etcd: &str) -> bool {
+        let joined = self
+            .status
+            .result
+            .as_ref()
+            .and_then(|it| it.joined_etcd.as_ref()?.split_once('/'));
+        self.etcd.as_deref() == Some(etcd) || joined == Some((self.namespace.as_str(), etcd))
+    }
+
     /// Returns the task's queue entry. `held` means that this process has given the task the execution slot, which the
     /// status may not show yet.
     pub fn queued(&self, held: bool) -> Queued {
@@ -261,29 +272,27 @@ impl Task {
     }
 }
 
-/// Returns the Etcd's running maintenance or recovery task, which has exclusive access to the members.
+/// Returns the Etcd's running maintenance, recovery or replacement, which has exclusive access to the members.
 pub fn task_operating_on_members<'a>(
     etcd: &str,
     tasks: impl IntoIterator<Item = &'a Task>,
 ) -> Option<&'a str> {
     let works = |task: &&Task| {
         let on_members = task.wanted.as_ref().is_ok_and(|it| match it.kind {
-            Kind::Maintenance(_) | Kind::Recovery(_) => true,
-            Kind::Snapshot(_) | Kind::SnapshotCompaction => false,
+            Kind::Maintenance(_) | Kind::Recovery(_) | Kind::Replacement(_) => true,
+            Kind::Snapshot(_) | Kind::SnapshotCompaction | Kind::CaRotation(_) => false,
         });
-        task.etcd.as_deref() == Some(etcd)
-            && on_members
-            && matches!(task.stage, Stage::InProgress { .. })
+        task.covers(etcd) && on_members && task.is_in_progress()
     };
     let mut all = tasks.into_iter().filter(works);
     all.next().map(|it| it.name.as_str())
 }
 
-/// Returns the Etcd's running recovery task. No other controller may touch a member during a recovery.
+/// Returns the Etcd's running recovery or replacement. No other controller may touch a member meanwhile.
 pub fn recovering<'a>(etcd: &str, tasks: impl IntoIterator<Item = &'a Task>) -> Option<&'a str> {
     let works = |task: &&Task| {
-        let started = matches!(task.stage, Stage::InProgress { .. });
-        task.etcd.as_deref() == Some(etcd) && task.recovers && started
+        let replaces = matches!(&task.wanted, Ok(it) if matches!(it.kind, Kind::Replacement(_)));
+        task.covers(etcd) && (task.recovers || replaces) && task.is_in_progress()
     };
     let mut all = tasks.into_iter().filter(works);
     all.next().map(|it| it.name.as_str())
@@ -299,13 +308,19 @@ pub fn under_way<'a>(etcd: &str, tasks: impl IntoIterator<Item = &'a Task>) -> O
 }
 
 /// Returns the task that `task` waits for: the closest waiting task ahead of it, or else the running task.
+///
+/// A repair overtakes the waiting tasks. They may be waiting for a rolling update, which waits for the repair.
 pub(super) fn predecessor<'a>(task: &Task, others: &'a [Queued]) -> Option<&'a Queued> {
     let position = |it: &Queued| (it.created, it.name.clone());
     let (created, name) = task.position();
     let own = (created, name.to_owned());
     let of = |queue: Queue| others.iter().filter(move |it| it.queue == queue);
+    let overtakes = task
+        .wanted
+        .as_ref()
+        .is_ok_and(Operation::bypasses_rolling_update);
     of(Queue::Waiting)
-        .filter(|it| position(it) < own)
+        .filter(|it| !overtakes && position(it) < own)
         .max_by_key(|it| position(it))
         .or_else(|| of(Queue::Running).max_by_key(|it| position(it)))
 }

@@ -144,6 +144,10 @@ impl Change {
             TaskOutput::Maintained(result) => {
                 (result.maintenance_summary(), Some(result.as_ref().clone()))
             }
+            TaskOutput::CaRotated => ("Rotated the client and peer CAs".to_owned(), None),
+            TaskOutput::Replaced(result) => {
+                (result.replacement_summary(), Some(result.as_ref().clone()))
+            }
             TaskOutput::Recovered(result) => {
                 (result.recovery_summary(), Some(result.as_ref().clone()))
             }

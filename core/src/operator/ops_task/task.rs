@@ -10,8 +10,8 @@ use super::maintenance::Maintenance;
 use super::recovery::Recovery;
 use super::unsupported::Unsupported;
 use crate::api::{
-    EtcdOpsTask, EtcdOpsTaskConfig, EtcdOpsTaskStatus, Int32, OnDemandSnapshot, TaskResult, Time,
-    names,
+    EtcdOpsTask, EtcdOpsTaskConfig, EtcdOpsTaskStatus, Int32, OnDemandSnapshot, RotateCa,
+    TaskResult, Time, names,
 };
 
 const DEFAULT_TTL_SECONDS: i64 = 3600;
@@ -58,6 +58,10 @@ pub enum Kind {
     SnapshotCompaction,
     /// Recovers from quorum loss, or restores an earlier state.
     Recovery(Recovery),
+    /// Replaces the member with this pod name or member name.
+    Replacement(String),
+    /// Replaces the managed CAs, and gives clients this long to load each change.
+    CaRotation(SignedDuration),
 }
 
 /// Identifies a task in owner references and recovery instructions.
@@ -164,6 +168,10 @@ impl Task {
         self.stage == Stage::Waiting
     }
 
+    pub fn is_in_progress(&self) -> bool {
+        matches!(self.stage, Stage::InProgress { .. })
+    }
+
     pub fn state(&self) -> Option<State> {
         State::parse(self.status.state.as_deref()?)
     }
@@ -189,6 +197,14 @@ impl Task {
                 kind: Kind::SnapshotCompaction,
                 ..
             }) => "onDemandSnapshotCompaction",
+            Ok(Operation {
+                kind: Kind::Replacement(_),
+                ..
+            }) => "replaceMember",
+            Ok(Operation {
+                kind: Kind::CaRotation(_),
+                ..
+            }) => "rotateCA",
             Ok(Operation {
                 kind: Kind::Maintenance(_),
                 ..
@@ -238,12 +254,16 @@ impl Task {
 }
 
 impl Operation {
-    /// Returns whether the operation may start during a rolling update. A recovery must, because the update is itself
-    /// waiting for the lost members.
+    /// Returns whether the operation may start during a rolling update. A recovery and a replacement must, because
+    /// the update is itself waiting for the lost members.
     pub fn bypasses_rolling_update(&self) -> bool {
         match &self.kind {
             Kind::Recovery(recovery) => recovery.restore.is_none(),
-            Kind::Snapshot(_) | Kind::Maintenance(_) | Kind::SnapshotCompaction => false,
+            Kind::Replacement(_) => true,
+            Kind::Snapshot(_)
+            | Kind::Maintenance(_)
+            | Kind::SnapshotCompaction
+            | Kind::CaRotation(_) => false,
         }
     }
 
@@ -255,6 +275,8 @@ impl Operation {
             Kind::Snapshot(SnapshotRequest::Delta)
             | Kind::Maintenance(_)
             | Kind::SnapshotCompaction
+            | Kind::Replacement(_)
+            | Kind::CaRotation(_)
             | Kind::Recovery(_) => false,
         }
     }
@@ -327,6 +349,8 @@ fn parse_operation(
         recover_from_quorum_loss,
         on_demand_snapshot_compaction,
         restore,
+        replace_member,
+        rotate_ca,
     } = config;
     let snapshot = on_demand_snapshot.as_ref().map(parse_snapshot);
     let maintenance = on_demand_maintenance.as_ref().map(|config| {
@@ -360,12 +384,34 @@ fn parse_operation(
             kind: Kind::Recovery(recovery),
         })
     });
-    let all = [snapshot, maintenance, compaction, recovery, restore];
+    let replacement = replace_member.as_ref().map(|config| {
+        Ok(Operation {
+            kind: Kind::Replacement(config.member.clone()),
+            limit: seconds(config.timeout_seconds, 900),
+        })
+    });
+    let all = [
+        snapshot,
+        maintenance,
+        compaction,
+        recovery,
+        restore,
+        replacement,
+        rotate_ca.as_ref().map(parse_ca_rotation).map(Ok),
+    ];
     let mut operations = all.into_iter().flatten();
     match (operations.next(), operations.next()) {
         (Some(one), None) => one,
         (None, _) => Err(Unsupported::Unknown),
         (Some(_), Some(_)) => Err(Unsupported::Several),
+    }
+}
+
+fn parse_ca_rotation(config: &RotateCa) -> Operation {
+    let wait = seconds(config.client_wait_seconds, 0);
+    Operation {
+        kind: Kind::CaRotation(wait),
+        limit: seconds(config.timeout_seconds, 1800).saturating_add(wait.saturating_mul(2)),
     }
 }
 

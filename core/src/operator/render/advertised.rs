@@ -9,6 +9,16 @@ use crate::api;
 
 type ByMember = BTreeMap<String, AdvertisedUrls>;
 
+impl Spec {
+    /// Returns whether one of `urls` is a peer URL of the member with this ordinal.
+    pub fn has_peer_url(&self, ordinal: u16, urls: &[String]) -> bool {
+        let host = format!("://{}.{}.", self.pod(ordinal), self.identity.peer_service());
+        let advertised = self.config.peer_urls.get(&self.member(ordinal));
+        urls.iter()
+            .any(|it| it.contains(&host) || advertised.is_some_and(|more| more.urls.contains(it)))
+    }
+}
+
 pub(super) fn for_clients(etcd: &api::EtcdConfig) -> ByMember {
     let given = etcd.additional_advertised_urls.as_ref();
     let mut all = ByMember::new();

@@ -189,6 +189,10 @@ impl Reconcile<'_> {
             self.measure_write_gap();
         }
         self.write_status(progress).await?;
+        // A task stores its start and then reads the record. With the opposite order here, one sees the other.
+        if matches!(act, Act::Restart { .. }) && self.is_blocked_by_task(true, progress).await? {
+            return Err(ReconcileError::TaskStarted);
+        }
         tracing::info!(
             namespace = self.key.namespace,
             name = self.key.name,

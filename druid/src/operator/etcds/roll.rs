@@ -192,8 +192,7 @@ impl Reconcile<'_> {
             RollPlan::Hold | RollPlan::TryReadinessUpdate => return Ok(()),
             RollPlan::UpToDate => return self.replace_stranded(progress).await,
             RollPlan::WaitForMove => {
-                let why =
-                    "the rolling update waits until the source cluster's members have been removed";
+                let why = "the rolling update waits until the source cluster's members have been removed, or the move is rolled back";
                 return wait(WaitingFor::Others(why.to_owned()));
             }
             RollPlan::WaitForRollout => {
@@ -229,6 +228,7 @@ impl Reconcile<'_> {
         let status = self.desired.etcd.status.as_ref();
         let inputs = RollInputs {
             spec,
+            role: self.role(),
             is_applied: progress.failures.is_empty()
                 && progress.image_check.is_none()
                 && objects.update_revision().is_some()
@@ -251,7 +251,8 @@ impl Reconcile<'_> {
         record: Record,
         progress: &mut Progress,
     ) -> Result<(), ReconcileError> {
-        // A restart in progress waits only for a recovery. A new restart waits for any task that acts on the members.
+        // A restart in progress waits only for a recovery or a replacement. A new restart waits for any task that acts
+        // on the members.
         let is_replacing = record.current.is_some();
         if self.is_blocked_by_task(is_replacing, progress).await? {
             if !is_replacing {
@@ -446,7 +447,7 @@ impl Reconcile<'_> {
     }
 
     /// Returns whether a running task blocks member restarts, and records that in `progress`. With `is_replacing`, only
-    /// a recovery blocks them.
+    /// a recovery or a member replacement blocks them.
     pub(super) async fn is_blocked_by_task(
         &self,
         is_replacing: bool,

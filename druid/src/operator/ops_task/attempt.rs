@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use super::api::Apis;
 use super::running_tasks::ProgressReporter;
-use super::{compaction, maintain, recover};
+use super::{compaction, maintain, recover, replace, rotate_ca};
 use crate::clock::now;
 use crate::operator::leading::{self, LIST_TIMEOUT, Sidecars, TIMEOUT_MARGIN};
 
@@ -32,6 +32,18 @@ pub(super) async fn attempt(
             Kind::Recovery(wanted) => {
                 Box::pin(recover::attempt(
                     &apis, &sidecars, &attempt, wanted, &reporter,
+                ))
+                .await
+            }
+            Kind::Replacement(member) => {
+                Box::pin(replace::attempt(
+                    &apis, &attempt, member, remaining, &reporter,
+                ))
+                .await
+            }
+            Kind::CaRotation(wait) => {
+                Box::pin(rotate_ca::attempt(
+                    &apis, &attempt, *wait, remaining, &reporter,
                 ))
                 .await
             }

@@ -30,6 +30,8 @@ pub(super) struct Server {
     pub(super) conflicting: Vec<(http::Method, &'static str)>,
     /// The tolerations that a mutating webhook sets whenever a StatefulSet is applied.
     pub(super) webhook_tolerations: Option<Value>,
+    /// A task that appears when the operator records the restart of a member.
+    pub(super) racing_task: Option<Value>,
 }
 
 #[derive(Debug)]
@@ -154,6 +156,10 @@ impl Server {
 
     /// Handles any request other than GET.
     pub(super) fn write(&mut self, request: Request, now: Timestamp) -> Result<Value, Rejection> {
+        let records_restart = request.body["status"]["upgrade"]["record"]["current"].is_object();
+        if let Some(task) = self.racing_task.take_if(|_| records_restart) {
+            self.put(("etcdopstasks".to_owned(), "racing".to_owned()), task, now);
+        }
         let Request { kind, body, .. } = request;
         if kind == "events" {
             self.events.push(body["message"].to_string());

@@ -170,6 +170,7 @@ impl Members {
             | Call::Compact(_)
             | Call::Defragment
             | Call::Disarm(_)
+            | Call::DisarmCorrupt(_)
             | Call::Compactions
             | Call::RaftSnapshots
             | Call::AppendEntries => panic!("{call:?} is not simulated"),
