@@ -187,6 +187,7 @@ fn healthy() -> DoctorInputs {
         live: None,
         unasked: BTreeMap::new(),
         access: Access::default(),
+        has_several_nodes: false,
     }
 }
 
@@ -1024,4 +1025,101 @@ fn failed_maintenance_is_retried_with_the_same_operation() {
         assert_eq!(retry(config).as_deref(), Some(expected));
     }
     assert_eq!(retry(json!({})), None);
+}
+
+#[test]
+fn a_dead_member_that_blocks_a_join_is_to_be_replaced() {
+    let replace = "kubectl druid replace main main-1 -n shoot --wait";
+    let of = |live: &ClusterState| {
+        diagnose(
+            &DoctorInputs {
+                live: Some(live.clone()),
+                ..healthy()
+            },
+            now(),
+        )
+    };
+    let mut live = live();
+    live.members
+        .insert(name(1), Answer::Silent("timed out".to_owned()));
+    assert_eq!(codes(&of(&live)), ["MemberDown"]);
+    assert_eq!(commands(&of(&live)).last(), Some(&replace));
+    if let Answered::Known(listed) = &mut live.membership {
+        listed.pop();
+    }
+    let report = of(&live);
+    assert_eq!(
+        (codes(&report)[0], commands(&report)[0]),
+        ("JoinBlocked", replace)
+    );
+}
+
+#[test]
+fn a_local_store_is_a_problem_only_on_several_nodes() {
+    for (provider, nodes, has_several_nodes, warns) in [
+        ("Local", ["a", "a"], false, false),
+        ("Local", ["a", "b"], false, true),
+        ("Local", ["a", "a"], true, true),
+        ("S3", ["a", "b"], true, false),
+    ] {
+        let (mut etcd, mut pods) = (etcd(), [pod(0), pod(1), pod(2)]);
+        etcd["spec"]["backup"]["store"]["provider"] = json!(provider);
+        for (pod, node) in pods.iter_mut().zip(nodes) {
+            pod["spec"]["nodeName"] = json!(node);
+        }
+        let seen = DoctorInputs {
+            etcd: EtcdObject::from(etcd),
+            pods: found(json!(pods)),
+            has_several_nodes,
+            ..healthy()
+        };
+        assert_eq!(
+            codes(&diagnose(&seen, now())).contains(&"LocalStoreOnSeveralNodes"),
+            warns,
+            "{provider} {nodes:?}"
+        );
+    }
+}
+
+#[test]
+fn false_conditions_are_findings() {
+    let diverged = "Members whose data differs from the majority: main-2; replace it";
+    for (kind, message, code, command) in [
+        (
+            "MemberDataConsistent",
+            diverged,
+            "DataDiverged",
+            "replace main main-2",
+        ),
+        (
+            "TLSHandshakeSucceeded",
+            "refused",
+            "TLSHandshakeFailed",
+            "get etcd",
+        ),
+        (
+            "DatabaseSpaceAvailable",
+            "full",
+            "DatabaseFull",
+            "spec.etcd.quota",
+        ),
+    ] {
+        let mut etcd = etcd();
+        etcd["status"]["conditions"]
+            .as_array_mut()
+            .unwrap()
+            .push(json!({
+                "type": kind, "status": "False", "reason": "R", "message": message,
+                "lastTransitionTime": now().to_string(), "lastUpdateTime": now().to_string(),
+            }));
+        let report = diagnose(
+            &DoctorInputs {
+                etcd: EtcdObject::from(etcd),
+                ..healthy()
+            },
+            now(),
+        );
+        assert_eq!(codes(&report), [code]);
+        assert!(commands(&report)[0].contains(command));
+    }
 }

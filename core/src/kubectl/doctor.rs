@@ -61,6 +61,8 @@ pub struct DoctorInputs {
     pub unasked: BTreeMap<MemberName, String>,
     /// Excess access to the backup store, as detected by a sidecar.
     pub access: Access,
+    /// Whether several Nodes are listed. False without the permission; the nodes of the pods then decide.
+    pub has_several_nodes: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]

@@ -8,6 +8,8 @@ use druid_core::kubectl::doctor::{Certificate, DoctorInputs, OverallHealth, diag
 use druid_core::operator::render::{CertificateReference, Spec, certificates};
 use druid_core::operator::status::Lookup;
 use futures_util::future::join_all;
+use k8s_openapi::api::core::v1::Node;
+use kube::api::{Api, ListParams};
 
 use super::args::DoctorArgs;
 use super::connect::Cluster;
@@ -24,7 +26,7 @@ pub(super) async fn run(cluster: &Cluster, args: &DoctorArgs) -> Result<ExitCode
     let members = Members::new(&args.endpoints, &args.reach)?;
     let (cluster, name) = cluster.for_etcd(&args.etcd.name);
     let etcd = cluster.restored_etcd(&name).await?;
-    let (pods, leases, tasks, events, certificates, asked, access) = tokio::join!(
+    let (pods, leases, tasks, events, certificates, asked, access, has_several_nodes) = tokio::join!(
         cluster.pods(&name),
         cluster.leases(&name),
         cluster.namespace_tasks(),
@@ -32,6 +34,7 @@ pub(super) async fn run(cluster: &Cluster, args: &DoctorArgs) -> Result<ExitCode
         cluster.certificates(etcd.etcd.as_deref().ok()),
         cluster.asked(members, args.reach.timeout, &etcd),
         cluster.access(&etcd),
+        cluster.has_several_nodes(),
     );
     let now = clock::now();
     let observed = DoctorInputs {
@@ -44,6 +47,7 @@ pub(super) async fn run(cluster: &Cluster, args: &DoctorArgs) -> Result<ExitCode
         live: asked.live,
         unasked: asked.unasked,
         access,
+        has_several_nodes,
     };
     let report = diagnose(&observed, now);
     show(&report, args.output, || report.text(now, colours()));
@@ -55,6 +59,15 @@ pub(super) async fn run(cluster: &Cluster, args: &DoctorArgs) -> Result<ExitCode
 }
 
 impl Cluster {
+    async fn has_several_nodes(&self) -> bool {
+        let (api, two) = (
+            Api::<Node>::all(self.client.clone()),
+            ListParams::default().limit(2),
+        );
+        let nodes = self.request("list nodes", api.list_metadata(&two)).await;
+        nodes.is_ok_and(|it| it.items.len() > 1)
+    }
+
     /// Reads the expiry of the certificates that the pods mount, with one request per Secret.
     async fn certificates(&self, etcd: Option<&Etcd>) -> Vec<Certificate> {
         let pods = etcd.and_then(|it| Spec::parse(it).ok()?.pods.ok());

@@ -8,6 +8,7 @@ use crate::api::{Condition, Time};
 use crate::etcd::member::MemberName;
 use crate::etcd::version::{KnownBad, Version};
 use crate::kubectl::age::{age, length};
+use crate::operator::etcds::local_store;
 use crate::operator::ops_task::Maintenance;
 use crate::operator::render::SpecError;
 use crate::problem::Severity;
@@ -81,6 +82,16 @@ pub enum Finding {
     /// The CORRUPT alarm is active: the members' data is inconsistent.
     #[error("the CORRUPT alarm is active: the members' data is inconsistent")]
     Corrupt,
+    /// The scheduled hash comparison has found members with different data.
+    #[error("{says}")]
+    DataDiverged {
+        says: String,
+        /// The pods that differ from the majority; empty without a majority.
+        pods: Vec<String>,
+    },
+    /// The database is full, and automatic maintenance has not freed enough space.
+    #[error("{0}")]
+    DatabaseFull(String),
     /// Members belong to different clusters.
     #[error("members belong to different clusters: {0}")]
     ClusterIdMismatch(String),
@@ -92,6 +103,9 @@ pub enum Finding {
     /// An alarm is active that this version of druid does not recognize.
     #[error("an alarm is active that this version of druid does not recognize")]
     UnknownAlarm,
+    /// The operator cannot complete a TLS handshake with the members.
+    #[error("{0}")]
+    TlsHandshakeFailed(String),
     /// A TLS certificate has expired.
     #[error("the certificate {key} in Secret {secret} expired {} ago", age(Some(*at), *now))]
     CertificateExpired {
@@ -139,7 +153,20 @@ pub enum Finding {
         why: String,
         /// The number of further member failures that the cluster tolerates.
         spare: usize,
+        /// Whether `kubectl druid replace` applies.
+        is_replaceable: bool,
     },
+    /// A member cannot join, because etcd adds no member while a voting member is down.
+    #[error(
+        "member {waiting} cannot join: etcd adds no member while the voting member in pod {blocker} is down"
+    )]
+    JoinBlocked {
+        waiting: MemberName,
+        blocker: String,
+    },
+    /// The backup store is a directory on each node, and the Kubernetes cluster has several nodes.
+    #[error("{}", local_store::PROBLEM)]
+    LocalStoreOnSeveralNodes,
     /// The upgrade has halted and needs manual intervention.
     #[error("the upgrade is halted ({reason}): {message}")]
     UpgradeHalted { reason: String, message: String },
@@ -299,6 +326,9 @@ impl Finding {
         match self {
             Self::QuorumLost { .. } => "QuorumLost",
             Self::Corrupt => "AlarmCorrupt",
+            Self::DataDiverged { .. } => "DataDiverged",
+            Self::DatabaseFull(_) => "DatabaseFull",
+            Self::TlsHandshakeFailed(_) => "TLSHandshakeFailed",
             Self::ClusterIdMismatch(_) => "ClusterIDMismatch",
             Self::NoSpace => "AlarmNoSpace",
             Self::UnknownAlarm => "AlarmUnknown",
@@ -309,6 +339,8 @@ impl Finding {
             Self::BackupOld { .. } => "BackupOld",
             Self::BackupHistoryConflict(_) => "BackupHistoryConflict",
             Self::MemberDown { .. } => "MemberDown",
+            Self::JoinBlocked { .. } => "JoinBlocked",
+            Self::LocalStoreOnSeveralNodes => "LocalStoreOnSeveralNodes",
             Self::UpgradeHalted { .. } => "UpgradeHalted",
             Self::UpgradeRefused { .. } => "UpgradeRefused",
             Self::OperatorFailed(_) => "OperatorFailed",
@@ -367,6 +399,9 @@ impl Finding {
             }
             Self::QuorumLost { .. }
             | Self::Corrupt
+            | Self::DataDiverged { .. }
+            | Self::DatabaseFull(_)
+            | Self::TlsHandshakeFailed(_)
             | Self::ClusterIdMismatch(_)
             | Self::NoSpace
             | Self::CertificateExpired { .. }
@@ -376,6 +411,8 @@ impl Finding {
             | Self::StorePublic(_)
             | Self::NearQuota { .. } => Severity::Critical,
             Self::MemberDown { .. }
+            | Self::JoinBlocked { .. }
+            | Self::LocalStoreOnSeveralNodes
             | Self::BackupHistoryConflict(_)
             | Self::UnknownAlarm
             | Self::NoCertificate { .. }

@@ -18,6 +18,8 @@ use crate::etcd::cluster::{AlarmKind, Answer, Answered};
 use crate::etcd::version::{Version, known_bad, known_issues, lists_from_cache};
 use crate::kubectl::Progress;
 use crate::kubectl::etcd_object::annotation;
+use crate::operator::etcds::local_store::{SeenNodes, has_local_store};
+use crate::operator::maintenance::diverged_pods;
 use crate::operator::render::Spec;
 use crate::operator::status::Lookup;
 use crate::problem::Severity;
@@ -108,8 +110,10 @@ impl Judge {
     ) {
         self.operator(etcd, status);
         if report.replicas > 0 {
+            self.check_conditions(status);
             self.cluster(status, report);
-            self.members(report);
+            self.check_blocked_join(observed, report);
+            self.members(etcd, report);
         }
         let (orders, gaps) = orders::orders(observed);
         self.found.extend(orders);
@@ -131,6 +135,7 @@ impl Judge {
             Answered::Unknown(why) => self.gap("tasks", why),
         }
         self.check_versions(report);
+        self.check_local_store(observed, etcd);
         self.record_unreadable_inputs(observed, report);
         self.check_requests(etcd);
         self.check_tls(etcd, report);
@@ -181,6 +186,30 @@ impl Judge {
         }
     }
 
+    /// Reports the conditions whose messages describe the problem.
+    fn check_conditions(&mut self, status: &EtcdStatus) {
+        let failed = |kind| {
+            let condition = conditions::find(status, kind).filter(|it| it.status == "False")?;
+            Some((
+                condition.message.clone(),
+                EvidenceSource::condition(kind, condition),
+            ))
+        };
+        if let Some((says, how)) = failed(Kind::MemberDataConsistent) {
+            let pods = diverged_pods(status)
+                .into_iter()
+                .map(str::to_owned)
+                .collect();
+            self.add(Finding::DataDiverged { says, pods }, how);
+        }
+        if let Some((says, how)) = failed(Kind::TlsHandshakeSucceeded) {
+            self.add(Finding::TlsHandshakeFailed(says), how);
+        }
+        if let Some((says, how)) = failed(Kind::DatabaseSpaceAvailable) {
+            self.add(Finding::DatabaseFull(says), how);
+        }
+    }
+
     fn cluster(&mut self, status: &EtcdStatus, report: &Report) {
         match &report.cluster.quorum {
             Answered::Known(true) => {}
@@ -225,7 +254,9 @@ impl Judge {
     }
 
     /// Checks each member. Without a quorum, `QuorumLost` replaces the `MemberDown` findings.
-    fn members(&mut self, report: &Report) {
+    fn members(&mut self, etcd: &Etcd, report: &Report) {
+        let addresses = etcd.spec.externally_managed_member_addresses.as_ref();
+        let can_replace = report.replicas > 1 && addresses.is_none_or(Vec::is_empty);
         let quorate = report.cluster.quorum != Answered::Known(false);
         let all = &report.members;
         let down = all.iter().filter(|it| it.is_down()).count();
@@ -238,6 +269,7 @@ impl Judge {
                         pod: member.pod.clone(),
                         why: member.why_down(),
                         spare,
+                        is_replaceable: can_replace && !member.up,
                     },
                     report.cluster.how.clone(),
                 ),
@@ -254,6 +286,40 @@ impl Judge {
                     self.gap(&format!("health of member {}", member.name), why);
                 }
             }
+        }
+    }
+
+    /// Names the voting members that keep an unlisted member from joining.
+    fn check_blocked_join(&mut self, observed: &DoctorInputs, report: &Report) {
+        let Some(Answered::Known(listed)) = observed.live.as_ref().map(|it| &it.membership) else {
+            return;
+        };
+        let entry = |member: &Member| listed.iter().find(|it| it.name == member.name);
+        let Some(waiting) = report.members.iter().find(|it| entry(it).is_none()) else {
+            return;
+        };
+        let blocks =
+            |it: &&Member| it.is_down() && !it.up && entry(it).is_some_and(|it| !it.learner);
+        for blocker in report.members.iter().filter(blocks) {
+            let finding = Finding::JoinBlocked {
+                waiting: waiting.name.clone(),
+                blocker: blocker.pod.clone(),
+            };
+            self.add(finding, EvidenceSource::Answers);
+        }
+    }
+
+    fn check_local_store(&mut self, observed: &DoctorInputs, etcd: &Etcd) {
+        let mut nodes = SeenNodes::default();
+        if let Lookup::Found(pods) = &observed.pods {
+            nodes.note(pods);
+        }
+        let has_several_nodes = observed.has_several_nodes || nodes == SeenNodes::Several;
+        if has_several_nodes && Spec::parse(etcd).is_ok_and(|it| has_local_store(&it)) {
+            self.add(
+                Finding::LocalStoreOnSeveralNodes,
+                EvidenceSource::Field("spec.backup.store"),
+            );
         }
     }
 
@@ -412,7 +478,7 @@ impl Judge {
         ];
         let plain = all.iter().filter(|(has_tls, _)| !has_tls);
         let fields: Vec<_> = plain.map(|(_, field)| *field).collect();
-        if !fields.is_empty() {
+        if !fields.is_empty() && !etcd.spec.has_managed_tls() {
             self.add(Finding::NoTls { fields }, EvidenceSource::Field("spec"));
         }
     }

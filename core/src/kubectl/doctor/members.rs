@@ -1,6 +1,6 @@
 //! Member health from live responses, with the Etcd status and the Leases as a fallback.
 
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Pod;
 use serde::Serialize;
 
@@ -14,6 +14,9 @@ use crate::etcd::version::Version;
 use crate::kubectl::age::age;
 use crate::kubectl::image;
 use crate::operator::status::{Lookup, Thresholds};
+
+/// A member that an upgrade restarted this long ago counts as down. Its node may be lost.
+const MAX_RESTART_TIME: SignedDuration = SignedDuration::from_mins(5);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -152,12 +155,19 @@ impl Sources<'_> {
             },
             role: self.role(&name, status, known),
             version: version(status, upgraded.and_then(|it| it.version.as_deref()), &pod),
-            is_replacing: upgraded.and_then(|it| it.phase.as_deref()) == Some("Replacing"),
+            is_replacing: upgraded.and_then(|it| it.phase.as_deref()) == Some("Replacing")
+                && !self.is_restart_overdue(),
             pod: pod_name,
             name,
             serves,
             why,
         }
+    }
+
+    fn is_restart_overdue(&self) -> bool {
+        let upgrade = self.status.upgrade.as_ref();
+        let since = upgrade.and_then(|it| it.record.as_ref()?.current.as_ref()?.since.at());
+        since.is_some_and(|it| self.now.duration_since(it) > MAX_RESTART_TIME)
     }
 
     fn pod(&self, name: &str) -> Result<Option<&Pod>, String> {

@@ -13,6 +13,7 @@ use crate::kubectl::colour::{Colours, Tone};
 use crate::kubectl::table::{Cell, lines};
 use crate::lines::{Line, Lines};
 use crate::operator::ops_task::State;
+use crate::quantity::format_bytes;
 
 struct Page<'a> {
     report: &'a Report,
@@ -245,10 +246,10 @@ impl Page<'_> {
                     .map(|it| {
                         [
                             Cell::plain(&format!("  {}", it.member)),
-                            Cell::plain(&bytes(it.size)),
-                            Cell::plain(&bytes(it.in_use)),
+                            Cell::plain(&format_bytes(it.size)),
+                            Cell::plain(&format_bytes(it.in_use)),
                             Cell::plain(&format!("{} %", it.fragmentation_percent)),
-                            Cell::known(it.quota.map(bytes).as_deref()),
+                            Cell::known(it.quota.map(format_bytes).as_deref()),
                         ]
                     })
                     .collect();
@@ -400,19 +401,4 @@ fn cells(member: &Member) -> [Cell; 6] {
         Cell::plain(why),
         Cell::plain(&known(&member.pod_state)),
     ]
-}
-
-/// Formats a size in binary units, as used for quotas.
-pub(crate) fn bytes(size: u64) -> String {
-    let units = ["KiB", "MiB", "GiB", "TiB"];
-    if size < 1024 {
-        return format!("{size} B");
-    }
-    let mut tenths = size.saturating_mul(10) / 1024;
-    let mut unit = 0;
-    while tenths >= 10_240 && unit + 1 < units.len() {
-        tenths /= 1024;
-        unit += 1;
-    }
-    format!("{}.{} {}", tenths / 10, tenths % 10, units[unit])
 }

@@ -7,6 +7,7 @@ use crate::api::names;
 use crate::duration::GoDuration;
 use crate::etcd::cluster::AlarmKind;
 use crate::etcd::member::MemberId;
+use crate::operator::etcds::local_store;
 use crate::operator::ops_task::{CompactionTarget, Maintenance};
 use crate::problem::Diagnostic as _;
 use crate::sidecar::recovery::{INSTRUCTION, Order, REPORT};
@@ -104,6 +105,45 @@ impl Target<'_> {
         all
     }
 
+    fn replace(self, say: &str, pod: &str) -> Act {
+        let Self { namespace, name } = self;
+        run(
+            say,
+            format!("kubectl druid replace {name} {pod} -n {namespace} --wait"),
+        )
+    }
+
+    fn member_down(self, pod: &str, is_replaceable: bool) -> Vec<Act> {
+        let mut all = self.down(&[pod.to_owned()]);
+        let say = "if its node or its volume is lost, replace the member; this deletes its PVC";
+        all.extend(is_replaceable.then(|| self.replace(say, pod)));
+        all
+    }
+
+    fn diverged(self, pods: &[String]) -> Vec<Act> {
+        if pods.is_empty() {
+            return vec![only(
+                "do not delete any PVC: no majority agrees, so any member may have the correct data",
+            )];
+        }
+        let say = "restart no member, and replace the member whose data differs; the task is rejected unless the others \
+                   agree, and it clears a CORRUPT alarm";
+        pods.iter().map(|pod| self.replace(say, pod)).collect()
+    }
+
+    fn halted(self) -> Vec<Act> {
+        vec![
+            run(
+                "fix the cause, and check for remaining blockers",
+                self.druid("preflight", ""),
+            ),
+            run(
+                "then acknowledge the halt",
+                self.druid("upgrade acknowledge", ""),
+            ),
+        ]
+    }
+
     fn quorum(self, down: &[String]) -> Vec<Act> {
         let mut all = vec![only(
             "do not delete any PVC. First try to start a majority of the pods (check nodes, images and Secrets), \
@@ -126,7 +166,8 @@ impl Target<'_> {
             "get secret {secret} -o jsonpath='{{.data.{key}}}'"
         ));
         vec![run(
-            "renew the certificate in the same Secret; pods reload it automatically. To find the issuer",
+            "renew the certificate in the same Secret; pods reload a certificate, and a changed CA bundle triggers a \
+             rolling restart. With spec.tls.managed, renew a CA with kubectl druid rotate-ca. To find the issuer",
             format!("{read} | base64 -d | openssl x509 -noout -issuer -enddate"),
         )]
     }
@@ -165,6 +206,7 @@ impl Target<'_> {
         let command = match kind {
             "onDemandSnapshot" => Some(self.druid("snapshot", "--full --wait")),
             "onDemandSnapshotCompaction" => Some(self.druid("snapshot", "--compacted --wait")),
+            "rotateCA" => Some(self.druid("rotate-ca", "--wait")),
             "recoverFromQuorumLoss" => Some(self.druid("recover", "--confirm --wait")),
             _ => maintenance.map(|it| self.maintenance(it)),
         };
@@ -239,7 +281,7 @@ impl Target<'_> {
 
     fn tls(self, fields: &str) -> Vec<Act> {
         vec![run(
-            "issue certificates and reference their Secrets in the spec",
+            "set spec.tls.managed: true, or issue certificates and reference their Secrets in the spec",
             self.edit(fields, "edit"),
         )]
     }
@@ -263,7 +305,9 @@ impl Finding {
     pub(super) fn remedy(&self, of: Target<'_>) -> Vec<Act> {
         match self {
             Self::QuorumLost { down, .. } => of.quorum(down),
-            Self::Corrupt => vec![only(alarm(AlarmKind::Corrupt))],
+            Self::Corrupt => of.diverged(&["POD".to_owned()]),
+            Self::DataDiverged { pods, .. } => of.diverged(pods),
+            Self::DatabaseFull(_) => vec![of.quota(), of.compact("or delete keys, then compact and defragment")],
             Self::UnknownAlarm => vec![only(alarm(AlarmKind::Unknown))],
             Self::ClusterIdMismatch(_) => vec![
                 only("do not delete any PVC: one of them holds the data"),
@@ -276,11 +320,14 @@ impl Finding {
             Self::CertificateExpired { secret, key, .. }
             | Self::CertificateExpires { secret, key, .. }
             | Self::NoCertificate { secret, key } => of.certificate(secret, key),
+            Self::TlsHandshakeFailed(_) => vec![run("check the TLS Secrets", of.edit("spec.etcd", "get -o yaml"))],
             Self::SecretMissing(secret) => of.secret(secret),
             Self::BackupOld { quorate: true, .. } => of.snapshot("take a full snapshot now"),
             Self::BackupOld { quorate: false, .. } => of.snapshot("take a full snapshot as soon as quorum is restored"),
             Self::BackupHistoryConflict(_) => vec![only(HISTORY_CONFLICT_REMEDY)],
-            Self::MemberDown { pod, .. } => of.down(std::slice::from_ref(pod)),
+            Self::MemberDown { pod, is_replaceable, .. } => of.member_down(pod, *is_replaceable),
+            Self::JoinBlocked { blocker, .. } => vec![of.replace("start that pod, or replace its member", blocker)],
+            Self::LocalStoreOnSeveralNodes => vec![run(local_store::REMEDY, of.edit("spec.backup.store", "edit"))],
             Self::PodNotReady { pod, .. } => vec![run("find the cause", of.describe(pod))],
             Self::OperatorFailed(_) => vec![run(
                 "fix the reported error; the operator retries automatically",
@@ -301,13 +348,7 @@ impl Finding {
             }
             Self::TaskFailed { name, kind, maintenance, .. } => of.task(name, kind, maintenance.as_ref()),
             Self::Volumes(_) => vec![run("list the warnings", of.kubectl(LIST_PVC_WARNINGS))],
-            Self::UpgradeHalted { .. } => vec![
-                run(
-                    "fix the cause, and check for remaining blockers",
-                    of.druid("preflight", ""),
-                ),
-                run("then acknowledge the halt", of.druid("upgrade acknowledge", "")),
-            ],
+            Self::UpgradeHalted { .. } => of.halted(),
             Self::UpgradeRefused { .. } => vec![run(
                 "fix the cause; the upgrade then continues automatically. To check for remaining blockers",
                 of.druid("preflight", ""),
