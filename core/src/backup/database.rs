@@ -3,8 +3,10 @@
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 
+use jiff::Timestamp;
 use thiserror::Error;
 
+use super::delta::{Change, Event};
 use crate::etcd::Revision;
 use crate::etcd::bolt::{BoltDamage, ReadAt, Reader, Row, Sink, WalkError};
 use crate::etcd::mvcc::{KeyValue, RowKey, WireError, bucket, compaction_mark};
@@ -85,6 +87,27 @@ pub(super) fn history<S: ReadAt, W>(
         visit(key, &record, &row)
     })?;
     Ok(())
+}
+
+/// Converts a row of bucket `key` to the event that wrote it. A row records neither a time nor the TTL of its lease.
+pub(crate) fn event<'a>(row: RowKey, record: &KeyValue<'a>, lease_ttl: Option<i64>) -> Event<'a> {
+    let change = if row.is_tombstone() {
+        Change::Delete
+    } else {
+        Change::Put {
+            created: Revision::new(record.create_revision).unwrap_or(Revision::FIRST),
+            version: record.version,
+            value: record.value,
+            lease: record.lease,
+            lease_ttl,
+        }
+    };
+    Event {
+        key: record.key,
+        revision: row.main(),
+        change,
+        time: Timestamp::UNIX_EPOCH,
+    }
 }
 
 /// Copies a bucket unchanged.

@@ -5,7 +5,6 @@
 
 use std::convert::Infallible;
 
-use jiff::Timestamp;
 use sha2::{Digest as _, Sha256};
 
 use super::database::{self, CopyError};
@@ -64,23 +63,7 @@ pub fn of_database<S: ReadAt>(
     database::history(&mut reader, |row, kv, _| {
         // The row of a revision bump has no key and is not an event.
         if row.main() == at && !kv.key.is_empty() {
-            let put = Change::Put {
-                created: Revision::new(kv.create_revision).unwrap_or(Revision::FIRST),
-                version: kv.version,
-                value: kv.value,
-                lease: kv.lease,
-                lease_ttl: None,
-            };
-            events.push(&Event {
-                key: kv.key,
-                revision: at,
-                change: if row.is_tombstone() {
-                    Change::Delete
-                } else {
-                    put
-                },
-                time: Timestamp::UNIX_EPOCH,
-            });
+            events.push(&database::event(row, kv, None));
         }
         Ok(())
     })?;
@@ -136,6 +119,7 @@ impl LastRevision {
 mod tests {
     use super::super::names::Prefix;
     use super::*;
+    use jiff::Timestamp;
 
     fn r(revision: i64) -> Revision {
         Revision::new(revision).unwrap()

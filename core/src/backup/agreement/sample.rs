@@ -3,11 +3,9 @@
 use std::convert::Infallible;
 use std::ops::RangeInclusive;
 
-use jiff::Timestamp;
-
 use super::{Agreement, Comparison};
 use crate::backup::database::{self, CopyError};
-use crate::backup::delta::{Change, Event};
+use crate::backup::delta::Event;
 use crate::backup::history::{Fingerprint, LastRevision};
 use crate::etcd::Revision;
 use crate::etcd::bolt::ReadAt;
@@ -39,23 +37,7 @@ impl Sample {
         let (mut reader, mut sample) = (database::open(source)?, Self::new(comparison));
         (_, sample.compacted) = database::meta(&mut reader)?;
         database::history(&mut reader, |row, kv, _| {
-            let put = Change::Put {
-                created: Revision::new(kv.create_revision).unwrap_or(Revision::FIRST),
-                version: kv.version,
-                value: kv.value,
-                lease: kv.lease,
-                lease_ttl: None,
-            };
-            sample.push(&Event {
-                key: kv.key,
-                revision: row.main(),
-                change: if row.is_tombstone() {
-                    Change::Delete
-                } else {
-                    put
-                },
-                time: Timestamp::UNIX_EPOCH,
-            });
+            sample.push(&database::event(row, kv, None));
             Ok(())
         })?;
         Ok(sample)

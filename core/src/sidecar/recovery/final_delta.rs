@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use jiff::Timestamp;
 
-use crate::backup::database::compaction_revision;
-use crate::backup::delta::{Change, Encoder, Event};
+use crate::backup::database::{compaction_revision, event};
+use crate::backup::delta::{Encoder, Event};
 use crate::etcd::Revision;
 use crate::etcd::bolt::{ReadAt, Reader};
 use crate::etcd::mvcc::{KeyValue, Lease, RowKey, bucket};
@@ -37,22 +37,13 @@ pub fn encode<S: ReadAt + Copy>(database: S, stored: Revision, time: Timestamp) 
             return Err(());
         }
         let record = KeyValue::decode(row.value).map_err(drop)?;
-        let change = if at.is_tombstone() {
-            Change::Delete
-        } else {
-            Change::Put {
-                created: Revision::new(record.create_revision).ok_or(())?,
-                version: record.version,
-                value: record.value,
-                lease: record.lease,
-                lease_ttl: ttls.get(&record.lease).copied(),
-            }
-        };
+        // No event reproduces the empty row of a revision bump.
+        if record.key.is_empty() {
+            return Err(());
+        }
         let event = Event {
-            key: record.key,
-            revision: at.main(),
-            change,
             time,
+            ..event(at, &record, ttls.get(&record.lease).copied())
         };
         encoder.push(&event, &mut delta).map_err(drop)
     });
