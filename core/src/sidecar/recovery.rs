@@ -21,6 +21,7 @@ use thiserror::Error;
 pub use seed::{Lineage, SeedOutcome, SeedPlan};
 
 use crate::etcd::data_dir::alone::RaftState;
+use crate::etcd::member::MemberName;
 
 /// The Lease annotation that contains the [`Instruction`].
 pub const INSTRUCTION: &str = "druid.gardener.cloud/recovery";
@@ -83,6 +84,18 @@ pub struct Instruction {
     /// The parameters of an order that creates a cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub plan: Option<SeedPlan>,
+    /// What the seed was selected without. Only the operator reads this field.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unused: Option<Box<Unused>>,
+}
+
+/// The copies of the data that may have writes which the seed lacks.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Unused {
+    /// The members that `allowDataLoss` has skipped. Their PVCs are kept.
+    pub skipped: Vec<MemberName>,
+    /// A description of each volume and backup.
+    pub copies: Vec<String>,
 }
 
 /// The record on a volume of the last order that changed the volume.
@@ -163,6 +176,9 @@ pub struct Report {
     /// Set once the seed has bumped the revision.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub outcome: Option<SeedOutcome>,
+    /// Why the volume cannot be read or written.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub disk: Option<String>,
 }
 
 /// An instruction or a record on the volume cannot be parsed.
@@ -180,6 +196,7 @@ impl Instruction {
             volume: None,
             revokes: None,
             plan: None,
+            unused: None,
         }
     }
 
@@ -265,6 +282,7 @@ impl Instruction {
             course,
             lineage: None,
             outcome: None,
+            disk: None,
         }
     }
 

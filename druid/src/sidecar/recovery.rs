@@ -8,9 +8,9 @@ use druid_core::backup::point::Target;
 use druid_core::backup::timeline::Reason;
 use druid_core::etcd::Revision;
 use druid_core::sidecar::backup_report::RestoreReport;
-use druid_core::sidecar::initialize::{Action, LeaseInstruction};
+use druid_core::sidecar::initialize::{Action, Data, LeaseInstruction, Volume};
 use druid_core::sidecar::recovery::{
-    Instruction, Lineage, MemberData, Memory, Order, OrderProgress, SeedOutcome,
+    Instruction, InstructionAction, Lineage, MemberData, Memory, Order, OrderProgress, SeedOutcome,
 };
 
 use super::api::Api;
@@ -43,6 +43,42 @@ impl Parts {
         self.report(instruction, OrderProgress::Holds { data }, config)
             .await;
         Ok(())
+    }
+
+    /// After a failed initialization, reports a volume that cannot be read or written, with as much of its content as
+    /// is readable. A recovery would otherwise wait for this member until it times out.
+    pub(super) async fn report_disk_fault(&self) {
+        let Ok(config) = self.source.member_config() else {
+            return;
+        };
+        let LeaseInstruction::Order(instruction) = self.leases.read(&config.name).await.1 else {
+            return;
+        };
+        let action = instruction.follow(self.data.recovered().await.unwrap_or_default().as_ref());
+        if action == InstructionAction::Done || self.data.inspect(&[]).await == Ok(Data::Locked) {
+            return;
+        }
+        let written = match self.data.volume().await {
+            Ok(Volume::Foreign(_)) => return,
+            Ok(Volume::Ours) => self.data.hold(true).await,
+            Err(why) => Err(why),
+        };
+        let data = self.data.member_data().await;
+        let Some(why) = data.clone().and(written).err() else {
+            return;
+        };
+        // The answer to a revocation asserts that no cluster was started, which a broken disk cannot show.
+        let mut report = instruction.report(
+            if action == InstructionAction::Hold && instruction.revokes.is_none() {
+                OrderProgress::Holds {
+                    data: data.unwrap_or_else(|why| MemberData::Broken { why }),
+                }
+            } else {
+                OrderProgress::Failed { why: why.clone() }
+            },
+        );
+        report.disk = Some(why);
+        self.leases.report(&config.name, report).await;
     }
 
     /// Executes an order and reports the outcome.

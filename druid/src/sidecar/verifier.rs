@@ -10,7 +10,7 @@ use druid_core::backup::replay::Plan;
 use druid_core::backup::restorable::{BaseChoice, Loss};
 use druid_core::etcd::data_dir::ClusterId;
 use druid_core::sidecar::recovery::lineage::own_timeline;
-use druid_core::sidecar::recovery::test_restore::RestoreTarget;
+use druid_core::sidecar::recovery::test_restore::{PARTIAL, RestoreTarget};
 use serde_json::{Value, json};
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
@@ -101,9 +101,9 @@ impl Verifier {
         }))
     }
 
-    /// Runs a test restore for a member of `cluster`. Returns `revision`, `point`, `base`, `deltas`, `writtenAt` of the
-    /// last snapshot, and the database's `bytes`. Fails with [`NoSnapshot::Damaged`] if the content of the store
-    /// prevents the restore.
+    /// Runs a test restore for a member of `cluster`. Returns `revision`, `point`, `cluster`, `base`, `deltas`,
+    /// `writtenAt` of the last snapshot, and the database's `bytes`. Fails with [`NoSnapshot::Damaged`] if the content
+    /// of the store prevents the restore.
     pub(crate) async fn restorable(
         &self,
         wanted: RestoreTarget,
@@ -115,12 +115,14 @@ impl Verifier {
                 None => own_timeline(listing.timelines(), this.writer.as_deref(), cluster),
             };
             let timeline = timeline.map_err(|it| NoSnapshot::Damaged(it.to_string()))?;
-            let replayed = this.replay(runtime, &listing.on(timeline), wanted.target())?;
+            let listing = listing.on(timeline);
+            let replayed = this.replay(runtime, &listing, wanted.target())?;
             let chain = &replayed.chain;
             let newest = chain.deltas.last().map_or(&chain.base, |it| &it.object);
             Ok(json!({
                 "revision": replayed.report.revision.get(),
                 "point": replayed.point,
+                "cluster": listing.timeline().cluster(),
                 "base": last(&chain.base),
                 "deltas": chain.deltas.len(),
                 "writtenAt": newest.key.name.created().time().to_string(),
@@ -147,16 +149,28 @@ impl Verifier {
             listing,
             begin: BaseChoice::Newest,
             target,
-            loss: Loss::Refused,
+            // The refusal below then names a revision that is proven to be restorable.
+            loss: if matches!(target, Target::Latest) {
+                Loss::Accepted
+            } else {
+                Loss::Refused
+            },
             spool: &self.spool,
         };
         let replayed = database::replay(&source, &Plan::nobody(), &into, &mut |_| {});
-        replayed.map_err(|error| match error {
+        let replayed = replayed.map_err(|error| match error {
             RestoreError::Refused(_) => NoSnapshot::Damaged(error.to_string()),
             RestoreError::Store(_) | RestoreError::Disk { .. } | RestoreError::Plan(_) => {
                 NoSnapshot::Failed(error.to_string())
             }
-        })
+        })?;
+        match &replayed.lost {
+            Some(lost) => Err(NoSnapshot::Damaged(format!(
+                "{PARTIAL}{}: {lost}",
+                replayed.point.revision
+            ))),
+            None => Ok(replayed),
+        }
     }
 }
 

@@ -191,6 +191,11 @@ fn restore_order_restores_the_backup_and_moves_the_data_aside() {
     let member = &mut pods.members[1];
     let before = starts(member);
     member.start();
+    // Without a valid order, the restored cluster does not replace the data.
+    until("it refuses", || {
+        member.log("server").contains("has a different cluster ID")
+    });
+    fs::remove_dir_all(member.data_dir()).unwrap();
     until("it starts as always", || starts(member) > before);
     assert!(
         member

@@ -13,6 +13,9 @@ pub const POINT_ROUTE: &str = "/backup/restorable/point";
 /// Returns the [`Capacity`].
 pub const CAPACITY_ROUTE: &str = "/member/capacity";
 
+/// Starts the refusal of a backup whose end is damaged. The last intact revision and a colon follow.
+pub const PARTIAL: &str = "the backup is restorable only up to revision ";
+
 /// etcd preallocates two WAL segments of 64 MB.
 const NEW_WAL_BYTES: u64 = 128_000_000;
 

@@ -1,7 +1,8 @@
-//! The orders `Rewind` and `Fork`, on a member whose last acknowledged writes are only in its WAL.
+//! Seed orders and their failures, on a member whose last acknowledged writes are only in its WAL.
 
 use std::time::Duration;
 
+use druid_core::sidecar::recovery::test_restore::PARTIAL;
 use test_support::etcd::Release;
 use test_support::sidecar::Pods;
 use test_support::sidecar::backed::{delete, everything, kill_all, names};
@@ -195,6 +196,79 @@ fn fork_applies_the_wal_before_the_bump(name: &'static str, release: Release) {
         500 + BUMP
     );
     assert_eq!(put(it.member(), "c", "3"), 501 + BUMP);
+}
+
+#[test]
+fn seed_keeps_every_write_if_the_bump_fails() {
+    let mut it = Single::start("fork-fails", V3_5_27);
+    let (last, present) = (put(it.member(), "a", "1"), everything(it.member()));
+    // The copy of the data cannot be created, as on a full volume.
+    fs::write(it.member().data_dir().with_file_name("wal-replay"), "").unwrap();
+    let report = it.execute(
+        &json!({"task": "t", "order": "Fork", "plan": {"seen": 500}}),
+        "done",
+    );
+    assert!(it.member().log("server").contains("revision bump failed"));
+    assert_eq!(report["outcome"], Value::Null);
+    assert_eq!(everything(it.member()), present);
+    assert_eq!(
+        (put(it.member(), "b", "2"), aside(it.member())),
+        (last + 1, 0)
+    );
+}
+
+#[test]
+fn unwritable_and_unreadable_volumes_are_reported() {
+    let mut it = Single::start("broken-disk", V3_5_27);
+    let (hold, dir) = (
+        json!({"task": "t", "order": "Hold"}),
+        it.member().data_dir(),
+    );
+    // File permissions would not stop root.
+    fs::create_dir(dir.with_file_name("held.part")).unwrap();
+    let report = it.execute(&hold, "holds");
+    assert!(
+        report["disk"].is_string() && report["data"]["is"] == "data",
+        "{report}"
+    );
+
+    fs::rename(dir.join("member/snap/db"), dir.join("db")).unwrap();
+    std::os::unix::fs::symlink("db", dir.join("member/snap/db")).unwrap();
+    let report = it.execute(&hold, "holds");
+    assert!(
+        report["disk"].is_string() && report["data"]["is"] == "broken",
+        "{report}"
+    );
+    it.execute(
+        &json!({"task": "t", "order": "Hold", "revokes": "Fork"}),
+        "failed",
+    );
+}
+
+#[test]
+fn backup_is_restored_up_to_its_damaged_newest_delta() {
+    let mut it = Single::start("damaged-end", V3_5_27);
+    let (intact, before) = (put(it.member(), "a", "1"), everything(it.member()));
+    tested(it.member(), intact);
+    assert!(ask(it.member(), "/backup/restorable")["cluster"].is_string());
+    put(it.member(), "b", "2");
+    let delta = ask(it.member(), "/snapshot/delta");
+    fs::write(
+        it.member().store.join(delta["snapName"].as_str().unwrap()),
+        [7; 200],
+    )
+    .unwrap();
+    let reply = it.member().ask("/backup/restorable");
+    assert!(
+        reply.status == 422 && reply.body.starts_with(&format!("{PARTIAL}{intact}:")),
+        "{}",
+        reply.body
+    );
+    it.execute(
+        &json!({"task": "t", "order": "Restore", "plan": {"seen": 1, "revision": intact}}),
+        "done",
+    );
+    assert_eq!(everything(it.member()), before);
 }
 
 #[test]
