@@ -4,33 +4,11 @@ use std::collections::BTreeMap;
 
 use super::task::task;
 use crate::api::{EtcdOpsTask, EtcdOpsTaskConfig, RecoverFromQuorumLoss, RestoreConfig, names};
-use crate::duration::GoDuration;
-
-/// The options of a quorum-loss recovery.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Recover {
-    /// Whether to continue even if data in a backup or on a member may be lost.
-    pub allow_data_loss: bool,
-    /// Whether rejoining members get new volumes.
-    pub remove_volumes: bool,
-    /// The timeout for stopping the members.
-    pub stop: GoDuration,
-    /// The timeout for starting a pod.
-    pub pod: GoDuration,
-    /// The timeout for all members to become ready afterwards.
-    pub whole: GoDuration,
-}
 
 /// Builds a recovery task with the confirmation annotation.
-pub fn recovery_task(etcd: &str, wanted: &Recover) -> EtcdOpsTask {
+pub fn recovery_task(etcd: &str, wanted: RecoverFromQuorumLoss) -> EtcdOpsTask {
     let config = EtcdOpsTaskConfig {
-        recover_from_quorum_loss: Some(RecoverFromQuorumLoss {
-            allow_data_loss: wanted.allow_data_loss.then_some(true),
-            remove_volumes: wanted.remove_volumes.then_some(true),
-            scale_down_timeout: wanted.stop.to_string(),
-            pod_ready_timeout: wanted.pod.to_string(),
-            etcd_ready_timeout: wanted.whole.to_string(),
-        }),
+        recover_from_quorum_loss: Some(wanted),
         ..EtcdOpsTaskConfig::default()
     };
     let mut task = task(etcd, "recover", config);

@@ -48,7 +48,7 @@ pub(crate) use recovery::tests::two_etcds::recovery_seed;
 pub use recovery::{
     Backup, ClaimRemoval, Deletion, EtcdMembers, Joined, MemberResources, Phase, Recovery,
     RecoveryCluster, RecoveryInputs, RecoveryStep, RemovableObject, Restore, Side,
-    TEST_RESTORE_TIMEOUT, WindUp, are_linked, wind_up,
+    TEST_RESTORE_TIMEOUT, WindUp, wind_up,
 };
 pub use recovery_blocker::RecoveryBlocker;
 pub use status::TaskEvent;

@@ -1,8 +1,9 @@
 //! `kubectl druid recover`.
 
-use druid_core::kubectl::{Recover, recovery_task};
+use druid_core::api::{RecoverFromQuorumLoss, RecoveryTimeouts};
+use druid_core::kubectl::recovery_task;
 
-use super::args::RecoverArgs;
+use super::args::{RecoverArgs, RecoveryTimeoutArgs};
 use super::connect::Cluster;
 use super::error::KubectlError;
 use super::task;
@@ -16,12 +17,21 @@ pub(super) async fn run(cluster: &Cluster, args: &RecoverArgs) -> Result<(), Kub
             namespace: etcd.namespace,
         });
     }
-    let wanted = Recover {
-        allow_data_loss: args.allow_data_loss,
-        remove_volumes: args.remove_volumes,
-        stop: args.stop_timeout,
-        pod: args.pod_timeout,
-        whole: args.ready_timeout,
+    let wanted = RecoverFromQuorumLoss {
+        allow_data_loss: args.allow_data_loss.then_some(true),
+        remove_volumes: args.remove_volumes.then_some(true),
+        abandon_other_etcd: args.abandon_other_etcd.then_some(true),
+        timeouts: args.timeouts.config(),
     };
-    task::run(&cluster, &recovery_task(&etcd.name, &wanted), &args.waiting).await
+    task::run(&cluster, &recovery_task(&etcd.name, wanted), &args.waiting).await
+}
+
+impl RecoveryTimeoutArgs {
+    pub(super) fn config(&self) -> RecoveryTimeouts {
+        RecoveryTimeouts {
+            scale_down: self.stop.to_string(),
+            pod_ready: self.pod.to_string(),
+            etcd_ready: self.ready.to_string(),
+        }
+    }
 }

@@ -21,9 +21,7 @@ pub(super) async fn run(cluster: &Cluster, args: &RestoreArgs) -> Result<(), Kub
         revision: args.to_revision,
         time: args.to_time.map(|it| it.to_string()),
         timeline: args.timeline.map(|it| it.to_string()),
-        scale_down_timeout: args.stop_timeout.to_string(),
-        pod_ready_timeout: args.pod_timeout.to_string(),
-        etcd_ready_timeout: args.ready_timeout.to_string(),
+        timeouts: args.timeouts.config(),
     };
     task::run(&cluster, &restore_task(&etcd.name, config), &args.waiting).await
 }

@@ -1,6 +1,8 @@
 //! Recovery from permanent quorum loss: two of three volumes are destroyed under write load.
 
+mod damaged;
 mod five;
+mod joined;
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -43,10 +45,11 @@ pub(crate) fn await_end(ns: &Namespace, name: &str, state: &str, code: &str) -> 
 
 /// The directory behind a pod's volume, on this machine.
 pub(crate) fn volume(ns: &Namespace, pod: &str) -> PathBuf {
+    let (etcd, _) = pod.rsplit_once('-').unwrap();
     let claim = ns
         .operator
         .cluster
-        .get(ns.name, "pvc", &format!("main-{pod}"));
+        .get(ns.name, "pvc", &format!("{etcd}-{pod}"));
     let name = text(&claim["spec"]["volumeName"]);
     let volume = ns.kubectl(&["get", "pv", &name, "-o", "json"]);
     let volume: Value = serde_json::from_str(&volume).unwrap();

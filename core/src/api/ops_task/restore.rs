@@ -3,8 +3,8 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{five_minutes, minute, three_minutes};
-use crate::api::schema::{DURATION, rule};
+use super::RecoveryTimeouts;
+use crate::api::schema::rule;
 
 /// Stops all members, backs up their data, and restarts the cluster from an earlier state.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -26,18 +26,8 @@ pub struct RestoreConfig {
     /// restored. Default: the timeline that the Etcd was on at that revision or time.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub timeline: Option<String>,
-    /// Timeout for the members to stop.
-    #[serde(default = "minute")]
-    #[schemars(extend("pattern" = DURATION))]
-    pub scale_down_timeout: String,
-    /// Timeout for a pod to start. The seed member has twice this time and another 30 minutes to serve.
-    #[serde(default = "three_minutes")]
-    #[schemars(extend("pattern" = DURATION))]
-    pub pod_ready_timeout: String,
-    /// Timeout for all other members to rejoin after the seed member has started serving.
-    #[serde(default = "five_minutes")]
-    #[schemars(extend("pattern" = DURATION))]
-    pub etcd_ready_timeout: String,
+    #[serde(flatten)]
+    pub timeouts: RecoveryTimeouts,
 }
 
 /// State that a restore has chosen. It is recorded before any member stops.

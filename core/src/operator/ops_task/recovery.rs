@@ -11,36 +11,43 @@
 //!    backup continues its history. In that case, one member restores the backup. Either way the revision is bumped.
 //! 4. When the seed serves and the status records its source, the other members join as learners. Members that need a
 //!    new volume get it first.
-//! 5. Finish when all members vote and their hashes match.
+//! 5. Finish when all members vote and their hashes match. Skipped members that are still down, and members with a
+//!    broken disk, join later.
 //!
+//! If two Etcds are [`Joined`], the steps cover the members and the backups of both.
 //! A [`Restore`] takes the same steps, with its own admission and seed order.
 //!
 //! [`wind_up`] cleans up the remaining instructions, however the recovery ends. Each [`Phase`] has its own timeout,
 //! which restarts when another operator process takes over.
 
+mod backup;
+mod joined;
 mod member_resources;
+mod outcome;
 mod restore;
 mod source;
 mod winding_up;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use jiff::{SignedDuration, Timestamp};
 
+pub use backup::Backup;
+pub use joined::{EtcdMembers, Joined, Side};
 pub use member_resources::{MemberResources, RemovableObject};
 pub use restore::Restore;
 pub use winding_up::{WindUp, wind_up};
 
 use super::recovery_blocker::RecoveryBlocker;
 use super::unsupported::Unsupported;
-use crate::api::{RecoverFromQuorumLoss, TaskResult};
-use crate::backup::point::Point;
+use crate::api::{RecoverFromQuorumLoss, RecoveryTimeouts, TaskResult};
 use crate::duration::GoDuration;
 use crate::etcd::cluster::{Answer, Answered, ClusterState, Hashes};
 use crate::etcd::member::MemberName;
 use crate::sidecar::recovery::{Instruction, Order, OrderProgress};
 use member_resources::uid;
+use outcome::seed_result;
 use source::select_seed;
 
 /// The timeout of a test restore, sized for the largest backup.
@@ -55,6 +62,8 @@ pub struct Recovery {
     pub allow_data_loss: bool,
     /// Whether rejoining members get new volumes.
     pub remove_volumes: bool,
+    /// Whether the user has stopped the members that the operator cannot hold, and gives up their data.
+    pub abandon_other_etcd: bool,
     /// Who deletes the PVC of a member that gets a new volume.
     pub claim_removal: ClaimRemoval,
     /// The timeout for pods to stop (`scaleDownTimeout`).
@@ -76,29 +85,6 @@ pub enum ClaimRemoval {
     Manual,
 }
 
-/// The verification state of the backup.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Backup {
-    /// No test restore has been requested yet.
-    NotChecked,
-    /// The Etcd has no backup store.
-    None,
-    /// No sidecar was available for the test restore, which will be retried.
-    Deferred { tries: u32, why: String },
-    /// The backup could not be read. The error may be transient.
-    Unverified(String),
-    /// The backup was read, but cannot be restored.
-    Corrupt(String),
-    /// The target of a restore task resolved to this point, and passed all checks.
-    Tested(Point),
-    /// A test restore reached `revision`.
-    Restorable {
-        revision: i64,
-        /// The creation time of the newest snapshot. Unknown after an operator restart.
-        written: Option<Timestamp>,
-    },
-}
-
 /// One observation of the cluster under recovery.
 #[derive(Clone, Copy, Debug)]
 pub struct RecoveryCluster<'a> {
@@ -112,6 +98,7 @@ pub struct RecoveryCluster<'a> {
     pub etcd: &'a ClusterState,
     /// The members that served a linearizable read, which proves quorum, and the revision of each read.
     pub serving: &'a BTreeMap<MemberName, i64>,
+    pub joined: &'a Joined,
 }
 
 /// The inputs of one recovery decision.
@@ -122,6 +109,11 @@ pub struct RecoveryInputs<'a> {
     pub since: Timestamp,
     pub now: Timestamp,
     pub backup: &'a Backup,
+    /// The backup of the [`Joined`] Etcd.
+    pub other_backup: &'a Backup,
+    /// The members that were [running](RecoveryCluster::running) earlier in the attempt. A test restore takes long
+    /// enough for a pod to be evicted.
+    pub ran: &'a BTreeSet<MemberName>,
     /// The result of the HashKV comparison, once it has run.
     pub hashes: Option<&'a Hashes>,
 }
@@ -172,10 +164,30 @@ impl Recovery {
         Ok(Self {
             allow_data_loss: config.allow_data_loss.unwrap_or(false),
             remove_volumes: config.remove_volumes.unwrap_or(false),
+            abandon_other_etcd: config.abandon_other_etcd.unwrap_or(false),
+            ..Self::with_timeouts(&config.timeouts, |field, text| {
+                Unsupported::InvalidTimeout {
+                    field,
+                    text: text.to_owned(),
+                }
+            })?
+        })
+    }
+
+    /// Returns a recovery without options. `invalid` builds the error for a field and its value.
+    fn with_timeouts(
+        timeouts: &RecoveryTimeouts,
+        invalid: impl Fn(&'static str, &str) -> Unsupported,
+    ) -> Result<Self, Unsupported> {
+        let parse = |field, text: &str| positive_duration(text).ok_or_else(|| invalid(field, text));
+        Ok(Self {
+            allow_data_loss: false,
+            remove_volumes: false,
+            abandon_other_etcd: false,
             claim_removal: ClaimRemoval::Automatic,
-            stop_timeout: parse_timeout("scaleDownTimeout", &config.scale_down_timeout)?,
-            pod_timeout: parse_timeout("podReadyTimeout", &config.pod_ready_timeout)?,
-            join_timeout: parse_timeout("etcdReadyTimeout", &config.etcd_ready_timeout)?,
+            stop_timeout: parse("scaleDownTimeout", &timeouts.scale_down)?,
+            pod_timeout: parse("podReadyTimeout", &timeouts.pod_ready)?,
+            join_timeout: parse("etcdReadyTimeout", &timeouts.etcd_ready)?,
             restore: None,
         })
     }
@@ -218,7 +230,22 @@ impl Recovery {
         if let Some((member, _)) = inputs.cluster.serving.first_key_value() {
             return Err(RecoveryBlocker::QuorumNotLost(member.clone()));
         }
-        if let Some(next) = self.verify_backup(inputs)? {
+        let RecoveryCluster { joined, result, .. } = inputs.cluster;
+        self.require_whole_cluster(joined)?;
+        // Both tasks are in progress before they check this, so at most one of them passes.
+        if let Some(task) = &joined.rival {
+            return Err(RecoveryBlocker::RivalTask(task.clone()));
+        }
+        inputs.require_remountable_volumes()?;
+        // The cleanup must find the other Etcd's Leases, whatever happens to the specs.
+        if joined.etcd.is_some() && joined.etcd != result.joined_etcd {
+            let result = TaskResult {
+                joined_etcd: joined.etcd.clone(),
+                ..result.clone()
+            };
+            return Ok(RecoveryStep::Record(Box::new(result)));
+        }
+        if let Some(next) = self.verify_backups(inputs)? {
             return Ok(next);
         }
         // Ready pods suggest that the cluster has quorum and the operator merely cannot reach it.
@@ -231,46 +258,6 @@ impl Recovery {
             });
         }
         Ok(RecoveryStep::Instruct(self.hold_instructions(inputs)))
-    }
-
-    /// Returns the next step of the backup verification, or `None` if the recovery may proceed. The verified revision
-    /// is recorded in the status for an operator that takes over.
-    fn verify_backup(
-        &self,
-        inputs: &RecoveryInputs<'_>,
-    ) -> Result<Option<RecoveryStep>, RecoveryBlocker> {
-        let unverified = |why: &str| {
-            if self.allow_data_loss {
-                Ok(None)
-            } else {
-                Err(RecoveryBlocker::Unverified(why.to_owned()))
-            }
-        };
-        match inputs.backup {
-            Backup::NotChecked => Ok(Some(RecoveryStep::VerifyBackup)),
-            Backup::Deferred { tries, why } => {
-                if *tries < MIN_TEST_RESTORES || inputs.within(self.pod_timeout) {
-                    return Ok(Some(RecoveryStep::VerifyBackup));
-                }
-                unverified(why)
-            }
-            Backup::None if !self.allow_data_loss => Err(RecoveryBlocker::NoBackup),
-            // Retry despite `allowDataLoss`: without the backup, the seed's data is used however far behind it is.
-            Backup::Unverified(_) if self.allow_data_loss && inputs.within(self.pod_timeout) => {
-                Ok(Some(RecoveryStep::VerifyBackup))
-            }
-            Backup::Unverified(why) | Backup::Corrupt(why) => unverified(why),
-            Backup::None | Backup::Tested(_) => Ok(None),
-            Backup::Restorable { revision, .. } => {
-                let known = inputs.cluster.result.backup_revision == Some(*revision);
-                Ok((!known).then(|| {
-                    RecoveryStep::Record(Box::new(TaskResult {
-                        backup_revision: Some(*revision),
-                        ..inputs.cluster.result.clone()
-                    }))
-                }))
-            }
-        }
     }
 
     /// Stops all members, waits for their data reports, and then selects the seed.
@@ -297,27 +284,35 @@ impl Recovery {
             inputs.names_where(|it| has_no_report(it) && (it.lost.is_none() || it.may_run_etcd()));
         if !unreported.is_empty() {
             let awaited = format!("{unreported} to report their data");
-            let waited = inputs.wait(self.report_timeout(), awaited, || {
-                RecoveryBlocker::NoDataReport(unreported)
+            if inputs.within(self.report_timeout()) {
+                return Ok(RecoveryStep::Wait(awaited));
+            }
+            // Even `allowDataLoss` never skips a member that is down only because this task has stopped it.
+            let stopped = inputs.names_where(|it| {
+                has_no_report(it) && !it.may_run_etcd() && it.was_stopped_by(cluster.task)
             });
-            // Even `allowDataLoss` never skips a member whose etcd may be running: that could cause a split brain.
-            // Neither does it skip a member that is down only because this task has stopped it.
-            let running = cluster.resources.values().any(|it| {
-                has_no_report(it) && (it.may_run_etcd() || it.was_stopped_by(cluster.task))
-            });
-            if waited.is_ok() || !self.allow_data_loss || running {
-                return waited;
+            if !stopped.is_empty() {
+                return Err(RecoveryBlocker::NotRestarted(stopped));
+            }
+            // Neither does it skip a member whose etcd may be running: that could cause a split brain.
+            if !self.allow_data_loss
+                || cluster
+                    .resources
+                    .values()
+                    .any(|it| has_no_report(it) && it.may_run_etcd())
+            {
+                return Err(RecoveryBlocker::NoDataReport(unreported));
             }
         }
         if let Some(restore) = &self.restore {
             return self.order_restore(restore, inputs);
         }
-        if let (Backup::NotChecked | Backup::Deferred { .. } | Backup::Unverified(_), Some(next)) =
-            (inputs.backup, self.verify_backup(inputs)?)
-        {
+        // The other Etcd may have been deleted or hibernated since the admission.
+        self.require_whole_cluster(cluster.joined)?;
+        if let Some(next) = self.verify_backups(inputs)? {
             return Ok(next);
         }
-        let (seed, instruction) = select_seed(cluster, inputs.backup, self.allow_data_loss)?;
+        let (seed, instruction) = select_seed(inputs, self.allow_data_loss)?;
         Ok(RecoveryStep::Instruct(BTreeMap::from([(
             seed,
             Some(instruction),
@@ -349,10 +344,8 @@ impl Recovery {
                 |it: &&RemovableObject| !it.deleting || resources.instruction_of(task).is_some();
             let instruction = Instruction {
                 pod: uid(resources.pod.as_ref().filter(needs_deletion)),
-                was_running: resources
-                    .pod
-                    .as_ref()
-                    .is_some_and(|it| it.ran && !it.deleting),
+                was_running: inputs.ran.contains(name)
+                    || inputs.cluster.running().any(|it| it == name),
                 ..Instruction::new(task, Order::Hold)
             };
             (name.clone(), Some(instruction))
@@ -369,7 +362,9 @@ impl Recovery {
     ) -> Result<RecoveryStep, RecoveryBlocker> {
         match serving_seed_revision(&inputs.cluster, seed, resources) {
             Some(revision) => {
-                let written = inputs.backup.restorable().and_then(|(_, written)| written);
+                let written = inputs
+                    .backup_of(inputs.cluster.joined.side_of(seed))
+                    .written();
                 let result = seed_result(&inputs.cluster, seed, resources, revision, written);
                 Ok(RecoveryStep::Record(Box::new(result)))
             }
@@ -400,6 +395,20 @@ impl Recovery {
         }
         if let Err(awaited) = require_all_serving(inputs) {
             return wait_for(awaited);
+        }
+        let result = inputs.cluster.result;
+        let missing = inputs
+            .cluster
+            .resources
+            .keys()
+            .filter(|it| inputs.cluster.cannot_join(it));
+        let missing: Vec<_> = missing.map(|it| it.0.clone()).collect();
+        if result.missing_members.as_deref().unwrap_or_default() != missing {
+            let result = TaskResult {
+                missing_members: Some(missing),
+                ..result.clone()
+            };
+            return Ok(RecoveryStep::Record(Box::new(result)));
         }
         match inputs.hashes {
             None => Ok(RecoveryStep::Compare),
@@ -467,9 +476,10 @@ impl Recovery {
                 continue;
             }
             let replaced = instruction.is_some_and(|it| it.volume.is_some());
-            // A volume whose content was never reported may have the only copy of some writes.
-            let is_reported = resources.reported_data(task).is_some();
-            let needs_new_volume = (self.remove_volumes && is_reported) || resources.lost.is_some();
+            // A volume that was not compared with the seed may have the only copy of some writes.
+            let is_compared =
+                resources.reported_data(task).is_some() && !inputs.cluster.was_skipped(name);
+            let needs_new_volume = (self.remove_volumes && is_compared) || resources.lost.is_some();
             if replaced && resources.is_being_replaced(task) {
                 continue;
             }
@@ -485,55 +495,6 @@ impl Recovery {
             joins.insert(name.clone(), Some(next));
         }
         joins
-    }
-}
-
-impl Backup {
-    /// Returns the state at the start of an attempt. After admission, the revision in the status is trusted without
-    /// another test restore.
-    pub fn initial(has_store: bool, cluster: &RecoveryCluster<'_>) -> Self {
-        let before = cluster.result.backup_revision;
-        match (has_store, cluster.phase(), before) {
-            (false, _, _) => Self::None,
-            (true, Phase::Holding | Phase::Seeding | Phase::Joining, Some(revision)) => {
-                Self::Restorable {
-                    revision,
-                    written: None,
-                }
-            }
-            (true, _, _) => Self::NotChecked,
-        }
-    }
-
-    /// Returns the restorable revision and, if known, the creation time of the newest snapshot.
-    fn restorable(&self) -> Option<(i64, Option<Timestamp>)> {
-        match self {
-            Self::Restorable { revision, written } => Some((*revision, *written)),
-            Self::NotChecked
-            | Self::None
-            | Self::Deferred { .. }
-            | Self::Unverified(_)
-            | Self::Corrupt(_)
-            | Self::Tested(_) => None,
-        }
-    }
-
-    /// Returns the state after another attempt for which no sidecar was available.
-    #[must_use]
-    pub fn deferred(&self, why: String) -> Self {
-        let before = match self {
-            Self::Deferred { tries, .. } => *tries,
-            Self::NotChecked
-            | Self::None
-            | Self::Unverified(_)
-            | Self::Corrupt(_)
-            | Self::Tested(_)
-            | Self::Restorable { .. } => 0,
-        };
-        Self::Deferred {
-            tries: before.saturating_add(1),
-            why,
-        }
     }
 }
 
@@ -553,6 +514,34 @@ impl RecoveryCluster<'_> {
         } else {
             Phase::Admission
         }
+    }
+
+    /// Returns the members whose pods run. A terminating pod counts only if it responds, because its node may be down.
+    pub fn running(&self) -> impl Iterator<Item = &MemberName> {
+        self.resources.iter().filter_map(|(name, resources)| {
+            let pod = resources.pod.as_ref()?;
+            (pod.ran && (!pod.deleting || self.responds(name))).then_some(name)
+        })
+    }
+
+    fn responds(&self, member: &MemberName) -> bool {
+        matches!(self.etcd.members.get(member), Some(Answer::Status(_)))
+    }
+
+    fn was_skipped(&self, member: &MemberName) -> bool {
+        self.result
+            .skipped_members
+            .as_ref()
+            .is_some_and(|it| it.contains(&member.0))
+    }
+
+    /// Returns whether a member is outside the recovered cluster until its node or its disk is repaired.
+    pub fn cannot_join(&self, member: &MemberName) -> bool {
+        let is_unlisted = matches!(&self.etcd.membership, Answered::Known(all) if all.iter().all(|it| it.name != *member));
+        let is_down = |it: &MemberResources| {
+            it.disk_fault(self.task).is_some() || (self.was_skipped(member) && !it.may_run_etcd())
+        };
+        is_unlisted && self.resources.get(member).is_some_and(is_down)
     }
 
     /// Returns the member that was instructed to start the new cluster.
@@ -587,8 +576,16 @@ impl RecoveryInputs<'_> {
             .resources
             .iter()
             .filter(|(_, resources)| predicate(resources));
-        let names: Vec<&str> = all.map(|(name, _)| name.0.as_str()).collect();
-        names.join(", ")
+        comma_separated(all.map(|(name, _)| name))
+    }
+
+    /// Fails if a member runs on a volume that no new pod could mount.
+    fn require_remountable_volumes(&self) -> Result<(), RecoveryBlocker> {
+        let mut all = self.cluster.resources.iter();
+        match all.find(|(name, it)| it.lost.is_some() && self.cluster.responds(name)) {
+            Some((name, _)) => Err(RecoveryBlocker::RunsOnLostClaim(name.clone())),
+            None => Ok(()),
+        }
     }
 }
 
@@ -651,60 +648,13 @@ fn serving_seed_revision(
 ) -> Option<i64> {
     let done = resources.progress(cluster.task) == Some(&OrderProgress::Done);
     let alone = match &cluster.etcd.membership {
-        Answered::Known(listed) => listed.iter().all(|it| it.name == *seed),
+        // An abandoned member that has no data may join at any time.
+        Answered::Known(listed) => listed
+            .iter()
+            .all(|it| it.name == *seed || cluster.joined.outside.contains(&it.name)),
         Answered::Unknown(_) => false,
     };
     cluster.serving.get(seed).copied().filter(|_| done && alone)
-}
-
-/// Builds the task result: the seed, the source of its data, and the writes that may be lost.
-fn seed_result(
-    cluster: &RecoveryCluster<'_>,
-    seed: &MemberName,
-    resources: &MemberResources,
-    serving: i64,
-    written: Option<Timestamp>,
-) -> TaskResult {
-    let order = resources.seed_order(cluster.task);
-    let with_backup = matches!(order, Some(Order::Restore | Order::Rewind));
-    let outcome = resources.report.as_ref().and_then(|it| it.outcome.as_ref());
-    let mut result = TaskResult {
-        recovered_from: Some(seed.0.clone()),
-        recovered_with: Some(if with_backup { "Backup" } else { "Member" }.to_owned()),
-        recovered_revision: Some(outcome.map_or(serving, |it| it.bumped_to.get())),
-        source_revision: outcome.map(|it| it.source.get()),
-        timeline: outcome.and_then(|it| it.timeline).map(String::from),
-        ..cluster.result.clone()
-    };
-    if let Some(restore) = &mut result.restore {
-        restore.complete(outcome);
-        return result;
-    }
-    // A bumped revision is above the backup even if the data is not.
-    let revision = result.source_revision.unwrap_or(serving);
-    let beyond = cluster.result.backup_revision.filter(|it| *it > revision);
-    let loss = match (with_backup, beyond, written) {
-        (true, Some(backup), _) => format!(
-            "writes after revision {revision}: the test restore reached revision {backup}, but the restore on {seed} \
-             did not; check whether the backup store has lost snapshots since"
-        ),
-        (true, None, Some(written)) => {
-            format!("writes after revision {revision}, the end of the backup taken at {written}")
-        }
-        (true, None, None) => {
-            format!("writes after revision {revision}, the end of the backup")
-        }
-        (false, Some(backup), _) => format!(
-            "revisions {} to {backup}, which are in the backup although {seed} started at revision {revision} (unless \
-             they belong to another history), and writes that only the lost members had",
-            revision + 1
-        ),
-        (false, None, _) => format!(
-            "writes that only the lost members acknowledged, after the last entry that reached {seed}"
-        ),
-    };
-    result.possible_loss = Some(loss);
-    result
 }
 
 /// Checks that all members vote and serve. The error completes the phrase "waiting for".
@@ -714,24 +664,31 @@ fn require_all_serving(inputs: &RecoveryInputs<'_>) -> Result<(), String> {
         Answered::Unknown(why) => return Err(format!("the member list ({why})")),
     };
     let votes = |name: &&MemberName| listed.iter().any(|it| it.name == **name && !it.learner);
-    let non_voting: Vec<_> = inputs
-        .cluster
-        .resources
-        .keys()
-        .filter(|name| !votes(name))
-        .collect();
-    if let Some(first) = non_voting.first() {
-        let resources = inputs.cluster.resources.get(*first);
+    let expected = || {
+        inputs
+            .cluster
+            .resources
+            .keys()
+            .filter(|it| !inputs.cluster.cannot_join(it))
+    };
+    if let Some(first) = expected().find(|name| !votes(name)) {
+        let resources = inputs.cluster.resources.get(first);
         let why = match resources.and_then(|it| it.progress(inputs.cluster.task)) {
             Some(OrderProgress::Failed { why }) => format!(" ({why})"),
             Some(OrderProgress::Holds { .. } | OrderProgress::Done) | None => String::new(),
         };
         return Err(format!("{first} to join as a voting member{why}"));
     }
-    if listed.len() != inputs.cluster.resources.len() {
+    let outside = &inputs.cluster.joined.outside;
+    if listed
+        .iter()
+        .filter(|it| !outside.contains(&it.name))
+        .count()
+        != expected().count()
+    {
         return Err("the member list to match the Etcd".to_owned());
     }
-    for name in inputs.cluster.resources.keys() {
+    for name in expected() {
         match inputs.cluster.etcd.members.get(name) {
             Some(Answer::Status(status)) => {
                 if let Err(why) = &status.ready {
@@ -756,43 +713,9 @@ fn positive_duration(text: &str) -> Option<SignedDuration> {
         .filter(SignedDuration::is_positive)
 }
 
-fn parse_timeout(field: &'static str, text: &str) -> Result<SignedDuration, Unsupported> {
-    positive_duration(text).ok_or_else(|| Unsupported::InvalidTimeout {
-        field,
-        text: text.to_owned(),
-    })
-}
-
-impl TaskResult {
-    /// Summarizes a recovery result in one sentence.
-    pub(super) fn recovery_summary(&self) -> String {
-        let started = self.recovered_revision.unwrap_or_default();
-        let bump = match self.source_revision {
-            Some(_) => format!("the revision was bumped to {started}"),
-            None => {
-                "the revision was not bumped, so restart all clients that watch or cache revisions"
-                    .to_owned()
-            }
-        };
-        if let Some(restore) = &self.restore {
-            return match &restore.undo {
-                Some(undo) => format!("Restored {restore}; {bump}; to undo: {undo}"),
-                None => format!(
-                    "Restored {restore}; {bump}; the backups have no earlier state to undo it with"
-                ),
-            };
-        }
-        let with = match self.recovered_with.as_deref() {
-            Some("Backup") => "the backup",
-            Some(_) | None => "its own data",
-        };
-        format!(
-            "Recovered from {} with {with}, at revision {}; {bump}; possibly lost: {}",
-            self.recovered_from.as_deref().unwrap_or_default(),
-            self.source_revision.unwrap_or(started),
-            self.possible_loss.as_deref().unwrap_or("nothing"),
-        )
-    }
+fn comma_separated<'a>(members: impl IntoIterator<Item = &'a MemberName>) -> String {
+    let names: Vec<&str> = members.into_iter().map(|it| it.0.as_str()).collect();
+    names.join(", ")
 }
 
 impl fmt::Display for RecoveryStep {
@@ -843,6 +766,13 @@ fn fmt_result(f: &mut fmt::Formatter<'_>, result: &TaskResult) -> fmt::Result {
     if let Some(restore) = &result.restore {
         return write!(f, "Restoring {restore}");
     }
+    if let (Some(etcd), None, None) = (
+        &result.joined_etcd,
+        result.backup_revision,
+        &result.recovered_from,
+    ) {
+        return write!(f, "Including the members of Etcd {etcd}");
+    }
     match (&result.recovered_from, result.recovered_revision) {
         (Some(from), Some(revision)) => write!(f, "Recovering from {from} at revision {revision}"),
         (Some(_) | None, _) => write!(
@@ -854,4 +784,4 @@ fn fmt_result(f: &mut fmt::Formatter<'_>, result: &TaskResult) -> fmt::Result {
 }
 
 #[cfg(test)]
-mod tests;
+pub(super) mod tests;

@@ -30,7 +30,7 @@ pub enum RecoveryBlocker {
     NoBackup,
     #[error(
         "the test restore of the backup did not succeed ({0}); repair the backup, or create a task with \
-         allowDataLoss: true to recover from the members' remaining data"
+         allowDataLoss: true to recover from what remains of the members' data and of the backup"
     )]
     Unverified(String),
     #[error(
@@ -41,17 +41,47 @@ pub enum RecoveryBlocker {
     NotStopped(String),
     #[error(
         "{0} did not report their data; check that their pods start and that their backup-restore container runs a \
-         druid image; if a disk is broken or read-only, delete its PVC and its pod; to skip members that have no \
-         running pod, create a new task with allowDataLoss: true"
+         druid image; to skip members that have no running pod, create a new task with allowDataLoss: true"
     )]
     NoDataReport(String),
+    #[error(
+        "{0} ran before the task stopped them, but their new pods have not started; they may have the latest writes, \
+         so check the Events of the pods and wait until they run; then create a new task with a longer podReadyTimeout"
+    )]
+    NotRestarted(String),
+    #[error(
+        "the disk of {member} is broken, full or read-only ({why}), and may have the latest writes; repair it, or \
+         recover without it with allowDataLoss: true; to give up its data, delete its PVC and its pod"
+    )]
+    BrokenDisk { member: MemberName, why: String },
+    #[error(
+        "{0} is running, but its PVC is in phase Lost, so a new pod could not mount its data; nothing was changed; \
+         recreate the PersistentVolume, or delete the pod to give up its data"
+    )]
+    RunsOnLostClaim(MemberName),
+    #[error(
+        "the cluster includes {0} of another Etcd, which this operator cannot stop or compare; their volumes or their \
+         backup may have later writes; start enough members for a quorum; or choose the Etcd with the later data, stop \
+         all members of the other, and run kubectl druid recover --abandon-other-etcd on the chosen Etcd only"
+    )]
+    OutsideMembers(String),
+    #[error(
+        "task {0} of the joined Etcd is recovering the same cluster; wait until that task has ended"
+    )]
+    RivalTask(String),
+    #[error(
+        "of the two Etcds' backups, the one with the highest revision is older than the other or may belong to another \
+         cluster; compare them with druid inspect; a task with allowDataLoss: true continues the members' data or, if \
+         no member has any, restores the backup of the task's Etcd"
+    )]
+    TwoBackups,
     #[error(
         "{0} and {1} have data of different clusters; move the outdated data directory aside, then create a new task"
     )]
     TwoClusters(MemberName, MemberName),
     #[error(
-        "no member has data and no backup is restorable, so there is nothing to recover from; if only the end of the \
-         backup is damaged, restore the rest with kubectl druid restore NAME --to-revision N (druid verify reports N)"
+        "no member has data and no backup is restorable, so there is nothing to recover from; check the backup \
+         store with druid verify"
     )]
     NoData,
     #[error(
@@ -93,10 +123,16 @@ impl RecoveryBlocker {
             Self::QuorumNotLost(_) | Self::QuorumRegained(_) | Self::Unreached(_) => {
                 "ERR_QUORUM_NOT_LOST"
             }
-            Self::NoBackup | Self::Unverified(_) | Self::UnknownHistory { .. } => {
-                "ERR_BACKUP_NOT_VERIFIED"
-            }
-            Self::NotStopped(_) | Self::NoDataReport(_) => "ERR_MEMBERS_NOT_HELD",
+            Self::NoBackup
+            | Self::Unverified(_)
+            | Self::TwoBackups
+            | Self::UnknownHistory { .. } => "ERR_BACKUP_NOT_VERIFIED",
+            Self::NotStopped(_)
+            | Self::NoDataReport(_)
+            | Self::NotRestarted(_)
+            | Self::RunsOnLostClaim(_) => "ERR_MEMBERS_NOT_HELD",
+            Self::BrokenDisk { .. } => "ERR_DISK_BROKEN",
+            Self::OutsideMembers(_) | Self::RivalTask(_) => "ERR_CLUSTER_SHARED",
             Self::TwoClusters(_, _) | Self::NoData => "ERR_NOTHING_TO_RECOVER_FROM",
             Self::SeedTimeout(_) | Self::JoinTimeout(_) | Self::HashMismatch(_) => "ERR_RECOVERY",
             Self::RestoreRefused(_) => "ERR_RESTORE_REFUSED",
@@ -111,6 +147,9 @@ impl RecoveryBlocker {
             | Self::Unreached(_)
             | Self::NoBackup
             | Self::Unverified(_)
+            | Self::RunsOnLostClaim(_)
+            | Self::OutsideMembers(_)
+            | Self::RivalTask(_)
             | Self::RestoreRefused(_) => true,
             Self::QuorumRegained(_)
             | Self::NotStopped(_)
@@ -121,6 +160,9 @@ impl RecoveryBlocker {
             | Self::JoinTimeout(_)
             | Self::UnknownHistory { .. }
             | Self::RestoreFailed { .. }
+            | Self::NotRestarted(_)
+            | Self::BrokenDisk { .. }
+            | Self::TwoBackups
             | Self::HashMismatch(_) => false,
         }
     }
@@ -131,10 +173,16 @@ impl RecoveryBlocker {
             Self::QuorumNotLost(_) | Self::QuorumRegained(_) | Self::Unreached(_) => {
                 "quorum is not lost"
             }
-            Self::NoBackup | Self::Unverified(_) | Self::UnknownHistory { .. } => {
-                "backup is not verified"
-            }
-            Self::NotStopped(_) | Self::NoDataReport(_) => "failed to put members on hold",
+            Self::NoBackup
+            | Self::Unverified(_)
+            | Self::TwoBackups
+            | Self::UnknownHistory { .. } => "backup is not verified",
+            Self::NotStopped(_)
+            | Self::NoDataReport(_)
+            | Self::NotRestarted(_)
+            | Self::RunsOnLostClaim(_) => "failed to put members on hold",
+            Self::BrokenDisk { .. } => "a member's disk is broken",
+            Self::OutsideMembers(_) | Self::RivalTask(_) => "cluster is shared with another etcd",
             Self::TwoClusters(_, _) | Self::NoData => "nothing to recover from",
             Self::SeedTimeout(_) | Self::JoinTimeout(_) => "cluster did not become ready in time",
             Self::HashMismatch(_) => "members' data differs",

@@ -19,7 +19,7 @@ use crate::clock::now;
 use crate::operator::events::EventRecorder;
 use crate::operator::permissions;
 use crate::operator::request::{ApiError, ignore_not_found, with_timeout};
-use crate::operator::store::api;
+use crate::operator::store::{Namespaces, api};
 
 /// The reporting controller in Events, identical to etcd-druid's.
 const CONTROLLER: &str = "etcdopstask-controller";
@@ -32,6 +32,7 @@ pub(super) struct Apis {
     pub(super) metrics_wait: GoDuration,
     /// The host paths that Local stores may use.
     pub(super) host_paths: HostPaths,
+    pub(super) watched: Namespaces,
     metrics: Counts,
     reports: EventRecorder,
 }
@@ -41,6 +42,7 @@ impl Apis {
         Self {
             metrics_wait: settings.metrics_wait,
             host_paths: settings.host_paths.clone(),
+            watched: settings.watched.clone(),
             metrics: settings.metrics.clone(),
             reports: EventRecorder::new(client.clone(), CONTROLLER, settings.instance.clone()),
             client,

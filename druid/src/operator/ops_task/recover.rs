@@ -1,18 +1,19 @@
 //! Executes a recovery from quorum loss or a restore in a loop: observe all members, get the next step from
 //! `druid_core::operator::ops_task`, and execute it.
 
-use std::collections::BTreeMap;
+pub(super) mod scope;
+
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use druid_core::etcd::call::Call;
+use druid_core::api::TaskResult;
 use druid_core::etcd::cluster::Hashes;
 use druid_core::etcd::member::MemberName;
 use druid_core::operator::ops_task::{
-    Attempt, Backup, NotRestorable, Phase, Progress, Recovery, RecoveryCluster, RecoveryInputs,
-    RecoveryStep, TEST_RESTORE_TIMEOUT, TaskFailure, TaskOutput, restorable,
+    Attempt, Backup, EtcdLookup, NotRestorable, Phase, Progress, Recovery, RecoveryCluster,
+    RecoveryInputs, RecoveryStep, Sidecar, TEST_RESTORE_TIMEOUT, TaskFailure, TaskOutput,
 };
 use druid_core::sidecar::relay::SidecarRequest;
-use futures_util::future::join_all;
 use jiff::Timestamp;
 use tokio::time::sleep;
 
@@ -20,11 +21,9 @@ use super::api::Apis;
 use super::restore;
 use super::running_tasks::ProgressReporter;
 use crate::clock::now;
-use crate::etcd::observe::{self, Members};
-use crate::etcd::transport::{Probe, Transport, call};
-use crate::etcd::{Error, Kind};
-use crate::operator::etcds::{Cluster, Survivors};
+use crate::etcd::observe;
 use crate::operator::leading::{self, Sidecars};
+use scope::{Observed, Scope};
 
 /// The timeout of the first linearizable read. An election may be in progress, so it exceeds etcd's own 7 s timeout.
 const FIRST_READ_TIMEOUT: Duration = Duration::from_secs(8);
@@ -49,10 +48,16 @@ pub(super) async fn attempt(
         attempt,
         recovery,
         reporter,
-        cluster: Cluster::new(apis.client.clone(), &attempt.sidecar),
-        backup: None,
+        scope: Scope::recorded(
+            apis,
+            &attempt.sidecar.namespace,
+            &attempt.sidecar.etcd,
+            &attempt.result,
+        ),
+        backup: Backup::NotChecked,
+        other_backup: Backup::None,
+        ran: BTreeSet::new(),
         phase: None,
-        timeout: FIRST_READ_TIMEOUT,
         hashes: None,
     };
     let mut failures = 0;
@@ -76,10 +81,12 @@ struct Work<'a> {
     attempt: &'a Attempt,
     recovery: &'a Recovery,
     reporter: &'a ProgressReporter,
-    cluster: Cluster,
-    backup: Option<Backup>,
+    scope: Scope,
+    backup: Backup,
+    other_backup: Backup,
+    ran: BTreeSet<MemberName>,
+    /// `None` until the first decision.
     phase: Option<(Phase, Timestamp)>,
-    timeout: Duration,
     hashes: Option<Hashes>,
 }
 
@@ -87,42 +94,27 @@ impl Work<'_> {
     /// Observes, decides and acts once. Returns the output when the recovery has finished.
     async fn step(&mut self) -> Result<Option<TaskOutput>, TaskFailure> {
         let owner = &self.attempt.owner;
-        let result = self.cluster.result(owner).await?;
+        let result = self.scope.own.cluster.result(owner).await?;
         let result = result.ok_or_else(|| TaskFailure::Object {
             what: format!("reading EtcdOpsTask {}", owner.name),
             why: "the task no longer exists".to_owned(),
         })?;
-        let mut found = Box::pin(self.cluster.survivors()).await?;
-        let reads = quorum_reads(&found.members, self.timeout).await;
-        for (member, read) in &reads {
-            if let Err(Error {
-                kind: Kind::NotRelayed(why),
-                ..
-            }) = read
-            {
-                found.note_unreachable(member, why);
-            }
+        let observed = Box::pin(self.observe(&result)).await?;
+        let cluster = observed.cluster(&owner.uid, &result);
+        if self.phase.is_none() {
+            self.start(&cluster)?;
         }
-        let serving = successful(reads);
-        self.timeout = READ_TIMEOUT;
-        let cluster = RecoveryCluster {
-            task: &owner.uid,
-            result: &result,
-            resources: &found.resources,
-            etcd: &found.etcd,
-            serving: &serving,
-        };
-        let backup = self.backup.take();
-        let backup = backup.unwrap_or_else(|| Backup::initial(self.attempt.store, &cluster));
+        self.ran.extend(cluster.running().cloned());
         let hashes = self.hashes.take();
         let next = self.recovery.next(&RecoveryInputs {
             cluster,
             since: self.since(cluster.phase()),
             now: now(),
-            backup: &backup,
+            backup: &self.backup,
+            other_backup: &self.other_backup,
+            ran: &self.ran,
             hashes: hashes.as_ref(),
         })?;
-        self.backup = Some(backup);
         let mut progress = Progress {
             step: next.to_string(),
             result: result.clone(),
@@ -137,8 +129,36 @@ impl Work<'_> {
         if !matches!(next, RecoveryStep::Wait(_)) {
             tracing::info!(etcd = self.attempt.sidecar.etcd, "{next}");
         }
-        self.act(next, &found, !serving.is_empty()).await?;
+        Box::pin(self.act(next, &cluster)).await?;
         Ok(None)
+    }
+
+    async fn observe(&mut self, result: &TaskResult) -> Result<Observed, TaskFailure> {
+        let task = &self.attempt.owner.uid;
+        self.scope.read().await?;
+        self.scope.own.existing()?;
+        let is_admission = result.recovered_from.is_none() && !self.scope.is_instructed(task);
+        let timeout = if self.phase.is_none() {
+            self.scope.discover(self.apis, is_admission).await?;
+            FIRST_READ_TIMEOUT
+        } else {
+            READ_TIMEOUT
+        };
+        let mut observed = self.scope.observe(task, timeout).await;
+        if let Some(other) = self.scope.other.as_ref().filter(|_| is_admission) {
+            observed.joined.rival = other.cluster.recovery_other_than(task).await?;
+        }
+        Ok(observed)
+    }
+
+    /// Completes the preconditions and the initial state, which depend on whether the Etcd is joined with another.
+    fn start(&mut self, cluster: &RecoveryCluster<'_>) -> Result<(), TaskFailure> {
+        if self.recovery.is_needless(cluster) {
+            return Err(TaskFailure::OneMember(self.attempt.sidecar.etcd.clone()));
+        }
+        self.backup = Backup::initial(self.attempt.store, cluster);
+        self.other_backup = Backup::initial(self.scope.other.is_some(), cluster);
+        Ok(())
     }
 
     /// Returns the time at which this process first observed `phase`.
@@ -156,45 +176,27 @@ impl Work<'_> {
     async fn act(
         &mut self,
         next: RecoveryStep,
-        found: &Survivors,
-        serves: bool,
+        cluster: &RecoveryCluster<'_>,
     ) -> Result<(), TaskFailure> {
         match next {
-            RecoveryStep::VerifyBackup => {
-                let before = self.backup.take().unwrap_or(Backup::NotChecked);
-                if matches!(before, Backup::Deferred { .. } | Backup::Unverified(_)) {
-                    sleep(POLL_INTERVAL).await;
-                }
-                self.backup = Some(match &self.recovery.restore {
-                    Some(wanted) => {
-                        // A rolling update may have started together with the task.
-                        Box::pin(self.cluster.ask()).await?;
-                        let admission = restore::Admission {
-                            client: &self.apis.client,
-                            sidecars: self.sidecars,
-                            sidecar: &self.attempt.sidecar,
-                            found,
-                            serves,
-                        };
-                        match Box::pin(admission.test(wanted.target)).await {
-                            Ok(point) => Backup::Tested(point),
-                            Err(NotRestorable::Busy(why)) => before.deferred(why),
-                            Err(NotRestorable::Corrupt(why)) => Backup::Corrupt(why),
-                            Err(NotRestorable::Unknown(why)) => Backup::Unverified(why),
-                        }
-                    }
-                    None => self.test_restore(&before).await,
-                });
-            }
-            RecoveryStep::Instruct(all) => self.cluster.instruct(found, &all).await?,
+            RecoveryStep::VerifyBackup => self.verify_backups(!cluster.serving.is_empty()).await?,
+            RecoveryStep::Instruct(all) => self.scope.instruct(&all).await?,
             RecoveryStep::Delete(all) => {
                 for what in &all {
-                    self.cluster.delete(what).await?;
+                    self.scope.delete(what, cluster.joined).await?;
                 }
             }
             RecoveryStep::Compare => {
-                let hashes = observe::hashes(&found.members, &found.etcd, HASH_TIMEOUT).await;
-                self.hashes = Some(hashes);
+                let mut members: Vec<_> = self
+                    .scope
+                    .handles()
+                    .flat_map(|it| &it.found)
+                    .flat_map(|it| it.members.clone())
+                    .collect();
+                members.retain(|(name, _)| {
+                    cluster.resources.contains_key(name) && !cluster.cannot_join(name)
+                });
+                self.hashes = Some(observe::hashes(&members, cluster.etcd, HASH_TIMEOUT).await);
             }
             // The reconcile loop writes the reported result to the status, where a later step reads it.
             RecoveryStep::Record(_) | RecoveryStep::Wait(_) => sleep(POLL_INTERVAL).await,
@@ -203,66 +205,75 @@ impl Work<'_> {
         Ok(())
     }
 
-    /// Requests a test restore from each sidecar in turn, until one succeeds.
-    async fn test_restore(&self, before: &Backup) -> Backup {
-        let all = leading::all(&self.apis.client, self.sidecars, &self.attempt.sidecar).await;
-        let all = match all {
+    async fn verify_backups(&mut self, serves: bool) -> Result<(), TaskFailure> {
+        if self.backup != Backup::NotChecked {
+            sleep(POLL_INTERVAL).await;
+        }
+        let Some(wanted) = &self.recovery.restore else {
+            let own = Box::pin(self.test_restore(&self.attempt.sidecar, &self.backup));
+            let (own, other) = tokio::join!(own, Box::pin(self.test_other_backup()));
+            (self.backup, self.other_backup) = (own, other);
+            return Ok(());
+        };
+        // A rolling update may have started together with the task.
+        Box::pin(self.scope.own.cluster.ask()).await?;
+        let admission = restore::Admission {
+            client: &self.apis.client,
+            sidecars: self.sidecars,
+            sidecar: &self.attempt.sidecar,
+            found: self.scope.own.existing()?,
+            serves,
+        };
+        self.backup = match Box::pin(admission.test(wanted.target)).await {
+            Ok(point) => Backup::Tested(point),
+            Err(NotRestorable::Busy(why)) => self.backup.deferred(why),
+            Err(NotRestorable::Corrupt(why)) => Backup::Corrupt(why),
+            Err(NotRestorable::Unknown(why)) => Backup::Unverified(why),
+        };
+        Ok(())
+    }
+
+    async fn test_other_backup(&self) -> Backup {
+        let before = &self.other_backup;
+        let Some(other) = self.scope.other.as_ref().filter(|_| before.is_pending()) else {
+            return before.clone();
+        };
+        match self.apis.etcd(&other.key.namespace, &other.key.name).await {
+            Ok(EtcdLookup::Found(etcd)) if etcd.store => {
+                self.test_restore(&etcd.sidecar, before).await
+            }
+            Ok(EtcdLookup::Found(_) | EtcdLookup::Missing { .. }) => Backup::None,
+            Ok(EtcdLookup::Forbidden(why) | EtcdLookup::Unreadable(why)) => Backup::Unverified(why),
+            Err(error) => before.deferred(error.to_string()),
+        }
+    }
+
+    /// Requests a test restore from each sidecar of an Etcd in turn, until one succeeds.
+    async fn test_restore(&self, of: &Sidecar, before: &Backup) -> Backup {
+        if !before.is_pending() {
+            return before.clone();
+        }
+        let all = match leading::all(&self.apis.client, self.sidecars, of).await {
             Ok(all) => all,
             Err(problem) => return before.deferred(problem.to_string()),
         };
-        let mut unavailable = "no backup-restore container is running".to_owned();
-        let (mut inconclusive, mut damaged) = (None, None);
+        let mut best = before.deferred(format!(
+            "no backup-restore container of Etcd {} is running",
+            of.etcd
+        ));
         for (pod, sidecar) in all.into_iter().filter_map(|(pod, it)| Some((pod, it?))) {
             let answer = sidecar.request(
                 SidecarRequest::Restorable,
                 TEST_RESTORE_TIMEOUT.unsigned_abs(),
             );
-            let answer = match answer.await {
-                Ok(answer) => answer,
-                Err(error) => {
-                    unavailable = format!("{pod}: {error}");
-                    continue;
-                }
-            };
-            match restorable(answer.status.as_u16(), &answer.body) {
-                Ok(covered) => {
-                    return Backup::Restorable {
-                        revision: covered.revision,
-                        written: Some(covered.at),
-                    };
-                }
-                Err(NotRestorable::Busy(why)) => unavailable = format!("{pod}: {why}"),
-                Err(NotRestorable::Corrupt(why)) => damaged = Some(format!("{pod}: {why}")),
-                Err(NotRestorable::Unknown(why)) => inconclusive = Some(format!("{pod}: {why}")),
+            best = best.or(match answer.await {
+                Ok(answer) => before.answered(&pod, answer.status.as_u16(), &answer.body),
+                Err(error) => before.deferred(format!("{pod}: {error}")),
+            });
+            if let Backup::Restorable { .. } = best {
+                break;
             }
         }
-        match (damaged, inconclusive) {
-            (Some(why), _) => Backup::Corrupt(why),
-            (None, Some(why)) => Backup::Unverified(why),
-            (None, None) => before.deferred(unavailable),
-        }
+        best
     }
-}
-
-/// Returns the members that serve a linearizable read, with the revision of each read.
-pub(super) async fn serving(
-    members: &Members<impl Transport>,
-    deadline: Duration,
-) -> BTreeMap<MemberName, i64> {
-    successful(quorum_reads(members, deadline).await)
-}
-
-type QuorumReads = Vec<(MemberName, Result<Probe, Error>)>;
-
-async fn quorum_reads(members: &Members<impl Transport>, deadline: Duration) -> QuorumReads {
-    let mut reads = Vec::new();
-    for (name, client) in members {
-        reads.push(async move { (name.clone(), call(client, Call::ReadProbe, deadline).await) });
-    }
-    join_all(reads).await
-}
-
-fn successful(reads: QuorumReads) -> BTreeMap<MemberName, i64> {
-    let revision = |(name, read): (_, Result<Probe, Error>)| Some((name, read.ok()?.revision));
-    reads.into_iter().filter_map(revision).collect()
 }

@@ -2,9 +2,7 @@
 
 use std::time::Duration;
 
-use druid_core::operator::ops_task::{
-    MemberResources, RecoveryCluster, Task, TaskFailure, WindUp, wind_up,
-};
+use druid_core::operator::ops_task::{MemberResources, Task, TaskFailure, WindUp, wind_up};
 use druid_core::sidecar::recovery::{Instruction, Order};
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::ResourceExt as _;
@@ -12,9 +10,8 @@ use kube::api::{Api, ListParams, Patch, PatchParams};
 
 use super::Object;
 use super::api::Apis;
-use super::recover::serving;
+use super::recover::scope::Scope;
 use crate::clock::now;
-use crate::operator::etcds::Cluster;
 use crate::operator::request::{ApiError, with_timeout};
 
 /// The timeout of a linearizable read.
@@ -26,32 +23,19 @@ const READ_TIMEOUT: Duration = Duration::from_secs(2);
 /// Fails if a request to the API server or the members fails. The caller retries.
 pub(super) async fn step(apis: &Apis, object: &Object, task: &Task) -> Result<bool, TaskFailure> {
     let etcd = task.etcd.as_deref().unwrap_or_default();
-    let mut cluster = Cluster::named(apis.client.clone(), &task.namespace, etcd);
-    let found = match Box::pin(cluster.survivors()).await {
-        Ok(found) => found,
-        Err(TaskFailure::EtcdMissing { .. }) => return finish_cleanup(apis, object, task).await,
-        Err(problem) => return Err(problem),
-    };
-    if found
-        .resources
-        .values()
-        .all(|it| it.instruction_of(&task.uid).is_none())
-    {
-        return finish_cleanup(apis, object, task).await;
-    }
     let result = task.result();
-    let observed = RecoveryCluster {
-        task: &task.uid,
-        result: &result,
-        resources: &found.resources,
-        etcd: &found.etcd,
-        serving: &serving(&found.members, READ_TIMEOUT).await,
-    };
+    let mut scope = Scope::recorded(apis, &task.namespace, etcd, &result);
+    scope.read().await?;
+    if !scope.is_instructed(&task.uid) {
+        return finish_cleanup(apis, object, task, &scope).await;
+    }
+    let observed = scope.observe(&task.uid, READ_TIMEOUT).await;
+    let observed = observed.cluster(&task.uid, &result);
     let next = wind_up(&observed, apis.claim_removal(&task.namespace).await);
     tracing::info!(name = task.name, etcd, "recovery cleanup: {next}");
     match next {
-        WindUp::Instruct(all) => cluster.instruct(&found, &all).await?,
-        WindUp::Delete(what) => cluster.delete(&what).await?,
+        WindUp::Instruct(all) => scope.instruct(&all).await?,
+        WindUp::Delete(what) => scope.delete(&what, observed.joined).await?,
         WindUp::Record(result) => {
             let status = task.recorded(*result);
             apis.write_status(object, &status)
@@ -59,7 +43,7 @@ pub(super) async fn step(apis: &Apis, object: &Object, task: &Task) -> Result<bo
                 .map_err(|error| failed(&error))?;
         }
         WindUp::Wait(what) => report_cleanup(apis, object, task, Some(&what)).await?,
-        WindUp::Done => return finish_cleanup(apis, object, task).await,
+        WindUp::Done => return finish_cleanup(apis, object, task, &scope).await,
     }
     Ok(false)
 }
@@ -79,10 +63,27 @@ async fn report_cleanup(
     }
 }
 
+async fn finish_cleanup(
+    apis: &Apis,
+    object: &Object,
+    task: &Task,
+    scope: &Scope,
+) -> Result<bool, TaskFailure> {
+    for namespace in scope.namespaces() {
+        release_former_members(apis, namespace, task).await?;
+    }
+    report_cleanup(apis, object, task, None).await?;
+    Ok(true)
+}
+
 /// Removes hold and seed instructions from the Leases of former members. They would otherwise take effect after a later
 /// scale-out.
-async fn finish_cleanup(apis: &Apis, object: &Object, task: &Task) -> Result<bool, TaskFailure> {
-    let api: Api<Lease> = Api::namespaced(apis.client.clone(), &task.namespace);
+async fn release_former_members(
+    apis: &Apis,
+    namespace: &str,
+    task: &Task,
+) -> Result<(), TaskFailure> {
+    let api: Api<Lease> = Api::namespaced(apis.client.clone(), namespace);
     let leases = with_timeout("list the Leases", api.list(&ListParams::default())).await;
     for lease in leases.map_err(|error| failed(&error))?.items {
         let objects = MemberResources::of(None, None, Some(&lease));
@@ -95,8 +96,7 @@ async fn finish_cleanup(apis: &Apis, object: &Object, task: &Task) -> Result<boo
             patched.await.map_err(|error| failed(&error))?;
         }
     }
-    report_cleanup(apis, object, task, None).await?;
-    Ok(true)
+    Ok(())
 }
 
 fn failed(error: &ApiError) -> TaskFailure {

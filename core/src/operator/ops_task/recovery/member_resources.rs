@@ -89,6 +89,15 @@ impl MemberResources {
         }
     }
 
+    /// Returns why the sidecar cannot use its volume.
+    pub(super) fn disk_fault(&self, task: &str) -> Option<&str> {
+        self.report
+            .as_ref()
+            .filter(|it| it.task == task)?
+            .disk
+            .as_deref()
+    }
+
     pub(super) fn may_run_etcd(&self) -> bool {
         self.pod.as_ref().is_some_and(|it| it.ran)
     }

@@ -8,8 +8,7 @@ use std::fmt;
 
 use super::source::{highest_revision, select_restore_seed};
 use super::{
-    Backup, ClaimRemoval, MIN_TEST_RESTORES, Recovery, RecoveryBlocker, RecoveryInputs,
-    RecoveryStep, Unsupported, positive_duration,
+    Backup, MIN_TEST_RESTORES, Recovery, RecoveryBlocker, RecoveryInputs, RecoveryStep, Unsupported,
 };
 use crate::api::{RestoreConfig, RestoreResult, TaskResult};
 use crate::backup::point::{Point, Target};
@@ -62,9 +61,6 @@ impl Recovery {
             text: text.to_owned(),
             example,
         };
-        let timeout = |field, text: &str| {
-            positive_duration(text).ok_or_else(|| invalid(field, text, "90s or 5m"))
-        };
         let timeline = |it: &str| {
             it.parse()
                 .map_err(|_| invalid("timeline", it, "1 or 2-9f3c01ab"))
@@ -86,16 +82,13 @@ impl Recovery {
             return Err(Unsupported::RestoreTarget);
         }
         Ok(Self {
-            allow_data_loss: false,
-            remove_volumes: false,
-            claim_removal: ClaimRemoval::Automatic,
-            stop_timeout: timeout("scaleDownTimeout", &config.scale_down_timeout)?,
-            pod_timeout: timeout("podReadyTimeout", &config.pod_ready_timeout)?,
-            join_timeout: timeout("etcdReadyTimeout", &config.etcd_ready_timeout)?,
             restore: Some(Box::new(Restore {
                 etcd: etcd.to_owned(),
                 target,
             })),
+            ..Self::with_timeouts(&config.timeouts, |field, text| {
+                invalid(field, text, "90s or 5m")
+            })?
         })
     }
 
@@ -105,6 +98,8 @@ impl Recovery {
         restore: &Restore,
         inputs: &RecoveryInputs<'_>,
     ) -> Result<RecoveryStep, RecoveryBlocker> {
+        self.require_whole_cluster(inputs.cluster.joined)?;
+        inputs.require_remountable_volumes()?;
         require_one_minor_version(inputs)?;
         // The operator could stop these members, but would never see the seed serve.
         let ready = inputs.names_where(|it| it.pod.as_ref().is_some_and(|it| it.ready));
@@ -127,7 +122,11 @@ impl Recovery {
             {
                 return Ok(RecoveryStep::VerifyBackup);
             }
-            Backup::Deferred { why, .. } | Backup::Unverified(why) | Backup::Corrupt(why) => {
+            Backup::Deferred { why, .. }
+            | Backup::Unverified(why)
+            | Backup::Empty(why)
+            | Backup::Corrupt(why)
+            | Backup::Partial { why, .. } => {
                 return Err(RecoveryBlocker::RestoreRefused(why.clone()));
             }
             Backup::None => return Err(RecoveryBlocker::NoBackup),

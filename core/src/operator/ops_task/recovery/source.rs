@@ -1,12 +1,13 @@
 //! Selects the seed of a recovery and the source of its data: its own data directory or the backup.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use super::{Backup, MemberResources, RecoveryCluster};
+use super::{Backup, MemberResources, RecoveryCluster, RecoveryInputs, Side, comma_separated};
+use crate::backup::timeline::TimelineId;
 use crate::etcd::Revision;
 use crate::etcd::member::MemberName;
 use crate::operator::ops_task::recovery_blocker::RecoveryBlocker;
-use crate::sidecar::recovery::{Instruction, Lineage, MemberData, Memory, Order, SeedPlan};
+use crate::sidecar::recovery::{Instruction, Lineage, MemberData, Memory, Order, SeedPlan, Unused};
 
 /// A member that still has its data.
 #[derive(Clone, Copy)]
@@ -20,66 +21,247 @@ struct Survivor<'a> {
     recovered_by: Option<&'a Memory>,
 }
 
-/// Returns the seed of a recovery and its instruction. The most up-to-date survivor is preferred, unless the backup
+/// Where the data of the recovered cluster comes from.
+#[derive(Clone, Copy)]
+enum Origin<'a> {
+    Member(Survivor<'a>),
+    Backup(Side, Option<TimelineId>),
+}
+
+/// Returns the seed of a recovery and its instruction. The most up-to-date survivor is preferred, unless a backup
 /// continues its history.
 pub(super) fn select_seed(
-    cluster: &RecoveryCluster<'_>,
-    backup: &Backup,
+    inputs: &RecoveryInputs<'_>,
     allow_data_loss: bool,
 ) -> Result<(MemberName, Instruction), RecoveryBlocker> {
-    let stored = backup.restorable().map(|(revision, _)| revision);
-    let tested = stored.and_then(Revision::new).filter(|_| !allow_data_loss);
-    let instruction = |order, timeline| Instruction {
-        plan: Some(SeedPlan {
-            seen: highest_revision(cluster),
-            timeline,
-            revision: None,
-            tested,
-        }),
-        ..Instruction::new(cluster.task, order)
+    let cluster = &inputs.cluster;
+    let best = best_survivor(cluster)?;
+    let origin = match best {
+        Some(best) => survivor_or_backup(inputs, best, allow_data_loss)?,
+        None => Origin::Backup(later_backup(inputs, allow_data_loss)?, None),
     };
-    let restore = |timeline| {
-        let restorer = select_restorer(cluster.task, cluster.resources)?;
-        Ok((restorer, instruction(Order::Restore, timeline)))
+    let unused = unused_copies(inputs, best, origin);
+    if !allow_data_loss {
+        require_working_disks(cluster, &unused.skipped)?;
+    }
+    let plan = SeedPlan {
+        seen: highest_revision(cluster),
+        timeline: None,
+        revision: None,
+        tested: None,
     };
-    let Some(best) = best_survivor(cluster)? else {
-        return stored.map_or(Err(RecoveryBlocker::NoData), |_| restore(None));
+    let (seed, order, plan) = match origin {
+        // An older sidecar reports no lineage, and cannot bump the revision.
+        Origin::Member(best)
+            if lineage(cluster, best.name).is_none() || may_regain_quorum(cluster) =>
+        {
+            (best.name.clone(), Order::Alone, None)
+        }
+        Origin::Member(best) => (best.name.clone(), Order::Fork, Some(plan)),
+        Origin::Backup(side, timeline) => {
+            let backup = inputs.backup_of(side);
+            let reached = backup.revision().and_then(Revision::new);
+            let plan = SeedPlan {
+                timeline,
+                revision: reached.filter(|_| backup.defect().is_some()),
+                tested: reached.filter(|_| !allow_data_loss),
+                ..plan
+            };
+            (select_restorer(cluster, side)?, Order::Restore, Some(plan))
+        }
     };
-    let (member, is_lower) = (best.name.clone(), stored > Some(best.revision));
-    let report = cluster
-        .resources
-        .get(&member)
-        .and_then(|it| it.report.as_ref());
-    match report.and_then(|it| it.lineage.as_ref()) {
-        Some(Lineage::Behind { timeline }) if stored.is_some() => restore(Some(*timeline)),
+    let unused = (!unused.copies.is_empty()).then(|| Box::new(unused));
+    Ok((
+        seed,
+        Instruction {
+            plan,
+            unused,
+            ..Instruction::new(cluster.task, order)
+        },
+    ))
+}
+
+fn survivor_or_backup<'a>(
+    inputs: &RecoveryInputs<'_>,
+    best: Survivor<'a>,
+    allow_data_loss: bool,
+) -> Result<Origin<'a>, RecoveryBlocker> {
+    let (side, lineage) = (
+        inputs.cluster.joined.side_of(best.name),
+        lineage(&inputs.cluster, best.name),
+    );
+    let (near, far) = (inputs.backup_of(side), inputs.backup_of(side.opposite()));
+    let continued = near
+        .revision()
+        .filter(|_| lineage != Some(&Lineage::Current));
+    // The survivor cannot read the other Etcd's store, so only the cluster ID and the time relate the two.
+    if far.revision() > continued.max(Some(best.revision)) {
+        let is_same_cluster =
+            matches!(far, Backup::Restorable { cluster: Some(id), .. } if id == best.cluster);
+        if is_same_cluster && !predates(far, near) {
+            return Ok(Origin::Backup(side.opposite(), None));
+        }
+        if !allow_data_loss {
+            return Err(RecoveryBlocker::TwoBackups);
+        }
+    }
+    let is_lower = near.revision() > Some(best.revision);
+    match lineage {
+        // An intact backup may have grown since its test restore.
+        Some(Lineage::Behind { timeline })
+            if is_lower || matches!(near, Backup::Restorable { .. }) =>
+        {
+            Ok(Origin::Backup(side, Some(*timeline)))
+        }
         Some(Lineage::Unknown { why }) if is_lower && !allow_data_loss => {
             Err(RecoveryBlocker::UnknownHistory {
-                member,
+                member: best.name.clone(),
                 why: why.clone(),
             })
         }
-        Some(_) if !may_regain_quorum(cluster) => Ok((member, instruction(Order::Fork, None))),
-        // An older sidecar can neither compare histories nor bump the revision.
-        None if is_lower => restore(None),
-        Some(_) | None => Ok((member, Instruction::new(cluster.task, Order::Alone))),
+        // An older sidecar cannot compare histories.
+        None if is_lower => Ok(Origin::Backup(side, None)),
+        Some(_) | None => Ok(Origin::Member(best)),
     }
+}
+
+/// Selects the backup of a cluster without survivors.
+fn later_backup(
+    inputs: &RecoveryInputs<'_>,
+    allow_data_loss: bool,
+) -> Result<Side, RecoveryBlocker> {
+    let higher = std::cmp::max_by_key(Side::Other, Side::Own, |side| {
+        let backup = inputs.backup_of(*side);
+        (backup.revision(), backup.written())
+    });
+    let backup = inputs.backup_of(higher);
+    if backup.revision().is_none() {
+        Err(RecoveryBlocker::NoData)
+    } else if !predates(backup, inputs.backup_of(higher.opposite())) {
+        Ok(higher)
+    } else if allow_data_loss {
+        Ok(Side::Own)
+    } else {
+        Err(RecoveryBlocker::TwoBackups)
+    }
+}
+
+/// Only the leader takes snapshots, so a backup that is higher but older is probably left from another history.
+fn predates(backup: &Backup, other: &Backup) -> bool {
+    backup.written().is_some() && backup.written() < other.written()
+}
+
+fn lineage<'a>(cluster: &RecoveryCluster<'a>, member: &MemberName) -> Option<&'a Lineage> {
+    cluster
+        .resources
+        .get(member)?
+        .report
+        .as_ref()?
+        .lineage
+        .as_ref()
+}
+
+/// Lists the volumes and backups that may have writes which `origin` lacks.
+fn unused_copies(
+    inputs: &RecoveryInputs<'_>,
+    best: Option<Survivor<'_>>,
+    origin: Origin<'_>,
+) -> Unused {
+    let cluster = &inputs.cluster;
+    let restored = match origin {
+        Origin::Member(_) => None,
+        Origin::Backup(side, _) => inputs.backup_of(side).revision(),
+    };
+    let is_superseded = |it: Survivor<'_>| best.is_some_and(|best| best.cluster != it.cluster);
+    let is_ahead = |it: Survivor<'_>| {
+        best.is_none_or(|best| best.log_position < it.log_position) && restored < Some(it.revision)
+    };
+    let mut unused = Unused::default();
+    for (name, member) in cluster.resources {
+        let data = member.reported_data(cluster.task);
+        let readable = data.and_then(|it| survivor(name, it));
+        let (why, is_skipped) = match (data, member.disk_fault(cluster.task)) {
+            (None, _) if member.lost.is_none() => ("not reported".to_owned(), true),
+            _ if readable.is_some_and(is_superseded) => {
+                ("replaced by an earlier recovery".to_owned(), false)
+            }
+            (Some(MemberData::Broken { why }), None) => (why.clone(), false),
+            (Some(MemberData::Broken { .. } | MemberData::Data { .. }), Some(fault))
+                if readable.is_none_or(is_ahead) =>
+            {
+                (format!("broken disk: {fault}"), true)
+            }
+            _ => continue,
+        };
+        unused.copies.push(format!("the volume of {name} ({why})"));
+        unused.skipped.extend(is_skipped.then(|| name.clone()));
+    }
+    if !cluster.joined.outside.is_empty() {
+        let outside = comma_separated(&cluster.joined.outside);
+        unused.copies.push(format!(
+            "the volumes and the backup of {outside} (abandoned)"
+        ));
+    }
+    let reached = restored.or(best.map(|it| it.revision));
+    for side in [Side::Own, Side::Other] {
+        let backup = inputs.backup_of(side);
+        let is_later =
+            matches!(origin, Origin::Backup(used, _) if predates(inputs.backup_of(used), backup));
+        if let Some(why) = backup.defect() {
+            unused
+                .copies
+                .push(format!("unrestorable snapshots ({why})"));
+        } else if let Some(revision) = backup
+            .revision()
+            .filter(|it| is_later || Some(*it) > reached)
+        {
+            unused
+                .copies
+                .push(format!("the backup that ends at revision {revision}"));
+        }
+    }
+    unused
+}
+
+fn require_working_disks<'a>(
+    cluster: &RecoveryCluster<'_>,
+    members: impl IntoIterator<Item = &'a MemberName>,
+) -> Result<(), RecoveryBlocker> {
+    let broken = members.into_iter().find_map(|member| {
+        let why = cluster
+            .resources
+            .get(member)?
+            .disk_fault(cluster.task)?
+            .to_owned();
+        Some(RecoveryBlocker::BrokenDisk {
+            member: member.clone(),
+            why,
+        })
+    });
+    broken.map_or(Ok(()), Err)
 }
 
 /// Returns whether the members that are not on hold could return as a majority. Only a seed that keeps the cluster's
 /// identity can then notify them of their removal, and a revision bump replaces that identity.
 fn may_regain_quorum(cluster: &RecoveryCluster<'_>) -> bool {
-    let may_return =
-        |it: &&MemberResources| it.lost.is_none() && it.reported_data(cluster.task).is_none();
-    cluster.resources.values().filter(may_return).count() * 2 > cluster.resources.len()
+    // A broken disk cannot record the hold.
+    let may_return = |it: &&MemberResources| {
+        it.lost.is_none()
+            && (it.reported_data(cluster.task).is_none() || it.disk_fault(cluster.task).is_some())
+    };
+    let outside = cluster.joined.outside.len();
+    (cluster.resources.values().filter(may_return).count() + outside) * 2
+        > cluster.resources.len() + outside
 }
 
 /// Returns the seed of a restore task. The seed backs up its own data, so it must have every acknowledged write.
 pub(super) fn select_restore_seed(
     cluster: &RecoveryCluster<'_>,
 ) -> Result<MemberName, RecoveryBlocker> {
+    require_working_disks(cluster, cluster.resources.keys())?;
     match best_survivor(cluster)? {
         Some(best) => Ok(best.name.clone()),
-        None => select_restorer(cluster.task, cluster.resources),
+        None => select_restorer(cluster, Side::Own),
     }
 }
 
@@ -93,7 +275,8 @@ pub(super) fn highest_revision(cluster: &RecoveryCluster<'_>) -> Revision {
 fn best_survivor<'a>(
     cluster: &RecoveryCluster<'a>,
 ) -> Result<Option<Survivor<'a>>, RecoveryBlocker> {
-    let candidates = in_current_cluster(&survivors(cluster))?;
+    let mut candidates = in_current_cluster(&survivors(cluster))?;
+    candidates.retain(|it| require_working_disks(cluster, [it.name]).is_ok());
     // `max_by_key` returns the last maximum, so reversing breaks ties in favor of the first member.
     Ok(candidates
         .into_iter()
@@ -184,21 +367,26 @@ impl<'a> Survivor<'a> {
     }
 }
 
-/// Selects the member that restores the backup, preferring a member that has no data to move aside.
+/// Selects the member that restores the backup of its Etcd, preferring a member that has no data to move aside.
 fn select_restorer(
-    task: &str,
-    resources: &BTreeMap<MemberName, MemberResources>,
+    cluster: &RecoveryCluster<'_>,
+    side: Side,
 ) -> Result<MemberName, RecoveryBlocker> {
-    let candidates: Vec<_> = resources
-        .iter()
-        .filter_map(|(name, member)| Some((name, member.reported_data(task)?)))
-        .collect();
-    let empty = candidates
-        .iter()
-        .find(|(_, data)| **data == MemberData::Nothing);
-    if let Some((name, _)) = empty.or(candidates.first()) {
-        return Ok((*name).clone());
+    let members = || {
+        cluster
+            .resources
+            .iter()
+            .filter(|(name, _)| cluster.joined.side_of(name) == side)
+    };
+    let restorer = members()
+        .filter(|(_, it)| it.disk_fault(cluster.task).is_none())
+        .filter_map(|(name, it)| Some((name, it.reported_data(cluster.task)?)))
+        .min_by_key(|(_, data)| **data != MemberData::Nothing);
+    if let Some((name, _)) = restorer {
+        return Ok(name.clone());
     }
-    let all: Vec<_> = resources.keys().map(|it| it.0.as_str()).collect();
-    Err(RecoveryBlocker::NoDataReport(all.join(", ")))
+    require_working_disks(cluster, members().map(|(name, _)| name))?;
+    Err(RecoveryBlocker::NoDataReport(comma_separated(
+        members().map(|(name, _)| name),
+    )))
 }

@@ -1,12 +1,15 @@
 //! Tests of the recovery decision and each of its blockers, against a model of the members.
 
+mod faults;
 mod histories;
+pub(in crate::operator::ops_task) mod two_etcds;
 
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use serde_json::json;
 
 use super::*;
+use crate::backup::point::Point;
 use crate::backup::timeline::{REVISION_BUMP, TimelineId};
 use crate::etcd::Revision;
 use crate::etcd::cluster::{Listed, Status};
@@ -18,10 +21,11 @@ const TASK: &str = "task";
 /// The start time of the current phase.
 const BEGAN: Timestamp = Timestamp::UNIX_EPOCH;
 
-fn wanted(allow_data_loss: bool, remove_volumes: bool) -> Recovery {
+pub(super) fn wanted(allow_data_loss: bool, remove_volumes: bool) -> Recovery {
     Recovery {
         allow_data_loss,
         remove_volumes,
+        abandon_other_etcd: false,
         claim_removal: ClaimRemoval::Automatic,
         stop_timeout: SignedDuration::from_secs(60),
         pod_timeout: SignedDuration::from_secs(180),
@@ -30,10 +34,11 @@ fn wanted(allow_data_loss: bool, remove_volumes: bool) -> Recovery {
     }
 }
 
-fn restorable_to(revision: i64) -> Backup {
+pub(super) fn restorable_to(revision: i64) -> Backup {
     Backup::Restorable {
         revision,
         written: Some(BEGAN),
+        cluster: Some("c".to_owned()),
     }
 }
 
@@ -54,6 +59,11 @@ struct ModelState {
     holds: BTreeMap<MemberName, MemberData>,
     cluster: Vec<MemberName>,
     backup: Backup,
+    other_backup: Backup,
+    joined: Joined,
+    ran: BTreeSet<MemberName>,
+    /// The members whose disks are broken.
+    broken: BTreeSet<MemberName>,
     result: TaskResult,
     hashes: Option<Hashes>,
     counter: u32,
@@ -81,18 +91,14 @@ impl ModelState {
                 .collect(),
             cluster: Vec::new(),
             result: TaskResult {
-                backup_revision: match &backup {
-                    Backup::Restorable { revision, .. } => Some(*revision),
-                    Backup::NotChecked
-                    | Backup::None
-                    | Backup::Deferred { .. }
-                    | Backup::Unverified(_)
-                    | Backup::Tested(_)
-                    | Backup::Corrupt(_) => None,
-                },
+                backup_revision: backup.revision().filter(|_| backup.defect().is_none()),
                 ..TaskResult::default()
             },
             backup,
+            other_backup: Backup::None,
+            joined: Joined::default(),
+            ran: BTreeSet::new(),
+            broken: BTreeSet::new(),
             hashes: None,
             counter: 0,
             revision: 0,
@@ -161,13 +167,17 @@ impl ModelState {
             resources: &self.resources,
             etcd: &etcd,
             serving: &serving,
+            joined: &self.joined,
         };
         let initial = Backup::initial(self.backup != Backup::None, &cluster);
+        let other = Backup::initial(self.other_backup != Backup::None, &cluster);
         wanted.next(&RecoveryInputs {
             cluster,
             since: BEGAN,
             now: BEGAN + SignedDuration::from_secs(self.seconds),
             backup: if asked { &self.backup } else { &initial },
+            other_backup: if asked { &self.other_backup } else { &other },
+            ran: &self.ran,
             hashes: self.hashes.as_ref(),
         })
     }
@@ -185,6 +195,7 @@ impl ModelState {
                 resources: &self.resources,
                 etcd: &self.etcd(),
                 serving: &serving.collect(),
+                joined: &self.joined,
             },
             removal,
         )
@@ -211,6 +222,8 @@ impl ModelState {
                 if objects.claim.as_ref().is_some_and(|it| it.deleting) {
                     objects.claim = Some(held(&format!("new-claim-{}", self.counter), false));
                     self.holds.insert(name.clone(), MemberData::Nothing);
+                    self.broken.remove(name);
+                    objects.report = None;
                 }
             }
             Deletion::Claim(name, uid) => {
@@ -244,7 +257,11 @@ impl ModelState {
     fn obey(&mut self) {
         self.seconds += 1;
         for (name, objects) in &mut self.resources {
-            let Some(instruction) = objects.instruction.clone() else {
+            let Some(instruction) = objects
+                .instruction
+                .clone()
+                .filter(|_| objects.pod.is_some())
+            else {
                 continue;
             };
             let new = objects
@@ -270,15 +287,17 @@ impl ModelState {
                     instruction.report(OrderProgress::Done)
                 }
                 Order::Restore => {
-                    let Backup::Restorable { revision, .. } = self.backup else {
-                        panic!("there is nothing to restore");
+                    let backup = match self.joined.side_of(name) {
+                        Side::Own => &self.backup,
+                        Side::Other => &self.other_backup,
                     };
-                    self.revision = self.revision.max(revision);
+                    self.revision = self.revision.max(backup.revision().unwrap());
                     instruction.report(OrderProgress::Done)
                 }
-                Order::Join if self.cluster.is_empty() => continue,
+                Order::Join if self.cluster.is_empty() || self.broken.contains(name) => continue,
                 Order::Join => instruction.report(OrderProgress::Done),
             };
+            report.disk = self.broken.contains(name).then(|| "read-only".to_owned());
             report.lineage.clone_from(&self.lineage);
             report.outcome = instruction
                 .plan
@@ -343,6 +362,19 @@ impl ModelState {
             }
         }
     }
+}
+
+fn blocker(mut model: ModelState, wanted: &Recovery) -> RecoveryBlocker {
+    let step = |_| {
+        let next = model.next(wanted, true).map(|it| model.act(&it));
+        model.obey();
+        next.err()
+    };
+    (0..400).find_map(step).unwrap()
+}
+
+fn member(at: usize) -> MemberName {
+    MemberName(format!("m-{at}"))
 }
 
 fn present(data: &MemberData) -> Option<i64> {
@@ -640,9 +672,7 @@ fn unreported_member_is_skipped_only_if_allowed_and_not_running() {
         model.seconds = 240;
         let late = model.next(&wanted(allow, false), true);
         if allow {
-            let instruction = Instruction::new(TASK, Order::Alone);
-            let expected = BTreeMap::from([(MemberName("m-0".to_owned()), Some(instruction))]);
-            assert_eq!(late, Ok(RecoveryStep::Instruct(expected)));
+            assert_eq!(seeds(&[late.unwrap()]), [("m-0".to_owned(), Order::Alone)]);
         } else {
             assert_eq!(late, Err(RecoveryBlocker::NoDataReport("m-1".to_owned())));
         }
@@ -1052,16 +1082,11 @@ fn only_a_completed_earlier_restore_supersedes_other_data() {
                 Some(instruction.report(OrderProgress::Holds { data: hold.clone() }));
             model.resources_of(at).instruction = Some(instruction);
         }
-        model.next(&wanted(true, false), true)
+        model
+            .next(&wanted(true, false), true)
+            .map(|it| seeds(&[it]))
     };
-    let seed = |at: usize| {
-        let instruction = Instruction::new(TASK, Order::Alone);
-        let name = MemberName(format!("m-{at}"));
-        Ok(RecoveryStep::Instruct(BTreeMap::from([(
-            name,
-            Some(instruction),
-        )])))
-    };
+    let seed = |at: usize| Ok(vec![(format!("m-{at}"), Order::Alone)]);
     let old = of("c", 9, None);
     let restored = of("d", 8, recovered_by(Order::Restore, false));
     assert_eq!(source(&[old.clone(), restored.clone()]), seed(1));
@@ -1106,7 +1131,7 @@ fn seed_behind_the_backup_is_reported_as_loss() {
             panic!("it is recorded");
         };
         let loss = result.possible_loss.unwrap();
-        assert!(loss.starts_with(expected), "{loss}");
+        assert!(loss.contains(expected), "{loss}");
     }
 }
 
@@ -1176,9 +1201,11 @@ fn member_resources_are_parsed_from_objects() {
 #[test]
 fn invalid_timeout_names_its_field() {
     let asked = |stop: &str| RecoverFromQuorumLoss {
-        scale_down_timeout: stop.to_owned(),
-        pod_ready_timeout: "3m".to_owned(),
-        etcd_ready_timeout: "300s".to_owned(),
+        timeouts: RecoveryTimeouts {
+            scale_down: stop.to_owned(),
+            pod_ready: "3m".to_owned(),
+            etcd_ready: "300s".to_owned(),
+        },
         ..RecoverFromQuorumLoss::default()
     };
     assert_eq!(Recovery::of(&asked("60s")).unwrap(), wanted(false, false));

@@ -94,6 +94,7 @@ fn resolve_seed(
     if instruction.revokes.is_none() {
         let revoking = Instruction {
             plan: instruction.plan,
+            unused: instruction.unused.clone(),
             ..Instruction::revoking(cluster.task, instruction.order, uid(resources.pod.as_ref()))
         };
         return WindUp::Instruct(BTreeMap::from([(seed.clone(), Some(revoking))]));

@@ -24,6 +24,7 @@ use tokio::task::JoinHandle;
 
 use crate::operator::leading::Sidecars;
 use crate::operator::ops_task::{Counts, Settings, run};
+use crate::operator::store::Namespaces;
 use test_support::cluster::Cluster;
 
 /// The timeout of every wait.
@@ -128,6 +129,7 @@ impl Fixture {
             concurrent_syncs: NonZeroU16::new(self.workers).unwrap(),
             limits: self.limits,
             namespace: Some(self.namespace.clone()),
+            watched: Namespaces(vec![self.namespace.clone()]),
             instance: Some("test".to_owned()),
             metrics_wait: GoDuration::seconds(7),
             host_paths: <_>::default(),

@@ -97,6 +97,27 @@ async fn concurrent_instruction_writes_conflict() {
     second.instruct(&seen, &hold).await.unwrap();
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn single_member_is_rejected() {
+    let fixture = Fixture::new("one-member").await;
+    fixture.etcd("main", 1).await;
+    let task =
+        druid_core::kubectl::recovery_task("main", serde_json::from_value(json!({})).unwrap());
+    let task = fixture
+        .api::<EtcdOpsTask>()
+        .create(&PostParams::default(), &task)
+        .await
+        .unwrap();
+    let _operator = fixture.operator();
+    let status = fixture
+        .state(&task.metadata.name.unwrap(), "Rejected")
+        .await;
+    assert!(
+        status["lastErrors"].to_string().contains("has one member"),
+        "{status}"
+    );
+}
+
 /// Sets up three members of a failed recovery, whose seed has not reported yet.
 async fn failed(fixture: &Fixture) -> String {
     fixture.etcd("main", 1).await;

@@ -17,15 +17,6 @@ fn serving(holds: &[MemberData]) -> ModelState {
     model
 }
 
-fn blocker(mut model: ModelState, wanted: &Recovery) -> RecoveryBlocker {
-    let step = |_| {
-        let next = model.next(wanted, true).map(|it| model.act(&it));
-        model.obey();
-        next.err()
-    };
-    (0..400).find_map(step).unwrap()
-}
-
 #[test]
 fn higher_backup_wins_only_if_it_continues_the_members_history() {
     let holds = [data(2, 9, 90), data(1, 20, 120), MemberData::Nothing];
@@ -195,7 +186,7 @@ fn member_that_the_recovery_has_stopped_is_not_skipped() {
     (model.resources_of(1).pod, model.seconds) = (Some(held("attaching", false)), 240);
     assert_eq!(
         model.next(&wanted(true, true), true),
-        Err(RecoveryBlocker::NoDataReport("m-1".to_owned()))
+        Err(RecoveryBlocker::NotRestarted("m-1".to_owned()))
     );
 }
 

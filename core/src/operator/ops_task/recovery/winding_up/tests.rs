@@ -1,12 +1,12 @@
 //! Exhaustive search of recovery and cleanup with two members, an operator that can crash between writes, and a task
 //! that can end at any time. No member may start with its old data next to a seed, and no member may stay on hold.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 
-use jiff::{SignedDuration, Timestamp};
+use jiff::Timestamp;
 
-use super::super::tests::{point, restore};
-use super::super::{Backup, Recovery, RecoveryInputs, RecoveryStep, RemovableObject};
+use super::super::tests::{point, restorable_to, restore, wanted};
+use super::super::{Backup, Joined, RecoveryInputs, RecoveryStep, RemovableObject};
 use super::*;
 use crate::etcd::cluster::{Answered, ClusterState, Listed};
 use crate::etcd::member::MemberId;
@@ -49,6 +49,8 @@ struct ModelState {
     backup: i64,
     /// Whether the task restores that revision into a running cluster.
     restores: bool,
+    /// Whether the first member and the backup belong to another Etcd.
+    is_joined: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -94,6 +96,7 @@ impl ModelState {
             faults: 2,
             backup,
             restores: false,
+            is_joined: false,
         }
     }
 
@@ -145,7 +148,15 @@ impl ModelState {
 
     /// Returns the operator's next step, or `None` if this model does not cover it.
     fn decided(&self) -> Option<WindUp> {
-        let (resources, etcd) = (self.resources(), self.etcd());
+        let (mut resources, etcd) = (self.resources(), self.etcd());
+        let mut joined = Joined::default();
+        if self.is_joined {
+            (joined.etcd, joined.members) = (Some("ns/other".to_owned()), [name(0)].into());
+            // The cleanup finds the other Etcd only through the status.
+            if self.ended && self.result.joined_etcd.is_none() {
+                resources.remove(&name(0));
+            }
+        }
         let all = (0..2).filter(|at| self.serves(*at));
         let serving = all.map(|at| (name(at), 7)).collect();
         let cluster = RecoveryCluster {
@@ -154,39 +165,31 @@ impl ModelState {
             resources: &resources,
             etcd: &etcd,
             serving: &serving,
+            joined: &joined,
         };
         if self.ended {
             return Some(wind_up(&cluster, ClaimRemoval::Automatic));
         }
-        let timeout = SignedDuration::from_secs(60);
-        let wanted = Recovery {
-            allow_data_loss: false,
-            remove_volumes: false,
-            claim_removal: ClaimRemoval::Automatic,
-            stop_timeout: timeout,
-            pod_timeout: timeout,
-            join_timeout: timeout,
-            restore: None,
-        };
         let (wanted, backup) = if self.restores {
             (
                 restore(serde_json::json!({"revision": self.backup})).unwrap(),
                 Backup::Tested(point(self.backup)),
             )
         } else {
-            (
-                wanted,
-                Backup::Restorable {
-                    revision: self.backup,
-                    written: None,
-                },
-            )
+            (wanted(false, false), restorable_to(self.backup))
+        };
+        let (backup, other_backup) = if self.is_joined {
+            (restorable_to(1), backup)
+        } else {
+            (backup, Backup::None)
         };
         let next = wanted.next(&RecoveryInputs {
             cluster,
             since: Timestamp::UNIX_EPOCH,
             now: Timestamp::UNIX_EPOCH,
             backup: &backup,
+            other_backup: &other_backup,
+            ran: &BTreeSet::new(),
             hashes: None,
         });
         match next.ok()? {
@@ -422,6 +425,16 @@ fn no_split_brain_and_no_member_stays_on_hold() {
 }
 
 #[test]
+fn seed_of_the_other_etcd_causes_no_split_brain_and_leaves_no_hold() {
+    assert!(
+        search(ModelState {
+            is_joined: true,
+            ..ModelState::new(100)
+        }) > 1000
+    );
+}
+
+#[test]
 fn restore_of_a_running_cluster_completes_or_leaves_it_unchanged() {
     let mut initial = ModelState {
         restores: true,
@@ -476,6 +489,7 @@ fn next(
             resources: &resources,
             etcd: &model.etcd(),
             serving: &serving,
+            joined: &Joined::default(),
         },
         ClaimRemoval::Automatic,
     )
