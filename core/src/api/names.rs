@@ -36,6 +36,14 @@ pub const REPAIR: &str = "druid.gardener.cloud/repair";
 pub const EXCLUDE_FROM_ROLLOUT: &str = "druid.gardener.cloud/exclude-from-rollout";
 /// Annotation set by `kubectl druid move`: the UID of the source Etcd.
 pub const MOVED_FROM: &str = "druid.gardener.cloud/moved-from";
+/// Annotation with any value: the Etcd is deleted at once, although the other Etcd of a move may lose quorum.
+pub const ABANDON_MOVE: &str = "druid.gardener.cloud/abandon-move";
+/// Annotation of a source Etcd and its member Leases, with any value: the cluster has moved, and no member may start.
+pub const RETIRED: &str = "druid.gardener.cloud/retired";
+/// Annotation of a source's member Lease: the namespace, name and UID of the target, separated by slashes.
+pub const MOVE_TARGET: &str = "druid.gardener.cloud/move-target";
+/// Annotation that replaces the owner reference of an Etcd's objects during a move: the UID of the Etcd.
+pub const OWNER_UID: &str = "druid.gardener.cloud/owner-uid";
 
 /// Annotation of an `EtcdOpsTask`: the value `true` confirms a recovery from quorum loss.
 pub const CONFIRM_RECOVERY: &str = "druid.gardener.cloud/confirm-recovery";
@@ -43,6 +51,8 @@ pub const CONFIRM_RECOVERY: &str = "druid.gardener.cloud/confirm-recovery";
 pub const CONFIRM_RESTORE: &str = "druid.gardener.cloud/confirm-restore";
 /// Annotation of an `EtcdOpsTask`: `spec.config` as JSON, for operations that etcd-druid's CRD does not accept.
 pub const TASK_CONFIG: &str = "druid.gardener.cloud/task-config";
+/// Annotation of an Etcd: `spec.maintenance` as JSON, for CRDs that prune that field.
+pub const MAINTENANCE: &str = "druid.gardener.cloud/maintenance";
 
 /// Annotation of an `EtcdCopyBackupsTask`: the value `true` allows the copy although the target has backups that the
 /// source never had, which may be lost.

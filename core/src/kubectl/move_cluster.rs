@@ -8,6 +8,8 @@ use super::etcd_object::annotation;
 use crate::api::conditions::{Kind, find};
 use crate::api::upgrade_settings::UPGRADE_ANNOTATION;
 use crate::api::{Etcd, ExistingCluster, ExistingMember, names};
+use crate::operator::etcds::join::are_linked;
+use crate::operator::etcds::sharing::Role;
 use crate::operator::render::{Source, Spec, client_urls, peer_urls};
 use crate::problem::Diagnostic as _;
 
@@ -26,7 +28,7 @@ pub enum Step {
     Create,
     /// Patch the target so that the members of the source are removed.
     DropSource(Value),
-    /// Patch the source to hibernate it. Its PVCs remain.
+    /// Patch the source to retire it. Its PVCs remain.
     StopSource(Value),
     /// Delete the target: its members leave first.
     DeleteTarget,
@@ -76,19 +78,23 @@ pub enum Refusal {
 }
 
 pub fn next(goal: Goal, source: &Etcd, target: Option<&Etcd>) -> Result<Step, Refusal> {
+    let role = Role::of(source);
     let Some(target) = target else {
-        return if goal == Goal::Back {
-            Ok(Step::Done)
-        } else {
-            require_idle_source(source).map(|()| Step::Create)
+        return match (goal, role) {
+            (Goal::Back, Role::Retired) => Err(Refusal::NoWayBack),
+            (Goal::Back, _) => Ok(Step::Done),
+            // The source notices a rollback some seconds after the target is gone.
+            (_, Role::Source) => Ok(Step::Wait(
+                "the source still shares its cluster with another Etcd".to_owned(),
+            )),
+            (_, _) => require_idle_source(source).map(|()| Step::Create),
         };
     };
-    let from = target
-        .metadata
-        .annotations
-        .as_ref()
-        .and_then(|it| it.get(names::MOVED_FROM));
-    if from.is_none() || from != source.metadata.uid.as_ref() {
+    // GitOps may have created or recreated either Etcd, or removed the annotation.
+    let is_target = annotation(target, names::MOVED_FROM)
+        .is_some_and(|it| source.metadata.uid.as_deref() == Some(it))
+        || role != Role::Alone && role != Role::Target && are_linked(target, source);
+    if !is_target {
         return Err(Refusal::TargetExists);
     }
     let Source { kept, dropped, .. } = Source::of(target);
@@ -103,7 +109,9 @@ pub fn next(goal: Goal, source: &Etcd, target: Option<&Etcd>) -> Result<Step, Re
         .is_some_and(|it| it.bootstrap_with_existing_cluster.is_some());
     Ok(match goal {
         _ if target.metadata.deletion_timestamp.is_some() => Step::Wait(leaving()),
-        Goal::Back if kept.is_empty() || !dropped.is_empty() => return Err(Refusal::NoWayBack),
+        Goal::Back if role == Role::Retired || kept.is_empty() || !dropped.is_empty() => {
+            return Err(Refusal::NoWayBack);
+        }
         Goal::Back => Step::DeleteTarget,
         _ if joins.is_some() || !kept.is_empty() && !joined => {
             let members = target
@@ -120,6 +128,10 @@ pub fn next(goal: Goal, source: &Etcd, target: Option<&Etcd>) -> Result<Step, Re
         Goal::Joined => Step::Done,
         Goal::Finished if !kept.is_empty() => Step::DropSource(patch(
             target,
+            (
+                names::MOVED_FROM,
+                source.metadata.uid.as_deref().unwrap_or_default(),
+            ),
             &json!({ "etcd": { "bootstrapWithExistingCluster": null } }),
         )),
         Goal::Finished if !dropped.is_empty() => Step::Wait(format!(
@@ -127,18 +139,44 @@ pub fn next(goal: Goal, source: &Etcd, target: Option<&Etcd>) -> Result<Step, Re
             dropped.len(),
             leaving()
         )),
-        Goal::Finished if source.spec.replicas.0 > 0 => {
-            let etcd =
-                json!({ "additionalAdvertisedURLs": null, "additionalAdvertisePeerURLs": null });
-            Step::StopSource(patch(source, &json!({ "replicas": 0, "etcd": etcd })))
-        }
-        Goal::Finished => busy(target).map_or(Step::Done, Step::Wait),
+        Goal::Finished => retire(source).unwrap_or_else(|| {
+            busy(target).map_or(Step::Done, |it| {
+                Step::Wait(format!(
+                    "the cluster has moved; waiting for the target: {it}"
+                ))
+            })
+        }),
     })
 }
 
-/// Builds a patch that has the reconcile annotation and applies only to the observed resource version.
-fn patch(etcd: &Etcd, spec: &Value) -> Value {
-    let approved = json!({ names::OPERATION: names::OPERATION_RECONCILE });
+/// Returns the next step for a source whose members are removed. It is patched once: if GitOps restores its replicas,
+/// the operator ignores them.
+fn retire(source: &Etcd) -> Option<Step> {
+    if annotation(source, names::RETIRED).is_some() || source.metadata.deletion_timestamp.is_some()
+    {
+        return None;
+    }
+    // After separate recoveries, the source is a cluster of its own.
+    let ready = source.status.as_ref().and_then(|it| find(it, Kind::Ready));
+    if ready.is_some_and(|it| it.status == "True")
+        && source.spec.replicas.0 > 0
+        && Role::of(source) == Role::Alone
+    {
+        return Some(Step::Wait(
+            "the source still has a quorum of its own, so it is not stopped".to_owned(),
+        ));
+    }
+    let etcd = json!({ "additionalAdvertisedURLs": null, "additionalAdvertisePeerURLs": null });
+    Some(Step::StopSource(patch(
+        source,
+        (names::RETIRED, "true"),
+        &json!({ "replicas": 0, "etcd": etcd }),
+    )))
+}
+
+/// Builds a patch that has the reconcile annotation and one more, and applies only to the observed resource version.
+fn patch(etcd: &Etcd, (name, value): (&str, &str), spec: &Value) -> Value {
+    let approved = json!({ names::OPERATION: names::OPERATION_RECONCILE, name: value });
     json!({ "metadata": { "resourceVersion": etcd.metadata.resource_version, "annotations": approved }, "spec": spec })
 }
 
@@ -167,7 +205,7 @@ pub(super) fn busy(etcd: &Etcd) -> Option<String> {
 
 fn require_idle_source(source: &Etcd) -> Result<(), Refusal> {
     let spec = parse(source)?;
-    let why = if spec.running() == 0 {
+    let why = if spec.running() == 0 || Role::of(source) == Role::Retired {
         Some("the source runs no members".to_owned())
     } else if spec.source.is_empty() {
         busy(source)
@@ -321,6 +359,42 @@ mod tests {
             next(Goal::Joined, &edited, None),
             Err(Refusal::SourceBusy(_))
         ));
+    }
+
+    #[test]
+    fn move_continues_after_gitops_has_reverted_its_patches() {
+        let with = |kind: &str, reason: &str| {
+            let conditions = json!({ "conditions": [{
+                "type": kind, "status": "True", "reason": reason, "message": "",
+                "lastTransitionTime": "", "lastUpdateTime": "",
+            }] });
+            Etcd {
+                status: serde_json::from_value(conditions).unwrap(),
+                ..source()
+            }
+        };
+        let mut moved = target(&source(), "b", "next").unwrap();
+        let mut recreated = moved.clone();
+        recreated.metadata.annotations = None;
+        let back = |source| next(Goal::Back, &source, Some(&recreated));
+        assert_eq!(back(source()), Err(Refusal::TargetExists));
+        assert_eq!(
+            back(with("ClusterShared", "MoveSource")),
+            Ok(Step::DeleteTarget)
+        );
+        assert_eq!(
+            back(with("ClusterShared", "Retired")),
+            Err(Refusal::NoWayBack)
+        );
+
+        moved.spec.etcd.bootstrap_with_existing_cluster = None;
+        assert!(matches!(
+            next(Goal::Finished, &with("Ready", "Quorate"), Some(&moved)),
+            Ok(Step::Wait(_))
+        ));
+        let mut healed = source();
+        healed.metadata.annotations = Some([(names::RETIRED.to_owned(), "true".to_owned())].into());
+        assert_eq!(next(Goal::Finished, &healed, Some(&moved)), Ok(Step::Done));
     }
 
     #[test]

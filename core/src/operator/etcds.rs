@@ -6,6 +6,7 @@
 
 mod approval;
 pub mod bootstrap;
+pub mod budget;
 mod catalog;
 mod claims;
 mod conflicts;
@@ -15,6 +16,7 @@ mod hibernation;
 pub mod image_check;
 pub mod in_place;
 pub mod join;
+pub mod local_store;
 mod pace;
 mod pinned_images;
 mod processes;
@@ -24,6 +26,7 @@ mod revisions;
 mod roll_plan;
 pub mod scale_in;
 mod scale_out;
+pub mod sharing;
 mod snapshot;
 pub mod state;
 mod target;

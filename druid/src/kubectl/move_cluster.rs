@@ -56,8 +56,8 @@ async fn drive(from: &Side, to: &Side, args: &MoveArgs) -> Result<(), KubectlErr
         (false, false) => Goal::Joined,
     };
     let (began, mut message) = (Instant::now(), String::new());
+    let mut source = from.cluster.readable(&from.name).await?;
     while began.elapsed() <= args.timeout.0 {
-        let source = from.cluster.readable(&from.name).await?;
         let target = to
             .cluster
             .request("get the Etcd", to.api().get_opt(&to.name))
@@ -88,7 +88,7 @@ async fn drive(from: &Side, to: &Side, args: &MoveArgs) -> Result<(), KubectlErr
             }
             Step::StopSource(patch) => {
                 from.patch(&patch).await?;
-                "hibernating the source".to_owned()
+                "retiring the source".to_owned()
             }
             Step::DeleteTarget => {
                 to.delete(target).await?;
@@ -107,6 +107,7 @@ async fn drive(from: &Side, to: &Side, args: &MoveArgs) -> Result<(), KubectlErr
             message = says;
         }
         tokio::time::sleep(POLL_INTERVAL).await;
+        source = from.read_again(source).await?;
     }
     Err(KubectlError::Unfinished(message))
 }
@@ -118,8 +119,7 @@ fn done(goal: Goal, source: &str, target: &str) -> String {
              --back to roll back. Until then, the cluster requires both Etcds."
         ),
         Goal::Finished => format!(
-            "The cluster has moved to {target}. You can delete the Etcd {source} and its PVCs. Never scale it up \
-             again."
+            "The cluster has moved to {target}. The Etcd {source} is retired; you can delete it and its PVCs."
         ),
         Goal::Back => {
             format!("The cluster runs only on {source} again. The PVCs of {target} are kept.")
@@ -130,6 +130,16 @@ fn done(goal: Goal, source: &str, target: &str) -> String {
 impl Side {
     fn api(&self) -> Api<Etcd> {
         Api::namespaced(self.cluster.client.clone(), &self.cluster.namespace)
+    }
+
+    /// Keeps the last copy of an Etcd whose deletion was waiting for the end of the move.
+    async fn read_again(&self, last: Box<Etcd>) -> Result<Box<Etcd>, KubectlError> {
+        match self.cluster.readable(&self.name).await {
+            Err(KubectlError::NoEtcd { .. }) if last.metadata.deletion_timestamp.is_some() => {
+                Ok(last)
+            }
+            read => read,
+        }
     }
 
     /// Validates the target, and creates it unless this is a dry run.

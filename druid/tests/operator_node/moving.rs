@@ -1,6 +1,8 @@
 //! Moves a cluster to another Etcd under write load, following `docs/move.md`.
 
-use serde_json::Value;
+mod faults;
+
+use serde_json::{Value, json};
 
 use crate::operator_node::docs::Shell;
 use crate::operator_node::tls::on_all_paths;
@@ -9,6 +11,28 @@ use test_support::operator::etcd::Address;
 use test_support::operator::namespace::{Namespace, condition};
 use test_support::operator::writer::Writer;
 use test_support::operator::{Operator, eventually};
+
+fn min_available(ns: &Namespace, etcd: &str) -> u16 {
+    let found = ns.kubectl(&["get", "pdb", etcd, "-o", "jsonpath={.spec.minAvailable}"]);
+    found.trim().parse().unwrap()
+}
+
+fn scale(ns: &Namespace, etcd: &str, replicas: u16) {
+    let approval = json!({ "annotations": { "druid.gardener.cloud/operation": "reconcile" } });
+    ns.patch(
+        etcd,
+        &json!({ "metadata": approval, "spec": { "replicas": replicas } }),
+    );
+}
+
+fn await_operation(ns: &Namespace, etcd: &str, text: &str) {
+    ns.until(etcd, text, |it| {
+        it["status"]["lastOperation"]
+            .to_string()
+            .contains(text)
+            .then_some(())
+    });
+}
 
 fn wrong_certificates_change_nothing(ns: &Namespace, shell: &Shell) {
     shell.run(
@@ -56,6 +80,10 @@ fn three_members_move_to_another_etcd_after_a_rollback_and_lose_no_write() {
         "True"
     );
     assert_eq!(ns.pods("main"), before);
+    for etcd in ["main", "next"] {
+        assert_eq!(condition(&ns.etcd(etcd), "ClusterShared"), "True");
+        assert_eq!(min_available(&ns, etcd), 3);
+    }
     old.check_gap("members join, leave and join again");
     let new = old.move_to(address("next"));
     shell.follow(guide);
@@ -72,5 +100,14 @@ fn three_members_move_to_another_etcd_after_a_rollback_and_lose_no_write() {
         ns.pods("main").is_empty().then_some(())
     });
     shell.run("kubectl druid move main next --back", 1);
+    // GitOps restores the source's manifest.
+    ns.patch(
+        "main",
+        &json!({ "metadata": { "annotations": { "druid.gardener.cloud/retired": null } } }),
+    );
+    scale(&ns, "main", 3);
+    await_operation(&ns, "main", "has moved");
+    assert!(ns.pods("main").is_empty());
+    assert_eq!(min_available(&ns, "next"), 2);
     new.finish();
 }

@@ -2,6 +2,7 @@
 
 use jiff::{SignedDuration, Timestamp};
 
+use super::sharing::Role;
 use crate::api::UpgradeStatus;
 use crate::etcd::member_template::MemberTemplate;
 use crate::etcd::version::{Direction, Version};
@@ -28,6 +29,7 @@ pub enum ReadinessUpdate {
 pub struct RollInputs<'a> {
     /// The spec that is reconciled.
     pub spec: &'a Spec,
+    pub role: Role,
     /// Whether the StatefulSet has this spec and its replica count, and its controller has observed it.
     pub is_applied: bool,
     /// What a new pod is created from.
@@ -84,6 +86,13 @@ impl RollInputs<'_> {
         if is_updated && (is_confirmed || record.attempt == 0) {
             return RollPlan::UpToDate;
         }
+        if self.role.is_shared() && record.current.is_none() {
+            return if is_updated && is_done {
+                RollPlan::UpToDate
+            } else {
+                RollPlan::WaitForMove
+            };
+        }
         match self.readiness {
             None => return RollPlan::TryReadinessUpdate,
             Some(ReadinessUpdate::InProgress) if is_updated => return RollPlan::UpToDate,
@@ -94,9 +103,6 @@ impl RollInputs<'_> {
         }
         if record.attempt == 0 && self.pods.len() < usize::from(spec.replicas) {
             return RollPlan::Hold;
-        }
-        if !spec.source.is_empty() && record.current.is_none() {
-            return RollPlan::WaitForMove;
         }
         let continues_change = !is_done && record.direction() != Direction::Same;
         match self.permit {

@@ -26,11 +26,29 @@ pub struct ScaleInInputs<'a> {
     /// Whether reconciliation of the spec is suspended.
     pub suspended: bool,
     /// The `EtcdOpsTask` that is running on the members, such as a recovery.
-    pub task: Option<&'a str>,
+    pub task: Option<RunningTask<'a>>,
     /// Whether a rolling update has restarted members and is unfinished.
     pub rolling: bool,
     /// Whether a full snapshot is required before the first removal.
     pub snapshot: bool,
+    pub healthy: RequiredHealth,
+}
+
+/// The name of a task that has exclusive access to the members.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RunningTask<'a> {
+    /// A recovery or a replacement. A member that is not listed may be about to rejoin.
+    ChangesMembership(&'a str),
+    /// Blocks only removals. It waits for every pod, also for the surplus pods of a reverted scale-out.
+    Maintenance(&'a str),
+}
+
+/// How many of the remaining members must be healthy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RequiredHealth {
+    All,
+    /// For the end of a move. One failed member must not keep the cluster dependent on both Etcds.
+    Majority,
 }
 
 /// The next step of a scale-in.
@@ -69,15 +87,18 @@ pub fn decide(inputs: &ScaleInInputs<'_>) -> Step {
     if inputs.suspended {
         return Step::Wait(ScaleInBlocker::Suspended);
     }
-    if let Some(task) = inputs.task {
-        return Step::Wait(ScaleInBlocker::Task(task.to_owned()));
-    }
-    let listed = match &inputs.seen.etcd.membership {
+    let membership = &inputs.seen.etcd.membership;
+    let is_done = matches!(membership, Answered::Known(listed) if !listed.iter().any(|it| may_be_leaving(inputs, it)));
+    match inputs.task {
         // This takes precedence over a rolling update, which may be waiting for a re-added member. That member can join
         // only after the scale-in is done.
-        Answered::Known(listed) if listed.iter().all(|it| !may_be_leaving(inputs, it)) => {
-            return Step::Done;
+        None | Some(RunningTask::Maintenance(_)) if is_done => return Step::Done,
+        Some(RunningTask::ChangesMembership(task) | RunningTask::Maintenance(task)) => {
+            return Step::Wait(ScaleInBlocker::Task(task.to_owned()));
         }
+        None => {}
+    }
+    let listed = match membership {
         Answered::Known(_) | Answered::Unknown(_) if inputs.rolling => {
             return Step::Wait(ScaleInBlocker::RollingUpdate);
         }
@@ -112,9 +133,13 @@ fn require_no_alarms(inputs: &ScaleInInputs<'_>, _: &[Listed]) -> Option<Step> {
     }
 }
 
-/// Waits until every remaining member is healthy, because these members will hold the only copies of the data.
+/// Waits until the remaining members are healthy, because they will hold the only copies of the data.
 fn require_healthy_remaining_members(inputs: &ScaleInInputs<'_>, _: &[Listed]) -> Option<Step> {
     let problem = |name: &MemberName| Some((name.clone(), inputs.seen.problem(name)?));
+    let unhealthy = inputs.stay.iter().filter_map(problem).count();
+    if inputs.healthy == RequiredHealth::Majority && unhealthy * 2 < inputs.stay.len() {
+        return None;
+    }
     let (member, problem) = inputs.stay.iter().find_map(problem)?;
     Some(Step::Wait(ScaleInBlocker::Unhealthy { member, problem }))
 }
@@ -168,7 +193,10 @@ fn remove_next_member(inputs: &ScaleInInputs<'_>, listed: &[Listed]) -> Step {
         return Step::Done;
     };
     if is_leader(inputs, member.id)
-        && let Some(to) = inputs.stay.first()
+        && let Some(to) = inputs
+            .stay
+            .iter()
+            .find(|it| inputs.seen.problem(it).is_none())
     {
         // Only the leader can transfer leadership.
         if inputs.seen.etcd.answers().all(|(_, it)| it.id != member.id) {

@@ -9,10 +9,14 @@ use super::spec::Spec;
 use super::{meta, stateful_set};
 use crate::api::names;
 
-/// Renders the budget. The only member of a single-member cluster may be evicted.
+/// Returns how many of these voting members must stay available. The only member of a cluster may be evicted.
+pub fn required_pods(voters: u16) -> u16 {
+    if voters <= 1 { 0 } else { voters / 2 + 1 }
+}
+
 pub fn disruption_budget(spec: &Spec) -> PodDisruptionBudget {
     let identity = &spec.identity;
-    let available = if spec.replicas <= 1 { 0 } else { spec.quorum() };
+    let available = required_pods(spec.replicas);
     let mut members = meta::owner_labels(&identity.name);
     members.insert(
         names::COMPONENT.to_owned(),

@@ -1,4 +1,4 @@
-//! Handles what server-side apply cannot repair: Service ports and immutable StatefulSet fields.
+//! Handles what server-side apply cannot repair: Service ports, owner references and immutable StatefulSet fields.
 //!
 //! Server-side apply merges ports by number and protocol. If a number was changed, it keeps that port and adds the
 //! rendered port, and the API server rejects the duplicate name. The port list is therefore replaced first.
@@ -6,6 +6,7 @@
 use serde_json::{Value, json};
 
 use super::difference::Difference;
+use crate::api::names;
 
 const PORTS: &str = "/spec/ports";
 
@@ -33,20 +34,30 @@ pub fn applicable(mut rendered: Value, existing: &Value) -> Value {
     rendered
 }
 
-/// Returns the merge patch to send before `rendered` is applied, if any. It changes only the ports, and applies only to
-/// the observed resource version.
+/// Returns the merge patch to send before `rendered` is applied, if any. It applies only to the observed resource
+/// version.
 pub fn before_apply(rendered: &Value, existing: &Value, drift: &[Difference]) -> Option<Value> {
     let of_ports = |it: &Difference| {
         let rest = it.path.strip_prefix(PORTS);
         rest.is_some_and(|it| it.is_empty() || it.starts_with('/'))
     };
-    let needed = rendered["kind"] == "Service" && drift.iter().any(of_ports);
-    needed.then(|| {
-        json!({
-            "metadata": { "resourceVersion": existing["metadata"]["resourceVersion"] },
-            "spec": { "ports": rendered["spec"]["ports"] },
-        })
-    })
+    let unchanged =
+        json!({ "metadata": { "resourceVersion": existing["metadata"]["resourceVersion"] } });
+    let mut patch = unchanged.clone();
+    if rendered["kind"] == "Service" && drift.iter().any(of_ports) {
+        patch["spec"] = json!({ "ports": rendered["spec"]["ports"] });
+    }
+    // Server-side apply keeps an owner reference that another field manager, such as etcd-druid, has written.
+    let detached_from = &rendered["metadata"]["annotations"][names::OWNER_UID];
+    let owners = existing["metadata"]["ownerReferences"]
+        .as_array()
+        .into_iter()
+        .flatten();
+    let (detached, kept): (Vec<_>, Vec<_>) = owners.partition(|it| it["uid"] == *detached_from);
+    if !detached.is_empty() {
+        patch["metadata"]["ownerReferences"] = json!(kept);
+    }
+    (patch != unchanged).then_some(patch)
 }
 
 #[cfg(test)]
@@ -59,6 +70,19 @@ mod tests {
             theirs: Some(json!(1)),
             ours: Some(json!(2)),
         }
+    }
+
+    #[test]
+    fn detached_object_loses_only_the_reference_to_its_etcd() {
+        let rendered = json!({ "metadata": { "annotations": { names::OWNER_UID: "etcd" } } });
+        let existing =
+            json!({ "metadata": { "ownerReferences": [{ "uid": "etcd" }, { "uid": "other" }] } });
+        let patch = before_apply(&rendered, &existing, &[]).unwrap();
+        assert_eq!(
+            patch["metadata"]["ownerReferences"],
+            json!([{ "uid": "other" }])
+        );
+        assert_eq!(before_apply(&json!({}), &existing, &[]), None);
     }
 
     #[test]

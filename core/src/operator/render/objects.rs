@@ -11,6 +11,7 @@ use super::config_map::config_map;
 use super::disruption_budget::disruption_budget;
 use super::inputs::RenderInputs;
 use super::lease::{member_leases, snapshot_leases};
+use super::ownership::detach;
 use super::problem::SpecErrors;
 use super::service::{client_service, peer_service};
 use super::spec::Spec;
@@ -43,6 +44,35 @@ pub struct Services {
     pub disruption_budget: PodDisruptionBudget,
     pub client_service: Service,
     pub peer_service: Service,
+}
+
+impl Objects {
+    /// Protects all objects from the garbage collector; see [`detach`].
+    pub fn detach(&mut self) {
+        let mut all = vec![&mut self.config_map.metadata];
+        all.extend(self.stateful_set.iter_mut().map(|it| &mut it.metadata));
+        if let Some(it) = &mut self.runtime {
+            all.extend([
+                &mut it.service_account.metadata,
+                &mut it.role.metadata,
+                &mut it.role_binding.metadata,
+            ]);
+            all.extend(
+                it.member_leases
+                    .iter_mut()
+                    .chain(&mut it.snapshot_leases)
+                    .map(|it| &mut it.metadata),
+            );
+            if let Some(it) = &mut it.services {
+                all.extend([
+                    &mut it.disruption_budget.metadata,
+                    &mut it.client_service.metadata,
+                    &mut it.peer_service.metadata,
+                ]);
+            }
+        }
+        all.into_iter().for_each(detach);
+    }
 }
 
 pub fn objects(spec: &Spec, inputs: &RenderInputs<'_>) -> Objects {

@@ -46,6 +46,31 @@ pub fn check_ownership(existing: &ObjectMeta, etcd: &Identity) -> Result<(), Not
     }
 }
 
+/// Replaces the owner reference of a rendered object by an annotation. The garbage collector then leaves the object to
+/// the operator, whereas foreground deletion would delete it before the Etcd's finalizer has run.
+pub fn detach(rendered: &mut ObjectMeta) {
+    for owner in rendered.owner_references.take().unwrap_or_default() {
+        rendered
+            .annotations
+            .get_or_insert_default()
+            .insert(names::OWNER_UID.to_owned(), owner.uid);
+    }
+}
+
+/// Returns whether an object is to be deleted together with the Etcd that has this UID.
+pub fn is_owned_by(object: &ObjectMeta, uid: &str) -> bool {
+    let detached_from = object
+        .annotations
+        .as_ref()
+        .and_then(|it| it.get(names::OWNER_UID));
+    detached_from.is_some_and(|it| it == uid)
+        || object
+            .owner_references
+            .iter()
+            .flatten()
+            .any(|it| it.uid == uid)
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::{Value, json};

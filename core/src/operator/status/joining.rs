@@ -2,6 +2,7 @@
 
 use jiff::Timestamp;
 
+use super::scale_in_blocker::ScaleInBlocker;
 use super::{StatusInputs, start_reports};
 use crate::api::conditions::{Finding, Kind, Truth, merge};
 use crate::api::{EtcdStatus, JoinedCluster, Time};
@@ -19,6 +20,12 @@ pub(super) fn note(
         joined_at: Time::seconds(now),
         members: Vec::new(),
     });
+    // A recovery shrinks the member list to its seed, and then adds the source's members again.
+    let has_task = inputs
+        .scale_in
+        .as_ref()
+        .is_some_and(|it| matches!(it.waits, Some(ScaleInBlocker::Task(_))));
+    let live = inputs.live.as_ref().filter(|_| !has_task);
     let joined = status
         .bootstrap_with_existing_cluster
         .take()
@@ -27,7 +34,7 @@ pub(super) fn note(
             joined
                 .members
                 .retain(|it| inputs.source.iter().all(|kept| kept.name != it.name));
-            if let Some(Answered::Known(listed)) = inputs.live.as_ref().map(|it| &it.membership) {
+            if let Some(Answered::Known(listed)) = live.map(|it| &it.membership) {
                 joined
                     .members
                     .retain(|it| listed.iter().any(|listed| listed.name.0 == it.name));

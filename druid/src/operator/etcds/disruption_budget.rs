@@ -1,6 +1,7 @@
-//! Tightens the disruption budget for an in-place restart. No state is stored: the sync restores the usual budget
-//! whenever no pod is restarting, also after a crash.
+//! Adjusts the disruption budget for an in-place restart, a move or scaling. No state is stored: the sync restores the
+//! usual budget afterwards, also after a crash.
 
+use druid_core::operator::etcds::budget::{min_available, possible_voters};
 use druid_core::operator::etcds::in_place::budget;
 use druid_core::operator::render::Objects;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
@@ -9,6 +10,7 @@ use kube::api::ApiResource;
 use serde_json::json;
 
 use super::reconcile::Reconcile;
+use super::scale_in::scaling_reason;
 use crate::clock::now;
 use crate::operator::request::ApiError;
 
@@ -34,7 +36,7 @@ impl Reconcile<'_> {
     }
 
     /// Returns `minAvailable` of the budget, if it must stay tightened.
-    pub(super) fn tightened_budget(&self) -> Option<i32> {
+    fn tightened_budget(&self) -> Option<i32> {
         let is_needed = self
             .observed
             .objects
@@ -53,14 +55,32 @@ impl Reconcile<'_> {
             .any(|it| Some(it) == pod && budget::is_patch_due(it, &current, now()))
     }
 
-    /// Keeps the sync from undoing [`Self::tighten_budget`] too early.
-    pub(super) fn with_tightened_budget(&self, mut objects: Objects) -> Objects {
-        if let Some(min_available) = self.tightened_budget()
-            && let Some(services) = objects.runtime.as_mut().and_then(|it| it.services.as_mut())
-            && let Some(spec) = &mut services.disruption_budget.spec
-        {
-            spec.min_available = Some(IntOrString::Int(min_available));
-        }
-        objects
+    /// Returns the `minAvailable` that the sync applies. It does not undo [`Self::tighten_budget`] too early.
+    pub(super) async fn min_available(&self) -> Result<i32, ApiError> {
+        let spec = &self.desired.spec;
+        let voters = if scaling_reason(&self.desired.etcd).is_some() {
+            let leases = self.context.apis.leases(self.key).await?;
+            let listed: Vec<_> = self
+                .observed
+                .survey
+                .listed
+                .iter()
+                .map(|it| it.name.0.as_str())
+                .collect();
+            possible_voters(spec, &self.observed.objects.pods, &leases, &listed)
+        } else {
+            spec.replicas
+        };
+        let usual = i32::from(min_available(self.role(), spec.replicas, voters));
+        Ok(usual.max(self.tightened_budget().unwrap_or_default()))
     }
+}
+
+pub(super) fn with_min_available(mut objects: Objects, pods: i32) -> Objects {
+    if let Some(services) = objects.runtime.as_mut().and_then(|it| it.services.as_mut())
+        && let Some(spec) = &mut services.disruption_budget.spec
+    {
+        spec.min_available = Some(IntOrString::Int(pods));
+    }
+    objects
 }

@@ -1,10 +1,13 @@
 //! Deletes an Etcd: first the objects that it owns, then its finalizer. PVCs are kept, because they hold the data.
 
 use druid_core::api::{Etcd, names};
-use druid_core::operator::render::{Spec, owner_labels};
+use druid_core::operator::etcds::sharing::{Role, Stop, marks, stop};
+use druid_core::operator::etcds::{effective_spec, state};
+use druid_core::operator::render::{is_owned_by, owner_labels};
 use druid_core::operator::status::operation::{Operation, OperationKind, Outcome};
+use k8s_openapi::api::core::v1::ConfigMap;
 use kube::ResourceExt as _;
-use kube::api::{Api, ApiResource, ListParams, ObjectMeta};
+use kube::api::{Api, ApiResource, ListParams, ObjectMeta, PostParams};
 use serde_json::json;
 
 use super::apis::Apis;
@@ -16,24 +19,65 @@ use crate::operator::request::{ApiError, ignore_not_found, with_timeout};
 /// With this finalizer, Kubernetes keeps the dependents of a deleted object.
 const ORPHAN: &str = "orphan";
 
-/// With this finalizer, Kubernetes deletes all dependents at once.
-const FOREGROUND: &str = "foregroundDeletion";
-
-/// Returns whether the members must first leave a cluster that they have joined, which would otherwise lose quorum.
-pub(super) async fn must_leave_source_first(
+/// Decides when the pods of a deleted Etcd may stop. If its members must first leave a shared cluster, scales the spec
+/// in `etcd` to zero.
+pub(super) async fn prepare_deletion(
     apis: &Apis,
     key: &ObjectKey,
-    etcd: &Etcd,
-) -> Result<bool, ApiError> {
+    etcd: &mut Etcd,
+    auto_reconcile: bool,
+) -> Result<Stop, ApiError> {
     let has = |finalizer| etcd.finalizers().iter().any(|it| it == finalizer);
-    let shares = Spec::parse(etcd).is_ok_and(|it| !it.source.kept.is_empty());
-    if !shares || !has(names::FINALIZER) || has(ORPHAN) || has(FOREGROUND) {
-        return Ok(false);
+    if !Role::of(etcd).is_shared() || !has(names::FINALIZER) || has(ORPHAN) {
+        return Ok(Stop::Now);
     }
-    let set = apis.stateful_set(key).await?;
-    Ok(set
-        .and_then(|it| it.spec?.replicas)
-        .is_some_and(|it| it > 0))
+    let replicas = apis
+        .stateful_set(key)
+        .await?
+        .and_then(|it| it.spec?.replicas);
+    // The latest spec may be invalid or unapproved, and need not describe the running members.
+    let mut restored = etcd.clone();
+    state::restore(&mut restored, apis.state_config_map(key).await?.as_ref());
+    let (Ok(effective), Some(1..)) = (effective_spec(&restored, auto_reconcile), replicas) else {
+        return Ok(Stop::Now);
+    };
+    if apis.pods(key).await?.is_empty() && is_namespace_terminating(apis, key).await {
+        return Ok(Stop::Now);
+    }
+    let when = stop(&effective.etcd);
+    if when == Stop::AfterLeaving {
+        etcd.spec = effective.etcd.spec;
+        etcd.spec.replicas.0 = 0;
+        // These lists are invalid if they name a member beyond `replicas`.
+        (
+            etcd.spec.etcd.additional_advertised_urls,
+            etcd.spec.etcd.additional_advertise_peer_urls,
+        ) = (None, None);
+    }
+    Ok(when)
+}
+
+/// In a terminating namespace no pod returns, while the webhook keeps the StatefulSet. The operator may not read
+/// Namespaces, so it finds out with a dry run.
+async fn is_namespace_terminating(apis: &Apis, key: &ObjectKey) -> bool {
+    let api = Api::<ConfigMap>::namespaced(apis.client.clone(), &key.namespace);
+    let metadata = ObjectMeta {
+        name: Some(state::config_map_name(&key.name)),
+        ..ObjectMeta::default()
+    };
+    let (params, probe) = (
+        PostParams {
+            dry_run: true,
+            field_manager: None,
+        },
+        ConfigMap {
+            metadata,
+            ..ConfigMap::default()
+        },
+    );
+    let created = with_timeout("create a ConfigMap", api.create(&params, &probe)).await;
+    created
+        .is_err_and(|it| it.status() == Some(403) && it.to_string().contains("is being terminated"))
 }
 
 /// Deletes the Etcd's objects, unless they are to be orphaned. `etcd` is `None` if it cannot be parsed. Returns `true`
@@ -87,8 +131,8 @@ async fn remove_children(apis: &Apis, key: &ObjectKey, uid: &str) -> Result<usiz
             Api::namespaced_with(apis.client.clone(), &key.namespace, &kind);
         let found = with_timeout("list objects", api.list(&params)).await?;
         for object in found.items {
-            let ours = object.owner_references().iter().any(|it| it.uid == uid);
-            if !ours {
+            // The Leases of a retired source stay, so that the same Etcd does not start if GitOps recreates it.
+            if !is_owned_by(&object.metadata, uid) || marks::is_retired(&object.metadata) {
                 continue;
             }
             left += 1;

@@ -8,12 +8,15 @@ use druid_core::api::conditions::{Kind, find};
 use druid_core::api::{self, MAX_MEMBERS};
 use druid_core::etcd::cluster::{Answer, Answered, DeepReads, Listed, Observation};
 use druid_core::etcd::member::{MemberId, MemberName};
-use druid_core::operator::etcds::scale_in::{ScaleInBlocker, ScaleInInputs, Step, decide};
+use druid_core::operator::etcds::scale_in::{
+    RequiredHealth, RunningTask, ScaleInBlocker, ScaleInInputs, Step, decide,
+};
 use druid_core::operator::etcds::{Pace, snapshot_task};
-use druid_core::operator::ops_task::task_operating_on_members;
+use druid_core::operator::ops_task::{Task, recovering, task_operating_on_members};
 use druid_core::operator::render::Spec;
-use druid_core::operator::status::ScaleIn;
+use druid_core::operator::status::{ScaleIn, is_scale_out_reason};
 use druid_core::sidecar::lease::Membership;
+use druid_core::sidecar::recovery::{Instruction, Order};
 use druid_core::upgrade::Needs;
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::ResourceExt as _;
@@ -46,7 +49,7 @@ impl Reconcile<'_> {
         progress: &mut Progress,
     ) -> Result<Option<Pace>, ReconcileError> {
         let has_started = self.cache.has_leaving_members
-            || scaling_reason(&self.desired.etcd).is_some_and(|it| it != "ScalingOut");
+            || scaling_reason(&self.desired.etcd).is_some_and(|it| !is_scale_out_reason(it));
         let newest = self.desired.after_scale_in.as_deref();
         let (members, applies) = newest
             .map_or((self.desired.spec.replicas, self.desired.applies), |it| {
@@ -142,29 +145,43 @@ impl Reconcile<'_> {
         &mut self,
         members: u16,
     ) -> Result<(Step, Vec<(MemberName, MemberClient)>), ReconcileError> {
-        let tasks = self.context.apis.tasks(&self.key.namespace).await?;
-        let task = task_operating_on_members(&self.key.name, &tasks).map(str::to_owned);
         let name = self.snapshot_name();
         let mut seen = self.observation(&name, &Needs::Nothing).await?;
         let mut clients = Box::pin(self.with_source(&mut seen)).await;
         self.name_unstarted_members(&mut seen);
+        let tasks = self.context.apis.tasks(&self.key.namespace).await?;
+        let recovery = self.task_changing_membership(&tasks).await?;
+        let maintenance =
+            task_operating_on_members(&self.key.name, &tasks).map(RunningTask::Maintenance);
+        let task = recovery
+            .as_deref()
+            .map(RunningTask::ChangesMembership)
+            .or(maintenance);
         let (stay, leave) = self.partition_members(members);
-        clients.sort_by_key(|(name, _)| !stay.contains(name));
+        clients.sort_by_key(|(name, _)| (!stay.contains(name), seen.problem(name).is_some()));
         let rolling = self.is_update_unfinished();
         let newest = self.desired.after_scale_in.as_deref().map(|it| &it.spec);
         // In a shared cluster the leader's sidecar, which takes snapshots, may belong to the source.
         let snapshot =
             newest.is_some_and(Spec::takes_snapshot_first) && self.desired.spec.source.is_empty();
         let suspended = newest.unwrap_or(&self.desired.spec).suspended;
+        let ends_move =
+            members == 0 || newest.is_none() && !self.desired.spec.source.dropped.is_empty();
+        let healthy = if ends_move {
+            RequiredHealth::Majority
+        } else {
+            RequiredHealth::All
+        };
         let next = |seen: &Observation| {
             decide(&ScaleInInputs {
                 seen,
                 stay: &stay,
                 leave: &leave,
                 suspended,
-                task: task.as_deref(),
+                task,
                 rolling,
                 snapshot,
+                healthy,
             })
         };
         if next(&seen) != Step::Compare {
@@ -192,32 +209,54 @@ impl Reconcile<'_> {
         Ok((step, clients))
     }
 
+    /// Returns the running recovery or replacement. A recovery of a source in another namespace shows only in the
+    /// Leases. The order to join does not count, because a lost member keeps it after the recovery.
+    async fn task_changing_membership(
+        &self,
+        tasks: &[Task],
+    ) -> Result<Option<String>, ReconcileError> {
+        let task = recovering(&self.key.name, tasks).map(str::to_owned);
+        if task.is_some() || self.desired.spec.source.is_empty() {
+            return Ok(task);
+        }
+        let leases = self.member_leases().await?.into_values();
+        let mut instructions =
+            leases.filter_map(|it| Instruction::in_annotations(Some(it.annotations())).ok()?);
+        Ok(instructions
+            .find(|it| it.order != Order::Join)
+            .map(|it| format!("with UID {}", it.task)))
+    }
+
     /// Identifies members by their peer URLs if they have never started, because etcd lists those without a name.
     fn name_unstarted_members(&self, seen: &mut Observation) {
         let Answered::Known(listed) = &mut seen.etcd.membership else {
             return;
         };
-        let peers = self.desired.spec.identity.peer_service();
-        let urls = self.observed.survey.listed.iter();
-        for member in urls.filter(|it| it.name.0.is_empty()) {
-            let is_at = |ordinal: &u16| {
-                let host = format!("://{}.{peers}.", self.desired.spec.pod(*ordinal));
-                let advertised = self
-                    .desired
-                    .spec
-                    .config
-                    .peer_urls
-                    .get(&self.desired.spec.member(*ordinal));
-                member.peer_urls.iter().any(|it| {
-                    it.contains(&host) || advertised.is_some_and(|more| more.urls.contains(it))
-                })
-            };
-            let ordinal = (0..MAX_MEMBERS).find(is_at);
+        for member in self
+            .observed
+            .survey
+            .listed
+            .iter()
+            .filter(|it| it.name.0.is_empty())
+        {
             let line = listed.iter_mut().find(|it| it.id == member.id);
-            if let (Some(ordinal), Some(line)) = (ordinal, line) {
-                line.name = MemberName(self.desired.spec.member(ordinal));
+            if let (Some(name), Some(line)) = (self.member_at(&member.peer_urls), line) {
+                line.name = MemberName(name);
             }
         }
+    }
+
+    /// Returns the member of this Etcd or of its source that has one of these peer URLs.
+    fn member_at(&self, urls: &[String]) -> Option<String> {
+        let spec = &self.desired.spec;
+        let own = (0..MAX_MEMBERS)
+            .find(|it| spec.has_peer_url(*it, urls))
+            .map(|it| spec.member(it));
+        let of_source = spec
+            .source
+            .members()
+            .find(|it| it.peer_urls.iter().any(|url| urls.contains(url)));
+        of_source.map(|it| it.name.clone()).or(own)
     }
 
     /// Removes a member from etcd, after marking its Lease so that its sidecar does not rejoin.
@@ -348,7 +387,7 @@ impl Reconcile<'_> {
 }
 
 /// Returns the reason of `ScaleOperationComplete` while that condition is false.
-fn scaling_reason(etcd: &api::Etcd) -> Option<&str> {
+pub(super) fn scaling_reason(etcd: &api::Etcd) -> Option<&str> {
     let condition = find(etcd.status.as_ref()?, Kind::ScaleOperationComplete)?;
     (condition.status == "False").then_some(condition.reason.as_str())
 }

@@ -2,11 +2,13 @@
 //! removed.
 
 use druid_core::api::JoinedMember;
-use druid_core::etcd::cluster::{Answer, Observation, Process};
+use druid_core::etcd::cluster::{Answer, Answered, Observation, Process};
 use druid_core::etcd::member::MemberName;
 use druid_core::etcd::member_template::MemberTemplate;
 use druid_core::etcd::version::Version;
-use druid_core::operator::etcds::join;
+use druid_core::operator::etcds::join::{self, Refusal};
+use druid_core::operator::etcds::sharing::Role;
+use druid_core::operator::render::peer_urls;
 use futures_util::future::join_all;
 
 use super::members::client_tls;
@@ -20,54 +22,107 @@ use crate::operator::relay::MemberClient;
 const MAX_URLS: usize = 10;
 
 impl Reconcile<'_> {
-    /// Blocks the first pods until the source cluster matches the spec. They then start on the source's minor version.
+    /// Blocks the first pods until the source cluster matches the spec, and a local source Etcd is prepared for them.
+    /// They then start on the source's minor version.
     pub(super) async fn check_source(
         &mut self,
         progress: &mut Progress,
     ) -> Result<(), ReconcileError> {
-        let source = &self.desired.spec.source;
-        let joined = self
+        let (spec, objects) = (&self.desired.spec, &self.observed.objects);
+        if spec.source.kept.is_empty() || spec.running() == 0 || objects.replicas() > 0 {
+            return Ok(());
+        }
+        let has_joined = self
             .desired
             .etcd
             .status
             .as_ref()
             .is_some_and(|it| it.bootstrap_with_existing_cluster.is_some());
-        if source.kept.is_empty()
-            || joined
-            || self.observed.objects.set.is_some()
-            || !self.revisions.is_empty()
+        let is_checked = has_joined || objects.set.is_some() || !self.revisions.is_empty();
+        let local = self.local_source().await?;
+        let mut version = None;
+        if !is_checked {
+            let (_, survey) = self.survey_urls(&spec.source.client_endpoints).await;
+            version = survey
+                .etcd
+                .answers()
+                .next()
+                .and_then(|(_, it)| self.own_version(it.version));
+            if let Err(why) = self.check_members(survey)
+                && !(why.allows_resuming(local.as_ref().map(Role::of)) && self.has_claims().await?)
+            {
+                progress.refuse(self.key, [why.to_string()]);
+                return Ok(());
+            }
+        }
+        if let Some(source) = local.filter(|_| progress.failures.is_empty())
+            && let Err(why) = Box::pin(self.announce(&source, progress)).await?
         {
+            progress.refuse(self.key, [why.to_string()]);
+        }
+        if !progress.failures.is_empty() {
             return Ok(());
         }
-        let (_, survey) = self.survey_urls(&source.client_endpoints).await;
+        if let Some(version) = version {
+            self.revisions
+                .note("source", MemberTemplate::plain(version), std::iter::empty());
+        }
+        self.delete_retired_leases().await?;
+        // The condition must exist before any pod does, because it prevents removing the source from the spec.
+        self.write_status(progress).await
+    }
+
+    /// Checks the source cluster without this Etcd's members, which an earlier Etcd of the same name may have left in
+    /// it.
+    fn check_members(&self, mut survey: Survey) -> Result<Version, Refusal> {
+        let spec = &self.desired.spec;
+        let own: Vec<_> = peer_urls(spec).into_iter().flat_map(|it| it.1).collect();
+        survey
+            .listed
+            .retain(|it| !it.peer_urls.iter().any(|url| own.contains(url)));
+        if let Answered::Known(members) = &mut survey.etcd.membership {
+            members.retain(|member| survey.listed.iter().any(|it| it.id == member.id));
+        }
         let listed = survey.listed.into_iter().map(|it| JoinedMember {
             name: it.name.0,
             peer_urls: it.peer_urls,
         });
+        join::check(
+            &spec.source.kept,
+            &survey.etcd,
+            &listed.collect::<Vec<_>>(),
+            |it| self.own_version(it).is_some(),
+        )
+    }
+
+    /// Returns the patch version of the source's minor version for which this Etcd has an image.
+    fn own_version(&self, source: Version) -> Option<Version> {
         let (catalog, releases) = (self.catalog(), &self.context.releases);
-        // The joining members run the source's minor version, in the patch version that has an image.
-        let own_version = |source: Version| match catalog.custom {
+        let own = match catalog.custom {
             Some(_) => Some(catalog.custom_version().unwrap_or(source)),
             None => releases.with(source).map(|it| releases.of(it).0),
         };
-        let can_run =
-            |source: Version| own_version(source).is_some_and(|it| it.minor == source.minor);
-        match join::check(
-            &source.kept,
-            &survey.etcd,
-            &listed.collect::<Vec<_>>(),
-            can_run,
-        ) {
-            Ok(version) => {
-                let version = own_version(version).unwrap_or(version);
-                self.revisions
-                    .note("source", MemberTemplate::plain(version), std::iter::empty());
-                // The condition must exist before any pod does, because it prevents removing the source from the spec.
-                self.write_status(progress).await?;
+        own.filter(|it| it.minor == source.minor)
+    }
+
+    async fn has_claims(&self) -> Result<bool, ReconcileError> {
+        let spec = &self.desired.spec;
+        let Ok(pods) = &spec.pods else {
+            return Ok(false);
+        };
+        for ordinal in 0..spec.replicas {
+            let name = format!("{}-{}", pods.volume.template, spec.pod(ordinal));
+            if self
+                .context
+                .apis
+                .claim(&self.key.namespace, &name)
+                .await?
+                .is_some()
+            {
+                return Ok(true);
             }
-            Err(why) => progress.refuse(self.key, [why.to_string()]),
         }
-        Ok(())
+        Ok(false)
     }
 
     /// Adds the source's members to the observation. Returns the clients of all reachable members.

@@ -17,6 +17,7 @@ fn template(version: Version, hash: &str) -> MemberTemplate {
 /// Three members on the base version whose upgrade has started together with a spec change.
 struct Case {
     spec: Spec,
+    role: Role,
     pods: Vec<MemberTemplate>,
     record: Record,
     status: UpgradeStatus,
@@ -52,6 +53,7 @@ fn plan(changes: &[fn(&mut Case)]) -> RollPlan {
     });
     let mut case = Case {
         spec: Spec::parse(&serde_json::from_value(etcd).unwrap()).unwrap(),
+        role: Role::Alone,
         pods: vec![template(BASE, "old"); 3],
         record: Record {
             attempt: 1,
@@ -70,6 +72,7 @@ fn plan(changes: &[fn(&mut Case)]) -> RollPlan {
     }
     let inputs = RollInputs {
         spec: &case.spec,
+        role: case.role,
         is_applied: true,
         template: &template(BASE, "new"),
         pods: &case.pods,
@@ -182,5 +185,14 @@ fn the_engine_does_not_run_for_an_etcd_that_is_suspended_hibernated_or_starting(
     assert_eq!(
         plan(&[|it| it.readiness = Some(ReadinessUpdate::InProgress)]),
         RollPlan::Hold
+    );
+}
+
+#[test]
+fn neither_side_of_a_move_restarts_a_member_even_on_pod_readiness() {
+    assert_eq!(plan(&[|it| it.role = Role::Source]), RollPlan::WaitForMove);
+    assert_eq!(
+        plan(&[|it| (it.role, it.readiness) = (Role::Target, None)]),
+        RollPlan::WaitForMove
     );
 }

@@ -27,10 +27,6 @@ enum DisabledGuard {
     Telling,
     /// An unreadable Lease counts as unmarked.
     Lease,
-    /// Joining members are configured to bootstrap a new cluster.
-    Origin,
-    /// Members join regardless of the current member list.
-    UnknownMembers,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -60,8 +56,8 @@ struct Member {
 const MEMBERS: usize = 3;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-struct ModelState {
-    members: [Member; MEMBERS],
+struct ModelState<const N: usize = MEMBERS> {
+    members: [Member; N],
     leader: Option<usize>,
     /// The replica counts of the latest spec, the last applied spec and the StatefulSet.
     wanted: usize,
@@ -81,7 +77,7 @@ fn name(member: usize) -> MemberName {
     MemberName(format!("m{member}"))
 }
 
-impl ModelState {
+impl<const N: usize> ModelState<N> {
     fn new() -> Self {
         let member = Member {
             runs: true,
@@ -90,11 +86,11 @@ impl ModelState {
             is_leaving: false,
         };
         Self {
-            members: [member; MEMBERS],
+            members: [member; N],
             leader: Some(0),
-            wanted: MEMBERS,
-            followed: MEMBERS,
-            pods: MEMBERS,
+            wanted: N,
+            followed: N,
+            pods: N,
             announced: false,
             left: false,
             losses: 1,
@@ -169,7 +165,7 @@ impl ModelState {
                 errors: Vec::new(),
             })
         };
-        let listed = (0..MEMBERS).filter(|it| self.members[*it].role != MemberRole::None);
+        let listed = (0..N).filter(|it| self.members[*it].role != MemberRole::None);
         let listed = listed.map(|it| Listed {
             id: MemberId(it as u64 + 1),
             name: name(it),
@@ -206,6 +202,69 @@ impl ModelState {
         }
     }
 
+    /// Models a member's view before it starts. `api` is whether it can read its Lease.
+    fn inputs(&self, at: usize, api: bool, without: DisabledGuard) -> start::StartInputs {
+        let member = self.members[at];
+        let unread = !api && without != DisabledGuard::Lease;
+        start::StartInputs {
+            volume: start::Volume::Ours,
+            data: match member.disk {
+                Disk::Empty => start::Data::Absent,
+                Disk::Behind | Disk::Whole => start::Data::Readable {
+                    database: crate::etcd::Revision::FIRST,
+                    log: OnDemand::Found(crate::etcd::Revision::FIRST),
+                    deep: OnDemand::Found(()),
+                },
+            },
+            rebuilt: OnDemand::Broken(String::new()),
+            memory: None,
+            held: false,
+            ran: if unread {
+                RunHistory::Unknown(String::new())
+            } else {
+                RunHistory::Before
+            },
+            instruction: match (unread, api && member.is_leaving) {
+                (true, _) => start::LeaseInstruction::Unknown(String::new()),
+                (false, true) => start::LeaseInstruction::Leave,
+                (false, false) => start::LeaseInstruction::Nothing,
+            },
+            store: start::Store::None,
+            backup_history: OnDemand::NotYet,
+            cluster: match (self.serves(), member.role) {
+                (false, _) => Cluster::Silent,
+                (true, MemberRole::None) => Cluster::NotListed,
+                (true, MemberRole::Learner | MemberRole::Voter) => Cluster::Listed,
+            },
+            peers: None,
+            others: PeerHistory::Ran(name(0)),
+            is_multi_member: self.followed > 1,
+            origin: start::Origin::New,
+            unknown_member: None,
+            sharing: crate::sidecar::shared::Sharing::default(),
+            mode: start::Mode::Full,
+            accept_empty_store: false,
+        }
+    }
+
+    fn starts(self, at: usize, api: bool, without: DisabledGuard) -> Self {
+        self.starts_with(at, &self.inputs(at, api, without))
+    }
+
+    fn starts_with(mut self, at: usize, inputs: &start::StartInputs) -> Self {
+        match start::decide(inputs) {
+            Ok(Decision::Do(Action::Keep)) => self.members[at].runs = true,
+            Ok(Decision::Do(Action::Join | Action::Rejoin)) => {
+                let member = &mut self.members[at];
+                (member.runs, member.role, member.disk) = (true, MemberRole::Learner, Disk::Empty);
+            }
+            Ok(_) | Err(_) => {}
+        }
+        self
+    }
+}
+
+impl ModelState {
     /// Applies the operator's next step.
     fn operates(mut self, without: DisabledGuard) -> Result<Self, Fault> {
         if self.left {
@@ -233,6 +292,7 @@ impl ModelState {
             task: None,
             rolling: false,
             snapshot: false,
+            healthy: RequiredHealth::All,
         });
         match step {
             Step::Wait(_) => self.announced = false,
@@ -286,66 +346,6 @@ impl ModelState {
                 member.is_leaving = false;
             }
         }
-    }
-
-    /// Models a member's view before it starts. `api` is whether it can read its Lease.
-    fn inputs(&self, at: usize, api: bool, without: DisabledGuard) -> start::StartInputs {
-        let member = self.members[at];
-        let unread = !api && without != DisabledGuard::Lease;
-        start::StartInputs {
-            volume: start::Volume::Ours,
-            data: match member.disk {
-                Disk::Empty => start::Data::Absent,
-                Disk::Behind | Disk::Whole => start::Data::Readable {
-                    database: crate::etcd::Revision::FIRST,
-                    log: OnDemand::Found(crate::etcd::Revision::FIRST),
-                    deep: OnDemand::Found(()),
-                },
-            },
-            rebuilt: OnDemand::Broken(String::new()),
-            memory: None,
-            held: false,
-            ran: if unread {
-                RunHistory::Unknown(String::new())
-            } else {
-                RunHistory::Before
-            },
-            instruction: match (unread, api && member.is_leaving) {
-                (true, _) => start::LeaseInstruction::Unknown(String::new()),
-                (false, true) => start::LeaseInstruction::Leave,
-                (false, false) => start::LeaseInstruction::Nothing,
-            },
-            store: start::Store::None,
-            backup_history: OnDemand::NotYet,
-            cluster: match (self.serves(), member.role) {
-                (false, _) => Cluster::Silent,
-                (true, MemberRole::None) => Cluster::NotListed,
-                (true, MemberRole::Learner | MemberRole::Voter) => Cluster::Listed,
-            },
-            peers: None,
-            others: PeerHistory::Ran(name(0)),
-            is_multi_member: self.followed > 1,
-            origin: start::Origin::New,
-            unknown_member: None,
-            mode: start::Mode::Full,
-            accept_empty_store: false,
-        }
-    }
-
-    fn starts(self, at: usize, api: bool, without: DisabledGuard) -> Self {
-        self.starts_with(at, &self.inputs(at, api, without))
-    }
-
-    fn starts_with(mut self, at: usize, inputs: &start::StartInputs) -> Self {
-        match start::decide(inputs) {
-            Ok(Decision::Do(Action::Keep)) => self.members[at].runs = true,
-            Ok(Decision::Do(Action::Join | Action::Rejoin)) => {
-                let member = &mut self.members[at];
-                (member.runs, member.role, member.disk) = (true, MemberRole::Learner, Disk::Empty);
-            }
-            Ok(_) | Err(_) => {}
-        }
-        self
     }
 
     /// Returns all successor states.
@@ -432,7 +432,7 @@ impl ModelState {
 
 /// Explores all states. Returns their number, or the first violation.
 fn search(without: DisabledGuard) -> Result<usize, String> {
-    let start = ModelState::new();
+    let start = ModelState::<MEMBERS>::new();
     let (mut seen, mut todo) = (HashSet::from([start]), vec![start]);
     while let Some(model) = todo.pop() {
         let fault = |why: Fault| format!("{why} after {model:?}");

@@ -40,6 +40,7 @@ fn next(seen: &Observation, stay: &[u64]) -> Step {
         task: None,
         rolling: false,
         snapshot: true,
+        healthy: RequiredHealth::All,
     })
 }
 
@@ -133,6 +134,7 @@ fn every_blocker_prevents_a_removal() {
         task: None,
         rolling: false,
         snapshot: false,
+        healthy: RequiredHealth::All,
     };
     assert_eq!(blocker_code(decide(&inputs)), "NoMajorityLeft");
     inputs.rolling = true;
@@ -142,7 +144,18 @@ fn every_blocker_prevents_a_removal() {
         ..inputs
     };
     assert_eq!(decide(&nobody_leaves), Step::Done);
-    inputs.task = Some("recover");
+    let during = |task| {
+        decide(&ScaleInInputs {
+            task: Some(task),
+            ..nobody_leaves
+        })
+    };
+    assert_eq!(during(RunningTask::Maintenance("defragment")), Step::Done);
+    assert_eq!(
+        blocker_code(during(RunningTask::ChangesMembership("recover"))),
+        "TaskAtWork"
+    );
+    inputs.task = Some(RunningTask::Maintenance("defragment"));
     assert_eq!(blocker_code(decide(&inputs)), "TaskAtWork");
     inputs.suspended = true;
     assert_eq!(blocker_code(decide(&inputs)), "Suspended");
