@@ -117,6 +117,7 @@ fn path(namespace: &str, kind: &str) -> String {
         "persistentvolumeclaims" | "pvc" => ("api/v1", "persistentvolumeclaims"),
         "pod" | "pods" => ("api/v1", "pods"),
         "resourcequotas" => ("api/v1", "resourcequotas"),
+        "secrets" => ("api/v1", "secrets"),
         "service" | "services" => ("api/v1", "services"),
         "deployment" => ("apis/apps/v1", "deployments"),
         "statefulset" | "statefulsets" => ("apis/apps/v1", "statefulsets"),
