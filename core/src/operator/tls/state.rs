@@ -2,13 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use k8s_openapi::api::core::v1::PodTemplateSpec;
+use k8s_openapi::api::core::v1::{Pod, PodTemplateSpec};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
 use super::peer_stage::{self, PeerStage};
 use crate::api::{Etcd, EtcdSpec};
 use crate::etcd::snapshot_file::hex;
+use crate::operator::pods::ready;
 use crate::operator::render::{Ca, PeerCa, PeerTls, Spec};
 
 /// Annotation of the pod template that changes with each change of a CA bundle. It rules out an in-place restart, in
@@ -60,6 +61,28 @@ impl TlsState {
         self.bundles
             .get(&location(ca))
             .is_some_and(|it| it != digest)
+    }
+
+    /// Returns whether the bundle is unchanged or, before any bundle is recorded, is mounted by a ready pod.
+    pub fn is_loaded<'a>(
+        &self,
+        ca: &Ca,
+        digest: &str,
+        pods: impl Iterator<Item = &'a Pod>,
+    ) -> bool {
+        if !self.bundles.is_empty() {
+            return self
+                .bundles
+                .get(&location(ca))
+                .is_some_and(|it| it == digest);
+        }
+        let volumes = pods
+            .filter(|it| ready(it))
+            .filter_map(|it| it.spec.as_ref()?.volumes.as_ref());
+        volumes
+            .flatten()
+            .filter_map(|it| it.secret.as_ref()?.secret_name.as_ref())
+            .any(|it| *it == ca.secret)
     }
 
     /// Keeps the checksum of the existing pod template if the state was lost.

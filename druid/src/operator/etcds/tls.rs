@@ -8,8 +8,8 @@ use druid_core::etcd::cluster::Answer;
 use druid_core::operator::etcds::in_place::template_of;
 use druid_core::operator::etcds::{connection, ready, registered_members};
 use druid_core::operator::render::{Ca, SpecError, TLS_CERTIFICATE, peer_urls};
-use druid_core::operator::tls::Handshakes;
 use druid_core::operator::tls::peer_stage::{Peer, PeerStage, changes_tls, next_stage};
+use druid_core::operator::tls::{Handshakes, bundle_digest};
 use k8s_openapi::api::core::v1::Secret;
 use kube::ResourceExt as _;
 
@@ -184,8 +184,17 @@ impl Reconcile<'_> {
         };
         let (pem, certificate) = (read(&ca.secret, &ca.key)?, read(server, TLS_CERTIFICATE)?);
         let what = format!("the CA bundle {:?} in Secret {}", ca.key, ca.secret);
-        let bundle = Bundle::parse(pem)
-            .map_err(|why| format!("{what} is invalid ({why}); fix it before a member restarts"))?;
+        let bundle = match Bundle::parse(pem) {
+            Ok(bundle) => bundle,
+            Err(why) => {
+                // etcd tolerates some defects, so a bundle that members already run with blocks nothing.
+                let (digest, pods) = (bundle_digest(&[pem]), self.observed.objects.pods.values());
+                let is_loaded = self.state.current.tls.is_loaded(ca, &digest, pods);
+                return is_loaded.then_some(digest).ok_or_else(|| {
+                    format!("{what} is invalid ({why}); fix it before a member restarts")
+                });
+            }
+        };
         let digest = bundle.digest();
         if self.state.current.tls.has_changed(ca, &digest)
             && bundle.lacks_issuer_of(certificate, now())

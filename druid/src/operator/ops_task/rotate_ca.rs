@@ -75,7 +75,6 @@ impl Work<'_> {
                     let why = "the Etcd does not use spec.tls.managed; rotate your own CAs in their Secrets (docs/tls.md)";
                     return Err(TaskFailure::CaRotationRefused(why.to_owned()));
                 }
-                // The snapshot before a hibernation is queued behind this task.
                 Ok((spec, _)) if spec.replicas == 0 => {
                     return Err(self.failure("the Etcd is hibernated"));
                 }

@@ -70,6 +70,10 @@ fn only_a_valid_bundle_with_other_cas_replaces_the_pods() {
         // An upgrade alone would restart the containers in place.
         it.perform(Action::Upgrade(0, true));
         assert_eq!(write(it, "ca", "ca.crt", &new).await, 3);
+        // A new operator accepts the defects of a bundle that is in use.
+        remove(it, "configmaps", "a-druid-state");
+        assert_eq!(write(it, "ca", "ca.crt", &format!("{new}  {old}")).await, 0);
+        assert!(!it.errors("a").contains("the CA bundle"));
     });
 }
 
