@@ -2,9 +2,9 @@
 //! manages its data. They are compatible with etcd-wrapper and etcd-backup-restore.
 //!
 //! Start with [`initialize`], which decides with which data a member starts. Related modules:
-//! - Its inputs: [`membership`] (the member list), [`history`] (whether the peers have run), [`marker`] (clean
-//!   shutdown), [`continuity`] (whether the backups continue the data), [`set_back`] (volumes from a snapshot) and
-//!   [`recovery`] (orders after quorum loss).
+//! - Its inputs: [`discovery`] and [`membership`] (the member list), [`history`] (whether the peers have run),
+//!   [`marker`] (clean shutdown), [`continuity`] (whether the backups continue the data), [`set_back`] (volumes from a
+//!   snapshot), [`shared`] (a move), and [`recovery`] and [`fence`] (orders after quorum loss).
 //! - Starting etcd: [`argv`] (Go-style flags), [`handshake`] (when etcd may start) and [`config`].
 //! - Communication with the operator: [`lease`] and [`relay`] (calls through the Lease).
 //! - The HTTP API: [`caller`] (authorization), [`snapshot`], [`member`] and [`metrics`].
@@ -17,11 +17,14 @@ pub mod config;
 pub mod config_file;
 pub mod continuity;
 pub mod defragment;
+pub mod discovery;
+pub mod fence;
 pub mod handshake;
 pub mod history;
 pub mod initialize;
 pub mod kubeconfig;
 pub mod lease;
+pub mod maintenance;
 pub mod marker;
 pub mod member;
 pub mod membership;
@@ -29,5 +32,6 @@ pub mod metrics;
 pub mod recovery;
 pub mod relay;
 pub mod set_back;
+pub mod shared;
 pub mod snapshot;
 pub mod yaml;

@@ -19,6 +19,7 @@ mod initialization;
 mod leader_watch;
 mod leadership;
 pub(crate) mod leases;
+mod maintenance;
 mod members;
 mod metrics;
 mod mounted;
@@ -236,6 +237,7 @@ pub(crate) async fn serve(args: &Args) -> Result<ExitCode, ServerError> {
     let (instruction, instructions) = watch::channel(LeaseInstruction::Nothing);
     tasks.spawn(fence::run(Arc::clone(&initialization), instructions));
     let reports = heartbeat::Reports {
+        maintenance: Arc::default(),
         instruction,
         data: Arc::clone(&initialization.parts().data),
         snapshots: snapshots.clone(),
@@ -290,7 +292,6 @@ impl Prepared {
             leases: Arc::new(Leases::new(environment.api_server()?)),
             metrics: SharedMetrics::new([clients.local_endpoint().as_str()]),
             clients,
-            members: Arc::new(Members::default()),
             leadership,
         };
         let delegate = Arc::new(Delegate {
@@ -314,7 +315,7 @@ impl Prepared {
         let initialization = Arc::new(Initialization::new(Parts {
             source: shared.source.clone(),
             clients: Arc::clone(&shared.clients),
-            members: Arc::clone(&shared.members),
+            members: Members::new(Arc::clone(&shared.clients), Arc::clone(&shared.leases)),
             leases: Arc::clone(&shared.leases),
             delegate: Arc::clone(&delegate),
             metrics: shared.metrics.clone(),
@@ -322,6 +323,9 @@ impl Prepared {
             bootstrap,
             data: Arc::new(data::OnDisk::new(dir, environment.namespace)),
             backups: stored.backups,
+            snapshot_leases: snapshot_leases(args),
+            // Only the pods of a StatefulSet have a Service.
+            requires_lease: args.enable_member_lease_renewal && !args.service_endpoints.is_empty(),
             accept_empty_store: args.accept_empty_store,
         }));
         Ok(Self {
@@ -341,7 +345,6 @@ struct Shared {
     clients: Arc<Clients>,
     leases: Arc<Leases>,
     metrics: SharedMetrics,
-    members: Arc<Members>,
     leadership: watch::Receiver<Leadership>,
 }
 
@@ -357,7 +360,6 @@ impl Shared {
             refresh,
             source: self.source.clone(),
             clients: Arc::clone(&self.clients),
-            members: Arc::clone(&self.members),
             initialization,
             leadership: self.leadership.clone(),
             snapshots,
@@ -380,6 +382,7 @@ impl Shared {
             metrics: self.metrics.clone(),
             schedule,
             deadline: args.etcd_defrag_timeout.0,
+            min_uptime: defragment::MIN_UPTIME,
         };
         tasks.spawn(defragmenter.run(self.leadership.clone()));
         tasks.spawn(metrics::track_cluster_size(
@@ -396,6 +399,7 @@ impl Shared {
             self.leadership.clone(),
         ));
         if args.enable_member_lease_renewal {
+            tasks.spawn(Arc::clone(&reports.maintenance).run(clients()));
             tasks.spawn(heartbeat::run(
                 Arc::clone(&self.leases),
                 clients(),
@@ -413,16 +417,19 @@ impl Shared {
         args: &Args,
         snapshots: Option<&Arc<dyn Snapshots>>,
     ) -> Option<JoinHandle<()>> {
-        let snapshots = snapshots.filter(|_| args.enable_snapshot_lease_renewal)?;
-        let names = leases::Names {
-            full: args.full_snapshot_lease_name.clone(),
-            delta: args.delta_snapshot_lease_name.clone(),
-        };
+        let (snapshots, names) = snapshots.zip(snapshot_leases(args))?;
         let (leases, progress) = (Arc::clone(&self.leases), snapshots.progress());
         Some(tokio::spawn(leases::follow_snapshots(
             leases, names, progress,
         )))
     }
+}
+
+fn snapshot_leases(args: &Args) -> Option<leases::Names> {
+    args.enable_snapshot_lease_renewal.then(|| leases::Names {
+        full: args.full_snapshot_lease_name.clone(),
+        delta: args.delta_snapshot_lease_name.clone(),
+    })
 }
 
 fn certificates(args: &Args) -> Result<Option<Certificates>, CertificateError> {

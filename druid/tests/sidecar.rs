@@ -6,6 +6,7 @@ mod initialization;
 mod leases;
 mod life;
 mod removal_marks;
+mod two_clusters;
 
 use std::fs;
 use std::process::Command;

@@ -189,8 +189,11 @@ impl MountedConfig {
         let client_urls = self.urls(CLIENT_URLS, member)?;
         let mut keys = self.keys.clone();
         let mut set = |key: &str, value: String| keys.insert(key.to_owned(), value.into());
-        set(CLUSTER, self.initial_cluster_for(member, seen));
-        set(STATE, self.state(member, &peer_urls, seen).to_owned());
+        let joined = joined_members(member, &peer_urls, seen);
+        let mut cluster = self.initial_cluster_for(member, seen);
+        cluster.extend(self.unconfigured_entries(joined.unwrap_or_default()));
+        set(CLUSTER, cluster.join(","));
+        set(STATE, joined.map_or("new", |_| "existing").to_owned());
         set(PEER_URLS, peer_urls.join(","));
         set(CLIENT_URLS, client_urls.join(","));
         set("name", member.0.clone());
@@ -198,7 +201,7 @@ impl MountedConfig {
     }
 
     /// Returns `initial-cluster` without the peers that have not been added yet. etcd would refuse to start with them.
-    fn initial_cluster_for(&self, member: &MemberName, seen: &PeerState) -> String {
+    fn initial_cluster_for(&self, member: &MemberName, seen: &PeerState) -> Vec<String> {
         let listed = match seen {
             PeerState::List(listed) if listed.len() > 1 => listed.as_slice(),
             PeerState::List(_) | PeerState::Silent => &[],
@@ -210,21 +213,32 @@ impl MountedConfig {
                     .iter()
                     .any(|it| it.is(name, std::slice::from_ref(url)))
         };
-        let kept: Vec<_> = self
-            .founders
+        self.founders
             .iter()
             .filter(|(name, url)| is_in(name, url))
             .map(|(name, url)| format!("{name}={url}"))
-            .collect();
-        kept.join(",")
+            .collect()
     }
 
-    fn state(&self, member: &MemberName, peer_urls: &[String], seen: &PeerState) -> &'static str {
-        let joins = |it: &Listed| it.learner || (it.name.0.is_empty() && it.is(member, peer_urls));
-        match seen {
-            PeerState::List(listed) if self.several() && listed.iter().any(joins) => "existing",
-            PeerState::List(_) | PeerState::Silent => "new",
+    /// Returns the entries that `initial-cluster` lacks, such as those of the target of a move. etcd joins only if it
+    /// knows every member.
+    fn unconfigured_entries(&self, listed: &[Listed]) -> Vec<String> {
+        let mut entries = Vec::new();
+        for member in listed {
+            if !self
+                .founders
+                .iter()
+                .any(|(name, url)| member.is(name, std::slice::from_ref(url)))
+            {
+                entries.extend(
+                    member
+                        .peer_urls
+                        .iter()
+                        .map(|url| format!("{}={url}", member.id)),
+                );
+            }
         }
+        entries
     }
 
     fn urls(&self, key: &'static str, member: &MemberName) -> Result<Vec<String>, ConfigError> {
@@ -256,6 +270,19 @@ impl MountedConfig {
                 Err(wrong(key.to_owned()))
             }
         }
+    }
+}
+
+/// Returns the member list if the member starts in an existing cluster.
+fn joined_members<'a>(
+    member: &MemberName,
+    peer_urls: &[String],
+    seen: &'a PeerState,
+) -> Option<&'a [Listed]> {
+    let joins = |it: &Listed| it.learner || (it.name.0.is_empty() && it.is(member, peer_urls));
+    match seen {
+        PeerState::List(listed) if listed.len() > 1 && listed.iter().any(joins) => Some(listed),
+        PeerState::List(_) | PeerState::Silent => None,
     }
 }
 

@@ -4,9 +4,10 @@
 //! keeps its data, restores a backup, joins a cluster, bootstraps a new cluster, waits, or refuses to start. `RULES`
 //! lists the rules in order of precedence, and `model` searches the states of a cluster that follows them.
 //!
-//! The rules maintain four invariants:
+//! The rules maintain five invariants:
 //! - Replaced data is moved aside, not deleted.
 //! - A backup replaces intact data only if it continues that data.
+//! - Without a recovery order, the member list of another cluster never replaces intact data.
 //! - Unknown is not the same as absent. An unreachable store is not an empty store, and an unreadable Lease does not
 //!   mean that the member has never run.
 //! - A new cluster is bootstrapped only if no earlier cluster can exist, or if the user has accepted the data loss.
@@ -26,6 +27,7 @@ use super::lease;
 use super::lease::RunHistory;
 use super::recovery::{Instruction, InstructionAction, Memory, Order, OrderProgress};
 use super::set_back::{PeerData, only_lags};
+use super::shared::{Mark, RETIRED, Sharing};
 use crate::backup::history::History;
 use crate::etcd::Revision;
 use crate::etcd::member::MemberName;
@@ -58,6 +60,7 @@ pub struct StartInputs {
     pub peers: Option<Vec<PeerData>>,
     /// Whether `initial-cluster` lists more than one member.
     pub is_multi_member: bool,
+    pub sharing: Sharing,
     pub origin: Origin,
     /// A member of the running cluster that `initial-cluster` does not list.
     pub unknown_member: Option<MemberName>,
@@ -162,6 +165,9 @@ pub enum Store {
     None,
     /// The store has not been listed yet.
     NotYet,
+    /// A brief attempt to list the store has failed, and the Leases record this as its last revision. That suffices
+    /// only to keep intact data.
+    Recorded(Revision),
     /// Listing the store failed.
     Unknown(String),
     /// The store contains no snapshots.
@@ -185,9 +191,11 @@ pub enum Cluster {
     Added,
     /// The member was never added, or was removed.
     NotListed,
+    /// The member is not listed, and has the intact data of a voter in a cluster with another ID.
+    OtherCluster,
     /// Another running member has the same name.
     Taken,
-    /// A member of this name is listed, but the local data has a different member ID.
+    /// A member of this name is listed, but the local data has a different member ID or cluster ID.
     OtherData,
     /// The member is listed as a learner with different peer URLs.
     Elsewhere,
@@ -262,6 +270,21 @@ pub enum Action {
     Rejoin,
 }
 
+impl Action {
+    /// Returns whether the member receives its data from a running cluster.
+    pub fn joins(self) -> bool {
+        match self {
+            Self::Follow | Self::Join | Self::Rejoin => true,
+            Self::Keep
+            | Self::Alone
+            | Self::Rebuild
+            | Self::Begin
+            | Self::Restore
+            | Self::Clone => false,
+        }
+    }
+}
+
 /// Why the start is postponed. The initialization stays in progress and continues when the condition clears.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum Wait {
@@ -275,6 +298,23 @@ pub enum Wait {
     /// The operator is about to delete the pod.
     #[error("this member has left the cluster because spec.replicas was reduced")]
     Left,
+    #[error(
+        "this member does not start because its cluster has moved to another Etcd (Lease annotation {RETIRED}); set \
+         spec.replicas to 0, or delete this Etcd"
+    )]
+    Retired,
+    #[error(
+        "this member has no usable data, and shares its cluster with another Etcd (Lease annotation {} or {}), so it \
+         restores no backup; start enough members of both Etcds for a quorum, or run kubectl druid recover",
+        Mark::Observed.annotation(),
+        Mark::Announced.annotation()
+    )]
+    Shared,
+    #[error(
+        "this member needs new data, and cannot read its Lease to check whether it was replaced or its cluster has \
+         moved: {why}"
+    )]
+    ReplacementUnverified { why: String },
     #[error(
         "cannot join the existing cluster because none of its members responds; check that its clientEndpoints \
          are reachable from this pod and that both sides trust each other's certificates"
@@ -330,6 +370,11 @@ pub enum Refusal {
          data directory aside so that the member rejoins"
     )]
     OtherData,
+    #[error(
+        "the cluster that responds has a different cluster ID than this member's data, which was left unchanged; if \
+         that cluster is outdated, stop its members; if the data is outdated, delete this member's PVC and pod"
+    )]
+    OtherCluster,
     /// The store may contain newer data than the volume.
     #[error("cannot read the backup store: {why}; check its credentials and endpoint")]
     StoreUnknown { why: String },
@@ -392,6 +437,9 @@ impl Wait {
             Self::Held { .. } | Self::HoldUnverified { .. } | Self::Left => Duration::from_secs(1),
             Self::Lease { .. }
             | Self::Source
+            | Self::Retired
+            | Self::Shared
+            | Self::ReplacementUnverified { .. }
             | Self::UnknownMember { .. }
             | Self::Unlisted { .. }
             | Self::Member { .. }
@@ -407,8 +455,9 @@ impl Wait {
 type Rule = fn(&StartInputs) -> Result<Option<Decision>, Probe>;
 
 /// The rules in order of precedence. The first decision wins, so each rule may assume that no earlier rule applies.
-const RULES: [Rule; 13] = [
+const RULES: [Rule; 15] = [
     refuse_foreign_volume,
+    stay_retired,
     follow_recovery_order,
     refuse_locked_database,
     check_membership,
@@ -417,6 +466,7 @@ const RULES: [Rule; 13] = [
     rejoin_running_cluster,
     wait_for_existing_cluster,
     rebuild_wal,
+    wait_for_shared_cluster,
     restore_backup,
     refuse_data_loss,
     clone_source_store,
@@ -444,6 +494,13 @@ fn refuse_foreign_volume(inputs: &StartInputs) -> Result<Option<Decision>, Probe
             owner: owner.clone(),
         }),
     })
+}
+
+/// Keeps the source of a finished move stopped. A hold does that too, and reports the data to the recovery.
+fn stay_retired(inputs: &StartInputs) -> Result<Option<Decision>, Probe> {
+    let memory = inputs.memory.as_ref();
+    let holds = matches!(&inputs.instruction, LeaseInstruction::Order(it) if it.follow(memory) == InstructionAction::Hold);
+    Ok((inputs.sharing.is_retired && !holds).then_some(Decision::Wait(Wait::Retired)))
 }
 
 /// Follows the instruction of a recovery, regardless of the state of the data.
@@ -488,7 +545,7 @@ fn follow_recovery_order(inputs: &StartInputs) -> Result<Option<Decision>, Probe
             Cluster::Listed | Cluster::SetBack | Cluster::OtherData | Cluster::Elsewhere,
         ) => obey(Action::Rejoin),
         (Order::Join, Cluster::Added) => obey(Action::Follow),
-        (Order::Join, Cluster::NotListed) => obey(Action::Join),
+        (Order::Join, Cluster::NotListed | Cluster::OtherCluster) => obey(Action::Join),
         (Order::Join, Cluster::Silent) => refuse(Refusal::NoClusterToJoin),
     })
 }
@@ -504,16 +561,17 @@ fn refuse_locked_database(inputs: &StartInputs) -> Result<Option<Decision>, Prob
     Ok(locked.then_some(Decision::Refuse(Refusal::Locked)))
 }
 
-/// Checks this member against the member list of a multi-member cluster. The list is authoritative: a member that is
-/// not listed must join as a new member, even if its data is intact.
+/// Checks this member against the member list of a multi-member cluster. The list of its own cluster is authoritative:
+/// a member that is not listed must join as a new member, even if its data is intact.
 fn check_membership(inputs: &StartInputs) -> Result<Option<Decision>, Probe> {
-    if !inputs.is_multi_member {
+    if !inputs.has_peers() {
         return Ok(None);
     }
     Ok(match (inputs.cluster, &inputs.data) {
         (Cluster::NotYet, _) => return Err(Probe::Cluster),
         (Cluster::Taken, _) => refuse(Refusal::NameTaken),
         (Cluster::OtherData, _) => refuse(Refusal::OtherData),
+        (Cluster::OtherCluster, _) => refuse(Refusal::OtherCluster),
         // A scale-in may have removed the member, and only the Lease records that. Waiting for the Lease is safe,
         // because the cluster is available without this member.
         (Cluster::NotListed, _) => match &inputs.instruction {
@@ -528,14 +586,12 @@ fn check_membership(inputs: &StartInputs) -> Result<Option<Decision>, Probe> {
             | LeaseInstruction::Order(_)
             | LeaseInstruction::KeepVolumes(_)
             | LeaseInstruction::Malformed { leaves: false, .. } => {
-                Some(join_if_members_known(inputs, Action::Join))
+                Some(join_if_members_known(inputs))
             }
         },
         // The peers may have to reach the learner before it can be promoted. Updating its peer URLs is not an option:
         // before etcd 3.5.31 and 3.6.12, a learner whose URLs were changed never becomes a voter.
-        (Cluster::Elsewhere | Cluster::SetBack, _) => {
-            Some(join_if_members_known(inputs, Action::Rejoin))
-        }
+        (Cluster::Elsewhere | Cluster::SetBack, _) => Some(replace_data(inputs, Action::Rejoin)),
         (Cluster::Added, Data::Absent | Data::Incomplete) => Some(Decision::Do(Action::Follow)),
         (Cluster::Added | Cluster::Listed | Cluster::Silent, _) => None,
     })
@@ -547,12 +603,12 @@ fn check_membership(inputs: &StartInputs) -> Result<Option<Decision>, Probe> {
 /// writes in the store.
 fn wait_if_behind_store(inputs: &StartInputs) -> Result<Option<Decision>, Probe> {
     let (true, Cluster::Silent, Data::Readable { database, log, .. }) =
-        (inputs.is_multi_member, inputs.cluster, &inputs.data)
+        (inputs.has_peers(), inputs.cluster, &inputs.data)
     else {
         return Ok(None);
     };
     let newest = match inputs.store {
-        Store::NotYet => return Err(Probe::Store),
+        Store::NotYet | Store::Recorded(_) => return Err(Probe::Store),
         Store::Holds(newest) if newest > *database => newest,
         Store::Holds(_) | Store::None | Store::Empty | Store::Unknown(_) | Store::Contested(_) => {
             return Ok(None);
@@ -590,19 +646,25 @@ fn keep_intact_data(inputs: &StartInputs) -> Result<Option<Decision>, Probe> {
 /// Replaces missing or corrupt data by rejoining the running cluster, which replicates its data to the member.
 fn rejoin_running_cluster(inputs: &StartInputs) -> Result<Option<Decision>, Probe> {
     let is_member = matches!(inputs.cluster, Cluster::Listed | Cluster::Added);
-    Ok(
-        (inputs.is_multi_member && is_member)
-            .then(|| join_if_members_known(inputs, Action::Rejoin)),
-    )
+    Ok((inputs.has_peers() && is_member).then(|| replace_data(inputs, Action::Rejoin)))
 }
 
-/// Joins the cluster, or waits if the cluster has a member that `initial-cluster` does not list.
-///
-/// etcd does not start unless its configuration lists every member, and the stranded learner would block other joins.
-/// The check also keeps out a member that was removed after its cluster migrated to another Etcd.
-fn join_if_members_known(inputs: &StartInputs, action: Action) -> Decision {
+/// Joins the cluster, or waits if the cluster has a member that `initial-cluster` does not list. That keeps out a
+/// member that was removed after its cluster moved to another Etcd, even if its Lease was recreated.
+fn join_if_members_known(inputs: &StartInputs) -> Decision {
     match inputs.unknown_member.clone() {
-        Some(member) => Decision::Wait(Wait::UnknownMember { member }),
+        Some(member) if !inputs.sharing.is_rejoining => {
+            Decision::Wait(Wait::UnknownMember { member })
+        }
+        Some(_) | None => Decision::Do(Action::Join),
+    }
+}
+
+/// Restores or rejoins once the Lease is readable. A restore could otherwise start a second cluster during a move, and a
+/// force-deleted pod, whose token is invalid, could remove its successor.
+fn replace_data(inputs: &StartInputs, action: Action) -> Decision {
+    match inputs.sharing.unknown.clone() {
+        Some(why) => Decision::Wait(Wait::ReplacementUnverified { why }),
         None => Decision::Do(action),
     }
 }
@@ -610,7 +672,7 @@ fn join_if_members_known(inputs: &StartInputs, action: Action) -> Decision {
 /// Waits indefinitely for the existing cluster that the member is configured to join. That cluster is the only valid
 /// source of data, so the member must not rebuild, restore or bootstrap.
 fn wait_for_existing_cluster(inputs: &StartInputs) -> Result<Option<Decision>, Probe> {
-    let joins_existing = inputs.is_multi_member && inputs.origin == Origin::Existing;
+    let joins_existing = inputs.has_peers() && inputs.origin == Origin::Existing;
     Ok(joins_existing.then_some(Decision::Wait(Wait::Source)))
 }
 
@@ -634,6 +696,15 @@ fn rebuild_wal(inputs: &StartInputs) -> Result<Option<Decision>, Probe> {
     })
 }
 
+/// Keeps a member from restoring or bootstrapping while the members of another Etcd may have the cluster's data.
+fn wait_for_shared_cluster(inputs: &StartInputs) -> Result<Option<Decision>, Probe> {
+    Ok(inputs
+        .sharing
+        .shared
+        .is_some()
+        .then_some(Decision::Wait(Wait::Shared)))
+}
+
 /// Restores a single member from the backup store. In a multi-member cluster the start is refused instead, because the
 /// restored member would form a second cluster.
 fn restore_backup(inputs: &StartInputs) -> Result<Option<Decision>, Probe> {
@@ -643,14 +714,14 @@ fn restore_backup(inputs: &StartInputs) -> Result<Option<Decision>, Probe> {
         DataCondition::Behind(why) | DataCondition::Broken(why) => why,
     };
     Ok(match &inputs.store {
-        Store::NotYet => return Err(Probe::Store),
+        Store::NotYet | Store::Recorded(_) => return Err(Probe::Store),
         Store::None | Store::Empty => None,
         Store::Unknown(why) => refuse(Refusal::StoreUnknown { why: why.clone() }),
-        Store::Holds(_) | Store::Contested(_) if inputs.is_multi_member => {
+        Store::Holds(_) | Store::Contested(_) if inputs.has_peers() => {
             refuse(Refusal::NoQuorum { why })
         }
         Store::Contested(why) => refuse(Refusal::StoreContested { why: why.clone() }),
-        Store::Holds(_) => Some(Decision::Do(Action::Restore)),
+        Store::Holds(_) => Some(replace_data(inputs, Action::Restore)),
     })
 }
 
@@ -664,7 +735,7 @@ fn refuse_data_loss(inputs: &StartInputs) -> Result<Option<Decision>, Probe> {
     if !broken && inputs.ran != RunHistory::Before {
         return Ok(None);
     }
-    Ok(if inputs.is_multi_member {
+    Ok(if inputs.has_peers() {
         refuse(Refusal::NoQuorum { why })
     } else if inputs.accept_empty_store {
         Some(Decision::Do(Action::Begin))
@@ -684,7 +755,7 @@ fn clone_source_store(inputs: &StartInputs) -> Result<Option<Decision>, Probe> {
         return Ok(None);
     }
     Ok(match &inputs.ran {
-        _ if inputs.is_multi_member => refuse(Refusal::CloneOfSeveral),
+        _ if inputs.has_peers() => refuse(Refusal::CloneOfSeveral),
         RunHistory::Before => refuse(Refusal::DataLost),
         RunHistory::Unknown(why) => Some(Decision::Wait(Wait::Lease { why: why.clone() })),
         RunHistory::NotKept if inputs.store == Store::None => refuse(Refusal::CloneUnproven),
@@ -696,14 +767,14 @@ fn clone_source_store(inputs: &StartInputs) -> Result<Option<Decision>, Probe> {
 fn require_no_previous_cluster(inputs: &StartInputs) -> Result<Option<Decision>, Probe> {
     // A single member with a backup store takes a full snapshot when it first starts. An empty store therefore shows
     // that the member has never run, even if the Lease is unreadable.
-    let never_ran = !inputs.is_multi_member && inputs.store == Store::Empty;
+    let never_ran = !inputs.has_peers() && inputs.store == Store::Empty;
     if let RunHistory::Unknown(why) = &inputs.ran
         && !never_ran
     {
         let why = why.clone();
         return Ok(Some(Decision::Wait(Wait::Lease { why })));
     }
-    if !inputs.is_multi_member {
+    if !inputs.has_peers() {
         return Ok(None);
     }
     Ok(match &inputs.others {
@@ -750,17 +821,19 @@ fn assess_data(inputs: &StartInputs) -> Result<DataCondition, Probe> {
             deep,
         } => (*database, log, deep),
     };
-    if !inputs.is_multi_member {
-        let is_store_ahead = matches!(inputs.store, Store::Holds(newest) if newest > database);
+    if !inputs.has_peers() {
+        let is_store_ahead = matches!(inputs.store, Store::Holds(newest) | Store::Recorded(newest) if newest > database);
         let reached = match log {
             _ if !is_store_ahead => database,
             OnDemand::NotYet => return Err(Probe::Log),
             OnDemand::Broken(why) => return Ok(DataCondition::Broken(why.clone())),
             OnDemand::Found(reached) => *reached,
         };
-        let condition = compare_with_store(inputs, reached)?;
-        if !matches!(condition, DataCondition::Intact) {
-            return Ok(condition);
+        if !matches!(inputs.store, Store::Recorded(newest) if newest <= reached) {
+            let condition = compare_with_store(inputs, reached)?;
+            if !matches!(condition, DataCondition::Intact) {
+                return Ok(condition);
+            }
         }
     }
     match deep {
@@ -773,7 +846,7 @@ fn assess_data(inputs: &StartInputs) -> Result<DataCondition, Probe> {
 /// Assesses usable data that reaches a revision.
 fn compare_with_store(inputs: &StartInputs, reached: Revision) -> Result<DataCondition, Probe> {
     let newest = match &inputs.store {
-        Store::NotYet => return Err(Probe::Store),
+        Store::NotYet | Store::Recorded(_) => return Err(Probe::Store),
         Store::Unknown(why) => return Ok(store_unavailable(why)),
         Store::Holds(newest) if *newest > reached => *newest,
         Store::Holds(_) | Store::None | Store::Empty | Store::Contested(_) => {
@@ -802,6 +875,11 @@ fn store_unavailable(why: &str) -> DataCondition {
 }
 
 impl StartInputs {
+    /// Returns whether the cluster has other members, in this Etcd or in another.
+    pub fn has_peers(&self) -> bool {
+        self.is_multi_member || self.sharing.shared.is_some()
+    }
+
     /// Returns the progress to report for a recovery order that `decision` does not execute, because the order is
     /// already complete or cannot be executed. The caller reports holds and executed orders itself.
     pub fn skipped_order_progress(&self, decision: &Decision) -> Option<OrderProgress> {

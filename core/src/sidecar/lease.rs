@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 
 use super::relay;
 use crate::etcd::Revision;
+use crate::etcd::data_dir::ClusterId;
 use crate::etcd::member::MemberId;
 use crate::lines::excerpt;
 
@@ -55,6 +56,12 @@ impl LeaseState {
         }
     }
 
+    /// Returns the cluster in which the member of a member Lease ran last.
+    pub fn cluster(&self) -> Option<ClusterId> {
+        let id = self.holder.as_deref()?.split(':').nth(1)?;
+        u64::from_str_radix(id, 16).ok().map(ClusterId)
+    }
+
     /// Returns whether the Lease's member has ever run.
     pub fn ran(&self) -> RunHistory {
         match self.holder {
@@ -62,6 +69,19 @@ impl LeaseState {
             None => RunHistory::Never,
         }
     }
+}
+
+/// Returns the last backed-up revision of `cluster`, if the Leases know it. They do not if they were recreated, or if
+/// a restore has replaced that cluster.
+pub fn backed_up(
+    cluster: ClusterId,
+    member: &LeaseState,
+    full: &LeaseState,
+    delta: &LeaseState,
+) -> Option<Revision> {
+    let revision = |lease: &LeaseState| lease.holder.as_deref()?.parse::<i64>().ok();
+    Revision::new(revision(full)?.max(revision(delta)?))
+        .filter(|_| member.cluster() == Some(cluster))
 }
 
 /// Returns whether the Lease forbids the member to rejoin.
@@ -248,6 +268,19 @@ mod tests {
             heartbeat(&beat, now())["metadata"]["annotations"][TLS_ENABLED],
             "false"
         );
+    }
+
+    #[test]
+    fn backed_up_revision_requires_all_leases_and_the_same_cluster() {
+        let of = |member, full, delta| {
+            backed_up(ClusterId(0xab), &holds(member), &holds(full), &holds(delta))
+        };
+        assert_eq!(of("1:ab:Leader", "5", "9"), Some(revision(9)));
+        assert_eq!(of("1:ab:Leader", "5", "0"), Some(revision(5)));
+        assert_eq!(of("1:ab:Leader", "5", ""), None);
+        assert_eq!(of("1:ab:Leader", "", "9"), None);
+        assert_eq!(of("1:cd:Leader", "5", "9"), None);
+        assert_eq!(of("1:Leader", "5", "9"), None);
     }
 
     #[test]

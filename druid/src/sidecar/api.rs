@@ -6,7 +6,6 @@ use std::time::Duration;
 use druid_core::etcd::Revision;
 use druid_core::sidecar::caller::{Caller, allowed};
 use druid_core::sidecar::initialize::Mode;
-use druid_core::sidecar::membership::PeerState;
 use druid_core::sidecar::metrics::Gauge;
 use druid_core::sidecar::recovery::test_restore::{CAPACITY_ROUTE, POINT_ROUTE, RestoreTarget};
 use http::header::RETRY_AFTER;
@@ -20,7 +19,6 @@ use super::clients::Clients;
 use super::delegate::{self, Delegate};
 use super::initialization::Initialization;
 use super::leadership::{Leadership, Refresh};
-use super::members::Members;
 use super::metrics::SharedMetrics;
 use super::mounted::{MountedError, Source};
 use super::parts::{self, BoxFuture, NoSnapshot, Snapshots};
@@ -49,7 +47,6 @@ enum RenderError {
 pub(crate) struct Api {
     pub(crate) source: Source,
     pub(crate) clients: Arc<Clients>,
-    pub(crate) members: Arc<Members>,
     pub(crate) initialization: Arc<Initialization>,
     pub(crate) leadership: watch::Receiver<Leadership>,
     pub(crate) refresh: Refresh,
@@ -273,12 +270,8 @@ impl Api {
 
     async fn render(&self) -> Result<String, RenderError> {
         let config = self.source.member_config()?;
-        let seen = if config.file.several() {
-            let recent = self.members.recent(&self.clients.service()).await;
-            recent.ok_or(RenderError::NoList)?
-        } else {
-            PeerState::Silent
-        };
+        let seen = self.initialization.parts().peers_to_render(&config).await;
+        let seen = seen.ok_or(RenderError::NoList)?;
         let rendered = config.file.render(&config.name, &seen);
         let rendered = rendered.map_err(|error| self.source.error(error))?;
         let isolated = self

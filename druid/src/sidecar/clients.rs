@@ -83,6 +83,13 @@ impl Clients {
         })
     }
 
+    /// Returns the clients for the cluster endpoints, and for those of `urls` that are valid.
+    pub(crate) fn service_and(&self, urls: &[String]) -> Vec<Client> {
+        let mut all = self.service();
+        all.extend(urls.iter().filter_map(|it| self.at(it).ok()));
+        all
+    }
+
     /// Creates a client for `url`.
     pub(crate) fn at(&self, url: &str) -> Result<Client, ClientsError> {
         let endpoint: Endpoint = url.parse().map_err(|source| ClientsError::Endpoint {

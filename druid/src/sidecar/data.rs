@@ -13,7 +13,8 @@ use druid_core::sidecar::backup_report::RestoreReport;
 use druid_core::sidecar::continuity::LocalHistory;
 use druid_core::sidecar::initialize::{Data, OnDemand, Probe, Volume};
 use druid_core::sidecar::recovery::{MemberData, Memory};
-use druid_core::sidecar::set_back;
+use druid_core::sidecar::shared::VolumeRecord;
+use druid_core::sidecar::{fence, set_back};
 
 use super::parts::{self, BoxFuture};
 use crate::clock;
@@ -166,6 +167,21 @@ impl parts::DataDir for OnDisk {
     fn held(&self) -> BoxFuture<'_, Result<bool, String>> {
         let dir = self.dir.clone();
         Box::pin(blocking(move || dir.held()))
+    }
+
+    fn shared(&self) -> BoxFuture<'_, Result<Option<VolumeRecord>, String>> {
+        let dir = self.dir.clone();
+        Box::pin(blocking(move || dir.shared()))
+    }
+
+    fn remember_shared(&self, record: Option<VolumeRecord>) -> BoxFuture<'_, Result<(), String>> {
+        let dir = self.dir.clone();
+        Box::pin(blocking(move || dir.remember_shared(record.as_ref())))
+    }
+
+    fn fence(&self) -> BoxFuture<'_, Result<(), String>> {
+        let path = self.dir.file(fence::MARKER);
+        Box::pin(blocking(move || fs::write(path, "")))
     }
 
     fn hold(&self, held: bool) -> BoxFuture<'_, Result<(), String>> {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use druid_core::etcd::cluster::ClusterState;
 use druid_core::etcd::member::MemberName;
 use druid_core::sidecar::defragment::{
     Answered, DefragmentScope, Next, Round, may_continue, require_healthy, require_same_version,
@@ -28,6 +29,8 @@ const RETRY_INTERVAL: Duration = Duration::from_mins(1);
 const MAX_SLEEP: Duration = Duration::from_mins(1);
 /// After this many failures, the round is abandoned until the next scheduled time.
 const MAX_ATTEMPTS: u32 = 30;
+/// A rolling update that keeps the etcd version shows only in recent restarts, and all members are healthy between two.
+pub(super) const MIN_UPTIME: Duration = Duration::from_mins(5);
 
 #[derive(Debug, Error)]
 #[error(
@@ -64,6 +67,7 @@ pub(crate) struct Defragmenter {
     pub(crate) schedule: Schedule,
     /// The timeout for one member.
     pub(crate) deadline: Duration,
+    pub(crate) min_uptime: Duration,
 }
 
 impl Defragmenter {
@@ -148,29 +152,47 @@ impl Defragmenter {
     /// Returns the status and client of every member. Fails if a member is unhealthy, because a task or another sidecar
     /// may be defragmenting it.
     async fn healthy_members(&self) -> Result<Vec<(Answered, Client)>, String> {
-        let local = self.clients.local();
-        let listed = local.member_list(REQUEST_TIMEOUT).await;
-        let listed = listed.map_err(|error| error.to_string())?;
-        let mut members = Vec::new();
-        for member in listed {
-            if member.client_urls.is_empty() {
-                return Err(format!("member {} has not started yet", member.id));
+        let (members, seen) = healthy_cluster(&self.clients).await?;
+        for (name, client) in members.iter().filter(|_| members.len() > 1) {
+            let started = client
+                .http()
+                .start_time(REQUEST_TIMEOUT)
+                .await
+                .map_err(|error| error.to_string())?;
+            let now = clock::now().as_second().unsigned_abs();
+            if started.is_some_and(|it| now.abs_diff(it) < self.min_uptime.as_secs()) {
+                return Err(format!(
+                    "member {name} has just started; a rolling update may be in progress"
+                ));
             }
-            let client = self
-                .clients
-                .one_of(&member.client_urls, REQUEST_TIMEOUT)
-                .await?;
-            members.push((MemberName(member.id.to_string()), client));
         }
-        let seen = observe::etcd(&members, REQUEST_TIMEOUT).await;
-        let well = require_healthy(&seen).and_then(|()| require_same_version(&seen));
-        well.map_err(|blocker| blocker.to_string())?;
         let answered = |(name, client): (MemberName, Client)| {
             let status = seen.members.get(&name)?.status()?;
             Some((Answered::from(status), client))
         };
         Ok(members.into_iter().filter_map(answered).collect())
     }
+}
+
+/// Returns a client for every listed member, and their state. Fails unless all are healthy and run the same version.
+pub(super) async fn healthy_cluster(
+    clients: &Clients,
+) -> Result<(Vec<(MemberName, Client)>, ClusterState), String> {
+    let local = clients.local();
+    let listed = local.member_list(REQUEST_TIMEOUT).await;
+    let listed = listed.map_err(|error| error.to_string())?;
+    let mut members = Vec::new();
+    for member in listed {
+        if member.client_urls.is_empty() {
+            return Err(format!("member {} has not started yet", member.id));
+        }
+        let client = clients.one_of(&member.client_urls, REQUEST_TIMEOUT).await?;
+        members.push((MemberName(member.id.to_string()), client));
+    }
+    let seen = observe::etcd(&members, REQUEST_TIMEOUT).await;
+    let well = require_healthy(&seen).and_then(|()| require_same_version(&seen));
+    well.map_err(|blocker| blocker.to_string())?;
+    Ok((members, seen))
 }
 
 async fn sleep_until(slot: Timestamp) {
@@ -255,12 +277,15 @@ mod tests {
             sizes
         };
         let metrics = SharedMetrics::new([]);
-        let defragmenter = Defragmenter {
+        let mut defragmenter = Defragmenter {
             clients: Arc::clone(&clients),
             metrics: metrics.clone(),
             schedule: Schedule::parse("0 0 * * *").unwrap(),
             deadline: D,
+            min_uptime: MIN_UPTIME,
         };
+        assert!(defragmenter.healthy_members().await.is_err());
+        defragmenter.min_uptime = Duration::ZERO;
         cluster.nodes[2].stop();
         let mut round = Round::new(DefragmentScope::Worthwhile);
         assert!(defragmenter.continue_round(&mut round).await.is_err());

@@ -39,5 +39,12 @@ async fn stop_unless_joined(parts: &Parts, instruction: &LeaseInstruction) -> Re
     // The hold keeps etcd stopped if the Lease becomes unreadable again.
     let held = parts.data.hold(true).await;
     let port = wrapper_port(&parts.leases, &parts.source).await;
-    stop_etcd(&parts.clients, port).await.and(held)
+    if let Err(why) = stop_etcd(&parts.clients, port).await {
+        tracing::warn!(
+            why,
+            "the stop request failed; requesting the stop through the volume"
+        );
+        parts.data.fence().await?;
+    }
+    held
 }

@@ -3,16 +3,20 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use druid_core::etcd::data_dir::ClusterId;
 use druid_core::etcd::member::MemberId;
 use druid_core::sidecar::backup_report::standing_patch;
 use druid_core::sidecar::initialize::LeaseInstruction;
 use druid_core::sidecar::lease::{self, Heartbeat};
+use druid_core::sidecar::shared::{Mark, Shared, VolumeRecord};
 use tokio::sync::watch;
 
 use super::api_server::ApiServer;
 use super::clients::Clients;
 use super::leadership::Leadership;
 use super::leases::{DEADLINE, Leases};
+use super::maintenance::Monitor;
+use super::members::listed;
 use super::mounted::Source;
 use super::parts::{DataDir, Snapshots};
 use crate::clock;
@@ -20,6 +24,7 @@ use crate::clock;
 /// What a heartbeat exchanges besides the member's role. The backup reports are thus retried without extra requests.
 #[derive(Debug)]
 pub(crate) struct Reports {
+    pub(crate) maintenance: Arc<Monitor>,
     pub(crate) data: Arc<dyn DataDir>,
     pub(crate) snapshots: Option<Arc<dyn Snapshots>>,
     /// Receives the instruction in the Lease once per period.
@@ -84,13 +89,10 @@ async fn renew_member_lease(
     let text = |error: crate::etcd::Error| error.to_string();
     let status = local.status(DEADLINE).await.map_err(text)?;
     // A learner does not serve the member list, so fall back to the configured URLs.
-    let peer_urls = match local.member_list(DEADLINE).await {
-        Ok(listed) => listed
-            .into_iter()
-            .find(|member| member.id == status.id)
-            .map_or(config.peer_urls, |member| member.peer_urls),
-        Err(_) => config.peer_urls,
-    };
+    let members = local.member_list(DEADLINE).await.unwrap_or_default();
+    let members: Vec<_> = members.into_iter().map(listed).collect();
+    let own = members.iter().find(|it| it.id == status.id);
+    let peer_urls = own.map_or(config.peer_urls, |it| it.peer_urls.clone());
     let beat = Heartbeat {
         member: status.id,
         cluster: status.cluster,
@@ -98,6 +100,22 @@ async fn renew_member_lease(
         peer_urls,
     };
     let mut patch = lease::heartbeat(&beat, clock::now());
+    reports.maintenance.report(&status, &mut patch);
+    // etcd lists members only with quorum, so a member that is cut off or removed keeps its mark.
+    if own.is_some() {
+        let shared = Shared::observe(&config.name, ClusterId(status.cluster), &members);
+        lease::annotate(&mut patch, &Mark::Observed.patch(shared.as_ref()));
+        let record = shared.map(|shared| VolumeRecord {
+            shared,
+            is_rejoining: false,
+        });
+        if let Err(error) = reports.data.remember_shared(record).await {
+            tracing::warn!(
+                error,
+                "recording the other Etcd's members on the volume failed"
+            );
+        }
+    }
     let standing = reports.snapshots.as_ref().and_then(|it| it.standing());
     lease::annotate(&mut patch, &standing_patch(standing.as_ref()));
     let restore = reports.data.unpublished_restore().await;
@@ -106,6 +124,7 @@ async fn renew_member_lease(
     }
     let renewed = api.patched(&config.name.0, &patch, DEADLINE).await;
     let lease = renewed.map_err(|error| error.to_string())?;
+    reports.maintenance.renewed(&status, &lease);
     reports
         .instruction
         .send_replace(LeaseInstruction::of(&lease));

@@ -4,13 +4,13 @@
 //! A result is kept until the next initialization is requested. A success is also reset once etcd is seen running,
 //! because every start of etcd requires its own initialization.
 
+mod join;
 mod probes;
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use druid_core::etcd::Revision;
-use druid_core::etcd::member::MemberId;
 use druid_core::etcd::member_files::MemberFiles;
 use druid_core::sidecar::backup_report::RestoreReport;
 use druid_core::sidecar::handshake::Status;
@@ -19,7 +19,6 @@ use druid_core::sidecar::initialize::{
     Action, Cluster, Data, Decision, LeaseInstruction, Mode, OnDemand, Origin, Probe, Refusal,
     StartInputs, Store, Wait, decide,
 };
-use druid_core::sidecar::membership::Listed;
 use druid_core::sidecar::metrics::{Restore, Work};
 use thiserror::Error;
 use tokio::sync::watch;
@@ -28,8 +27,8 @@ use super::bootstrap::Bootstrap;
 use super::clients::Clients;
 use super::data::blocking;
 use super::delegate::Delegate;
-use super::leases::Leases;
-use super::members::{Members, listed};
+use super::leases::{Leases, MemberLease, Names};
+use super::members::Members;
 use super::metrics::SharedMetrics;
 use super::mounted::{MemberConfig, MountedError, Source};
 use super::parts::{Backups, DataDir, RestoreRequest, Target};
@@ -37,22 +36,9 @@ use super::seed::Seed;
 use crate::etcd;
 use probes::KnownBackups;
 
-/// The timeout for reading or changing the member list.
-const MEMBERSHIP_TIMEOUT: Duration = Duration::from_secs(10);
 /// The message in the member Lease after a rebuild.
 const REBUILT_MESSAGE: &str = "the WAL was corrupt and was rebuilt from its readable part; the latest writes may be \
     lost; the corrupt data is kept next to the data directory";
-/// The delays between attempts to join as a learner. etcd rejects the request while another learner exists, or until
-/// its members have been connected for 5 s.
-const JOIN_RETRY_DELAYS: [Duration; 6] = [
-    Duration::from_secs(1),
-    Duration::from_secs(2),
-    Duration::from_secs(3),
-    Duration::from_secs(5),
-    Duration::from_secs(5),
-    Duration::from_secs(5),
-];
-
 /// Why etcd must not start.
 #[derive(Debug, Error)]
 pub(crate) enum InitError {
@@ -72,6 +58,11 @@ pub(crate) enum InitError {
     Bootstrap(String),
     #[error("cannot join the cluster: {0}")]
     Join(etcd::Error),
+    #[error(
+        "cannot join the cluster ({error}): etcd adds no member while another is down, and there is no response from \
+         {down}; start that member, or, if it is lost, run kubectl druid replace for it"
+    )]
+    JoinBlocked { error: etcd::Error, down: String },
     #[error("cannot join because the cluster does not respond; the join will be retried")]
     Silent,
 }
@@ -81,7 +72,7 @@ pub(crate) enum InitError {
 pub(crate) struct Parts {
     pub(crate) source: Source,
     pub(crate) clients: Arc<Clients>,
-    pub(crate) members: Arc<Members>,
+    pub(crate) members: Members,
     pub(crate) leases: Arc<Leases>,
     pub(crate) delegate: Arc<Delegate>,
     pub(crate) metrics: SharedMetrics,
@@ -89,6 +80,9 @@ pub(crate) struct Parts {
     pub(crate) backups: Option<Arc<dyn Backups>>,
     pub(crate) bootstrap: Option<Bootstrap>,
     pub(crate) seed: Arc<Seed>,
+    pub(crate) snapshot_leases: Option<Names>,
+    /// Whether a restore or a rejoin waits for the member Lease.
+    pub(crate) requires_lease: bool,
     pub(crate) accept_empty_store: bool,
 }
 
@@ -148,6 +142,7 @@ impl Initialization {
                 Ok(Ok(())) => Status::Successful,
                 Ok(Err(error)) => {
                     tracing::error!(%error, "initialization failed; etcd cannot start");
+                    parts.report_disk_fault().await;
                     parts.report_start(&error.to_string()).await;
                     Status::Failed
                 }
@@ -183,6 +178,9 @@ impl Parts {
             let (inputs, decision) = self.decide(&config, mode, &mut known).await?;
             if let Some(progress) = inputs.skipped_order_progress(&decision) {
                 self.report(&inputs.instruction, progress, &config).await;
+            }
+            if let Decision::Do(action) | Decision::Obey(_, action) = decision {
+                self.record_join(&inputs.sharing, action).await?;
             }
             let wait = match decision {
                 Decision::Do(action) => {
@@ -232,7 +230,9 @@ impl Parts {
         known: &mut KnownBackups,
     ) -> Result<(StartInputs, Decision), InitError> {
         let started = Instant::now();
-        let mut inputs = self.start_inputs(config, mode).await?;
+        let lease = self.lease(config).await?;
+        let leased = lease.cluster;
+        let mut inputs = self.start_inputs(config, lease, mode).await?;
         let mut probes = Vec::new();
         let decision = loop {
             match decide(&inputs) {
@@ -245,7 +245,7 @@ impl Parts {
                     inputs.data = self.data.inspect(&probes).await.map_err(data)?;
                 }
                 Some(Probe::Rebuilt) => inputs.rebuilt = self.data.rebuilt().await.map_err(data)?,
-                Some(Probe::Store) => inputs.store = self.store(&inputs, known).await,
+                Some(Probe::Store) => inputs.store = self.store(config, &inputs, known).await,
                 Some(Probe::History(reached)) => {
                     inputs.backup_history =
                         self.backup_history(&inputs.store, *reached, known).await?;
@@ -254,11 +254,7 @@ impl Parts {
                     inputs.peers = Some(self.peers(config, *revision).await);
                 }
                 Some(Probe::Cluster) => {
-                    (inputs.cluster, inputs.unknown_member) =
-                        self.cluster(config, &inputs.data).await?;
-                    // Read the Lease again after the member list. The operator marks the Lease before it removes a
-                    // member, so this order cannot see the removal without the mark.
-                    inputs.instruction = self.leases.read(&config.name).await.1;
+                    Box::pin(self.probe_cluster(config, leased, &mut inputs)).await?
                 }
                 Some(Probe::Others) => inputs.others = self.others(config).await?,
                 None => {}
@@ -277,21 +273,34 @@ impl Parts {
         Ok((inputs, decision))
     }
 
+    /// Reads the member Lease, and adds what the volume records about a move.
+    async fn lease(&self, config: &MemberConfig) -> Result<MemberLease, InitError> {
+        let mut lease = self.leases.member(&config.name).await;
+        lease.sharing = lease
+            .sharing
+            .with_record(self.data.shared().await.map_err(InitError::Data)?);
+        if let (LeaseInstruction::Unknown(why), true) = (&lease.instruction, self.requires_lease) {
+            lease.sharing.unknown = Some(why.clone());
+        }
+        Ok(lease)
+    }
+
     async fn start_inputs(
         &self,
         config: &MemberConfig,
+        lease: MemberLease,
         mode: Mode,
     ) -> Result<StartInputs, InitError> {
         let volume = self.data.volume().await.map_err(InitError::Data)?;
-        let (ran, instruction) = self.leases.read(&config.name).await;
         Ok(StartInputs {
             volume,
             data: self.data.inspect(&[]).await.map_err(InitError::Data)?,
             rebuilt: OnDemand::NotYet,
             memory: self.data.recovered().await.map_err(InitError::Data)?,
             held: self.data.held().await.map_err(InitError::Data)?,
-            ran,
-            instruction,
+            ran: lease.ran,
+            instruction: lease.instruction,
+            sharing: lease.sharing,
             store: self.backups.as_ref().map_or(Store::None, |_| Store::NotYet),
             backup_history: OnDemand::NotYet,
             cluster: Cluster::NotYet,
@@ -309,16 +318,7 @@ impl Parts {
     }
 
     pub(super) async fn act(&self, action: Action, config: &MemberConfig) -> Result<(), InitError> {
-        let joins = match action {
-            Action::Follow | Action::Join | Action::Rejoin => true,
-            Action::Keep
-            | Action::Alone
-            | Action::Rebuild
-            | Action::Begin
-            | Action::Restore
-            | Action::Clone => false,
-        };
-        self.members.expect_list(joins);
+        self.members.expect_list(action.joins());
         match action {
             Action::Keep => {
                 self.clear_removal_marks().await;
@@ -341,11 +341,10 @@ impl Parts {
                 .await
                 .map(drop),
             Action::Clone => self.clone_source(config).await,
-            Action::Join => self.join(config, None).await,
+            Action::Join => Box::pin(self.join(config)).await,
             Action::Rejoin => {
                 let began = Instant::now();
-                let own = self.own_entry(config).await?.map(|it| it.id);
-                let done = self.join(config, own).await;
+                let done = Box::pin(self.rejoin(config)).await;
                 let work = Work::Restoration(Restore::SingleMember);
                 self.metrics
                     .with(|it| it.took(work, done.is_ok(), began.elapsed()));
@@ -425,82 +424,6 @@ impl Parts {
             tracing::warn!(error, "saving the restore report failed");
         }
     }
-
-    /// Returns this member's entry in the member list.
-    async fn own_entry(&self, config: &MemberConfig) -> Result<Option<Listed>, InitError> {
-        let mut failed = None;
-        for client in self.clients.service() {
-            match client.member_list(MEMBERSHIP_TIMEOUT).await {
-                Ok(members) => {
-                    let mut members = members.into_iter().map(listed);
-                    return Ok(members.find(|it| it.is(&config.name, &config.peer_urls)));
-                }
-                Err(error) => failed = Some(error),
-            }
-        }
-        Err(failed.map_or(InitError::Silent, InitError::Join))
-    }
-
-    /// Adds this member as a learner, after removing its old entry `remove`. The removal precedes moving the data
-    /// aside, so a failed removal leaves the data unchanged.
-    async fn join(&self, config: &MemberConfig, remove: Option<MemberId>) -> Result<(), InitError> {
-        if let Some(id) = remove {
-            let began = Instant::now();
-            let done = self.change_membership(&Change::Remove(id)).await;
-            self.metrics
-                .with(|it| it.took(Work::RemoveMember, done.is_ok(), began.elapsed()));
-            done?;
-            tracing::warn!(member = %id, "member removed in order to rejoin without data");
-        }
-        self.move_data_aside().await?;
-        let began = Instant::now();
-        let mut pauses = JOIN_RETRY_DELAYS.iter();
-        let done = loop {
-            let added = self
-                .change_membership(&Change::Add(&config.peer_urls))
-                .await;
-            match (added, pauses.next()) {
-                (Err(error), Some(pause)) => {
-                    tracing::warn!(%error, ?pause, "joining failed; retrying");
-                    tokio::time::sleep(*pause).await;
-                    // The request may have succeeded even though its response was lost.
-                    if self.own_entry(config).await.is_ok_and(|own| own.is_some()) {
-                        break Ok(());
-                    }
-                }
-                (added, _) => break added,
-            }
-        };
-        self.members.forget();
-        self.metrics
-            .with(|it| it.took(Work::AddLearner, done.is_ok(), began.elapsed()));
-        done
-    }
-
-    /// Sends a membership change to the first endpoint that responds.
-    async fn change_membership(&self, change: &Change<'_>) -> Result<(), InitError> {
-        let mut failed = None;
-        for client in self.clients.service() {
-            let done = match *change {
-                Change::Remove(id) => client.member_remove(id, MEMBERSHIP_TIMEOUT).await,
-                Change::Add(peer_urls) => client
-                    .member_add_learner(peer_urls, MEMBERSHIP_TIMEOUT)
-                    .await
-                    .map(|id| tracing::info!(member = %id, "joined as a learner")),
-            };
-            match done {
-                Ok(()) => return Ok(()),
-                Err(error) => {
-                    let try_next_endpoint = error.is_retryable() && !error.is_ambiguous();
-                    failed = Some(error);
-                    if !try_next_endpoint {
-                        break;
-                    }
-                }
-            }
-        }
-        Err(failed.map_or(InitError::Silent, InitError::Join))
-    }
 }
 
 fn restore_target(config: &MemberConfig) -> Target {
@@ -508,12 +431,4 @@ fn restore_target(config: &MemberConfig) -> Target {
         name: config.name.clone(),
         peer_urls: config.peer_urls.clone(),
     }
-}
-
-/// A change of the member list.
-#[derive(Clone, Copy, Debug)]
-enum Change<'a> {
-    Remove(MemberId),
-    /// Adds a learner with these peer URLs.
-    Add(&'a [String]),
 }

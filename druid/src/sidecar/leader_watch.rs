@@ -108,7 +108,7 @@ impl LeaderWatch {
     /// Sends the promotion to the other members, because a learner does not forward requests.
     async fn try_promote(&self, local: &Client, status: &MemberStatus) -> Result<(), Error> {
         let mut last = None;
-        for client in self.clients.service() {
+        for client in self.initialization.parts().promoters().await {
             if client.endpoint() == local.endpoint() {
                 continue;
             }

@@ -5,10 +5,13 @@ use std::time::Duration;
 
 use druid_core::backup::timeline::TimelineId;
 use druid_core::etcd::Revision;
+use druid_core::etcd::data_dir::ClusterId;
 use druid_core::etcd::member::MemberName;
+use druid_core::sidecar::discovery::Responder;
 use druid_core::sidecar::initialize::LeaseInstruction;
 use druid_core::sidecar::lease::{self, LeaseState, RunHistory};
 use druid_core::sidecar::recovery::Report;
+use druid_core::sidecar::shared::Sharing;
 use jiff::Timestamp;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -39,6 +42,16 @@ pub(crate) struct Progress {
     pub(crate) fork: Option<TimelineId>,
 }
 
+/// What the start decision needs from a member Lease.
+#[derive(Debug)]
+pub(super) struct MemberLease {
+    pub(super) ran: RunHistory,
+    pub(super) instruction: LeaseInstruction,
+    pub(super) sharing: Sharing,
+    /// The cluster in which the member ran last.
+    pub(super) cluster: Option<ClusterId>,
+}
+
 /// The Lease client. Without an API server, its operations do nothing.
 #[derive(Debug)]
 pub(crate) struct Leases {
@@ -62,21 +75,78 @@ impl Leases {
 
     /// Reads a member's run history and the operator's instruction from the member Lease.
     pub(crate) async fn read(&self, member: &MemberName) -> (RunHistory, LeaseInstruction) {
+        let lease = self.member(member).await;
+        (lease.ran, lease.instruction)
+    }
+
+    pub(super) async fn member(&self, member: &MemberName) -> MemberLease {
+        let unread = |ran, instruction| MemberLease {
+            ran,
+            instruction,
+            sharing: Sharing::default(),
+            cluster: None,
+        };
         let Some(api) = &self.api else {
-            return (RunHistory::NotKept, LeaseInstruction::Nothing);
+            return unread(RunHistory::NotKept, LeaseInstruction::Nothing);
         };
         match api.lease(&member.0, self.deadline).await {
-            Ok(lease) => (LeaseState::of(&lease).ran(), LeaseInstruction::of(&lease)),
+            Ok(lease) => {
+                let state = LeaseState::of(&lease);
+                MemberLease {
+                    ran: state.ran(),
+                    instruction: LeaseInstruction::of(&lease),
+                    sharing: Sharing::of_lease(&lease),
+                    cluster: state.cluster(),
+                }
+            }
             // The operator may create the Lease after the pod.
-            Err(ApiError::NoLease { .. }) => (RunHistory::Never, LeaseInstruction::Nothing),
+            Err(ApiError::NoLease { .. }) => unread(RunHistory::Never, LeaseInstruction::Nothing),
+            Err(error) => unread(
+                RunHistory::Unknown(error.to_string()),
+                LeaseInstruction::Unknown(error.to_string()),
+            ),
+        }
+    }
+
+    /// Checks the Lease of a member that has responded. A member of a foreign cluster can have any name.
+    pub(super) async fn responder(&self, member: &MemberName) -> Responder {
+        let is_object_name = member.0.starts_with(|it: char| it.is_ascii_alphanumeric())
+            && member
+                .0
+                .chars()
+                .all(|it| it.is_ascii_alphanumeric() || matches!(it, '-' | '.'));
+        let Some(api) = self.api.as_ref().filter(|_| is_object_name) else {
+            return Responder::Unchecked;
+        };
+        match api.lease(&member.0, self.deadline).await {
+            Ok(lease) => Responder::of(&lease),
+            // The Role does not cover the Leases of the other Etcd of a move.
+            Err(
+                ApiError::NoLease { .. }
+                | ApiError::Status {
+                    status: http::StatusCode::FORBIDDEN,
+                    ..
+                },
+            ) => Responder::Unchecked,
             Err(error) => {
-                let why = error.to_string();
-                (
-                    RunHistory::Unknown(why.clone()),
-                    LeaseInstruction::Unknown(why),
-                )
+                tracing::warn!(%error, "reading the Lease of a responding member failed");
+                Responder::Untrusted
             }
         }
+    }
+
+    /// Returns the last backed-up revision of the member's cluster, if the Leases know it.
+    pub(super) async fn backed_up(
+        &self,
+        member: &MemberName,
+        cluster: ClusterId,
+        names: &Names,
+    ) -> Option<Revision> {
+        let api = self.api.as_ref()?;
+        let member = LeaseState::of(&api.lease(&member.0, self.deadline).await.ok()?);
+        let full = LeaseState::of(&api.lease(&names.full, self.deadline).await.ok()?);
+        let delta = LeaseState::of(&api.lease(&names.delta, self.deadline).await.ok()?);
+        lease::backed_up(cluster, &member, &full, &delta)
     }
 
     /// Reports the progress of a recovery order. A failed report is retried until it is written or obsolete, because

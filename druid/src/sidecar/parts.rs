@@ -16,6 +16,7 @@ use druid_core::sidecar::backup_report::RestoreReport;
 use druid_core::sidecar::continuity::LocalHistory;
 use druid_core::sidecar::initialize::{Data, OnDemand, Probe, Store, Volume};
 use druid_core::sidecar::recovery::{MemberData, Memory};
+use druid_core::sidecar::shared::VolumeRecord;
 use serde_json::Value;
 use thiserror::Error;
 use tokio::sync::watch;
@@ -69,6 +70,11 @@ pub(crate) trait DataDir: fmt::Debug + Send + Sync {
     fn remember(&self, memory: Memory) -> BoxFuture<'_, Result<(), String>>;
     /// Returns whether the volume records a hold.
     fn held(&self) -> BoxFuture<'_, Result<bool, String>>;
+    /// Returns the record of a cluster that has members of another Etcd.
+    fn shared(&self) -> BoxFuture<'_, Result<Option<VolumeRecord>, String>>;
+    fn remember_shared(&self, record: Option<VolumeRecord>) -> BoxFuture<'_, Result<(), String>>;
+    /// Makes `start-etcd` stop the etcd that runs on the data.
+    fn fence(&self) -> BoxFuture<'_, Result<(), String>>;
     /// Records or clears a hold.
     fn hold(&self, held: bool) -> BoxFuture<'_, Result<(), String>>;
 }

@@ -10,11 +10,12 @@ mod sidecar;
 mod stderr;
 
 use std::ffi::OsString;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
+use druid_core::sidecar::fence;
 use druid_core::sidecar::marker::{self, End, Signal};
 use nix::sys::signal::Signal as Kill;
 use thiserror::Error;
@@ -35,6 +36,8 @@ use settings::{Settings, SettingsError};
 use sidecar::Sidecar;
 use stderr::Stderr;
 
+const FENCE_POLL_INTERVAL: Duration = Duration::from_secs(1);
+
 #[derive(Debug, Error)]
 enum StartError {
     #[error(transparent)]
@@ -49,7 +52,7 @@ enum StartError {
     Listen { port: u16, source: std::io::Error },
     #[error("cannot start {binary:?}: {source}; set --etcd-binary to the path of etcd")]
     Spawn {
-        binary: std::path::PathBuf,
+        binary: PathBuf,
         source: std::io::Error,
     },
     #[error("--write-version: {0}")]
@@ -62,7 +65,7 @@ enum StartError {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum StopRequest {
     Signal(Signal),
-    /// `POST /stop`.
+    /// `POST /stop`, or the sidecar's fence marker.
     Stop,
 }
 
@@ -109,7 +112,8 @@ async fn start(args: &Args) -> Result<u8, StartError> {
     let (stop_sender, mut asked) = mpsc::channel(8);
     listen_to_signals(stop_sender.clone()).map_err(StartError::Process)?;
     let files = Files::new(args)?;
-    let mode = marker::mode(files.marker()?.as_deref());
+    // A broken disk must not prevent the initialization, which reports it to a recovery.
+    let mode = marker::mode(files.marker().unwrap_or_default().as_deref());
     let sidecar = Sidecar::new(args)?;
     let prepared = tokio::select! {
         config = sidecar.prepare(mode) => config,
@@ -123,6 +127,8 @@ async fn start(args: &Args) -> Result<u8, StartError> {
     files::protect_data(&settings.data_dir)?;
     files.remove_marker()?;
     files::clear_set_back(&settings.data_dir)?;
+    files::clear_fence(&settings.data_dir)?;
+    watch_fence(settings.data_dir.join(fence::MARKER), stop_sender.clone());
     let certificates = settings
         .server_pair
         .as_ref()
@@ -228,6 +234,17 @@ fn finish(
     }
     tracing::info!(?end, code = exit_record.code, "etcd exited");
     Ok(exit_record.code)
+}
+
+/// Polls on a thread of its own, so that a hanging disk blocks neither signals nor the exit.
+fn watch_fence(marker: PathBuf, stop_sender: mpsc::Sender<StopRequest>) {
+    std::thread::spawn(move || {
+        while !marker.exists() {
+            std::thread::sleep(FENCE_POLL_INTERVAL);
+        }
+        // A full queue already contains a stop request.
+        let _ = stop_sender.try_send(StopRequest::Stop);
+    });
 }
 
 fn listen_to_signals(stop_sender: mpsc::Sender<StopRequest>) -> std::io::Result<()> {

@@ -130,7 +130,6 @@ fn restore_reuses_no_revision_and_is_reported() {
     let member = &mut pods.members[0];
     let seen = fill(member, "lost", 5);
     lose_volume(member);
-    leases.go_away(true);
     member.start_server();
     assert_eq!(member.initialise("full"), "Successful");
     let bumped = backed_up + REVISION_BUMP;
@@ -139,7 +138,6 @@ fn restore_reuses_no_revision_and_is_reported() {
 
     // The report outlasts the sidecar, and the restore is not repeated.
     member.kill();
-    leases.go_away(false);
     start(&mut pods.members);
     let report = restore_report(&leases);
     assert_eq!(report.reason, Reason::Restore);
@@ -388,4 +386,31 @@ fn members_that_missed_the_order_to_join_stop_with_or_without_quorum() {
     member.start_etcd();
     says(member, "is on hold for a recovery");
     assert_eq!(starts(member), 1);
+}
+
+#[test]
+fn single_member_starts_without_its_store_only_if_the_leases_show_that_it_is_current() {
+    fn is_refused(members: &mut [Pod]) {
+        members[0].start_server();
+        assert_eq!(members[0].initialise("full"), "Failed");
+        members[0].kill();
+    }
+    let (mut pods, leases) = older_than_the_store(1);
+    while_the_store_fails(&mut pods, is_refused);
+    let holder = || leases.of("a-0")["spec"]["holderIdentity"].take();
+    let before = holder();
+    start(&mut pods.members);
+    let last = put(&pods.members[0], "backed-up", "v");
+    back_up(&pods.members);
+    await_snapshot_leases(&leases, [last - 1, last]);
+    until("the Lease has the restored cluster", || holder() != before);
+    put(&pods.members[0], "not-backed-up", "v");
+    kill_all(&mut pods.members[0]);
+    while_the_store_fails(&mut pods, start);
+    assert_eq!(keys(&pods.members[0]), 14);
+    back_up(&pods.members);
+    await_snapshot_leases(&leases, [last - 1, last + 1]);
+    kill_all(&mut pods.members[0]);
+    leases.forget(SNAPSHOT_LEASES[1]);
+    while_the_store_fails(&mut pods, is_refused);
 }

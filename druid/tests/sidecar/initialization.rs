@@ -36,7 +36,7 @@ pub(super) fn leased(count: usize) -> (Pods, Leases) {
     (pods, leases)
 }
 
-fn mount(pods: &mut Pods, count: usize) {
+pub(super) fn mount(pods: &mut Pods, count: usize) {
     pods.mount(count);
     pods.mounted["enable-grpc-gateway"] = json!(true);
     pods.write_mounted();

@@ -6,6 +6,7 @@
 //! Leases and the backup store as soon as they are available.
 //!
 //! `histories` adds the faults in which the content of the data matters: forks, a second writer and volumes set back.
+//! `two_clusters` adds a move, and a second cluster that responds at the same endpoints.
 
 #![allow(
     clippy::struct_excessive_bools,
@@ -13,6 +14,7 @@
 )]
 
 mod histories;
+mod two_clusters;
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 

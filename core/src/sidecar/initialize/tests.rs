@@ -1,6 +1,7 @@
 //! Tests for `sidecar::initialize`.
 
 use super::*;
+use crate::sidecar::shared::Shared;
 
 fn revision(number: i64) -> Revision {
     Revision::new(number).unwrap()
@@ -34,6 +35,7 @@ pub(super) fn inputs() -> StartInputs {
         others: PeerHistory::NeverRan,
         peers: Some(vec![PeerData::Current; 2]),
         is_multi_member: false,
+        sharing: Sharing::default(),
         origin: Origin::New,
         unknown_member: None,
         mode: Mode::Full,
@@ -66,7 +68,8 @@ fn all_data() -> Vec<Data> {
     all
 }
 
-const CLUSTERS: [Cluster; 9] = [
+const CLUSTERS: [Cluster; 10] = [
+    Cluster::OtherCluster,
     Cluster::SetBack,
     Cluster::OtherData,
     Cluster::Elsewhere,
@@ -145,7 +148,7 @@ fn had_data(inputs: &StartInputs) -> bool {
 #[test]
 fn invariants_hold_for_every_combination() {
     let all = all_inputs();
-    assert_eq!(all.len(), 16 * 7 * 9 * 4 * 4 * 3 * 4);
+    assert_eq!(all.len(), 16 * 7 * 10 * 4 * 4 * 3 * 4);
     for inputs in all {
         let answers = !matches!(inputs.cluster, Cluster::Silent | Cluster::NotYet);
         let new = match decide(&inputs) {
@@ -673,4 +676,85 @@ fn only_a_join_that_was_not_followed_stops_a_running_member() {
     assert!(instruction(Order::Join).is_pending_join(Some(&joined("earlier"))));
     assert!(!instruction(Order::Join).is_pending_join(Some(&joined("t"))));
     assert!(!instruction(Order::Hold).is_pending_join(None));
+}
+
+#[test]
+fn shared_member_creates_no_cluster_and_retired_member_never_starts() {
+    for mut it in all_inputs() {
+        it.sharing.shared = Some(Shared::default());
+        assert!(
+            !matches!(
+                decide(&it),
+                Ok(Decision::Do(Action::Begin | Action::Restore))
+            ),
+            "{it:?}"
+        );
+        it.sharing.is_retired = true;
+        assert_eq!(decide(&it), Ok(Decision::Wait(Wait::Retired)));
+    }
+}
+
+#[test]
+fn seed_order_overrides_the_shared_mark_but_only_a_hold_overrides_retirement() {
+    for (order, is_retired, expected) in [
+        (
+            Order::Restore,
+            false,
+            Decision::Obey(Order::Restore, Action::Restore),
+        ),
+        (Order::Restore, true, Decision::Wait(Wait::Retired)),
+        (Order::Join, true, Decision::Wait(Wait::Retired)),
+        (
+            Order::Hold,
+            true,
+            Decision::Wait(Wait::Held {
+                task: "t".to_owned(),
+            }),
+        ),
+    ] {
+        let sharing = Sharing {
+            shared: Some(Shared::default()),
+            is_retired,
+            ..Sharing::default()
+        };
+        assert_eq!(
+            decide(&StartInputs {
+                sharing,
+                instruction: instruction(order),
+                ..inputs()
+            }),
+            Ok(expected)
+        );
+    }
+}
+
+#[test]
+fn snapshot_leases_stand_in_for_the_store_only_to_keep_current_data() {
+    let keep = || Ok(Decision::Do(Action::Keep));
+    let log = |it| readable(OnDemand::Found(revision(it)), OnDemand::Found(()));
+    for (data, expected) in [
+        (log(60), keep()),
+        (log(61), keep()),
+        (log(59), Err(Probe::Store)),
+        (
+            readable(OnDemand::NotYet, OnDemand::NotYet),
+            Err(Probe::Log),
+        ),
+        (
+            readable(OnDemand::Found(revision(60)), OnDemand::Broken(broken())),
+            Err(Probe::Store),
+        ),
+        (Data::Absent, Err(Probe::Store)),
+    ] {
+        let (store, rebuilt) = (Store::Recorded(revision(60)), OnDemand::Found(revision(60)));
+        assert_eq!(
+            decide(&StartInputs {
+                data,
+                rebuilt,
+                store,
+                ..inputs()
+            }),
+            expected
+        );
+    }
 }

@@ -1,10 +1,11 @@
-//! The recovery state of a volume. It is stored next to the data directory, so it has the same lifetime as the data.
+//! What a volume records about recoveries and moves. The files are next to the data directory, so they outlast a rejoin.
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 
 use druid_core::sidecar::recovery::Memory;
+use druid_core::sidecar::shared::VolumeRecord;
 
 use super::{DataDir, DataDirError, step, sync_dir};
 
@@ -12,17 +13,16 @@ use super::{DataDir, DataDirError, step, sync_dir};
 const RECOVERED: &str = "recovered";
 /// The file that exists while the member is on hold.
 const HELD: &str = "held";
+/// The file that exists while the cluster has members of another Etcd.
+const SHARED: &str = "shared";
 
 impl DataDir {
     /// Returns the last order that was started or completed. An invalid file counts as no order, because it is safe to
     /// repeat an order that is still in effect.
     pub(crate) fn recovered(&self) -> Result<Option<Memory>, DataDirError> {
-        let path = self.parent.join(RECOVERED);
-        match fs::read(&path) {
-            Ok(text) => Ok(Memory::parse(&String::from_utf8_lossy(&text)).ok()),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(DataDirError::io(&path)(error)),
-        }
+        Ok(self
+            .read_record(RECOVERED)?
+            .and_then(|it| Memory::parse(&it).ok()))
     }
 
     /// Records a started or completed order.
@@ -44,7 +44,38 @@ impl DataDir {
         if held {
             return self.write(HELD, "");
         }
-        let path = self.parent.join(HELD);
+        self.remove_record(HELD)
+    }
+
+    /// Returns the record of a move. An invalid file still means that the cluster is shared.
+    pub(crate) fn shared(&self) -> Result<Option<VolumeRecord>, DataDirError> {
+        Ok(self
+            .read_record(SHARED)?
+            .map(|it| serde_json::from_str(&it).unwrap_or_default()))
+    }
+
+    pub(crate) fn remember_shared(
+        &self,
+        record: Option<&VolumeRecord>,
+    ) -> Result<(), DataDirError> {
+        match record {
+            _ if record == self.shared()?.as_ref() => Ok(()),
+            Some(record) => self.write(SHARED, &serde_json::json!(record).to_string()),
+            None => self.remove_record(SHARED),
+        }
+    }
+
+    fn read_record(&self, name: &str) -> Result<Option<String>, DataDirError> {
+        let path = self.parent.join(name);
+        match fs::read(&path) {
+            Ok(text) => Ok(Some(String::from_utf8_lossy(&text).into_owned())),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(DataDirError::io(&path)(error)),
+        }
+    }
+
+    fn remove_record(&self, name: &str) -> Result<(), DataDirError> {
+        let path = self.parent.join(name);
         fs::remove_file(&path).map_err(DataDirError::io(&path))?;
         sync_dir(&self.parent)
     }

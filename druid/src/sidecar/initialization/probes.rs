@@ -6,21 +6,23 @@ use std::time::{Duration, Instant};
 use druid_core::backup::history::History;
 use druid_core::etcd::Revision;
 use druid_core::etcd::data_dir::ClusterId;
-use druid_core::etcd::member::{MemberId, MemberName};
+use druid_core::etcd::member::MemberId;
+use druid_core::sidecar::discovery::{Response, Search};
 use druid_core::sidecar::history::{self, PeerHistory, others};
 use druid_core::sidecar::initialize::{Cluster, Data, OnDemand, StartInputs, Store};
 use druid_core::sidecar::membership::{PeerState, member_status};
+use druid_core::sidecar::recovery::MemberData;
 use druid_core::sidecar::set_back::PeerData;
 use tokio::task::JoinSet;
 
+use super::join::addresses;
 use super::{InitError, Parts};
 use crate::etcd::data_dir::inspect::MembershipHistory;
 use crate::sidecar::members::{Retries, is_listening};
 use crate::sidecar::mounted::MemberConfig;
+use crate::sidecar::parts::Backups;
 
-/// The timeout of a status request to another member.
-const LIVENESS_TIMEOUT: Duration = Duration::from_millis(700);
-/// How long an unreachable backup store delays a member that has data and peers.
+/// How long an unreachable backup store delays a member that can start without it.
 const OPTIONAL_LISTING_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often a waiting member lists the backup store.
 const LISTING_INTERVAL: Duration = Duration::from_mins(1);
@@ -35,12 +37,20 @@ pub(super) struct KnownBackups {
 }
 
 impl Parts {
-    pub(super) async fn store(&self, inputs: &StartInputs, known: &mut KnownBackups) -> Store {
+    pub(super) async fn store(
+        &self,
+        config: &MemberConfig,
+        inputs: &StartInputs,
+        known: &mut KnownBackups,
+    ) -> Store {
         let Some(backups) = &self.backups else {
             return Store::None;
         };
-        if !inputs.is_multi_member || !matches!(inputs.data, Data::Readable { .. }) {
+        if inputs.store != Store::NotYet || !matches!(inputs.data, Data::Readable { .. }) {
             return backups.newest().await;
+        }
+        if !inputs.has_peers() {
+            return self.store_or_leases(config, backups.as_ref()).await;
         }
         if let Some((at, store)) = &known.listed
             && at.elapsed() < LISTING_INTERVAL
@@ -59,6 +69,24 @@ impl Parts {
         }
         known.listed = Some((Instant::now(), store.clone()));
         store
+    }
+
+    /// Lists the store, and falls back to the snapshot Leases if that fails or takes long.
+    async fn store_or_leases(&self, config: &MemberConfig, backups: &dyn Backups) -> Store {
+        let mut listing = backups.newest();
+        let listed = tokio::time::timeout(OPTIONAL_LISTING_TIMEOUT, &mut listing).await;
+        if matches!(listed, Ok(Store::Unknown(_)) | Err(_))
+            && let Some(names) = &self.snapshot_leases
+            && let Ok(Some((_, cluster))) = self.data.owner().await
+            && let Some(revision) = self.leases.backed_up(&config.name, cluster, names).await
+        {
+            tracing::warn!(%revision, "cannot list the backup store; comparing the data with the snapshot Leases");
+            return Store::Recorded(revision);
+        }
+        match listed {
+            Ok(store) => store,
+            Err(_) => listing.await,
+        }
     }
 
     pub(super) async fn backup_history(
@@ -100,72 +128,84 @@ impl Parts {
         Ok(found.map_or_else(OnDemand::Broken, OnDemand::Found))
     }
 
-    pub(super) async fn cluster(
+    /// Fills in the member's status in the running cluster. `leased` is the cluster in the member Lease.
+    pub(super) async fn probe_cluster(
         &self,
         config: &MemberConfig,
-        data: &Data,
-    ) -> Result<(Cluster, Option<MemberName>), InitError> {
-        let retries = match data {
+        leased: Option<ClusterId>,
+        inputs: &mut StartInputs,
+    ) -> Result<(), InitError> {
+        let retries = match inputs.data {
             Data::Readable { .. } | Data::Locked => Retries::Never,
             Data::Absent | Data::Incomplete | Data::Broken(_) => Retries::Several,
         };
-        let seen = self.members.ask(&self.clients.service(), retries).await;
-        let taken = self.is_name_taken(&seen, &config.name).await;
         let owner = self.data.owner().await.map_err(InitError::Data)?;
-        let member = owner.map(|(member, _)| member);
-        let status = member_status(&seen, &config.name, &config.peer_urls, taken, member);
-        let is_set_back = match (status, owner) {
-            (Cluster::Listed | Cluster::Added, Some(_)) => {
-                self.data.is_set_back().await.map_err(InitError::Data)?
-            }
-            (Cluster::OtherData, Some((member, cluster))) => {
-                self.is_former_member(&seen, member, cluster).await
-            }
-            (_, _) => false,
-        };
-        let status = if is_set_back {
-            Cluster::SetBack
-        } else {
-            status
-        };
-        Ok((status, config.file.unknown_member(&seen)))
+        let search = Search::new(inputs, owner, leased);
+        let at = addresses(config, inputs.sharing.shared.as_ref());
+        (inputs.cluster, inputs.unknown_member) =
+            match self.members.discover(search, &at, retries).await {
+                Some(response) => {
+                    let status = self.status_in(&response, config, owner).await?;
+                    (
+                        status,
+                        config
+                            .file
+                            .unknown_member(&PeerState::List(response.members)),
+                    )
+                }
+                None => (Cluster::Silent, None),
+            };
+        // Read the Lease again after the member list. The operator marks the Lease before it removes a member, so this
+        // order cannot see the removal without the mark.
+        let lease = self.lease(config).await?;
+        (inputs.instruction, inputs.sharing) = (lease.instruction, lease.sharing);
+        // A new instruction may rule out the cluster that was found.
+        if Search::new(inputs, owner, leased) != search {
+            inputs.cluster = Cluster::NotYet;
+        }
+        Ok(())
     }
 
-    /// Returns whether the running cluster has removed this ID, as it has if the volume predates a rejoin.
-    async fn is_former_member(
+    async fn status_in(
         &self,
-        seen: &PeerState,
-        member: MemberId,
-        cluster: ClusterId,
-    ) -> bool {
-        if !matches!(seen, PeerState::List(all) if all.iter().all(|it| it.id != member)) {
-            return false;
+        response: &Response,
+        config: &MemberConfig,
+        owner: Option<(MemberId, ClusterId)>,
+    ) -> Result<Cluster, InitError> {
+        // The local etcd is stopped, so a response comes from another process.
+        let mut is_taken = false;
+        for member in &response.members {
+            is_taken |= member.name == config.name && self.responds(member).await;
         }
-        for client in self.clients.service() {
-            if let Ok(status) = client.status(LIVENESS_TIMEOUT).await {
-                return status.cluster == cluster.0;
-            }
+        let seen = PeerState::List(response.members.clone());
+        let status = member_status(
+            &seen,
+            &config.name,
+            &config.peer_urls,
+            is_taken,
+            owner.map(|it| it.0),
+        );
+        let Some(owner) = owner else {
+            return Ok(status);
+        };
+        let status = response.status_of_data(status, owner);
+        if matches!(status, Cluster::Listed | Cluster::Added)
+            && self.data.is_set_back().await.map_err(InitError::Data)?
+        {
+            return Ok(Cluster::SetBack);
         }
-        false
+        if status == Cluster::OtherCluster
+            && !self.has_voter_data().await.map_err(InitError::Data)?
+        {
+            return Ok(Cluster::NotListed);
+        }
+        Ok(status)
     }
 
-    /// Returns whether a member with this name responds. The local etcd is stopped, so that is another process.
-    async fn is_name_taken(&self, seen: &PeerState, name: &MemberName) -> bool {
-        let PeerState::List(members) = seen else {
-            return false;
-        };
-        let own = members.iter().filter(|it| it.name == *name);
-        let urls = own.flat_map(|it| it.client_urls.iter().map(|url| (it.id, url.clone())));
-        let urls: Vec<_> = urls.collect();
-        for (id, url) in urls {
-            if let Ok(client) = self.clients.at(&url)
-                && let Ok(status) = client.status(LIVENESS_TIMEOUT).await
-                && status.id == id
-            {
-                return true;
-            }
-        }
-        false
+    /// Returns whether a cluster may depend on the data. None depends on a PVC that was retained after a scale-in.
+    async fn has_voter_data(&self) -> Result<bool, String> {
+        let has_run = self.data.past().await? == MembershipHistory::Ran;
+        Ok(has_run && matches!(self.data.member_data().await?, MemberData::Data { .. }))
     }
 
     pub(super) async fn others(&self, config: &MemberConfig) -> Result<PeerHistory, InitError> {

@@ -222,3 +222,17 @@ async fn retried_report_does_not_overwrite_a_newer_one() {
     tokio::time::sleep(2 * REPORT_RETRY).await;
     assert_eq!(Report::of(&keeper.of("a-0")), Some(done));
 }
+
+#[tokio::test]
+async fn forbidden_lease_of_another_etcd_does_not_discredit_its_member() {
+    let dir = tempfile::tempdir().unwrap();
+    let (leases, keeper, _stop) = api(dir.path(), &[("m", lease("7", "1"))]).await;
+    for (failure, expected) in [
+        (None, Responder::Current),
+        (Some(StatusCode::FORBIDDEN), Responder::Unchecked),
+        (Some(StatusCode::BAD_GATEWAY), Responder::Untrusted),
+    ] {
+        *keeper.fails.lock().unwrap() = failure;
+        assert_eq!(leases.responder(&"m".into()).await, expected);
+    }
+}

@@ -6,7 +6,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use druid_core::sidecar::marker::Signal;
-use druid_core::sidecar::set_back;
+use druid_core::sidecar::{fence, set_back};
 use thiserror::Error;
 
 use super::Args;
@@ -80,6 +80,11 @@ pub(crate) fn mark_set_back(data_dir: &Path) -> Result<(), FileError> {
 /// Removes that record. If the sidecar has kept the data, the member catches up under the next leader.
 pub(crate) fn clear_set_back(data_dir: &Path) -> Result<(), FileError> {
     remove(&data_dir.join(set_back::MARKER))
+}
+
+/// Removes the sidecar's request to stop the previous etcd.
+pub(crate) fn clear_fence(data_dir: &Path) -> Result<(), FileError> {
+    remove(&data_dir.join(fence::MARKER))
 }
 
 fn remove(path: &Path) -> Result<(), FileError> {

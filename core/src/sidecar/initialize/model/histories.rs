@@ -34,6 +34,8 @@ enum Without {
     Peers,
     /// The panic of etcd is not recorded.
     PanicMarker,
+    /// A single member whose store is unreachable ignores the snapshot Leases.
+    SnapshotLeases,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -232,8 +234,18 @@ impl State {
             is_multi_member: self.life.members.len() > 1,
             ..tests::inputs()
         };
+        // The first listing times out, and the snapshot Leases are current.
+        let listed = inputs.store.clone();
+        if let (Scenario::Single, Store::Holds(last)) = (self.scenario, &listed) {
+            inputs.store = Store::Recorded(if self.without == Without::SnapshotLeases {
+                Revision::FIRST
+            } else {
+                *last
+            });
+        }
         loop {
             match decide(&inputs) {
+                Err(Probe::Store) => inputs.store = listed.clone(),
                 Ok(decision) => return decision,
                 Err(Probe::Peers(newest)) => inputs.peers = Some(self.peers(at, down, newest)),
                 Err(Probe::History(_)) => {
@@ -455,6 +467,11 @@ fn no_history_replaces_or_hides_another() {
 fn disabling_a_guard_causes_a_violation() {
     for (without, scenario, fault) in [
         (Without::Bump, Scenario::Single, "a revision is reused"),
+        (
+            Without::SnapshotLeases,
+            Scenario::Single,
+            "backed-up writes are dropped",
+        ),
         (Without::Wal, Scenario::Single, "intact data loses a write"),
         (
             Without::Writer,
