@@ -49,8 +49,8 @@ const CLOCK_SET: Duration = Duration::from_secs(30);
 const LEASE: &str = "druid-leader-election";
 /// How long the operator and the members may take to be ready.
 const READY: Duration = Duration::from_mins(3);
-/// A short timeout, because the API server may be down.
-const REQUEST: &str = "--request-timeout=10s";
+/// Generous, because a patch that times out may still be applied, and would then not be reverted.
+const REQUEST: &str = "--request-timeout=60s";
 
 /// The environment is torn down on drop.
 pub(super) struct Environment {

@@ -122,7 +122,7 @@ impl Faults {
 
     /// Fails if the fault must be postponed.
     fn check(&self, fault: Fault, seen: &ObservedObjects) -> Result<(), InjectionError> {
-        if !fault.destroys() {
+        if !fault.needs_healthy_members() {
             return Ok(());
         }
         if let Some(why) = self.replacement.missing() {
@@ -419,7 +419,18 @@ fn heal(
         Undo::Clock => environment.set_clock(0)?,
         Undo::DiskSpace => environment.free_volumes()?,
         Undo::Node(node) => node.heal(log)?,
-        Undo::Revert(patch) => environment.patch(patch)?,
+        Undo::Revert(patch) => revert(patch, environment)?,
     }
     Ok(())
+}
+
+/// Retries, as a deployment tool does. The API server accepts the revert of a scale-out only after it has stalled.
+fn revert(patch: &Value, environment: &Environment) -> Result<(), Box<dyn Error>> {
+    let start = Instant::now();
+    loop {
+        match environment.patch(patch) {
+            Err(_) if start.elapsed() < TIMEOUT => std::thread::sleep(Duration::from_secs(3)),
+            result => return result,
+        }
+    }
 }
