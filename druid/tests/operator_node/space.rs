@@ -160,6 +160,10 @@ fn backups_restore_after_healing_and_live_data_is_reported_without_a_loop() {
     await_cleared(&ns, "Restored");
     assert!(contents() == before, "the restored data differs");
     await_write(&address, "restored", "yes");
+    // The temporary directory was lost with the data.
+    let delta = json!({ "onDemandSnapshot": { "type": "delta" } });
+    create(&ns, "after-restore", &delta);
+    await_success(&ns, "after-restore");
 
     fill(&address, usize::MAX);
     await_problem(&ns, SPACE, "(estimated): /app/blobs/* (");

@@ -62,6 +62,8 @@ impl Spool {
         packing: Packing,
         start: Revision,
     ) -> Result<Self, SpoolError> {
+        // The directory is on the data volume, which may have been emptied since the sidecar started.
+        std::fs::create_dir_all(directory)?;
         let file = tempfile::tempfile_in(directory)?;
         Ok(Self {
             encoder: Encoder::new(),
