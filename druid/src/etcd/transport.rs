@@ -166,6 +166,10 @@ async fn full_status(client: &Client, deadline: Duration) -> Answer {
     let (status, versions) = match (status, versions) {
         (Ok(status), Ok(versions)) => (status, versions),
         (Ok(_), Err(error)) => return Answer::Silent(format!("{error}{}", http_hint(&error))),
+        // HTTP/2 usually reports a rejected client certificate as a closed connection.
+        (Err(_), Err(error)) if matches!(error.kind, Kind::Tls(_)) => {
+            return Answer::Silent(error.to_string());
+        }
         (Err(error), _) => return Answer::Silent(error.to_string()),
     };
     let version: Version = match status.version.parse() {
