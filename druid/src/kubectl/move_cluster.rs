@@ -55,8 +55,8 @@ async fn drive(from: &Side, to: &Side, args: &MoveArgs) -> Result<(), KubectlErr
         (_, true) => Goal::Back,
         (false, false) => Goal::Joined,
     };
-    let (began, mut message) = (Instant::now(), String::new());
     let mut source = from.cluster.readable(&from.name).await?;
+    let (began, mut message) = (Instant::now(), String::new());
     while began.elapsed() <= args.timeout.0 {
         let target = to
             .cluster

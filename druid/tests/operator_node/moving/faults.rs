@@ -151,7 +151,11 @@ fn move_finishes_without_the_plugin_although_a_target_member_is_dead() {
         let writer = writer(ns, "next");
         ns.signal_etcd("next-0", Signal::SIGSTOP);
         ns.await_unready("next-0");
-        shell.run("kubectl druid move main next --finish --timeout 1s", 1);
+        eventually("an interrupted --finish has patched the target", || {
+            shell.run("kubectl druid move main next --finish --timeout 1s", 1);
+            let etcd = ns.etcd("next")["spec"]["etcd"].take();
+            etcd["bootstrapWithExistingCluster"].is_null().then_some(())
+        });
         await_operation(ns, "main", "has moved");
         writer.await_more();
         ns.kubectl(&[

@@ -115,7 +115,10 @@ fn every_blocker_prevents_a_removal() {
         }
     };
     assert_eq!(of(&nameless), "MemberNeverStarted");
+}
 
+#[test]
+fn a_removal_waits_for_its_checks_and_for_other_operations() {
     let mut seen = seen();
     seen.snapshot = SnapshotWork::Absent;
     assert_eq!(next(&seen, &[1]), Step::TakeSnapshot);
