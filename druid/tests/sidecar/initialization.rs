@@ -113,6 +113,9 @@ fn member_without_its_volume_waits_for_its_lease_and_rejoins_with_a_new_id() {
     std::thread::sleep(Duration::from_secs(2));
     assert_eq!(starts(&pods.members[2]), before);
     pods.members[1].start();
+    // A pod that cannot read its Lease may have been replaced, and must not remove its successor.
+    says(&pods.members[2], "to check whether it was replaced");
+    leases.go_away(false);
     pods.members.iter().for_each(Pod::await_ready);
     let log = pods.members[2].log("server");
     assert!(log.contains("action=Rejoin"), "{log}");
