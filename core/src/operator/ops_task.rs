@@ -313,6 +313,7 @@ impl Round<'_> {
                     return Some(self.end(&Change::rejected(failure)));
                 }
                 let should_retry = failure.is_transient()
+                    && !self.delays_repair(operation)
                     && *attempt < self.limits.attempts
                     && next < later(started, operation.limit);
                 Some(if should_retry {
@@ -327,6 +328,13 @@ impl Round<'_> {
                 })
             }
         }
+    }
+
+    /// Maintenance waits for all members, so its retries would only delay the repair of one.
+    fn delays_repair(&self, operation: &Operation) -> bool {
+        let mut others = self.inputs.others.iter();
+        matches!(operation.kind, Kind::Maintenance(_))
+            && others.any(|it| it.is_repair && it.queue == Queue::Waiting)
     }
 
     /// Keeps the task pending while another task of its Etcd runs or is ahead in the queue.

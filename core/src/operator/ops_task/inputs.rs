@@ -75,6 +75,15 @@ pub struct Queued {
     pub created: jiff::Timestamp,
     pub name: String,
     pub queue: Queue,
+    /// Whether the task is a recovery or a replacement.
+    pub is_repair: bool,
+}
+
+impl Queued {
+    /// Repairs come first. Other tasks may be waiting for a member, or for a rolling update that needs the repair.
+    fn position(&self) -> (bool, jiff::Timestamp, &str) {
+        (!self.is_repair, self.created, &self.name)
+    }
 }
 
 /// The state of a task in its Etcd's queue.
@@ -268,6 +277,10 @@ impl Task {
             created: self.created,
             name: self.name.clone(),
             queue,
+            is_repair: self
+                .wanted
+                .as_ref()
+                .is_ok_and(Operation::bypasses_rolling_update),
         }
     }
 }
@@ -308,33 +321,23 @@ pub fn under_way<'a>(etcd: &str, tasks: impl IntoIterator<Item = &'a Task>) -> O
 }
 
 /// Returns the task that `task` waits for: the closest waiting task ahead of it, or else the running task.
-///
-/// A repair overtakes the waiting tasks. They may be waiting for a rolling update, which waits for the repair.
 pub(super) fn predecessor<'a>(task: &Task, others: &'a [Queued]) -> Option<&'a Queued> {
-    let position = |it: &Queued| (it.created, it.name.clone());
-    let (created, name) = task.position();
-    let own = (created, name.to_owned());
+    let own = task.queued(false);
     let of = |queue: Queue| others.iter().filter(move |it| it.queue == queue);
-    let overtakes = task
-        .wanted
-        .as_ref()
-        .is_ok_and(Operation::bypasses_rolling_update);
     of(Queue::Waiting)
-        .filter(|it| !overtakes && position(it) < own)
-        .max_by_key(|it| position(it))
-        .or_else(|| of(Queue::Running).max_by_key(|it| position(it)))
+        .filter(|it| it.position() < own.position())
+        .max_by_key(|it| it.position())
+        .or_else(|| of(Queue::Running).max_by_key(|it| it.position()))
 }
 
 /// Returns the tasks to reconcile when `task` leaves the queue: the head of the queue and the successor of `task`.
 pub fn next_in_line<'a>(task: &Task, others: &'a [Queued]) -> Vec<&'a Queued> {
-    let position = |it: &Queued| (it.created, it.name.clone());
-    let (created, name) = task.position();
-    let own = (created, name.to_owned());
+    let own = task.queued(false);
     let waiting = || others.iter().filter(|it| it.queue == Queue::Waiting);
-    let first = waiting().min_by_key(|it| position(it));
+    let first = waiting().min_by_key(|it| it.position());
     let after = waiting()
-        .filter(|it| position(it) > own)
-        .min_by_key(|it| position(it));
+        .filter(|it| it.position() > own.position())
+        .min_by_key(|it| it.position());
     let same = first == after;
     first.into_iter().chain(after.filter(|_| !same)).collect()
 }

@@ -158,11 +158,6 @@ impl Task {
         }
     }
 
-    /// Returns the sort key of the task in its Etcd's queue.
-    pub fn position(&self) -> (Timestamp, &str) {
-        (self.created, &self.name)
-    }
-
     /// Returns whether the task has yet to start.
     pub fn waits(&self) -> bool {
         self.stage == Stage::Waiting

@@ -321,6 +321,7 @@ fn tasks_wait_in_creation_order() {
         created: at(created),
         name: name.to_owned(),
         queue,
+        is_repair: false,
     };
     let (before, same, after) = (
         "2026-11-24T10:19:00Z",
@@ -371,6 +372,7 @@ fn queue_head_and_successor_are_requeued() {
         created: at("2026-11-24T10:20:00Z"),
         name: name.to_owned(),
         queue,
+        is_repair: false,
     };
     for (others, concerned) in [
         (vec![], vec![]),
@@ -1150,4 +1152,37 @@ fn existing_and_cancelled_tasks_are_counted() {
     }
     assert!(!text.contains(&format!("{since}{}", labels("Failed"))));
     assert_eq!(text.matches("# TYPE").count(), 4, "{text}");
+}
+
+#[test]
+fn a_waiting_repair_ends_the_retries_of_maintenance_and_runs_next() {
+    let mut repair = object(&json!({ "replaceMember": { "member": "e-0" } }));
+    repair["metadata"]["name"] = json!("z");
+    let repair = [parsed(&repair).queued(false)];
+    let mut maintenance =
+        object(&json!({ "onDemandMaintenance": { "etcdDefragmentation": true } }));
+    maintenance["status"] = json!({ "state": "InProgress", "startedAt": "2026-11-24T10:20:00Z" });
+    let maintenance = parsed(&maintenance);
+    let work = failed(
+        1,
+        TaskFailure::Step {
+            step: "Defragmenting".to_owned(),
+            why: "no response".to_owned(),
+        },
+    );
+    assert_eq!(
+        decided(&maintenance, None, &[], &work).act,
+        Some(Act::MarkRecorded)
+    );
+    assert_eq!(
+        decided(&maintenance, None, &repair, &work).act,
+        Some(Act::Release)
+    );
+
+    let older = parsed(&full());
+    assert_eq!(inputs::predecessor(&older, &repair), Some(&repair[0]));
+    assert_eq!(
+        next_in_line(&maintenance, &[older.queued(false), repair[0].clone()])[0].name,
+        "z"
+    );
 }
