@@ -38,10 +38,10 @@ rules:
   resources: [pods]
   verbs: [delete, get, list, patch, watch]
 
-# Secrets that an Etcd references get a finalizer. The operator writes nothing else to them.
+# Secrets that an Etcd references get a finalizer. Only `spec.tls.managed` creates Secrets and changes their data.
 - apiGroups: [""]
   resources: [secrets]
-  verbs: [get, list, patch, watch]
+  verbs: [create, get, list, patch, watch]
 
 # The ServiceAccount of each Etcd's members.
 - apiGroups: [""]

@@ -762,6 +762,13 @@ spec:
                     - serverTLSSecretRef
                     - tlsCASecretRef
                     type: object
+                  config:
+                    additionalProperties:
+                      x-kubernetes-preserve-unknown-fields: true
+                    description: |-
+                      Tuning keys of etcd, such as `heartbeat-interval`, `election-timeout`, `max-request-bytes` and `max-txn-ops`. The
+                      operator validates them and translates them for each etcd version. Default: etcd's defaults.
+                    type: object
                   defragmentationSchedule:
                     description: |-
                       Cron schedule of defragmentation, in the local time of the pod. Default: `0 0 */3 * *` (midnight of every third
@@ -1089,6 +1096,45 @@ spec:
                 additionalProperties:
                   type: string
                 description: Additional labels of the pods.
+                type: object
+              maintenance:
+                description: "Automatic defragmentation, recovery from NOSPACE, and hash comparison. Default: enabled."
+                properties:
+                  defragmentAtFreePercent:
+                    description: "Free space in a database file, as a percentage of the file, at which the members are defragmented. Default: 45."
+                    format: int32
+                    maximum: 95.0
+                    minimum: 10.0
+                    type: integer
+                  defragmentInterval:
+                    description: |-
+                      Minimum time from the last automatic task to a defragmentation because of free space. 0s disables such
+                      defragmentations. Default: 24h.
+                    pattern: ^(0|([0-9]+(\.[0-9]+)?(ns|us|µs|ms|s|m|h))+)$
+                    type: string
+                  defragmentMinSize:
+                    anyOf:
+                    - type: integer
+                    - type: string
+                    description: "Size of a database file below which `defragmentAtFreePercent` does not apply. Default: 100Mi."
+                    pattern: >-
+                      ^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))))?$
+                    x-kubernetes-int-or-string: true
+                  enabled:
+                    description: "Whether the operator creates maintenance tasks, and the members' hashes are compared. Default: true."
+                    type: boolean
+                  hashCheckInterval:
+                    description: "Interval at which the members' hashes are compared. 0s disables the comparison. Default: 24h."
+                    pattern: ^(0|([0-9]+(\.[0-9]+)?(ns|us|µs|ms|s|m|h))+)$
+                    type: string
+                  reclaimAtQuotaPercent:
+                    description: |-
+                      Size of a database file, as a percentage of the quota, at which the history is compacted and the members are
+                      defragmented. With 100, that happens only at the quota. Default: 90.
+                    format: int32
+                    maximum: 100.0
+                    minimum: 81.0
+                    type: integer
                 type: object
               memberNamePrefix:
                 description: "Prefix of all member names, joined to the pod name with a dash. Immutable. Default: no prefix."
@@ -1641,6 +1687,22 @@ spec:
                 x-kubernetes-validations:
                 - message: etcd.spec.storageClass is an immutable field
                   rule: self == oldSelf
+              tls:
+                description: "Certificates that the operator issues and renews. Default: none."
+                properties:
+                  dnsNames:
+                    description: Additional DNS names or IP addresses in the server certificate.
+                    items:
+                      type: string
+                    maxItems: 100
+                    type: array
+                  managed:
+                    description: |-
+                      Whether the operator provides mutual TLS for clients, peers and the sidecar. Applications mount the Secret
+                      `NAME-client-tls`. Excludes `clientUrlTls`, `peerUrlTls` and `backup.tls`. To disable it, set it to false;
+                      removing the field is refused. Default: false.
+                    type: boolean
+                type: object
               upgrade:
                 description: Settings for etcd version upgrades and rollbacks.
                 properties:
@@ -3582,10 +3644,15 @@ spec:
                       Recovers a cluster from permanent quorum loss. Requires the annotation `druid.gardener.cloud/confirm-recovery:
                       "true"` on the task.
                     properties:
+                      abandonOtherEtcd:
+                        description: |-
+                          Whether to recover without the members of a joined Etcd that the operator cannot reach, for example in another
+                          Kubernetes cluster. They must be stopped. Writes that only they or their backup have are lost. Default: false.
+                        type: boolean
                       allowDataLoss:
                         description: |-
-                          Whether to proceed without a restorable backup, or without the data of members whose pods do not start. This can
-                          lose more data than necessary. Default: false.
+                          Whether to proceed without an intact backup, or without the data of members whose pods do not start or whose
+                          disks are broken. This can lose more data than necessary. Default: false.
                         type: boolean
                       etcdReadyTimeout:
                         default: 300s
@@ -3597,8 +3664,8 @@ spec:
                       podReadyTimeout:
                         default: 180s
                         description: >-
-                          Timeout for a pod to start. The seed member has twice this time to serve,
-                          because it may restore a backup.
+                          Timeout for a pod to start. The seed member has twice this time to serve, and
+                          30 minutes more in a restore task.
                         pattern: ^([0-9]+(\.[0-9]+)?(ns|us|µs|ms|s|m|h))+$
                         type: string
                       removeVolumes:
@@ -3612,6 +3679,25 @@ spec:
                         description: Timeout for the members to stop.
                         pattern: ^([0-9]+(\.[0-9]+)?(ns|us|µs|ms|s|m|h))+$
                         type: string
+                    type: object
+                  replaceMember:
+                    description: >-
+                      Replaces a member that is dead, has diverged, or is bound to a lost node. The
+                      other members must have quorum.
+                    properties:
+                      member:
+                        description: Name of the member's pod, such as `main-1`. The member name is accepted too.
+                        maxLength: 253
+                        minLength: 1
+                        type: string
+                      timeoutSeconds:
+                        default: 900
+                        description: Timeout of the entire replacement, in seconds.
+                        format: int32
+                        minimum: 10.0
+                        type: integer
+                    required:
+                    - member
                     type: object
                   restore:
                     description: |-
@@ -3628,8 +3714,8 @@ spec:
                       podReadyTimeout:
                         default: 180s
                         description: >-
-                          Timeout for a pod to start. The seed member has twice this time and another 30
-                          minutes to serve.
+                          Timeout for a pod to start. The seed member has twice this time to serve, and
+                          30 minutes more in a restore task.
                         pattern: ^([0-9]+(\.[0-9]+)?(ns|us|µs|ms|s|m|h))+$
                         type: string
                       revision:
@@ -3659,6 +3745,24 @@ spec:
                       rule: has(self.revision) || has(self.time) || has(self.timeline)
                     - message: revision and time are mutually exclusive
                       rule: "!(has(self.revision) && has(self.time))"
+                  rotateCA:
+                    description: Replaces the CAs of `spec.tls.managed`.
+                    properties:
+                      clientWaitSeconds:
+                        default: 300
+                        description: |-
+                          Time for applications to load the Secret `NAME-client-tls`, in seconds. The task waits twice: after adding the
+                          new CA, and after issuing new certificates.
+                        format: int32
+                        minimum: 0.0
+                        type: integer
+                      timeoutSeconds:
+                        default: 1800
+                        description: Timeout of the rotation, excluding the two waits, in seconds.
+                        format: int32
+                        minimum: 10.0
+                        type: integer
+                    type: object
                 type: object
                 x-kubernetes-validations:
                 - message: config is immutable
@@ -3770,6 +3874,11 @@ spec:
                     description: Revision up to which the history was compacted.
                     format: int64
                     type: integer
+                  joinedEtcd:
+                    description: >-
+                      Etcd that shares the cluster, as `namespace/name`. The recovery includes its
+                      members and its backup.
+                    type: string
                   members:
                     description: Defragmented members, in the order of defragmentation.
                     items:
@@ -3792,6 +3901,13 @@ spec:
                       - name
                       type: object
                     type: array
+                  missingMembers:
+                    description: >-
+                      Members that had not rejoined when the recovery ended, because their nodes are
+                      down or their disks are broken.
+                    items:
+                      type: string
+                    type: array
                   possibleLoss:
                     description: Human-readable description of the writes that may have been lost.
                     type: string
@@ -3812,6 +3928,35 @@ spec:
                     - Member
                     - Backup
                     type: string
+                  replacement:
+                    description: Member that the task replaces.
+                    properties:
+                      joinBlockedBy:
+                        description: >-
+                          Member that keeps the new member from joining. The join follows automatically
+                          when that ends.
+                        type: string
+                      member:
+                        description: Name of the member.
+                        type: string
+                      newMemberID:
+                        description: ID of the new member, once it votes and has the same data as the others.
+                        type: string
+                      oldClaimUID:
+                        description: UID of the old PVC. The task deletes no other PVC.
+                        type: string
+                      oldMemberID:
+                        description: ID of the old member, in hexadecimal. Absent if it was not in the member list.
+                        type: string
+                      oldPodUID:
+                        description: UID of the old pod.
+                        type: string
+                      volumeKept:
+                        description: Whether the old PVC is still in use, because the operator may not delete PVCs.
+                        type: boolean
+                    required:
+                    - member
+                    type: object
                   restore:
                     description: State that a restore has chosen, and how to undo the restore.
                     properties:
@@ -3848,6 +3993,11 @@ spec:
                     - revision
                     - timeline
                     type: object
+                  skippedMembers:
+                    description: Members whose data `allowDataLoss` has skipped. The recovery keeps their PVCs.
+                    items:
+                      type: string
+                    type: array
                   snapshot:
                     description: Snapshot that the task created.
                     properties:

@@ -109,6 +109,40 @@ spec:
           {{ $labels.etcd_namespace }}`. Otherwise check the network between this member's node and the other members,
           and the member's log: `kubectl logs {{ $labels.pod }} -c etcd -n {{ $labels.etcd_namespace }}`.
 
+    - alert: EtcdClusterIDMismatch
+      expr: >-
+        max by (etcd_namespace, etcd) (druid_etcd_condition{type="ClusterIDMismatch",status="True"}) == 1
+      for: 2m
+      labels:
+        severity: critical
+      annotations:
+        summary: >-
+          The members of Etcd {{ $labels.etcd_namespace }}/{{ $labels.etcd }} belong to different clusters
+        description: >-
+          Members report different cluster IDs. Two clusters may be acknowledging writes behind one Service, and the
+          writes to one of them will be lost.
+        runbook: >-
+          Stop the clients, and run `kubectl druid doctor {{ $labels.etcd }} -n {{ $labels.etcd_namespace }}`. The
+          holders in `kubectl get leases -n {{ $labels.etcd_namespace }}` show the member ID, cluster ID and role of
+          each member. Do not delete any PVC before you have decided which cluster to keep.
+
+    - alert: EtcdMemberDataMismatch
+      expr: >-
+        max by (etcd_namespace, etcd) (druid_etcd_condition{type="MemberDataConsistent",status="False"}) == 1
+      for: 1m
+      labels:
+        severity: critical
+      annotations:
+        summary: >-
+          The data of the members of Etcd {{ $labels.etcd_namespace }}/{{ $labels.etcd }} differs
+        description: >-
+          The scheduled hash comparison found the same difference twice. Clients can read wrong data, and backups
+          contain it while the diverged member is the leader. No member is replaced automatically.
+        runbook: >-
+          `kubectl druid doctor {{ $labels.etcd }} -n {{ $labels.etcd_namespace }}` names the member in the minority,
+          and the command that replaces it with a replaceMember task. Check the disk of its node. Afterwards, take a
+          snapshot: `kubectl druid snapshot {{ $labels.etcd }} -n {{ $labels.etcd_namespace }} --full --wait`.
+
   - name: druid-backups
     rules:
     - alert: EtcdBackupFailing
@@ -260,6 +294,23 @@ spec:
           compact {{ $labels.etcd }} -n {{ $labels.etcd_namespace }} --defrag --wait`. Otherwise find the source of the
           writes, or raise spec.etcd.quota, which restarts the members one at a time. `kubectl druid preflight
           {{ $labels.etcd }} -n {{ $labels.etcd_namespace }}` reports whether the size blocks an upgrade.
+
+    - alert: EtcdDatabaseFull
+      expr: >-
+        max by (etcd_namespace, etcd) (druid_etcd_condition{type="DatabaseSpaceAvailable",status="False"}) == 1
+      for: 5m
+      labels:
+        severity: critical
+      annotations:
+        summary: >-
+          Automatic maintenance cannot free space in Etcd {{ $labels.etcd_namespace }}/{{ $labels.etcd }}
+        description: >-
+          The NOSPACE alarm has rejected writes for 5 minutes, or live data uses more than 80% of the quota after
+          compaction and defragmentation.
+        runbook: >-
+          `kubectl druid doctor {{ $labels.etcd }} -n {{ $labels.etcd_namespace }}` reports what blocks the maintenance,
+          or the largest key prefixes. Raise spec.etcd.quota, or delete keys and run `kubectl druid compact
+          {{ $labels.etcd }} -n {{ $labels.etcd_namespace }} --defrag --wait`.
 
   - name: druid-certificates
     rules:
