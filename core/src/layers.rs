@@ -118,6 +118,7 @@ fn no_directory_has_an_import_cycle() {
         sources(&root, &mut files);
         for file in files
             .iter()
+            .filter(|it| !it.parent().is_some_and(|it| it.ends_with("model")))
             .filter(|it| !it.ends_with("model.rs") && !it.ends_with("examples.rs"))
         {
             let name = file

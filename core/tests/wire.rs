@@ -160,10 +160,13 @@ const OTHERWISE: [&str; 5] = [
 ];
 
 /// Intended additions to etcd-druid's CRD.
-const MORE: [&str; 14] = [
+const MORE: [&str; 17] = [
     "Etcd required ",
     "Etcd.spec.backup.restoreWindow",
     "Etcd.spec.bootstrap",
+    "Etcd.spec.etcd.config",
+    "Etcd.spec.maintenance",
+    "Etcd.spec.tls",
     "Etcd.spec.imagePullSecrets",
     "Etcd.spec.persistentVolumeClaimRetentionPolicy",
     "Etcd.spec.etcd.additionalAdvertisePeerURLs",

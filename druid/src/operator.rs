@@ -16,6 +16,7 @@ mod health;
 mod identity;
 mod jobs;
 mod leading;
+mod merge_patch;
 mod object_key;
 pub(crate) mod ops_task;
 mod permissions;

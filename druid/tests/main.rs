@@ -34,6 +34,7 @@ mod start_etcd;
 mod stores_commands;
 mod stores_installed;
 mod timelines;
+mod tuning;
 mod untrusted;
 
 /// Cargo's test discovery is disabled, so a file that is not declared above would never run.

@@ -174,7 +174,6 @@ pub fn pairs(text: &str) -> Result<BTreeMap<String, bool>, Vec<GateError>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::text::edit_distance;
 
     fn gates(text: &str) -> Result<Gates, Vec<String>> {
         let messages = |errors: Vec<GateError>| errors.iter().map(ToString::to_string).collect();

@@ -25,6 +25,7 @@ use thiserror::Error;
 use super::history::PeerHistory;
 use super::lease;
 use super::lease::RunHistory;
+pub use super::membership::Cluster;
 use super::recovery::{Instruction, InstructionAction, Memory, Order, OrderProgress};
 use super::set_back::{PeerData, only_lags};
 use super::shared::{Mark, RETIRED, Sharing};
@@ -176,31 +177,6 @@ pub enum Store {
     Holds(Revision),
     /// No timeline is known to be this cluster's, for the given reason. The store neither blocks nor replaces data.
     Contested(String),
-}
-
-/// This member's status in the member list of the running cluster.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Cluster {
-    /// The member list has not been requested yet.
-    NotYet,
-    /// The member is listed and has run.
-    Listed,
-    /// The member is listed, but its volume lacks entries that it has acknowledged. The others have quorum without it.
-    SetBack,
-    /// The member was added but has never run.
-    Added,
-    /// The member was never added, or was removed.
-    NotListed,
-    /// The member is not listed, and has the intact data of a voter in a cluster with another ID.
-    OtherCluster,
-    /// Another running member has the same name.
-    Taken,
-    /// A member of this name is listed, but the local data has a different member ID or cluster ID.
-    OtherData,
-    /// The member is listed as a learner with different peer URLs.
-    Elsewhere,
-    /// No other member responds.
-    Silent,
 }
 
 /// The validation mode: the `mode` parameter of `/initialization/start`.

@@ -63,7 +63,7 @@ use druid_core::upgrade::Limits;
 use k8s_openapi::api::core::v1::LocalObjectReference;
 use kube::Client;
 
-pub(super) use apis::{Apis, changes, warning};
+pub(super) use apis::{Apis, warning};
 pub(super) use member_access::replacement::ReplacementSurvey;
 pub(super) use member_access::{Cluster, Survivors};
 pub(crate) use metrics::Counts;

@@ -450,24 +450,14 @@ impl Operator {
         let etcd_channel = super::workqueue::channel();
         let etcd_queue = etcd_channel.0.clone();
         controllers.spawn(CONTROLLER.scope("secret", async move {
-            secrets::run(
-                client,
-                self.secrets,
-                etcd_queue,
-                stop_requested(&mut stopped),
-            )
-            .await;
+            let stop = stop_requested(&mut stopped);
+            secrets::run(client, self.secrets, etcd_queue, stop).await;
             "Secret"
         }));
         let (client, mut stopped) = (self.client, self.stopped.clone());
         controllers.spawn(CONTROLLER.scope("etcd", async move {
-            etcds::run(
-                client,
-                self.etcds,
-                etcd_channel,
-                stop_requested(&mut stopped),
-            )
-            .await;
+            let stop = stop_requested(&mut stopped);
+            etcds::run(client, self.etcds, etcd_channel, stop).await;
             "Etcd"
         }));
         let mut stopped = self.stopped.clone();

@@ -254,7 +254,7 @@ impl Parts {
                     inputs.peers = Some(self.peers(config, *revision).await);
                 }
                 Some(Probe::Cluster) => {
-                    Box::pin(self.probe_cluster(config, leased, &mut inputs)).await?
+                    Box::pin(self.probe_cluster(config, leased, &mut inputs)).await?;
                 }
                 Some(Probe::Others) => inputs.others = self.others(config).await?,
                 None => {}

@@ -182,7 +182,7 @@ impl Members {
                     tokio::time::sleep(*pause).await;
                 }
                 None if round.has_unresponsive && !retried_unresponsive => {
-                    retried_unresponsive = true
+                    retried_unresponsive = true;
                 }
                 None => return None,
             }

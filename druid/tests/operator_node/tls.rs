@@ -142,7 +142,7 @@ fn own_secrets_are_added_to_a_running_cluster_and_their_ca_is_rotated() {
     let handshakes = |status| {
         ns.until("main", "reports handshakes", |it| {
             (condition(it, "TLSHandshakeSucceeded") == status).then_some(())
-        })
+        });
     };
     handshakes("False");
     path(&ns, "client", &old);

@@ -207,6 +207,7 @@ pub enum SpecError {
     /// The annotation that stands in for `spec.upgrade` cannot be parsed.
     #[error("annotation {UPGRADE_ANNOTATION} is invalid, so upgrades are paused: {cause}")]
     InvalidUpgradeAnnotation { cause: String },
+    /// `spec.maintenance`, or the annotation that stands in for it, is invalid.
     #[error("automatic maintenance is disabled, because its settings are invalid: {cause}")]
     InvalidMaintenance { cause: String },
     /// The API server rejected the expansion of a PVC.
@@ -367,9 +368,7 @@ impl Diagnostic for SpecError {
             Self::SameStore => "set spec.backup.store.prefix to an unused prefix".to_owned(),
             Self::VolumeExists { .. } => "remove spec.bootstrap to keep that data, or use another Etcd name".to_owned(),
             Self::BootstrapUnfinished => "set the field again; for an empty cluster, recreate the Etcd".to_owned(),
-            Self::SecretMissing { field, name } => {
-                format!("create Secret `{name}`, or set {field} to an existing Secret")
-            }
+            Self::SecretMissing { field, name } => format!("create Secret `{name}`, or set {field} to an existing Secret"),
             Self::HostPath { .. } => {
                 "use an object store, or add the bucket's parent directory to localStores.hostPaths in the \
                  operator's configuration"

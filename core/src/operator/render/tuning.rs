@@ -78,7 +78,7 @@ impl Tuning {
                     keys.insert(key, value.clone());
                 }
                 Some(Spelling::Gate(gate)) => {
-                    gates.push(format!("{gate}={}", *value == Yaml::Bool(true)))
+                    gates.push(format!("{gate}={}", *value == Yaml::Bool(true)));
                 }
                 None => {}
             }

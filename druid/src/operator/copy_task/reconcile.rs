@@ -18,8 +18,9 @@ use serde_json::json;
 
 use super::{Context, Object};
 use crate::clock::now;
-use crate::operator::etcds::{changes, warning};
+use crate::operator::etcds::warning;
 use crate::operator::jobs;
+use crate::operator::merge_patch::changes;
 use crate::operator::object_key::ObjectKey;
 use crate::operator::request::{ApiError, ignore_not_found, with_timeout};
 use crate::operator::workqueue::Next;

@@ -27,6 +27,7 @@ use serde_json::{Value, json};
 
 use crate::clock::now;
 use crate::operator::events::EventRecorder;
+use crate::operator::merge_patch::changes;
 use crate::operator::object_key::ObjectKey;
 use crate::operator::request::{ApiError, ignore_not_found, with_timeout};
 use crate::operator::watch::without_managed_fields;
@@ -497,38 +498,5 @@ pub(in crate::operator) fn warning(is_warning: bool) -> EventType {
         EventType::Warning
     } else {
         EventType::Normal
-    }
-}
-
-/// Returns the merge patch that turns `before` into `after`.
-pub(in crate::operator) fn changes(before: &Value, after: &Value) -> Value {
-    let (Value::Object(before), Value::Object(after)) = (before, after) else {
-        return after.clone();
-    };
-    let mut patch = serde_json::Map::new();
-    for (name, value) in after {
-        match before.get(name) {
-            Some(same) if same == value => {}
-            Some(old) => drop(patch.insert(name.clone(), changes(old, value))),
-            None => drop(patch.insert(name.clone(), value.clone())),
-        }
-    }
-    for name in before.keys().filter(|it| !after.contains_key(*it)) {
-        patch.insert(name.clone(), Value::Null);
-    }
-    Value::Object(patch)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn patch_contains_only_changed_fields() {
-        let before = json!({ "a": 1, "b": { "c": 2, "d": 3 }, "e": [1, 2] });
-        let after = json!({ "a": 1, "b": { "c": 4 }, "e": [1], "f": { "g": 5 } });
-        let patch = json!({ "b": { "c": 4, "d": null }, "e": [1], "f": { "g": 5 } });
-        assert_eq!(changes(&before, &after), patch);
-        assert_eq!(changes(&Value::Null, &after), after);
     }
 }

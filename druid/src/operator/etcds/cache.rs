@@ -48,6 +48,7 @@ pub(super) struct ReconcileCache {
     /// Whether a Lease marked its member as leaving when the Leases were last read. The condition loses that fact while
     /// the cluster is hibernated or has no StatefulSet.
     pub(super) has_leaving_members: bool,
+    pub(super) is_local_store_reported: bool,
     /// When the hash comparison of a scale-in may be repeated, and the blocker that it found.
     pub(super) hash_blocker: Option<(Timestamp, ScaleInBlocker)>,
     /// The last refusal that required reading all data.

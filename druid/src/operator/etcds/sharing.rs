@@ -92,9 +92,10 @@ impl Reconcile<'_> {
             namespace: target.namespace,
             name: target.name,
         };
-        Ok(match self.context.apis.etcd(&key).await?.map(|it| it.0) {
+        let found = self.context.apis.etcd(&key).await?;
+        Ok(match found.as_ref().map(|it| &it.0) {
             None => TargetState::Absent,
-            Some(Ok(etcd)) => TargetState::of(&etcd, &target.uid),
+            Some(Ok(etcd)) => TargetState::of(etcd, &target.uid),
             Some(Err(_)) => TargetState::Joining,
         })
     }

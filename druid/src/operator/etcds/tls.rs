@@ -148,7 +148,7 @@ impl Reconcile<'_> {
                 {
                     Ok(()) => tracing::info!(member = name, "peer URLs updated"),
                     Err(error) => {
-                        tracing::warn!(member = name, %error, "updating peer URLs failed; retrying")
+                        tracing::warn!(member = name, %error, "updating peer URLs failed; retrying");
                     }
                 }
             }

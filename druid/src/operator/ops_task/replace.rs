@@ -178,7 +178,7 @@ impl Work<'_> {
             }
             Step::Wait(what) => self.awaited.clone_from(what),
             Step::Defer(result) => {
-                self.awaited = result.join_blocked_by.clone().unwrap_or_default()
+                self.awaited = result.join_blocked_by.clone().unwrap_or_default();
             }
             Step::Finished(_) => {}
         }

@@ -22,7 +22,7 @@ use webpki::KeyUsage;
 use super::authority::Pair;
 use super::bundle::Bundle;
 use super::value;
-use crate::operator::etcds::changes;
+use crate::operator::merge_patch::changes;
 use crate::operator::request::{ApiError, with_timeout};
 use crate::web::certificates::{certificates, key, provider};
 
@@ -173,6 +173,15 @@ impl<'a> ManagedSecrets<'a> {
         let mut secret = self.ca_secret();
         if self.rotation()?.phase == Phase::Stable {
             generate_cas(&mut secret, Generation::Next, now)?;
+            // If the old CA keys are lost, only these certificates can show that the members have dropped the old CAs.
+            for leaf in ONE_PER_CA {
+                let old = leaf_pair(&self.leaf_secret(leaf));
+                set(
+                    &mut secret,
+                    &leaf.name("old"),
+                    [old.certificate, old.key].concat(),
+                );
+            }
         } else if next.phase == Phase::Stable {
             secret.data = None;
             for leaf in ONE_PER_CA {
@@ -206,10 +215,15 @@ impl<'a> ManagedSecrets<'a> {
             self.ca(leaf, generation),
             leaf_pair(&self.leaf_secret(leaf)),
         );
-        if is_issued_by(&stored, &ca, now) {
-            return Some(stored);
-        }
-        ca.issue("druid-probe", &[], now).ok()
+        let old = value(&self.ca_secret(), &leaf.name("old")).to_vec();
+        let old = Pair {
+            certificate: old.clone(),
+            key: old,
+        };
+        let found = [stored, old]
+            .into_iter()
+            .find(|it| is_issued_by(it, &ca, now));
+        found.or_else(|| ca.issue("druid-probe", &[], now).ok())
     }
 
     /// Detects a CA Secret that was restored from before a rotation.

@@ -74,10 +74,12 @@ fn a_single_member_gets_certificates_and_a_rotation_replaces_lost_ca_keys() {
             .contains("rotate-ca")
             .then_some(())
     });
+    let since = ns.mark();
     Shell::new(&ns).run(
         "kubectl druid rotate-ca main --client-wait 0s --limit 6m --wait",
         0,
     );
+    assert_eq!(ns.restarts_since(since)["main-0"], 2);
     writer
         .move_to(address(&ns, credentials(&ns, "main-client-tls")))
         .finish();

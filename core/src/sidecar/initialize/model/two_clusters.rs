@@ -203,7 +203,8 @@ impl State {
         }
         let is_excluded =
             at == 0 && (self.is_finished || self.scenario == Scenario::RestoredSource);
-        let (Decision::Do(action) | Decision::Obey(_, action)) = decide(&inputs).unwrap() else {
+        let decision = decide(&inputs).map_err(|_| "the model lacks an input")?;
+        let (Decision::Do(action) | Decision::Obey(_, action)) = decision else {
             let must_start = api && (has_quorum || is_needed) && !is_excluded;
             return if must_start {
                 Err("a member stays out of its cluster")

@@ -1,6 +1,7 @@
 //! Scripted regression tests. Each case fails if its fix is removed.
 
 mod bootstrap;
+mod fence;
 mod gardener;
 mod images;
 mod relay;

@@ -174,7 +174,8 @@ impl<const N: usize> Move<N> {
         if !reached {
             inputs.cluster = Cluster::Silent;
         }
-        if let Decision::Do(Action::Begin | Action::Restore) = start::decide(&inputs).unwrap() {
+        let decision = start::decide(&inputs).map_err(|_| "the model lacks an input")?;
+        if let Decision::Do(Action::Begin | Action::Restore) = decision {
             return Err("a second cluster begins");
         }
         self.model = self.model.starts_with(at, &inputs);
@@ -188,10 +189,10 @@ impl<const N: usize> Move<N> {
             (false, _) if self.has_pod(at) => return self.start(at, true),
             (true, MemberRole::None) => self.model.members[at].runs = false,
             (true, MemberRole::Learner) if serves => {
-                self.model.members[at].role = MemberRole::Voter
+                self.model.members[at].role = MemberRole::Voter;
             }
             (true, MemberRole::Voter) if serves && at < self.sources => {
-                self.is_observed = self.voters(self.target()) > 0
+                self.is_observed = self.voters(self.target()) > 0;
             }
             (_, _) => {}
         }

@@ -54,7 +54,7 @@ fn a_member_on_a_second_node_causes_one_warning_for_each_local_store() {
         };
         assert_eq!(warnings(it), 0);
         it.cluster().server.edit("pods", "a-1", it.now, |pod| {
-            pod["spec"]["nodeName"] = json!("other")
+            pod["spec"]["nodeName"] = json!("other");
         });
         for etcd in [0, 1, 0] {
             it.perform(Action::Edit(etcd));

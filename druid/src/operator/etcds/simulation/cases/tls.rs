@@ -26,7 +26,7 @@ fn remove(it: &Simulation, kind: &str, name: &str) {
 async fn write(it: &mut Simulation, secret: &str, key: &str, text: &str) -> usize {
     let before = it.members("a").1;
     it.cluster().server.edit("secrets", secret, it.now, |it| {
-        it["data"][key] = json!(BASE64_STANDARD.encode(text))
+        it["data"][key] = json!(BASE64_STANDARD.encode(text));
     });
     it.restart();
     it.wait(60).await;

@@ -1,0 +1,15 @@
+//! `kubectl druid rotate-ca`.
+
+use druid_core::kubectl::ca_rotation_task;
+
+use super::args::RotateCaArgs;
+use super::connect::Cluster;
+use super::error::KubectlError;
+use super::task;
+
+pub(super) async fn run(cluster: &Cluster, args: &RotateCaArgs) -> Result<(), KubectlError> {
+    let (cluster, name) = cluster.for_etcd(&args.etcd.name);
+    let etcd = cluster.etcd(&name).await?;
+    let task = ca_rotation_task(&etcd.name, args.client_wait, args.limit);
+    task::run(&cluster, &task, &args.waiting).await
+}
