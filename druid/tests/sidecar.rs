@@ -378,6 +378,24 @@ fn peer_urls_that_differ_from_the_configuration_are_corrected() {
 }
 
 #[test]
+fn etcd_that_started_with_its_new_peer_urls_is_not_restarted() {
+    let mut pods = running(V3_5_27, 1);
+    let own = pods.members[0].peer_url();
+    test_support::sidecar::backed::kill_all(&mut pods.members[0]);
+    pods.mounted["initial-advertise-peer-urls"] = json!({"a-0": [own, "http://127.0.0.1:9"]});
+    pods.write_mounted();
+    let member = &mut pods.members[0];
+    member.start();
+    until("they are corrected", || {
+        member.log("server").contains("peer URLs updated")
+    });
+    member.await_ready();
+    let members = get(member.peer, "/members").unwrap().body;
+    assert!(members.contains("http://127.0.0.1:9\""), "{members}");
+    assert!(!member.log("server").contains("restart etcd"));
+}
+
+#[test]
 fn sidecar_exits_promptly_on_a_signal() {
     let mut pods = Pods::new(V3_5_27, 1);
     let member = &mut pods.members[0];

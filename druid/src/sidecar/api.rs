@@ -274,6 +274,7 @@ impl Api {
         let seen = seen.ok_or(RenderError::NoList)?;
         let rendered = config.file.render(&config.name, &seen);
         let rendered = rendered.map_err(|error| self.source.error(error))?;
+        self.source.served_peer_urls.send_replace(config.peer_urls);
         let isolated = self
             .seed()
             .replay

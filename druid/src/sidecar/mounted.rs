@@ -7,6 +7,7 @@ use druid_core::etcd::member::MemberName;
 use druid_core::sidecar::config::{ConfigError, MountedConfig, PodNames};
 use serde_json::Value;
 use thiserror::Error;
+use tokio::sync::watch;
 
 #[derive(Debug, Error)]
 pub(crate) enum MountedError {
@@ -31,6 +32,8 @@ pub(crate) struct Source {
     service: Option<String>,
     /// The configuration from flags, used if no file is mounted.
     given: Option<MountedConfig>,
+    /// The peer URLs in the last configuration that this process has served to etcd.
+    pub(super) served_peer_urls: watch::Sender<Vec<String>>,
 }
 
 /// The configuration, resolved for this member.
@@ -52,6 +55,7 @@ impl Source {
             pod,
             service,
             given: None,
+            served_peer_urls: watch::Sender::new(Vec::new()),
         }
     }
 

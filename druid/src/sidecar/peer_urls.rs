@@ -1,4 +1,4 @@
-//! Applies changed peer URLs from the configuration: updates the member list, then restarts etcd to listen on them.
+//! Applies changed peer URLs from the configuration: updates the member list, and restarts etcd if necessary.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -51,7 +51,7 @@ pub(crate) async fn correct(
     }
 }
 
-/// Returns whether the member list was changed.
+/// Returns whether etcd has to restart.
 async fn correct_once(clients: &Clients, source: &Source) -> Result<bool, String> {
     let config = source.member_config().map_err(|error| error.to_string())?;
     let local = clients.local();
@@ -77,7 +77,10 @@ async fn correct_once(clients: &Clients, source: &Source) -> Result<bool, String
         .member_update(status.id, &config.peer_urls, DEADLINE)
         .await
         .map_err(text)?;
-    Ok(true)
+    // A rolling update may already be restarting the next member, so a needless restart could cost the quorum.
+    let needs_restart = *source.served_peer_urls.borrow() != config.peer_urls;
+    tracing::info!(needs_restart, "peer URLs updated");
+    Ok(needs_restart)
 }
 
 /// Reads the port of etcd-wrapper from this pod, because only the etcd container receives it as a flag.

@@ -117,7 +117,7 @@ impl Reconcile<'_> {
     }
 
     /// Lists each replaced pod with its new scheme. Its sidecar would do that too, but only after the member has caught
-    /// up, which can take a raft snapshot that the leader cannot send to the old URL. It would also restart etcd again.
+    /// up, which can take a raft snapshot that the leader cannot send to the old URL.
     async fn update_peer_urls(&mut self, stage: PeerStage) {
         for (ordinal, (name, urls)) in (0..).zip(peer_urls(&self.desired.spec)) {
             let (survey, pods) = (&self.observed.survey, &self.observed.objects.pods);
