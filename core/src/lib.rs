@@ -31,6 +31,7 @@ mod exposition;
 pub mod lines;
 pub use druid_upgrade::problem;
 pub mod quantity;
+pub mod sha256;
 pub mod text;
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ pub(crate) mod collect;
 #[cfg(feature = "full")]
 pub(crate) mod commands;
 pub(crate) mod full;
+pub(crate) mod meter;
 pub(crate) mod restore;
 pub(crate) mod schedule;
 #[cfg(feature = "full")]

@@ -8,7 +8,6 @@ mod admission;
 use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, Hash, Hasher};
 
-use sha2::{Digest as _, Sha256};
 use thiserror::Error;
 
 pub use admission::{NotAdmitted, admit};
@@ -20,6 +19,7 @@ use super::names::{Name, UnixSeconds};
 use crate::etcd::Revision;
 use crate::etcd::bolt::{ReadAt, Sink};
 use crate::etcd::mvcc::{RowKey, bucket, meta};
+use crate::sha256::Sha256;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Report {

@@ -5,14 +5,13 @@
 
 use std::convert::Infallible;
 
-use sha2::{Digest as _, Sha256};
-
 use super::database::{self, CopyError};
 use super::delta::{Change, Event};
 use super::listing::{Listing, Object};
 use super::names::Kind;
 use crate::etcd::Revision;
 use crate::etcd::bolt::ReadAt;
+use crate::sha256::Sha256;
 
 /// A digest of the events of one revision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -105,7 +104,7 @@ impl LastRevision {
     pub fn fingerprint(self) -> Option<Fingerprint> {
         self.revision.map(|revision| Fingerprint {
             revision,
-            digest: self.digest.finalize().into(),
+            digest: self.digest.finalize(),
         })
     }
 

@@ -3,12 +3,12 @@
 //! A snapshot is a bbolt file followed by its SHA-256. [`verify`] reads the file twice, without loading it into memory.
 //! [`Trailer`] checks only the digest, and works on a stream.
 
-use sha2::{Digest as _, Sha256};
 use thiserror::Error;
 
 use crate::etcd::Revision;
 use crate::etcd::bolt::{self, BoltDamage, ReadAt, Reader, Row, WalkError};
 use crate::etcd::mvcc::{RowKey, bucket, compaction_mark};
+use crate::sha256::Sha256;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SnapshotSummary {

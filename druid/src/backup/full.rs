@@ -17,6 +17,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout_at};
 
 use super::codec::{Packer, Packing};
+use super::meter::{Channel, Meter};
 use crate::backup::store::upload::Sink;
 use crate::backup::store::{Store, StoreError};
 use crate::etcd::{Client, Error as EtcdError, Snapshot};
@@ -36,6 +37,7 @@ pub(crate) struct Request {
     pub(crate) skip_at_revision: Option<Revision>,
     /// The overall timeout: `--etcd-snapshot-timeout`.
     pub(crate) timeout: Duration,
+    pub(crate) progress: Channel,
 }
 
 #[derive(Debug, Error)]
@@ -172,8 +174,10 @@ async fn stream_to_store(
     let key = key.to_string();
     let put = store.put(&key, body);
     let feeding = async {
+        let meter = Meter::new(request.progress);
+        meter.start("taking a full snapshot", Some(total));
         let fed = tokio::select! {
-            fed = feed(stream, first, &chunks) => fed.map_err(FullError::from),
+            fed = feed(stream, first, &chunks, &meter) => fed.map_err(FullError::from),
             _ = cancel => Err(FullError::Cancelled),
             () = tokio::time::sleep_until(until) => Err(FullError::TimedOut(request.timeout)),
         };
@@ -202,9 +206,11 @@ async fn feed(
     mut stream: Snapshot,
     first: Bytes,
     chunks: &mpsc::Sender<Chunk>,
+    meter: &Meter,
 ) -> Result<(), EtcdError> {
     let mut next = Some(first);
     while let Some(chunk) = next {
+        meter.add(chunk.len() as u64);
         if chunks.send(Chunk::Bytes(chunk)).await.is_err() {
             return Ok(());
         }

@@ -27,6 +27,7 @@ use super::collect::Round;
 use super::full::Request;
 use super::schedule::CronSchedule;
 use super::store::location::{Location, read_listing};
+use crate::backup::meter::Channel;
 use crate::backup::store::{Listed, Store, StoreError};
 use driver::Driver;
 pub(crate) use once::{OnceError, full_once};
@@ -71,6 +72,7 @@ impl Options {
             is_final: false,
             skip_at_revision: None,
             timeout: self.snapshot_timeout,
+            progress: Channel::Log,
         }
     }
 }

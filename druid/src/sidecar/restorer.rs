@@ -15,6 +15,7 @@ use thiserror::Error;
 use tokio::runtime::Handle;
 
 use super::parts::{RestoreRequest, Target};
+use crate::backup::meter::{Channel, Meter};
 use crate::backup::restore::fork::{self, Fork, ForkError};
 use crate::backup::restore::source::{Progress, Source};
 use crate::backup::store::location::Location;
@@ -72,13 +73,10 @@ impl Restorer {
             seen: request.seen,
             max_bytes,
         };
-        let forked = fork::restore(
-            &source,
-            &identity(member)?,
-            &fork,
-            &self.dir,
-            &mut log_progress,
-        )?;
+        let meter = Meter::new(Channel::Log);
+        let forked = fork::restore(&source, &identity(member)?, &fork, &self.dir, &mut |it| {
+            log_progress(it, &meter);
+        })?;
         let replayed = &forked.restored.replayed;
         let chain = &replayed.chain;
         tracing::info!(
@@ -103,7 +101,7 @@ impl Restorer {
     }
 }
 
-fn log_progress(progress: Progress<'_>) {
+fn log_progress(progress: Progress<'_>, meter: &Meter) {
     match progress {
         Progress::Base(key) => tracing::info!(%key, "decompressing full snapshot"),
         Progress::Delta(key, number, of) => {
@@ -112,7 +110,7 @@ fn log_progress(progress: Progress<'_>) {
         Progress::Damaged(key, why) => {
             tracing::warn!(%key, why, "snapshot is corrupt; other snapshots may cover its revisions");
         }
-        Progress::Bytes(_) => {}
+        Progress::Stage(..) | Progress::Bytes(_) => progress.measure(meter),
     }
 }
 

@@ -10,6 +10,7 @@ use tokio::sync::watch;
 use super::leadership::Leadership;
 use crate::backup::collect::collect;
 use crate::backup::commands::copy;
+use crate::backup::meter::Channel;
 use crate::backup::store::location::Location;
 use crate::clock;
 
@@ -84,6 +85,7 @@ impl Secondary {
             Limits::default(),
             MAX_CONCURRENT_CHAINS,
             false,
+            Channel::Log,
         )
         .await
     }

@@ -1,9 +1,8 @@
 //! Streaming decoder for delta snapshots.
 
-use sha2::{Digest as _, Sha256};
-
 use super::element::{self, EventHeader, RawEventHeader};
 use super::{DIGEST, DeltaDamage, Event, Sequence, Summary};
+use crate::sha256::Sha256;
 
 /// Decodes events from an uncompressed delta that arrives in pieces of any size. Between calls, the decoder holds one
 /// event and the unread input.

@@ -4,9 +4,9 @@ use std::fmt::Write as _;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use sha2::{Digest as _, Sha256};
 
 use super::{Change, DeltaDamage, Event, Sequence, Summary};
+use crate::sha256::Sha256;
 
 /// Encodes events exactly as Go does, without retaining them.
 #[derive(Clone, Debug, Default)]

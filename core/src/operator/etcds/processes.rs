@@ -2,12 +2,12 @@
 
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{ContainerState, ContainerStatus, Pod, PodSpec};
-use sha2::{Digest as _, Sha256};
 
 use super::in_place::{Patched, statuses};
 pub use crate::etcd::cluster::Process;
 use crate::etcd::member_template::{MemberTemplate, TemplateHash};
 use crate::etcd::version::Version;
+use crate::sha256::Sha256;
 
 /// The name of the etcd container.
 const ETCD: &str = "etcd";

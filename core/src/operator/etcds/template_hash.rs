@@ -4,10 +4,10 @@ use std::fmt::Write as _;
 
 use k8s_openapi::api::apps::v1::StatefulSet;
 use serde_json::Value;
-use sha2::{Digest as _, Sha256};
 
 use crate::api::EtcdSpec;
 use crate::etcd::member_template::TemplateHash;
+use crate::sha256::Sha256;
 
 /// Spec fields that require no restart: they concern other objects or the replica count, or are immutable.
 const IGNORED_FIELDS: [&[&str]; 11] = [

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::ConfigMap;
 use serde_json::json;
-use sha2::{Digest as _, Sha256};
 
 use super::go_yaml::{self, Yaml};
 use super::inputs::Release;
@@ -13,6 +12,7 @@ use super::meta;
 use super::spec::{AdvertisedUrls, Spec};
 use crate::etcd::snapshot_file::hex;
 use crate::etcd::version::Minor;
+use crate::sha256::Sha256;
 
 /// The only key of the ConfigMap.
 pub(super) const FILE: &str = "etcd.conf.yaml";

@@ -5,12 +5,12 @@ use k8s_openapi::api::core::v1::{Container, Pod, PodSpec, PodTemplateSpec, Resou
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::json;
-use sha2::{Digest as _, Sha256};
 
 use super::meta;
 use super::spec::Identity;
 use crate::api::names;
 use crate::etcd::snapshot_file::hex;
+use crate::sha256::Sha256;
 
 /// The component label of the Job and its pod.
 pub const IMAGE_CHECK: &str = "etcd-image-check";

@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::core::v1::{Pod, PodTemplateSpec};
 use serde::{Deserialize, Serialize};
-use sha2::{Digest as _, Sha256};
 
 use super::peer_stage::{self, PeerStage};
 use crate::api::{Etcd, EtcdSpec};
 use crate::etcd::snapshot_file::hex;
 use crate::operator::pods::ready;
 use crate::operator::render::{Ca, PeerCa, PeerTls, Spec};
+use crate::sha256::Sha256;
 
 /// Annotation of the pod template that changes with each change of a CA bundle. It rules out an in-place restart, in
 /// which etcd could read a volume that kubelet has not refreshed yet.

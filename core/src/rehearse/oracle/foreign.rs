@@ -1,7 +1,7 @@
 //! Checks that the keys that existed before the load are unchanged.
 
 use crate::etcd::snapshot_file::hex;
-use sha2::{Digest as _, Sha256};
+use crate::sha256::Sha256;
 
 /// A key as read from etcd.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -124,7 +124,8 @@ impl<R: Read> Read for Unpack<R> {
 }
 
 impl<R> Unpack<R> {
-    fn taken(&self) -> u64 {
+    /// Returns the number of compressed bytes that have been read.
+    pub(crate) fn taken(&self) -> u64 {
         let packed = match &self.decompressor {
             Decompressor::Plain(packed) => packed,
             Decompressor::Gzip(gzip) => gzip.get_ref(),

@@ -17,6 +17,7 @@ use tokio::time::Instant;
 pub(crate) use transfer::between;
 
 use super::output::{self, Format};
+use crate::backup::meter::Channel;
 use crate::backup::restore::carry::CarryError;
 use crate::backup::restore::read::ReadError;
 use crate::backup::store::StoreError;
@@ -149,7 +150,15 @@ async fn copied(args: &Args) -> Result<Report, Error> {
             .map(|days| SignedDuration::from_hours(24 * i64::from(days))),
     };
     let parallelism = args.max_parallel_copy_operations;
-    let mut report = between((from, &source), to, limits, parallelism, args.accept_loss).await?;
+    let mut report = between(
+        (from, &source),
+        to,
+        limits,
+        parallelism,
+        args.accept_loss,
+        Channel::Stderr,
+    )
+    .await?;
     if source.snapshots().is_empty() {
         report.warning = Some(EMPTY_SOURCE_WARNING.to_owned());
     } else if !complete && report.warning.is_none() {

@@ -12,6 +12,7 @@ use tokio::runtime::Handle;
 
 use super::output::{self, Format};
 use super::table;
+use crate::backup::meter::{Channel, Meter};
 use crate::backup::restore::agreement::compare_overlaps;
 use crate::backup::restore::survey::{SurveyError, survey};
 use crate::backup::store::at::{StoreAt, StoreAtError};
@@ -110,11 +111,15 @@ fn read_all(
     listing: &Listing,
     directory: &Path,
 ) -> Result<ReadSoFar, Box<SurveyError>> {
-    let bar = output::bar(listing.all_snapshots().map(|it| it.bytes).sum());
+    let meter = Meter::new(Channel::Stderr);
+    meter.start(
+        "verifying snapshots",
+        listing.all_snapshots().map(|it| it.bytes).sum(),
+    );
     let mut all = ReadSoFar::default();
     for timeline in inventory::each_timeline(listing) {
         let mut known = survey(runtime, location, &timeline, directory, &|bytes| {
-            bar.inc(bytes);
+            meter.add(bytes);
         })?;
         compare_overlaps(runtime, location, &timeline, &mut known, directory)?;
         all.holds.extend(known.holds);
@@ -122,6 +127,5 @@ fn read_all(
         all.damaged.extend(known.damaged);
         all.compared.extend(known.compared);
     }
-    bar.finish_and_clear();
     Ok(all)
 }

@@ -12,6 +12,7 @@ use tokio::runtime::Handle;
 
 use super::read::{self, LIMIT, PIECE, ReadError};
 use crate::backup::codec::unpack;
+use crate::backup::meter::Meter;
 use crate::backup::store::StoreError;
 use crate::backup::store::location::Location;
 use crate::backup::store::read::store_error;
@@ -38,6 +39,7 @@ pub(crate) fn carry(
     object: &Object,
     to: &Location,
     key: &Key,
+    meter: &Meter,
 ) -> Result<u64, CarryError> {
     let (codec, mut packed) = read::open(runtime, &from.store, object)?;
     let store = Arc::clone(&to.store);
@@ -46,7 +48,7 @@ pub(crate) fn carry(
     let passed = std::thread::scope(|scope| {
         let checker =
             scope.spawn(move || check(object, unpack(codec, Pieces::new(received), LIMIT)));
-        let passed = pass(&mut packed, &mut upload, &pieces);
+        let passed = pass(&mut packed, &mut upload, &pieces, meter);
         // Closing the channel signals the end of input to the verifier.
         drop(pieces);
         let checked = checker.join().map_err(|_| CarryError::Died)?;
@@ -68,6 +70,7 @@ fn pass(
     packed: &mut impl Read,
     upload: &mut Upload,
     pieces: &SyncSender<Vec<u8>>,
+    meter: &Meter,
 ) -> Result<(), CarryError> {
     loop {
         let mut piece = vec![0; PIECE];
@@ -76,6 +79,7 @@ fn pass(
             return Ok(());
         }
         piece.truncate(length);
+        meter.add(length as u64);
         upload
             .write_all(&piece)
             .map_err(|error| match store_error(&error) {

@@ -85,6 +85,7 @@ pub(crate) fn compact(
         key,
         &FileAt::new(smaller).map_err(disk)?,
         verify,
+        progress,
     )?;
     Ok(Compacted {
         replayed,

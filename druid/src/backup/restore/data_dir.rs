@@ -18,6 +18,7 @@ use super::database::{self, Replayed, RestoreError};
 use super::source::{Progress, Source};
 use crate::etcd::data_dir::{DataDir, DataDirError};
 use crate::files::read_at::FileAt;
+use crate::files::writeback;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Options {
@@ -108,9 +109,14 @@ pub(super) fn replay_verified(
     into: &File,
     progress: &mut dyn FnMut(Progress<'_>),
 ) -> Result<Replayed, RestoreDirError> {
-    let replayed = database::replay(source, plan, into, progress)?;
-    read_back(&reader(into)?, &replayed)?;
-    Ok(replayed)
+    let replay_and_verify = || {
+        let replayed = database::replay(source, plan, into, progress)?;
+        read_back(&reader(into)?, &replayed, progress)?;
+        Ok(replayed)
+    };
+    writeback::during(into, replay_and_verify, |error| {
+        RestoreError::output(error).into()
+    })
 }
 
 pub(super) fn reader(database: &File) -> Result<FileAt, RestoreDirError> {
@@ -119,10 +125,22 @@ pub(super) fn reader(database: &File) -> Result<FileAt, RestoreDirError> {
 }
 
 /// Verifies every page and row of the restored database.
-fn read_back(file: &FileAt, replayed: &Replayed) -> Result<(), RestoreDirError> {
+fn read_back(
+    file: &FileAt,
+    replayed: &Replayed,
+    progress: &mut dyn FnMut(Progress<'_>),
+) -> Result<(), RestoreDirError> {
     let wrong = |why: String| RestoreDirError::ReadBack(why);
     let mut rows = Rows::default();
-    let walked = bolt::walk(file, |row| rows.row(row.bucket, row.key, row.value));
+    progress(Progress::Stage(
+        "verifying the database",
+        Some(replayed.bytes),
+    ));
+    let bytes_per_row = replayed.bytes / replayed.report.rows.max(1);
+    let walked = bolt::walk(file, |row| {
+        progress(Progress::Bytes(bytes_per_row));
+        rows.row(row.bucket, row.key, row.value)
+    });
     walked.map_err(|error: WalkError<io::Error, RowDamage>| wrong(error.to_string()))?;
     let found = rows.done();
     let expected = replayed.report.revision;

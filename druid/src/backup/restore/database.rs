@@ -48,6 +48,14 @@ pub(crate) enum RestoreError {
     Plan(String),
 }
 
+impl RestoreError {
+    /// Wraps a failure to write the new database.
+    pub(super) fn output(source: io::Error) -> Self {
+        let path = "the new database".into();
+        Self::Disk { path, source }
+    }
+}
+
 /// Replays the chain to the target into a file, which is truncated first. Every object is verified. If an object is
 /// corrupt, the replay restarts without it.
 pub(crate) fn replay(
@@ -85,10 +93,7 @@ pub(crate) fn replay(
             Err(Failure::Object(key, error)) => {
                 damaged(evidence.known, *key, error, source, progress)?;
             }
-            Err(Failure::Output(source)) => {
-                let path = "the new database".into();
-                return Err(RestoreError::Disk { path, source });
-            }
+            Err(Failure::Output(error)) => return Err(RestoreError::output(error)),
             Err(Failure::Plan(why)) => return Err(RestoreError::Plan(why)),
         }
     }

@@ -83,6 +83,10 @@ impl<'a> Evidence<'a> {
             return Ok(&self.spooled.insert(kept).1);
         }
         progress(Progress::Base(&object.key));
+        progress(Progress::Stage(
+            "downloading the full snapshot",
+            object.bytes,
+        ));
         let bytes = |more| progress(Progress::Bytes(more));
         let base = read::base(self.runtime, self.location, object, self.spool, bytes);
         let base = base.map_err(|error| (object.key.clone(), error))?;

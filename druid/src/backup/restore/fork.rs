@@ -113,7 +113,7 @@ pub(crate) fn restore(
             Name::full(revision, created, Codec::Gzip, false),
         );
         let verify = |object: &Object| carry::verify(runtime, location, object);
-        upload::store(runtime, location, key, &database, verify)?;
+        upload::store(runtime, location, key, &database, verify, progress)?;
         Ok(timeline.id)
     };
     let timeline = fork.destination.map(start_timeline).transpose()?;

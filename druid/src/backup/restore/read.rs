@@ -14,12 +14,13 @@ use druid_core::backup::listing::Object;
 use druid_core::backup::names::Kind;
 use druid_core::etcd::Revision;
 use druid_core::etcd::snapshot_file::{
-    self, Database, Digested, Extent, SnapshotDamage, Trailer, VerifyError,
+    self, Database, Digested, Extent, SnapshotDamage, VerifyError,
 };
-use sha2::{Digest as _, Sha256};
+use druid_core::sha256::Sha256;
 use thiserror::Error;
 use tokio::runtime::Handle;
 
+use super::hasher::Hasher;
 use crate::backup::codec::{Limit, unpack};
 use crate::backup::store::location::Location;
 use crate::backup::store::read::{ObjectReader, store_error};
@@ -90,6 +91,7 @@ pub(super) fn classify(error: &io::Error) -> ReadError {
 }
 
 /// Decompresses a full snapshot into an unnamed file in `directory`, and verifies its checksum and every page.
+/// `progress` receives the number of additional stored bytes.
 pub(crate) fn base(
     runtime: &Handle,
     location: &Location,
@@ -111,18 +113,25 @@ fn base_of(
     let mut unpacked = unpack(codec, packed, LIMIT);
     let mut spool = tempfile::tempfile_in(directory).map_err(ReadError::Spool)?;
     let damaged = |it: SnapshotDamage| ReadError::Damaged(it.to_string());
-    let (mut trailer, mut extent, mut bytes) = (Trailer::new(), None, 0);
-    each_piece(&mut unpacked, |piece| {
-        let known = extent.map_or_else(|| Extent::of(piece), Ok);
+    let hasher = Hasher::start().map_err(ReadError::Spool)?;
+    let (mut extent, mut bytes, mut reported) = (None, 0, 0);
+    loop {
+        let mut piece = hasher.buffer(PIECE);
+        match fill(&mut unpacked, &mut piece).map_err(|it| classify(&it))? {
+            0 => break,
+            length => piece.truncate(length),
+        }
+        let known = extent.map_or_else(|| Extent::of(&piece), Ok);
         let known = known.map_err(damaged)?;
         bytes += piece.len() as u64;
         known.admit(bytes).map_err(damaged)?;
         extent = Some(known);
-        trailer.feed(piece);
-        spool.write_all(piece).map_err(ReadError::Spool)?;
-        progress(piece.len() as u64);
-        Ok(())
-    })?;
+        spool.write_all(&piece).map_err(ReadError::Spool)?;
+        hasher.feed(piece).map_err(ReadError::Spool)?;
+        progress(unpacked.taken() - reported);
+        reported = unpacked.taken();
+    }
+    let trailer = hasher.finish().map_err(ReadError::Spool)?;
     let digested = trailer.finish().map_err(damaged)?;
     checked(object, spool, digested)
 }

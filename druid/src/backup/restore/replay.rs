@@ -1,9 +1,11 @@
 //! Replays one chain into a file. Decompression is half of the work, so it runs on a separate thread.
 
 use std::fs::File;
-use std::io;
+use std::io::{self, Read};
+use std::ops::ControlFlow;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 
+use druid_core::backup::codec::Codec;
 use druid_core::backup::database::CopyError;
 use druid_core::backup::listing::{Chain, Delta, Object};
 use druid_core::backup::names::Key;
@@ -14,6 +16,7 @@ use jiff::Timestamp;
 
 use super::evidence::Unreadable;
 use super::output::{close, into_file};
+use super::prefetch;
 use super::read::{self, Base, Events, PIECE, ReadError};
 use super::source::{Progress, Source};
 use crate::backup::codec::unpack;
@@ -68,8 +71,14 @@ pub(super) fn chain(
     let mut sink = into_file(into);
     let of_base = |error| of_copy(&chain.base.key, error);
     let database = Database::of(&base.file);
-    let mut replay =
-        Replay::begin_until(database, plan.clone(), Some(chain.to), &mut sink).map_err(of_base)?;
+    let (in_use, rows) = (base.summary.bytes_in_use, base.summary.total_keys);
+    progress(Progress::Stage("writing the database", Some(in_use)));
+    let mut counted = RowCounter {
+        sink: &mut sink,
+        on_row: || progress(Progress::Bytes(in_use / rows.max(1))),
+    };
+    let mut replay = Replay::begin_until(database, plan.clone(), Some(chain.to), &mut counted)
+        .map_err(of_base)?;
     deltas(source, chain, &mut replay, &mut sink, progress)?;
     let times = replay.times();
     let report = replay.finish(&mut sink);
@@ -82,6 +91,25 @@ pub(super) fn chain(
     })
 }
 
+/// A sink that reports each row.
+struct RowCounter<'a, K, F> {
+    sink: &'a mut K,
+    on_row: F,
+}
+
+impl<K: Sink, F: FnMut()> Sink for RowCounter<'_, K, F> {
+    type Error = K::Error;
+
+    fn bucket(&mut self, name: &[u8]) -> Result<(), K::Error> {
+        self.sink.bucket(name)
+    }
+
+    fn row(&mut self, key: &[u8], value: &[u8]) -> Result<(), K::Error> {
+        (self.on_row)();
+        self.sink.row(key, value)
+    }
+}
+
 /// Replays the deltas on this thread while another thread decompresses them.
 fn deltas<K: Sink<Error = DrainError<io::Error>>>(
     source: &Source<'_>,
@@ -90,6 +118,8 @@ fn deltas<K: Sink<Error = DrainError<io::Error>>>(
     sink: &mut K,
     progress: &mut dyn FnMut(Progress<'_>),
 ) -> Result<(), Failure> {
+    let stored = chain.deltas.iter().map(|it| it.object.bytes).sum();
+    progress(Progress::Stage("applying delta snapshots", stored));
     let (pieces, received) = sync_channel(BUFFERED_PIECES);
     std::thread::scope(|scope| {
         scope.spawn(move || unpack_all(source, &chain.deltas, &pieces));
@@ -97,7 +127,8 @@ fn deltas<K: Sink<Error = DrainError<io::Error>>>(
             let key = &delta.object.key;
             progress(Progress::Delta(key, number, chain.deltas.len()));
             replay.delta();
-            replay_delta(&delta.object, &received, replay, sink, progress)?;
+            replay_delta(&delta.object, &received, replay, sink)?;
+            progress(Progress::Bytes(delta.object.bytes.unwrap_or(0)));
         }
         // Moving the receiver into the scope unblocks the decompression thread on every exit path.
         drop(received);
@@ -110,7 +141,6 @@ fn replay_delta<K: Sink<Error = DrainError<io::Error>>>(
     received: &Receiver<Piece>,
     replay: &mut Replay<Database<&FileAt>>,
     sink: &mut K,
-    progress: &mut dyn FnMut(Progress<'_>),
 ) -> Result<(), Failure> {
     let of_object = |error| Failure::Object(Box::new(object.key.clone()), error);
     let mut events = Events::new();
@@ -128,7 +158,6 @@ fn replay_delta<K: Sink<Error = DrainError<io::Error>>>(
                     return Err(failed);
                 }
                 taken.map_err(of_object)?;
-                progress(Progress::Bytes(bytes.len() as u64));
             }
             Ok(Piece::End) => return events.finish(object).map(drop).map_err(of_object),
             Ok(Piece::Failed(error)) => return Err(of_object(error)),
@@ -142,26 +171,28 @@ fn replay_delta<K: Sink<Error = DrainError<io::Error>>>(
 
 /// Sends the pieces of each delta and an end marker, until the receiver is dropped.
 fn unpack_all(source: &Source<'_>, deltas: &[Delta], pieces: &SyncSender<Piece>) {
-    for delta in deltas {
-        let end = match unpack_one(source, &delta.object, pieces) {
+    let objects = deltas.iter().map(|it| (&it.object, it.object.bytes));
+    let open = |object| read::open(source.runtime, &source.location.store, object);
+    prefetch::in_order(objects, open, |opened| {
+        let end = match opened.and_then(|(codec, packed)| unpack_one(codec, packed, pieces)) {
             Ok(true) => Piece::End,
-            Ok(false) => return,
+            Ok(false) => return ControlFlow::Break(()),
             Err(error) => Piece::Failed(error),
         };
         let failed = matches!(end, Piece::Failed(_));
         if pieces.send(end).is_err() || failed {
-            return;
+            return ControlFlow::Break(());
         }
-    }
+        ControlFlow::Continue(())
+    });
 }
 
 /// Returns `false` if the receiver was dropped.
 fn unpack_one(
-    source: &Source<'_>,
-    object: &Object,
+    codec: Codec,
+    packed: impl Read,
     pieces: &SyncSender<Piece>,
 ) -> Result<bool, ReadError> {
-    let (codec, packed) = read::open(source.runtime, &source.location.store, object)?;
     let mut unpacked = unpack(codec, packed, read::LIMIT);
     loop {
         let mut piece = vec![0; PIECE];

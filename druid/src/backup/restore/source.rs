@@ -8,6 +8,7 @@ use druid_core::backup::point::Target;
 use druid_core::backup::restorable::{BaseChoice, Loss};
 use tokio::runtime::Handle;
 
+use crate::backup::meter::Meter;
 use crate::backup::store::location::Location;
 
 #[derive(Clone, Debug)]
@@ -31,6 +32,19 @@ pub(crate) enum Progress<'a> {
     Delta(&'a Key, usize, usize),
     /// An object is corrupt. Other objects may cover its revisions.
     Damaged(&'a Key, &'a str),
-    /// This many additional bytes were decompressed.
+    /// A stage has started: its activity, and its size in bytes if that is known.
+    Stage(&'static str, Option<u64>),
+    /// The current stage has processed this many additional bytes.
     Bytes(u64),
+}
+
+impl Progress<'_> {
+    /// Passes stages and byte counts to a meter.
+    pub(crate) fn measure(self, meter: &Meter) {
+        match self {
+            Self::Stage(activity, total) => meter.start(activity, total),
+            Self::Bytes(more) => meter.add(more),
+            Self::Base(_) | Self::Delta(..) | Self::Damaged(..) => {}
+        }
+    }
 }

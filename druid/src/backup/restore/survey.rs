@@ -22,7 +22,7 @@ enum ObjectCheck {
     Damaged(String),
 }
 
-/// Verifies all snapshots and their agreement, and calls `progress` with the stored size of each. Blocks.
+/// Verifies all snapshots and their agreement, and calls `progress` with the stored bytes that it reads. Blocks.
 pub(crate) fn survey(
     runtime: &Handle,
     location: &Location,
@@ -36,13 +36,12 @@ pub(crate) fn survey(
         loop {
             let next = todo.lock().unwrap_or_else(PoisonError::into_inner).next();
             let Some(object) = next else { return };
-            let found = read_one(runtime, location, object, directory);
+            let found = read_one(runtime, location, object, directory, progress);
             let mut known = known.lock().unwrap_or_else(PoisonError::into_inner);
             note(&mut known, object, found, directory);
             if known.is_err() {
                 return;
             }
-            progress(object.bytes.unwrap_or(0));
         }
     };
     std::thread::scope(|scope| {
@@ -85,11 +84,13 @@ fn read_one(
     location: &Location,
     object: &Object,
     directory: &Path,
+    progress: &(dyn Fn(u64) + Sync),
 ) -> Result<ObjectCheck, ReadError> {
     let read = match object.key.name.kind() {
-        Kind::Full => read::base(runtime, location, object, directory, |_| ())
+        Kind::Full => read::base(runtime, location, object, directory, progress)
             .map(|base| ObjectCheck::Whole(Some(base.holds))),
         Kind::Delta { .. } => {
+            progress(object.bytes.unwrap_or(0));
             read::delta(runtime, location, object, |_| ()).map(|_| ObjectCheck::Whole(None))
         }
     };

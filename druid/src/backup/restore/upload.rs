@@ -6,11 +6,12 @@ use std::sync::Arc;
 use druid_core::backup::listing::Object;
 use druid_core::backup::names::Key;
 use druid_core::etcd::bolt::ReadAt as _;
-use sha2::{Digest as _, Sha256};
+use druid_core::sha256::Sha256;
 use thiserror::Error;
 use tokio::runtime::Handle;
 
 use super::read::{PIECE, ReadError};
+use super::source::Progress;
 use crate::backup::codec::{Packer, Packing};
 use crate::backup::store::StoreError;
 use crate::backup::store::location::Location;
@@ -39,6 +40,7 @@ pub(crate) fn store(
     key: Key,
     database: &FileAt,
     verify: impl FnOnce(&Object) -> Result<(), ReadError>,
+    progress: &mut dyn FnMut(Progress<'_>),
 ) -> Result<Object, UploadError> {
     let bytes = database.size();
     // Incompressible data grows slightly.
@@ -49,7 +51,7 @@ pub(crate) fn store(
         key.to_string(),
         at_most,
     );
-    if let Err(error) = pack(database, bytes, &mut upload) {
+    if let Err(error) = pack(database, bytes, &mut upload, progress) {
         upload.abandon();
         return Err(match store_error(&error) {
             Some(failure) => failure.clone().into(),
@@ -71,7 +73,13 @@ pub(crate) fn store(
     }
 }
 
-fn pack(database: &FileAt, bytes: u64, upload: &mut Upload) -> io::Result<()> {
+fn pack(
+    database: &FileAt,
+    bytes: u64,
+    upload: &mut Upload,
+    progress: &mut dyn FnMut(Progress<'_>),
+) -> io::Result<()> {
+    progress(Progress::Stage("uploading the full snapshot", Some(bytes)));
     let mut packer = Packer::new(Packing::Gzip, THREADS, upload)?;
     let mut digest = Sha256::new();
     let mut piece = vec![0; PIECE];
@@ -83,6 +91,7 @@ fn pack(database: &FileAt, bytes: u64, upload: &mut Upload) -> io::Result<()> {
         digest.update(&*piece);
         packer.write_all(piece)?;
         at += length as u64;
+        progress(Progress::Bytes(length as u64));
     }
     packer.write_all(&digest.finalize())?;
     packer.finish().map(drop)

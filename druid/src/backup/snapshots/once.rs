@@ -8,6 +8,7 @@ use tokio::sync::{mpsc, oneshot};
 use super::Options;
 use super::survey::{SurveyError, Surveyor};
 use crate::backup::full::{self, FullError, Request};
+use crate::backup::meter::Channel;
 use crate::backup::store::location::Location;
 use crate::etcd::Client;
 
@@ -41,6 +42,7 @@ pub(crate) async fn full_once(
     let request = Request {
         is_final,
         has_quorum: cluster.has_quorum,
+        progress: Channel::Stderr,
         ..options.full_request(listing.timeline().layout())
     };
     // Dropping the sender would cancel the snapshot.

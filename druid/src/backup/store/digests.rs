@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
 use druid_core::backup::access::Access;
-use sha2::{Digest as _, Sha256};
+use druid_core::sha256::Sha256;
 use tokio::sync::mpsc;
 
 use super::{Answer, Body, Listed, Piece, Store};

@@ -24,6 +24,7 @@ use self::walk::{require_no_broken_link, walk};
 use super::timeouts;
 use super::{Answer, Body, ErrorKind, Listed, Piece, Store, StoreError};
 use crate::clock;
+use crate::files::writeback;
 
 /// Name prefix of temporary files. It contains no `-`, so no tool mistakes such a file for a snapshot.
 const UPLOAD: &str = ".upload~";
@@ -250,18 +251,21 @@ fn write_to(
         .create_new(true)
         .mode(0o600)
         .open(beside);
-    let mut file = opened.map_err(|error| of_io(&error))?;
-    let mut bytes = 0;
-    loop {
-        match pieces.blocking_recv() {
-            Some(Piece::Bytes(piece)) => {
-                file.write_all(&piece).map_err(|error| of_io(&error))?;
-                bytes += piece.len() as u64;
+    let file = opened.map_err(|error| of_io(&error))?;
+    let write_pieces = || {
+        let mut bytes = 0;
+        loop {
+            match pieces.blocking_recv() {
+                Some(Piece::Bytes(piece)) => {
+                    (&file).write_all(&piece).map_err(|error| of_io(&error))?;
+                    bytes += piece.len() as u64;
+                }
+                Some(Piece::End) if !given_up.load(Ordering::Relaxed) => return Ok(bytes),
+                Some(Piece::End) | None => return Err(ErrorKind::Abandoned),
             }
-            Some(Piece::End) if !given_up.load(Ordering::Relaxed) => break,
-            Some(Piece::End) | None => return Err(ErrorKind::Abandoned),
         }
-    }
+    };
+    let bytes = writeback::during(&file, write_pieces, |error| of_io(&error))?;
     file.sync_all().map_err(|error| of_io(&error))?;
     Ok(bytes)
 }

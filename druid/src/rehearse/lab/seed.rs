@@ -145,7 +145,7 @@ impl Seed {
         let mut damaged = Vec::new();
         let mut progress = |now: Progress<'_>| match now {
             Progress::Damaged(key, why) => damaged.push((key.to_string(), why.to_owned())),
-            Progress::Base(_) | Progress::Delta(..) | Progress::Bytes(_) => {}
+            Progress::Base(_) | Progress::Delta(..) | Progress::Stage(..) | Progress::Bytes(_) => {}
         };
         let options = Options::default();
         let restored = restore(

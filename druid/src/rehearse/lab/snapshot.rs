@@ -21,6 +21,7 @@ use tokio::sync::{mpsc, oneshot};
 use super::lock;
 use crate::backup::codec::Packing;
 use crate::backup::full;
+use crate::backup::meter::Channel;
 use crate::backup::restore::read;
 use crate::backup::store::Store;
 use crate::backup::store::local::Local;
@@ -144,6 +145,8 @@ impl Snapshots {
             is_final: false,
             skip_at_revision: None,
             timeout: TIMEOUT,
+            // The rehearsal has its own display.
+            progress: Channel::Hidden,
         };
         // Progress is ignored, and verification is never canceled.
         let (say, _) = mpsc::channel(1);

@@ -15,6 +15,7 @@ use tokio::runtime::Handle;
 
 use super::wal_replay::Applied;
 use super::{Fallible, Seed, stored_fingerprint};
+use crate::backup::meter::{Channel, Meter};
 use crate::backup::restore::{read, upload};
 use crate::backup::timelines::{author, write_record};
 use crate::backup::upload::put_bytes;
@@ -70,12 +71,14 @@ pub(crate) fn store(seed: &Seed, runtime: &Handle, applied: &Applied) -> Fallibl
     create_dir(&store.spool)?;
     let verify =
         |object: &Object| read::base(runtime, location, object, &store.spool, |_| {}).map(drop);
+    let meter = Meter::new(Channel::Log);
     upload::store(
         runtime,
         location,
         key(Name::full(revision, created, Codec::Gzip, false)),
         &database,
         verify,
+        &mut |it| it.measure(&meter),
     )?;
     Ok(Some(Point {
         timeline: timeline.id,

@@ -11,6 +11,7 @@ use tokio::runtime::Handle;
 use tokio::task::{JoinSet, spawn_blocking};
 
 use super::{Error, Report};
+use crate::backup::meter::{Channel, Meter};
 use crate::backup::restore::carry::{carry, is_whole};
 use crate::backup::store::StoreError;
 use crate::backup::store::location::Location;
@@ -27,6 +28,7 @@ pub(crate) async fn between(
     limits: Limits,
     parallelism: usize,
     accept_loss: bool,
+    progress: Channel,
 ) -> Result<Report, Error> {
     let destination = to.listing().await?;
     let stores = Stores {
@@ -59,14 +61,27 @@ pub(crate) async fn between(
             .extend(keys.map(|key| format!("{key}: {error}")));
         return Ok(report);
     }
-    copy_streams(plan.streams, &from, &to, parallelism, &mut report).await?;
+    let meter = Arc::new(Meter::new(progress));
+    meter.start(
+        "copying snapshots",
+        plan.copies().map(|it| it.from.bytes).sum(),
+    );
+    copy_streams(plan.streams, &from, &to, parallelism, &meter, &mut report).await?;
     let current = source.timeline().id;
     let had_current = destination
         .timelines()
         .populated()
         .any(|it| it.id == current);
     if had_current || !report.copied.is_empty() || accept_loss {
-        copy_streams(plan.other_streams, &from, &to, parallelism, &mut report).await?;
+        copy_streams(
+            plan.other_streams,
+            &from,
+            &to,
+            parallelism,
+            &meter,
+            &mut report,
+        )
+        .await?;
     } else {
         report.failed.extend(plan.other_streams.iter().flatten().map(|it| {
             format!(
@@ -190,6 +205,7 @@ async fn copy_streams(
     from: &Arc<Location>,
     to: &Arc<Location>,
     parallelism: usize,
+    meter: &Arc<Meter>,
     report: &mut Report,
 ) -> Result<(), Error> {
     let mut running = JoinSet::new();
@@ -199,7 +215,8 @@ async fn copy_streams(
             && let Some(stream) = streams.next()
         {
             let (from, to, runtime) = (Arc::clone(from), Arc::clone(to), Handle::current());
-            running.spawn_blocking(move || copy_stream(&runtime, &from, &to, stream));
+            let meter = Arc::clone(meter);
+            running.spawn_blocking(move || copy_stream(&runtime, &from, &to, stream, &meter));
         }
         let Some(done) = running.join_next().await else {
             return Ok(());
@@ -213,10 +230,16 @@ async fn copy_streams(
 
 /// Copies one stream in order. A failed object does not stop the stream: later objects may still be needed, and a
 /// restore detects the gap.
-fn copy_stream(runtime: &Handle, from: &Location, to: &Location, stream: Vec<Copy>) -> Report {
+fn copy_stream(
+    runtime: &Handle,
+    from: &Location,
+    to: &Location,
+    stream: Vec<Copy>,
+    meter: &Meter,
+) -> Report {
     let mut report = Report::default();
     for copy in stream {
-        match carry(runtime, from, &copy.from, to, &copy.to) {
+        match carry(runtime, from, &copy.from, to, &copy.to, meter) {
             Ok(bytes) => {
                 report.bytes += bytes;
                 report.copied.push(copy.to.to_string());

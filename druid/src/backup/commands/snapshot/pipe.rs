@@ -13,6 +13,7 @@ use tokio::time::timeout;
 use super::endpoints::{first_with_quorum, newest_survivor};
 use super::{Args, Error};
 use crate::backup::codec::{Packer, Packing};
+use crate::backup::meter::{Channel, Meter};
 use crate::etcd::{Client, Snapshot};
 
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(30);
@@ -60,9 +61,17 @@ pub(super) async fn run(args: &Args, clients: &[Client]) -> Result<(), Error> {
 fn copy(mut stream: Snapshot, packing: Packing, out: File) -> Result<(), PipeError> {
     let mut packer = Packer::new(packing, 1, out)?;
     let mut trailer = Trailer::new();
+    let meter = Meter::new(Channel::Stderr);
+    let mut is_first = true;
     while let Some(chunk) = Handle::current().block_on(stream.next(CHUNK_TIMEOUT))? {
+        let bytes = chunk.len() as u64;
+        // etcd reports the size with the first chunk.
+        if std::mem::take(&mut is_first) {
+            meter.start("taking a full snapshot", Some(bytes + stream.remaining()));
+        }
         trailer.feed(&chunk);
         packer.write_all(&chunk)?;
+        meter.add(bytes);
     }
     trailer.finish()?;
     let out = packer.finish()?;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::{Fixture, History, gz};
+use crate::backup::meter::{Channel, Meter};
 use crate::backup::restore::carry::{CarryError, carry};
 use crate::backup::restore::read::ReadError;
 use crate::backup::tests::store::Failing;
@@ -35,7 +36,14 @@ fn carried(from: &Fixture, to: &Fixture, failures: i64) -> Result<u64, CarryErro
         panic!("{listing:?}")
     };
     let handle = from.runtime.handle();
-    carry(handle, &from.location(), object, &destination, &object.key)
+    carry(
+        handle,
+        &from.location(),
+        object,
+        &destination,
+        &object.key,
+        &Meter::new(Channel::Hidden),
+    )
 }
 
 #[test]

@@ -11,7 +11,7 @@ use druid_core::etcd::Revision;
 use druid_core::etcd::bolt::{ReadAt, Reader, WalkError};
 use druid_core::etcd::mvcc::{RowKey, bucket, compaction_mark};
 use druid_core::etcd::snapshot_file::{Database, Extent};
-use sha2::{Digest as _, Sha256};
+use druid_core::sha256::Sha256;
 use thiserror::Error;
 
 use crate::backup::codec::{Limit, unpack};
