@@ -26,7 +26,6 @@ mod requests;
 mod restored;
 mod run;
 mod scenario;
-mod store;
 mod verdict;
 mod write_probe;
 

@@ -5,6 +5,7 @@ mod chaos;
 mod demo;
 mod install;
 mod interrupts;
+mod s3;
 mod target;
 
 use std::process::ExitCode;
@@ -82,8 +83,9 @@ enum Bench {
     Upgrade(bench::upgrade::Upgrade),
     /// Measure the time and memory of backup, restore and snapshot compaction
     ///
-    /// Uses the data sizes that etcd-backup-restore was measured with. Takes a few minutes and 3 GB of disk. Prints a
-    /// table for BENCHMARKS.md.
+    /// Compares druid with etcdctl and with a plain write, on Kubernetes-like data, with a Local store and an S3 server.
+    /// Also runs the workloads that etcd-backup-restore was measured with. Installs Debian's etcd-client if etcdctl is
+    /// missing. Takes about an hour and 45 GB of disk; `--mib 1024` takes ten minutes. Prints tables for BENCHMARKS.md.
     Backup(bench::backup::Backup),
     /// Measure the operator's API writes, memory and latency with many Etcds
     ///

@@ -1,4 +1,4 @@
-//! The backup store: a real object store behind a proxy that can return 503 or stop responding.
+//! The S3 server of the chaos test and the benchmarks, behind a proxy that can return 503 or stop responding.
 
 use std::error::Error;
 use std::fs::File;
@@ -11,14 +11,14 @@ use tempfile::TempDir;
 use testbed::cluster::{ports, versitygw};
 use testbed::relay::{Mode, Relay};
 
-pub(super) const BUCKET: &str = "backups";
+pub(crate) const BUCKET: &str = "backups";
 const KEY: &str = "chaos";
 const SECRET: &str = "chaos-secret";
 /// The startup timeout.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The object store, stopped on drop.
-pub(super) struct Store {
+pub(crate) struct Store {
     server: Child,
     address: SocketAddrV4,
     relay: Relay,
@@ -26,10 +26,10 @@ pub(super) struct Store {
 }
 
 impl Store {
-    /// Starts the store. Pods reach the proxy at an address of the host.
-    pub(super) fn start(machine: Ipv4Addr) -> Result<Self, Box<dyn Error>> {
+    /// Starts the store, with its files below `parent`. Pods reach the proxy at an address of the host.
+    pub(crate) fn start(machine: Ipv4Addr, parent: &Path) -> Result<Self, Box<dyn Error>> {
         let server = versitygw()?;
-        let directory = tempfile::tempdir()?;
+        let directory = tempfile::tempdir_in(parent)?;
         let objects = directory.path().join("objects");
         std::fs::create_dir_all(objects.join(BUCKET))?;
         let log = File::create(directory.path().join("log"))?;
@@ -69,12 +69,12 @@ impl Store {
         Ok(())
     }
 
-    pub(super) fn set_mode(&self, mode: Mode) {
+    pub(crate) fn set_mode(&self, mode: Mode) {
         self.relay.set_mode(mode);
     }
 
     /// Returns the data of the S3 Secret for pods.
-    pub(super) fn secret(&self) -> [(&'static str, String); 5] {
+    pub(crate) fn secret(&self) -> [(&'static str, String); 5] {
         Self::fields(&format!("http://{}", self.relay.address()))
     }
 
@@ -89,7 +89,7 @@ impl Store {
     }
 
     /// Returns a credentials directory for direct access from the host, without the proxy.
-    pub(super) fn credentials(&self) -> Result<PathBuf, Box<dyn Error>> {
+    pub(crate) fn credentials(&self) -> Result<PathBuf, Box<dyn Error>> {
         let directory = self.directory.path().join("credentials");
         std::fs::create_dir_all(&directory)?;
         for (field, value) in Self::fields(&format!("http://{}", self.address)) {
@@ -98,7 +98,12 @@ impl Store {
         Ok(directory)
     }
 
-    pub(super) fn log(&self) -> PathBuf {
+    /// Returns the directory that holds the bucket's objects as files.
+    pub(crate) fn bucket_directory(&self) -> PathBuf {
+        self.directory.path().join("objects").join(BUCKET)
+    }
+
+    pub(crate) fn log(&self) -> PathBuf {
         Path::new(self.directory.path()).join("log")
     }
 }

@@ -1,6 +1,9 @@
 //! `druid bulk`: writes keys at a given rate or as fast as possible, for benchmarks and experiments. The command is
 //! hidden because it must not be run against production.
 
+mod objects;
+
+use std::ops::Range;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -30,6 +33,9 @@ pub(crate) struct Args {
     /// Size of each random value, in bytes.
     #[arg(long, value_name = "BYTES", default_value_t = 1024)]
     value_size: usize,
+    /// Write Kubernetes-like objects in transactions, instead of random values. The keys are numbered from N.
+    #[arg(long, value_name = "N", conflicts_with_all = ["keys", "value_size", "rate"])]
+    objects_from: Option<u64>,
     /// Maximum writes per second; 0 is unlimited.
     #[arg(long, value_name = "N", default_value_t = 0)]
     rate: u64,
@@ -54,6 +60,8 @@ enum BulkError {
 const DEADLINE: Duration = Duration::from_secs(20);
 /// With one connection, its writer task would be the bottleneck.
 const CONNECTIONS: u64 = 4;
+/// Single writes would take several times longer to fill a large database.
+const OBJECTS_PER_TRANSACTION: u64 = 32;
 /// Unpadded Base64, so that the values compress no better than real data.
 const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
 
@@ -91,13 +99,34 @@ async fn write_all(args: &Args) -> Result<i64, BulkError> {
     for (writer, client) in (0..args.at_once).zip(clients.iter().cycle()) {
         let (client, next, args) = (client.clone(), next.clone(), args.clone());
         let random = SmallRng::seed_from_u64(args.seed << 16 | writer);
-        writers.spawn(write(client, next, args, random, began));
+        match args.objects_from {
+            Some(first) => writers.spawn(write_objects(client, next, first..first + args.puts)),
+            None => writers.spawn(write(client, next, args, random, began)),
+        };
     }
     let mut revision = 0;
     while let Some(ended) = writers.join_next().await {
         revision = revision.max(ended??);
     }
     Ok(revision)
+}
+
+async fn write_objects(
+    client: Client,
+    next: Arc<AtomicU64>,
+    numbers: Range<u64>,
+) -> Result<i64, etcd::Error> {
+    let mut revision = 0;
+    loop {
+        let first = numbers.start + next.fetch_add(OBJECTS_PER_TRANSACTION, Ordering::Relaxed);
+        let batch = first..numbers.end.min(first + OBJECTS_PER_TRANSACTION);
+        if batch.is_empty() {
+            return Ok(revision);
+        }
+        let mut random = SmallRng::seed_from_u64(first);
+        let pairs: Vec<_> = batch.map(|it| objects::object(it, &mut random)).collect();
+        revision = client.txn_put(&pairs, DEADLINE).await?;
+    }
 }
 
 async fn write(

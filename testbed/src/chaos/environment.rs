@@ -17,8 +17,8 @@ use super::api::Api;
 use super::observed::{ETCD, Member, NAMESPACE, ObservedObjects};
 use super::plan::{Fault, Nodes, Plan};
 use super::pod_logs::PodLogs;
-use super::store::{BUCKET, Store};
 use crate::demo::now;
+use crate::s3::{BUCKET, Store};
 use xtask::command::{Profile, build_druid, output};
 
 /// The initial cluster size.
@@ -89,7 +89,7 @@ impl Environment {
         };
         let pod_logs = PodLogs::new(logs, directory);
         let api = Api::connect(node.layout())?;
-        let store = Store::start(node.machine())?;
+        let store = Store::start(node.machine(), &std::env::temp_dir())?;
         Ok(Self {
             node,
             store,

@@ -1,0 +1,280 @@
+//! Compares snapshots and restores of one database with etcdctl, and with a plain write of the same size.
+//!
+//! The contenders take turns in each run, so a change in the machine's speed affects all of them. Every restored data
+//! directory must start in etcd, at the revision of the original.
+#![expect(clippy::print_stdout, reason = "output of a developer command")]
+
+use std::fs;
+use std::io::{self, Write as _};
+use std::net::Ipv4Addr;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use super::etcd::{Etcd, Status};
+use super::measure::{Cost, median, seconds, terminate, wait_until};
+use super::{Bench, Result, mb, size, snapshots};
+use crate::s3::{self, BUCKET};
+
+/// The share of the database that the chain with deltas has in its full snapshot, in percent.
+const BASE_PERCENT: u64 = 80;
+/// An upper bound for the average growth of the database per object.
+const BYTES_PER_OBJECT: u64 = 6000;
+
+/// A backup store of druid.
+#[derive(Clone)]
+struct Store {
+    name: &'static str,
+    /// The flags and the argument that select the store.
+    args: Vec<String>,
+    /// The directory with the store's objects.
+    directory: PathBuf,
+}
+
+/// The runs of one contender.
+#[derive(Default)]
+struct Row {
+    name: String,
+    costs: Vec<Cost>,
+    /// The time from the start of a restore until etcd is healthy.
+    until_healthy: Vec<Duration>,
+}
+
+struct Comparison<'a> {
+    bench: &'a Bench,
+    s3_credentials: PathBuf,
+    etcdctl_file: PathBuf,
+}
+
+pub(super) fn run(bench: &Bench, bytes: u64) -> Result<()> {
+    xtask::debian::need("etcdctl version", "etcd-client")?;
+    let server = s3::Store::start(Ipv4Addr::LOCALHOST, &bench.dir)?;
+    let local = |name, prefix| Store {
+        name,
+        args: vec![bench.dir.join(prefix).display().to_string()],
+        directory: bench.dir.join(prefix),
+    };
+    let remote = |name, prefix| Store {
+        name,
+        args: vec![format!("s3://{BUCKET}/{prefix}")],
+        directory: server.bucket_directory().join(prefix),
+    };
+    let full = [local("Local", "full"), remote("S3", "full")];
+    let chains = [
+        local("Local, with deltas", "chain"),
+        remote("S3, with deltas", "chain"),
+    ];
+    let comparison = Comparison {
+        bench,
+        s3_credentials: server.credentials()?,
+        etcdctl_file: bench.dir.join("snapshot.db"),
+    };
+
+    let data = bench.dir.join("etcd");
+    let etcd = Etcd::start(&bench.etcd, &data)?;
+    comparison.fill(&etcd, bytes, &chains)?;
+    let original = etcd.status()?;
+    let (disk, saves) = comparison.save(&etcd, original, &full)?;
+    drop(etcd);
+    fs::remove_dir_all(data)?;
+    let restores = comparison.restore(original, &[&full[..], &chains].concat())?;
+
+    println!(
+        "\nDatabase of {}, {} compressed. The chain with {} deltas has {}. A plain write with fsync takes {}.\n",
+        mb(original.bytes),
+        mb(size(&full[0].directory)?),
+        snapshots(&chains[0].directory).len() - 1,
+        mb(size(&chains[0].directory)?),
+        seconds(disk),
+    );
+    println!(
+        "| Operation | Time | Ratio to etcdctl | Ratio to the write | Memory | Until etcd is healthy |"
+    );
+    println!("|---|--:|--:|--:|--:|--:|");
+    print_rows(&saves, disk);
+    print_rows(&restores, disk);
+    Ok(())
+}
+
+impl Comparison<'_> {
+    /// Fills etcd, and backs it up as a full snapshot and deltas in both stores.
+    fn fill(&self, etcd: &Etcd, bytes: u64, [local, remote]: &[Store; 2]) -> Result<()> {
+        let bench = self.bench;
+        let mut objects = 0;
+        let mut write = |count: u64| {
+            let flags = [
+                format!("--objects-from={objects}"),
+                format!("--puts={count}"),
+            ];
+            objects += count;
+            bench.bulk(etcd, &flags).map(drop)
+        };
+        let grow_to = |target: u64, write: &mut dyn FnMut(u64) -> Result<()>| {
+            eprintln!("filling etcd to {}", mb(target));
+            loop {
+                let missing = target.saturating_sub(etcd.status()?.bytes);
+                if missing <= target / 200 {
+                    return Result::Ok(());
+                }
+                write(missing.div_ceil(BYTES_PER_OBJECT))?;
+            }
+        };
+        grow_to(bytes / 100 * BASE_PERCENT, &mut write)?;
+        Cost::of(bench.snapshot("full", etcd).args(&local.args))?;
+        let mut capture = bench.capture(&local.directory, etcd, "1s")?;
+        write(1)?;
+        let has_delta = || Ok(snapshots(&local.directory).len() > 1);
+        wait_until(
+            "the first delta snapshot is stored",
+            Duration::from_mins(10),
+            has_delta,
+        )?;
+        grow_to(bytes, &mut write)?;
+        terminate(&mut capture)?;
+        Cost::of(bench.snapshot("delta", etcd).args(&local.args))?;
+        let mut copy = bench.druid("copy");
+        copy.args([
+            "--source-storage-provider=Local",
+            "--source-store-prefix=chain",
+        ])
+        .arg("--source-store-container")
+        .arg(&bench.dir)
+        .args([
+            "--storage-provider=S3",
+            "--store-prefix=chain",
+            "--store-container",
+            BUCKET,
+        ]);
+        self.measure(&mut copy)?;
+        if size(&remote.directory)? != size(&local.directory)? {
+            return Err("the copy of the chain in S3 is incomplete".into());
+        }
+        Ok(())
+    }
+
+    /// Measures the plain write and the snapshots. The snapshots of the last run are kept.
+    fn save(
+        &self,
+        etcd: &Etcd,
+        original: Status,
+        stores: &[Store],
+    ) -> Result<(Duration, Vec<Row>)> {
+        let mut rows = rows("`etcdctl snapshot save`", "Snapshot", stores);
+        let mut writes = Vec::new();
+        for run in 1..=self.bench.runs {
+            eprintln!("taking snapshots, run {run} of {}", self.bench.runs);
+            remove(&self.etcdctl_file)?;
+            writes.push(write_and_sync(&self.bench.dir, original.bytes)?);
+            let mut etcdctl = etcd.etcdctl();
+            etcdctl.args(["snapshot", "save"]).arg(&self.etcdctl_file);
+            let mut commands = vec![etcdctl];
+            for store in stores {
+                remove(&store.directory)?;
+                let mut druid = self.bench.snapshot("full", etcd);
+                druid.args(&store.args);
+                commands.push(druid);
+            }
+            for (row, mut command) in rows.iter_mut().zip(commands) {
+                row.costs.push(self.measure(&mut command)?);
+            }
+        }
+        Ok((median(writes.into_iter()).unwrap_or_default(), rows))
+    }
+
+    fn restore(&self, original: Status, stores: &[Store]) -> Result<Vec<Row>> {
+        let mut rows = rows("`etcdctl snapshot restore`", "Restore", stores);
+        let data = self.bench.dir.join("restored");
+        for run in 1..=self.bench.runs {
+            eprintln!("restoring, run {run} of {}", self.bench.runs);
+            let mut etcdctl = Command::new("etcdctl");
+            etcdctl
+                .args(["snapshot", "restore"])
+                .arg(&self.etcdctl_file);
+            let druids = stores.iter().map(|store| {
+                let mut druid = self.bench.druid("restore");
+                druid.args(&store.args);
+                druid
+            });
+            for (row, mut command) in rows.iter_mut().zip([etcdctl].into_iter().chain(druids)) {
+                let cost = self.measure(command.arg("--data-dir").arg(&data))?;
+                let restored = Instant::now();
+                let etcd = Etcd::start(&self.bench.etcd, &data)?;
+                row.until_healthy.push(cost.took + restored.elapsed());
+                row.costs.push(cost);
+                let (found, expected) = (etcd.status()?.revision, original.revision);
+                if found != expected {
+                    return Err(format!(
+                        "{}: found revision {found}, expected {expected}",
+                        row.name
+                    )
+                    .into());
+                }
+                drop(etcd);
+                remove(&data)?;
+            }
+        }
+        Ok(rows)
+    }
+
+    fn measure(&self, command: &mut Command) -> Result<Cost> {
+        // No contender may pay for the unwritten data of the previous one.
+        rustix::fs::sync();
+        Cost::of(command.env("AWS_APPLICATION_CREDENTIALS", &self.s3_credentials))
+    }
+}
+
+/// Returns empty rows for etcdctl and for each store.
+fn rows(etcdctl: &str, operation: &str, stores: &[Store]) -> Vec<Row> {
+    let druids = stores.iter().map(|it| format!("{operation}, {}", it.name));
+    let names = [etcdctl.to_owned()].into_iter().chain(druids);
+    names
+        .map(|name| Row {
+            name,
+            ..Row::default()
+        })
+        .collect()
+}
+
+/// Prints the rows with their ratios to the first.
+fn print_rows(rows: &[Row], disk: Duration) {
+    let peer = rows
+        .first()
+        .map(|it| Cost::summarize(&it.costs))
+        .unwrap_or_default();
+    for row in rows {
+        let cost = Cost::summarize(&row.costs);
+        println!(
+            "| {} | {} | {:.2} | {:.1} | {} | {} |",
+            row.name,
+            seconds(cost.took),
+            cost.took.div_duration_f64(peer.took),
+            cost.took.div_duration_f64(disk),
+            cost.memory(),
+            median(row.until_healthy.iter().copied())
+                .map(seconds)
+                .unwrap_or_default(),
+        );
+    }
+}
+
+/// Measures the limit of the disk.
+fn write_and_sync(directory: &Path, bytes: u64) -> Result<Duration> {
+    let block: Vec<u8> = (0..=u8::MAX).cycle().take(1 << 20).collect();
+    let mut file = tempfile::tempfile_in(directory)?;
+    rustix::fs::sync();
+    let began = Instant::now();
+    for _ in 0..bytes >> 20 {
+        file.write_all(&block)?;
+    }
+    file.sync_all()?;
+    Ok(began.elapsed())
+}
+
+/// Removes a file or a directory, if it exists.
+fn remove(path: &Path) -> io::Result<()> {
+    match fs::metadata(path) {
+        Ok(found) if found.is_dir() => fs::remove_dir_all(path),
+        Ok(_) => fs::remove_file(path),
+        Err(_) => Ok(()),
+    }
+}
