@@ -84,8 +84,8 @@ enum Bench {
     /// Measure the time and memory of backup, restore and snapshot compaction
     ///
     /// Compares druid with etcdctl and with a plain write, on Kubernetes-like data, with a Local store and an S3 server.
-    /// Also runs the workloads that etcd-backup-restore was measured with. Installs Debian's etcd-client if etcdctl is
-    /// missing. Takes about an hour and 45 GB of disk; `--mib 1024` takes ten minutes. Prints tables for BENCHMARKS.md.
+    /// Also runs the workloads that etcd-backup-restore was measured with. Installs Debian's etcd-client and age if
+    /// they are missing. Takes about an hour and 45 GB of disk; `--mib 1024` takes ten minutes. Prints tables for BENCHMARKS.md.
     Backup(bench::backup::Backup),
     /// Measure the operator's API writes, memory and latency with many Etcds
     ///

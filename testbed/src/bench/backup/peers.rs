@@ -59,7 +59,12 @@ pub(super) fn run(bench: &Bench, bytes: u64) -> Result<()> {
         args: vec![format!("s3://{BUCKET}/{prefix}")],
         directory: server.bucket_directory().join(prefix),
     };
-    let full = [local("Local", "full"), remote("S3", "full")];
+    let mut encrypted = local("Local, encrypted", "encrypted");
+    encrypted.args.push(format!(
+        "--encryption-key={}",
+        generate_key(&bench.dir)?.display()
+    ));
+    let full = [local("Local", "full"), encrypted, remote("S3", "full")];
     let chains = [
         local("Local, with deltas", "chain"),
         remote("S3, with deltas", "chain"),
@@ -255,6 +260,14 @@ fn print_rows(rows: &[Row], disk: Duration) {
                 .unwrap_or_default(),
         );
     }
+}
+
+/// Returns the path of a new age identity file.
+fn generate_key(directory: &Path) -> Result<PathBuf> {
+    xtask::debian::need("age-keygen --version", "age")?;
+    let file = directory.join("key.txt");
+    Cost::of(Command::new("age-keygen").arg("--output").arg(&file))?;
+    Ok(file)
 }
 
 /// Measures the limit of the disk.

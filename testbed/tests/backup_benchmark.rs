@@ -1,0 +1,25 @@
+//! Runs `cargo xtask bench backup` on a small database. The command fails unless etcd starts on every restored directory,
+//! at the revision of the original. Timings are not checked.
+#![allow(clippy::unwrap_used, reason = "a failed setup fails the test")]
+
+use std::path::Path;
+use std::process::Command;
+
+#[test]
+#[ignore = "slow: starts etcd on six restored directories, and installs etcdctl"]
+fn every_store_of_the_benchmark_restores_the_original_revision() {
+    let testbed = Path::new(env!("CARGO_BIN_EXE_testbed"));
+    let output = Command::new(testbed)
+        .args("bench backup --mib 16 --runs 1 --peers-only --druid".split(' '))
+        .arg(testbed.with_file_name("druid"))
+        .output()
+        .unwrap();
+    let [table, errors] = [output.stdout, output.stderr].map(|it| String::from_utf8(it).unwrap());
+    assert!(output.status.success(), "{table}{errors}");
+    for row in [
+        "| Snapshot, Local, encrypted |",
+        "| Restore, S3, with deltas |",
+    ] {
+        assert!(table.contains(row), "{row} is not in {table}");
+    }
+}
