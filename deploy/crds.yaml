@@ -108,6 +108,44 @@ spec:
                       Whether to enable the profiling endpoints of an etcd-backup-restore sidecar. druid's sidecar ignores this
                       setting. Default: false.
                     type: boolean
+                  encryption:
+                    description: |-
+                      Client-side encryption of snapshots with age. etcd-backup-restore cannot read encrypted snapshots. Removing the
+                      field does not disable encryption. Default: snapshots are not encrypted.
+                    properties:
+                      allowUnauthenticated:
+                        description: |-
+                          Whether to restore snapshots that are not encrypted, or that were not written with a key in the Secret. Anyone
+                          who can write to the store can forge those. Default: false.
+                        type: boolean
+                      enabled:
+                        description: |-
+                          Whether to encrypt snapshots. A store that has encrypted snapshots accepts no others, so `false` also requires
+                          a new `spec.backup.store.prefix`. Default: true.
+                        type: boolean
+                      recipients:
+                        description: >-
+                          Public keys (`age1...`) that can also decrypt new snapshots, such as an offline
+                          recovery key.
+                        items:
+                          pattern: ^age1[02-9ac-hj-np-z]{58}$
+                          type: string
+                        maxItems: 16
+                        type: array
+                      secretRef:
+                        description: |-
+                          Secret with age identity files. The data key `key.txt` encrypts and decrypts; all other data keys only decrypt.
+                          Required unless `enabled` is false.
+                        properties:
+                          name:
+                            description: Name of the Secret.
+                            type: string
+                          namespace:
+                            description: Ignored. The Secret must be in the namespace of the referring object.
+                            type: string
+                        type: object
+                        x-kubernetes-map-type: atomic
+                    type: object
                   env:
                     description: Additional environment variables of the sidecar container.
                     items:
@@ -278,6 +316,49 @@ spec:
                       this requires, in addition to those that the retention policy keeps. Default: 0s.
                     pattern: ^([0-9]+(\.[0-9]+)?(ns|us|µs|ms|s|m|h))+$
                     type: string
+                  secondaryStore:
+                    description: "A second backup store, to which the leader's sidecar copies all snapshots. Default: none."
+                    properties:
+                      container:
+                        description: Name of the bucket or container.
+                        maxLength: 63
+                        pattern: ^[a-zA-Z0-9][a-zA-Z0-9._-]{1,61}[a-zA-Z0-9]$
+                        type: string
+                      endpointOverride:
+                        description: "URL of the object store. Default: the provider's endpoint."
+                        type: string
+                        x-kubernetes-validations:
+                        - message: endpoint override must be a valid URL.
+                          rule: isURL(self)
+                      prefix:
+                        description: Path prefix of the snapshots in the bucket.
+                        type: string
+                      provider:
+                        description: "Storage provider: S3, ABS, GCS, Swift, OSS, ECS, OCS, Local, or an alias of one of these."
+                        type: string
+                      secretRef:
+                        description: Secret with the credentials of the store.
+                        properties:
+                          name:
+                            description: Name of the Secret.
+                            type: string
+                          namespace:
+                            description: Ignored. The Secret must be in the namespace of the referring object.
+                            type: string
+                        type: object
+                        x-kubernetes-map-type: atomic
+                      sseKMSKeyID:
+                        description: |-
+                          ID, ARN or alias of the AWS KMS key with which S3 encrypts new objects (SSE-KMS). Only for the provider S3.
+                          Default: the bucket's default encryption.
+                        type: string
+                    required:
+                    - prefix
+                    type: object
+                  secondarySyncPeriod:
+                    description: "Interval between copies to `secondaryStore`. Default: 1h."
+                    pattern: ^([0-9]+(\.[0-9]+)?(ns|us|µs|ms|s|m|h))+$
+                    type: string
                   snapshotCompaction:
                     description: |-
                       Configuration of snapshot compaction, which merges the latest full snapshot and its delta snapshots into a new
@@ -360,6 +441,11 @@ spec:
                             type: string
                         type: object
                         x-kubernetes-map-type: atomic
+                      sseKMSKeyID:
+                        description: |-
+                          ID, ARN or alias of the AWS KMS key with which S3 encrypts new objects (SSE-KMS). Only for the provider S3.
+                          Default: the bucket's default encryption.
+                        type: string
                     required:
                     - prefix
                     type: object
@@ -449,6 +535,30 @@ spec:
                       Restores the backup of another Etcd. Without `revision` and `time`, the latest
                       backup is restored.
                     properties:
+                      encryption:
+                        description: >-
+                          Key of an encrypted store. The new Etcd encrypts its own snapshots only if it
+                          sets `spec.backup.encryption`.
+                        properties:
+                          allowUnauthenticated:
+                            description: |-
+                              Whether to accept snapshots that were not written with a key in the Secret. Required for a recovery key.
+                              Default: false.
+                            type: boolean
+                          secretRef:
+                            description: Secret with age identity files, one of them in the data key `key.txt`.
+                            properties:
+                              name:
+                                description: Name of the Secret.
+                                type: string
+                              namespace:
+                                description: Ignored. The Secret must be in the namespace of the referring object.
+                                type: string
+                            type: object
+                            x-kubernetes-map-type: atomic
+                        required:
+                        - secretRef
+                        type: object
                       revision:
                         description: Last revision to restore.
                         format: int64
@@ -487,6 +597,11 @@ spec:
                                 type: string
                             type: object
                             x-kubernetes-map-type: atomic
+                          sseKMSKeyID:
+                            description: |-
+                              ID, ARN or alias of the AWS KMS key with which S3 encrypts new objects (SSE-KMS). Only for the provider S3.
+                              Default: the bucket's default encryption.
+                            type: string
                         required:
                         - prefix
                         type: object
@@ -3347,6 +3462,30 @@ spec:
           spec:
             description: Source, target and scope of the copy.
             properties:
+              encryption:
+                description: |-
+                  Key with which encrypted snapshots are verified in transit. They stay encrypted. Default: they are copied
+                  without verification.
+                properties:
+                  allowUnauthenticated:
+                    description: |-
+                      Whether to accept snapshots that were not written with a key in the Secret. Required for a recovery key.
+                      Default: false.
+                    type: boolean
+                  secretRef:
+                    description: Secret with age identity files, one of them in the data key `key.txt`.
+                    properties:
+                      name:
+                        description: Name of the Secret.
+                        type: string
+                      namespace:
+                        description: Ignored. The Secret must be in the namespace of the referring object.
+                        type: string
+                    type: object
+                    x-kubernetes-map-type: atomic
+                required:
+                - secretRef
+                type: object
               maxBackupAge:
                 description: "Maximum age of the backups to copy, in days. Default: no limit."
                 format: int32
@@ -3395,6 +3534,11 @@ spec:
                         type: string
                     type: object
                     x-kubernetes-map-type: atomic
+                  sseKMSKeyID:
+                    description: |-
+                      ID, ARN or alias of the AWS KMS key with which S3 encrypts new objects (SSE-KMS). Only for the provider S3.
+                      Default: the bucket's default encryption.
+                    type: string
                 required:
                 - prefix
                 type: object
@@ -3429,6 +3573,11 @@ spec:
                         type: string
                     type: object
                     x-kubernetes-map-type: atomic
+                  sseKMSKeyID:
+                    description: |-
+                      ID, ARN or alias of the AWS KMS key with which S3 encrypts new objects (SSE-KMS). Only for the provider S3.
+                      Default: the bucket's default encryption.
+                    type: string
                 required:
                 - prefix
                 type: object

@@ -18,6 +18,7 @@ pub mod copied;
 pub mod copying;
 pub mod database;
 pub mod delta;
+pub mod encryption;
 pub mod history;
 mod hole;
 pub mod inventory;

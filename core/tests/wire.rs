@@ -160,8 +160,12 @@ const OTHERWISE: [&str; 5] = [
 ];
 
 /// Intended additions to etcd-druid's CRD.
-const MORE: [&str; 17] = [
+const MORE: [&str; 21] = [
     "Etcd required ",
+    ".sseKMSKeyID",
+    "Etcd.spec.backup.encryption",
+    "Etcd.spec.backup.secondaryS",
+    "EtcdCopyBackupsTask.spec.encryption",
     "Etcd.spec.backup.restoreWindow",
     "Etcd.spec.bootstrap",
     "Etcd.spec.etcd.config",

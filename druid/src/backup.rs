@@ -6,6 +6,7 @@ pub(crate) mod codec;
 pub(crate) mod collect;
 #[cfg(feature = "full")]
 pub(crate) mod commands;
+pub(crate) mod encryption;
 pub(crate) mod full;
 pub(crate) mod meter;
 pub(crate) mod restore;

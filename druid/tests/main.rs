@@ -7,6 +7,7 @@
 )]
 
 mod custom_resources;
+mod encryption;
 mod history;
 mod kill;
 mod kubectl;

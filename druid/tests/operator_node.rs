@@ -6,6 +6,7 @@ mod clone;
 mod copies;
 mod docs;
 mod edits;
+mod encryption;
 mod gardener;
 mod gate;
 mod in_place;

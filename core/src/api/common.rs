@@ -50,6 +50,10 @@ pub struct Store {
     /// Secret with the credentials of the store.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub secret_ref: Option<SecretReference>,
+    /// ID, ARN or alias of the AWS KMS key with which S3 encrypts new objects (SSE-KMS). Only for the provider S3.
+    /// Default: the bucket's default encryption.
+    #[serde(rename = "sseKMSKeyID", skip_serializing_if = "Option::is_none")]
+    pub sse_kms_key_id: Option<String>,
 }
 
 /// One aspect of the current state of a resource.

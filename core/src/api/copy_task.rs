@@ -37,6 +37,10 @@ pub struct EtcdCopyBackupsTaskSpec {
     pub source_store: Store,
     /// Backup store to copy to.
     pub target_store: Store,
+    /// Key with which encrypted snapshots are verified in transit. They stay encrypted. Default: they are copied
+    /// without verification.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub encryption: Option<super::Decryption>,
     /// Maximum age of the backups to copy, in days. Default: no limit.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0))]

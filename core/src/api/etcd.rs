@@ -6,6 +6,7 @@
 
 mod backup;
 mod bootstrap;
+mod encryption;
 mod external;
 mod maintenance;
 mod member;
@@ -28,6 +29,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::backup::{Backup, Compression, LeaderElection, SnapshotCompaction};
 pub use self::bootstrap::{Bootstrap, BootstrapPhase, BootstrapRestore, BootstrapStatus};
+pub use self::encryption::{Decryption, Encryption};
 pub use self::external::{
     AdvertisedUrls, ExistingCluster, ExistingMember, JoinedCluster, JoinedMember, MemberUrls,
     UrlsOfMembers,

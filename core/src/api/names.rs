@@ -53,6 +53,8 @@ pub const CONFIRM_RESTORE: &str = "druid.gardener.cloud/confirm-restore";
 pub const TASK_CONFIG: &str = "druid.gardener.cloud/task-config";
 /// Annotation of an Etcd: `spec.maintenance` as JSON, for CRDs that prune that field.
 pub const MAINTENANCE: &str = "druid.gardener.cloud/maintenance";
+/// Annotation of an Etcd: `spec.backup.encryption` as JSON, for CRDs that prune that field.
+pub const BACKUP_ENCRYPTION: &str = "druid.gardener.cloud/backup-encryption";
 
 /// Annotation of an `EtcdCopyBackupsTask`: the value `true` allows the copy although the target has backups that the
 /// source never had, which may be lost.

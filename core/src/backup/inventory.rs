@@ -47,7 +47,7 @@ pub struct Snapshot {
     pub created: Timestamp,
     /// Stored size, or `null` if the store does not report it.
     pub bytes: Option<u64>,
-    /// `gzip`, `zlib`, `lzw`, `none`, or the unrecognized suffix.
+    /// `gzip`, `zlib`, `lzw`, `none`, `age` for an encrypted snapshot, or the unrecognized suffix.
     pub codec: String,
     /// Whether this is the last snapshot before a cluster migration.
     #[serde(rename = "final")]
@@ -250,6 +250,7 @@ fn snapshot(
         codec: match name.suffix() {
             Suffix::Known(codec) => codec.to_string(),
             Suffix::Unknown(suffix) => suffix.to_string(),
+            Suffix::Encrypted => "age".to_owned(),
         },
         is_final: name.is_final(),
         state: match (&damage, read) {

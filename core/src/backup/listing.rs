@@ -33,8 +33,8 @@ impl Object {
     pub fn defect(&self) -> Option<ObjectDefect> {
         match (self.key.name.suffix(), self.bytes) {
             (Suffix::Unknown(suffix), _) => Some(ObjectDefect::Codec(suffix.to_string())),
-            (Suffix::Known(_), Some(0)) => Some(ObjectDefect::NoBytes),
-            (Suffix::Known(_), Some(_) | None) => None,
+            (Suffix::Known(_) | Suffix::Encrypted, Some(0)) => Some(ObjectDefect::NoBytes),
+            (Suffix::Known(_) | Suffix::Encrypted, Some(_) | None) => None,
         }
     }
 
@@ -43,11 +43,11 @@ impl Object {
         self.defect().is_none()
     }
 
-    /// Returns `None` for an unknown suffix.
+    /// Returns `None` for an unknown suffix, and for an encrypted object.
     pub fn codec(&self) -> Option<Codec> {
         match self.key.name.suffix() {
             Suffix::Known(codec) => Some(*codec),
-            Suffix::Unknown(_) => None,
+            Suffix::Unknown(_) | Suffix::Encrypted => None,
         }
     }
 }

@@ -5,7 +5,7 @@
 //! <prefix>/v1/Backup-<unix>/<name>         before etcd-backup-restore v0.13; still listed
 //! <prefix>/timelines/<id>/<name>           a timeline whose revisions are taken in v2/
 //! <prefix>/v2/<name>/0000000001 ...        parts of an upload (GCS, Swift)
-//! name = Full-00000000-<last>-<unix>[.gz|.Z|.zlib][.final]
+//! name = Full-00000000-<last>-<unix>[.gz|.Z|.zlib|.age][.final]
 //!      | Incr-<start>-<last>-<unix>[...][.final]
 //! ```
 //!
@@ -91,13 +91,27 @@ pub enum Kind {
     Delta { start: Revision },
 }
 
-/// The compression suffix of a name.
+/// The compression or encryption suffix of a name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Suffix {
     Known(Codec),
     /// A suffix such as `.zst`, which etcd-backup-restore lists but refuses to restore.
     Unknown(UnknownSuffix),
+    /// `.age`: see [`super::encryption`]. It sorts last, so a restore prefers it to plaintext of the same second.
+    Encrypted,
 }
+
+impl fmt::Display for Suffix {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Known(codec) => codec.suffix(),
+            Self::Unknown(suffix) => &suffix.0,
+            Self::Encrypted => ENCRYPTED,
+        })
+    }
+}
+
+const ENCRYPTED: &str = ".age";
 
 /// A suffix that matches no [`Codec`], including the dot.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -214,6 +228,15 @@ impl Name {
         }
     }
 
+    #[must_use]
+    pub fn with_suffix(self, suffix: Suffix) -> Self {
+        Self { suffix, ..self }
+    }
+
+    pub fn is_encrypted(&self) -> bool {
+        self.suffix == Suffix::Encrypted
+    }
+
     /// Returns the last revision according to the name. A full snapshot may contain later revisions, because its name
     /// is chosen before its content is fixed.
     pub fn last(&self) -> Revision {
@@ -251,10 +274,7 @@ impl fmt::Display for Name {
             self.last.get(),
             self.created.0
         )?;
-        match &self.suffix {
-            Suffix::Known(codec) => f.write_str(codec.suffix())?,
-            Suffix::Unknown(suffix) => fmt::Display::fmt(suffix, f)?,
-        }
+        fmt::Display::fmt(&self.suffix, f)?;
         f.write_str(if self.is_final { ".final" } else { "" })
     }
 }
@@ -460,6 +480,9 @@ fn suffixes(name: &str, all: &str) -> Result<(Suffix, bool), NameError> {
     };
     if let Some(codec) = Codec::of_suffix(codec) {
         return Ok((Suffix::Known(codec), is_final));
+    }
+    if codec == ENCRYPTED {
+        return Ok((Suffix::Encrypted, is_final));
     }
     match codec.strip_prefix('.') {
         Some("final" | "") | None => {}

@@ -334,6 +334,8 @@ pub enum FullSnapshotReason {
     HistoryUnverified,
     /// Users or roles have changed, and deltas do not contain them.
     AuthChanged,
+    /// The newest chain is not encrypted to the configured recipients.
+    KeysChanged,
     /// Another cluster has started a newer timeline.
     Superseded,
     Scheduled,
@@ -358,6 +360,7 @@ impl fmt::Display for FullSnapshotReason {
                 "cannot verify that etcd and the store have the same history"
             }
             Self::AuthChanged => "users or roles have changed",
+            Self::KeysChanged => "the encryption keys have changed",
             Self::Superseded => "another cluster has started a newer timeline",
             Self::Scheduled => "scheduled",
             Self::Requested => "requested",

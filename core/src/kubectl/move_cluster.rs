@@ -237,7 +237,8 @@ pub fn target(source: &Etcd, namespace: &str, name: &str) -> Result<Etcd, Refusa
         spec.etcd.additional_advertised_urls,
         spec.etcd.additional_advertise_peer_urls,
     ) = (None, None);
-    if let Some(store) = &mut spec.backup.store {
+    let secondary = spec.backup.secondary_store.as_deref_mut();
+    for store in spec.backup.store.iter_mut().chain(secondary) {
         store.prefix = format!("{namespace}--{name}");
     }
     let members = peer_urls(&of_source)
@@ -256,6 +257,10 @@ pub fn target(source: &Etcd, namespace: &str, name: &str) -> Result<Etcd, Refusa
     let from = source.metadata.uid.clone().unwrap_or_default();
     let annotations = target.metadata.annotations.get_or_insert_default();
     annotations.insert(names::MOVED_FROM.to_owned(), from);
+    if let (None, Some(encryption)) = (&source.spec.backup.encryption, source.backup_encryption()) {
+        let settings = serde_json::json!(encryption).to_string();
+        annotations.insert(names::BACKUP_ENCRYPTION.to_owned(), settings);
+    }
     // The annotation stands in for `spec.upgrade`, which the target inherits too.
     if let Some(settings) = annotation(source, UPGRADE_ANNOTATION) {
         annotations.insert(UPGRADE_ANNOTATION.to_owned(), settings.to_owned());

@@ -306,7 +306,13 @@ fn commands(etcd: &Etcd) -> Vec<Act> {
             "no command needed: a single member restores this backup automatically when it starts without usable data",
         ));
     }
-    if let Some(store) = address(etcd) {
+    if let Some(mut store) = address(etcd) {
+        if etcd
+            .backup_encryption()
+            .is_some_and(|it| it.enabled != Some(false))
+        {
+            store.push_str(" --encryption-key KEY_FILE");
+        }
         acts.push(run(
             "to verify the integrity of the backup",
             format!("druid verify {store}"),

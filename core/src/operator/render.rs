@@ -15,6 +15,7 @@ mod config_map;
 mod copy_job;
 mod difference;
 mod disruption_budget;
+mod encryption;
 mod etcd_container;
 mod eviction;
 mod external_members;
@@ -32,6 +33,7 @@ mod parse;
 mod problem;
 mod pull_secrets;
 mod reader;
+mod secondary;
 mod secrets;
 mod security;
 mod service;
@@ -56,6 +58,7 @@ pub use copy_job::{
 };
 pub use difference::{Difference, compare};
 pub use disruption_budget::{disruption_budget, required_pods};
+pub use encryption::Encryption;
 pub use external_members::Source;
 pub use healing::{applicable, before_apply};
 pub use image_check_job::{IMAGE_CHECK, image_check_job};
@@ -75,8 +78,8 @@ pub use service::{client_service, peer_service};
 pub use sidecar::CLIENT_CA;
 pub use spec::{
     Additions, AdvertisedUrls, BootstrapSource, Ca, ClientService, Compaction, Config,
-    GarbageCollection, Identity, PeerCa, PeerTls, Pods, Ports, Sidecar, Spec, Tls, UpgradeSpec,
-    User, Volume,
+    GarbageCollection, Identity, PeerCa, PeerTls, Pods, Ports, SecondaryStore, Sidecar, Spec, Tls,
+    UpgradeSpec, User, Volume,
 };
 pub use stateful_set::stateful_set;
 pub use store::{Cloud, Provider, Store};

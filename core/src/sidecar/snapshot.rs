@@ -5,7 +5,7 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use crate::backup::listing::Object;
-use crate::backup::names::{Key, Kind, Layout, Prefix, Suffix};
+use crate::backup::names::{Key, Kind, Layout, Prefix};
 
 /// Go's zero time, which means "unset".
 const NEVER: &str = "0001-01-01T00:00:00Z";
@@ -24,10 +24,7 @@ pub fn describe(
         Kind::Full => ("Full", 0),
         Kind::Delta { start } => ("Incr", start.get()),
     };
-    let suffix = match name.suffix() {
-        Suffix::Known(codec) => codec.suffix().to_owned(),
-        Suffix::Unknown(suffix) => suffix.to_string(),
-    };
+    let suffix = name.suffix().to_string();
     let directory = match key.layout {
         Layout::V1 { backup } => format!("Backup-{}", backup.time().as_second()),
         Layout::V2 => String::new(),

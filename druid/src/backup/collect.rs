@@ -10,8 +10,9 @@ use druid_core::backup::retention::{self, Policy};
 use druid_core::backup::timeline::TimelineId;
 use jiff::Timestamp;
 
+use crate::backup::encryption::store::{check_header, lacks_key};
 use crate::backup::store::location::{Location, read_listing};
-use crate::backup::store::{ErrorKind, Listed, StoreError};
+use crate::backup::store::{ErrorKind, Listed, Store, StoreError};
 
 /// The `kind` label of `etcdbr_snapshot_gc_total`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -37,7 +38,7 @@ pub(crate) struct Round {
 const MAX_ERRORS: u64 = 5;
 
 /// Runs garbage collection once, for the timeline `own` or else the current one. Nothing is deleted if the listing or
-/// [`Store::marked`](super::store::Store::marked) fails.
+/// [`Store::marked`] fails.
 pub(crate) async fn collect(
     location: &Location,
     policy: &Policy,
@@ -76,6 +77,7 @@ pub(super) async fn collect_listed(
     }
     // This listing includes excluded snapshots, whose parts would otherwise look orphaned.
     let parts = leftovers::decide(listing, parts, now);
+    snapshots = deletable_with_keys(store.as_ref(), listing, &listed, snapshots, now).await?;
     let mut round = Round::default();
     for key in snapshots.into_iter().chain(parts) {
         let counted = match (key.part, key.name.kind()) {
@@ -110,6 +112,48 @@ pub(super) async fn collect_listed(
         }
     }
     Ok(round)
+}
+
+/// Removes the snapshots whose key is missing, because the configured key may be the wrong one. Fails unless a restore
+/// would accept the full snapshot that supersedes the others.
+async fn deletable_with_keys(
+    store: &dyn Store,
+    listing: &Listing,
+    listed: &[Listed],
+    expired: Vec<Key>,
+    now: Timestamp,
+) -> Result<Vec<Key>, StoreError> {
+    let base = listing.bases().find(|it| it.readable());
+    if let Some(base) = base.filter(|_| !expired.is_empty()) {
+        let checked = check_header(store, &base.key).await?;
+        checked.map_err(|failure| StoreError {
+            verb: "read",
+            object: base.key.to_string(),
+            kind: ErrorKind::Other(failure.to_string()),
+        })?;
+    }
+    let (mut deletable, mut kept) = (Vec::new(), 0_usize);
+    for key in expired {
+        let text = key.to_string();
+        let is_empty = || {
+            listed
+                .iter()
+                .any(|it| it.key == text && it.bytes == Some(0))
+        };
+        let has_header = key.name.is_encrypted() && !is_empty();
+        if has_header && !is_immutable(listed, &text, now) && lacks_key(store, &key).await? {
+            kept += 1;
+        } else {
+            deletable.push(key);
+        }
+    }
+    if kept > 0 {
+        tracing::warn!(
+            snapshots = kept,
+            "garbage collection keeps expired snapshots whose encryption key is missing; `druid inspect` lists the keys"
+        );
+    }
+    Ok(deletable)
 }
 
 fn is_immutable(listed: &[Listed], key: &str, now: Timestamp) -> bool {

@@ -17,6 +17,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout_at};
 
 use super::codec::{Packer, Packing};
+use super::encryption::store::upload_name;
 use super::meter::{Channel, Meter};
 use crate::backup::store::upload::Sink;
 use crate::backup::store::{Store, StoreError};
@@ -122,7 +123,7 @@ pub(crate) async fn take(
     else {
         return Ok(None);
     };
-    let name = name(request, named)?;
+    let name = upload_name(store.as_ref(), name(request, named)?);
     let key = Key::new(&request.prefix, name).in_layout(request.layout);
     let first = first.unwrap_or_default();
     let bytes = stream_to_store(request, stream, first, store, &key, until, cancel).await?;

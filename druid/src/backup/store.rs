@@ -43,6 +43,8 @@ use jiff::Timestamp;
 use thiserror::Error;
 use tokio::sync::mpsc;
 
+use super::encryption::{KeyError, Keys};
+
 /// The future that store operations return.
 pub(crate) type Answer<'a, T> = Pin<Box<dyn Future<Output = Result<T, StoreError>> + Send + 'a>>;
 
@@ -70,6 +72,11 @@ pub(crate) trait Store: fmt::Debug + Send + Sync {
     /// Probes whether an object is public and whether the credentials reach other buckets. Requires a prior listing.
     fn access<'a>(&'a self, _key: &'a str) -> Answer<'a, Access> {
         Box::pin(async { Ok(Access::default()) })
+    }
+
+    /// Returns the keys with which this store encrypts snapshots. See [`super::encryption`].
+    fn keys(&self) -> Option<&Keys> {
+        None
     }
 }
 
@@ -142,11 +149,29 @@ pub(crate) enum ErrorKind {
     /// The body ended without [`Piece::End`].
     #[error("the upload was aborted; nothing was written")]
     Abandoned,
+    #[error(transparent)]
+    Key(Box<KeyError>),
     #[error("{0}")]
     Other(String),
 }
 
 impl StoreError {
+    pub(crate) fn key(verb: &'static str, object: impl fmt::Display, error: KeyError) -> Self {
+        Self {
+            verb,
+            object: object.to_string(),
+            kind: ErrorKind::Key(Box::new(error)),
+        }
+    }
+
+    pub(crate) fn key_error(&self) -> Option<&KeyError> {
+        if let ErrorKind::Key(error) = &self.kind {
+            Some(error)
+        } else {
+            None
+        }
+    }
+
     /// Returns whether a retry may succeed without a configuration change.
     #[cfg(test)]
     pub(crate) fn is_temporary(&self) -> bool {
@@ -157,6 +182,7 @@ impl StoreError {
             | ErrorKind::Denied(_)
             | ErrorKind::Immutable(_)
             | ErrorKind::Abandoned
+            | ErrorKind::Key(_)
             | ErrorKind::NoListing(_)
             | ErrorKind::Other(_) => false,
         }

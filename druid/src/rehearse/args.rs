@@ -63,6 +63,12 @@ pub(crate) struct Args {
         requires = "from_store"
     )]
     pub(super) store_endpoint_override: String,
+    /// age identity file that decrypts the backup.
+    #[arg(long, value_name = "FILE", requires = "from_store")]
+    pub(super) encryption_key: Option<PathBuf>,
+    /// Also restore snapshots that are not encrypted, or that were not written with --encryption-key.
+    #[arg(long, requires = "encryption_key")]
+    pub(super) allow_unauthenticated: bool,
     /// Restore from this full snapshot instead of the latest.
     #[arg(long, value_name = "NAME", requires = "from_store")]
     pub(super) base: Option<String>,
@@ -207,6 +213,8 @@ impl Args {
         flag("from-store", self.from_store.clone());
         let endpoint = Some(self.store_endpoint_override.clone());
         flag("store-endpoint-override", endpoint);
+        let key = self.encryption_key.as_ref();
+        flag("encryption-key", key.map(|it| it.display().to_string()));
         flag("base", self.base.clone());
         flag(
             "quota-backend-bytes",
@@ -228,6 +236,8 @@ impl Args {
         });
         flag("stop-after", stop_after.map(str::to_owned));
         words.extend(self.accept_loss.then(|| "--accept-loss".to_owned()));
+        let allows = self.allow_unauthenticated;
+        words.extend(allows.then(|| "--allow-unauthenticated".to_owned()));
         words.extend(self.hold_last.then(|| "--hold-last".to_owned()));
         // Quoting fails only on a NUL byte, which process arguments cannot contain.
         shlex::try_join(words.iter().map(String::as_str)).unwrap_or_else(|_| words.join(" "))

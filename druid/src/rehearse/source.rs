@@ -15,6 +15,7 @@ use druid_core::rehearse::warnings::{self, Database, Warning};
 use thiserror::Error;
 
 use super::Args;
+use crate::backup::encryption::EncryptionArgs;
 use crate::backup::store::StoreError;
 use crate::backup::store::at::{self, StoreAtError};
 use crate::backup::store::credentials::StoreRole;
@@ -60,7 +61,12 @@ pub(super) async fn open(args: &Args) -> Result<Option<Seed>, SourceError> {
     let Some(store) = &args.from_store else {
         return Ok(None);
     };
-    let mut flags = StoreFlags::named(StoreRole::Main);
+    let encryption = EncryptionArgs {
+        encryption_key: args.encryption_key.clone(),
+        encryption_recipient: Vec::new(),
+        allow_unauthenticated: args.allow_unauthenticated,
+    };
+    let mut flags = StoreFlags::named(StoreRole::Main).with_keys(encryption.keys());
     flags.endpoint.clone_from(&args.store_endpoint_override);
     at::name(store, &mut flags)?;
     let location = at::to_read(&flags)?;

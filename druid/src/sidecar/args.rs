@@ -8,6 +8,7 @@ use druid_core::duration::GoDuration;
 use druid_core::sidecar::argv::Ignored;
 
 use super::bootstrap::BootstrapArgs;
+use crate::backup::encryption::EncryptionArgs;
 use crate::backup::snapshot_args::SnapshotArgs;
 use crate::backup::store::flags::{SecondaryStoreArgs, StoreArgs};
 
@@ -153,6 +154,8 @@ pub(crate) struct Args {
     pub(super) snapshots: SnapshotArgs,
     #[command(flatten)]
     pub(super) store: StoreArgs,
+    #[command(flatten)]
+    pub(super) encryption: EncryptionArgs,
     /// Copy every snapshot to a secondary backup store
     #[arg(long, num_args = 0..=1, require_equals = true, default_value_t = false,
         default_missing_value = "true", action = Set, value_parser = crate::text::boolean, value_name = "BOOL")]

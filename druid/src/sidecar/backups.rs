@@ -96,8 +96,10 @@ impl StoreBackups {
         }
         let read = |object: &Object, at| {
             match read::fingerprint_at(runtime, &self.location.store, object, Some(at), spool) {
-                // A full volume must not pass for an unreachable store, with which a member of several starts.
-                Err(error @ (ReadError::Damaged(_) | ReadError::Spool(_))) => {
+                Err(ReadError::Store(error)) if error.key_error().is_none() => Err(error.into()),
+                // A full volume or a missing key must not pass for an unreachable store, with which a member of several
+                // starts.
+                Err(error) => {
                     tracing::warn!(object = %object.key, %error, "comparing a snapshot with the data failed");
                     Ok(None)
                 }

@@ -15,6 +15,7 @@ use tokio::runtime::Handle;
 
 use super::parts::{RestoreRequest, Target};
 use super::restorer::{Restorer, RestorerError, list};
+use crate::backup::encryption::EncryptionArgs;
 use crate::backup::restore::fork::ForkError;
 use crate::backup::store::credentials::Env;
 use crate::backup::store::flags::{SourceStoreArgs, StoreFlags};
@@ -40,6 +41,12 @@ pub(crate) struct BootstrapArgs {
     /// Timeline of the source store to bootstrap from. Default: the current timeline
     #[arg(id = "bootstrap-timeline", long, value_name = "ID")]
     timeline: Option<TimelineSelector>,
+    /// age identity file, or a directory of them, that decrypts the source store
+    #[arg(long, value_name = "FILE")]
+    source_encryption_key: Option<PathBuf>,
+    /// Like --allow-unauthenticated, for the source store
+    #[arg(long, requires = "source_encryption_key")]
+    source_allow_unauthenticated: bool,
     #[command(flatten)]
     source: SourceStoreArgs,
 }
@@ -93,7 +100,12 @@ impl BootstrapArgs {
             .and_then(Revision::new)
             .map(point::Target::Revision);
         let target = revision.or(self.time.map(point::Target::Time));
-        let given = self.source.flags();
+        let encryption = EncryptionArgs {
+            encryption_key: self.source_encryption_key.clone(),
+            encryption_recipient: Vec::new(),
+            allow_unauthenticated: self.source_allow_unauthenticated,
+        };
+        let given = self.source.flags().with_keys(encryption.keys());
         let has_source = given != StoreFlags::named(given.store_role);
         (has_source || target.is_some() || self.timeline.is_some()).then(|| Bootstrap {
             shares_endpoint: given.endpoint == own.endpoint,

@@ -26,6 +26,7 @@ use tokio::sync::Mutex;
 use super::parts;
 use super::restorer::{create_dir, identity};
 use super::verifier::Verifier;
+use crate::backup::encryption::KeyError;
 use crate::backup::restore::fork::{self, Fork, ForkError};
 use crate::backup::restore::read::{self, ReadError};
 use crate::backup::restore::source::Source;
@@ -229,7 +230,7 @@ impl Seed {
     }
 }
 
-/// Returns `None` if the snapshot is corrupt or no longer has the revision.
+/// Returns `None` if the snapshot is corrupt, is refused as plaintext, or no longer has the revision.
 pub(crate) fn stored_fingerprint(
     store: &Verifier,
     runtime: &Handle,
@@ -239,6 +240,8 @@ pub(crate) fn stored_fingerprint(
     create_dir(&store.spool)?;
     match read::fingerprint_at(runtime, &store.location.store, object, at, &store.spool) {
         Err(ReadError::Damaged(_)) => Ok(None),
+        // The first encrypted full snapshot can have the same revision.
+        Err(ReadError::Store(error)) if error.key_error() == Some(&KeyError::Plaintext) => Ok(None),
         read => Ok(read?),
     }
 }

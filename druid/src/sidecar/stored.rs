@@ -17,9 +17,9 @@ use super::secondary::Secondary;
 use super::snapshot_metrics;
 use super::snapshots::{self, Deadlines, MemberSnapshots};
 use super::verifier::Verifier;
+use crate::backup::encryption::{self, Keys};
 use crate::backup::snapshot_args::{SnapshotArgsError, parts_of};
 use crate::backup::snapshots::{Options, start};
-use crate::backup::store::Store;
 use crate::backup::store::credentials::Env;
 use crate::backup::store::digests::Digests;
 use crate::backup::store::flags::Provider;
@@ -54,7 +54,7 @@ pub(super) fn restorer(
     dir: DataDir,
     writer: Option<String>,
 ) -> Result<Restorer, StoredError> {
-    let flags = args.store.flags();
+    let flags = args.store.flags().with_keys(args.encryption.keys());
     let own_store = flags
         .provider
         .map(|_| renewing::open(flags, Env::of_process()));
@@ -90,7 +90,11 @@ pub(super) fn services(
     let clients = Arc::clone(&shared.clients);
     let etcd = Arc::new(move || clients.local());
     let digests = Arc::new(Digests::new(Arc::clone(&location.store)));
-    let store: Arc<dyn Store> = digests.clone();
+    // The digests are those of the encrypted objects.
+    let store = encryption::store::wrap(digests.clone(), &location.prefix, location.store.keys());
+    if let Some(Err(error)) = store.keys().map(Keys::current) {
+        tracing::error!(%error, "snapshots and restores fail until the encryption key is corrected");
+    }
     let collects = options.config.collection_period.is_some();
     let retention = collects.then_some(options.retention);
     let (handle, task) = start(options, etcd, store);
@@ -162,7 +166,7 @@ fn secondary(
     from: &Location,
     retention: Option<Policy>,
 ) -> Result<Secondary, OpenError> {
-    let flags = args.secondary.flags();
+    let flags = args.secondary.flags().with_keys(from.store.keys().cloned());
     let provider = flags.provider.ok_or(OpenError::NoProvider("secondary-"))?;
     Ok(Secondary {
         from: from.clone(),

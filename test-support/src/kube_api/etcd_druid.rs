@@ -3,7 +3,11 @@
 use serde_json::{Value, json};
 
 /// The fields that only druid's CRDs have, by kind.
-const OWN_FIELDS: [(&str, &str); 16] = [
+const OWN_FIELDS: [(&str, &str); 20] = [
+    ("Etcd", "spec.backup.encryption"),
+    ("Etcd", "spec.backup.secondaryStore"),
+    ("Etcd", "spec.backup.secondarySyncPeriod"),
+    ("Etcd", "spec.backup.store.sseKMSKeyID"),
     ("Etcd", "spec.backup.restoreWindow"),
     ("Etcd", "spec.bootstrap"),
     ("Etcd", "spec.etcd.additionalAdvertisedURLs"),

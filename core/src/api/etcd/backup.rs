@@ -5,6 +5,7 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::encryption::Encryption;
 use super::tls::Tls;
 use crate::api::schema::{CRON, DURATION, rule};
 use crate::api::{Int32, Store};
@@ -31,6 +32,17 @@ pub struct Backup {
     /// Backup store for the snapshots. Default: backups are disabled.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub store: Option<Store>,
+    /// Client-side encryption of snapshots with age. etcd-backup-restore cannot read encrypted snapshots. Removing the
+    /// field does not disable encryption. Default: snapshots are not encrypted.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub encryption: Option<Box<Encryption>>,
+    /// A second backup store, to which the leader's sidecar copies all snapshots. Default: none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub secondary_store: Option<Box<Store>>,
+    /// Interval between copies to `secondaryStore`. Default: 1h.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("pattern" = DURATION))]
+    pub secondary_sync_period: Option<String>,
     /// Compute resources of the sidecar container. Default: requests of 50m CPU and 128Mi memory, no limits.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub resources: Option<ResourceRequirements>,

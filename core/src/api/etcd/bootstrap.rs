@@ -4,7 +4,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::api::schema::rule;
-use crate::api::{Store, Time};
+use crate::api::{Decryption, Store, Time};
 
 /// Initial data of a new Etcd.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -24,6 +24,9 @@ pub struct Bootstrap {
 pub struct BootstrapRestore {
     /// Backup store to restore from. It is only read, and must differ from `spec.backup.store`.
     pub store: Store,
+    /// Key of an encrypted store. The new Etcd encrypts its own snapshots only if it sets `spec.backup.encryption`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub encryption: Option<Decryption>,
     /// Last revision to restore.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1))]

@@ -110,10 +110,11 @@ impl EtcdSpec {
 }
 
 impl Etcd {
-    /// Returns the spec with `tls.managed` expanded into Secret references.
+    /// Returns the spec with [`Self::backup_encryption`], and with `tls.managed` expanded into Secret references.
     pub fn expanded_spec(&self) -> Cow<'_, EtcdSpec> {
+        let spec = self.spec_with_encryption();
         if !self.spec.has_managed_tls() {
-            return Cow::Borrowed(&self.spec);
+            return spec;
         }
         let name =
             |it: ManagedSecret| Some(it.name(self.metadata.name.as_deref().unwrap_or_default()));
@@ -130,7 +131,7 @@ impl Etcd {
             server: secret(ManagedSecret::Server),
             client: Some(secret(ManagedSecret::Client)),
         };
-        let mut spec = self.spec.clone();
+        let mut spec = spec.into_owned();
         spec.etcd.client_url_tls.get_or_insert_with(clients);
         spec.backup.tls.get_or_insert_with(clients);
         spec.etcd.peer_url_tls.get_or_insert_with(|| PeerTls {

@@ -30,12 +30,13 @@ pub struct EffectiveSpec {
 pub fn effective_spec(etcd: &Etcd, approved: bool) -> Result<EffectiveSpec, SpecErrors> {
     let status = etcd.status.as_ref();
     let observed = status.and_then(|it| it.observed_generation);
+    let latest = etcd.spec_with_encryption();
     let is_approved = approved
         || is_reconcile_requested(etcd)
         || observed.is_none()
         // An applied spec stays approved, so that drift is corrected.
         || observed == etcd.metadata.generation
-        || status.is_some_and(|it| it.observed_spec.is_some() && it.observed_spec == observed_spec(&etcd.spec).ok());
+        || status.is_some_and(|it| it.observed_spec.is_some() && it.observed_spec == observed_spec(&latest).ok());
     let newest = Spec::parse(etcd);
     let problems = match &newest {
         Ok(spec) => spec.pods.as_ref().err().cloned(),
@@ -62,7 +63,7 @@ pub fn effective_spec(etcd: &Etcd, approved: bool) -> Result<EffectiveSpec, Spec
         });
     }
     Ok(EffectiveSpec {
-        etcd: with_spec(etcd, etcd.spec.clone()),
+        etcd: with_spec(etcd, latest.into_owned()),
         spec: newest?,
         applies: is_approved,
         newest: true,

@@ -1,13 +1,14 @@
 //! User-defined volumes, volume mounts and environment variables. They are appended to the operator's own and never
 //! replace them.
 
-use k8s_openapi::api::core::v1::Volume;
+use k8s_openapi::api::core::v1::{Volume, VolumeMount};
 
 use super::problem::SpecError;
 use super::reader::Reader;
 use super::security::HOMES;
 use super::spec::Pods;
-use super::{etcd_container, sidecar};
+use super::store::Role;
+use super::{encryption, etcd_container, sidecar};
 
 /// The volume names that the operator uses, except for the data volume. They are always reserved, because a pod's TLS
 /// setup is inferred from them.
@@ -44,10 +45,30 @@ pub(super) fn check(pods: &Pods, reader: &mut Reader) {
         let paths = given.mounts.iter().map(|it| &it.mount_path);
         report_conflicts(reader, field, paths.filter(is_own));
     }
-    let own = sidecar::environment(pods.store.as_ref());
+    let keys = pods.encryption.as_ref();
+    let keys = keys.map(|_| encryption::key_mount(Role::Target));
+    let secondary = pods.secondary.as_ref();
+    for mount in keys.into_iter().chain(secondary.and_then(|it| it.mount())) {
+        check_mount(&mount, pods, reader);
+    }
+    let mut own = sidecar::environment(pods.store.as_ref());
+    own.extend(secondary.iter().flat_map(|it| it.environment()));
     let is_own = |name: &str| name == sidecar::PEER_SERVICE || own.iter().any(|it| it.name == name);
     let names = pods.backup_additions.env.iter().map(|it| &it.name);
     report_conflicts(reader, "spec.backup.env", names.filter(|it| is_own(it)));
+}
+
+/// Rejects additions that use the volume name or the path of an optional mount of the sidecar.
+pub(super) fn check_mount(own: &VolumeMount, pods: &Pods, reader: &mut Reader) {
+    let volumes = pods.volumes.iter().map(|it| &it.name);
+    report_conflicts(
+        reader,
+        "spec.volumes",
+        volumes.filter(|it| **it == own.name),
+    );
+    let paths = pods.backup_additions.mounts.iter().map(|it| &it.mount_path);
+    let paths = paths.filter(|it| it.trim_end_matches('/') == own.mount_path);
+    report_conflicts(reader, "spec.backup.volumeMounts", paths);
 }
 
 fn report_conflicts<'a>(

@@ -2,6 +2,8 @@
 
 use k8s_openapi::api::core::v1::{Container, EnvVar, Pod, Volume, VolumeMount};
 
+use super::additions;
+use super::encryption::{self, BOOTSTRAP_SECRET, Encryption};
 use super::inputs::HostPaths;
 use super::problem::SpecError;
 use super::reader::Reader;
@@ -37,13 +39,18 @@ pub(super) fn parse(
         reader.or_none(text.parse().map_err(|_| SpecError::Timeline { found }))
     });
     let source = BootstrapSource {
-        store: reader.or_none(source_store(wanted))?,
+        store: reader.or_none(Store::parse_complete(&wanted.store, BOOTSTRAP))?,
+        encryption: (wanted.encryption.as_ref())
+            .map(|it| Encryption::for_reading(it, BOOTSTRAP_SECRET, reader)),
         target,
         timeline,
     };
     if let Some(pods) = pods {
         check_own_store(&source.store, pods, reader);
         check_additions(&source.store, pods, reader);
+        if source.encryption.is_some() {
+            additions::check_mount(&encryption::key_mount(Role::Source), pods, reader);
+        }
     }
     Some(Box::new(source))
 }
@@ -99,34 +106,21 @@ fn target(wanted: &BootstrapRestore, reader: &mut Reader) -> Target {
     target.unwrap_or(Target::Latest)
 }
 
-fn source_store(wanted: &BootstrapRestore) -> Result<Store, SpecError> {
-    let store = Store::parse(&wanted.store, BOOTSTRAP)?;
-    // The sidecar reads an empty provider as "no source", and would start an empty cluster.
-    if store.provider == Provider::Unset {
-        return Err(SpecError::Provider {
-            field: BOOTSTRAP.provider,
-            found: String::new(),
-        });
-    }
-    if store.container.is_none() {
-        return Err(SpecError::NoContainer {
-            field: BOOTSTRAP.container,
-        });
-    }
-    Ok(store)
-}
-
 fn check_own_store(source: &Store, pods: &Pods, reader: &mut Reader) {
     let Some(own) = &pods.store else { return };
     if own.has_same_location(source) {
         reader.add(SpecError::SameStore);
     }
-    if is_ecs(own) && is_ecs(source) && own.secret() != source.secret() {
-        reader.add(SpecError::TwoCredentials {
-            one: BOOTSTRAP.secret,
-            other: store::ETCD.secret,
-            provider: "ECS",
-        });
+    let secondary = pods.secondary.as_ref();
+    let secondary = secondary.map(|it| (&it.store, store::SECONDARY));
+    for (other, fields) in [(own, store::ETCD)].into_iter().chain(secondary) {
+        if other.is_ecs() && source.is_ecs() && other.secret() != source.secret() {
+            reader.add(SpecError::TwoCredentials {
+                one: BOOTSTRAP.secret,
+                other: fields.secret,
+                provider: "ECS",
+            });
+        }
     }
 }
 
@@ -151,14 +145,10 @@ fn check_additions(source: &Store, pods: &Pods, reader: &mut Reader) {
     }
 }
 
-fn is_ecs(store: &Store) -> bool {
-    matches!(store.provider, Provider::Ecs { .. })
-}
-
 fn environment(source: &Store, pods: &Pods) -> Vec<EnvVar> {
     let mut all = store::variables(&as_mounted(source), Role::Source);
     if let Provider::Ecs { secret } = &source.provider
-        && !pods.store.as_ref().is_some_and(is_ecs)
+        && !pods.store.as_ref().is_some_and(Store::is_ecs)
     {
         all.extend(store::ecs_credentials(secret));
     }
@@ -203,25 +193,22 @@ pub(super) fn add_to_sidecar(source: &BootstrapSource, pods: &Pods, sidecar: &mu
         ..store::mount(SOURCE_VOLUME, path)
     });
     sidecar.volume_mounts.get_or_insert_default().extend(mount);
+    if let Some(encryption) = &source.encryption {
+        encryption.add_to(sidecar, Role::Source);
+    }
 }
 
 /// Fails if a Local source's Secret is missing or its host path is not allowed.
-pub(super) fn volume(
-    source: &Store,
+pub(super) fn volumes(
+    source: &BootstrapSource,
     host_paths: &HostPaths,
     mode: i32,
-) -> Result<Option<Volume>, SpecError> {
-    let secret = source.secret();
-    Ok(match source.provider {
-        Provider::Unset | Provider::Ecs { .. } => None,
-        Provider::Local { .. } => {
-            let path = host_paths.bucket(secret, source.container.as_deref(), BOOTSTRAP.secret)?;
-            Some(store::host_volume(SOURCE_VOLUME, path))
-        }
-        Provider::Cloud { .. } => {
-            secret.map(|it| store::secret_volume(SOURCE_VOLUME, it, Some(mode)))
-        }
-    })
+) -> Result<impl Iterator<Item = Volume>, SpecError> {
+    let store = source
+        .store
+        .volume(SOURCE_VOLUME, host_paths, BOOTSTRAP, mode)?;
+    let keys = source.encryption.as_ref().map(|it| it.volume(Role::Source));
+    Ok(store.into_iter().chain(keys))
 }
 
 /// Returns whether a pod's sidecar has access to a source store.

@@ -70,7 +70,7 @@ pub fn compaction_job(spec: &Spec, inputs: &RenderInputs<'_>) -> Result<Option<J
                     security_context: Some(security::of_pod(pods.user)),
                     service_account_name: Some(identity.name.clone()),
                     termination_grace_period_seconds: Some(60),
-                    volumes: Some(volumes(store, inputs)?),
+                    volumes: Some(volumes(pods, store, inputs)?),
                     ..PodSpec::default()
                 }),
             },
@@ -87,7 +87,7 @@ fn container(spec: &Spec, pods: &Pods, store: &Store, inputs: &RenderInputs<'_>)
     let requests = requests.map(|(name, it)| (name.to_owned(), Written(it.to_string())));
     let mut mounts = vec![mount(WORKSPACE, "/var/etcd/data")];
     mounts.extend(store_mount(store, pods));
-    Container {
+    let mut container = Container {
         args: Some(arguments(spec, pods, store, inputs)),
         env: Some(sidecar::environment(Some(store))),
         image: Some(sidecar::image(pods, inputs.live_images)),
@@ -100,7 +100,11 @@ fn container(spec: &Spec, pods: &Pods, store: &Store, inputs: &RenderInputs<'_>)
         security_context: Some(security::of_container(pods.user)),
         volume_mounts: Some(mounts),
         ..Container::default()
+    };
+    if let Some(encryption) = &pods.encryption {
+        encryption.add_to(&mut container, Role::Target);
     }
+    container
 }
 
 fn arguments(spec: &Spec, pods: &Pods, store: &Store, inputs: &RenderInputs<'_>) -> Vec<String> {
@@ -126,6 +130,7 @@ fn arguments(spec: &Spec, pods: &Pods, store: &Store, inputs: &RenderInputs<'_>)
     all.flag("store-prefix", &store.prefix);
     all.flag_if("store-container", store.container.as_ref());
     all.flag_if("store-endpoint-override", store.endpoint.as_ref());
+    all.flag_if("store-sse-kms-key-id", store.kms_key.as_ref());
     all.0
 }
 
@@ -146,7 +151,11 @@ fn store_mount(store: &Store, pods: &Pods) -> Option<VolumeMount> {
     }
 }
 
-fn volumes(store: &Store, inputs: &RenderInputs<'_>) -> Result<Vec<Volume>, SpecErrors> {
+fn volumes(
+    pods: &Pods,
+    store: &Store,
+    inputs: &RenderInputs<'_>,
+) -> Result<Vec<Volume>, SpecErrors> {
     let mut volumes = vec![Volume {
         name: WORKSPACE.to_owned(),
         empty_dir: Some(EmptyDirVolumeSource::default()),
@@ -165,5 +174,6 @@ fn volumes(store: &Store, inputs: &RenderInputs<'_>) -> Result<Vec<Volume>, Spec
             volumes.extend(secret.map(|it| secret_volume(CREDENTIALS, it, None)));
         }
     }
+    volumes.extend(pods.encryption.as_ref().map(|it| it.volume(Role::Target)));
     Ok(volumes)
 }

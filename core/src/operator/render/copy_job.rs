@@ -8,6 +8,7 @@ use k8s_openapi::api::core::v1::{
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
+use super::encryption::{COPY_SECRET, Encryption};
 use super::eviction::mark_evictable;
 use super::inputs::{HostPaths, Images};
 use super::meta::{self, Owner};
@@ -32,6 +33,7 @@ pub struct CopySpec {
     pub pod_labels: BTreeMap<String, String>,
     pub source: Bucket,
     pub target: Bucket,
+    pub encryption: Option<Encryption>,
     /// In days.
     pub max_backup_age: Option<u32>,
     /// The maximum number of full snapshots to copy.
@@ -72,6 +74,8 @@ impl CopySpec {
             enabled: it.enabled,
             timeout: reader.duration("spec.waitForFinalSnapshot.timeout", it.timeout.as_ref()),
         });
+        let encryption = wanted.encryption.as_ref();
+        let encryption = encryption.map(|it| Encryption::for_reading(it, COPY_SECRET, &mut reader));
         let identity = Identity {
             name: metadata.name.clone().unwrap_or_default(),
             namespace: reader.stored("metadata.namespace", metadata.namespace.as_ref()),
@@ -87,6 +91,7 @@ impl CopySpec {
                 pod_labels: wanted.pod_labels.clone().unwrap_or_default(),
                 source,
                 target,
+                encryption,
                 max_backup_age,
                 max_backups,
                 wait,
@@ -107,7 +112,15 @@ impl CopySpec {
             let field = secret_field(role);
             name.map(|name| SecretReference { field, name })
         };
-        stores(self).into_iter().filter_map(of).collect()
+        let keys = self.encryption.as_ref().map(|it| SecretReference {
+            field: COPY_SECRET,
+            name: it.secret.clone(),
+        });
+        stores(self)
+            .into_iter()
+            .filter_map(of)
+            .chain(keys)
+            .collect()
     }
 
     /// Returns the ECS credentials Secret, if a store uses ECS. Fails if the stores reference different Secrets,
@@ -182,6 +195,7 @@ pub fn copy_job(
     labels.extend(spec.pod_labels.clone());
     let mut volumes = volumes(spec, host_paths)?;
     volumes.push(security::home_volume(HOME));
+    volumes.extend(spec.encryption.as_ref().map(|it| it.volume(Role::Target)));
     let mut annotations = BTreeMap::new();
     mark_evictable(&mut annotations, &[HOME]);
     Ok(Job {
@@ -213,7 +227,7 @@ pub fn copy_job(
 fn container(spec: &CopySpec, images: &Images) -> Container {
     let mut mounts = mounts(spec);
     mounts.push(mount(HOME, security::home(User::Nonroot)));
-    Container {
+    let mut container = Container {
         args: Some(arguments(spec)),
         env: Some(environment(spec)),
         image: Some(images.backup_restore.clone()),
@@ -222,7 +236,11 @@ fn container(spec: &CopySpec, images: &Images) -> Container {
         security_context: Some(security::of_container(User::Nonroot)),
         volume_mounts: Some(mounts),
         ..Container::default()
+    };
+    if let Some(encryption) = &spec.encryption {
+        encryption.add_to(&mut container, Role::Target);
     }
+    container
 }
 
 /// Returns both stores with their roles, source first.
@@ -233,7 +251,7 @@ fn stores(spec: &CopySpec) -> [(&Bucket, Role); 2] {
 fn secret_field(role: Role) -> &'static str {
     match role {
         Role::Source => store::SOURCE.secret,
-        Role::Target => store::TARGET.secret,
+        Role::Target | Role::Secondary => store::TARGET.secret,
     }
 }
 

@@ -6,6 +6,7 @@ use k8s_openapi::api::core::v1::ResourceRequirements;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as Written;
 
 use super::additions;
+use super::encryption::Encryption;
 use super::problem::{Notice, SpecError, SpecErrors};
 use super::reader::Reader;
 use super::spec::{
@@ -14,7 +15,7 @@ use super::spec::{
 };
 use super::store::{self, Store};
 use super::tuning::Tuning;
-use super::{advertised, bootstrap, external_members, managed_tls};
+use super::{advertised, bootstrap, external_members, managed_tls, secondary};
 use crate::api::upgrade_settings::{parse_timeout, upgrade_settings};
 use crate::api::{self, names};
 use crate::quantity::Quantity;
@@ -37,7 +38,12 @@ impl Spec {
             Quantity::binary(8 << 30),
         );
         let most = i64::from(api::MAX_MEMBERS);
-        let pods = pods(wanted, &identity.name);
+        let pods = match etcd.specified_encryption() {
+            Ok(_) => pods(wanted, &identity.name),
+            Err(cause) => Err(SpecErrors::one(SpecError::InvalidEncryptionAnnotation {
+                cause,
+            })),
+        };
         let mut spec = Self {
             replicas: reader.number("spec.replicas", Some(wanted.replicas), 0, most, 0),
             runtime_components: !annotated(etcd, names::DISABLE_RUNTIME_COMPONENTS),
@@ -67,6 +73,10 @@ impl Spec {
         }
         advertised::check(&wanted.etcd, &spec, &mut reader);
         spec.notices = notices(wanted, &spec, quota);
+        let encrypts = spec.pods.as_ref().is_ok_and(|it| it.encryption.is_some());
+        if encrypts && etcd.specified_encryption() == Ok(None) {
+            spec.notices.push(Notice::EncryptionKept);
+        }
         reader.done(spec)
     }
 
@@ -228,7 +238,7 @@ fn pods(wanted: &api::EtcdSpec, name: &str) -> Result<Pods, SpecErrors> {
     let store = backup.store.as_ref();
     let store = store.map(|it| Store::parse(it, store::ETCD)).transpose();
     let scheduling = wanted.scheduling_constraints.clone().unwrap_or_default();
-    let pods = Pods {
+    let mut pods = Pods {
         labels: wanted.labels.clone(),
         annotations: wanted.annotations.clone().unwrap_or_default(),
         etcd_image: non_empty(etcd.image.as_ref()),
@@ -258,6 +268,8 @@ fn pods(wanted: &api::EtcdSpec, name: &str) -> Result<Pods, SpecErrors> {
             .as_ref()
             .map(|it| tls(it, &BACKUP_TLS, &mut reader)),
         store: reader.or_default(store),
+        encryption: Encryption::parse(backup, &mut reader).map(Box::new),
+        secondary: None,
         sidecar: sidecar(wanted, &mut reader),
         volume: Volume {
             template: non_empty(wanted.volume_claim_template.as_ref())
@@ -281,6 +293,7 @@ fn pods(wanted: &api::EtcdSpec, name: &str) -> Result<Pods, SpecErrors> {
         },
         compaction: compaction(backup, &mut reader),
     };
+    pods.secondary = secondary::parse(backup, pods.store.as_ref(), &mut reader);
     additions::check(&pods, &mut reader);
     reader.done(pods)
 }
@@ -467,14 +480,20 @@ fn notices(wanted: &api::EtcdSpec, spec: &Spec, quota: Quantity) -> Vec<Notice> 
             notices.push(Notice::Weekday7 { field });
         }
     }
-    for (field, value) in [
+    let backup = &wanted.backup;
+    for (field, is_set) in [
         (
             "spec.backup.fullSnapshotSchedule",
-            &wanted.backup.full_snapshot_schedule,
+            backup.full_snapshot_schedule.is_some(),
         ),
-        ("spec.backup.restoreWindow", &wanted.backup.restore_window),
+        ("spec.backup.restoreWindow", backup.restore_window.is_some()),
+        ("spec.backup.encryption", backup.encryption.is_some()),
+        (
+            "spec.backup.secondaryStore",
+            backup.secondary_store.is_some(),
+        ),
     ] {
-        if wanted.backup.store.is_none() && value.is_some() {
+        if backup.store.is_none() && is_set {
             notices.push(Notice::NoStore { field });
         }
     }

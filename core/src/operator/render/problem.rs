@@ -153,6 +153,23 @@ pub enum SpecError {
     /// A new Etcd would write its backups to the store that it is restored from.
     #[error("spec.backup.store has the same bucket and prefix as spec.bootstrap.restore.store")]
     SameStore,
+    /// The secondary store is the primary store.
+    #[error("spec.backup.secondaryStore has the same bucket and prefix as spec.backup.store")]
+    SameSecondaryStore,
+    /// An SSE-KMS key is set for a provider other than S3.
+    #[error("{field} is set, but only the provider S3 supports SSE-KMS")]
+    KmsKey { field: &'static str },
+    /// An encryption recipient is invalid. The message omits the value, which may be a private key.
+    #[error(
+        "spec.backup.encryption.recipients[{index}] is not an age public key, or exceeds the limit of 16"
+    )]
+    Recipient { index: usize },
+    /// The annotation that stands in for `spec.backup.encryption` cannot be parsed.
+    #[error(
+        "annotation {} is invalid: {cause}",
+        crate::api::names::BACKUP_ENCRYPTION
+    )]
+    InvalidEncryptionAnnotation { cause: &'static str },
     /// A new Etcd with `spec.bootstrap` would reuse the PVCs of an earlier cluster.
     #[error(
         "spec.bootstrap is set, but PVC {claim} already exists and may hold the data of an earlier cluster"
@@ -237,6 +254,7 @@ impl SpecError {
             | Self::NoSecret { field }
             | Self::NoCredentials { field, .. }
             | Self::NoContainer { field }
+            | Self::KmsKey { field }
             | Self::Taken { field, .. }
             | Self::Url { field, .. }
             | Self::SecretMissing { field, .. }
@@ -258,12 +276,16 @@ impl SpecError {
                 "spec.tls.managed"
             }
             Self::SameStore => "spec.backup.store.prefix",
+            Self::SameSecondaryStore => "spec.backup.secondaryStore.prefix",
+            Self::Recipient { .. } => "spec.backup.encryption.recipients",
             Self::VolumeExists { .. } | Self::BootstrapUnfinished => "spec.bootstrap",
             Self::FewerThanMembers { .. } => "spec.replicas",
             Self::VolumeSmaller { .. } | Self::VolumeStays { .. } => "spec.storageCapacity",
             Self::ImageUnusable { .. } => "spec.etcd.image",
             Self::NoImage { .. } => "spec.upgrade.version",
-            Self::InvalidUpgradeAnnotation { .. } => "metadata.annotations",
+            Self::InvalidUpgradeAnnotation { .. } | Self::InvalidEncryptionAnnotation { .. } => {
+                "metadata.annotations"
+            }
             Self::InvalidMaintenance { .. } => "spec.maintenance",
         }
     }
@@ -306,6 +328,10 @@ impl Diagnostic for SpecError {
             Self::PeerCaReplaced => "PeerCaReplaced",
             Self::ManagedCaLost { .. } => "ManagedCaLost",
             Self::SameStore => "SameStore",
+            Self::SameSecondaryStore => "SameSecondaryStore",
+            Self::KmsKey { .. } => "KmsKey",
+            Self::Recipient { .. } => "Recipient",
+            Self::InvalidEncryptionAnnotation { .. } => "InvalidEncryptionAnnotation",
             Self::VolumeExists { .. } => "VolumeExists",
             Self::BootstrapUnfinished => "BootstrapUnfinished",
             Self::SecretMissing { .. } => "SecretMissing",
@@ -320,6 +346,7 @@ impl Diagnostic for SpecError {
         }
     }
 
+    #[expect(clippy::too_many_lines, reason = "one arm per error")]
     fn remedy(&self) -> String {
         match self {
             Self::NotStored { .. } => "use the object as the API server returns it".to_owned(),
@@ -366,6 +393,10 @@ impl Diagnostic for SpecError {
             Self::PeerCaReplaced => "revert the change, and first disable peer TLS or hibernate the Etcd".to_owned(),
             Self::ManagedCaLost { .. } => "restore the Secret, or remove it and run kubectl druid rotate-ca".to_owned(),
             Self::SameStore => "set spec.backup.store.prefix to an unused prefix".to_owned(),
+            Self::SameSecondaryStore => "use another bucket for the secondary store".to_owned(),
+            Self::KmsKey { field } => format!("remove {field}, and configure the bucket's default encryption"),
+            Self::Recipient { .. } => "use the output of `age-keygen -y KEY_FILE`, which starts with age1".to_owned(),
+            Self::InvalidEncryptionAnnotation { .. } => r#"use JSON such as {"secretRef":{"name":"etcd-backup-key"}}"#.to_owned(),
             Self::VolumeExists { .. } => "remove spec.bootstrap to keep that data, or use another Etcd name".to_owned(),
             Self::BootstrapUnfinished => "set the field again; for an empty cluster, recreate the Etcd".to_owned(),
             Self::SecretMissing { field, name } => format!("create Secret `{name}`, or set {field} to an existing Secret"),
@@ -421,6 +452,11 @@ pub enum Notice {
     Weekday7 { field: &'static str },
     #[error("{field} has no effect: spec.backup.store is not set")]
     NoStore { field: &'static str },
+    #[error(
+        "spec.backup.encryption was removed or pruned, but snapshots are still encrypted: set it again, or set \
+         spec.backup.encryption.enabled to false"
+    )]
+    EncryptionKept,
     #[error("{field} lists member `{member}`, which does not exist")]
     NoSuchMember { field: &'static str, member: String },
 }

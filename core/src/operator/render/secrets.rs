@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::parse::{BACKUP_TLS, CLIENT_TLS, PEER_TLS};
 use super::problem::SpecError;
 use super::spec::{Ca, Pods};
-use super::store;
+use super::{encryption, store};
 use crate::api;
 use crate::certificate::CertificateUsage;
 
@@ -48,6 +48,18 @@ pub fn secret_references(etcd: &api::Etcd) -> Vec<SecretReference> {
     }
     let store = backup.store.as_ref().and_then(|it| it.secret_ref.as_ref());
     add(store::ETCD.secret, store.and_then(|it| it.name.as_ref()));
+    if backup.store.is_some() {
+        let keys = backup.encryption.as_ref();
+        let keys = keys.filter(|it| it.enabled != Some(false));
+        let keys = keys.and_then(|it| it.secret_ref.as_ref()?.name.as_ref());
+        add(encryption::OWN_SECRET, keys);
+        let secondary = backup.secondary_store.as_ref();
+        let secondary = secondary.and_then(|it| it.secret_ref.as_ref()?.name.as_ref());
+        add(store::SECONDARY.secret, secondary);
+    }
+    let keys = etcd.pending_restore();
+    let keys = keys.and_then(|it| it.encryption.as_ref()?.secret_ref.name.as_ref());
+    add(encryption::BOOTSTRAP_SECRET, keys);
     let source = etcd
         .pending_restore()
         .and_then(|it| it.store.secret_ref.as_ref());

@@ -39,6 +39,12 @@ pub(super) fn container(spec: &Spec, pods: &Pods, inputs: &RenderInputs<'_>) -> 
     if let Some(source) = &spec.bootstrap {
         bootstrap::add_to_sidecar(source, pods, &mut container);
     }
+    if let Some(encryption) = &pods.encryption {
+        encryption.add_to(&mut container, Role::Target);
+    }
+    if let Some(secondary) = &pods.secondary {
+        secondary.add_to(&mut container);
+    }
     pods.backup_additions.add_to(&mut container);
     if let Some(tls) = pods
         .backup_tls
@@ -217,6 +223,7 @@ fn backups(spec: &Spec, pods: &Pods, store: &Store, all: &mut Arguments) {
     all.flag("storage-provider", store.provider.name());
     all.flag("store-prefix", &store.prefix);
     all.flag_if("store-endpoint-override", store.endpoint.as_ref());
+    all.flag_if("store-sse-kms-key-id", store.kms_key.as_ref());
     all.flag_if("schedule", sidecar.full_snapshot_schedule.as_ref());
     all.flag_if("delta-snapshot-period", sidecar.delta_snapshot_period);
     all.flag_if(

@@ -8,6 +8,7 @@ use k8s_openapi::api::core::v1::{
 };
 use k8s_openapi::api::core::v1::{Container, EnvVar, LocalObjectReference, VolumeMount};
 
+use super::encryption::Encryption;
 use super::external_members::Source;
 use super::problem::{Notice, SpecErrors};
 use super::store::Store;
@@ -62,8 +63,17 @@ pub struct Spec {
 #[derive(Clone, Debug, PartialEq)]
 pub struct BootstrapSource {
     pub store: Store,
+    pub encryption: Option<Encryption>,
     pub target: Target,
     pub timeline: Option<TimelineSelector>,
+}
+
+/// The store to which the sidecar copies all snapshots.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SecondaryStore {
+    pub store: Store,
+    /// The interval between copies.
+    pub period: Option<GoDuration>,
 }
 
 /// The owner of the rendered objects.
@@ -180,6 +190,8 @@ pub struct Pods {
     /// TLS for the sidecar's server.
     pub backup_tls: Option<Tls>,
     pub store: Option<Store>,
+    pub encryption: Option<Box<Encryption>>,
+    pub secondary: Option<Box<SecondaryStore>>,
     pub sidecar: Sidecar,
     pub volume: Volume,
     pub affinity: Option<Affinity>,

@@ -19,7 +19,7 @@ use super::pull_secrets::pull_secrets;
 use super::security::HOMES;
 use super::sidecar::{CREDENTIALS, LOCAL, store_mount};
 use super::spec::{Pods, Spec, User};
-use super::store::{self, Provider, host_volume, secret_volume};
+use super::store::{self, Provider, Role, Store, host_volume, secret_volume};
 use super::{bootstrap, etcd_container, security, sidecar};
 use crate::api::names;
 
@@ -103,18 +103,17 @@ fn template(
     })
 }
 
-/// Makes the sidecar's user the owner of a Local store's bucket.
+/// Makes the sidecar's user the owner of the buckets of Local stores.
 fn init_container(pods: &Pods, images: &Images) -> Option<Container> {
-    let store = pods.store.as_ref()?;
-    match (&store.provider, pods.user) {
-        (Provider::Local { .. }, User::Nonroot) => {
-            let mounted = store_mount(store, pods.user)?;
-            let path = mounted.mount_path.clone();
-            Some(chown_container(&[path], vec![mounted], images))
-        }
-        (Provider::Local { .. }, User::Root)
-        | (Provider::Unset | Provider::Ecs { .. } | Provider::Cloud { .. }, _) => None,
-    }
+    let is_local = |it: &Store| matches!(it.provider, Provider::Local { .. });
+    let primary = pods.store.as_ref().filter(|it| is_local(it));
+    let primary = primary.and_then(|it| store_mount(it, pods.user));
+    let secondary = pods.secondary.as_ref().filter(|it| is_local(&it.store));
+    let secondary = secondary.and_then(|it| it.mount());
+    let mounts: Vec<VolumeMount> = primary.into_iter().chain(secondary).collect();
+    let paths: Vec<String> = mounts.iter().map(|it| it.mount_path.clone()).collect();
+    (pods.user == User::Nonroot && !paths.is_empty())
+        .then(|| chown_container(&paths, mounts, images))
 }
 
 /// Renders an init container that makes the non-root user the owner of `paths`.
@@ -183,7 +182,12 @@ fn volumes(spec: &Spec, pods: &Pods, inputs: &RenderInputs<'_>) -> Result<Vec<Vo
         }
     }
     if let Some(source) = &spec.bootstrap {
-        let volume = bootstrap::volume(&source.store, inputs.host_paths, PRIVATE);
+        let own = bootstrap::volumes(source, inputs.host_paths, PRIVATE);
+        volumes.extend(own.map_err(SpecErrors::one)?);
+    }
+    volumes.extend(pods.encryption.as_ref().map(|it| it.volume(Role::Target)));
+    if let Some(secondary) = &pods.secondary {
+        let volume = secondary.volume(inputs.host_paths);
         volumes.extend(volume.map_err(SpecErrors::one)?);
     }
     if pods.user == User::Nonroot {

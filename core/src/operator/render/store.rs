@@ -5,6 +5,7 @@ use k8s_openapi::api::core::v1::{
     VolumeMount,
 };
 
+use super::inputs::HostPaths;
 use super::problem::SpecError;
 use crate::api;
 
@@ -16,6 +17,8 @@ pub struct Store {
     /// Overrides the provider's default endpoint.
     pub endpoint: Option<String>,
     pub provider: Provider,
+    /// The AWS KMS key for SSE-KMS.
+    pub kms_key: Option<String>,
 }
 
 /// A storage provider with its Secret.
@@ -75,27 +78,38 @@ pub(super) struct Fields {
     pub(super) container: &'static str,
     pub(super) provider: &'static str,
     pub(super) secret: &'static str,
+    kms_key: &'static str,
 }
 
 pub(super) const ETCD: Fields = Fields {
     container: "spec.backup.store.container",
     provider: "spec.backup.store.provider",
     secret: "spec.backup.store.secretRef.name",
+    kms_key: "spec.backup.store.sseKMSKeyID",
+};
+pub(super) const SECONDARY: Fields = Fields {
+    container: "spec.backup.secondaryStore.container",
+    provider: "spec.backup.secondaryStore.provider",
+    secret: "spec.backup.secondaryStore.secretRef.name",
+    kms_key: "spec.backup.secondaryStore.sseKMSKeyID",
 };
 pub(super) const BOOTSTRAP: Fields = Fields {
     container: "spec.bootstrap.restore.store.container",
     provider: "spec.bootstrap.restore.store.provider",
     secret: "spec.bootstrap.restore.store.secretRef.name",
+    kms_key: "spec.bootstrap.restore.store.sseKMSKeyID",
 };
 pub(super) const SOURCE: Fields = Fields {
     container: "spec.sourceStore.container",
     provider: "spec.sourceStore.provider",
     secret: "spec.sourceStore.secretRef.name",
+    kms_key: "spec.sourceStore.sseKMSKeyID",
 };
 pub(super) const TARGET: Fields = Fields {
     container: "spec.targetStore.container",
     provider: "spec.targetStore.provider",
     secret: "spec.targetStore.secretRef.name",
+    kms_key: "spec.targetStore.sseKMSKeyID",
 };
 
 impl Store {
@@ -137,11 +151,59 @@ impl Store {
                 },
             },
         };
+        let kms_key = store.sse_kms_key_id.clone().filter(|it| !it.is_empty());
+        if kms_key.is_some() && provider.name() != Cloud::S3.name() {
+            return Err(SpecError::KmsKey {
+                field: fields.kms_key,
+            });
+        }
         Ok(Self {
+            kms_key,
             container: store.container.clone().filter(|it| !it.is_empty()),
             prefix: store.prefix.clone(),
             endpoint: store.endpoint_override.clone(),
             provider,
+        })
+    }
+
+    /// Also requires a provider and a container. The sidecar reads an empty provider as "no store".
+    pub(super) fn parse_complete(store: &api::Store, fields: Fields) -> Result<Self, SpecError> {
+        let store = Self::parse(store, fields)?;
+        if store.provider == Provider::Unset {
+            return Err(SpecError::Provider {
+                field: fields.provider,
+                found: String::new(),
+            });
+        }
+        if store.container.is_none() {
+            return Err(SpecError::NoContainer {
+                field: fields.container,
+            });
+        }
+        Ok(store)
+    }
+
+    pub(super) fn is_ecs(&self) -> bool {
+        matches!(self.provider, Provider::Ecs { .. })
+    }
+
+    /// Returns the volume with the bucket or the credentials. Fails if a Local store's Secret is missing or its host
+    /// path is not allowed.
+    pub(super) fn volume(
+        &self,
+        name: &str,
+        host_paths: &HostPaths,
+        fields: Fields,
+        mode: i32,
+    ) -> Result<Option<Volume>, SpecError> {
+        let secret = self.secret();
+        Ok(match self.provider {
+            Provider::Unset | Provider::Ecs { .. } => None,
+            Provider::Local { .. } => {
+                let path = host_paths.bucket(secret, self.container.as_deref(), fields.secret)?;
+                Some(host_volume(name, path))
+            }
+            Provider::Cloud { .. } => secret.map(|it| secret_volume(name, it, Some(mode))),
         })
     }
 
@@ -222,6 +284,7 @@ pub(super) enum Role {
     Target,
     /// The source of a copy or a bootstrap.
     Source,
+    Secondary,
 }
 
 impl Role {
@@ -230,6 +293,7 @@ impl Role {
         match self {
             Self::Target => "",
             Self::Source => "SOURCE_",
+            Self::Secondary => "SECONDARY_",
         }
     }
 
@@ -238,6 +302,7 @@ impl Role {
         match self {
             Self::Target => "",
             Self::Source => "source-",
+            Self::Secondary => "secondary-",
         }
     }
 
@@ -260,6 +325,11 @@ pub(super) fn flags(store: &Store, role: Role) -> Vec<String> {
         ("store-prefix", Some(store.prefix.as_str())),
         ("store-container", store.container.as_deref()),
         ("store-endpoint-override", store.endpoint.as_deref()),
+        // S3 needs no key ID for reading.
+        (
+            "store-sse-kms-key-id",
+            store.kms_key.as_deref().filter(|_| role != Role::Source),
+        ),
     ];
     all.into_iter()
         .filter_map(|(name, value)| Some(format!("--{}{name}={}", role.names(), value?)))

@@ -17,6 +17,7 @@ use tokio::time::Instant;
 pub(crate) use transfer::between;
 
 use super::output::{self, Format};
+use crate::backup::encryption::EncryptionArgs;
 use crate::backup::meter::Channel;
 use crate::backup::restore::carry::CarryError;
 use crate::backup::restore::read::ReadError;
@@ -36,6 +37,9 @@ use crate::units;
 /// All timelines are copied with their records, the current timeline first. The limits never exclude the snapshots
 /// that a restore of the latest revision needs.
 ///
+/// Encrypted snapshots stay encrypted to the same keys. They are verified only with --encryption-key, and unencrypted
+/// snapshots are then not copied.
+///
 /// Nothing is copied to a destination that holds a cluster's own backups, because that cluster could then restore the
 /// source's data. Copied objects are recorded in `copied/` under the prefix.
 #[derive(Clone, Debug, clap::Args)]
@@ -51,6 +55,8 @@ pub(crate) struct Args {
     from: SourceStoreArgs,
     #[command(flatten)]
     to: StoreArgs,
+    #[command(flatten)]
+    encryption: EncryptionArgs,
     /// Copy only the newest N full snapshots and their delta snapshots; a negative value copies all
     #[arg(long, value_name = "N", default_value_t = -1, allow_negative_numbers = true)]
     max_backups_to_copy: i64,
@@ -114,6 +120,13 @@ pub(crate) struct Report {
     warning: Option<String>,
 }
 
+impl Report {
+    fn warn(&mut self, warning: &str) {
+        let earlier = self.warning.take().map(|it| it + "; ");
+        self.warning = Some(earlier.unwrap_or_default() + warning);
+    }
+}
+
 /// Interval between checks for a final snapshot.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -138,8 +151,10 @@ async fn copied(args: &Args) -> Result<Report, Error> {
     if args.max_parallel_copy_operations == 0 {
         return Err(Error::ZeroParallelism);
     }
-    let to_flags = args.to.flags();
-    let from = at::to_read(&args.from.flags_beside(&to_flags)).map_err(Error::OpenSource)?;
+    let to_flags = args.to.flags().with_keys(args.encryption.keys());
+    let from_flags = args.from.flags_beside(&to_flags);
+    let from = at::to_read(&from_flags.with_keys(to_flags.keys.clone()));
+    let from = from.map_err(Error::OpenSource)?;
     let to = to_flags.open(&Env::of_process());
     let to = to.map_err(Error::OpenDestination)?;
     let (source, complete) = listing(&from, args).await?;
@@ -161,9 +176,9 @@ async fn copied(args: &Args) -> Result<Report, Error> {
     .await?;
     if source.snapshots().is_empty() {
         report.warning = Some(EMPTY_SOURCE_WARNING.to_owned());
-    } else if !complete && report.warning.is_none() {
+    } else if !complete {
         let waited = args.wait_for_final_snapshot_timeout;
-        report.warning = Some(format!(
+        report.warn(&format!(
             "no final full snapshot appeared within {waited}; copied the existing snapshots; repeat the copy when the \
              final snapshot exists"
         ));

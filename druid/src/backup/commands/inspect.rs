@@ -1,10 +1,13 @@
 //! `druid inspect`: shows the contents of a backup store, based on its listing.
 
+mod keys;
+
 use std::process::ExitCode;
 
-use druid_core::backup::inventory::{self, Read};
+use druid_core::backup::inventory::{self, Inventory, Read};
 use druid_core::backup::restorable::ReadSoFar;
 use druid_core::backup::timeline::TimelineSelector;
+use serde::Serialize;
 
 use super::output::{self, Format};
 use super::table;
@@ -14,8 +17,8 @@ use crate::clock;
 
 /// List the snapshots, timelines and restorable ranges of a backup store.
 ///
-/// Marks the snapshots that a restore would use. Reads only names, sizes and timeline records, and writes nothing.
-/// Use `druid verify` to check the contents.
+/// Marks the snapshots that a restore would use. Reads only names, sizes, timeline records and the headers of
+/// encrypted snapshots, and writes nothing. It needs no key to show which keys the snapshots are encrypted to. Use `druid verify` to check the contents.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_long_help = "\
 Exit codes: 0 success, 1 the store could not be listed.
@@ -35,6 +38,15 @@ pub(crate) struct Args {
     output: Format,
 }
 
+/// The JSON output.
+#[derive(Serialize)]
+struct Report {
+    #[serde(flatten)]
+    inventory: Inventory,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    keys: Vec<keys::KeyUsage>,
+}
+
 pub(crate) async fn run(args: Args) -> ExitCode {
     let input = match args.at.read(&std::env::temp_dir()).await {
         Ok(Input {
@@ -48,10 +60,18 @@ pub(crate) async fn run(args: Args) -> ExitCode {
         Ok(listing) => listing,
         Err(error) => return output::fail("inspect", &error),
     };
-    let found = inventory::of(&listing, &ReadSoFar::default(), Read::Nothing);
+    let inventory = inventory::of(&listing, &ReadSoFar::default(), Read::Nothing);
+    let keys = match keys::usage(&input.location.store, &listing).await {
+        Ok(keys) => keys,
+        Err(error) => return output::fail("inspect", &error),
+    };
     match args.output {
-        Format::Json => output::json(&found),
-        Format::Text => output::say(table::text(&found, &input.naming, clock::now())),
+        Format::Json => output::json(&Report { inventory, keys }),
+        Format::Text => {
+            let mut text = table::text(&inventory, &input.naming, clock::now());
+            text.append(&keys::text(&keys));
+            output::say(text);
+        }
     }
     ExitCode::SUCCESS
 }

@@ -46,7 +46,7 @@ Exit codes: 0 everything that was captured is stored, 1 failure.
 
 Examples:
   druid snapshot --once full /backups/etcd-main --endpoints http://127.0.0.1:2379
-  druid snapshot --once full - | gpg --encrypt --recipient backup > etcd.db.gpg
+  druid snapshot --once full - --encryption-key key.txt > etcd.db.age
   druid snapshot s3://bucket/etcd-main --endpoints https://10.0.0.1:2379 \\
       --cacert ca.crt --cert client.crt --key client.key --delta-snapshot-period 1m")]
 pub(crate) struct Args {
@@ -97,6 +97,8 @@ enum Once {
 enum Error {
     #[error(transparent)]
     At(#[from] StoreAtError),
+    #[error(transparent)]
+    Key(#[from] crate::backup::encryption::KeyError),
     #[error(transparent)]
     Tls(#[from] TlsError),
     #[error(transparent)]

@@ -1,4 +1,5 @@
-//! Copies one object between stores and verifies it in transit. Only an intact object appears at the destination.
+//! Copies one object between stores and verifies it in transit. Only an intact object appears at the destination. An
+//! encrypted object stays encrypted; without keys, only the form of its header is checked.
 
 use std::io::{self, Read, Write as _};
 use std::sync::Arc;
@@ -12,6 +13,7 @@ use tokio::runtime::Handle;
 
 use super::read::{self, LIMIT, PIECE, ReadError};
 use crate::backup::codec::unpack;
+use crate::backup::encryption::{Keys, format};
 use crate::backup::meter::Meter;
 use crate::backup::store::StoreError;
 use crate::backup::store::location::Location;
@@ -41,13 +43,15 @@ pub(crate) fn carry(
     key: &Key,
     meter: &Meter,
 ) -> Result<u64, CarryError> {
-    let (codec, mut packed) = read::open(runtime, &from.store, object)?;
+    let (mut packed, keys) = (
+        read::stored(runtime, &from.store, object),
+        from.store.keys(),
+    );
     let store = Arc::clone(&to.store);
     let mut upload = Upload::start(runtime, store, key.to_string(), object.bytes);
     let (pieces, received) = sync_channel(BUFFERED_PIECES);
     let passed = std::thread::scope(|scope| {
-        let checker =
-            scope.spawn(move || check(object, unpack(codec, Pieces::new(received), LIMIT)));
+        let checker = scope.spawn(move || check_in_transit(object, Pieces::new(received), keys));
         let passed = pass(&mut packed, &mut upload, &pieces, meter);
         // Closing the channel signals the end of input to the verifier.
         drop(pieces);
@@ -63,6 +67,21 @@ pub(crate) fn carry(
             Err(error)
         }
     }
+}
+
+/// Succeeds only after reading all of its input, because the transfer ends with it.
+fn check_in_transit(
+    object: &Object,
+    mut stored: Pieces,
+    keys: Option<&Keys>,
+) -> Result<(), ReadError> {
+    if keys.is_none() && object.key.name.is_encrypted() {
+        let head = format::read_head(&mut stored).map_err(|it| read::classify(&it))?;
+        format::recipients(&head).map_err(|it| read::of_decryption(object, it))?;
+        return read::each_piece(&mut stored, |_| Ok(()));
+    }
+    let (codec, packed) = read::decode(stored, keys, object)?;
+    check(object, unpack(codec, packed, LIMIT))
 }
 
 /// Sends each compressed piece to both the destination and the verifier.

@@ -17,6 +17,7 @@ use super::output::{close, into_file};
 use super::read;
 use super::source::{Progress, Source};
 use super::upload::{self, UploadError};
+use crate::backup::encryption::store::require_keys;
 use crate::backup::store::StoreError;
 use crate::files::read_at::FileAt;
 
@@ -76,6 +77,7 @@ pub(crate) fn compact(
     // A restore may have replaced the timeline during the replay.
     let listing = runtime.block_on(location.listing())?.on(timeline.id);
     compaction::admit(listing.timelines(), timeline.id, writer, now)?;
+    runtime.block_on(require_keys(location.store.as_ref(), &listing))?;
     let name = compaction::name(&listing, report.revision, created, is_final);
     let key = Key::new(&location.prefix, name).in_layout(timeline.layout());
     let verify = |object: &Object| read::base(runtime, location, object, spool, |_| ()).map(drop);

@@ -18,6 +18,7 @@ use super::carry;
 use super::data_dir::{self, RestoreDirError, Restored};
 use super::source::{Progress, Source};
 use super::upload::{self, UploadError};
+use crate::backup::encryption::store::require_keys;
 use crate::backup::store::StoreError;
 use crate::backup::store::location::Location;
 use crate::backup::timelines::{author, write_record};
@@ -74,6 +75,7 @@ pub(crate) fn restore(
     let (runtime, writer) = (source.runtime, fork.writer.as_deref());
     let list = |location: &Location| -> Result<_, ForkError> {
         let listing = runtime.block_on(location.listing())?;
+        runtime.block_on(require_keys(location.store.as_ref(), &listing))?;
         if fork.reason == Reason::Clone {
             fork::require_unused(source.listing, &listing, writer)?;
         }

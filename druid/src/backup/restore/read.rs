@@ -7,7 +7,7 @@ use std::io::{self, Read, Write as _};
 use std::path::Path;
 use std::sync::Arc;
 
-use druid_core::backup::codec::{self, Codec, HEAD};
+use druid_core::backup::codec::{self, Codec, HEAD, Magic};
 use druid_core::backup::delta::{Decoder, Event, Summary};
 use druid_core::backup::history::{self, Fingerprint, LastRevision};
 use druid_core::backup::listing::Object;
@@ -22,6 +22,9 @@ use tokio::runtime::Handle;
 
 use super::hasher::Hasher;
 use crate::backup::codec::{Limit, unpack};
+use crate::backup::encryption::Keys;
+use crate::backup::encryption::format::{self, DecryptFailure};
+use crate::backup::encryption::store::is_name_of;
 use crate::backup::store::location::Location;
 use crate::backup::store::read::{ObjectReader, store_error};
 use crate::backup::store::{Store, StoreError};
@@ -60,26 +63,61 @@ pub(crate) struct Base {
     pub(crate) holds: Revision,
 }
 
-/// Opens the compressed bytes of an object and checks that their format matches its name.
+/// Opens the compressed bytes of an object. See [`decode`].
 pub(super) fn open(
     runtime: &Handle,
     store: &Arc<dyn Store>,
     object: &Object,
 ) -> Result<(Codec, impl Read + Send + use<>), ReadError> {
+    decode(stored(runtime, store, object), store.keys(), object)
+}
+
+/// Opens the stored bytes of an object.
+pub(super) fn stored(runtime: &Handle, store: &Arc<dyn Store>, object: &Object) -> ObjectReader {
     let key = object.key.to_string();
-    let Some(named) = object.codec() else {
+    ObjectReader::open(runtime, Arc::clone(store), key, object.bytes)
+}
+
+/// Authenticates and decrypts stored bytes if the name requires it, and checks that their format matches the name.
+pub(super) fn decode<R: Read + Send + 'static>(
+    stored: R,
+    keys: Option<&Keys>,
+    object: &Object,
+) -> Result<(Codec, impl Read + Send + use<R>), ReadError> {
+    let key = &object.key;
+    let mut packed: Box<dyn Read + Send> = if key.name.is_encrypted() {
+        let decrypted = format::decrypt(stored, keys, &|it| is_name_of(key, it));
+        Box::new(decrypted.map_err(|it| of_decryption(object, it))?)
+    } else if object.codec().is_some() {
+        let accepted = keys.map_or(Ok(()), Keys::accept_plaintext);
+        accepted.map_err(|it| StoreError::key("read", key, it))?;
+        Box::new(stored)
+    } else {
         let defect = object.defect().map(|it| it.to_string());
         return Err(ReadError::Damaged(defect.unwrap_or_default()));
     };
-    let mut packed = ObjectReader::open(runtime, Arc::clone(store), key.clone(), object.bytes);
     let mut head = Vec::with_capacity(HEAD);
     packed
         .by_ref()
         .take(HEAD as u64)
         .read_to_end(&mut head)
         .map_err(|error| classify(&error))?;
-    codec::check(&key, named, &head).map_err(|it| ReadError::Damaged(it.to_string()))?;
+    let named = match (object.codec(), codec::sniff(&head)) {
+        (Some(codec), _) | (None, Magic::Packed(codec)) => codec,
+        (None, _) => Codec::Plain,
+    };
+    codec::check(&key.to_string(), named, &head)
+        .map_err(|it| ReadError::Damaged(it.to_string()))?;
     Ok((named, io::Cursor::new(head).chain(packed)))
+}
+
+/// A key that is missing or invalid says nothing about the object, so it is an error of the store.
+pub(super) fn of_decryption(object: &Object, failure: DecryptFailure) -> ReadError {
+    match failure {
+        DecryptFailure::Key(error) => StoreError::key("read", &object.key, error).into(),
+        DecryptFailure::Damaged(why) => ReadError::Damaged(why),
+        DecryptFailure::Read(error) => classify(&error),
+    }
 }
 
 /// Attributes an error from a decompressing reader to either the store or the object.
@@ -142,7 +180,7 @@ pub(crate) fn stored_digest(
     location: &Location,
     object: &Object,
 ) -> Result<String, ReadError> {
-    let (_, mut packed) = open(runtime, &location.store, object)?;
+    let mut packed = stored(runtime, &location.store, object);
     let mut digest = Sha256::new();
     each_piece(&mut packed, |piece| {
         digest.update(piece);

@@ -13,6 +13,7 @@ use tokio::runtime::Handle;
 use super::read::{PIECE, ReadError};
 use super::source::Progress;
 use crate::backup::codec::{Packer, Packing};
+use crate::backup::encryption::store::upload_name;
 use crate::backup::store::StoreError;
 use crate::backup::store::location::Location;
 use crate::backup::store::read::store_error;
@@ -37,11 +38,12 @@ pub(crate) enum UploadError {
 pub(crate) fn store(
     runtime: &Handle,
     location: &Location,
-    key: Key,
+    mut key: Key,
     database: &FileAt,
     verify: impl FnOnce(&Object) -> Result<(), ReadError>,
     progress: &mut dyn FnMut(Progress<'_>),
 ) -> Result<Object, UploadError> {
+    key.name = upload_name(location.store.as_ref(), key.name);
     let bytes = database.size();
     // Incompressible data grows slightly.
     let at_most = Some(bytes + bytes / 100 + (1 << 20));

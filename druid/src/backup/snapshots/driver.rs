@@ -28,6 +28,7 @@ use super::survey::{ETCD_CALL_TIMEOUT, OwnTimeline, SurveyError};
 use super::{Etcd, Leadership, Leases, Notice, Options, Order, STORE_TIMEOUT, timeout_message};
 use crate::backup::capture::{self, Capture, CaptureEvent, Command, SealedFile};
 use crate::backup::collect::Round;
+use crate::backup::encryption::store::{check_header, upload_name};
 use crate::backup::full::{self, FullError};
 use crate::backup::schedule::CronSchedule;
 use crate::backup::store::location::Location;
@@ -71,6 +72,10 @@ pub(super) struct Driver {
     next_audit: Instant,
     /// The users and roles of the newest full snapshot.
     stored_auth: Option<AuthState>,
+    /// The snapshot that did not match the encryption keys in the last audit.
+    outdated: Option<Key>,
+    /// An outdated snapshot for which a full snapshot was taken. With a wrong clock, it can remain in the newest chain.
+    replaced: Option<Key>,
     finished: bool,
     chance: SmallRng,
 }
@@ -151,6 +156,8 @@ impl Driver {
             disputed: None,
             next_audit: Instant::now(),
             stored_auth: None,
+            outdated: None,
+            replaced: None,
             finished: false,
             chance: SmallRng::seed_from_u64(now().subsec_nanosecond().unsigned_abs().into()),
         }
@@ -376,6 +383,7 @@ impl Driver {
             Ok(Some(object)) => {
                 tracing::info!(object = %object.key, ?took, "full snapshot taken");
                 self.stored_auth = auth;
+                self.replaced = self.outdated.take();
                 self.audit_after_full();
                 Event::FullDone(object)
             }
@@ -466,6 +474,7 @@ impl Driver {
         self.spawn(Task::Upload, None, async move {
             let outcome = match name {
                 Some(name) => {
+                    let name = upload_name(store.as_ref(), name);
                     own.audit().expect(&name);
                     let key = Key::new(&prefix, name).in_layout(own.timeline.layout());
                     put(store.as_ref(), key, &sealed.file, sealed.bytes).await
@@ -562,8 +571,11 @@ async fn put(store: &dyn Store, key: Key, file: &Arc<File>, bytes: u64) -> Resul
         }),
         // An attempt whose response was lost may have written the object, and immutability rejects the retry.
         Ok(Err(error)) if matches!(error.kind, ErrorKind::Immutable(_)) => {
+            // The size of an age header varies, but an authentic header identifies the object.
+            let is_own =
+                key.name.is_encrypted() && matches!(check_header(store, &key).await, Ok(Ok(_)));
             match store.head(&text).await {
-                Ok(Some(there)) if there.bytes == Some(bytes) => Ok(Object {
+                Ok(Some(there)) if is_own || there.bytes == Some(bytes) => Ok(Object {
                     key,
                     bytes: there.bytes,
                 }),

@@ -8,6 +8,7 @@ use std::time::Duration;
 use druid_core::backup::auth::AuthState;
 use druid_core::backup::history::{Fingerprint, History};
 use druid_core::backup::listing::{Listing, Object};
+use druid_core::backup::names::Key;
 use druid_core::backup::timeline::Timeline;
 use druid_core::backup::writer::audit::{Audit, Verdict};
 use druid_core::backup::writer::locate::{Cluster, Evidence, Located, Probe, locate};
@@ -21,6 +22,8 @@ use tokio::time::timeout;
 
 use super::{Options, STORE_TIMEOUT, timeout_message};
 use crate::backup::capture::history::of_etcd;
+use crate::backup::encryption::store::{outdated_snapshot, require_keys};
+use crate::backup::encryption::{KeyError, Keys};
 use crate::backup::full::FullError;
 use crate::backup::restore::read::{self, ReadError};
 use crate::backup::store::location::{Location, read_listing};
@@ -101,7 +104,8 @@ impl Surveyor {
         }
     }
 
-    /// Lists the store. Excluded snapshots count, because their revisions are taken.
+    /// Lists the store, and fails if it needs a key for writing. Excluded snapshots count, because their revisions are
+    /// taken.
     pub(super) async fn list(&self) -> Result<(Listing, Vec<Listed>), SurveyError> {
         let list = async {
             let listed = self
@@ -109,7 +113,9 @@ impl Surveyor {
                 .store
                 .list(&self.location.prefix.to_list())
                 .await?;
-            Ok((read_listing(&self.location, &listed).await?, listed))
+            let listing = read_listing(&self.location, &listed).await?;
+            require_keys(self.location.store.as_ref(), &listing).await?;
+            Ok((listing, listed))
         };
         timeout(STORE_TIMEOUT, list).await.unwrap_or_else(|_| {
             Err(SurveyError::Store(StoreError {
@@ -203,6 +209,25 @@ impl Surveyor {
         }
     }
 
+    /// See [`outdated_snapshot`].
+    pub(super) async fn outdated_snapshot(
+        &self,
+        listing: &Listing,
+    ) -> Result<Option<Key>, StoreError> {
+        outdated_snapshot(self.location.store.as_ref(), listing).await
+    }
+
+    /// Returns the store for comparisons with etcd. They restore nothing, and must also recognize the cluster's history
+    /// from before encryption was enabled.
+    fn for_comparison(&self) -> Location {
+        let keys = self
+            .location
+            .store
+            .keys()
+            .map(Keys::allowing_unauthenticated);
+        self.location.clone().with_keys(keys.as_ref())
+    }
+
     /// Adds a comparison to the evidence, and returns the fingerprint if it matches.
     async fn probe(
         &self,
@@ -210,7 +235,7 @@ impl Surveyor {
         evidence: &mut Evidence,
     ) -> Result<Option<Fingerprint>, SurveyError> {
         let (store, directory, at) = (
-            self.location.store.clone(),
+            self.for_comparison().store,
             self.temporary.clone(),
             probe.at,
         );
@@ -236,7 +261,7 @@ impl Surveyor {
 
     /// Returns the auth state in a full snapshot, which it downloads.
     pub(super) async fn stored_auth(&self, base: &Object) -> Result<Option<AuthState>, StoreError> {
-        let (location, directory) = (self.location.clone(), self.temporary.clone());
+        let (location, directory) = (self.for_comparison(), self.temporary.clone());
         let read = read_object(base, move |runtime, object| {
             let base = read::base(runtime, &location, object, &directory, |_| ())?;
             let state = AuthState::of_database(Database::of(&base.file));
@@ -247,7 +272,7 @@ impl Surveyor {
 }
 
 /// Runs a blocking read. Only a failure of the store is an error: a snapshot that cannot be read otherwise must not
-/// block the new snapshots that replace it.
+/// block the new snapshots that replace it. That includes a snapshot whose key was lost.
 async fn read_object<T: Send + 'static>(
     object: &Object,
     read: impl FnOnce(&Handle, &Object) -> Result<T, ReadError> + Send + 'static,
@@ -264,7 +289,11 @@ async fn read_object<T: Send + 'static>(
     .await
     {
         Ok(Ok(Ok(found))) => Ok(Some(found)),
-        Ok(Ok(Err(ReadError::Store(error)))) => Err(error),
+        Ok(Ok(Err(ReadError::Store(error))))
+            if !matches!(error.key_error(), Some(KeyError::Missing { .. })) =>
+        {
+            Err(error)
+        }
         Ok(Ok(Err(error))) => unreadable(&error),
         Ok(Err(error)) => unreadable(&error),
         Err(_) => unreadable(&timeout_message("the download")),

@@ -9,6 +9,7 @@ use super::credentials::Env;
 use super::flags::{Provider, ProviderFlag, StoreArgs, StoreFlags};
 use super::location::{Location, OpenError};
 use super::one_file::{NoSnapshot, OneFile};
+use crate::backup::encryption::{EncryptionArgs, Keys};
 use crate::output;
 
 /// The value of `STORE` that selects standard input or output.
@@ -27,6 +28,8 @@ pub(crate) struct StoreAt {
     store: Option<String>,
     #[command(flatten)]
     flags: StoreArgs,
+    #[command(flatten)]
+    encryption: EncryptionArgs,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -57,13 +60,17 @@ pub(crate) enum StoreAtError {
 impl StoreAt {
     /// Returns the equivalent store flags.
     pub(crate) fn flags(&self) -> Result<StoreFlags, StoreAtError> {
-        let mut flags = self.flags.flags();
+        let mut flags = self.flags.flags().with_keys(self.keys());
         match &self.store {
             Some(store) => name(store, &mut flags)?,
             None if flags.provider.is_none() => return Err(StoreAtError::Missing),
             None => {}
         }
         Ok(flags)
+    }
+
+    pub(crate) fn keys(&self) -> Option<Keys> {
+        self.encryption.keys()
     }
 
     /// `--snapstore-temp-directory`.
@@ -106,6 +113,11 @@ impl StoreAt {
                 "max-parallel-chunk-uploads",
                 given.parallel != default.parallel,
             ),
+            ("store-sse-kms-key-id", !given.kms_key.is_empty()),
+            (
+                "encryption-recipient",
+                !self.encryption.encryption_recipient.is_empty(),
+            ),
             ("min-chunk-size", given.min_chunk != default.min_chunk),
             (
                 "snapstore-temp-directory",
@@ -135,10 +147,14 @@ pub(crate) fn to_read(flags: &StoreFlags) -> Result<Location, StoreAtError> {
 
 fn open_existing(flags: &StoreFlags, spelled: Option<&str>) -> Result<Location, StoreAtError> {
     if let Some(path) = file_path(flags) {
-        OneFile::open(path).map_err(|why| StoreAtError::NoSnapshot {
+        let file = OneFile::open_with(path, flags.keys.as_ref(), &std::env::temp_dir());
+        let file = file.map_err(|why| StoreAtError::NoSnapshot {
             path: spelled.unwrap_or(&flags.container).to_owned(),
             why,
         })?;
+        if flags.keys.is_some() {
+            return Ok(Location::one_file(file, path));
+        }
     }
     Ok(flags.open(&Env::of_process())?)
 }

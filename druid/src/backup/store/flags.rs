@@ -9,6 +9,7 @@ use thiserror::Error;
 
 use super::credentials::StoreRole;
 use super::parts::SMALLEST_PART;
+use crate::backup::encryption::Keys;
 
 /// A storage provider.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -100,6 +101,10 @@ pub(crate) struct StoreFlags {
     pub(crate) parallel: usize,
     /// `--min-chunk-size`, bytes.
     pub(crate) min_chunk: u64,
+    /// `--store-sse-kms-key-id`. If empty, the bucket's default encryption applies.
+    pub(crate) kms_key: String,
+    /// `--encryption-key`, which a command has once for all its stores.
+    pub(crate) keys: Option<Keys>,
 }
 
 impl StoreFlags {
@@ -113,7 +118,14 @@ impl StoreFlags {
             endpoint: String::new(),
             parallel: 5,
             min_chunk: SMALLEST_PART,
+            kms_key: String::new(),
+            keys: None,
         }
+    }
+
+    #[must_use]
+    pub(crate) fn with_keys(self, keys: Option<Keys>) -> Self {
+        Self { keys, ..self }
     }
 }
 
@@ -144,6 +156,11 @@ macro_rules! store_args {
                 long = concat!($dash, "store-endpoint-override"),
                 default_value = "", value_name = "URL", hide_default_value = true)]
             endpoint: String,
+            /// ID, ARN or alias of the AWS KMS key with which S3 encrypts new objects (SSE-KMS)
+            #[arg(id = concat!($dash, "store-sse-kms-key-id"),
+                long = concat!($dash, "store-sse-kms-key-id"),
+                default_value = "", value_name = "KEY", hide_default_value = true, hide = $dash == "source-")]
+            kms_key: String,
             /// Maximum number of parts to upload in parallel
             ///
             /// The actual number may be lower, to limit memory use.
@@ -173,6 +190,8 @@ macro_rules! store_args {
                     endpoint: self.endpoint.clone(),
                     parallel: self.parallel,
                     min_chunk: self.min_chunk,
+                    kms_key: self.kms_key.clone(),
+                    keys: None,
                 }
             }
         }

@@ -16,6 +16,7 @@ use super::location::Location;
 use super::one_file::{NoSnapshot, OneFile};
 use super::read::ObjectReader;
 use super::{ErrorKind, StoreError};
+use crate::backup::encryption::Keys;
 
 #[derive(Debug)]
 pub(crate) struct Input {
@@ -83,14 +84,14 @@ impl StoreAt {
         self.warn_upload_flags();
         if self.is_pipe() {
             return Single::Stdin
-                .list("standard input", temporary, preparation)
+                .list("standard input", self.keys(), temporary, preparation)
                 .await;
         }
         let flags = self.flags()?;
         if let Some(path) = file_path(&flags) {
             let name = self.spelled().unwrap_or(&flags.container);
             return Single::Path(path.to_owned())
-                .list(name, temporary, preparation)
+                .list(name, self.keys(), temporary, preparation)
                 .await;
         }
         let location = self.open()?;
@@ -103,7 +104,7 @@ impl StoreAt {
             let url = format!("{}/{}", location.address, flags.prefix);
             let name = self.spelled().unwrap_or(&url);
             return Single::Object(object)
-                .list(name, temporary, preparation)
+                .list(name, location.store.keys().cloned(), temporary, preparation)
                 .await;
         }
         Ok(Input {
@@ -139,12 +140,13 @@ impl Single {
     async fn list(
         self,
         name: &str,
+        keys: Option<Keys>,
         temporary: &Path,
         preparation: Preparation,
     ) -> Result<Input, StoreAtError> {
         let (origin, temporary) = (name.to_owned(), temporary.to_owned());
         let work = tokio::task::spawn_blocking(move || {
-            let mut file = self.open(&origin, &temporary)?;
+            let mut file = self.open(&origin, keys.as_ref(), &temporary)?;
             match preparation {
                 Preparation::None => Ok((file, None)),
                 Preparation::AddChecksum => Ok((file.or_copied(&temporary)?, None)),
@@ -172,15 +174,20 @@ impl Single {
         })
     }
 
-    fn open(self, origin: &str, temporary: &Path) -> Result<OneFile, NoSnapshot> {
+    fn open(
+        self,
+        origin: &str,
+        keys: Option<&Keys>,
+        temporary: &Path,
+    ) -> Result<OneFile, NoSnapshot> {
         match self {
             Self::Stdin if io::stdin().is_terminal() => Err(NoSnapshot::Terminal),
-            Self::Stdin => OneFile::receive(io::stdin().lock(), origin, temporary),
+            Self::Stdin => OneFile::receive(io::stdin().lock(), origin, keys, temporary),
             Self::Path(path) if path.metadata().is_ok_and(|it| it.file_type().is_fifo()) => {
-                OneFile::receive(File::open(path)?, origin, temporary)
+                OneFile::receive(File::open(path)?, origin, keys, temporary)
             }
-            Self::Path(path) => OneFile::open(&path),
-            Self::Object(object) => OneFile::receive(object, origin, temporary),
+            Self::Path(path) => OneFile::open_with(&path, keys, temporary),
+            Self::Object(object) => OneFile::receive(object, origin, keys, temporary),
         }
     }
 }

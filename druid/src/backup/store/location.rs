@@ -19,6 +19,7 @@ use super::remote::connect;
 use super::site::{Account, Site, SiteError};
 use super::timeouts::Timeouts;
 use super::{ErrorKind, Listed, Store, StoreError};
+use crate::backup::encryption::{self, KeyError, Keys};
 
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub(crate) enum OpenError {
@@ -44,6 +45,13 @@ pub(crate) enum OpenError {
     /// S3 would reject parts of this size.
     #[error("--{flag}min-chunk-size {bytes} is too small: the minimum is {SMALLEST_PART}")]
     SmallChunks { flag: &'static str, bytes: u64 },
+    #[error(
+        "--{0}store-sse-kms-key-id requires the provider S3, and credentials without sseCustomerKey: remove one of \
+         the two"
+    )]
+    KmsKey(&'static str),
+    #[error(transparent)]
+    Key(#[from] KeyError),
     /// The credentials are missing or invalid.
     #[error("{provider}: {error}")]
     Credentials {
@@ -74,6 +82,15 @@ impl Location {
             store: Arc::new(file),
             prefix: Prefix::default(),
             address: path.display().to_string(),
+        }
+    }
+
+    /// Makes the store encrypt and decrypt snapshots, if there are keys.
+    #[must_use]
+    pub(crate) fn with_keys(self, keys: Option<&Keys>) -> Self {
+        Self {
+            store: encryption::store::wrap(self.store, &self.prefix, keys),
+            ..self
         }
     }
 
@@ -150,6 +167,10 @@ impl StoreFlags {
         let container = given.or_else(|| env.get(&variable));
         let endpoint = Some(self.endpoint.clone()).filter(|it| !it.is_empty());
         let store_role = self.store_role;
+        let kms_key = Some(self.kms_key.clone()).filter(|it| !it.is_empty());
+        if kms_key.is_some() && provider != Provider::S3 {
+            return Err(OpenError::KmsKey(flag));
+        }
         let account = match provider {
             Provider::Local => {
                 let container = container.unwrap_or("default.bkp");
@@ -172,7 +193,13 @@ impl StoreFlags {
             Provider::Swift => SwiftAccount::read(env, store_role).map(Account::Swift),
             Provider::Oss => OssAccount::read(env, store_role).map(Account::Oss),
         };
-        let account = account.map_err(|error| OpenError::Credentials { provider, error })?;
+        let mut account = account.map_err(|error| OpenError::Credentials { provider, error })?;
+        if let Account::S3(s3) = &mut account {
+            if kms_key.is_some() && s3.sse.is_some() {
+                return Err(OpenError::KmsKey(flag));
+            }
+            s3.kms_key = kms_key;
+        }
         let overridden = match provider {
             Provider::S3 | Provider::Abs => endpoint,
             // The GCS override is already part of the account.
@@ -198,7 +225,9 @@ impl StoreFlags {
 
     /// Opens the store with custom timeouts.
     pub(crate) fn open_with(&self, env: &Env, timeouts: Timeouts) -> Result<Location, OpenError> {
-        self.open_found(&self.find(env)?, timeouts)
+        self.keys.as_ref().map(Keys::current).transpose()?;
+        let location = self.open_found(&self.find(env)?, timeouts)?;
+        Ok(location.with_keys(self.keys.as_ref()))
     }
 
     fn open_found(&self, found: &ResolvedStore, timeouts: Timeouts) -> Result<Location, OpenError> {

@@ -11,12 +11,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use druid_core::backup::codec::Codec;
-use druid_core::backup::names::{Key, Name, Prefix, UnixSeconds};
+use druid_core::backup::encryption::is_written_as;
+use druid_core::backup::names::{Key, Name, Prefix, Suffix, UnixSeconds};
 use druid_core::etcd::Revision;
 use jiff::Timestamp;
 
 pub(crate) use self::content::NoSnapshot;
 use super::{Answer, Body, ErrorKind, Listed, Store, StoreError};
+use crate::backup::encryption::{Keys, format};
 
 /// The constructors block.
 #[derive(Debug)]
@@ -45,13 +47,41 @@ impl OneFile {
         }
     }
 
-    /// Copies a stream into an unnamed file in `temporary`, because a snapshot is read more than once.
-    pub(super) fn receive(
-        stream: impl Read,
-        origin: &str,
+    /// Like [`Self::open`], but decrypts an encrypted file into `temporary`.
+    pub(super) fn open_with(
+        path: &Path,
+        keys: Option<&Keys>,
         temporary: &Path,
     ) -> Result<Self, NoSnapshot> {
-        Self::of(content::received(stream, temporary)?, origin)
+        match (Self::open(path), keys) {
+            (Err(NoSnapshot::Key(_)), Some(_)) => {
+                Self::receive(File::open(path)?, &path.to_string_lossy(), keys, temporary)
+            }
+            (Ok(file), Some(keys)) => Ok(keys.accept_plaintext().map(|()| file)?),
+            (opened, _) => opened,
+        }
+    }
+
+    /// Copies or decrypts a stream into an unnamed file in `temporary`, because a snapshot is read more than once.
+    pub(super) fn receive(
+        mut stream: impl Read,
+        origin: &str,
+        keys: Option<&Keys>,
+        temporary: &Path,
+    ) -> Result<Self, NoSnapshot> {
+        let head = format::read_head(&mut stream)?;
+        let stream = head.as_slice().chain(stream);
+        if !head.starts_with(format::MAGIC) {
+            keys.map_or(Ok(()), Keys::accept_plaintext)?;
+            return Self::of(content::received(stream, temporary)?, origin);
+        }
+        // A user may give a file any name, but the name of a snapshot must be its own.
+        let name = last_component(origin);
+        let is_expected = |written: &str| {
+            Name::parse(name).is_err() || is_written_as(name, last_component(written))
+        };
+        let decrypted = format::decrypt(stream, keys, &is_expected)?;
+        Self::of(content::received(decrypted, temporary)?, origin)
     }
 
     fn of(file: File, origin: &str) -> Result<Self, NoSnapshot> {
@@ -62,10 +92,14 @@ impl OneFile {
         let saved = saved
             .or(UnixSeconds::of(Timestamp::UNIX_EPOCH))
             .ok_or(NoSnapshot::Unknown)?;
-        let name = origin
-            .rsplit('/')
-            .next()
-            .and_then(|it| Name::parse(it).ok());
+        let name = Name::parse(last_component(origin)).ok().map(|name| {
+            if name.is_encrypted() {
+                // The file has been decrypted.
+                name.with_suffix(Suffix::Known(codec))
+            } else {
+                name
+            }
+        });
         // The revision in a name is a lower bound.
         let revision = content::revision(&file).unwrap_or(Revision::FIRST);
         Ok(Self {
@@ -151,6 +185,10 @@ impl OneFile {
         );
         Ok(bytes.into())
     }
+}
+
+fn last_component(path: &str) -> &str {
+    path.rsplit('/').next().unwrap_or(path)
 }
 
 impl Store for OneFile {

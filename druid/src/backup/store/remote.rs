@@ -177,6 +177,7 @@ fn refuses_versions(kind: &ErrorKind) -> bool {
         | ErrorKind::TimedOut { .. }
         | ErrorKind::Unavailable { .. }
         | ErrorKind::Full
+        | ErrorKind::Key(_)
         | ErrorKind::Abandoned => false,
     }
 }

@@ -26,8 +26,10 @@ struct State {
     problem: Option<OpenError>,
 }
 
-/// Opens a store that picks up rotated credentials.
+/// Opens a store that picks up rotated credentials. An invalid encryption key fails only the operations that need it, so
+/// that a member with intact data still starts.
 pub(crate) fn open(flags: StoreFlags, env: Env) -> Result<Location, OpenError> {
+    let keys = flags.keys.clone();
     let mut reopening = Reopening::open(flags, env)?;
     let first = reopening.current()?;
     let state = State {
@@ -35,12 +37,13 @@ pub(crate) fn open(flags: StoreFlags, env: Env) -> Result<Location, OpenError> {
         store: first.store,
         problem: None,
     };
-    Ok(Location {
+    let location = Location {
         store: Arc::new(Renewing {
             state: Mutex::new(state),
         }),
         ..first
-    })
+    };
+    Ok(location.with_keys(keys.as_ref()))
 }
 
 impl Renewing {
@@ -127,6 +130,8 @@ mod tests {
             endpoint: String::new(),
             parallel: 1,
             min_chunk: 5 << 20,
+            kms_key: String::new(),
+            keys: None,
         };
         let path = directory.display().to_string();
         let env: Env = [("AWS_APPLICATION_CREDENTIALS", path)]

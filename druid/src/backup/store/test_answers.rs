@@ -11,7 +11,7 @@ use tokio::task::JoinHandle;
 use super::ErrorKind;
 use super::credentials::Env;
 use super::flags::{Provider, StoreFlags};
-use super::location::Location;
+use super::location::{Location, OpenError};
 use super::tests::{body, flags, noise};
 use super::timeouts::Timeouts;
 use druid_core::backoff::Backoff;
@@ -47,6 +47,16 @@ impl Scripted {
 
     /// Opens a store on this server with the given credential files.
     fn location(&self, provider: Provider, variable: &str, files: &[(&str, &str)]) -> Location {
+        self.open(flags(provider, "p"), variable, files).unwrap()
+    }
+
+    #[expect(clippy::unwrap_in_result, reason = "the result is the store's")]
+    fn open(
+        &self,
+        flags: StoreFlags,
+        variable: &str,
+        files: &[(&str, &str)],
+    ) -> Result<Location, OpenError> {
         let dir = tempfile::tempdir().unwrap();
         for (name, content) in files {
             std::fs::write(dir.path().join(name), content).unwrap();
@@ -62,9 +72,9 @@ impl Scripted {
         };
         let flags = StoreFlags {
             endpoint: self.url.clone(),
-            ..flags(provider, "p")
+            ..flags
         };
-        flags.open_with(&env, timeouts).unwrap()
+        flags.open_with(&env, timeouts)
     }
 
     fn s3(&self) -> Location {
@@ -120,6 +130,41 @@ async fn serve(
 
 fn ok(body: &str) -> Reply {
     ("200 OK", String::new(), body.to_owned())
+}
+
+#[tokio::test]
+async fn kms_key_is_sent_with_an_upload_and_only_to_s3() {
+    let server = Scripted::start(|_, _| ok("")).await;
+    let files = [
+        ("accessKeyID", "id"),
+        ("secretAccessKey", "SECRET"),
+        ("region", "eu-west-1"),
+        ("sseCustomerAlgorithm", "AES256"),
+        ("sseCustomerKey", "0123456789abcdef0123456789abcdef"),
+    ];
+    let open = |provider, files| {
+        let flags = StoreFlags {
+            kms_key: "alias/backups".to_owned(),
+            ..flags(provider, "p")
+        };
+        server.open(flags, "AWS_APPLICATION_CREDENTIALS", files)
+    };
+    for refused in [
+        open(Provider::S3, &files[..]),
+        open(Provider::Gcs, &files[..3]),
+    ] {
+        assert_eq!(refused.unwrap_err(), OpenError::KmsKey(""));
+    }
+    let store = open(Provider::S3, &files[..3]).unwrap().store;
+    store.put("p/a", body(&"x".into(), true)).await.unwrap();
+    let asked = server.asked();
+    let upload = asked.iter().find(|it| it.starts_with("PUT")).unwrap();
+    for header in [
+        "x-amz-server-side-encryption: aws:kms",
+        "x-amz-server-side-encryption-aws-kms-key-id: alias/backups",
+    ] {
+        assert!(upload.contains(header), "{upload}");
+    }
 }
 
 #[tokio::test]

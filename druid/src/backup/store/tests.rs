@@ -26,13 +26,9 @@ const MIB: usize = 1 << 20;
 /// Returns the default flags for a provider and prefix.
 pub(super) fn flags(provider: Provider, prefix: &str) -> StoreFlags {
     StoreFlags {
-        store_role: StoreRole::Main,
         provider: Some(provider),
-        container: String::new(),
         prefix: prefix.to_owned(),
-        endpoint: String::new(),
-        parallel: 5,
-        min_chunk: 5 << 20,
+        ..StoreFlags::named(StoreRole::Main)
     }
 }
 

@@ -290,10 +290,15 @@ impl Reconcile<'_> {
             }
             let own = pods.ok().and_then(|it| it.store.as_ref());
             let source = self.desired.spec.bootstrap.as_ref().map(|it| &it.store);
-            let local = own.into_iter().chain(source).any(|it| match &it.provider {
-                Provider::Local { secret } => secret.as_ref() == Some(name),
-                Provider::Unset | Provider::Ecs { .. } | Provider::Cloud { .. } => false,
-            });
+            let secondary = pods.ok().and_then(|it| Some(&it.secondary.as_ref()?.store));
+            let local =
+                [own, source, secondary]
+                    .into_iter()
+                    .flatten()
+                    .any(|it| match &it.provider {
+                        Provider::Local { secret } => secret.as_ref() == Some(name),
+                        Provider::Unset | Provider::Ecs { .. } | Provider::Cloud { .. } => false,
+                    });
             if local {
                 self.host_paths.add(name, secret);
             }

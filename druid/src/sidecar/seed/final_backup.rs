@@ -3,6 +3,8 @@
 //! The missing revisions are stored as a delta snapshot, and a test restore proves the result. A full snapshot is the
 //! last resort, because it lets garbage collection delete the deltas that lead to the task's target.
 
+use std::io::Write as _;
+
 use druid_core::backup::codec::Codec;
 use druid_core::backup::history::{History, of_database};
 use druid_core::backup::listing::{Listing, Object};
@@ -15,6 +17,8 @@ use tokio::runtime::Handle;
 
 use super::wal_replay::Applied;
 use super::{Fallible, Seed, stored_fingerprint};
+use crate::backup::codec::{Packer, Packing};
+use crate::backup::encryption::store::{require_keys, upload_name};
 use crate::backup::meter::{Channel, Meter};
 use crate::backup::restore::{read, upload};
 use crate::backup::timelines::{author, write_record};
@@ -52,7 +56,16 @@ pub(crate) fn store(seed: &Seed, runtime: &Handle, applied: &Applied) -> Fallibl
         && let Some(name) = Name::delta(last.next(), revision, created, Codec::Plain)
         && let Some(delta) = final_delta::encode(&database, last, now)
     {
-        let key = key(name).to_string();
+        let name = upload_name(location.store.as_ref(), name);
+        // An encrypted name does not show the compression, and a reader without druid expects gzip.
+        let packing = if name.is_encrypted() {
+            Packing::Gzip
+        } else {
+            Packing::Plain
+        };
+        let mut packer = Packer::new(packing, 0, Vec::new())?;
+        packer.write_all(&delta)?;
+        let (key, delta) = (key(name).to_string(), packer.finish()?);
         runtime.block_on(put_bytes(location.store.as_ref(), &key, delta.into()))?;
         tracing::info!(key, "stored the latest writes before the restore");
         stored = Some(revision);
@@ -96,6 +109,7 @@ fn own_timeline(
     database: &FileAt,
 ) -> Fallible<(Listing, History)> {
     let listing = runtime.block_on(store.location.listing())?;
+    runtime.block_on(require_keys(store.location.store.as_ref(), &listing))?;
     let mut evidence = Evidence::default();
     let timeline = loop {
         let probe = match locate(&listing, cluster, &evidence) {

@@ -1,9 +1,11 @@
 //! Executes the plan of [`druid_core::backup::copying`]: the manifest, then the timeline records, then the snapshots.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use druid_core::backup::copied::{Manifest, Number};
 use druid_core::backup::copying::{self, Copy, DestinationInUse, Limits, Plan, Stores};
+use druid_core::backup::encryption::plaintext_in_newest_chain;
 use druid_core::backup::listing::Listing;
 use druid_core::backup::names::Key;
 use druid_core::backup::timeline::Timeline;
@@ -44,6 +46,11 @@ pub(crate) async fn between(
         left_out: plan.left_out,
         ..Report::default()
     };
+    if to.store.keys().is_some() {
+        skip_superseded_plaintext(&mut plan, source, &mut report);
+    } else if plan.copies().any(|it| it.to.name.is_encrypted()) {
+        report.warn("encrypted snapshots are verified only with --encryption-key");
+    }
     if plan.is_empty() {
         return Ok(report);
     }
@@ -92,12 +99,31 @@ pub(crate) async fn between(
         }));
     }
     if destination.timeline().id > current {
-        report.warning = Some(format!(
+        report.warn(&format!(
             "the destination has the newer timeline {}; to restore the copy, use --timeline {current}",
             destination.timeline().id
         ));
     }
     Ok(report)
+}
+
+/// A store with keys accepts no plaintext. Plaintext that a restore needs stays in the plan, so that the copy fails.
+fn skip_superseded_plaintext(plan: &mut Plan, source: &Listing, report: &mut Report) {
+    let needed: BTreeSet<_> = plaintext_in_newest_chain(source).collect();
+    let before = plan.copies().count();
+    for streams in [&mut plan.streams, &mut plan.other_streams] {
+        for stream in streams.iter_mut() {
+            stream.retain(|it| it.to.name.is_encrypted() || needed.contains(&it.from));
+        }
+        streams.retain(|it| !it.is_empty());
+    }
+    let skipped = before - plan.copies().count();
+    if skipped > 0 {
+        report.left_out += skipped;
+        report.warn(
+            "older snapshots that are not encrypted are copied only without --encryption-key",
+        );
+    }
 }
 
 /// Refuses a destination that is in use or has stale snapshots. An accepted loss is added to the manifest, so it is

@@ -61,6 +61,7 @@ fn unused_when(flag: &str, mode: Mode, args: &SnapshotArgs) -> Option<&'static s
         "final"
         | "output"
         | "store-endpoint-override"
+        | "store-sse-kms-key-id"
         | "max-parallel-chunk-uploads"
         | "min-chunk-size"
         | "snapstore-temp-directory"

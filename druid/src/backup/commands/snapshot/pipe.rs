@@ -1,7 +1,7 @@
 //! Streams a full snapshot to standard output.
 
 use std::fs::File;
-use std::io::{self, Write as _};
+use std::io::{self, Write};
 use std::os::fd::AsFd as _;
 use std::time::Duration;
 
@@ -13,6 +13,7 @@ use tokio::time::timeout;
 use super::endpoints::{first_with_quorum, newest_survivor};
 use super::{Args, Error};
 use crate::backup::codec::{Packer, Packing};
+use crate::backup::encryption::{Keyring, Keys, format};
 use crate::backup::meter::{Channel, Meter};
 use crate::etcd::{Client, Snapshot};
 
@@ -37,6 +38,7 @@ pub(super) async fn run(args: &Args, clients: &[Client]) -> Result<(), Error> {
     } else {
         Packing::Plain
     };
+    let keyring = args.at.keys().as_ref().map(Keys::current).transpose()?;
     let client = match first_with_quorum(clients).await {
         Ok(client) => client,
         Err(failures) => newest_survivor(clients, failures).await?,
@@ -47,7 +49,7 @@ pub(super) async fn run(args: &Args, clients: &[Client]) -> Result<(), Error> {
         .as_fd()
         .try_clone_to_owned()
         .map_err(PipeError::from)?;
-    let copying = spawn_blocking(move || copy(stream, packing, out.into()));
+    let copying = spawn_blocking(move || copy(stream, packing, keyring.as_deref(), out.into()));
     let within = args.snapshots.etcd_snapshot_timeout.0;
     match timeout(within, copying).await {
         Ok(copied) => Ok(copied??),
@@ -58,7 +60,23 @@ pub(super) async fn run(args: &Args, clients: &[Client]) -> Result<(), Error> {
     }
 }
 
-fn copy(mut stream: Snapshot, packing: Packing, out: File) -> Result<(), PipeError> {
+fn copy(
+    stream: Snapshot,
+    packing: Packing,
+    keyring: Option<&Keyring>,
+    out: File,
+) -> Result<(), PipeError> {
+    let out = match keyring {
+        Some(keyring) => pack(stream, packing, format::encrypt(keyring, "-", out)?)?.finish()?,
+        None => pack(stream, packing, out)?,
+    };
+    if out.metadata()?.is_file() {
+        out.sync_all()?;
+    }
+    Ok(())
+}
+
+fn pack<W: Write>(mut stream: Snapshot, packing: Packing, out: W) -> Result<W, PipeError> {
     let mut packer = Packer::new(packing, 1, out)?;
     let mut trailer = Trailer::new();
     let meter = Meter::new(Channel::Stderr);
@@ -74,9 +92,5 @@ fn copy(mut stream: Snapshot, packing: Packing, out: File) -> Result<(), PipeErr
         meter.add(bytes);
     }
     trailer.finish()?;
-    let out = packer.finish()?;
-    if out.metadata()?.is_file() {
-        out.sync_all()?;
-    }
-    Ok(())
+    Ok(packer.finish()?)
 }

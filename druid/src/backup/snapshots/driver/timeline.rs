@@ -4,6 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use druid_core::backup::auth::AuthState;
+use druid_core::backup::history::History;
+use druid_core::backup::names::Key;
 use druid_core::backup::snapshotter::{Event, FullSnapshotReason, StoreView};
 use druid_core::backup::timeline::{Standing, TimelineId};
 use druid_core::backup::writer::audit::{self, Verdict};
@@ -24,6 +26,7 @@ pub(super) struct Surveyed {
     cluster: Cluster,
     auth: Option<AuthState>,
     stored_auth: Option<AuthState>,
+    outdated: Option<Key>,
 }
 
 #[derive(Debug)]
@@ -31,6 +34,8 @@ pub(super) struct AuditReport {
     verdict: Verdict,
     standing: Standing,
     pub(super) auth: Option<AuthState>,
+    /// A snapshot of the newest chain that does not match the encryption keys.
+    outdated: Option<Key>,
 }
 
 impl AuditReport {
@@ -43,6 +48,7 @@ impl AuditReport {
             verdict: audited.verdict,
             standing: Standing::of(audited.listing.timelines(), own.timeline.id),
             auth: surveyor.auth().await,
+            outdated: surveyor.outdated_snapshot(&audited.listing).await?,
         };
         Ok((report, audited))
     }
@@ -79,6 +85,7 @@ impl Driver {
                 Some(_) | None => None,
             };
             Ok::<_, SurveyError>(Box::new(Surveyed {
+                outdated: surveyor.outdated_snapshot(&survey.listing).await?,
                 survey,
                 cluster,
                 auth,
@@ -114,6 +121,13 @@ impl Driver {
         }
         self.own = Some(Arc::new(OwnTimeline::new(&listing, &surveyed.cluster)));
         (self.end, self.disputed, self.stored_auth) = (end, None, surveyed.stored_auth);
+        // An encrypted delta must not depend on plaintext, which a restore refuses.
+        let has_plaintext = (surveyed.outdated.as_ref()).is_some_and(|it| !it.name.is_encrypted());
+        let history = if has_plaintext && history == History::Same {
+            History::Unknown
+        } else {
+            history
+        };
         self.feed(Event::Surveyed {
             store: Box::new(StoreView::of(&listing)),
             etcd: surveyed.cluster.revision,
@@ -123,6 +137,7 @@ impl Driver {
             verdict: Verdict::Continue,
             standing: Standing::of(listing.timelines(), id),
             auth: surveyed.auth,
+            outdated: surveyed.outdated,
         })
     }
 
@@ -158,6 +173,7 @@ impl Driver {
             verdict,
             standing,
             auth,
+            outdated,
         } = report;
         match verdict {
             Verdict::Continue => {}
@@ -176,6 +192,11 @@ impl Driver {
         if auth.is_some_and(|it| it.differs_from(self.stored_auth.unwrap_or(AuthState::UNUSED))) {
             self.feed(Event::FullRequired(FullSnapshotReason::AuthChanged));
         }
+        self.replaced.take_if(|it| outdated.as_ref() != Some(it));
+        if outdated != self.replaced {
+            self.feed(Event::FullRequired(FullSnapshotReason::KeysChanged));
+        }
+        self.outdated = outdated;
         let conflict = standing.conflict.clone();
         if self.standing.borrow().as_ref() != Some(&standing) {
             if let Some(conflict) = &conflict {

@@ -28,6 +28,8 @@ pub(crate) struct S3Account {
     pub(crate) trusted_ca: Option<String>,
     /// SSE-C.
     pub(crate) sse: Option<SseKey>,
+    /// The key for SSE-KMS. It is set by a flag, because workload identity has no credentials file.
+    pub(crate) kms_key: Option<String>,
     /// Whether parts carry a CRC-32C.
     pub(crate) checksums: bool,
 }
@@ -141,6 +143,7 @@ impl S3Account {
             insecure: fields.flag("insecureSkipVerify")?,
             trusted_ca: fields.get("trustedCaCert")?,
             sse,
+            kms_key: None,
             checksums: checksums.unwrap_or(true),
             endpoint,
         })
@@ -159,6 +162,7 @@ impl S3Account {
             insecure: false,
             trusted_ca: None,
             sse: None,
+            kms_key: None,
             checksums: true,
         })
     }
@@ -178,6 +182,7 @@ impl S3Account {
             insecure: fields.flag("insecureSkipVerify")?,
             trusted_ca: None,
             sse: None,
+            kms_key: None,
             checksums: false,
         })
     }
@@ -201,6 +206,7 @@ impl S3Account {
             insecure: flag("ECS_INSECURE_SKIP_VERIFY"),
             trusted_ca: None,
             sse: None,
+            kms_key: None,
             checksums: false,
         })
     }

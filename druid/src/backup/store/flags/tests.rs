@@ -41,6 +41,8 @@ fn main_and_source_flags_match_etcd_backup_restore() {
         endpoint: "e".to_owned(),
         parallel: 7,
         min_chunk: 6_000_000,
+        kms_key: String::new(),
+        keys: None,
     };
     assert_eq!(cli.store.flags(), main);
     let source = cli.source.flags();

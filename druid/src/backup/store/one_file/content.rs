@@ -15,6 +15,8 @@ use druid_core::sha256::Sha256;
 use thiserror::Error;
 
 use crate::backup::codec::{Limit, unpack};
+use crate::backup::encryption::KeyError;
+use crate::backup::encryption::format::{self, DecryptFailure};
 use crate::files::read_at::FileAt;
 
 /// Every page size is a multiple of this, and it suffices to recognize a tar archive.
@@ -46,6 +48,8 @@ pub(crate) enum NoSnapshot {
     Packed(&'static str),
     #[error("cannot be read: {0}")]
     Unreadable(String),
+    #[error("cannot be read: {0}")]
+    Key(#[from] KeyError),
     #[error("is corrupt: {0}")]
     Damaged(String),
     #[error(
@@ -61,6 +65,16 @@ impl From<io::Error> for NoSnapshot {
             damaged(error)
         } else {
             Self::Unreadable(error.to_string())
+        }
+    }
+}
+
+impl From<DecryptFailure> for NoSnapshot {
+    fn from(failure: DecryptFailure) -> Self {
+        match failure {
+            DecryptFailure::Key(error) => error.into(),
+            DecryptFailure::Damaged(why) => Self::Damaged(why),
+            DecryptFailure::Read(error) => error.into(),
         }
     }
 }
@@ -83,6 +97,12 @@ pub(super) fn codec(mut file: &File) -> Result<Codec, NoSnapshot> {
 }
 
 fn codec_of(head: &[u8]) -> Result<Codec, NoSnapshot> {
+    if head.starts_with(format::MAGIC) {
+        return Err(NoSnapshot::Key(KeyError::Missing {
+            needed: format::recipients(head)?,
+            configured: Vec::new(),
+        }));
+    }
     if let Some(tool) = extraction_command(head) {
         return Err(NoSnapshot::Packed(tool));
     }

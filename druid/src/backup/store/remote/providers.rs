@@ -234,6 +234,9 @@ impl Site {
         if let Some(key) = &account.sse {
             s3 = s3.server_side_encryption_with_customer_key(SseKey::ALGORITHM, key.bytes());
         }
+        if let Some(key) = &account.kms_key {
+            s3 = s3.server_side_encryption_with_customer_managed_kms_key(key);
+        }
         if account.checksums {
             s3 = s3.checksum_algorithm("crc32c");
         }
@@ -339,6 +342,7 @@ mod tests {
                 insecure: false,
                 trusted_ca: None,
                 sse: None,
+                kms_key: None,
                 checksums: true,
             };
             let site = Site {
