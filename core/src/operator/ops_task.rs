@@ -17,6 +17,7 @@ mod job;
 mod leading;
 mod maintenance;
 mod metrics;
+mod preemption;
 mod progress;
 mod recovery;
 mod recovery_blocker;
@@ -52,7 +53,7 @@ pub use recovery::{
 };
 pub use recovery_blocker::RecoveryBlocker;
 pub use status::TaskEvent;
-pub use task::{Kind, Operation, Owner, Stage, State, Task};
+pub use task::{Kind, Operation, Owner, Purpose, Stage, State, Task};
 pub use unsupported::Unsupported;
 
 use crate::api::{EtcdOpsTaskStatus, TaskResult};
@@ -208,12 +209,13 @@ struct Round<'a> {
 
 impl Round<'_> {
     /// The rules in priority order. The first rule that returns a decision wins.
-    const RULES: [fn(&Self) -> Option<Decision>; 9] = [
+    const RULES: [fn(&Self) -> Option<Decision>; 10] = [
         Self::ignore_unreadable,
         Self::finalize_deleted,
         Self::expire_finished,
         Self::ensure_finalizer,
         Self::reject_unsupported,
+        Self::yield_to_urgent_work,
         Self::report_progress,
         Self::record_result,
         Self::wait_in_queue,
@@ -273,8 +275,29 @@ impl Round<'_> {
         Some(self.reject_or_fail(&TaskFailure::Unsupported(unsupported.clone())))
     }
 
+    /// Fails a started task and cancels its attempt if more urgent work is waiting for it. An attempt that has
+    /// returned is recorded first.
+    fn yield_to_urgent_work(&self) -> Option<Decision> {
+        let TaskInputs { task, work, .. } = self.inputs;
+        let kind = &task.wanted.as_ref().ok()?.kind;
+        if !task.is_in_progress()
+            || matches!(work, Work::Completed { .. })
+            || preemption::interrupted_by(kind).is_empty()
+        {
+            return None;
+        }
+        let Some(etcd) = self.inputs.etcd else {
+            return Some(act(Act::FetchEtcd));
+        };
+        let EtcdLookup::Found(cluster) = etcd else {
+            return None;
+        };
+        let failure = preemption::interruption(kind, self.inputs.others, cluster)?;
+        Some(self.reject_or_fail(&failure))
+    }
+
     /// Reports the current step of a running attempt. The attempt enforces its own deadline, so the periodic reconcile
-    /// is only a safety net.
+    /// only detects changes of the Etcd, which is not watched.
     fn report_progress(&self) -> Option<Decision> {
         if *self.inputs.work != Work::Running {
             return None;
@@ -313,7 +336,6 @@ impl Round<'_> {
                     return Some(self.end(&Change::rejected(failure)));
                 }
                 let should_retry = failure.is_transient()
-                    && !self.delays_repair(operation)
                     && *attempt < self.limits.attempts
                     && next < later(started, operation.limit);
                 Some(if should_retry {
@@ -328,13 +350,6 @@ impl Round<'_> {
                 })
             }
         }
-    }
-
-    /// Maintenance waits for all members, so its retries would only delay the repair of one.
-    fn delays_repair(&self, operation: &Operation) -> bool {
-        let mut others = self.inputs.others.iter();
-        matches!(operation.kind, Kind::Maintenance(_))
-            && others.any(|it| it.is_repair && it.queue == Queue::Waiting)
     }
 
     /// Keeps the task pending while another task of its Etcd runs or is ahead in the queue.

@@ -257,7 +257,7 @@ fn a_task_whose_etcd_is_busy_waits_where_etcd_druid_rejects_it() {
         created: "2026-11-24T10:19:00Z".parse().unwrap(),
         name: "ops-slow-running".to_owned(),
         queue: Queue::Running,
-        is_repair: false,
+        purpose: druid_core::operator::ops_task::Purpose::Snapshot,
     };
     play(&mut object, etcd("ops-slow", "True", true), &[before], &[]);
     let golden = goldens().join("gate-on-ops/10-ops-duplicate/EtcdOpsTask-ops-duplicate.yaml");

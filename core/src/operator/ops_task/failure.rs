@@ -145,6 +145,9 @@ pub enum TaskFailure {
     Corrupt,
     #[error("a rolling update or scale-in is in progress; create a new task when it has finished")]
     Rolling,
+    /// The task was canceled for this more urgent work.
+    #[error("interrupted for {0}; create a new task when that has finished")]
+    Interrupted(String),
     /// A maintenance step failed.
     #[error("{step}: {why}; check the etcd log, and create a new task")]
     Step { step: String, why: String },
@@ -238,6 +241,7 @@ impl TaskFailure {
             | Self::JobFailed { .. }
             | Self::NotCompacted { .. } => "ERR_COMPACTION_JOB",
             Self::Rolling => "ERR_UPGRADE_IN_PROGRESS",
+            Self::Interrupted(_) => "ERR_INTERRUPTED",
             Self::Step { .. } => "ERR_MAINTENANCE",
         }
     }
@@ -288,6 +292,7 @@ impl TaskFailure {
             | Self::JobFailed { .. }
             | Self::NotCompacted { .. } => "failed to compact snapshots",
             Self::Rolling => "an upgrade is in progress",
+            Self::Interrupted(_) => "task was interrupted",
             Self::Step { .. } => "maintenance failed",
         }
     }
@@ -351,6 +356,7 @@ impl TaskFailure {
             | Self::JobFailed { .. }
             | Self::NotCompacted { .. }
             | Self::Corrupt
+            | Self::Interrupted(_)
             | Self::UnexpectedResponse { .. } => false,
         }
     }

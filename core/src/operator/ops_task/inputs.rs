@@ -4,10 +4,13 @@ use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::Secret;
 
 use super::failure::TaskFailure;
-use super::task::{Kind, Operation, Stage, Task};
-use crate::api::conditions::{self, find};
-use crate::api::{Condition, Etcd, EtcdStatus, UpgradeStatus};
+use super::task::{Kind, Operation, Purpose, Stage, Task};
+use crate::api::conditions::{self, Truth, find};
+use crate::api::{Condition, Etcd, EtcdStatus, Int32, UpgradeStatus};
 use crate::operator::render::{Source, SpecError};
+use crate::operator::status::scale_in_blocker::ScaleInBlocker;
+use crate::problem::Diagnostic as _;
+use crate::upgrade::StatusPhase;
 
 /// The StatefulSet volume that contains the sidecars' CA.
 pub const CA_VOLUME: &str = "backup-restore-ca";
@@ -46,7 +49,37 @@ pub struct Cluster {
     port: Result<(), i64>,
     /// Whether a rolling update or a scale-in is in progress.
     pub rolling: bool,
+    pub(super) needs: Needs,
     pub sidecar: Sidecar,
+}
+
+/// What an Etcd urgently needs, and a running task can block.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Needs {
+    /// The database is full.
+    pub(super) space: bool,
+    /// An upgrade or a hibernation waits for its snapshot.
+    pub(super) snapshot: bool,
+    /// A scale-in waits for a task, and not all pods are ready.
+    pub(super) scale_in: bool,
+}
+
+impl Needs {
+    fn of(etcd: &Etcd) -> Self {
+        let status = etcd.status.as_ref();
+        let unmet = |kind| find(status?, kind).filter(|it| it.status == Truth::False.word());
+        let phase = status.and_then(|it| it.upgrade.as_ref()?.phase.as_deref());
+        let count = |pods: Option<Int32>| pods.map_or(0, |it| it.0);
+        let awaits_task = ScaleInBlocker::Task(String::new()).code();
+        Self {
+            space: unmet(conditions::Kind::DatabaseSpaceAvailable).is_some(),
+            snapshot: phase.and_then(StatusPhase::read) == Some(StatusPhase::Snapshot)
+                || etcd.spec.replicas.0 == 0,
+            scale_in: status.is_some_and(|it| count(it.ready_replicas) < count(it.replicas))
+                && unmet(conditions::Kind::ScaleOperationComplete)
+                    .is_some_and(|it| it.reason == awaits_task),
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -75,14 +108,13 @@ pub struct Queued {
     pub created: jiff::Timestamp,
     pub name: String,
     pub queue: Queue,
-    /// Whether the task is a recovery or a replacement.
-    pub is_repair: bool,
+    pub purpose: Purpose,
 }
 
 impl Queued {
     /// Repairs come first. Other tasks may be waiting for a member, or for a rolling update that needs the repair.
     fn position(&self) -> (bool, jiff::Timestamp, &str) {
-        (!self.is_repair, self.created, &self.name)
+        (self.purpose != Purpose::Repair, self.created, &self.name)
     }
 }
 
@@ -127,6 +159,7 @@ impl Cluster {
             not_ready: not_ready(conditions.unwrap_or_default()),
             port: number.map(drop).ok_or(port),
             rolling: upgrade.is_some_and(rolling) || status.is_some_and(is_scaling_in),
+            needs: Needs::of(object),
             sidecar: Sidecar {
                 namespace: metadata.namespace.clone().unwrap_or_default(),
                 etcd: name.clone(),
@@ -277,10 +310,10 @@ impl Task {
             created: self.created,
             name: self.name.clone(),
             queue,
-            is_repair: self
+            purpose: self
                 .wanted
                 .as_ref()
-                .is_ok_and(Operation::bypasses_rolling_update),
+                .map_or(Purpose::Other, |it| Purpose::of(&it.kind)),
         }
     }
 }

@@ -64,6 +64,29 @@ pub enum Kind {
     CaRotation(SignedDuration),
 }
 
+/// What a task does for its Etcd, as far as that affects its priority.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Purpose {
+    /// A quorum-loss recovery or a member replacement.
+    Repair,
+    Restore,
+    Maintenance,
+    Snapshot,
+    Other,
+}
+
+impl Purpose {
+    pub(super) fn of(kind: &Kind) -> Self {
+        match kind {
+            Kind::Recovery(recovery) if recovery.restore.is_some() => Self::Restore,
+            Kind::Recovery(_) | Kind::Replacement(_) => Self::Repair,
+            Kind::Maintenance(_) => Self::Maintenance,
+            Kind::Snapshot(_) => Self::Snapshot,
+            Kind::SnapshotCompaction | Kind::CaRotation(_) => Self::Other,
+        }
+    }
+}
+
 /// Identifies a task in owner references and recovery instructions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Owner {

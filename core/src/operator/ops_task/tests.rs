@@ -321,7 +321,7 @@ fn tasks_wait_in_creation_order() {
         created: at(created),
         name: name.to_owned(),
         queue,
-        is_repair: false,
+        purpose: Purpose::Snapshot,
     };
     let (before, same, after) = (
         "2026-11-24T10:19:00Z",
@@ -372,7 +372,7 @@ fn queue_head_and_successor_are_requeued() {
         created: at("2026-11-24T10:20:00Z"),
         name: name.to_owned(),
         queue,
-        is_repair: false,
+        purpose: Purpose::Snapshot,
     };
     for (others, concerned) in [
         (vec![], vec![]),
@@ -660,7 +660,10 @@ fn step_results_are_reported_and_passed_to_the_next_attempt() {
         };
         decide(&seen, &Limits::default(), now())
     };
-    let event = decided(&task, &Work::Running, None, &progress);
+    let found = etcd(|_| {});
+    let running =
+        |task: &Task, progress: &Progress| decided(task, &Work::Running, Some(&found), progress);
+    let event = running(&task, &progress);
     let status = event.status.unwrap();
     assert_eq!((event.act, event.event), (None, None));
     let operation = status.last_operation.as_ref().unwrap();
@@ -671,8 +674,8 @@ fn step_results_are_reported_and_passed_to_the_next_attempt() {
     // Unchanged progress causes no write.
     let mut task = task;
     task.status = status;
-    assert_eq!(decided(&task, &Work::Running, None, &progress).status, None);
-    let silent = decided(&task, &Work::Running, None, &Progress::default());
+    assert_eq!(running(&task, &progress).status, None);
+    let silent = running(&task, &Progress::default());
     assert_eq!(silent.status, None);
 
     // The attempt fails after one more step, and the retry resumes from there.
@@ -1154,35 +1157,98 @@ fn existing_and_cancelled_tasks_are_counted() {
     assert_eq!(text.matches("# TYPE").count(), 4, "{text}");
 }
 
+/// Returns the error with which a running task ends, if it does. `waiting` is the config of a queued task.
+fn interruption(running: &Value, waiting: &Value, etcd: &EtcdLookup) -> Option<String> {
+    let (mut running, mut waiting) = (object(running), object(waiting));
+    running["status"] = json!({ "state": "InProgress", "startedAt": "2026-11-24T10:20:00Z" });
+    waiting["metadata"]["name"] = json!("z");
+    waiting["metadata"]["annotations"] = json!({
+        crate::api::names::CONFIRM_RECOVERY: "true", crate::api::names::CONFIRM_RESTORE: "true",
+    });
+    let others = [parsed(&waiting).queued(false)];
+    assert_eq!(others[0].queue, Queue::Waiting);
+    let decision = decided(&parsed(&running), Some(etcd), &others, &Work::Running);
+    let status = decision.status?;
+    assert_eq!(
+        (decision.act, status.state.as_deref()),
+        (Some(Act::Release), Some("Failed"))
+    );
+    Some(status.last_errors?.pop()?.description)
+}
+
+/// Returns an Etcd with five pods, of which `ready` are ready, and with a condition that is false.
+fn etcd_with_unmet(kind: &str, reason: &str, ready: u16) -> EtcdLookup {
+    etcd(|it| {
+        it["status"] = json!({ "replicas": 5, "readyReplicas": ready, "conditions": [{
+            "type": kind, "status": "False", "reason": reason, "message": "",
+            "lastTransitionTime": "", "lastUpdateTime": "",
+        }] });
+    })
+}
+
+#[test]
+fn a_running_attempt_is_interrupted_only_for_urgent_work() {
+    let defragment = json!({ "onDemandMaintenance": { "etcdDefragmentation": true } });
+    let rotate = json!({ "rotateCA": {} });
+    let replace = json!({ "replaceMember": { "member": "e-0" } });
+    let recover = json!({ "recoverFromQuorumLoss": {} });
+    let restore = json!({ "restore": { "revision": 7 } });
+    let snapshot = json!({ "onDemandSnapshot": { "type": "full" } });
+    let healthy = etcd(|_| {});
+    let upgrading = etcd(|it| it["status"]["upgrade"] = json!({ "phase": "Snapshot" }));
+    let hibernating = etcd(|it| it["spec"]["replicas"] = json!(0));
+    let is_full = etcd_with_unmet("DatabaseSpaceAvailable", "", 5);
+    let reverting = etcd_with_unmet("ScaleOperationComplete", "TaskAtWork", 4);
+    let scaling_in = etcd_with_unmet("ScaleOperationComplete", "TaskAtWork", 5);
+    let scaling_out = etcd_with_unmet("ScaleOperationComplete", "ScaleOutStalled", 4);
+    let task = Some("interrupted for EtcdOpsTask z;");
+    for (running, waiting, etcd, expected) in [
+        (&defragment, &replace, &healthy, task),
+        (&defragment, &recover, &healthy, task),
+        (&defragment, &snapshot, &upgrading, None),
+        (&defragment, &snapshot, &reverting, Some("for a scale-in;")),
+        (&defragment, &snapshot, &scaling_in, None),
+        (&defragment, &snapshot, &scaling_out, None),
+        (&rotate, &replace, &healthy, task),
+        (&rotate, &restore, &healthy, task),
+        (&rotate, &snapshot, &healthy, None),
+        (&rotate, &snapshot, &upgrading, task),
+        (&rotate, &snapshot, &hibernating, task),
+        (&rotate, &defragment, &healthy, None),
+        (&rotate, &defragment, &is_full, task),
+        (&snapshot, &replace, &healthy, None),
+        (&replace, &recover, &reverting, None),
+    ] {
+        let found = interruption(running, waiting, etcd);
+        let is_expected = match (&found, expected) {
+            (Some(found), Some(expected)) => found.contains(expected),
+            (found, expected) => found.is_none() && expected.is_none(),
+        };
+        assert!(is_expected, "{running} before {waiting}: {found:?}");
+    }
+}
+
 #[test]
 fn a_waiting_repair_ends_the_retries_of_maintenance_and_runs_next() {
     let mut repair = object(&json!({ "replaceMember": { "member": "e-0" } }));
     repair["metadata"]["name"] = json!("z");
     let repair = [parsed(&repair).queued(false)];
-    let mut maintenance =
-        object(&json!({ "onDemandMaintenance": { "etcdDefragmentation": true } }));
-    maintenance["status"] = json!({ "state": "InProgress", "startedAt": "2026-11-24T10:20:00Z" });
-    let maintenance = parsed(&maintenance);
-    let work = failed(
-        1,
-        TaskFailure::Step {
-            step: "Defragmenting".to_owned(),
-            why: "no response".to_owned(),
-        },
-    );
+    let started = json!({ "state": "InProgress", "startedAt": "2026-11-24T10:20:00Z" });
+    let (task, found) = (maintenance(started), etcd(|_| {}));
+    let work = Work::Failed {
+        attempt: 1,
+        at: now(),
+    };
+    assert_eq!(decided(&task, Some(&found), &[], &work).act, None);
     assert_eq!(
-        decided(&maintenance, None, &[], &work).act,
-        Some(Act::MarkRecorded)
-    );
-    assert_eq!(
-        decided(&maintenance, None, &repair, &work).act,
+        decided(&task, Some(&found), &repair, &work).act,
         Some(Act::Release)
     );
 
     let older = parsed(&full());
     assert_eq!(inputs::predecessor(&older, &repair), Some(&repair[0]));
     assert_eq!(
-        next_in_line(&maintenance, &[older.queued(false), repair[0].clone()])[0].name,
+        next_in_line(&task, &[older.queued(false), repair[0].clone()])[0].name,
         "z"
     );
 }

@@ -7,11 +7,7 @@
 use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
 
-use crate::api::Etcd;
-use crate::api::conditions::{self, Truth, find};
 use crate::duration::later;
-use crate::operator::ops_task::{Kind, Task};
-use crate::upgrade::StatusPhase;
 
 /// Selects the CAs from before or after a rotation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -130,27 +126,6 @@ impl Rotation {
             },
         )
     }
-}
-
-/// Returns whether a rotation must end to let a queued task run, because its rolling update may depend on that task.
-pub fn yields_to(task: &Task, etcd: &Etcd) -> bool {
-    let (Ok(operation), Some(status)) = (&task.wanted, &etcd.status) else {
-        return false;
-    };
-    let is_urgent = match operation.kind {
-        Kind::Recovery(_) | Kind::Replacement(_) => true,
-        Kind::Maintenance(_) => find(status, conditions::Kind::DatabaseSpaceAvailable)
-            .is_some_and(|it| it.status == Truth::False.word()),
-        Kind::Snapshot(_) => {
-            let phase = status
-                .upgrade
-                .as_ref()
-                .and_then(|it| StatusPhase::read(it.phase.as_deref()?));
-            phase == Some(StatusPhase::Snapshot) || etcd.spec.replicas.0 == 0
-        }
-        Kind::SnapshotCompaction | Kind::CaRotation(_) => false,
-    };
-    is_urgent && task.waits() && task.etcd == etcd.metadata.name
 }
 
 #[cfg(test)]

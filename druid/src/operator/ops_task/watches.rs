@@ -48,8 +48,14 @@ fn affected_tasks(
         Event::Apply(object) => {
             let task = parse(object);
             let mut keys = vec![ObjectKey::of(object.meta())];
-            if task.queued(false).queue == Queue::Out {
-                keys.extend(successors(&task, store));
+            match task.queued(false).queue {
+                Queue::Out => keys.extend(successors(&task, store)),
+                // The running task may have to yield to this one.
+                Queue::Waiting => {
+                    let others = others(&task, store);
+                    keys.extend(others.iter().filter(|it| it.is_in_progress()).map(key));
+                }
+                Queue::Running => {}
             }
             keys
         }

@@ -3,8 +3,6 @@
 
 use std::collections::BTreeSet;
 
-use serde_json::{from_value, json};
-
 use super::*;
 
 const CLIENT_WAIT: SignedDuration = SignedDuration::from_mins(5);
@@ -66,32 +64,6 @@ impl World {
             Step::Advance(_) | Step::Done => {}
         }
         all
-    }
-}
-
-#[test]
-fn a_rotation_yields_only_to_urgent_tasks_of_its_etcd() {
-    let replace = json!({ "replaceMember": { "member": "main-0" } });
-    let snapshot = json!({ "onDemandSnapshot": { "type": "full" } });
-    for (config, name, phase, expected) in [
-        (&replace, "main", "Rolling", true),
-        (&replace, "other", "Rolling", false),
-        (&snapshot, "main", "Rolling", false),
-        (&snapshot, "main", "Snapshot", true),
-    ] {
-        let task = json!({ "metadata": {}, "spec": { "etcdName": name, "config": config } });
-        let etcd = json!({
-            "metadata": { "name": "main" },
-            "spec": { "replicas": 3, "labels": {}, "etcd": {}, "backup": {} },
-            "status": { "upgrade": { "phase": phase } },
-        });
-        assert_eq!(
-            yields_to(
-                &Task::of(&from_value(task).unwrap()),
-                &from_value(etcd).unwrap()
-            ),
-            expected
-        );
     }
 }
 

@@ -5,29 +5,16 @@ use std::collections::BTreeMap;
 use druid_core::api::conditions::{Kind, Truth, find};
 use druid_core::operator::ops_task::{self, TaskFailure};
 use druid_core::operator::render::Spec;
-use druid_core::operator::tls::rotation::yields_to;
 use k8s_openapi::api::core::v1::Pod;
 
-use super::{Cluster, failed};
+use super::Cluster;
 
 impl Cluster {
-    /// Returns the effective spec and, unless a rolling update is pending, the pods by name. Fails if an urgent task is
-    /// queued behind the rotation.
+    /// Returns the effective spec and, unless a rolling update is pending, the pods by name.
     pub(in crate::operator) async fn updated_pods(
         &self,
     ) -> Result<(Spec, Option<BTreeMap<String, Pod>>), TaskFailure> {
         let etcd = self.etcd().await?;
-        let tasks = self
-            .apis
-            .tasks(&self.key.namespace)
-            .await
-            .map_err(|error| failed(&error))?;
-        if let Some(task) = tasks.iter().find(|it| yields_to(it, &etcd)) {
-            return Err(TaskFailure::CaRotationFailed(format!(
-                "interrupted for EtcdOpsTask {}; create a new task, which continues the rotation",
-                task.name
-            )));
-        }
         let (spec, objects) = self.objects(&etcd).await?;
         let updated = etcd
             .status
