@@ -22,7 +22,7 @@ mod time;
 pub mod names;
 pub mod upgrade_settings;
 
-pub use common::{Condition, LastError, LastOperation, SecretReference, Store};
+pub use common::{Condition, LastError, LastOperation, SecretReference, Store, annotation};
 pub use copy_task::{
     EtcdCopyBackupsTask, EtcdCopyBackupsTaskSpec, EtcdCopyBackupsTaskStatus, WaitForFinalSnapshot,
 };

@@ -1,11 +1,17 @@
 //! Types shared by several custom resources.
 
 use k8s_openapi::api::core::v1::SecretReference as CoreSecretReference;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::schema::{CONTAINER, rule};
 use super::time::Time;
+
+/// Returns the value of an object's annotation.
+pub fn annotation<'a>(object: &'a ObjectMeta, name: &str) -> Option<&'a String> {
+    object.annotations.as_ref()?.get(name)
+}
 
 /// Reference to a Secret in the namespace of the referring object.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]

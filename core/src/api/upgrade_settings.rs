@@ -3,6 +3,7 @@
 use jiff::SignedDuration;
 use serde_json::Value;
 
+use super::annotation;
 use super::etcd::{Etcd, Upgrade};
 use crate::duration::GoDuration;
 use crate::etcd::version::Minor;
@@ -14,14 +15,15 @@ pub const UPGRADE_ANNOTATION: &str = "druid.gardener.cloud/upgrade";
 /// An invalid annotation pauses upgrades, because it may be a mistyped pause.
 pub fn upgrade_settings(etcd: &Etcd) -> Upgrade {
     let spec = etcd.spec.upgrade.clone().unwrap_or_default();
-    let annotated = match annotation(etcd).map(|it| parse_settings(it)) {
-        None => return spec,
-        Some(Ok(settings)) => settings,
-        Some(Err(_)) => Upgrade {
-            paused: Some(true),
-            ..Upgrade::default()
-        },
-    };
+    let annotated =
+        match annotation(&etcd.metadata, UPGRADE_ANNOTATION).map(|it| parse_settings(it)) {
+            None => return spec,
+            Some(Ok(settings)) => settings,
+            Some(Err(_)) => Upgrade {
+                paused: Some(true),
+                ..Upgrade::default()
+            },
+        };
     Upgrade {
         enabled: spec.enabled.or(annotated.enabled),
         version: spec.version.or(annotated.version),
@@ -34,22 +36,18 @@ pub fn upgrade_settings(etcd: &Etcd) -> Upgrade {
 
 /// Why [`UPGRADE_ANNOTATION`] is invalid, if it is.
 pub fn upgrade_annotation_error(etcd: &Etcd) -> Option<String> {
-    parse_settings(annotation(etcd)?).err()
+    parse_settings(annotation(&etcd.metadata, UPGRADE_ANNOTATION)?).err()
 }
 
 /// The value of [`UPGRADE_ANNOTATION`], if it is valid.
 pub fn valid_upgrade_annotation(etcd: &Etcd) -> Option<&String> {
-    annotation(etcd).filter(|it| parse_settings(it).is_ok())
+    annotation(&etcd.metadata, UPGRADE_ANNOTATION).filter(|it| parse_settings(it).is_ok())
 }
 
 /// Parses a timeout, which must be greater than zero.
 pub(crate) fn parse_timeout(text: &str) -> Option<SignedDuration> {
     let GoDuration(duration) = text.parse().ok()?;
     duration.try_into().ok().filter(SignedDuration::is_positive)
-}
-
-fn annotation(etcd: &Etcd) -> Option<&String> {
-    etcd.metadata.annotations.as_ref()?.get(UPGRADE_ANNOTATION)
 }
 
 /// The API server does not validate annotations, so unknown fields and invalid values are rejected here.

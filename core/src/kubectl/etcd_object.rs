@@ -57,8 +57,7 @@ impl From<Value> for EtcdObject {
 }
 
 pub(crate) fn annotation<'a>(etcd: &'a Etcd, name: &str) -> Option<&'a str> {
-    let all = etcd.metadata.annotations.as_ref()?;
-    all.get(name).map(String::as_str)
+    crate::api::annotation(&etcd.metadata, name).map(String::as_str)
 }
 
 /// Returns whether the halt of `attempt` has been acknowledged.

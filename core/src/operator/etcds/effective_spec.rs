@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use super::sharing::{Role, Stop, stop};
-use crate::api::{Etcd, EtcdSpec, EtcdStatus, names};
+use crate::api::{Etcd, EtcdSpec, EtcdStatus, annotation, names};
 use crate::operator::render::{Spec, SpecError, SpecErrors, check_tls_change};
 
 /// The spec that is reconciled.
@@ -140,10 +140,8 @@ impl EffectiveSpec {
 
 /// Returns whether the Etcd has the reconcile annotation.
 pub fn is_reconcile_requested(etcd: &Etcd) -> bool {
-    let annotations = etcd.metadata.annotations.as_ref();
     let is_set = |name: &str| {
-        let value = annotations.and_then(|all| all.get(name));
-        value.is_some_and(|it| it == names::OPERATION_RECONCILE)
+        annotation(&etcd.metadata, name).is_some_and(|it| it == names::OPERATION_RECONCILE)
     };
     [names::OPERATION, names::LEGACY_OPERATION]
         .into_iter()

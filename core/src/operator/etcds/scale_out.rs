@@ -7,7 +7,7 @@ use std::fmt;
 
 use k8s_openapi::api::coordination::v1::Lease;
 
-use crate::api::names;
+use crate::api::{annotation, names};
 use crate::etcd::member_template::TemplateHash;
 use crate::operator::render::Spec;
 
@@ -67,8 +67,7 @@ pub fn defer_scale_out(inputs: &ScaleOutInputs<'_>) -> Option<DeferredScaleOut> 
     let awaits_peer_urls = (0..existing).any(|ordinal| {
         let name = Some(spec.member(ordinal));
         let lease = inputs.leases.iter().find(|it| it.metadata.name == name);
-        let annotations = lease.and_then(|it| it.metadata.annotations.as_ref());
-        let reported = annotations.and_then(|it| it.get(names::PEER_TLS_ENABLED));
+        let reported = lease.and_then(|it| annotation(&it.metadata, names::PEER_TLS_ENABLED));
         reported.is_some_and(|it| *it != peer_tls)
     });
     let is_outdated = inputs.pods.iter().any(|it| *it != Some(inputs.template));

@@ -6,7 +6,7 @@ use std::time::Duration;
 use jiff::SignedDuration;
 use serde_json::{Map, Value, json};
 
-use crate::api::{Etcd, Int32, Maintenance, names};
+use crate::api::{Etcd, Int32, Maintenance, annotation, names};
 use crate::duration::GoDuration;
 use crate::quantity::Quantity;
 use crate::sidecar::maintenance::MonitorSettings;
@@ -36,7 +36,8 @@ impl Settings {
 
     /// Returns the settings of an Etcd, or why they are invalid. `spec.maintenance` replaces the annotation.
     pub fn of(etcd: &Etcd) -> Result<Self, String> {
-        let mut settings = match (&etcd.spec.maintenance, annotation(etcd)) {
+        let annotated = annotation(&etcd.metadata, names::MAINTENANCE);
+        let mut settings = match (&etcd.spec.maintenance, annotated) {
             (Some(spec), _) => Self::parse(spec)?,
             (None, Some(text)) => Self::parse_annotation(text)
                 .map_err(|why| format!("annotation {}: {why}", names::MAINTENANCE))?,
@@ -101,11 +102,8 @@ impl Settings {
 
 /// Returns the value of [`names::MAINTENANCE`], if it is valid.
 pub fn valid_annotation(etcd: &Etcd) -> Option<&String> {
-    annotation(etcd).filter(|it| Settings::parse_annotation(it).is_ok())
-}
-
-fn annotation(etcd: &Etcd) -> Option<&String> {
-    etcd.metadata.annotations.as_ref()?.get(names::MAINTENANCE)
+    annotation(&etcd.metadata, names::MAINTENANCE)
+        .filter(|it| Settings::parse_annotation(it).is_ok())
 }
 
 fn percent(field: &str, Int32(value): Int32, range: RangeInclusive<u8>) -> Result<u8, String> {

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::fallback::Fallback;
-use crate::api::names;
+use crate::api::{annotation, names};
 use crate::operator::render::deviations::UPDATE_STRATEGY;
 
 /// kubelet gives each of two containers 30 s to stop, one after the other.
@@ -164,7 +164,7 @@ pub(super) fn config_checksum(template: &PodTemplateSpec) -> Option<&String> {
 }
 
 fn evictable_volumes(metadata: &ObjectMeta) -> Option<&String> {
-    metadata.annotations.as_ref()?.get(names::EVICTABLE_VOLUMES)
+    annotation(metadata, names::EVICTABLE_VOLUMES)
 }
 
 /// Returns the strategic merge patch that moves a pod to `revision`, provided that the pod is unchanged. Images and

@@ -5,7 +5,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::{Value, json};
 
 use super::Role;
-use crate::api::{MAX_MEMBERS, names};
+use crate::api::{MAX_MEMBERS, annotation, names};
 use crate::etcd::member::MemberName;
 use crate::operator::render::{Identity, Spec, client_urls, peer_urls};
 use crate::sidecar::shared::{ForeignMember, Mark, Shared};
@@ -17,10 +17,6 @@ pub struct Marks<'a>(Vec<&'a Lease>);
 /// Returns whether an Etcd or a Lease is marked as retired.
 pub fn is_retired(object: &ObjectMeta) -> bool {
     annotation(object, names::RETIRED).is_some()
-}
-
-fn annotation<'a>(object: &'a ObjectMeta, name: &str) -> Option<&'a String> {
-    object.annotations.as_ref()?.get(name)
 }
 
 fn read(mark: Mark, lease: &Lease) -> Option<Shared> {
