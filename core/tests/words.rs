@@ -194,6 +194,10 @@ fn wait_reasons() -> Vec<WaitReason> {
             name: snapshot(),
             why: "EtcdOpsTask main-upgrade-1-try-1 already exists and is not owned by this Etcd; delete it".to_owned(),
         },
+        WaitReason::SnapshotBackoff {
+            name: snapshot(),
+            why: "no space left on device".to_owned(),
+        },
         WaitReason::GoingDown { member: m1() },
         WaitReason::NotStarted {
             member: m1(),

@@ -73,6 +73,7 @@ pub(super) fn limits() -> Limits {
     Limits {
         member: SignedDuration::from_secs(45),
         snapshot: SignedDuration::from_mins(10),
+        snapshot_backoff: SignedDuration::from_millis(100),
         ..Limits::default()
     }
 }

@@ -50,6 +50,9 @@ pub struct Limits {
     pub wait: SignedDuration,
     /// The number of failed snapshots that halts the attempt.
     pub snapshot_failures: u32,
+    /// The minimum time from the request of the first failed snapshot to the next request. It doubles with each
+    /// further failure.
+    pub snapshot_backoff: SignedDuration,
     /// The number of exits after which a restarted member has failed.
     pub exits: u32,
 }
@@ -64,6 +67,7 @@ impl Default for Limits {
             // The leader polls the members' versions every 4 s. etcd's own tests wait for 30 s.
             wait: SignedDuration::from_secs(30),
             snapshot_failures: 3,
+            snapshot_backoff: SignedDuration::from_secs(15),
             exits: 2,
         }
     }

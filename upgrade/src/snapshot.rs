@@ -1,5 +1,8 @@
 //! The full snapshot before an upgrade. It must belong to this attempt, be verified, and contain the revision that the
-//! cluster had when it was requested. By default, the third failure halts the attempt.
+//! cluster had when it was requested. A failed snapshot is retried with a backoff. By default, the third failure halts
+//! the attempt.
+
+use jiff::SignedDuration;
 
 use super::{Act, Halt, Phase, Round, SnapshotState, Step, WaitReason};
 use crate::etcd::cluster::SnapshotWork;
@@ -112,7 +115,25 @@ impl Round<'_> {
         }
     }
 
+    /// Whether the failed snapshot was requested too recently for a retry. A request time in the future comes from
+    /// another clock, and delays nothing.
+    fn is_backing_off(&self) -> bool {
+        let (limits, snapshot) = (&self.want.limits, &self.record.snapshot);
+        let SnapshotState::Asked { at, .. } = snapshot.state else {
+            return false;
+        };
+        let factor = 2_i32.saturating_pow(snapshot.failures);
+        let backoff = SignedDuration::ZERO..limits.snapshot_backoff.saturating_mul(factor);
+        snapshot.failures + 1 < limits.snapshot_failures
+            && backoff.contains(&self.now.duration_since(at))
+    }
+
+    /// The failure is counted when its backoff has ended. Until then it stays observable, so the wait needs no state.
     fn retry_snapshot_or_halt(&mut self, why: String) -> Step {
+        if self.is_backing_off() {
+            let name = self.record.snapshot_name();
+            return self.wait(WaitReason::SnapshotBackoff { name, why });
+        }
         self.record.snapshot.failures += 1;
         self.record.snapshot.state = SnapshotState::Missing;
         let failures = self.record.snapshot.failures;

@@ -119,6 +119,9 @@ pub enum WaitReason {
     /// A rejected request does not count as a failed snapshot.
     #[error("snapshot {name} was rejected ({why}) and will be retried")]
     SnapshotRejected { name: String, why: String },
+    /// The next snapshot waits, so that a short outage does not use up all tries.
+    #[error("snapshot {name} failed ({why}) and will be retried")]
+    SnapshotBackoff { name: String, why: String },
     /// The restart was requested, and the old process still exists.
     #[error("{member} is being restarted")]
     GoingDown { member: MemberName },
@@ -181,6 +184,7 @@ impl WaitReason {
             Self::SnapshotTaking(_) => "SnapshotTaking",
             Self::SnapshotVerifying(_) => "SnapshotVerifying",
             Self::SnapshotRejected { .. } => "SnapshotRejected",
+            Self::SnapshotBackoff { .. } => "SnapshotBackoff",
             Self::GoingDown { .. } => "GoingDown",
             Self::NotStarted { .. } => "NotStarted",
             Self::ComingUp { .. } => "ComingUp",
@@ -207,6 +211,7 @@ impl WaitReason {
             | Self::SnapshotTaking(_)
             | Self::SnapshotVerifying(_)
             | Self::SnapshotRejected { .. }
+            | Self::SnapshotBackoff { .. }
             | Self::GoingDown { .. }
             | Self::NotStarted { .. }
             | Self::ComingUp { .. }

@@ -291,7 +291,8 @@ fn three_failed_snapshots_halt() {
         ]
     };
     for work in bad() {
-        assert_eq!(with_snapshot(work, 1, NOW), (next(), 2));
+        let later = NOW + SignedDuration::from_secs(30);
+        assert_eq!(with_snapshot(work, 1, later), (next(), 2));
     }
     for work in bad() {
         let (step, failures) = with_snapshot(work, 2, NOW);
@@ -311,6 +312,24 @@ fn three_failed_snapshots_halt() {
         "{step}"
     );
     assert_eq!(failures, 2);
+}
+
+#[test]
+fn a_failed_snapshot_is_retried_after_a_backoff_that_doubles() {
+    let retry = Step::Act(Act::TakeSnapshot("upgrade-1-try-2".to_owned()));
+    let failed =
+        |failures, at| with_snapshot(SnapshotWork::Failed("full".to_owned()), failures, at);
+    let instant = SignedDuration::from_nanos(1);
+    for (failures, seconds) in [(0, 15), (1, 30)] {
+        let due = NOW + SignedDuration::from_secs(seconds);
+        for early in [NOW, due - instant] {
+            let (step, counted) = failed(failures, early);
+            assert_eq!((why(&step).code(), counted), ("SnapshotBackoff", failures));
+        }
+        assert_eq!(failed(failures, due), (retry.clone(), failures + 1));
+        // The clock was set back.
+        assert_eq!(failed(failures, NOW - instant).0, retry);
+    }
 }
 
 #[test]

@@ -290,7 +290,11 @@ impl ModelState {
                 hold_last: setup.hold_last,
             },
             acknowledged: self.acknowledged,
-            limits: Limits::default(),
+            // The model's clock stands still, so a backoff would never end.
+            limits: Limits {
+                snapshot_backoff: SignedDuration::ZERO,
+                ..Limits::default()
+            },
         }
     }
 

@@ -112,6 +112,7 @@ impl Pace {
                 | WaitReason::SnapshotTaking(_),
                 false,
             )
+            | (WaitReason::SnapshotBackoff { .. }, _)
             | (
                 WaitReason::SnapshotTaking(_)
                 | WaitReason::SnapshotVerifying(_)

@@ -99,6 +99,7 @@ pub(super) fn is_progress(why: &WaitReason) -> bool {
         | WaitReason::PreflightUnknown(_)
         | WaitReason::SnapshotQueued { .. }
         | WaitReason::SnapshotRejected { .. }
+        | WaitReason::SnapshotBackoff { .. }
         | WaitReason::Unhealthy { .. }
         | WaitReason::NotComparable(_)
         | WaitReason::MembershipUnknown(_)

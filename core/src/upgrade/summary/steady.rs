@@ -41,6 +41,7 @@ fn wait_reason(why: &WaitReason) -> String {
         | WaitReason::SnapshotTaking(_)
         | WaitReason::SnapshotVerifying(_)
         | WaitReason::SnapshotRejected { .. }
+        | WaitReason::SnapshotBackoff { .. }
         | WaitReason::GoingDown { .. }
         | WaitReason::NotStarted { .. }
         | WaitReason::NotComparable(_)

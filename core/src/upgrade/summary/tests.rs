@@ -271,6 +271,7 @@ fn repeated_refusal_is_reported_once() {
 #[test]
 fn halt_message_contains_the_remedy() {
     let mut walk = up();
+    walk.want.limits.snapshot_backoff = SignedDuration::ZERO;
     for attempt in 1..=3 {
         while !matches!(
             walk.decide(),

@@ -98,8 +98,13 @@ fn snapshot_failed_is_fixed_by_a_corrected_store() {
             it["spec"]["backup"]["store"]["prefix"] = json!("broken");
         });
         it.wait(20).await;
-        it.upgrade_stops("Blocked SnapshotFailed", "backup store")
-            .await;
+        it.perform(Action::Upgrade(0, true));
+        it.wait(30).await;
+        // The third try is still backing off.
+        assert_eq!(it.cluster().server.all("etcdopstasks").count(), 2);
+        it.assert_stopped("Waiting SnapshotBackoff", "will be retried");
+        it.wait(30).await;
+        it.assert_stopped("Blocked SnapshotFailed", "backup store");
         it.edit(0, |it| it["spec"]["backup"]["store"]["prefix"] = json!("a"));
         it.acknowledge(0);
         it.upgrade_finishes().await;
