@@ -51,7 +51,7 @@ pub use readiness_update::{MemberObjects, ReadinessStep, readiness_step};
 pub use releases::{Releases, UnknownRelease, template_image};
 pub use revisions::{MemberTemplate, RevisionHistory};
 pub use roll_plan::{ReadinessUpdate, RollInputs, RollPlan};
-pub use scale_out::{DeferredScaleOut, ScaleOutInputs, defer_scale_out};
+pub use scale_out::{DeferredScaleOut, Placement, ScaleOutInputs, defer_scale_out};
 pub use snapshot::{SNAPSHOT_TASK_TTL_SECONDS, snapshot_task, snapshot_work, task_name};
 pub use template_hash::{pod_spec_hash, template_hash};
 pub use upgrade_slots::{UpgradeProgress, UpgradeSlots, is_progressing};

@@ -37,7 +37,7 @@ pub use answer::{
 pub use failure::{TaskFailure, is_transient_status};
 pub use inputs::{
     CA_VOLUME, Cluster, EtcdLookup, Queue, Queued, Sidecar, any_ca_keys, ca_certificates,
-    ca_secret, next_in_line, recovering, task_operating_on_members, under_way,
+    ca_secret, next_in_line, recovering, replaced_member, task_operating_on_members, under_way,
 };
 pub use job::{JobState, job_of_task};
 pub use leading::{SidecarRole, answering, leading, pod_addresses};

@@ -47,7 +47,8 @@ pub enum RunningTask<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RequiredHealth {
     All,
-    /// For the end of a move. One failed member must not keep the cluster dependent on both Etcds.
+    /// For the end of a move, where one failed member must not keep the cluster dependent on both Etcds, and for a
+    /// revert that frees the node of a remaining member.
     Majority,
 }
 

@@ -344,6 +344,19 @@ pub fn recovering<'a>(etcd: &str, tasks: impl IntoIterator<Item = &'a Task>) -> 
     all.next().map(|it| it.name.as_str())
 }
 
+/// Returns the pod name or member name in the Etcd's running replacement.
+pub fn replaced_member<'a>(etcd: &str, tasks: &'a [Task]) -> Option<&'a str> {
+    let mut running = tasks
+        .iter()
+        .filter(|it| it.covers(etcd) && it.is_in_progress());
+    running.find_map(|task| {
+        let Kind::Replacement(member) = &task.wanted.as_ref().ok()?.kind else {
+            return None;
+        };
+        Some(member.as_str())
+    })
+}
+
 /// Returns the task that holds the Etcd's execution slot.
 pub fn under_way<'a>(etcd: &str, tasks: impl IntoIterator<Item = &'a Task>) -> Option<&'a str> {
     let runs = |task: &&Task| {

@@ -48,7 +48,12 @@ pub(super) fn complete(
     if adds || before.is_some() && !have_left && !all_ready {
         let since = before.and_then(|it| it.last_transition_time.at());
         let cause = stall_cause(inputs, since.unwrap_or(timing.now), timing);
-        let message = format!("Scaling out to {} members", inputs.replicas);
+        // While new pods are withheld, `replicas` counts only the existing members.
+        let message = if inputs.bootstrap_pending {
+            "Scaling out".to_owned()
+        } else {
+            format!("Scaling out to {} members", inputs.replicas)
+        };
         Some(match cause.filter(|_| is_revertible(inputs, set)) {
             None => Finding::new(kind, Truth::False, SCALING_OUT, message),
             Some(cause) => {
@@ -89,5 +94,5 @@ fn stall_cause(inputs: &StatusInputs, since: Timestamp, timing: &mut Timing) -> 
 /// pod of a new voter without removing the member first.
 fn is_revertible(inputs: &StatusInputs, set: &StatefulSet) -> bool {
     let applied = inputs.previous.observed_spec.as_ref();
-    applied.is_some_and(|spec| spec["replicas"] == set.wanted)
+    applied.is_some_and(|spec| spec["replicas"].as_u64() >= Some(set.wanted.into()))
 }

@@ -16,6 +16,7 @@ use super::members::Clients;
 use super::progress::{Progress, WaitingFor};
 use super::reconcile::Reconcile;
 use super::report::Reported;
+use super::scale_in::scaling_reason;
 use crate::clock::now;
 use crate::operator::object_key::ObjectKey;
 use crate::operator::workqueue::Next;
@@ -83,6 +84,10 @@ impl Reconcile<'_> {
         // No watch reports the end of the update that a scale-out waits for.
         if progress.deferred_scale_out.is_some() && progress.step == Some(Step::Done) {
             pace = pace.or(Pace::Soon);
+        }
+        // New pods are withdrawn when a member has been unscheduled for some time.
+        if scaling_reason(&self.desired.etcd).is_some() || progress.deferred_scale_out.is_some() {
+            pace = pace.or(Pace::Seldom);
         }
         // No watch reports that kubelet has refreshed a certificate.
         if !self.observed.objects.pods.is_empty()

@@ -11,7 +11,7 @@ use druid_core::etcd::member::{MemberId, MemberName};
 use druid_core::operator::etcds::scale_in::{
     RequiredHealth, RunningTask, ScaleInBlocker, ScaleInInputs, Step, decide,
 };
-use druid_core::operator::etcds::{Pace, snapshot_task};
+use druid_core::operator::etcds::{Pace, Placement, snapshot_task};
 use druid_core::operator::ops_task::{Task, recovering, task_operating_on_members};
 use druid_core::operator::render::Spec;
 use druid_core::operator::status::{ScaleIn, is_scale_out_reason};
@@ -170,7 +170,12 @@ impl Reconcile<'_> {
         let healthy = if ends_move {
             RequiredHealth::Majority
         } else {
-            RequiredHealth::All
+            let placement = Placement {
+                spec: &self.desired.spec,
+                pods: &self.observed.objects.pods,
+                leases: &self.context.apis.leases(self.key).await?,
+            };
+            placement.required_health(members)
         };
         let next = |seen: &Observation| {
             decide(&ScaleInInputs {

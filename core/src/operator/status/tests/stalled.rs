@@ -50,3 +50,10 @@ fn a_revert_stays_forbidden_while_the_applied_spec_lacks_the_new_pods() {
     inputs.previous.observed_spec = Some(serde_json::json!({ "replicas": 1 }));
     assert_eq!(reason(&inputs, 300), "ScalingOut");
 }
+
+#[test]
+fn a_revert_is_allowed_while_new_pods_are_withheld() {
+    let mut inputs = scaling_out();
+    inputs.previous.observed_spec = Some(serde_json::json!({ "replicas": 5 }));
+    assert_eq!(reason(&inputs, 300), "ScaleOutStalled");
+}

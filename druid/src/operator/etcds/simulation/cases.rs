@@ -7,6 +7,7 @@ mod images;
 mod relay;
 mod remedies;
 mod restarts;
+mod scheduling;
 mod tls;
 mod wal_replay;
 mod waves;

@@ -3,6 +3,7 @@
 mod kubelet;
 mod registry;
 pub(super) mod relay;
+mod scheduler;
 mod wal;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -98,6 +99,8 @@ pub(super) struct FakeCluster {
     rng: SmallRng,
     pub(super) node: Node,
     pub(super) registry: Registry,
+    /// `None` if every pod gets a node at once.
+    scheduler: Option<scheduler::Scheduler>,
     /// The size of every database, in bytes.
     pub(super) db_size: u64,
     pub(super) sidecars: relay::Sidecars,
@@ -155,6 +158,7 @@ impl FakeCluster {
             rng: SmallRng::seed_from_u64(seed),
             node: Node::Well,
             registry: Registry::default(),
+            scheduler: None,
             db_size: 1,
             sidecars: relay::Sidecars::default(),
             rollout: None,
@@ -326,6 +330,7 @@ impl FakeCluster {
         for set in sets {
             self.stateful_set(&set);
         }
+        self.schedule();
         self.join();
         self.retry_images();
         self.run_jobs();
@@ -418,7 +423,10 @@ impl FakeCluster {
             "apiVersion": "apps/v1", "kind": "StatefulSet", "name": etcd, "controller": true,
             "uid": set["metadata"]["uid"],
         }]);
-        object["spec"]["nodeName"] = json!("node");
+        let is_pending = self.has_limited_nodes(etcd);
+        if !is_pending {
+            object["spec"]["nodeName"] = json!("node");
+        }
         let tls = object["spec"]["volumes"]
             .as_array()
             .into_iter()
@@ -426,6 +434,11 @@ impl FakeCluster {
             .any(|it| it["name"] == "etcd-ca");
         let image = self.store_pod(pod, object);
         let mounted = (now + millis(self.rng.random_range(20..200))).max(self.volumes_from);
+        let mounted = if is_pending {
+            self.postponed()
+        } else {
+            mounted
+        };
         let index = etcd
             .bytes()
             .fold(0_u64, |number, byte| number * 31 + u64::from(byte));
@@ -449,7 +462,7 @@ impl FakeCluster {
         );
         if self.is_marked_as_leaving(pod) {
             self.fail(pod, Timestamp::MAX);
-        } else {
+        } else if !is_pending {
             self.starts(pod, version);
         }
         let claim = set["spec"]["volumeClaimTemplates"][0].clone();
