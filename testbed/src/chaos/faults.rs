@@ -122,7 +122,7 @@ impl Faults {
 
     /// Fails if the fault must be postponed.
     fn check(&self, fault: Fault, seen: &ObservedObjects) -> Result<(), InjectionError> {
-        if !fault.needs_healthy_members() {
+        if !fault.destroys() {
             return Ok(());
         }
         if let Some(why) = self.replacement.missing() {

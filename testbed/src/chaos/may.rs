@@ -15,7 +15,7 @@ pub(crate) enum Health {
 /// Why a fault has to wait.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub(crate) enum Postponed {
-    #[error("member {member} is unhealthy")]
+    #[error("member {member} is unhealthy, so destroying a volume could lose acknowledged writes")]
     Unhealthy { member: u32 },
     #[error("{there} of {wanted} members exist")]
     Missing { there: usize, wanted: usize },
@@ -27,13 +27,10 @@ pub(crate) enum Postponed {
 /// A write is acknowledged once a quorum has it. If one of those members loses its volume while another member lags, no
 /// operator can guarantee that the write survives.
 ///
-/// An unschedulable scale-out also waits. Its pods would take the zones of members that have no pod, which can need
-/// manual intervention.
-///
 /// # Errors
 /// The fault must be postponed.
 pub(crate) fn may(fault: Fault, wanted: usize, members: &[(u32, Health)]) -> Result<(), Postponed> {
-    if !fault.needs_healthy_members() {
+    if !fault.destroys() {
         return Ok(());
     }
     let there = members.len();

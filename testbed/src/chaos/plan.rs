@@ -114,15 +114,11 @@ impl Fault {
         }
     }
 
-    /// Returns whether the fault destroys a member's data, or competes for its node.
-    pub(crate) fn needs_healthy_members(self) -> bool {
+    /// Returns whether the fault destroys a member's data.
+    pub(crate) fn destroys(self) -> bool {
         matches!(
             self,
             Self::LoseVolume { .. }
-                | Self::Revert {
-                    change: Change::Replicas,
-                    ..
-                }
                 | Self::Node {
                     fault: NodeFault::Lose,
                     ..
