@@ -190,7 +190,17 @@ impl MountedConfig {
         let mut keys = self.keys.clone();
         let mut set = |key: &str, value: String| keys.insert(key.to_owned(), value.into());
         let joined = joined_members(member, &peer_urls, seen);
-        let mut cluster = self.initial_cluster_for(member, seen);
+        let entry = |(name, url): &(MemberName, String)| {
+            let listed = joined.filter(|_| name != member).unwrap_or_default();
+            let registered = listed.iter().find_map(|it| it.peer_url_at(url));
+            format!("{name}={}", registered.unwrap_or(url))
+        };
+        // etcd joins only if the URLs equal those in the member list, whose schemes differ while peer TLS is switched.
+        let mut cluster: Vec<_> = self
+            .founders_for(member, seen)
+            .into_iter()
+            .map(entry)
+            .collect();
         cluster.extend(self.unconfigured_entries(joined.unwrap_or_default()));
         set(CLUSTER, cluster.join(","));
         set(STATE, joined.map_or("new", |_| "existing").to_owned());
@@ -201,7 +211,7 @@ impl MountedConfig {
     }
 
     /// Returns `initial-cluster` without the peers that have not been added yet. etcd would refuse to start with them.
-    fn initial_cluster_for(&self, member: &MemberName, seen: &PeerState) -> Vec<String> {
+    fn founders_for(&self, member: &MemberName, seen: &PeerState) -> Vec<&(MemberName, String)> {
         let listed = match seen {
             PeerState::List(listed) if listed.len() > 1 => listed.as_slice(),
             PeerState::List(_) | PeerState::Silent => &[],
@@ -216,7 +226,6 @@ impl MountedConfig {
         self.founders
             .iter()
             .filter(|(name, url)| is_in(name, url))
-            .map(|(name, url)| format!("{name}={url}"))
             .collect()
     }
 

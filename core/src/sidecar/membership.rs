@@ -54,13 +54,19 @@ impl Listed {
     /// Returns whether this entry is the given member. An entry without a name is matched by peer URL, ignoring the
     /// scheme, because TLS may have been enabled since the member was added.
     pub fn is(&self, name: &MemberName, peer_urls: &[String]) -> bool {
-        let address = |url: &str| url.split_once("://").map(|it| it.1.to_owned());
-        let known = |url: &String| peer_urls.iter().any(|it| address(it) == address(url));
         if self.name.0.is_empty() {
-            self.peer_urls.iter().any(known)
+            peer_urls.iter().any(|it| self.peer_url_at(it).is_some())
         } else {
             self.name == *name
         }
+    }
+
+    /// Returns the entry's peer URL that differs from `url` at most in its scheme.
+    pub fn peer_url_at(&self, url: &str) -> Option<&String> {
+        let address = |url: &str| url.split_once("://").map(|it| it.1.to_owned());
+        let mut all = self.peer_urls.iter();
+        let same = all.clone().find(|it| *it == url);
+        same.or_else(|| all.find(|it| address(it) == address(url)))
     }
 
     /// Returns whether the entry has exactly these peer URLs.

@@ -89,6 +89,21 @@ fn several_addresses_of_a_member_are_joined() {
 }
 
 #[test]
+fn a_joining_member_uses_the_listed_scheme_of_each_peer() {
+    let mut with_tls = listed(0, false);
+    with_tls.peer_urls = vec!["https://a-0.a-peer.ns.svc:2380".to_owned()];
+    let schemes = |joins| -> Vec<String> {
+        let seen = PeerState::List(vec![with_tls.clone(), listed(1, false), listed(2, joins)]);
+        let cluster = line(3, "a-2", &seen, "initial-cluster");
+        let entries = cluster.split(',').map(|it| it.split_once(':').unwrap().0);
+        entries.map(str::to_owned).collect()
+    };
+    assert_eq!(schemes(true), ["a-0=https", "a-1=http", "a-2=http"]);
+    // The URLs of a new cluster determine its ID, so they are never changed.
+    assert_eq!(schemes(false), ["a-0=http", "a-1=http", "a-2=http"]);
+}
+
+#[test]
 fn initial_cluster_has_the_listed_members_and_this_member() {
     let two = PeerState::List(vec![listed(0, false), listed(1, false)]);
     let names = |text: String| -> Vec<String> {
