@@ -7,6 +7,7 @@ use serde_json::Value;
 
 use super::fence::unfollowed_order;
 use super::initialize::{Cluster, LeaseInstruction, StartInputs};
+use super::lease::LeaseState;
 use super::membership::Listed;
 use super::recovery::{InstructionAction, Order};
 use crate::etcd::data_dir::ClusterId;
@@ -21,6 +22,14 @@ pub struct Search {
     replaced_id: Option<MemberId>,
     /// Whether the responders' Leases are checked. Only then may the search go beyond a response from another cluster.
     pub checks_leases: bool,
+}
+
+/// What a member's own Lease shows about its last run. It stands in for the IDs in lost data.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct LastRun {
+    pub cluster: Option<ClusterId>,
+    /// The member's ID before a recovery. `None` once the member has reported that it has joined.
+    pub replaced_id: Option<MemberId>,
 }
 
 /// What the Lease of a responding member shows.
@@ -62,19 +71,31 @@ impl Responder {
     }
 }
 
+impl LastRun {
+    pub fn of(lease: &Value) -> Self {
+        let state = LeaseState::of(lease);
+        Self {
+            cluster: state.cluster(),
+            replaced_id: state
+                .member()
+                .filter(|_| unfollowed_order(lease) == Some(Order::Join)),
+        }
+    }
+}
+
 impl Search {
-    /// `owner` has the IDs in the local data, and `leased` is the cluster in the member Lease.
+    /// `owner` has the IDs in the local data.
     pub fn new(
         inputs: &StartInputs,
         owner: Option<(MemberId, ClusterId)>,
-        leased: Option<ClusterId>,
+        leased: LastRun,
     ) -> Self {
         let (member, cluster) = owner.unzip();
         let memory = inputs.memory.as_ref();
         if inputs.instruction.is_pending_join(memory) {
             return Self {
                 cluster: None,
-                replaced_id: member,
+                replaced_id: member.or(leased.replaced_id),
                 checks_leases: true,
             };
         }
@@ -84,7 +105,7 @@ impl Search {
             return Self::default();
         }
         Self {
-            cluster: cluster.or(leased),
+            cluster: cluster.or(leased.cluster),
             replaced_id: None,
             checks_leases: !matches!(inputs.instruction, LeaseInstruction::Unknown(_)),
         }
@@ -134,5 +155,27 @@ impl Response {
             }
             (_, _) => status,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::sidecar::lease::annotate;
+    use crate::sidecar::recovery::{Instruction, OrderProgress};
+
+    #[test]
+    fn the_id_in_the_lease_counts_as_replaced_until_the_member_has_joined() {
+        let join = Instruction::new("t", Order::Join);
+        let mut lease = Instruction::patch(Some(&join), None);
+        lease["spec"]["holderIdentity"] = "a1:c2:Member".into();
+        let last_run = |replaced_id| LastRun {
+            cluster: Some(ClusterId(0xc2)),
+            replaced_id,
+        };
+        assert_eq!(LastRun::of(&lease), last_run(Some(MemberId(0xa1))));
+        let report = join.report(OrderProgress::Done).patch(&lease).unwrap();
+        annotate(&mut lease, &report);
+        assert_eq!(LastRun::of(&lease), last_run(None));
     }
 }

@@ -56,6 +56,12 @@ impl LeaseState {
         }
     }
 
+    /// Returns the ID with which the member of a member Lease ran last.
+    pub fn member(&self) -> Option<MemberId> {
+        let (id, _) = self.holder.as_deref()?.split_once(':')?;
+        u64::from_str_radix(id, 16).ok().map(MemberId)
+    }
+
     /// Returns the cluster in which the member of a member Lease ran last.
     pub fn cluster(&self) -> Option<ClusterId> {
         let id = self.holder.as_deref()?.split(':').nth(1)?;

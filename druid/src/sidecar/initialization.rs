@@ -231,7 +231,7 @@ impl Parts {
     ) -> Result<(StartInputs, Decision), InitError> {
         let started = Instant::now();
         let lease = self.lease(config).await?;
-        let leased = lease.cluster;
+        let mut leased = lease.last_run;
         let mut inputs = self.start_inputs(config, lease, mode).await?;
         let mut probes = Vec::new();
         let decision = loop {
@@ -254,7 +254,7 @@ impl Parts {
                     inputs.peers = Some(self.peers(config, *revision).await);
                 }
                 Some(Probe::Cluster) => {
-                    Box::pin(self.probe_cluster(config, leased, &mut inputs)).await?;
+                    Box::pin(self.probe_cluster(config, &mut leased, &mut inputs)).await?;
                 }
                 Some(Probe::Others) => inputs.others = self.others(config).await?,
                 None => {}

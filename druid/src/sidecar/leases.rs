@@ -7,7 +7,7 @@ use druid_core::backup::timeline::TimelineId;
 use druid_core::etcd::Revision;
 use druid_core::etcd::data_dir::ClusterId;
 use druid_core::etcd::member::MemberName;
-use druid_core::sidecar::discovery::Responder;
+use druid_core::sidecar::discovery::{LastRun, Responder};
 use druid_core::sidecar::initialize::LeaseInstruction;
 use druid_core::sidecar::lease::{self, LeaseState, RunHistory};
 use druid_core::sidecar::recovery::Report;
@@ -48,8 +48,7 @@ pub(super) struct MemberLease {
     pub(super) ran: RunHistory,
     pub(super) instruction: LeaseInstruction,
     pub(super) sharing: Sharing,
-    /// The cluster in which the member ran last.
-    pub(super) cluster: Option<ClusterId>,
+    pub(super) last_run: LastRun,
 }
 
 /// The Lease client. Without an API server, its operations do nothing.
@@ -84,21 +83,18 @@ impl Leases {
             ran,
             instruction,
             sharing: Sharing::default(),
-            cluster: None,
+            last_run: LastRun::default(),
         };
         let Some(api) = &self.api else {
             return unread(RunHistory::NotKept, LeaseInstruction::Nothing);
         };
         match api.lease(&member.0, self.deadline).await {
-            Ok(lease) => {
-                let state = LeaseState::of(&lease);
-                MemberLease {
-                    ran: state.ran(),
-                    instruction: LeaseInstruction::of(&lease),
-                    sharing: Sharing::of_lease(&lease),
-                    cluster: state.cluster(),
-                }
-            }
+            Ok(lease) => MemberLease {
+                ran: LeaseState::of(&lease).ran(),
+                instruction: LeaseInstruction::of(&lease),
+                sharing: Sharing::of_lease(&lease),
+                last_run: LastRun::of(&lease),
+            },
             // The operator may create the Lease after the pod.
             Err(ApiError::NoLease { .. }) => unread(RunHistory::Never, LeaseInstruction::Nothing),
             Err(error) => unread(

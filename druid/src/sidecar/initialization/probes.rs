@@ -7,7 +7,7 @@ use druid_core::backup::history::History;
 use druid_core::etcd::Revision;
 use druid_core::etcd::data_dir::ClusterId;
 use druid_core::etcd::member::MemberId;
-use druid_core::sidecar::discovery::{Response, Search};
+use druid_core::sidecar::discovery::{LastRun, Response, Search};
 use druid_core::sidecar::history::{self, PeerHistory, others};
 use druid_core::sidecar::initialize::{Cluster, Data, OnDemand, StartInputs, Store};
 use druid_core::sidecar::membership::{PeerState, member_status};
@@ -128,11 +128,11 @@ impl Parts {
         Ok(found.map_or_else(OnDemand::Broken, OnDemand::Found))
     }
 
-    /// Fills in the member's status in the running cluster. `leased` is the cluster in the member Lease.
+    /// Fills in the member's status in the running cluster.
     pub(super) async fn probe_cluster(
         &self,
         config: &MemberConfig,
-        leased: Option<ClusterId>,
+        leased: &mut LastRun,
         inputs: &mut StartInputs,
     ) -> Result<(), InitError> {
         let retries = match inputs.data {
@@ -140,7 +140,7 @@ impl Parts {
             Data::Absent | Data::Incomplete | Data::Broken(_) => Retries::Several,
         };
         let owner = self.data.owner().await.map_err(InitError::Data)?;
-        let search = Search::new(inputs, owner, leased);
+        let search = Search::new(inputs, owner, *leased);
         let at = addresses(config, inputs.sharing.shared.as_ref());
         (inputs.cluster, inputs.unknown_member) =
             match self.members.discover(search, &at, retries).await {
@@ -160,7 +160,8 @@ impl Parts {
         let lease = self.lease(config).await?;
         (inputs.instruction, inputs.sharing) = (lease.instruction, lease.sharing);
         // A new instruction may rule out the cluster that was found.
-        if Search::new(inputs, owner, leased) != search {
+        if Search::new(inputs, owner, lease.last_run) != search {
+            *leased = lease.last_run;
             inputs.cluster = Cluster::NotYet;
         }
         Ok(())

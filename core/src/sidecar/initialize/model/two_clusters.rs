@@ -10,7 +10,7 @@ use super::name;
 use crate::etcd::Revision;
 use crate::etcd::data_dir::ClusterId;
 use crate::etcd::member::MemberId;
-use crate::sidecar::discovery::{Responder, Response, Search};
+use crate::sidecar::discovery::{LastRun, Responder, Response, Search};
 use crate::sidecar::membership::{Listed, PeerState, member_status};
 use crate::sidecar::recovery::{Instruction, Order};
 use crate::sidecar::shared::{Shared, Sharing};
@@ -19,6 +19,9 @@ use crate::sidecar::shared::{Shared, Sharing};
 enum Scenario {
     /// Member 0 is the seed of a recovery, and the other four return with an order to join.
     Recovery { keeps_id: bool },
+    /// The same with a new cluster ID, during a move. Members 0 and 1 belong to one Etcd, and the others to another, so
+    /// they cannot read each other's Leases. Only a member that has yet to join loses its volume.
+    JointRecovery,
     /// Member 0 is the source of a move to three members. The move may finish without marking the source as retired.
     Move,
     /// The source has an old sidecar, which has restored its backup during the move.
@@ -35,6 +38,7 @@ enum Without {
     Mark,
     UnknownMember,
     RejoinRecord,
+    LeasedId,
 }
 
 const RIGHTFUL: usize = 0;
@@ -74,7 +78,7 @@ impl State {
         };
         let mut members: Vec<_> = (0..4).map(|id| member(RIGHTFUL, id)).collect();
         match scenario {
-            Scenario::Recovery { .. } => {
+            Scenario::Recovery { .. } | Scenario::JointRecovery => {
                 members.truncate(1);
                 members[0].listed[OUTDATED] = Some(0);
                 members.extend((1..5).map(|id| Member {
@@ -106,7 +110,7 @@ impl State {
         ClusterId(if is_same { 0 } else { cluster as u64 })
     }
 
-    fn response(&self, from: usize, search: &Search) -> Option<(usize, Response)> {
+    fn response(&self, from: usize, to: usize, search: &Search) -> Option<(usize, Response)> {
         let member = self.members[from];
         let (cluster, _) = member.disk.filter(|_| member.runs)?;
         let entry = |(at, it): (usize, &Member)| {
@@ -126,6 +130,7 @@ impl State {
         }
         let responder = if !search.checks_leases
             || members.is_empty()
+            || self.scenario == Scenario::JointRecovery && (from < 2) != (to < 2)
             || self.without == Without::ResponderLease
         {
             Responder::Unchecked
@@ -185,10 +190,16 @@ impl State {
         let owner = member
             .disk
             .map(|(cluster, id)| (MemberId(id), self.id(cluster)));
-        let search = Search::new(&inputs, owner, None);
+        let leased = LastRun {
+            cluster: None,
+            replaced_id: member.listed[OUTDATED]
+                .filter(|_| member.must_join && self.without != Without::LeasedId)
+                .map(MemberId),
+        };
+        let search = Search::new(&inputs, owner, leased);
         let responses: Vec<_> = responders
             .iter()
-            .filter_map(|it| self.response(*it, &search))
+            .filter_map(|it| self.response(*it, at, &search))
             .collect();
         let has_quorum = responses
             .iter()
@@ -276,7 +287,8 @@ impl State {
                 continue;
             }
             // The members after the second are symmetric to it.
-            if self.may_lose_volume && at < 2 {
+            let is_exempt = self.scenario == Scenario::JointRecovery && !member.must_join;
+            if self.may_lose_volume && at < 2 && !is_exempt {
                 next.push(Self {
                     may_lose_volume: false,
                     ..with(
@@ -326,6 +338,7 @@ fn members_join_exactly_the_rightful_cluster() {
     for scenario in [
         recovery(true),
         recovery(false),
+        Scenario::JointRecovery,
         Scenario::Move,
         Scenario::RestoredSource,
     ] {
@@ -351,6 +364,11 @@ fn disabling_a_guard_causes_a_violation() {
             "a member joins the outdated",
         ),
         (Without::OwnLease, recovery, "a member joins the outdated"),
+        (
+            Without::LeasedId,
+            Scenario::JointRecovery,
+            "a member joins the outdated",
+        ),
         (Without::OwnLease, Scenario::Move, "a second cluster"),
         (Without::Mark, Scenario::Move, "a second cluster"),
         (Without::UnknownMember, Scenario::Move, "a retired member"),
