@@ -4,6 +4,8 @@
 //! can finish the move, delete the target in the foreground, abandon and recreate it, or stop the source. GitOps always
 //! restores the source's replicas, and can recreate the source. The decisions about roles, budgets, removals, member
 //! start and recovery are the real ones. A recovery is one step here; its own tests interleave its phases.
+//!
+//! The operator can be killed between the writes of a reconcile, and one search runs with unreachable backup stores.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -70,6 +72,14 @@ struct Move<const N: usize> {
     is_announced: bool,
     is_observed: bool,
     is_retired: bool,
+    stores: Stores,
+}
+
+/// Whether the sidecars reach their backup stores. A recovery tests the stores, so it always waits for them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+enum Stores {
+    Reachable,
+    Unreachable,
 }
 
 impl<const N: usize> Move<N> {
@@ -90,6 +100,7 @@ impl<const N: usize> Move<N> {
             is_announced: false,
             is_observed: false,
             is_retired: false,
+            stores: Stores::Reachable,
         }
     }
 
@@ -173,6 +184,13 @@ impl<const N: usize> Move<N> {
         }
         if !reached {
             inputs.cluster = Cluster::Silent;
+        }
+        if self.stores == Stores::Unreachable {
+            // The snapshot Leases stand in for the store where the decision accepts them.
+            inputs.store = start::Store::Recorded(Revision::FIRST);
+            if start::decide(&inputs) == Err(start::Probe::Store) {
+                inputs.store = start::Store::Unknown(String::new());
+            }
         }
         let decision = start::decide(&inputs).map_err(|_| "the model lacks an input")?;
         if let Decision::Do(Action::Begin | Action::Restore) = decision {
@@ -301,6 +319,24 @@ impl<const N: usize> Move<N> {
             Step::Wait(_) | Step::TakeSnapshot | Step::Compare => {}
         }
         Ok(self)
+    }
+
+    /// Returns the states in which a killed operator has written the Leases, but nothing that follows them.
+    fn interrupted_reconciles(self) -> Result<[Self; 2], Fault> {
+        let (source, target) = (self.reconcile_source(), self.reconcile_target()?);
+        let without_role = Self {
+            is_announced: source.is_announced,
+            is_retired: source.is_retired,
+            ..self
+        };
+        let mut without_removal = Self {
+            is_announced: target.is_announced,
+            ..self
+        };
+        for at in self.target() {
+            without_removal.model.members[at].is_leaving = target.model.members[at].is_leaving;
+        }
+        Ok([without_role, without_removal])
     }
 
     /// Runs a recovery of the source, if too few voters have data for a quorum.
@@ -439,6 +475,7 @@ impl<const N: usize> Move<N> {
         self.check_evictions()?;
         self.check_ends_without_repair()?;
         let mut next = self.requests()?;
+        next.extend(self.interrupted_reconciles()?);
         next.extend([
             self.reconcile_source(),
             self.reconcile_target()?,
@@ -494,7 +531,10 @@ impl<const N: usize> Move<N> {
 
 /// Explores all states. Returns their number, or the first violation.
 fn search<const N: usize>(sources: usize, without: Option<Guard>) -> Result<usize, String> {
-    let start = Move::<N>::new(sources, without);
+    search_from(Move::<N>::new(sources, without))
+}
+
+fn search_from<const N: usize>(start: Move<N>) -> Result<usize, String> {
     let (mut seen, mut todo, mut converging) = (
         HashSet::from([start]),
         VecDeque::from([start]),
@@ -523,6 +563,17 @@ fn a_move_keeps_one_cluster_with_all_writes_and_always_ends() {
     ];
     println!("{states:#?}");
     assert!(states.into_iter().all(|it| it.unwrap() > 100));
+}
+
+#[test]
+fn a_move_ends_while_the_backup_stores_are_unreachable() {
+    for sources in [1, 3] {
+        let start = Move::<4> {
+            stores: Stores::Unreachable,
+            ..Move::new(sources, None)
+        };
+        assert!(search_from(start).unwrap() > 100);
+    }
 }
 
 #[test]
