@@ -10,7 +10,7 @@ use kube::api::ApiResource;
 use serde_json::json;
 
 use super::reconcile::Reconcile;
-use super::scale_in::scaling_reason;
+use super::scale_out::scaling_reason;
 use crate::clock::now;
 use crate::operator::request::ApiError;
 

@@ -16,7 +16,7 @@ use super::members::Clients;
 use super::progress::{Progress, WaitingFor};
 use super::reconcile::Reconcile;
 use super::report::Reported;
-use super::scale_in::scaling_reason;
+use super::scale_out::scaling_reason;
 use crate::clock::now;
 use crate::operator::object_key::ObjectKey;
 use crate::operator::workqueue::Next;

@@ -4,7 +4,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow::{self, Break, Continue};
 
-use druid_core::api::conditions::{Kind, find};
 use druid_core::api::{self, MAX_MEMBERS};
 use druid_core::etcd::cluster::{Answer, Answered, DeepReads, Listed, Observation};
 use druid_core::etcd::member::{MemberId, MemberName};
@@ -24,6 +23,7 @@ use kube::api::ApiResource;
 
 use super::progress::Progress;
 use super::reconcile::{Reconcile, ReconcileError};
+use super::scale_out::scaling_reason;
 use crate::clock::now;
 use crate::etcd::observe::Members;
 use crate::operator::relay::MemberClient;
@@ -389,12 +389,6 @@ impl Reconcile<'_> {
         }
         Ok(apis.delete(lease).await?)
     }
-}
-
-/// Returns the reason of `ScaleOperationComplete` while that condition is false.
-pub(super) fn scaling_reason(etcd: &api::Etcd) -> Option<&str> {
-    let condition = find(etcd.status.as_ref()?, Kind::ScaleOperationComplete)?;
-    (condition.status == "False").then_some(condition.reason.as_str())
 }
 
 /// Returns whether a Lease marks its member as leaving or removed.

@@ -1,5 +1,7 @@
 //! Gathers the inputs of the decisions that keep the pods of new members out of the StatefulSet.
 
+use druid_core::api;
+use druid_core::api::conditions::{Kind, find};
 use druid_core::etcd::member_template::TemplateHash;
 use druid_core::operator::etcds::{
     DeferredScaleOut, EffectiveSpec, Placement, RevisionHistory, ScaleOutInputs, defer_scale_out,
@@ -8,10 +10,15 @@ use druid_core::operator::ops_task::replaced_member;
 
 use super::apis::Apis;
 use super::cluster_objects::{ClusterObjects, revision};
-use super::scale_in::scaling_reason;
 use crate::clock::now;
 use crate::operator::object_key::ObjectKey;
 use crate::operator::request::ApiError;
+
+/// Returns the reason of `ScaleOperationComplete` while that condition is false.
+pub(super) fn scaling_reason(etcd: &api::Etcd) -> Option<&str> {
+    let condition = find(etcd.status.as_ref()?, Kind::ScaleOperationComplete)?;
+    (condition.status == "False").then_some(condition.reason.as_str())
+}
 
 /// Returns whether the spec adds members to an existing cluster that has no source cluster, or has added members that
 /// are not ready yet.
