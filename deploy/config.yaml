@@ -17,6 +17,7 @@ data:
       compaction:
         enabled: true
       etcd:
+        backupVerificationSchedule: ""
         enableEtcdSpecAutoReconcile: true
       etcdCopyBackupsTask:
         enabled: true

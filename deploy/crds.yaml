@@ -492,6 +492,12 @@ spec:
                     - serverTLSSecretRef
                     - tlsCASecretRef
                     type: object
+                  verificationSchedule:
+                    description: |-
+                      Schedule of restore tests: a cron expression in UTC, an interval such as `@every 12h`, or `never`. Each Etcd
+                      starts its tests with a fixed delay of up to one hour. Default: the operator's
+                      `controllers.etcd.backupVerificationSchedule`.
+                    type: string
                   volumeMounts:
                     description: >-
                       Additional volume mounts of the sidecar container. Each must refer to a volume
@@ -3912,6 +3918,19 @@ spec:
                         minimum: 10.0
                         type: integer
                     type: object
+                  verifyBackup:
+                    description: "Runs a restore test: restores the latest snapshots to scratch space, and compares the result with the cluster."
+                    properties:
+                      takeFullSnapshot:
+                        description: "Whether to take a full snapshot first, and test that snapshot. Default: false."
+                        type: boolean
+                      timeoutSeconds:
+                        default: 3600
+                        description: Timeout of the task, in seconds.
+                        format: int32
+                        minimum: 10.0
+                        type: integer
+                    type: object
                 type: object
                 x-kubernetes-validations:
                 - message: config is immutable
@@ -4181,6 +4200,49 @@ spec:
                   timeline:
                     description: Timeline that the recovery or restore started.
                     type: string
+                  verification:
+                    description: Result of a restore test.
+                    properties:
+                      deltaSnapshots:
+                        description: Number of delta snapshots that were replayed.
+                        format: int64
+                        type: integer
+                      durationMilliseconds:
+                        description: Duration of the restore and the comparison, in milliseconds.
+                        format: int64
+                        type: integer
+                      fullSnapshot:
+                        description: Name of the full snapshot that was restored.
+                        type: string
+                      message:
+                        description: Human-readable description of the result.
+                        type: string
+                      method:
+                        description: |-
+                          `HashKV` compares the keys and their history. `Range` compares the keys only, and is used if the backup is
+                          compacted further than the cluster.
+                        type: string
+                      reason:
+                        description: "Why the test was inconclusive: `Compacted`, `NoSpace`, `Unsupported` or `Unavailable`."
+                        type: string
+                      revision:
+                        description: Revision at which the backup was compared with the cluster.
+                        format: int64
+                        type: integer
+                      verdict:
+                        description: |-
+                          `Verified`: the restored data equals the cluster's. `Mismatch`: the restored data differs. `NotRestorable`: a
+                          snapshot is corrupt or missing. `Inconclusive`: no comparison was possible.
+                        enum:
+                        - Verified
+                        - Mismatch
+                        - NotRestorable
+                        - Inconclusive
+                        type: string
+                    required:
+                    - message
+                    - verdict
+                    type: object
                 type: object
               startedAt:
                 description: Time at which the task entered the state `InProgress`.

@@ -33,7 +33,7 @@ spec:
         app.kubernetes.io/name: druid
       annotations:
         # The operator reads its configuration only at startup, so a change must replace the pod.
-        checksum/config: fcd4b048477f66dcac133f740ddce8001477fb4ea9eaf85b99ff22190760719f
+        checksum/config: e038244048b412abd50c5b8840d991c47247d60de2c61ffcac251ac98be4becd
     spec:
       serviceAccountName: "druid"
       # Enough to stop the controllers, release the Lease and finish open requests.

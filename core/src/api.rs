@@ -42,6 +42,6 @@ pub use ops_task::{
     EtcdOpsTask, EtcdOpsTaskConfig, EtcdOpsTaskSpec, EtcdOpsTaskStatus, InvalidConfigAnnotation,
     OnDemandMaintenance, OnDemandSnapshot, OnDemandSnapshotCompaction, RecoverFromQuorumLoss,
     RecoveryTimeouts, ReplaceMember, ReplacementResult, RestoreConfig, RestoreResult, RotateCa,
-    TaskMember, TaskOperation, TaskResult, TaskSnapshot,
+    TaskMember, TaskOperation, TaskResult, TaskSnapshot, VerificationResult, VerifyBackup,
 };
 pub use time::Time;

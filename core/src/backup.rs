@@ -29,9 +29,11 @@ pub mod point;
 pub mod replay;
 pub mod restorable;
 pub mod retention;
+pub mod rpo;
 pub mod snapshotter;
 pub mod timeline;
 mod timeline_id;
+pub mod verification;
 pub mod versions;
 pub mod writer;
 

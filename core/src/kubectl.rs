@@ -28,6 +28,7 @@ pub mod takeover;
 mod target;
 mod task;
 mod tasks;
+mod verification;
 mod version;
 
 pub use ca_rotation::ca_rotation_task;
@@ -52,4 +53,5 @@ pub use target::{
 };
 pub use task::TaskSummary;
 pub use tasks::{TaskChanges, TaskRow, tasks};
+pub use verification::verification_task;
 pub use version::Build;

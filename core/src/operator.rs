@@ -26,6 +26,7 @@ pub mod rollout;
 pub mod secrets;
 pub mod status;
 pub mod tls;
+pub mod verification;
 pub mod webhook;
 
 pub use config::{Config, ConfigErrors, LoadedConfig};

@@ -1098,6 +1098,12 @@ fn false_conditions_are_findings() {
             "get etcd",
         ),
         (
+            "BackupVerified",
+            "differs",
+            "RestoreTestFailed",
+            "verify main -n shoot --full --wait",
+        ),
+        (
             "DatabaseSpaceAvailable",
             "full",
             "DatabaseFull",

@@ -160,13 +160,14 @@ const OTHERWISE: [&str; 5] = [
 ];
 
 /// Intended additions to etcd-druid's CRD.
-const MORE: [&str; 21] = [
+const MORE: [&str; 22] = [
     "Etcd required ",
     ".sseKMSKeyID",
     "Etcd.spec.backup.encryption",
     "Etcd.spec.backup.secondaryS",
     "EtcdCopyBackupsTask.spec.encryption",
     "Etcd.spec.backup.restoreWindow",
+    "Etcd.spec.backup.verificationSchedule",
     "Etcd.spec.bootstrap",
     "Etcd.spec.etcd.config",
     "Etcd.spec.maintenance",

@@ -28,6 +28,7 @@ mod takeover;
 mod task;
 mod tasks;
 mod upgrade;
+mod verify;
 mod version;
 mod watch;
 
@@ -146,6 +147,7 @@ async fn dispatch(args: Args) -> Result<ExitCode, KubectlError> {
         Command::Recover(recover) => recover::run(&cluster, recover).await?,
         Command::Restore(restore) => restore::run(&cluster, restore).await?,
         Command::RotateCa(rotate) => rotate_ca::run(&cluster, rotate).await?,
+        Command::Verify(args) => verify::run(&cluster, args).await?,
         Command::Tasks(tasks) => return tasks::run(&cluster, tasks).await,
         Command::Upgrade { command } => match command {
             UpgradeCommand::Status(status) => return upgrade::status(&cluster, status).await,

@@ -227,6 +227,7 @@ pub(crate) async fn serve(args: &Args) -> Result<ExitCode, ServerError> {
     let (refresh, refresh_requests) = Refresh::channel();
     let follow = LeaderWatch {
         refresh_requests,
+        snapshots: snapshots.clone(),
         clients: Arc::clone(&shared.clients),
         metrics: shared.metrics.clone(),
         initialization: Arc::clone(&initialization),

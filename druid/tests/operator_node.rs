@@ -22,4 +22,5 @@ mod scaling;
 mod space;
 mod tasks;
 mod tls;
+mod verification;
 mod volumes;

@@ -12,6 +12,7 @@ pub enum Kind {
     AllMembersUpdated,
     BackupHistoryConsistent,
     BackupReady,
+    BackupVerified,
     Bootstrapped,
     ClusterIdMismatch,
     ClusterShared,
@@ -39,11 +40,12 @@ pub(crate) const BY_STATUS: [Kind; 6] = [
 ];
 
 impl Kind {
-    pub const ALL: [Self; 17] = [
+    pub const ALL: [Self; 18] = [
         Self::AllMembersReady,
         Self::AllMembersUpdated,
         Self::BackupHistoryConsistent,
         Self::BackupReady,
+        Self::BackupVerified,
         Self::Bootstrapped,
         Self::BootstrappedWithExistingCluster,
         Self::ClusterIdMismatch,
@@ -66,6 +68,7 @@ impl Kind {
             Self::AllMembersUpdated => "AllMembersUpdated",
             Self::BackupHistoryConsistent => "BackupHistoryConsistent",
             Self::BackupReady => "BackupReady",
+            Self::BackupVerified => "BackupVerified",
             Self::Bootstrapped => "Bootstrapped",
             Self::BootstrappedWithExistingCluster => "BootstrappedWithExistingCluster",
             Self::ClusterIdMismatch => "ClusterIDMismatch",
@@ -93,6 +96,9 @@ impl Kind {
                 "the cluster alone continues the history in its backup store; absent until the first conflict"
             }
             Self::BackupReady => "snapshots are taken on schedule",
+            Self::BackupVerified => {
+                "the last restore test found the backup equal to the cluster; absent until the first test"
+            }
             Self::Bootstrapped => {
                 "the backup in `spec.bootstrap` was restored, and all members have started"
             }

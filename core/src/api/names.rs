@@ -55,6 +55,8 @@ pub const TASK_CONFIG: &str = "druid.gardener.cloud/task-config";
 pub const MAINTENANCE: &str = "druid.gardener.cloud/maintenance";
 /// Annotation of an Etcd: `spec.backup.encryption` as JSON, for CRDs that prune that field.
 pub const BACKUP_ENCRYPTION: &str = "druid.gardener.cloud/backup-encryption";
+/// Annotation of an Etcd: `spec.backup.verificationSchedule`, for CRDs that prune that field.
+pub const VERIFICATION_SCHEDULE: &str = "druid.gardener.cloud/verification-schedule";
 
 /// Annotation of an `EtcdCopyBackupsTask`: the value `true` allows the copy although the target has backups that the
 /// source never had, which may be lost.

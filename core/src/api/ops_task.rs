@@ -7,6 +7,7 @@
 mod pruning;
 mod replace;
 mod restore;
+mod verify;
 
 use kube_derive::CustomResource;
 use schemars::JsonSchema;
@@ -15,6 +16,7 @@ use serde::{Deserialize, Serialize};
 pub use pruning::InvalidConfigAnnotation;
 pub use replace::{ReplaceMember, ReplacementResult};
 pub use restore::{RestoreConfig, RestoreResult};
+pub use verify::{VerificationResult, VerifyBackup};
 
 use super::common::LastError;
 use super::number::Int32;
@@ -98,6 +100,9 @@ pub struct EtcdOpsTaskConfig {
     /// Replaces the CAs of `spec.tls.managed`.
     #[serde(rename = "rotateCA", skip_serializing_if = "Option::is_none")]
     pub rotate_ca: Option<RotateCa>,
+    /// Runs a restore test: restores the latest snapshots to scratch space, and compares the result with the cluster.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub verify_backup: Option<VerifyBackup>,
 }
 
 /// Takes a snapshot.
@@ -373,6 +378,9 @@ pub struct TaskResult {
     /// Member that the task replaces.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub replacement: Option<Box<ReplacementResult>>,
+    /// Result of a restore test.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub verification: Option<Box<VerificationResult>>,
 }
 
 /// A member that was defragmented.

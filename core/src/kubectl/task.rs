@@ -53,6 +53,9 @@ impl TaskSummary {
                 if let Some(restore) = &result.restore {
                     return Self::Succeeded(restored(restore, &result));
                 }
+                if let Some(verification) = &result.verification {
+                    return Self::Succeeded(verification.lines().into_iter().collect());
+                }
                 Self::Succeeded(match (&result.snapshot, &result.members) {
                     (Some(snapshot), _) => taken(snapshot),
                     (None, Some(members)) => {

@@ -35,6 +35,8 @@ pub struct Config {
     pub webhook_server: WebhookServer,
     pub metrics: Listen,
     pub etcd: EtcdController,
+    /// The schedule of restore tests for Etcds that specify none.
+    pub verification_schedule: Option<String>,
     /// The order of upgrades across Etcds; `None` means first come, first served.
     pub rollout: Option<Policy>,
     /// `None` disables snapshot compaction.

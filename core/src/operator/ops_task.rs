@@ -27,6 +27,7 @@ mod task;
 #[cfg(test)]
 mod tests;
 mod unsupported;
+mod verification;
 
 use jiff::{SignedDuration, Timestamp};
 
@@ -55,6 +56,7 @@ pub use recovery_blocker::RecoveryBlocker;
 pub use status::TaskEvent;
 pub use task::{Kind, Operation, Owner, Purpose, Stage, State, Task};
 pub use unsupported::Unsupported;
+pub use verification::{parse_verification, require_verified};
 
 use crate::api::{EtcdOpsTaskStatus, TaskResult};
 use crate::backoff::Backoff;
@@ -397,6 +399,9 @@ impl Round<'_> {
                 requeue_at: Some(later(self.now, REQUEUE_INTERVAL)),
                 ..self.write(&Change::awaiting_rolling_update())
             });
+        }
+        if cluster.rolling && matches!(operation.kind, Kind::Verification { .. }) {
+            return Some(self.reject_or_fail(&TaskFailure::Rolling));
         }
         Some(self.next_attempt(operation.clone(), cluster, started, failed))
     }

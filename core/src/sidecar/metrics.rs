@@ -60,6 +60,10 @@ pub enum Gauge {
     IsLearner,
     /// Seconds since the latest state that is backed up. Omitted if unknown.
     CoveredAge,
+    /// Seconds since the oldest write that is not backed up. Omitted on a follower.
+    Rpo,
+    /// The value of [`Self::Rpo`] above which the backups are late.
+    RpoLimit,
     /// 1 while the backups are on schedule. Omitted without a backup store.
     Healthy,
 }
@@ -332,6 +336,16 @@ impl Gauge {
             Self::CoveredAge => (
                 "druid_backup_covered_age_seconds",
                 "Age in seconds of the latest etcd state that is backed up.",
+                None,
+            ),
+            Self::Rpo => (
+                "druid_backup_rpo_seconds",
+                "Age in seconds of the oldest acknowledged write that is not in the backup store; 0 if there is none.",
+                None,
+            ),
+            Self::RpoLimit => (
+                "druid_backup_rpo_limit_seconds",
+                "Highest value of druid_backup_rpo_seconds that the snapshot settings explain.",
                 None,
             ),
             Self::Healthy => (

@@ -200,6 +200,9 @@ fn replacement() -> Vec<TaskFailure> {
         TaskFailure::ReplacementFailed(ReplacementBlocker::TimedOut(text("pod main-1 to get a node and a volume"))),
         TaskFailure::CaRotationRefused(text("the Etcd does not use spec.tls.managed; rotate your own CAs in their Secrets (docs/tls.md)")),
         TaskFailure::CaRotationFailed(text("the Etcd is hibernated; fix the cause, and create a new task, which continues the rotation")),
+        TaskFailure::BackupMismatch(text("the restored backup differs from the cluster at revision 42")),
+        TaskFailure::BackupNotRestorable(text("the backup store has no snapshot")),
+        TaskFailure::Inconclusive { cause: druid_core::backup::verification::Cause::Unavailable, why: text("the backup store does not respond") },
         TaskFailure::ReplacementStep { step: text("Deleting the PVC"), why: text("refused") },
     ]);
     all

@@ -79,7 +79,7 @@ pub(crate) struct CronSchedule {
 #[error("invalid --schedule {text:?}: {why}; use five cron fields, for example \"0 */1 * * *\"")]
 pub(crate) struct ScheduleError {
     text: String,
-    why: String,
+    pub(crate) why: String,
 }
 
 impl CronSchedule {

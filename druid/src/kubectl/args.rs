@@ -69,6 +69,7 @@ Exit codes: 0 no blockers; 1 a blocker was found, or a check could not run.")]
     Move(Box<MoveArgs>),
     Takeover(TakeoverArgs),
     Snapshot(SnapshotArgs),
+    Verify(VerifyArgs),
     Defrag(DefragArgs),
     Compact(CompactArgs),
     Replace(ReplaceArgs),
@@ -511,6 +512,29 @@ fn limit(text: &str) -> Result<GoDuration, String> {
         return Err("too short: the minimum is 10s".to_owned());
     }
     Ok(limit)
+}
+
+/// Run a restore test: check that the backup restores to the data of the cluster.
+///
+/// Creates an `EtcdOpsTask`. The leader's sidecar restores the latest snapshots to scratch space, and compares the result
+/// with its member at the same revision. If the test fails, the operator takes a full snapshot and tests it.
+#[derive(Clone, Debug, clap::Args)]
+#[command(after_long_help = "\
+Exit codes: 0 the task was created and, with --wait, has verified the backup; 1 otherwise.
+
+Examples:
+  kubectl druid verify main --wait")]
+pub(super) struct VerifyArgs {
+    #[command(flatten)]
+    pub(super) etcd: EtcdArg,
+    /// Take a full snapshot first, and test that snapshot.
+    #[arg(long)]
+    pub(super) full: bool,
+    /// The timeout of the task.
+    #[arg(long, default_value = "1h", value_name = "DURATION", value_parser = limit)]
+    pub(super) limit: GoDuration,
+    #[command(flatten)]
+    pub(super) waiting: Waiting,
 }
 
 /// Replace the CAs of an Etcd with managed certificates.

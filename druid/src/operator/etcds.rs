@@ -43,6 +43,7 @@ mod source;
 mod state;
 mod sync;
 mod tls;
+mod verification;
 mod wal_replay;
 mod watches;
 mod write_gap;
@@ -76,7 +77,7 @@ use cache::ReconcileCache;
 use in_sync::InSync;
 use network::Network;
 use rollout::Rollout;
-use watches::WatchedEtcd;
+use watches::{WatchedEtcd, WatchedTask};
 
 /// The source of Events. etcd-druid uses the same name.
 const CONTROLLER: &str = "etcd-controller";
@@ -89,6 +90,8 @@ const HEAD_START: Duration = Duration::from_secs(15);
 #[derive(Clone, Debug)]
 pub(crate) struct Settings {
     pub(crate) config: EtcdController,
+    /// The schedule of restore tests for Etcds that specify none.
+    pub(crate) verification_schedule: Option<String>,
     /// The order of upgrades.
     pub(crate) rollout: Option<Policy>,
     pub(crate) gates: Gates,
@@ -131,6 +134,9 @@ struct Context {
     /// Whether the Etcd CRD pruned the mirror of the operator's state from the last status that was written.
     status_is_pruned: AtomicBool,
     seen_nodes: Mutex<SeenNodes>,
+    verification_schedule: Option<String>,
+    /// Set once the tasks are watched.
+    tasks: OnceLock<Store<WatchedTask>>,
 }
 
 impl Context {
@@ -183,6 +189,8 @@ impl Context {
             queue,
             status_is_pruned: AtomicBool::new(false),
             seen_nodes: Mutex::default(),
+            verification_schedule: settings.verification_schedule,
+            tasks: OnceLock::new(),
         }
     }
 

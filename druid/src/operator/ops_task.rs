@@ -16,6 +16,7 @@ mod rotate_ca;
 mod running_tasks;
 #[cfg(test)]
 pub(super) mod tests;
+mod verify;
 mod watches;
 mod wind_up;
 

@@ -258,6 +258,7 @@ fn etcds_of(
 ) -> etcds::Settings {
     etcds::Settings {
         config: config.etcd,
+        verification_schedule: config.verification_schedule.clone(),
         rollout: config.rollout.clone(),
         gates: config.gates,
         images,

@@ -4,11 +4,14 @@ use std::path::{Path, PathBuf};
 
 use druid_core::operator::etcds::Releases;
 use druid_core::operator::images::{ImageVector, ImageVectorError};
+use druid_core::operator::verification::NEVER;
 use druid_core::operator::{Config, ConfigErrors, LoadedConfig};
 use serde_json::Value;
 use thiserror::Error;
 
 use super::args::Args;
+use crate::backup::schedule::CronSchedule;
+use crate::clock;
 
 /// The environment variable with the path of an image vector file.
 const IMAGES: &str = "IMAGEVECTOR_OVERWRITE";
@@ -37,6 +40,11 @@ pub(super) enum SettingsError {
     },
     #[error(transparent)]
     Config(#[from] ConfigErrors),
+    #[error(
+        "controllers.etcd.backupVerificationSchedule: invalid schedule {text:?} ({why}); use five cron fields, or an \
+         interval such as @every 12h"
+    )]
+    VerificationSchedule { text: String, why: String },
     #[error("{IMAGES} {}: {source}", path.display())]
     Images {
         path: PathBuf,
@@ -75,6 +83,15 @@ fn config(args: &Args) -> Result<LoadedConfig, SettingsError> {
         return Ok(flags.config()?);
     };
     let mut loaded = Config::read(yaml("--config", path)?)?;
+    let schedule = loaded.config.verification_schedule.as_ref();
+    if let Some(text) = schedule.filter(|it| it.trim() != NEVER) {
+        CronSchedule::parse(text, clock::now()).map_err(|error| {
+            SettingsError::VerificationSchedule {
+                text: text.clone(),
+                why: error.why,
+            }
+        })?;
+    }
     loaded.warnings.extend(flags.ignored_flag_warnings());
     Ok(loaded)
 }

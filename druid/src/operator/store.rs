@@ -123,6 +123,16 @@ impl<F: CachedObject> Store<F> {
         Some(all)
     }
 
+    /// Maps the objects that are cached so far.
+    pub(crate) fn filter_map<T>(&self, of: impl Fn(&ObjectKey, &F) -> Option<T>) -> Vec<T> {
+        let mut found = Vec::new();
+        for watch in &self.stores {
+            let objects = watch.read().unwrap_or_else(PoisonError::into_inner);
+            found.extend(objects.iter().filter_map(|(key, it)| of(key, it)));
+        }
+        found
+    }
+
     /// Waits until every watch has completed its initial list.
     pub(crate) async fn listed(&self) {
         let mut synced = self.synced.subscribe();

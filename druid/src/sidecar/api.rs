@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use druid_core::backup::verification;
 use druid_core::etcd::Revision;
 use druid_core::sidecar::caller::{Caller, allowed};
 use druid_core::sidecar::initialize::Mode;
@@ -91,7 +92,7 @@ impl Api {
                 Ok(yaml) => serve::reply(StatusCode::OK, "application/yaml", yaml),
                 Err(error) => serve::text(StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n")),
             },
-            "/metrics" => self.metrics(),
+            "/metrics" => self.metrics().await,
             "/member" => self.member().await,
             "/member/files" => self.member_files().await,
             delegate::HISTORY => self.history(query).await,
@@ -115,6 +116,7 @@ impl Api {
                 Some(target) => self.restorable(target).await,
                 None => serve::text(StatusCode::BAD_REQUEST, INVALID_TARGET),
             },
+            verification::ROUTE => self.restore_test().await,
             CAPACITY_ROUTE => to_response(self.capacity().await.map_err(NoSnapshot::Failed)),
             "/backup/access" => self.access().await,
             "/snapshot/latest" => self.latest(request).await,
@@ -174,6 +176,28 @@ impl Api {
                 .restorable(target, cluster.unwrap_or_default())
                 .await,
         )
+    }
+
+    /// Runs a restore test against the local member. Only the leader's sidecar knows what the store must contain.
+    async fn restore_test(&self) -> Answer {
+        let (Some(verifier), Some(snapshots)) = (&self.seed().store, &self.snapshots) else {
+            return serve::text(StatusCode::METHOD_NOT_ALLOWED, NO_STORE);
+        };
+        if !self.is_leader().await {
+            let why = "this member is not the leader; send the request to the leader's sidecar\n";
+            return serve::text(StatusCode::METHOD_NOT_ALLOWED, why);
+        }
+        let test = async {
+            let uploaded = snapshots.uploaded().await?;
+            let member = self
+                .seed()
+                .blocking(|it, _| Ok((it.cluster()?, it.capacity(0)?.database)));
+            let (cluster, database_bytes) = member.await.map_err(NoSnapshot::Failed)?;
+            verifier
+                .compare(self.clients.local(), cluster, database_bytes, uploaded)
+                .await
+        };
+        to_response(Box::pin(test).await)
     }
 
     async fn capacity(&self) -> Result<Value, String> {
@@ -244,11 +268,19 @@ impl Api {
         }
     }
 
-    fn metrics(&self) -> Answer {
+    async fn metrics(&self) -> Answer {
         if let Some(snapshots) = &self.snapshots {
+            // The RPO must include the writes since the last poll.
+            self.refresh.now().await;
+            let (rpo, limit) = snapshots.rpo();
             let health = snapshots.health();
             self.metrics.with(|it| {
                 it.set(Gauge::Healthy, if health.is_backed_up { 1.0 } else { 0.0 });
+                it.set(Gauge::RpoLimit, limit.as_secs_f64());
+                match rpo {
+                    Some(age) => it.set(Gauge::Rpo, age.as_secs_f64()),
+                    None => it.omit(Gauge::Rpo),
+                }
                 match health.age {
                     Some(age) => it.set(Gauge::CoveredAge, age),
                     None => it.omit(Gauge::CoveredAge),

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use druid_core::etcd::Revision;
 use druid_core::etcd::member::MemberId;
 use druid_core::sidecar::metrics::{Counter, Failure, Gauge, Work};
 use tokio::sync::watch;
@@ -11,6 +12,7 @@ use super::clients::Clients;
 use super::initialization::Initialization;
 use super::leadership::{Leadership, Refresh, RefreshRequests};
 use super::metrics::SharedMetrics;
+use super::parts::Snapshots;
 use crate::etcd::{Client, Error, Kind, MemberStatus};
 
 #[derive(Debug)]
@@ -19,6 +21,8 @@ pub(crate) struct LeaderWatch {
     pub(crate) metrics: SharedMetrics,
     pub(crate) initialization: Arc<Initialization>,
     pub(crate) refresh_requests: RefreshRequests,
+    /// Receives the member's revision, for the RPO metric.
+    pub(crate) snapshots: Option<Arc<dyn Snapshots>>,
     /// The poll interval.
     pub(crate) period: Duration,
     pub(crate) deadline: Duration,
@@ -86,7 +90,13 @@ impl LeaderWatch {
                 if status.learner {
                     self.promote(&client, &status).await;
                 }
-                leadership(&status)
+                let leadership = leadership(&status);
+                if let (Some(snapshots), Some(revision)) =
+                    (&self.snapshots, Revision::new(status.revision))
+                {
+                    snapshots.sample(revision, &leadership);
+                }
+                leadership
             }
         }
     }

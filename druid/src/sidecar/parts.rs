@@ -17,10 +17,12 @@ use druid_core::sidecar::continuity::LocalHistory;
 use druid_core::sidecar::initialize::{Data, OnDemand, Probe, Store, Volume};
 use druid_core::sidecar::recovery::{MemberData, Memory};
 use druid_core::sidecar::shared::VolumeRecord;
+use jiff::SignedDuration;
 use serde_json::Value;
 use thiserror::Error;
 use tokio::sync::watch;
 
+use super::leadership::Leadership;
 use super::leases::Progress;
 use crate::etcd::data_dir::inspect::MembershipHistory;
 
@@ -162,6 +164,12 @@ pub(crate) trait Snapshots: fmt::Debug + Send + Sync {
     /// Downloads and verifies a full snapshot.
     fn verify(&self, name: String) -> BoxFuture<'_, Result<Value, NoSnapshot>>;
     fn health(&self) -> BackupHealth;
+    /// Returns the revision up to which snapshots were uploaded.
+    fn uploaded(&self) -> BoxFuture<'_, Result<Revision, NoSnapshot>>;
+    /// Records the result of a poll of the local member.
+    fn sample(&self, revision: Revision, leadership: &Leadership);
+    /// Returns the age of the oldest write that is not stored, unless the member is a follower, and its limit.
+    fn rpo(&self) -> (Option<SignedDuration>, SignedDuration);
     /// Returns the timeline that this member writes as the leader.
     fn standing(&self) -> Option<Standing>;
     /// Subscribes to the state for the snapshot Leases.

@@ -5,8 +5,10 @@ use std::time::Duration;
 
 use druid_core::backup::listing::Object;
 use druid_core::backup::names::Prefix;
+use druid_core::backup::rpo::Rpo;
 use druid_core::backup::snapshotter::{Answer, Health, State};
 use druid_core::backup::timeline::{Standing, TimelineId};
+use druid_core::etcd::Revision;
 use druid_core::sidecar::snapshot::{self, describe, place};
 use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value, json};
@@ -30,6 +32,8 @@ pub(crate) struct Deadlines {
     pub(crate) quick: Duration,
     /// The final delta snapshot during shutdown.
     pub(crate) end: Duration,
+    /// The age of an unstored write above which the backups are late.
+    pub(crate) rpo: SignedDuration,
 }
 
 /// The snapshotter of this member.
@@ -45,6 +49,7 @@ pub(crate) struct MemberSnapshots {
     digests: Arc<Digests>,
     verifier: Verifier,
     task: Mutex<Option<JoinHandle<()>>>,
+    rpo: Mutex<Rpo>,
 }
 
 impl MemberSnapshots {
@@ -73,6 +78,7 @@ impl MemberSnapshots {
             digests,
             verifier,
             task: Mutex::new(Some(task)),
+            rpo: Mutex::default(),
         }
     }
 
@@ -168,6 +174,43 @@ impl parts::Snapshots for MemberSnapshots {
             says: state.health.to_string(),
             age: as_of.map(|it| age(it, clock::now())),
         }
+    }
+
+    fn uploaded(&self) -> BoxFuture<'_, Result<Revision, NoSnapshot>> {
+        Box::pin(async {
+            // The snapshotter lists the store again after an election, and after a delta snapshot on request.
+            let mut state = self.state.clone();
+            let known = async {
+                state
+                    .wait_for(|it| it.covered.is_some())
+                    .await
+                    .ok()?
+                    .covered
+            };
+            let known = tokio::time::timeout(self.deadlines.quick, known).await;
+            known.ok().flatten().ok_or_else(|| {
+                let health = self.health().says;
+                NoSnapshot::Failed(format!("the cluster has no stored snapshot yet ({health})"))
+            })
+        })
+    }
+
+    fn sample(&self, revision: Revision, leadership: &Leadership) {
+        let (mut rpo, now) = (
+            self.rpo.lock().unwrap_or_else(PoisonError::into_inner),
+            clock::now(),
+        );
+        rpo.sample(revision, now);
+        if *leadership != Leadership::Unknown {
+            rpo.set_leader(*leadership == Leadership::Leads, now);
+        }
+        rpo.set_stored(&self.state.borrow());
+    }
+
+    fn rpo(&self) -> (Option<SignedDuration>, SignedDuration) {
+        let mut rpo = self.rpo.lock().unwrap_or_else(PoisonError::into_inner);
+        rpo.set_stored(&self.state.borrow());
+        (rpo.age(clock::now()), self.deadlines.rpo)
     }
 
     fn progress(&self) -> watch::Receiver<Progress> {

@@ -4,6 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use druid_core::backup::retention::Policy;
+use druid_core::backup::rpo;
+use druid_core::backup::snapshotter::Schedule as _;
+use jiff::SignedDuration;
 use thiserror::Error;
 use tokio::task::JoinSet;
 
@@ -97,6 +100,7 @@ pub(super) fn services(
     }
     let collects = options.config.collection_period.is_some();
     let retention = collects.then_some(options.retention);
+    let rpo = rpo_limit(&options);
     let (handle, task) = start(options, etcd, store);
     tasks.spawn(snapshots::follow(handle.clone(), shared.leadership.clone()));
     tasks.spawn(snapshot_metrics::count(
@@ -108,6 +112,7 @@ pub(super) fn services(
         full: full_deadline(args),
         quick: args.etcd_connection_timeout.0,
         end,
+        rpo,
     };
     if args.secondary_backup_sync_enabled {
         // A misconfigured secondary store must not keep the member from starting.
@@ -150,6 +155,18 @@ pub(super) fn services(
 pub(crate) fn full_deadline(args: &Args) -> Duration {
     let snapshot = args.snapshots.etcd_snapshot_timeout.0;
     snapshot.max(args.etcd_connection_timeout.0)
+}
+
+fn rpo_limit(options: &Options) -> SignedDuration {
+    let timeout = options
+        .snapshot_timeout
+        .try_into()
+        .unwrap_or(SignedDuration::MAX);
+    rpo::limit(
+        options.config.delta_period,
+        options.schedule.window(),
+        timeout,
+    )
 }
 
 fn options(args: &Args, provider: Provider, location: &Location) -> Result<Options, StoredError> {

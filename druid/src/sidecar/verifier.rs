@@ -8,6 +8,8 @@ use druid_core::backup::names::Kind;
 use druid_core::backup::point::Target;
 use druid_core::backup::replay::Plan;
 use druid_core::backup::restorable::{BaseChoice, Loss};
+use druid_core::backup::verification::{ScratchBudget, Verdict};
+use druid_core::etcd::Revision;
 use druid_core::etcd::data_dir::ClusterId;
 use druid_core::sidecar::recovery::lineage::own_timeline;
 use druid_core::sidecar::recovery::test_restore::{PARTIAL, RestoreTarget};
@@ -20,7 +22,9 @@ use super::restorer::create_dir;
 use crate::backup::restore::database::{self, Replayed, RestoreError};
 use crate::backup::restore::read;
 use crate::backup::restore::source::Source;
+use crate::backup::restore::verification::RestoreTest;
 use crate::backup::store::location::Location;
+use crate::etcd::Client;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Verifier {
@@ -130,6 +134,42 @@ impl Verifier {
             }))
         })
         .await
+    }
+
+    /// Runs a restore test against `etcd`, whose database has `database_bytes`. The store must reach `uploaded`. If the
+    /// caller is canceled, the test stops.
+    pub(crate) async fn compare(
+        &self,
+        etcd: Client,
+        cluster: Option<ClusterId>,
+        database_bytes: u64,
+        uploaded: Revision,
+    ) -> Result<Value, NoSnapshot> {
+        let permit = Arc::clone(&self.permits).try_acquire_owned();
+        let permit = permit.map_err(|_| NoSnapshot::Busy)?;
+        create_dir(&self.spool).map_err(NoSnapshot::Failed)?;
+        let listing = self.location.listing().await;
+        let listing = listing.map_err(|it| NoSnapshot::Failed(it.to_string()))?;
+        let result = match own_timeline(listing.timelines(), self.writer.as_deref(), cluster) {
+            Err(error) => Verdict::NotRestorable.because(error),
+            Ok(timeline) => {
+                let test = RestoreTest {
+                    location: self.location.clone(),
+                    listing: listing.on(timeline),
+                    scratch: self.spool.clone(),
+                    budget: ScratchBudget::new(database_bytes),
+                    etcd,
+                    uploaded: Some(uploaded),
+                };
+                test.run(permit).await
+            }
+        };
+        tracing::info!(
+            verdict = result.verdict,
+            result = result.message,
+            "restore test finished"
+        );
+        Ok(json!(result))
     }
 
     /// Restores into an unnamed temporary file.

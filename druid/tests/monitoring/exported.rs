@@ -10,6 +10,7 @@ use druid_core::operator::compaction::{self, Conclusion, Failure, Outcome};
 use druid_core::operator::metrics::OperatorInfo;
 use druid_core::operator::ops_task::{self, State, Task, TaskFailure, TaskOutput};
 use druid_core::operator::status::metrics::{EtcdMetrics, EtcdSeries};
+use druid_core::operator::verification::Series;
 use druid_core::operator::webhook::metrics;
 use druid_core::sidecar::metrics::{Gauge, Metrics, Process};
 use druid_core::upgrade::StatusPhase;
@@ -96,13 +97,16 @@ pub(crate) fn operator_text() -> String {
         status.state = Some(state.word().to_owned());
         Task::of(&task)
     });
+    let mut restore_test = task;
+    restore_test.spec.config = serde_json::from_value(json!({ "verifyBackup": {} })).unwrap();
+    let present = present.into_iter().chain([Task::of(&restore_test)]);
     let mut webhook = metrics::WebhookMetrics::default();
     webhook.serves_until(now);
     let texts = [
         about.to_string(),
         etcds(now),
         tasks.to_string(),
-        ops_task::PresentTasks::from_iter(present).to_string(),
+        present.collect::<ops_task::PresentTasks>().to_string(),
         compactions(),
         webhook.to_string(),
     ];
@@ -151,7 +155,15 @@ fn etcds(now: Timestamp) -> String {
             metrics.set_etcd(
                 status_is,
                 name,
-                EtcdSeries::new(&status, 3).with_comparison(Some(now)),
+                EtcdSeries::new(&status, 3)
+                    .with_comparison(Some(now))
+                    .with_verification(Some(Series {
+                        verified_at: Some(now),
+                        failed_at: Some(now),
+                        failures: 1,
+                        milliseconds: Some(1),
+                        overdue_at: Some(now),
+                    })),
                 Some(certificates),
             );
         }
@@ -168,6 +180,8 @@ pub(crate) fn sidecar_text() -> String {
     let mut metrics = Metrics::default();
     metrics.set(Gauge::Healthy, 1.0);
     metrics.set(Gauge::CoveredAge, 1.0);
+    metrics.set(Gauge::Rpo, 1.0);
+    metrics.set(Gauge::RpoLimit, 300.0);
     for succeeded in [true, false] {
         metrics.defragmented("http://a:2379", succeeded, Duration::ZERO);
     }

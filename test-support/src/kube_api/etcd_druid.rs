@@ -3,12 +3,13 @@
 use serde_json::{Value, json};
 
 /// The fields that only druid's CRDs have, by kind.
-const OWN_FIELDS: [(&str, &str); 20] = [
+const OWN_FIELDS: [(&str, &str); 22] = [
     ("Etcd", "spec.backup.encryption"),
     ("Etcd", "spec.backup.secondaryStore"),
     ("Etcd", "spec.backup.secondarySyncPeriod"),
     ("Etcd", "spec.backup.store.sseKMSKeyID"),
     ("Etcd", "spec.backup.restoreWindow"),
+    ("Etcd", "spec.backup.verificationSchedule"),
     ("Etcd", "spec.bootstrap"),
     ("Etcd", "spec.etcd.additionalAdvertisedURLs"),
     ("Etcd", "spec.imagePullSecrets"),
@@ -22,6 +23,7 @@ const OWN_FIELDS: [(&str, &str); 20] = [
     ("EtcdOpsTask", "spec.config.onDemandSnapshotCompaction"),
     ("EtcdOpsTask", "spec.config.recoverFromQuorumLoss"),
     ("EtcdOpsTask", "spec.config.restore"),
+    ("EtcdOpsTask", "spec.config.verifyBackup"),
     ("EtcdOpsTask", "status.failedAttempts"),
     ("EtcdOpsTask", "status.result"),
 ];

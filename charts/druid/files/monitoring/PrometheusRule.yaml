@@ -171,6 +171,72 @@ groups:
         cause if it fails. If the snapshot never starts, check the sidecar logs: `kubectl logs -n
         {{ $labels.etcd_namespace }} -c backup-restore -l app.kubernetes.io/part-of={{ $labels.etcd }} --prefix`.
 
+  - alert: EtcdBackupRPOExceeded
+    expr: >-
+      max by (etcd_namespace, etcd) (druid_backup_rpo_seconds)
+      > max by (etcd_namespace, etcd) (druid_backup_rpo_limit_seconds)
+    for: 5m
+    labels:
+      severity: warning
+    annotations:
+      summary: >-
+        Writes to Etcd {{ $labels.etcd_namespace }}/{{ $labels.etcd }} do not reach the backup store in time
+      description: >-
+        The oldest acknowledged write that is not in the backup store is older than the snapshot settings explain. A
+        restore would lose that write and all later ones.
+      runbook: >-
+        Run `kubectl druid snapshot {{ $labels.etcd }} -n {{ $labels.etcd_namespace }} --full --wait`, which stores the
+        writes or reports the error. Then check the log of the leader's sidecar.
+
+  - alert: EtcdBackupNotVerified
+    expr: >-
+      max by (etcd_namespace, etcd) (druid_etcd_condition{type="BackupVerified",status="False"}) == 1
+    for: 30m
+    labels:
+      severity: critical
+    annotations:
+      summary: >-
+        The backup of Etcd {{ $labels.etcd_namespace }}/{{ $labels.etcd }} fails its restore test
+      description: >-
+        The backup is not restorable, or differs from the cluster, and no new full snapshot has passed the test yet.
+      runbook: >-
+        Run `kubectl druid doctor {{ $labels.etcd }} -n {{ $labels.etcd_namespace }}`, which names the cause. Then take
+        and test a full snapshot with `kubectl druid verify {{ $labels.etcd }} -n {{ $labels.etcd_namespace }} --full
+        --wait`.
+
+  - alert: EtcdRestoreTestFailed
+    expr: >-
+      time() - max by (etcd_namespace, etcd) (druid_backup_verification_failure_timestamp_seconds) < 24 * 3600
+      and on (etcd_namespace, etcd) max by (etcd_namespace, etcd) (druid_etcd_members) > 0
+    for: 1m
+    labels:
+      severity: warning
+    annotations:
+      summary: >-
+        A restore test of Etcd {{ $labels.etcd_namespace }}/{{ $labels.etcd }} failed within the last 24 hours
+      description: >-
+        A backup was not restorable, or differed from the cluster. The operator takes a new full snapshot, but the
+        earlier snapshots may still be bad.
+      runbook: >-
+        Read the condition BackupVerified and the Events with `kubectl describe etcd {{ $labels.etcd }} -n
+        {{ $labels.etcd_namespace }}`. Find out what has changed or deleted snapshots in the backup store.
+
+  - alert: EtcdRestoreTestOverdue
+    expr: >-
+      max by (etcd_namespace, etcd) (druid_backup_verification_overdue_timestamp_seconds) < time()
+    for: 1h
+    labels:
+      severity: warning
+    annotations:
+      summary: >-
+        The last successful restore test of Etcd {{ $labels.etcd_namespace }}/{{ $labels.etcd }} is too old
+      description: >-
+        Two scheduled times have passed without a successful test. The tests fail, are inconclusive, or wait for an
+        upgrade or for unready members.
+      runbook: >-
+        Run `kubectl druid verify {{ $labels.etcd }} -n {{ $labels.etcd_namespace }} --wait`, which verifies the backup
+        or reports the cause.
+
   - alert: EtcdBackupHistoryConflict
     expr: >-
       max by (etcd_namespace, etcd) (druid_etcd_condition{type="BackupHistoryConsistent",status="False"}) == 1
@@ -209,7 +275,7 @@ groups:
   rules:
   - alert: EtcdTaskFailed
     expr: >-
-      max by (etcd_namespace, etcd, type, state) (etcddruid_operator_tasks{state="Failed"}) > 0
+      max by (etcd_namespace, etcd, type, state) (etcddruid_operator_tasks{state="Failed",type!="verifyBackup"}) > 0
       and on (etcd_namespace, etcd) max by (etcd_namespace, etcd) (druid_etcd_members) > 0
     for: 1m
     labels:

@@ -86,6 +86,11 @@ pub struct Backup {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("pattern" = DURATION))]
     pub restore_window: Option<String>,
+    /// Schedule of restore tests: a cron expression in UTC, an interval such as `@every 12h`, or `never`. Each Etcd
+    /// starts its tests with a fixed delay of up to one hour. Default: the operator's
+    /// `controllers.etcd.backupVerificationSchedule`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub verification_schedule: Option<String>,
     /// Compression of snapshots.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub compression: Option<Compression>,

@@ -92,6 +92,12 @@ pub enum Finding {
     /// The database is full, and automatic maintenance has not freed enough space.
     #[error("{0}")]
     DatabaseFull(String),
+    /// A restore test found the backup corrupt or different from the cluster.
+    #[error("a restore test failed: {0}")]
+    RestoreTestFailed(String),
+    /// The last restore test could not compare the backup with the cluster.
+    #[error("the last restore test was inconclusive: {0}")]
+    RestoreTestInconclusive(String),
     /// Members belong to different clusters.
     #[error("members belong to different clusters: {0}")]
     ClusterIdMismatch(String),
@@ -328,6 +334,8 @@ impl Finding {
             Self::Corrupt => "AlarmCorrupt",
             Self::DataDiverged { .. } => "DataDiverged",
             Self::DatabaseFull(_) => "DatabaseFull",
+            Self::RestoreTestFailed(_) => "RestoreTestFailed",
+            Self::RestoreTestInconclusive(_) => "RestoreTestInconclusive",
             Self::TlsHandshakeFailed(_) => "TLSHandshakeFailed",
             Self::ClusterIdMismatch(_) => "ClusterIDMismatch",
             Self::NoSpace => "AlarmNoSpace",
@@ -401,6 +409,7 @@ impl Finding {
             | Self::Corrupt
             | Self::DataDiverged { .. }
             | Self::DatabaseFull(_)
+            | Self::RestoreTestFailed(_)
             | Self::TlsHandshakeFailed(_)
             | Self::ClusterIdMismatch(_)
             | Self::NoSpace
@@ -412,6 +421,7 @@ impl Finding {
             | Self::NearQuota { .. } => Severity::Critical,
             Self::MemberDown { .. }
             | Self::JoinBlocked { .. }
+            | Self::RestoreTestInconclusive(_)
             | Self::LocalStoreOnSeveralNodes
             | Self::BackupHistoryConflict(_)
             | Self::UnknownAlarm

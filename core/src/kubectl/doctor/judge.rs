@@ -208,6 +208,17 @@ impl Judge {
         if let Some((says, how)) = failed(Kind::DatabaseSpaceAvailable) {
             self.add(Finding::DatabaseFull(says), how);
         }
+        if let Some((says, how)) = failed(Kind::BackupVerified) {
+            self.add(Finding::RestoreTestFailed(says), how);
+        }
+        let verified = conditions::find(status, Kind::BackupVerified);
+        if let Some(condition) = verified.filter(|it| it.status == "Unknown") {
+            let how = EvidenceSource::condition(Kind::BackupVerified, condition);
+            self.add(
+                Finding::RestoreTestInconclusive(condition.message.clone()),
+                how,
+            );
+        }
     }
 
     fn cluster(&mut self, status: &EtcdStatus, report: &Report) {

@@ -207,6 +207,7 @@ impl Target<'_> {
             "onDemandSnapshot" => Some(self.druid("snapshot", "--full --wait")),
             "onDemandSnapshotCompaction" => Some(self.druid("snapshot", "--compacted --wait")),
             "rotateCA" => Some(self.druid("rotate-ca", "--wait")),
+            "verifyBackup" => Some(self.druid("verify", "--wait")),
             "recoverFromQuorumLoss" => Some(self.druid("recover", "--confirm --wait")),
             _ => maintenance.map(|it| self.maintenance(it)),
         };
@@ -324,6 +325,8 @@ impl Finding {
             Self::SecretMissing(secret) => of.secret(secret),
             Self::BackupOld { quorate: true, .. } => of.snapshot("take a full snapshot now"),
             Self::BackupOld { quorate: false, .. } => of.snapshot("take a full snapshot as soon as quorum is restored"),
+            Self::RestoreTestFailed(_) => vec![run("take a full snapshot and test it", of.druid("verify", "--full --wait"))],
+            Self::RestoreTestInconclusive(_) => vec![run("fix the cause, then repeat the test", of.druid("verify", "--wait"))],
             Self::BackupHistoryConflict(_) => vec![only(HISTORY_CONFLICT_REMEDY)],
             Self::MemberDown { pod, is_replaceable, .. } => of.member_down(pod, *is_replaceable),
             Self::JoinBlocked { blocker, .. } => vec![of.replace("start that pod, or replace its member", blocker)],

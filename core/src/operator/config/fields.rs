@@ -25,7 +25,7 @@ const fn without_default(path: &'static str, what: &'static str) -> Field {
 }
 
 /// Sorted by path. A test compares this list with the fields that are read.
-pub const FIELDS: [Field; 53] = [
+pub const FIELDS: [Field; 54] = [
     without_default(
         "clientConnection.acceptContentTypes",
         "Ignored: the operator always uses JSON.",
@@ -78,6 +78,11 @@ pub const FIELDS: [Field; 53] = [
         "controllers.disableLeaseCache",
         "false",
         "Ignored: the operator caches only the Lease fields that it needs.",
+    ),
+    without_default(
+        "controllers.etcd.backupVerificationSchedule",
+        "The schedule of restore tests, such as `0 3 * * *`, for Etcds that have a backup store and do not set \
+         `spec.backup.verificationSchedule`. If unset, those Etcds have no scheduled tests.",
     ),
     field(
         "controllers.etcd.concurrentSyncs",

@@ -27,7 +27,7 @@ pub(super) fn config(root: &mut Section, notes: &mut Notes) -> Config {
     let mut controllers = root.section("controllers", notes);
     // This field has no effect, but is still read so that existing files remain valid.
     controllers.flag("disableLeaseCache", notes);
-    let etcd = etcd(&mut controllers, notes);
+    let (etcd, verification_schedule) = etcd(&mut controllers, notes);
     let compaction = compaction(&mut controllers, notes);
     let mut copy = controllers.section("etcdCopyBackupsTask", notes);
     let copies = copy.flag("enabled", notes);
@@ -53,6 +53,7 @@ pub(super) fn config(root: &mut Section, notes: &mut Notes) -> Config {
         webhook_server,
         metrics,
         etcd,
+        verification_schedule,
         rollout: rollout(root, notes),
         compaction,
         copy_task_workers: copies.then_some(copy_task_workers),
@@ -172,7 +173,8 @@ fn servers(root: &mut Section, notes: &mut Notes) -> (WebhookServer, Listen) {
     (webhook, served)
 }
 
-fn etcd(controllers: &mut Section, notes: &mut Notes) -> EtcdController {
+/// Also returns the default schedule of restore tests.
+fn etcd(controllers: &mut Section, notes: &mut Notes) -> (EtcdController, Option<String>) {
     let mut etcd = controllers.section("etcd", notes);
     let mut member = etcd.section("etcdMember", notes);
     let default = Thresholds::default();
@@ -194,8 +196,9 @@ fn etcd(controllers: &mut Section, notes: &mut Notes) -> EtcdController {
         snapshot_before_hibernation: etcd.flag("snapshotBeforeHibernation", notes),
     };
     etcd.duration("etcdStatusSyncPeriod", seconds(15), notes);
+    let schedule = etcd.text("backupVerificationSchedule", notes);
     etcd.end(notes);
-    read
+    (read, schedule)
 }
 
 fn image_pull_secrets(root: &mut Section, notes: &mut Notes) -> Vec<LocalObjectReference> {

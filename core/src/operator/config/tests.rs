@@ -69,6 +69,7 @@ fn defaults_match_etcd_druid() {
             etcd_version: None,
             snapshot_before_hibernation: false,
         },
+        verification_schedule: None,
         compaction: None,
         rollout: None,
         copy_task_workers: None,
@@ -116,6 +117,7 @@ fn everything() -> Value {
                 "disableEtcdServiceAccountAutomount": true, "etcdStatusSyncPeriod": "1m30s",
                 "etcdMember": {"notReadyThreshold": "6m", "unknownThreshold": "2m"},
                 "memberStartTimeout": "10m", "maxConcurrentUpgrades": 0, "etcdVersion": "3.6", "snapshotBeforeHibernation": true,
+                "backupVerificationSchedule": "@daily",
             },
             "compaction": {
                 "enabled": true, "concurrentSyncs": 4, "eventsThreshold": 15,
@@ -170,6 +172,7 @@ fn every_field_is_read() {
         snapshot_before_hibernation: true,
     };
     assert_eq!(config.etcd, expected);
+    assert_eq!(config.verification_schedule.as_deref(), Some("@daily"));
     let expected = Compaction {
         workers: workers(4),
         events: 15,

@@ -20,6 +20,7 @@ use crate::etcd::version::Version;
 use crate::operator::maintenance::{self, History};
 use crate::operator::render::{Identity, detach, owned_metadata};
 use crate::operator::tls::TlsState;
+use crate::operator::verification;
 
 /// The value of the ConfigMap's component label.
 pub const COMPONENT: &str = "etcd-operator-state";
@@ -52,6 +53,9 @@ pub struct State {
     maintenance_annotation: Option<String>,
     #[serde(skip_serializing_if = "History::is_empty")]
     pub maintenance: History,
+    /// Absent unless the Etcd has a schedule or a result.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub verification: Option<Box<verification::History>>,
     /// Whether the ConfigMap has no owner reference, like the other objects of an Etcd that shares its cluster.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     is_detached: bool,
@@ -175,6 +179,7 @@ impl State {
                 .or(self.maintenance_annotation.as_ref())
                 .cloned(),
             maintenance: self.maintenance.clone(),
+            verification: self.verification.clone(),
             is_detached: Role::recorded(status).is_shared(),
             approved_version: self.approved_version,
             pod_specs: self.pod_specs.clone(),

@@ -10,7 +10,7 @@ use crate::etcd::member_template::TemplateHash;
 use crate::sha256::Sha256;
 
 /// Spec fields that require no restart: they concern other objects or the replica count, or are immutable.
-const IGNORED_FIELDS: [&[&str]; 11] = [
+const IGNORED_FIELDS: [&[&str]; 12] = [
     &["replicas"],
     &["persistentVolumeClaimRetentionPolicy"],
     &["upgrade"],
@@ -23,6 +23,7 @@ const IGNORED_FIELDS: [&[&str]; 11] = [
     &["volumeClaimTemplate"],
     &["etcd", "clientService"],
     &["backup", "snapshotCompaction"],
+    &["backup", "verificationSchedule"],
 ];
 
 /// The length of a fingerprint, in hexadecimal digits.

@@ -63,7 +63,7 @@ impl Reports {
 
     /// Returns `None` unless current members differed at the last comparison. Otherwise returns the pods outside the
     /// majority, or no pods if there is no majority. A replaced member has a new ID, so it no longer counts.
-    pub(super) fn minority(&self) -> Option<Vec<&str>> {
+    pub fn minority(&self) -> Option<Vec<&str>> {
         let groups = &self.comparisons.iter().max_by_key(|it| it.at)?.groups;
         let compared = groups.iter().flatten().count();
         let remaining = groups

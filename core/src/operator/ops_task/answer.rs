@@ -29,6 +29,8 @@ pub enum TaskOutput {
     Recovered(Box<TaskResult>),
     Replaced(Box<TaskResult>),
     CaRotated,
+    /// A restore test has verified the backup.
+    Verified(Box<TaskResult>),
 }
 
 /// A snapshot in the backup store.
@@ -320,7 +322,7 @@ fn unexpected_response(request: SnapshotRequest, body: &[u8]) -> TaskFailure {
     }
 }
 
-fn quoted(body: &[u8]) -> String {
+pub(super) fn quoted(body: &[u8]) -> String {
     let text = String::from_utf8_lossy(body);
     excerpt(text.trim(), MAX_EXCERPT_CHARS)
 }

@@ -7,6 +7,7 @@ use super::recovery_blocker::RecoveryBlocker;
 use super::replacement::ReplacementBlocker;
 use super::unsupported::Unsupported;
 use crate::backup::Hole;
+use crate::backup::verification::Cause;
 use crate::operator::render::SpecError;
 use crate::problem::Diagnostic as _;
 
@@ -57,6 +58,12 @@ pub enum TaskFailure {
     CaRotationRefused(String),
     #[error("{0}")]
     CaRotationFailed(String),
+    #[error("{0}; take a full snapshot and test it with `kubectl druid verify --full`")]
+    BackupMismatch(String),
+    #[error("{0}; take a full snapshot and test it with `kubectl druid verify --full`")]
+    BackupNotRestorable(String),
+    #[error("{why}")]
+    Inconclusive { cause: Cause, why: String },
     /// The Etcd's spec rules out the operation.
     #[error("{0}; {remedy}", remedy = .0.remedy())]
     Spec(SpecError),
@@ -214,6 +221,9 @@ impl TaskFailure {
             Self::Recovery(blocker) => blocker.code(),
             Self::CaRotationRefused(_) => "ERR_CA_ROTATION_REFUSED",
             Self::CaRotationFailed(_) => "ERR_CA_ROTATION",
+            Self::BackupMismatch(_) => "ERR_BACKUP_MISMATCH",
+            Self::BackupNotRestorable(_) => "ERR_BACKUP_NOT_RESTORABLE",
+            Self::Inconclusive { .. } => "ERR_VERIFICATION_INCONCLUSIVE",
             Self::ReplacementRefused(_) => "ERR_REPLACEMENT_REFUSED",
             Self::ReplacementFailed(_) | Self::ReplacementStep { .. } => "ERR_REPLACEMENT",
             Self::Object { .. } => "ERR_API_SERVER",
@@ -261,6 +271,9 @@ impl TaskFailure {
             Self::Recovery(blocker) => blocker.message(),
             Self::CaRotationRefused(_) => "CA rotation was refused",
             Self::CaRotationFailed(_) => "CA rotation failed",
+            Self::BackupMismatch(_) => "backup differs from the cluster",
+            Self::BackupNotRestorable(_) => "backup is not restorable",
+            Self::Inconclusive { .. } => "restore test was inconclusive",
             Self::ReplacementRefused(_) => "member replacement was refused",
             Self::ReplacementFailed(_) | Self::ReplacementStep { .. } => {
                 "member replacement failed"
@@ -324,6 +337,7 @@ impl TaskFailure {
             | Self::ReplacementStep { .. }
             | Self::Step { .. } => true,
             Self::NotTaken { status, .. } => is_transient_status(*status),
+            Self::Inconclusive { cause, .. } => *cause == Cause::Unavailable,
             Self::EtcdMissing { .. }
             | Self::EtcdUnreadable(_)
             | Self::EtcdDeleting(_)
@@ -336,6 +350,8 @@ impl TaskFailure {
             | Self::Recovery(_)
             | Self::CaRotationRefused(_)
             | Self::CaRotationFailed(_)
+            | Self::BackupMismatch(_)
+            | Self::BackupNotRestorable(_)
             | Self::ReplacementRefused(_)
             | Self::ReplacementFailed(_)
             | Self::OneMember(_)

@@ -249,7 +249,7 @@ impl EtcdLookup {
         // Maintenance checks member health itself and needs no backups. Snapshot compaction needs only the backup store
         // and a sidecar that reports the result.
         let (needs_store, needs_ready) = match &operation.kind {
-            Kind::Snapshot(_) => (true, true),
+            Kind::Snapshot(_) | Kind::Verification { .. } => (true, true),
             Kind::SnapshotCompaction => (true, false),
             Kind::Maintenance(_) | Kind::Replacement(_) | Kind::CaRotation(_) => (false, false),
             Kind::Recovery(recovery) => (recovery.restore.is_some(), false),
@@ -326,7 +326,10 @@ pub fn task_operating_on_members<'a>(
     let works = |task: &&Task| {
         let on_members = task.wanted.as_ref().is_ok_and(|it| match it.kind {
             Kind::Maintenance(_) | Kind::Recovery(_) | Kind::Replacement(_) => true,
-            Kind::Snapshot(_) | Kind::SnapshotCompaction | Kind::CaRotation(_) => false,
+            Kind::Snapshot(_)
+            | Kind::SnapshotCompaction
+            | Kind::CaRotation(_)
+            | Kind::Verification { .. } => false,
         });
         task.covers(etcd) && on_members && task.is_in_progress()
     };

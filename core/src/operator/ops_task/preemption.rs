@@ -24,7 +24,7 @@ pub(super) enum Urgent {
 pub(super) fn interrupted_by(kind: &Kind) -> &'static [Urgent] {
     match kind {
         Kind::Maintenance(_) => &[Urgent::Repair, Urgent::ScaleIn],
-        Kind::CaRotation(_) => &[
+        Kind::CaRotation(_) | Kind::Verification { .. } => &[
             Urgent::Repair,
             Urgent::Restore,
             Urgent::FullDatabase,

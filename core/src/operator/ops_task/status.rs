@@ -145,6 +145,13 @@ impl Change {
                 (result.maintenance_summary(), Some(result.as_ref().clone()))
             }
             TaskOutput::CaRotated => ("Rotated the client and peer CAs".to_owned(), None),
+            TaskOutput::Verified(result) => {
+                let message = result
+                    .verification
+                    .as_ref()
+                    .map(|it| capitalized(&it.message));
+                (message.unwrap_or_default(), Some(result.as_ref().clone()))
+            }
             TaskOutput::Replaced(result) => {
                 (result.replacement_summary(), Some(result.as_ref().clone()))
             }

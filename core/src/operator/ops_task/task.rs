@@ -11,7 +11,7 @@ use super::recovery::Recovery;
 use super::unsupported::Unsupported;
 use crate::api::{
     EtcdOpsTask, EtcdOpsTaskConfig, EtcdOpsTaskStatus, Int32, OnDemandSnapshot, RotateCa,
-    TaskResult, Time, names,
+    TaskResult, Time, VerifyBackup, names,
 };
 
 const DEFAULT_TTL_SECONDS: i64 = 3600;
@@ -62,6 +62,8 @@ pub enum Kind {
     Replacement(String),
     /// Replaces the managed CAs, and gives clients this long to load each change.
     CaRotation(SignedDuration),
+    /// Runs a restore test.
+    Verification { takes_full_snapshot: bool },
 }
 
 /// What a task does for its Etcd, as far as that affects its priority.
@@ -82,7 +84,9 @@ impl Purpose {
             Kind::Recovery(_) | Kind::Replacement(_) => Self::Repair,
             Kind::Maintenance(_) => Self::Maintenance,
             Kind::Snapshot(_) => Self::Snapshot,
-            Kind::SnapshotCompaction | Kind::CaRotation(_) => Self::Other,
+            Kind::SnapshotCompaction | Kind::CaRotation(_) | Kind::Verification { .. } => {
+                Self::Other
+            }
         }
     }
 }
@@ -224,6 +228,10 @@ impl Task {
                 ..
             }) => "rotateCA",
             Ok(Operation {
+                kind: Kind::Verification { .. },
+                ..
+            }) => "verifyBackup",
+            Ok(Operation {
                 kind: Kind::Maintenance(_),
                 ..
             })
@@ -281,6 +289,7 @@ impl Operation {
             Kind::Snapshot(_)
             | Kind::Maintenance(_)
             | Kind::SnapshotCompaction
+            | Kind::Verification { .. }
             | Kind::CaRotation(_) => false,
         }
     }
@@ -295,6 +304,7 @@ impl Operation {
             | Kind::SnapshotCompaction
             | Kind::Replacement(_)
             | Kind::CaRotation(_)
+            | Kind::Verification { .. }
             | Kind::Recovery(_) => false,
         }
     }
@@ -369,6 +379,7 @@ fn parse_operation(
         restore,
         replace_member,
         rotate_ca,
+        verify_backup,
     } = config;
     let snapshot = on_demand_snapshot.as_ref().map(parse_snapshot);
     let maintenance = on_demand_maintenance.as_ref().map(|config| {
@@ -416,12 +427,25 @@ fn parse_operation(
         restore,
         replacement,
         rotate_ca.as_ref().map(parse_ca_rotation).map(Ok),
+        verify_backup.as_ref().map(parse_verification).map(Ok),
     ];
     let mut operations = all.into_iter().flatten();
     match (operations.next(), operations.next()) {
         (Some(one), None) => one,
         (None, _) => Err(Unsupported::Unknown),
         (Some(_), Some(_)) => Err(Unsupported::Several),
+    }
+}
+
+fn parse_verification(config: &VerifyBackup) -> Operation {
+    Operation {
+        kind: Kind::Verification {
+            takes_full_snapshot: config.take_full_snapshot == Some(true),
+        },
+        limit: seconds(
+            config.timeout_seconds,
+            VerifyBackup::DEFAULT_TIMEOUT_SECONDS,
+        ),
     }
 }
 

@@ -1190,6 +1190,7 @@ fn etcd_with_unmet(kind: &str, reason: &str, ready: u16) -> EtcdLookup {
 fn a_running_attempt_is_interrupted_only_for_urgent_work() {
     let defragment = json!({ "onDemandMaintenance": { "etcdDefragmentation": true } });
     let rotate = json!({ "rotateCA": {} });
+    let verify = json!({ "verifyBackup": {} });
     let replace = json!({ "replaceMember": { "member": "e-0" } });
     let recover = json!({ "recoverFromQuorumLoss": {} });
     let restore = json!({ "restore": { "revision": 7 } });
@@ -1216,6 +1217,9 @@ fn a_running_attempt_is_interrupted_only_for_urgent_work() {
         (&rotate, &snapshot, &hibernating, task),
         (&rotate, &defragment, &healthy, None),
         (&rotate, &defragment, &is_full, task),
+        (&verify, &replace, &healthy, task),
+        (&verify, &snapshot, &upgrading, task),
+        (&verify, &snapshot, &healthy, None),
         (&snapshot, &replace, &healthy, None),
         (&replace, &recover, &reverting, None),
     ] {

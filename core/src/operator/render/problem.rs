@@ -227,6 +227,9 @@ pub enum SpecError {
     /// `spec.maintenance`, or the annotation that stands in for it, is invalid.
     #[error("automatic maintenance is disabled, because its settings are invalid: {cause}")]
     InvalidMaintenance { cause: String },
+    /// `spec.backup.verificationSchedule`, or the annotation that stands in for it, is invalid.
+    #[error("invalid schedule {text:?} ({why}), so no restore tests are scheduled")]
+    InvalidVerificationSchedule { text: String, why: String },
     /// The API server rejected the expansion of a PVC.
     #[error("cannot expand PVC {claim} to {wanted}: {why}")]
     VolumeStays {
@@ -287,6 +290,7 @@ impl SpecError {
                 "metadata.annotations"
             }
             Self::InvalidMaintenance { .. } => "spec.maintenance",
+            Self::InvalidVerificationSchedule { .. } => "spec.backup.verificationSchedule",
         }
     }
 }
@@ -343,6 +347,7 @@ impl Diagnostic for SpecError {
             Self::NoImage { .. } => "NoImage",
             Self::InvalidUpgradeAnnotation { .. } => "InvalidUpgradeAnnotation",
             Self::InvalidMaintenance { .. } => "InvalidMaintenance",
+            Self::InvalidVerificationSchedule { .. } => "InvalidVerificationSchedule",
         }
     }
 
@@ -413,6 +418,7 @@ impl Diagnostic for SpecError {
             Self::ImageUnusable { .. } => IMAGE_REMEDY.to_owned(),
             Self::NoImage { series } => format!("add an image named etcd-wrapper-{series}.PATCH to the image vector"),
             Self::InvalidMaintenance { .. } => "correct the field, or remove it to get the default".to_owned(),
+            Self::InvalidVerificationSchedule { .. } => "use five cron fields, an interval such as @every 12h, or never".to_owned(),
             Self::InvalidUpgradeAnnotation { .. } => {
                 r#"set it to the fields of spec.upgrade as JSON, such as {"paused":true}"#.to_owned()
             }

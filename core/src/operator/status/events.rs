@@ -1,5 +1,5 @@
-//! Derives the Events about restores, backup conflicts and maintenance from a status change. The stored conditions keep
-//! a restarted operator from repeating an Event.
+//! Derives the Events about restores, backups and maintenance from a status change. The stored conditions keep a
+//! restarted operator from repeating an Event.
 
 use super::restored::LOSSY;
 use crate::api::conditions::{Kind, Truth, find};
@@ -33,6 +33,12 @@ pub fn backup_events(before: Option<&EtcdStatus>, after: &EtcdStatus) -> Vec<(St
     }
     if let Some(it) = with_new_reason(Kind::BackupHistoryConsistent) {
         events.push(("Backup".to_owned(), event(it, is_false(it))));
+    }
+    if let Some(it) = with_new_reason(Kind::BackupVerified) {
+        events.push((
+            "RestoreTest".to_owned(),
+            event(it, it.status != Truth::True.word()),
+        ));
     }
     for kind in [Kind::DatabaseSpaceAvailable, Kind::MemberDataConsistent] {
         events.extend(

@@ -6,12 +6,13 @@
 use std::collections::BTreeMap;
 use std::fmt::{self, Display};
 
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 
 use super::members::State;
 use crate::api::EtcdStatus;
 use crate::api::conditions::{Kind, find};
 use crate::exposition::{escaped, head};
+use crate::operator::verification;
 use crate::upgrade::StatusPhase;
 
 /// The metric values of one Etcd.
@@ -25,6 +26,7 @@ pub struct EtcdSeries {
     /// `status.upgrade.phase`, if there ever was an upgrade.
     phase: Option<String>,
     compared_at: Option<Timestamp>,
+    verification: Option<Box<verification::Series>>,
 }
 
 /// Certificate expiry times, by Secret name and key.
@@ -56,6 +58,7 @@ impl EtcdSeries {
             conditions: conditions.collect(),
             phase: status.upgrade.as_ref().and_then(|it| it.phase.clone()),
             compared_at: None,
+            verification: None,
         }
     }
 
@@ -64,6 +67,15 @@ impl EtcdSeries {
     pub fn with_comparison(self, compared_at: Option<Timestamp>) -> Self {
         Self {
             compared_at,
+            ..self
+        }
+    }
+
+    /// Adds the results of restore tests.
+    #[must_use]
+    pub fn with_verification(self, series: Option<verification::Series>) -> Self {
+        Self {
+            verification: series.map(Box::new),
             ..self
         }
     }
@@ -120,6 +132,39 @@ impl EtcdMetrics {
                 head(text, &mut last, name, help, "gauge")?;
                 writeln!(text, "{name}{{{}}} {number}", labels(of))?;
             }
+        }
+        Ok(())
+    }
+
+    fn restore_tests(&self, text: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let of = |it: &EtcdSeries| it.verification.as_deref().copied();
+        let name = "druid_backup_verification_success_timestamp_seconds";
+        let help = "Time of an Etcd's last successful restore test, in Unix seconds.";
+        self.write_gauge(text, name, help, |it| {
+            Some(of(it)?.verified_at?.as_second())
+        })?;
+        let name = "druid_backup_verification_failure_timestamp_seconds";
+        let help =
+            "Time of the last restore test that found an Etcd's backup bad, in Unix seconds.";
+        self.write_gauge(text, name, help, |it| Some(of(it)?.failed_at?.as_second()))?;
+        let name = "druid_backup_verification_overdue_timestamp_seconds";
+        let help =
+            "Second scheduled time after an Etcd's last successful restore test, in Unix seconds.";
+        self.write_gauge(text, name, help, |it| Some(of(it)?.overdue_at?.as_second()))?;
+        let name = "druid_backup_verification_duration_seconds";
+        let help = "Duration of an Etcd's last restore test, in seconds.";
+        self.write_gauge(text, name, help, |it| {
+            Some(SignedDuration::from_millis(of(it)?.milliseconds?).as_secs_f64())
+        })?;
+        let (name, mut last) = ("druid_backup_verification_failures_total", "");
+        for (etcd, series) in self
+            .etcds
+            .iter()
+            .filter_map(|(etcd, it)| Some((etcd, of(it)?)))
+        {
+            let help = "Number of restore tests that found an Etcd's backup bad.";
+            head(text, &mut last, name, help, "counter")?;
+            writeln!(text, "{name}{{{}}} {}", labels(etcd), series.failures)?;
         }
         Ok(())
     }
@@ -204,6 +249,7 @@ impl Display for EtcdMetrics {
         let name = "druid_etcd_hash_comparison_timestamp_seconds";
         let help = "Time of an Etcd's last conclusive scheduled hash comparison, in Unix seconds.";
         self.write_gauge(text, name, help, |it| Some(it.compared_at?.as_second()))?;
+        self.restore_tests(text)?;
         self.expiries(text)
     }
 }

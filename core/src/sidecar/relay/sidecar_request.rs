@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use crate::backup::verification;
 use crate::sidecar::recovery::test_restore::{CAPACITY_ROUTE, POINT_ROUTE, RestoreTarget};
 
 /// A relayed `/snapshot/latest` lists the oldest deltas of the chain, up to this many. A shorter chain is safe:
@@ -44,6 +45,8 @@ pub enum SidecarRequest {
     RestorableTo(RestoreTarget),
     /// The member's free space and quota.
     Capacity,
+    /// Runs a test restore, and compares the result with the member.
+    RestoreTest,
 }
 
 /// The HTTP answer to a relayed [`SidecarRequest`].
@@ -69,6 +72,7 @@ impl SidecarRequest {
             Self::Restorable => "/backup/restorable",
             Self::RestorableTo(target) => return format!("{POINT_ROUTE}?{}", target.query()),
             Self::Capacity => CAPACITY_ROUTE,
+            Self::RestoreTest => verification::ROUTE,
         };
         path.to_owned()
     }

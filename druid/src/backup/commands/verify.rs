@@ -1,12 +1,17 @@
-//! `druid verify`: checks the integrity of every snapshot in a backup store.
+//! `druid verify`: checks the integrity of every snapshot in a backup store, or compares the backup with a cluster.
+
+mod compare;
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
+use druid_core::api::VerificationResult;
 use druid_core::backup::inventory::{self, Inventory, Read};
 use druid_core::backup::listing::Listing;
 use druid_core::backup::restorable::ReadSoFar;
 use druid_core::backup::timeline::{SelectError, TimelineSelector};
+use druid_core::backup::verification::Verdict;
+use druid_core::lines::Lines;
 use thiserror::Error;
 use tokio::runtime::Handle;
 
@@ -19,6 +24,7 @@ use crate::backup::store::at::{StoreAt, StoreAtError};
 use crate::backup::store::input::{Input, Naming};
 use crate::backup::store::location::Location;
 use crate::clock;
+use compare::{ClusterArgs, ConnectError};
 
 /// Verify the integrity of a backup store and report the latest restorable revision.
 ///
@@ -26,14 +32,20 @@ use crate::clock;
 /// Checks that no revisions are missing, that overlapping snapshots agree, and that only one cluster writes to the
 /// store. Writes nothing to the store. Databases are decompressed into unnamed temporary files in --temp-dir, up to two
 /// at a time.
+///
+/// With --endpoints, runs a restore test instead: restores the latest snapshots to --temp-dir, and compares the result
+/// with the running cluster at the same revision.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_long_help = "\
 Exit codes: 0 every snapshot is intact and the latest revision is restorable, 1 verification could not be \
 completed, 2 a snapshot is corrupt or missing, or two clusters have written to the store.
+With --endpoints: 0 the backup equals the cluster, 1 no comparison was possible, 2 the backup differs or is not \
+restorable.
 
 Examples:
   druid verify /backups/etcd-main
   druid verify s3://bucket/etcd-main --output json
+  druid verify /backups/etcd-main --endpoints http://127.0.0.1:2379
   druid verify --storage-provider=Local --store-container=/backups --store-prefix=etcd-main")]
 pub(crate) struct Args {
     #[command(flatten)]
@@ -47,6 +59,8 @@ pub(crate) struct Args {
     /// Verify only this timeline.
     #[arg(long, value_name = "ID")]
     timeline: Option<TimelineSelector>,
+    #[command(flatten)]
+    cluster: ClusterArgs,
     /// Output format.
     #[arg(long, short, value_enum, default_value_t)]
     output: Format,
@@ -60,6 +74,8 @@ enum VerifyError {
     Timeline(#[from] SelectError),
     #[error(transparent)]
     Survey(#[from] Box<SurveyError>),
+    #[error(transparent)]
+    Connect(#[from] ConnectError),
     #[error("the verification task terminated unexpectedly: {0}")]
     Died(#[from] tokio::task::JoinError),
 }
@@ -68,6 +84,12 @@ enum VerifyError {
 const EXIT_NOT_INTACT: u8 = 2;
 
 pub(crate) async fn run(args: Args) -> ExitCode {
+    if args.cluster.is_specified() {
+        return match Box::pin(restore_test(&args)).await {
+            Err(error) => output::fail("verify", &error),
+            Ok(result) => report(&result, args.output),
+        };
+    }
     match verify(&args).await {
         Err(error) => output::fail("verify", &error),
         Ok((found, naming)) => {
@@ -81,6 +103,26 @@ pub(crate) async fn run(args: Args) -> ExitCode {
                 EXIT_NOT_INTACT.into()
             }
         }
+    }
+}
+
+async fn restore_test(args: &Args) -> Result<VerificationResult, VerifyError> {
+    let clients = args.cluster.clients()?;
+    let directory = args.temp_dir.clone().unwrap_or_else(std::env::temp_dir);
+    let input = args.at.read(&directory).await?;
+    let listing = input.listing.select(args.timeline, None)?;
+    Ok(compare::run(clients, input.location, listing, directory).await)
+}
+
+fn report(result: &VerificationResult, format: Format) -> ExitCode {
+    match format {
+        Format::Json => output::json(result),
+        Format::Text => output::say(result.lines().into_iter().collect::<Lines>()),
+    }
+    match Verdict::of(result) {
+        Verdict::Verified => ExitCode::SUCCESS,
+        Verdict::Mismatch | Verdict::NotRestorable => EXIT_NOT_INTACT.into(),
+        Verdict::Inconclusive(_) => ExitCode::FAILURE,
     }
 }
 

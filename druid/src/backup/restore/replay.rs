@@ -127,7 +127,7 @@ fn deltas<K: Sink<Error = DrainError<io::Error>>>(
             let key = &delta.object.key;
             progress(Progress::Delta(key, number, chain.deltas.len()));
             replay.delta();
-            replay_delta(&delta.object, &received, replay, sink)?;
+            replay_delta(&delta.object, &received, replay, sink, progress)?;
             progress(Progress::Bytes(delta.object.bytes.unwrap_or(0)));
         }
         // Moving the receiver into the scope unblocks the decompression thread on every exit path.
@@ -141,6 +141,7 @@ fn replay_delta<K: Sink<Error = DrainError<io::Error>>>(
     received: &Receiver<Piece>,
     replay: &mut Replay<Database<&FileAt>>,
     sink: &mut K,
+    progress: &mut dyn FnMut(Progress<'_>),
 ) -> Result<(), Failure> {
     let of_object = |error| Failure::Object(Box::new(object.key.clone()), error);
     let mut events = Events::new();
@@ -158,6 +159,8 @@ fn replay_delta<K: Sink<Error = DrainError<io::Error>>>(
                     return Err(failed);
                 }
                 taken.map_err(of_object)?;
+                // A delta is counted when it ends, but a restore test checks its free space on every report.
+                progress(Progress::Bytes(0));
             }
             Ok(Piece::End) => return events.finish(object).map(drop).map_err(of_object),
             Ok(Piece::Failed(error)) => return Err(of_object(error)),

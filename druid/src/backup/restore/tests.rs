@@ -10,6 +10,7 @@ mod member;
 mod random;
 mod targets;
 mod timelines;
+mod verification;
 mod writers;
 
 use std::collections::BTreeMap;

@@ -1,5 +1,6 @@
 //! The maintenance step of a reconcile. With default settings and no reports, it makes no request.
 
+use druid_core::api::EtcdOpsTask;
 use druid_core::api::conditions::{Kind, Truth, find};
 use druid_core::operator::etcds::is_progressing;
 use druid_core::operator::maintenance::{Assessment, Blocker, Plan, Reports, Settings};
@@ -71,7 +72,7 @@ impl Reconcile<'_> {
         Ok(())
     }
 
-    fn maintenance_blocker(
+    pub(super) fn maintenance_blocker(
         &self,
         leases: &[Lease],
         reports: &Reports,
@@ -111,12 +112,16 @@ impl Reconcile<'_> {
     }
 
     async fn create_maintenance_task(&self, compacts: bool) -> Result<(), ApiError> {
-        let apis = &self.context.apis;
         let task = self
             .state
             .current
             .maintenance
             .next_task(&self.desired.spec.identity, compacts);
+        self.create_owned_task(task).await
+    }
+
+    pub(super) async fn create_owned_task(&self, task: EtcdOpsTask) -> Result<(), ApiError> {
+        let apis = &self.context.apis;
         match apis.create_task(&task).await {
             // etcd-druid's CRD prunes the operation, and the API server rejects the empty config.
             Err(error) if error.status() == Some(422) => {

@@ -9,6 +9,7 @@ use druid_core::operator::status::ScaleIn;
 use druid_core::operator::status::metrics::Expiries;
 use druid_core::operator::status::operation::{Code, Component, Failure};
 use druid_core::operator::tls::Handshakes;
+use druid_core::operator::verification::Report;
 use druid_core::upgrade::{Step, UpgradeSummary};
 
 use crate::operator::object_key::ObjectKey;
@@ -41,6 +42,7 @@ pub(super) struct Progress {
     /// The Etcd's role in a move, once it has been assessed.
     pub(super) sharing: Option<Sharing>,
     pub(super) maintenance: Assessment,
+    pub(super) verification: Report,
 }
 
 /// An external event that the Etcd is waiting for, with the message for its status.

@@ -355,6 +355,7 @@ impl<'a> Reconcile<'a> {
             return Ok(Next::RequeueAfter(Duration::ZERO));
         }
         Box::pin(self.maintain(&mut leases, &mut progress)).await;
+        Box::pin(self.test_restores(&leases, &mut progress)).await;
         let reported = self.report_with(leases, &progress).await?;
         self.acknowledge_request(&progress).await?;
         Ok(self.requeue(&progress, reported))

@@ -76,6 +76,7 @@ impl Reconcile<'_> {
                 .chain(shown_until)
                 .chain(renewed)
                 .chain(progress.maintenance.recheck_at)
+                .chain(progress.verification.recheck_at)
                 .min()
         };
         let (until, idle_until) = (first(until), first(next_change_if_renewed(inputs)));
@@ -84,7 +85,9 @@ impl Reconcile<'_> {
         } else {
             0
         };
-        let series = EtcdSeries::new(&status, members).with_comparison(compared_at);
+        let series = EtcdSeries::new(&status, members)
+            .with_comparison(compared_at)
+            .with_verification(self.verification_series());
         self.context
             .metrics
             .set_etcd(self.key, series, progress.expiries.clone());
@@ -211,6 +214,7 @@ impl Reconcile<'_> {
             sharing.apply(&mut after, at);
         }
         progress.maintenance.apply(&mut after, at);
+        progress.verification.apply(&mut after, at);
         progress.handshakes.apply(&mut after, at);
         let operation = Operation {
             kind: OperationKind::Reconcile,

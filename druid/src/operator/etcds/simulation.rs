@@ -302,6 +302,7 @@ impl Operator {
                 etcd_version: None,
                 snapshot_before_hibernation: approved,
             },
+            verification_schedule: None,
             gates: Gates::new(&gates.collect()).unwrap(),
             rollout,
             images: images.clone(),

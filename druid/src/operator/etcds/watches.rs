@@ -7,6 +7,7 @@ use druid_core::api::conditions::{Kind, find};
 use druid_core::api::{Etcd, EtcdOpsTask, names};
 use druid_core::operator::etcds::{is_reconcile_requested, state};
 use druid_core::operator::rollout::Entry;
+use druid_core::operator::verification::Run;
 use druid_core::sidecar::relay;
 use futures_util::TryStreamExt as _;
 use jiff::{SignedDuration, Timestamp};
@@ -84,10 +85,9 @@ pub(super) fn watch_children(context: &Arc<Context>) -> Store<WatchedLease> {
             listen(events, drifted)
         });
     }
-    drop(listen::<WatchedTask, _>(
-        namespaces.watch(client, &watch_config()),
-        queue,
-    ));
+    context
+        .tasks
+        .get_or_init(|| listen(namespaces.watch(client, &watch_config()), queue));
     let unknown = context.config.thresholds.unknown;
     let leases = namespaces.watch::<Lease>(client, &labelled).into_iter();
     let leases =
@@ -305,11 +305,19 @@ impl CachedObject for WatchedLease {
     }
 }
 
-/// The state of a task that an Etcd owns.
+/// The state of a restore test, or of another task that an Etcd owns.
 #[derive(Clone, Debug, PartialEq)]
-struct WatchedTask {
+pub(super) struct WatchedTask {
     etcd: Box<str>,
     state: Option<Box<str>>,
+    restore_test: Option<Box<Run>>,
+}
+
+impl WatchedTask {
+    pub(super) fn restore_test_of(&self, key: &ObjectKey, etcd: &ObjectKey) -> Option<Run> {
+        let run = self.restore_test.as_deref()?;
+        (key.namespace == etcd.namespace && *self.etcd == etcd.name).then(|| run.clone())
+    }
 }
 
 impl CachedObject for WatchedTask {
@@ -318,11 +326,17 @@ impl CachedObject for WatchedTask {
     fn of(object: Self::Object) -> Option<(ObjectKey, Self)> {
         let task = object.0.ok()?;
         let owners = task.owner_references();
-        let etcd = owners.iter().find(|it| it.kind == "Etcd")?.name.as_str();
+        let restore_test = Run::of(&task).map(Box::new);
+        let etcd = if restore_test.is_some() {
+            task.spec.etcd_name.as_deref()?
+        } else {
+            owners.iter().find(|it| it.kind == "Etcd")?.name.as_str()
+        };
         let state = task.status.as_ref().and_then(|it| it.state.as_deref());
         let watched = Self {
             etcd: etcd.into(),
             state: state.map(Into::into),
+            restore_test,
         };
         Some((ObjectKey::of(&task.metadata), watched))
     }

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use super::api::Apis;
 use super::running_tasks::ProgressReporter;
-use super::{compaction, maintain, recover, replace, rotate_ca};
+use super::{compaction, maintain, recover, replace, rotate_ca, verify};
 use crate::clock::now;
 use crate::operator::leading::{self, LIST_TIMEOUT, Sidecars, TIMEOUT_MARGIN};
 
@@ -44,6 +44,14 @@ pub(super) async fn attempt(
             Kind::CaRotation(wait) => {
                 Box::pin(rotate_ca::attempt(
                     &apis, &attempt, *wait, remaining, &reporter,
+                ))
+                .await
+            }
+            Kind::Verification {
+                takes_full_snapshot: full,
+            } => {
+                Box::pin(verify::attempt(
+                    &apis, &sidecars, &attempt, *full, remaining, &reporter,
                 ))
                 .await
             }

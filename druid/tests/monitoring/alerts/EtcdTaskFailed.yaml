@@ -50,3 +50,14 @@ tests:
   - eval_time: 180m
     alertname: EtcdTaskFailed
     exp_alerts: []
+- name: silent for a restore test, which has its own alerts
+  interval: 1m
+  input_series:
+  - series: 'etcddruid_operator_tasks{etcd_namespace="ns",etcd="a",namespace="druid-system",pod="druid-1",type="verifyBackup",state="Failed"}'
+    values: '1x10'
+  - series: 'druid_etcd_members{etcd_namespace="ns",etcd="a",namespace="druid-system",pod="druid-1"}'
+    values: '3x10'
+  alert_rule_test:
+  - eval_time: 5m
+    alertname: EtcdTaskFailed
+    exp_alerts: []

@@ -1,0 +1,31 @@
+//! The comparison is tested against real etcd in `druid/src/backup/restore/tests/verification.rs`.
+
+use super::*;
+
+#[test]
+fn verdicts_survive_the_result_and_unknown_ones_are_inconclusive() {
+    for verdict in Verdict::ALL {
+        assert_eq!(Verdict::of(&verdict.because("text")), verdict);
+    }
+    for (verdict, reason) in [("", None), ("verified", None), ("Verified", Some("Partly"))] {
+        let result = VerificationResult {
+            verdict: verdict.to_owned(),
+            reason: reason.map(str::to_owned),
+            ..VerificationResult::default()
+        };
+        assert_eq!(
+            Verdict::of(&result),
+            Verdict::Inconclusive(Cause::Unavailable)
+        );
+    }
+}
+
+#[test]
+fn scratch_space_leaves_room_for_the_wal_and_another_database() {
+    let (wal, database) = (128_000_000, 1_000_000_000);
+    let budget = ScratchBudget::new(database);
+    assert_eq!(budget.admit(wal + 2 * database), Ok(()));
+    assert!(budget.admit(wal + 2 * database - 1).is_err());
+    assert_eq!(budget.check(wal + database), Ok(()));
+    assert!(budget.check(wal + database - 1).is_err());
+}
