@@ -56,16 +56,7 @@ pub(crate) async fn between(
     }
     require_unused(&mut plan, &to, accept_loss).await?;
     if let Err(error) = prepare(&plan, &from, &to, destination.copied(), &mut report).await {
-        let records = plan
-            .records
-            .iter()
-            .skip(report.records.len())
-            .chain(&plan.repairs);
-        let records = records.map(|it| it.record_key(&from.prefix));
-        let keys = records.chain(plan.copies().map(|it| it.from.key.to_string()));
-        report
-            .failed
-            .extend(keys.map(|key| format!("{key}: {error}")));
+        fail_remaining(&plan, &from, &error, &mut report);
         return Ok(report);
     }
     let meter = Arc::new(Meter::new(progress));
@@ -105,6 +96,18 @@ pub(crate) async fn between(
         ));
     }
     Ok(report)
+}
+
+/// Reports every object of the plan as failed, except the records that were copied.
+fn fail_remaining(plan: &Plan, from: &Location, error: &StoreError, report: &mut Report) {
+    let records = plan.records.iter().skip(report.records.len());
+    let records = records
+        .chain(&plan.repairs)
+        .map(|it| it.record_key(&from.prefix));
+    let keys = records.chain(plan.copies().map(|it| it.from.key.to_string()));
+    report
+        .failed
+        .extend(keys.map(|key| format!("{key}: {error}")));
 }
 
 /// A store with keys accepts no plaintext. Plaintext that a restore needs stays in the plan, so that the copy fails.

@@ -302,7 +302,7 @@ async fn cluster_with_a_revision_bump_equals_its_own_backup_only() {
             &mut |_| (),
         )
         .map(drop)
-        .unwrap()
+        .unwrap();
     })
     .await;
     cluster.spawn_all();
