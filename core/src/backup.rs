@@ -33,6 +33,7 @@ pub mod rpo;
 pub mod snapshotter;
 pub mod timeline;
 mod timeline_id;
+#[cfg(feature = "kubernetes")]
 pub mod verification;
 pub mod versions;
 pub mod writer;

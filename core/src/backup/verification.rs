@@ -14,9 +14,6 @@ pub use scratch::{ScratchBudget, ScratchFull};
 use crate::api::VerificationResult;
 use crate::lines::{Line, excerpt};
 
-/// The sidecar's route that runs a restore test.
-pub const ROUTE: &str = "/backup/verify";
-
 /// A message is copied into a Lease, a condition and the operator's state.
 const MAX_MESSAGE_CHARS: usize = 800;
 

@@ -12,6 +12,7 @@ mod advertised;
 mod bootstrap;
 mod compaction_job;
 mod config_map;
+mod conflicts;
 mod copy_job;
 mod difference;
 mod disruption_budget;

@@ -11,6 +11,6 @@ mod tests;
 mod timetable;
 
 pub use history::{Due, History};
-pub use report::{Report, Series};
+pub use report::Report;
 pub use run::Run;
 pub use timetable::{NEVER, Timetable, schedule_of};

@@ -21,7 +21,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 pub use responder::{Action, Responder};
-pub use sidecar_request::{SidecarReply, SidecarRequest};
+pub use sidecar_request::{RESTORE_TEST_ROUTE, SidecarReply, SidecarRequest};
 
 use crate::etcd::call::Call;
 

@@ -10,7 +10,7 @@ use druid_core::backup::retention::{self, Policy};
 use druid_core::backup::timeline::TimelineId;
 use jiff::Timestamp;
 
-use crate::backup::encryption::store::{check_header, lacks_key};
+use crate::backup::store::encrypted::{check_header, lacks_key};
 use crate::backup::store::location::{Location, read_listing};
 use crate::backup::store::{ErrorKind, Listed, Store, StoreError};
 

@@ -1,6 +1,6 @@
 //! Client-side encryption of snapshots in the age format, after compression.
 //!
-//! The [`Keys`] are part of an opened store. [`store`] encrypts every snapshot that is uploaded through it, and
+//! The [`Keys`] are part of an opened store. `store::encrypted` encrypts every snapshot that is uploaded through it, and
 //! `restore::read` decrypts every snapshot that is read. [`format`](mod@format) authenticates the writer.
 //!
 //! A [`KeyError`] is an error of the store and never a corrupt object. A restore therefore stops instead of falling
@@ -8,7 +8,6 @@
 
 pub(crate) mod format;
 mod keys;
-pub(crate) mod store;
 #[cfg(test)]
 mod tests;
 

@@ -17,8 +17,8 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout_at};
 
 use super::codec::{Packer, Packing};
-use super::encryption::store::upload_name;
 use super::meter::{Channel, Meter};
+use crate::backup::store::encrypted::upload_name;
 use crate::backup::store::upload::Sink;
 use crate::backup::store::{Store, StoreError};
 use crate::etcd::{Client, Error as EtcdError, Snapshot};

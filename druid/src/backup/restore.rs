@@ -21,6 +21,7 @@ pub(crate) mod source;
 pub(crate) mod survey;
 mod survey_error;
 pub(crate) mod upload;
+#[cfg(feature = "full")]
 pub(crate) mod verification;
 
 #[cfg(test)]

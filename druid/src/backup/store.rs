@@ -9,6 +9,7 @@
 pub(crate) mod at;
 pub(crate) mod credentials;
 pub(crate) mod digests;
+pub(crate) mod encrypted;
 pub(crate) mod flags;
 pub(crate) mod input;
 pub(crate) mod local;

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use druid_core::backup::verification;
 use druid_core::etcd::Revision;
 use druid_core::sidecar::caller::{Caller, allowed};
 use druid_core::sidecar::initialize::Mode;
 use druid_core::sidecar::metrics::Gauge;
 use druid_core::sidecar::recovery::test_restore::{CAPACITY_ROUTE, POINT_ROUTE, RestoreTarget};
+use druid_core::sidecar::relay::RESTORE_TEST_ROUTE;
 use http::header::RETRY_AFTER;
 use http::{HeaderValue, Request, StatusCode};
 use hyper::body::Incoming;
@@ -116,7 +116,7 @@ impl Api {
                 Some(target) => self.restorable(target).await,
                 None => serve::text(StatusCode::BAD_REQUEST, INVALID_TARGET),
             },
-            verification::ROUTE => self.restore_test().await,
+            RESTORE_TEST_ROUTE => self.restore_test().await,
             CAPACITY_ROUTE => to_response(self.capacity().await.map_err(NoSnapshot::Failed)),
             "/backup/access" => self.access().await,
             "/snapshot/latest" => self.latest(request).await,

@@ -20,11 +20,12 @@ use super::secondary::Secondary;
 use super::snapshot_metrics;
 use super::snapshots::{self, Deadlines, MemberSnapshots};
 use super::verifier::Verifier;
-use crate::backup::encryption::{self, Keys};
+use crate::backup::encryption::Keys;
 use crate::backup::snapshot_args::{SnapshotArgsError, parts_of};
 use crate::backup::snapshots::{Options, start};
 use crate::backup::store::credentials::Env;
 use crate::backup::store::digests::Digests;
+use crate::backup::store::encrypted;
 use crate::backup::store::flags::Provider;
 use crate::backup::store::location::{Location, OpenError};
 use crate::backup::store::renewing;
@@ -94,7 +95,7 @@ pub(super) fn services(
     let etcd = Arc::new(move || clients.local());
     let digests = Arc::new(Digests::new(Arc::clone(&location.store)));
     // The digests are those of the encrypted objects.
-    let store = encryption::store::wrap(digests.clone(), &location.prefix, location.store.keys());
+    let store = encrypted::wrap(digests.clone(), &location.prefix, location.store.keys());
     if let Some(Err(error)) = store.keys().map(Keys::current) {
         tracing::error!(%error, "snapshots and restores fail until the encryption key is corrected");
     }

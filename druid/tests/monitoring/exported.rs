@@ -9,8 +9,8 @@ use druid_core::operator::Gates;
 use druid_core::operator::compaction::{self, Conclusion, Failure, Outcome};
 use druid_core::operator::metrics::OperatorInfo;
 use druid_core::operator::ops_task::{self, State, Task, TaskFailure, TaskOutput};
+use druid_core::operator::status::metrics::RestoreTestSeries;
 use druid_core::operator::status::metrics::{EtcdMetrics, EtcdSeries};
-use druid_core::operator::verification::Series;
 use druid_core::operator::webhook::metrics;
 use druid_core::sidecar::metrics::{Gauge, Metrics, Process};
 use druid_core::upgrade::StatusPhase;
@@ -157,7 +157,7 @@ fn etcds(now: Timestamp) -> String {
                 name,
                 EtcdSeries::new(&status, 3)
                     .with_comparison(Some(now))
-                    .with_verification(Some(Series {
+                    .with_verification(Some(RestoreTestSeries {
                         verified_at: Some(now),
                         failed_at: Some(now),
                         failures: 1,

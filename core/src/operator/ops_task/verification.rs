@@ -5,7 +5,7 @@ use super::failure::TaskFailure;
 use crate::api::VerificationResult;
 use crate::backup::verification::{Cause, Verdict};
 
-/// Parses the response of [`crate::backup::verification::ROUTE`]. `taken` is the revision of the snapshot that the task
+/// Parses the response of `/backup/verify`. `taken` is the revision of the snapshot that the task
 /// took first, which the test must have reached.
 pub fn parse_verification(status: u16, body: &[u8], taken: Option<i64>) -> VerificationResult {
     let unavailable = Verdict::Inconclusive(Cause::Unavailable);

@@ -1,9 +1,9 @@
 //! User-defined volumes, volume mounts and environment variables. They are appended to the operator's own and never
 //! replace them.
 
-use k8s_openapi::api::core::v1::{Volume, VolumeMount};
+use k8s_openapi::api::core::v1::Volume;
 
-use super::problem::SpecError;
+use super::conflicts::{check_mount, report_conflicts};
 use super::reader::Reader;
 use super::security::HOMES;
 use super::spec::Pods;
@@ -56,30 +56,4 @@ pub(super) fn check(pods: &Pods, reader: &mut Reader) {
     let is_own = |name: &str| name == sidecar::PEER_SERVICE || own.iter().any(|it| it.name == name);
     let names = pods.backup_additions.env.iter().map(|it| &it.name);
     report_conflicts(reader, "spec.backup.env", names.filter(|it| is_own(it)));
-}
-
-/// Rejects additions that use the volume name or the path of an optional mount of the sidecar.
-pub(super) fn check_mount(own: &VolumeMount, pods: &Pods, reader: &mut Reader) {
-    let volumes = pods.volumes.iter().map(|it| &it.name);
-    report_conflicts(
-        reader,
-        "spec.volumes",
-        volumes.filter(|it| **it == own.name),
-    );
-    let paths = pods.backup_additions.mounts.iter().map(|it| &it.mount_path);
-    let paths = paths.filter(|it| it.trim_end_matches('/') == own.mount_path);
-    report_conflicts(reader, "spec.backup.volumeMounts", paths);
-}
-
-fn report_conflicts<'a>(
-    reader: &mut Reader,
-    field: &'static str,
-    names: impl Iterator<Item = &'a String>,
-) {
-    for name in names {
-        reader.add(SpecError::Taken {
-            field,
-            name: name.clone(),
-        });
-    }
 }

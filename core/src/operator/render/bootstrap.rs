@@ -2,7 +2,7 @@
 
 use k8s_openapi::api::core::v1::{Container, EnvVar, Pod, Volume, VolumeMount};
 
-use super::additions;
+use super::conflicts::check_mount;
 use super::encryption::{self, BOOTSTRAP_SECRET, Encryption};
 use super::inputs::HostPaths;
 use super::problem::SpecError;
@@ -49,7 +49,7 @@ pub(super) fn parse(
         check_own_store(&source.store, pods, reader);
         check_additions(&source.store, pods, reader);
         if source.encryption.is_some() {
-            additions::check_mount(&encryption::key_mount(Role::Source), pods, reader);
+            check_mount(&encryption::key_mount(Role::Source), pods, reader);
         }
     }
     Some(Box::new(source))

@@ -19,9 +19,9 @@ use super::secrets::SecretReference;
 use super::security;
 use super::sidecar::{Arguments, CREDENTIALS};
 use super::spec::{Identity, User};
-use super::stateful_set::{PRIVATE, chown_container};
+use super::stateful_set::chown_container;
 use super::store::{
-    self, Fields, Provider, Role, Store, host_volume, mount, secret_volume, variables,
+    self, Fields, PRIVATE, Provider, Role, Store, host_volume, mount, secret_volume, variables,
 };
 use crate::api::{self, names};
 use crate::duration::GoDuration;

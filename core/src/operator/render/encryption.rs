@@ -7,8 +7,7 @@ use k8s_openapi::api::core::v1::{Container, Volume, VolumeMount};
 
 use super::problem::SpecError;
 use super::reader::Reader;
-use super::stateful_set::PRIVATE;
-use super::store::{Role, mount, secret_volume};
+use super::store::{PRIVATE, Role, mount, secret_volume};
 use crate::api;
 
 pub(super) const OWN_SECRET: &str = "spec.backup.encryption.secretRef.name";

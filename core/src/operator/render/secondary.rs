@@ -6,8 +6,7 @@ use super::inputs::HostPaths;
 use super::problem::SpecError;
 use super::reader::Reader;
 use super::spec::SecondaryStore;
-use super::stateful_set::PRIVATE;
-use super::store::{self, Provider, Role, SECONDARY, Store};
+use super::store::{self, PRIVATE, Provider, Role, SECONDARY, Store};
 use crate::api;
 
 /// The volume with the bucket or the credentials.

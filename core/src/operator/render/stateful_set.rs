@@ -19,14 +19,12 @@ use super::pull_secrets::pull_secrets;
 use super::security::HOMES;
 use super::sidecar::{CREDENTIALS, LOCAL, store_mount};
 use super::spec::{Pods, Spec, User};
-use super::store::{self, Provider, Role, Store, host_volume, secret_volume};
+use super::store::{self, PRIVATE, Provider, Role, Store, host_volume, secret_volume};
 use super::{bootstrap, etcd_container, security, sidecar};
 use crate::api::names;
 
 /// The value of the component label of pods.
 pub(super) const COMPONENT: &str = "etcd-statefulset";
-/// The file mode of mounts: readable only by the owner and the group.
-pub(super) const PRIVATE: i32 = 0o640;
 
 /// Renders the StatefulSet. Fails if the pod spec is invalid, or if a Local store's Secret is missing or its host path
 /// is not allowed.

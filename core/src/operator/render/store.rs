@@ -395,6 +395,9 @@ fn from_secret(name: String, secret: &str, key: &str) -> EnvVar {
     }
 }
 
+/// The file mode of mounts: readable only by the owner and the group.
+pub(super) const PRIVATE: i32 = 0o640;
+
 pub(super) fn secret_volume(name: &str, secret: &str, mode: Option<i32>) -> Volume {
     Volume {
         name: name.to_owned(),

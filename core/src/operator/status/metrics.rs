@@ -12,7 +12,6 @@ use super::members::State;
 use crate::api::EtcdStatus;
 use crate::api::conditions::{Kind, find};
 use crate::exposition::{escaped, head};
-use crate::operator::verification;
 use crate::upgrade::StatusPhase;
 
 /// The metric values of one Etcd.
@@ -26,7 +25,19 @@ pub struct EtcdSeries {
     /// `status.upgrade.phase`, if there ever was an upgrade.
     phase: Option<String>,
     compared_at: Option<Timestamp>,
-    verification: Option<Box<verification::Series>>,
+    verification: Option<Box<RestoreTestSeries>>,
+}
+
+/// The metric values of the restore tests of one Etcd.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RestoreTestSeries {
+    pub verified_at: Option<Timestamp>,
+    pub failed_at: Option<Timestamp>,
+    pub failures: u64,
+    /// The duration of the last test.
+    pub milliseconds: Option<i64>,
+    /// The second scheduled time after the last success.
+    pub overdue_at: Option<Timestamp>,
 }
 
 /// Certificate expiry times, by Secret name and key.
@@ -73,7 +84,7 @@ impl EtcdSeries {
 
     /// Adds the results of restore tests.
     #[must_use]
-    pub fn with_verification(self, series: Option<verification::Series>) -> Self {
+    pub fn with_verification(self, series: Option<RestoreTestSeries>) -> Self {
         Self {
             verification: series.map(Box::new),
             ..self

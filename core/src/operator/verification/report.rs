@@ -8,6 +8,7 @@ use super::timetable::Timetable;
 use crate::api::conditions::{Finding, Kind, Truth, merge};
 use crate::api::{EtcdStatus, Time};
 use crate::backup::verification::Verdict;
+use crate::operator::status::metrics::RestoreTestSeries;
 
 /// The result of the restore test step of a reconcile. The default changes nothing.
 #[derive(Clone, Debug, Default)]
@@ -16,18 +17,6 @@ pub struct Report {
     findings: Option<Vec<Finding>>,
     /// When the step has to run again although no task has changed.
     pub recheck_at: Option<Timestamp>,
-}
-
-/// The metric values of one Etcd.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Series {
-    pub verified_at: Option<Timestamp>,
-    pub failed_at: Option<Timestamp>,
-    pub failures: u64,
-    /// The duration of the last test.
-    pub milliseconds: Option<i64>,
-    /// The second scheduled time after the last success.
-    pub overdue_at: Option<Timestamp>,
 }
 
 impl Report {
@@ -46,7 +35,7 @@ impl Report {
     }
 }
 
-impl Series {
+impl RestoreTestSeries {
     pub fn new(history: &History, timetable: Option<Timetable<'_>>) -> Self {
         let since = history.verified_at.max(history.scheduled_since);
         Self {

@@ -9,6 +9,7 @@ use crate::api::{Etcd, EtcdStatus, names};
 use crate::backup::snapshotter::Schedule;
 use crate::backup::verification::{Cause, Verdict};
 use crate::operator::render::Identity;
+use crate::operator::status::metrics::RestoreTestSeries;
 
 const DAY: i64 = 86_400;
 const UNAVAILABLE: Verdict = Verdict::Inconclusive(Cause::Unavailable);
@@ -103,7 +104,7 @@ fn failure_is_healed_by_a_full_snapshot_and_stays_in_the_metrics() {
         (first.at.as_second() + DAY, false)
     );
     assert_eq!(condition(&history), "True Verified");
-    let series = Series::new(&history, Some(daily()));
+    let series = RestoreTestSeries::new(&history, Some(daily()));
     assert_eq!(
         (series.failures, series.failed_at),
         (1, Some(at(first.at.as_second() + 10)))

@@ -3,8 +3,10 @@
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::backup::verification;
 use crate::sidecar::recovery::test_restore::{CAPACITY_ROUTE, POINT_ROUTE, RestoreTarget};
+
+/// The sidecar's route that runs a restore test.
+pub const RESTORE_TEST_ROUTE: &str = "/backup/verify";
 
 /// A relayed `/snapshot/latest` lists the oldest deltas of the chain, up to this many. A shorter chain is safe:
 /// maintenance then compacts less history.
@@ -72,7 +74,7 @@ impl SidecarRequest {
             Self::Restorable => "/backup/restorable",
             Self::RestorableTo(target) => return format!("{POINT_ROUTE}?{}", target.query()),
             Self::Capacity => CAPACITY_ROUTE,
-            Self::RestoreTest => verification::ROUTE,
+            Self::RestoreTest => RESTORE_TEST_ROUTE,
         };
         path.to_owned()
     }

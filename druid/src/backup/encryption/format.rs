@@ -44,7 +44,7 @@ pub(crate) enum DecryptFailure {
 }
 
 /// Returns an upper bound for the encrypted size. Each chunk of 64 KiB has a tag of 16 bytes.
-pub(super) fn encrypted_size(bytes: u64) -> u64 {
+pub(crate) fn encrypted_size(bytes: u64) -> u64 {
     bytes + bytes / 4096 + MAX_HEADER_BYTES
 }
 

@@ -89,7 +89,7 @@ pub(crate) struct Keyring {
     /// The recipients of new snapshots, without duplicates.
     pub(super) recipients: Vec<x25519::Recipient>,
     /// Objects that none of the identities decrypts. Garbage collection would otherwise request them in every run.
-    pub(super) undecryptable: Mutex<BTreeSet<String>>,
+    pub(crate) undecryptable: Mutex<BTreeSet<String>>,
 }
 
 pub(super) struct Identity {
@@ -191,7 +191,7 @@ impl Keyring {
     }
 
     /// Returns the public keys of new snapshots.
-    pub(super) fn recipient_names(&self) -> Vec<String> {
+    pub(crate) fn recipient_names(&self) -> Vec<String> {
         self.recipients.iter().map(ToString::to_string).collect()
     }
 

@@ -13,7 +13,8 @@ use proptest::prelude::*;
 use tempfile::TempDir;
 
 use super::format::{self, DecryptFailure};
-use super::{EncryptionArgs, KeyError, Keys, store};
+use super::{EncryptionArgs, KeyError, Keys};
+use crate::backup::store::encrypted::wrap;
 use crate::backup::store::local::Local;
 use crate::backup::upload::put_bytes;
 
@@ -153,7 +154,8 @@ fn public_key_does_not_suffice_to_write_a_snapshot() {
     assert!(is_corrupt(&keys, &without_stanzas));
 
     // The header is valid, and names the right writer.
-    let mut keyring = Arc::into_inner(other.keys(&[&key]).current().unwrap()).unwrap();
+    let shared = other.keys(&[&key]).current().unwrap();
+    let mut keyring = Arc::into_inner(shared).unwrap();
     keyring.identities[0].recipient.clone_from(&key.public);
     let impersonated = format::encrypt(&keyring, NAME, Vec::new()).unwrap();
     assert!(is_corrupt(&keys, &impersonated.finish().unwrap()));
@@ -248,7 +250,7 @@ async fn store_with_keys_uploads_no_plaintext() {
     let (key, root) = (Generated::new(), tempfile::tempdir().unwrap());
     let keys = key.keys(&[]);
     let local = Arc::new(Local::new(root.path().to_owned()));
-    let store = store::wrap(local, &Prefix::default(), Some(&keys));
+    let store = wrap(local, &Prefix::default(), Some(&keys));
     let put =
         async |name: &str| put_bytes(store.as_ref(), &format!("v2/{name}"), "data".into()).await;
 

@@ -17,8 +17,8 @@ use super::output::{close, into_file};
 use super::read;
 use super::source::{Progress, Source};
 use super::upload::{self, UploadError};
-use crate::backup::encryption::store::require_keys;
 use crate::backup::store::StoreError;
+use crate::backup::store::encrypted::require_keys;
 use crate::files::read_at::FileAt;
 
 /// A new full snapshot in the store.

@@ -24,7 +24,7 @@ use super::hasher::Hasher;
 use crate::backup::codec::{Limit, unpack};
 use crate::backup::encryption::Keys;
 use crate::backup::encryption::format::{self, DecryptFailure};
-use crate::backup::encryption::store::is_name_of;
+use crate::backup::store::encrypted::is_name_of;
 use crate::backup::store::location::Location;
 use crate::backup::store::read::{ObjectReader, store_error};
 use crate::backup::store::{Store, StoreError};

@@ -22,10 +22,10 @@ use tokio::time::timeout;
 
 use super::{Options, STORE_TIMEOUT, timeout_message};
 use crate::backup::capture::history::of_etcd;
-use crate::backup::encryption::store::{outdated_snapshot, require_keys};
 use crate::backup::encryption::{KeyError, Keys};
 use crate::backup::full::FullError;
 use crate::backup::restore::read::{self, ReadError};
+use crate::backup::store::encrypted::{outdated_snapshot, require_keys};
 use crate::backup::store::location::{Location, read_listing};
 use crate::backup::store::{ErrorKind, Listed, StoreError};
 use crate::backup::timelines::{author, write_record};

@@ -10,6 +10,7 @@ use thiserror::Error;
 use super::credentials::{
     AbsAccount, CredentialError, Env, GcsAccount, OssAccount, S3Account, SwiftAccount,
 };
+use super::encrypted;
 use super::flags::{Provider, StoreFlags};
 use super::local::Local;
 use super::one_file::OneFile;
@@ -19,7 +20,7 @@ use super::remote::connect;
 use super::site::{Account, Site, SiteError};
 use super::timeouts::Timeouts;
 use super::{ErrorKind, Listed, Store, StoreError};
-use crate::backup::encryption::{self, KeyError, Keys};
+use crate::backup::encryption::{KeyError, Keys};
 
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub(crate) enum OpenError {
@@ -89,7 +90,7 @@ impl Location {
     #[must_use]
     pub(crate) fn with_keys(self, keys: Option<&Keys>) -> Self {
         Self {
-            store: encryption::store::wrap(self.store, &self.prefix, keys),
+            store: encrypted::wrap(self.store, &self.prefix, keys),
             ..self
         }
     }

@@ -2,7 +2,8 @@
 
 use druid_core::operator::maintenance::Reports;
 use druid_core::operator::render::SpecError;
-use druid_core::operator::verification::{History, Report, Run, Series, Timetable, schedule_of};
+use druid_core::operator::status::metrics::RestoreTestSeries;
+use druid_core::operator::verification::{History, Report, Run, Timetable, schedule_of};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::ResourceExt as _;
@@ -99,10 +100,10 @@ impl Reconcile<'_> {
         Ok(runs)
     }
 
-    pub(super) fn verification_series(&self) -> Option<Series> {
+    pub(super) fn verification_series(&self) -> Option<RestoreTestSeries> {
         let history = self.state.current.verification.as_ref()?;
         let schedule = self.verification_schedule().ok().flatten();
-        Some(Series::new(
+        Some(RestoreTestSeries::new(
             history,
             schedule.as_ref().map(|it| self.timetable(it)),
         ))

@@ -9,7 +9,7 @@ use jiff::Timestamp;
 use serde::Serialize;
 use tokio::task::JoinSet;
 
-use crate::backup::encryption::store::recipients;
+use crate::backup::store::encrypted::recipients;
 use crate::backup::store::{ErrorKind, Store, StoreError};
 use crate::units;
 

@@ -13,8 +13,8 @@ use druid_core::backup::listing::Listing;
 use druid_core::backup::names::{Key, Name, Prefix, Suffix};
 use tokio::sync::mpsc::Receiver;
 
-use super::format::{self, DecryptFailure, MAGIC, MAX_HEADER_BYTES};
-use super::{KeyError, Keyring, Keys};
+use crate::backup::encryption::format::{self, DecryptFailure, MAGIC, MAX_HEADER_BYTES};
+use crate::backup::encryption::{KeyError, Keyring, Keys};
 use crate::backup::store::upload::Sink;
 use crate::backup::store::{Answer, Body, ErrorKind, Listed, Piece, Store, StoreError};
 
