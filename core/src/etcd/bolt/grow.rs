@@ -5,6 +5,12 @@ use super::{BRANCH, ELEMENT, HEADER, LEAF};
 /// The count is a `u16`, whose maximum has a special meaning on other page types.
 const MOST_ELEMENTS: usize = 65534;
 
+/// bbolt never splits a node with this many elements, whatever their size (`splitTwo` in its `node.go`).
+const MAX_UNSPLIT_ELEMENTS: usize = 4;
+
+/// A node of this many pages has less than 2% padding, so more elements would only cost memory.
+const DENSE_NODE_PAGES: usize = 64;
+
 /// The output pages.
 #[derive(Debug)]
 pub(super) struct Pages {
@@ -151,13 +157,21 @@ impl Node {
         self.length().div_ceil(size)
     }
 
-    /// Returns whether the item would require another overflow page. A branch takes at least two children, or the tree
-    /// would grow infinitely high.
+    /// Returns whether the item must start a new node.
+    ///
+    /// A node takes more overflow pages if that does not increase its share of padding. With one row of 4.2 KB per leaf,
+    /// for example, the database would be a third larger than etcd's, and could exceed the quota after a restore.
     fn is_full_for(&self, item: &Item<'_>, size: usize) -> bool {
+        // A branch takes at least two children, or the tree would grow infinitely high.
         let least = if self.kind == LEAF { 1 } else { 2 };
-        let with = (self.length() + item.length()).div_ceil(size);
-        let count = self.elements.len();
-        count == MOST_ELEMENTS || count >= least && with > self.pages(size)
+        let (count, pages) = (self.elements.len(), self.pages(size));
+        let added_pages = (self.length() + item.length()).div_ceil(size) - pages;
+        if count < least || added_pages == 0 {
+            return count == MOST_ELEMENTS;
+        }
+        count >= MAX_UNSPLIT_ELEMENTS
+            || pages >= DENSE_NODE_PAGES
+            || item.length() / added_pages < (self.length() - HEADER) / pages
     }
 
     fn push(&mut self, item: &Item<'_>) {

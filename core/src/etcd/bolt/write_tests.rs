@@ -87,7 +87,7 @@ fn bucket_is_inline_up_to_a_quarter_page() {
 }
 
 #[test]
-fn a_leaf_ends_where_the_next_row_would_overflow() {
+fn a_leaf_ends_where_the_next_row_would_add_padding() {
     // A page fits three 1 KiB rows with their elements, but not four.
     let rows = (0..9_u8).map(|key| (vec![key], vec![key; 1024]));
     let rows = Rows::from([(b"key".to_vec(), rows.collect())]);
@@ -101,6 +101,21 @@ fn a_leaf_ends_where_the_next_row_would_overflow() {
     ];
     let rows = Rows::from([(b"key".to_vec(), long.into())]);
     assert_eq!(write(&rows, PageSize::DEFAULT).len(), (2 + 2 + 1) * 4096);
+}
+
+#[test]
+fn rows_of_any_size_take_no_more_pages_than_in_bbolt() {
+    for value in (1400..40_000).step_by(97) {
+        let rows = (0..24_u8).map(|key| (vec![key], vec![key; value]));
+        let rows = Rows::from([(b"key".to_vec(), rows.collect())]);
+        // bbolt splits rows of these sizes into leaves of two.
+        let leaves = 12 * (HEADER + 2 * (ELEMENT + 1 + value)).div_ceil(4096);
+        let pages = write(&rows, PageSize::DEFAULT).len() / 4096;
+        assert!(
+            pages <= 2 + leaves + 1 + 1,
+            "values of {value} bytes: {pages} pages"
+        );
+    }
 }
 
 #[test]
@@ -154,9 +169,9 @@ fn output_error_aborts_the_write() {
     let mut writer = StreamingWriter::new(PageSize::DEFAULT, |_: &mut Vec<u8>| Err("disk full"));
     writer.at_least = 1;
     writer.bucket(b"b").unwrap();
-    writer.row(b"a", &[0; 4096]).unwrap();
+    writer.row(b"a", &[0; 4000]).unwrap();
     let expected = DrainError::Drain("disk full");
-    assert_eq!(writer.row(b"b", &[0; 4096]), Err(expected));
+    assert_eq!(writer.row(b"b", &[0; 3000]), Err(expected));
     assert_eq!(writer.finish(), Err("disk full"));
 }
 

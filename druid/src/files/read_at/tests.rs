@@ -10,7 +10,7 @@ use druid_core::backup::compaction::compact;
 use druid_core::backup::delta::{Change, Decoder, Encoder, Event};
 use druid_core::backup::replay::{Plan, Replay};
 use druid_core::etcd::Revision;
-use druid_core::etcd::bolt::{PageSize, Writer, walk};
+use druid_core::etcd::bolt::{PageSize, Writer, length, walk};
 use druid_core::etcd::mvcc::{KeyValue, RowKey};
 use jiff::Timestamp;
 
@@ -231,5 +231,38 @@ async fn replay_without_etcd(release: Release) {
 async fn offline_replay_produces_the_same_rows_as_etcd() {
     for release in [Release::V3_4_34, Release::V3_5_27] {
         replay_without_etcd(release).await;
+    }
+}
+
+/// A restored database that is larger than the original can exceed the quota.
+#[tokio::test(flavor = "multi_thread")]
+async fn rewritten_database_is_no_larger_than_a_defragmented_one() {
+    for (release, value_bytes) in [(Release::V3_4_34, 4200), (Release::V3_5_27, 9000)] {
+        let mut one = One::start(release);
+        for batch in 0..10 {
+            let pairs: Vec<_> = (0..30)
+                .map(|key| (vec![batch, key], vec![key; value_bytes]))
+                .collect();
+            one.client().txn_put(&pairs, D).await.unwrap();
+        }
+        one.client().defragment(D).await.unwrap();
+        let original = one.stop("original");
+        let mut writer = Writer::new(PageSize::DEFAULT);
+        compact(&original, &mut writer).unwrap();
+        let of_etcd = length(&fs::read(one.path()).unwrap()).unwrap();
+        let rewritten = writer.out().len() as u64;
+        assert!(rewritten <= of_etcd, "{release:?}: {rewritten} > {of_etcd}");
+
+        // etcd must also be able to modify the larger leaves.
+        one.restart_with(writer);
+        let deleted = one
+            .client()
+            .delete(Keys::Range(&[1, 1], &[4, 2]), D)
+            .await
+            .unwrap();
+        let revision = one.client().put(b"last", b"x", None, D).await.unwrap();
+        one.client().compact(revision, true, D).await.unwrap();
+        assert_eq!(deleted.0, 91);
+        assert_eq!(rows(&one.stop("compacted"), "key").len(), 300 - 91 + 1);
     }
 }
