@@ -85,7 +85,7 @@ const ETCD_CALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// Extra time for the store to abort an upload.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(10);
 /// Number of 32 KiB chunks buffered between the stream and the compressor.
-const BUFFERED_CHUNKS: usize = 16;
+const BUFFERED_CHUNKS: usize = 64;
 
 /// Input for the compressor. A channel that closes without `End` cancels the snapshot.
 enum Chunk {

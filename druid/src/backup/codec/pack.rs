@@ -24,6 +24,8 @@ pub(crate) enum Packing {
 const LEVEL: Compression = Compression::new(2);
 /// Block size for parallel gzip. Smaller blocks compress worse.
 const BLOCK: usize = 256 << 10;
+/// Enough work to keep a thread busy while the producer waits for a CPU.
+const BLOCKS_PER_THREAD: usize = 4;
 
 impl Packing {
     /// Returns the codec for the object's name.
@@ -82,28 +84,45 @@ impl<W: Write> Write for Packer<W> {
     }
 }
 
-/// Multi-threaded gzip. Holds two blocks and their compressed output per thread.
+/// Multi-threaded gzip. Holds [`BLOCKS_PER_THREAD`] blocks and their compressed output per thread.
 pub(crate) struct Parallel<W> {
     sink: W,
-    block: Vec<u8>,
+    block: Block,
     jobs: Option<SyncSender<Job>>,
-    in_flight: VecDeque<Receiver<io::Result<Packed>>>,
+    in_flight: VecDeque<Receiver<io::Result<Block>>>,
     max_in_flight: usize,
-    spare: Vec<Vec<u8>>,
+    spare: Vec<Block>,
     crc: Crc,
     threads: Vec<JoinHandle<()>>,
 }
 
 struct Job {
-    block: Vec<u8>,
+    block: Block,
     flush: FlushCompress,
-    answer: SyncSender<io::Result<Packed>>,
+    answer: SyncSender<io::Result<Block>>,
 }
 
-struct Packed {
-    block: Vec<u8>,
-    bytes: Vec<u8>,
+/// Blocks are reused, because each page of a new buffer costs a fault.
+struct Block {
+    plain: Vec<u8>,
+    packed: Vec<u8>,
     crc: Crc,
+}
+
+impl Block {
+    fn new() -> Self {
+        Self {
+            plain: Vec::with_capacity(BLOCK),
+            packed: Vec::with_capacity(BLOCK + BLOCK / 8),
+            crc: Crc::new(),
+        }
+    }
+
+    fn clear(&mut self) {
+        self.plain.clear();
+        self.packed.clear();
+        self.crc.reset();
+    }
 }
 
 /// A gzip header without file name, timestamp or operating system.
@@ -112,7 +131,8 @@ const HEADER: [u8; 10] = [0x1F, 0x8B, 8, 0, 0, 0, 0, 0, 0, 0xFF];
 impl<W: Write> Parallel<W> {
     fn new(threads: usize, mut sink: W) -> io::Result<Self> {
         sink.write_all(&HEADER)?;
-        let (jobs, queue) = sync_channel::<Job>(threads);
+        let max_in_flight = threads * BLOCKS_PER_THREAD;
+        let (jobs, queue) = sync_channel::<Job>(max_in_flight);
         let queue = Arc::new(Mutex::new(queue));
         let spawn = |_| {
             let queue = Arc::clone(&queue);
@@ -121,10 +141,10 @@ impl<W: Write> Parallel<W> {
         };
         Ok(Self {
             sink,
-            block: Vec::with_capacity(BLOCK),
+            block: Block::new(),
             jobs: Some(jobs),
             in_flight: VecDeque::new(),
-            max_in_flight: threads * 2,
+            max_in_flight,
             spare: Vec::new(),
             crc: Crc::new(),
             threads: (0..threads).map(spawn).collect::<io::Result<_>>()?,
@@ -135,10 +155,7 @@ impl<W: Write> Parallel<W> {
         if self.in_flight.len() >= self.max_in_flight {
             self.take()?;
         }
-        let spare = self
-            .spare
-            .pop()
-            .unwrap_or_else(|| Vec::with_capacity(BLOCK));
+        let spare = self.spare.pop().unwrap_or_else(Block::new);
         let block = std::mem::replace(&mut self.block, spare);
         let (answer, packed) = sync_channel(1);
         let job = Job {
@@ -156,11 +173,11 @@ impl<W: Write> Parallel<W> {
         let Some(next) = self.in_flight.pop_front() else {
             return Ok(());
         };
-        let mut packed = next.recv().map_err(|_| gone())??;
-        self.sink.write_all(&packed.bytes)?;
-        self.crc.combine(&packed.crc);
-        packed.block.clear();
-        self.spare.push(packed.block);
+        let mut block = next.recv().map_err(|_| gone())??;
+        self.sink.write_all(&block.packed)?;
+        self.crc.combine(&block.crc);
+        block.clear();
+        self.spare.push(block);
         Ok(())
     }
 
@@ -181,10 +198,10 @@ impl<W: Write> Parallel<W> {
 
 impl<W: Write> Write for Parallel<W> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let free = BLOCK - self.block.len();
+        let free = BLOCK - self.block.plain.len();
         let (now, _) = bytes.split_at(free.min(bytes.len()));
-        self.block.extend_from_slice(now);
-        if self.block.len() == BLOCK {
+        self.block.plain.extend_from_slice(now);
+        if self.block.plain.len() == BLOCK {
             self.send(FlushCompress::Sync)?;
         }
         Ok(now.len())
@@ -206,29 +223,24 @@ fn work(queue: &Mutex<Receiver<Job>>) {
     }
 }
 
-fn pack(deflate: &mut Compress, block: Vec<u8>, flush: FlushCompress) -> io::Result<Packed> {
+fn pack(deflate: &mut Compress, mut block: Block, flush: FlushCompress) -> io::Result<Block> {
     deflate.reset();
-    let mut crc = Crc::new();
-    crc.update(&block);
-    let mut packed = Vec::with_capacity(block.len() + block.len() / 8 + 1024);
+    let Block { plain, packed, crc } = &mut block;
+    crc.update(plain);
     loop {
         let taken = usize::try_from(deflate.total_in()).unwrap_or(usize::MAX);
-        let rest = block.get(taken..).unwrap_or_default();
+        let rest = plain.get(taken..).unwrap_or_default();
         deflate
-            .compress_vec(rest, &mut packed, flush)
+            .compress_vec(rest, packed, flush)
             .map_err(io::Error::other)?;
-        let all = deflate.total_in() == block.len() as u64;
+        let all = deflate.total_in() == plain.len() as u64;
         // Spare capacity shows that the compressor has no pending output.
         if all && packed.len() < packed.capacity() {
             break;
         }
         packed.reserve(BLOCK / 4);
     }
-    Ok(Packed {
-        block,
-        bytes: packed,
-        crc,
-    })
+    Ok(block)
 }
 
 fn gone() -> io::Error {
