@@ -11,6 +11,7 @@
 //! - The result is reported in `status.result`.
 
 mod answer;
+mod automatic;
 mod failure;
 mod inputs;
 mod job;
@@ -35,6 +36,7 @@ pub use answer::{
     Covered, Latest, Link, NotRestorable, Snapshot, SnapshotRequest, TaskOutput, chain, covered,
     latest, newest, parse_snapshot_response, restorable, restore_check,
 };
+pub(crate) use automatic::automatic_task;
 pub use failure::{TaskFailure, is_transient_status};
 pub use inputs::{
     CA_VOLUME, Cluster, EtcdLookup, Queue, Queued, Sidecar, any_ca_keys, ca_certificates,

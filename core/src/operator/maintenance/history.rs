@@ -1,18 +1,15 @@
 //! Decides when the operator creates a maintenance task, from the reports and the results of earlier tasks.
 
 use jiff::{SignedDuration, Timestamp};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use super::reports::Reports;
 use super::settings::Settings;
-use crate::api::{
-    EtcdOpsTask, EtcdOpsTaskConfig, EtcdOpsTaskSpec, Int32, OnDemandMaintenance, TaskResult,
-};
+use crate::api::{EtcdOpsTask, EtcdOpsTaskConfig, Int32, OnDemandMaintenance, TaskResult};
 use crate::duration::later;
-use crate::operator::ops_task::{Stage, State, Task};
-use crate::operator::render::{Identity, owned_metadata};
+use crate::operator::ops_task::{Stage, State, Task, automatic_task};
+use crate::operator::render::Identity;
 use crate::sidecar::maintenance::{MonitorSettings, Pressure, has_headroom};
 
 /// The minimum time between two tasks. It doubles with each task that fails or frees too little.
@@ -22,7 +19,6 @@ const MAX_DOUBLINGS: u32 = 5;
 const NEAR_QUOTA_INTERVAL: SignedDuration = SignedDuration::from_mins(10);
 /// Allows for a full snapshot and the defragmentation of several large members.
 const TASK_TIMEOUT_SECONDS: i64 = 3600;
-const TASK_TTL_SECONDS: i64 = 3600;
 
 /// The automatic tasks of an Etcd so far. The field names are a stored format.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -214,19 +210,7 @@ impl History {
             ..EtcdOpsTaskConfig::default()
         };
         let name = task_name(&identity.name, self.number.saturating_add(1));
-        EtcdOpsTask {
-            // The name can be too long for a label value.
-            metadata: ObjectMeta {
-                labels: None,
-                ..owned_metadata(identity, name, "")
-            },
-            spec: EtcdOpsTaskSpec {
-                config,
-                ttl_seconds_after_finished: Int32(TASK_TTL_SECONDS),
-                etcd_name: Some(identity.name.clone()),
-            },
-            status: None,
-        }
+        automatic_task(identity, name, config)
     }
 
     /// Records that the next task exists.

@@ -9,12 +9,14 @@ use super::problem::SpecError;
 use super::reader::Reader;
 use super::store::{PRIVATE, Role, mount, secret_volume};
 use crate::api;
+use crate::backup::encryption::MAX_RECIPIENTS;
 
 pub(super) const OWN_SECRET: &str = "spec.backup.encryption.secretRef.name";
 pub(super) const BOOTSTRAP_SECRET: &str = "spec.bootstrap.restore.encryption.secretRef.name";
 pub(super) const COPY_SECRET: &str = "spec.encryption.secretRef.name";
 
-const MAX_RECIPIENTS: usize = 16;
+/// The other half of a snapshot's recipients is left for the keys in the Secret.
+const MAX_SPEC_RECIPIENTS: usize = MAX_RECIPIENTS / 2;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Encryption {
@@ -33,7 +35,7 @@ impl Encryption {
         }
         let recipients = wanted.recipients.clone().unwrap_or_default();
         for (index, recipient) in recipients.iter().enumerate() {
-            if index >= MAX_RECIPIENTS || !is_recipient(recipient) {
+            if index >= MAX_SPEC_RECIPIENTS || !has_recipient_syntax(recipient) {
                 reader.add(SpecError::Recipient { index });
             }
         }
@@ -85,7 +87,7 @@ pub(super) fn key_mount(role: Role) -> VolumeMount {
 }
 
 /// Checks the form of an X25519 recipient. The sidecar verifies its checksum.
-fn is_recipient(text: &str) -> bool {
+fn has_recipient_syntax(text: &str) -> bool {
     const BECH32: &str = "qpzry9x8gf2tvdw0s3jn54khce6mua7l";
     let data = text.strip_prefix("age1");
     data.is_some_and(|it| it.len() == 58 && it.chars().all(|it| BECH32.contains(it)))

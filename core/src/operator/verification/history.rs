@@ -1,22 +1,19 @@
 //! Records the results of restore tests, and decides when the next test is due.
 
 use jiff::{SignedDuration, Timestamp};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde::{Deserialize, Serialize};
 
 use super::run::Run;
 use super::timetable::Timetable;
-use crate::api::{
-    EtcdOpsTask, EtcdOpsTaskConfig, EtcdOpsTaskSpec, Int32, VerificationResult, VerifyBackup,
-};
+use crate::api::{EtcdOpsTask, EtcdOpsTaskConfig, Int32, VerificationResult, VerifyBackup};
 use crate::backup::verification::{Cause, Verdict};
 use crate::duration::later;
-use crate::operator::render::{Identity, owned_metadata};
+use crate::operator::ops_task::automatic_task;
+use crate::operator::render::Identity;
 
 /// The delay after an inconclusive test. It doubles with each retry.
 const RETRY_DELAY: SignedDuration = SignedDuration::from_mins(5);
 const MAX_RETRIES: u32 = 3;
-const TASK_TTL_SECONDS: i64 = 3600;
 
 /// The restore tests of an Etcd so far. The field names are a stored format.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -188,19 +185,7 @@ impl History {
             ..EtcdOpsTaskConfig::default()
         };
         let name = task_name(&identity.name, self.number.saturating_add(1));
-        EtcdOpsTask {
-            // The name can be too long for a label value.
-            metadata: ObjectMeta {
-                labels: None,
-                ..owned_metadata(identity, name, "")
-            },
-            spec: EtcdOpsTaskSpec {
-                config,
-                ttl_seconds_after_finished: Int32(TASK_TTL_SECONDS),
-                etcd_name: Some(identity.name.clone()),
-            },
-            status: None,
-        }
+        automatic_task(identity, name, config)
     }
 
     /// Records that the next task exists. It also counts as the test of all scheduled times that have passed.
