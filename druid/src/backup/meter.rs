@@ -8,7 +8,7 @@ use indicatif::{ProgressBar, ProgressStyle};
 use crate::terminal::Mode;
 use crate::{output, units};
 
-/// The interval between two lines. A shorter stage prints nothing.
+/// The interval between two lines. A shorter operation prints nothing.
 const LINE_INTERVAL: Duration = Duration::from_secs(10);
 const BAR_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -52,18 +52,21 @@ impl Meter {
 
     /// Starts a stage of `total` bytes, if the size is known.
     pub(crate) fn start(&self, activity: &'static str, total: Option<u64>) {
-        *self.stage() = Stage::new(activity, total);
+        let mut stage = self.stage();
+        // The interval continues, or a series of short stages would never be reported.
+        *stage = Stage {
+            reported: stage.reported,
+            ..Stage::new(activity, total)
+        };
     }
 
     pub(crate) fn add(&self, bytes: u64) {
         let mut stage = self.stage();
         stage.done = stage.done.saturating_add(bytes);
         let interval = self.bar.as_ref().map_or(LINE_INTERVAL, |_| BAR_INTERVAL);
-        if stage.reported.elapsed() < interval {
+        let Some(text) = stage.report_if_due(Instant::now(), interval) else {
             return;
-        }
-        stage.reported = Instant::now();
-        let text = stage.describe(stage.started.elapsed());
+        };
         match (&self.bar, self.channel) {
             (Some(bar), _) => {
                 bar.update(|it| {
@@ -111,6 +114,16 @@ impl Stage {
         }
     }
 
+    fn report_if_due(&mut self, now: Instant, interval: Duration) -> Option<String> {
+        let elapsed = now - self.started;
+        // The rate at the very start of a stage is not representative.
+        if now - self.reported < interval || elapsed < interval / 10 {
+            return None;
+        }
+        self.reported = now;
+        Some(self.describe(elapsed))
+    }
+
     fn describe(&self, elapsed: Duration) -> String {
         let elapsed_ms = u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX);
         let per_second = self.done.saturating_mul(1000) / elapsed_ms.max(1);
@@ -134,6 +147,24 @@ impl Stage {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn interval_between_lines_spans_stages() {
+        let meter = Meter::new(Channel::Hidden);
+        meter.stage().reported -= Duration::from_millis(9500);
+        meter.start("copying", None);
+        let mut stage = meter.stage();
+        let started = stage.started;
+        let is_due = |ms| {
+            stage
+                .report_if_due(started + Duration::from_millis(ms), LINE_INTERVAL)
+                .is_some()
+        };
+        assert_eq!(
+            [600, 1000, 10_999, 11_000].map(is_due),
+            [false, true, false, true]
+        );
+    }
 
     #[test]
     fn description_has_the_rate_and_the_remaining_time() {

@@ -15,6 +15,7 @@ pub(crate) mod fork;
 mod hasher;
 mod output;
 mod prefetch;
+pub(crate) mod progress;
 pub(crate) mod read;
 mod replay;
 pub(crate) mod source;

@@ -134,11 +134,11 @@ pub(super) fn warn(seeded: &Seeded, quota: u64, from: Version, to: Version) -> V
         bytes: replayed.base.bytes,
         bytes_in_use: replayed.base.bytes_in_use,
     };
-    let damaged = seeded
-        .damaged
+    let damaged = replayed
+        .corrupt
         .iter()
         .map(|(object, why)| Warning::DamagedObject {
-            object: object.clone(),
+            object: object.to_string(),
             why: why.clone(),
         });
     let lost = replayed.lost.iter().map(|it| Warning::Lost {

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 use crate::backup::commands::output::{self, Format, RestoreProgress};
 use crate::backup::restore::compact::{CompactError, Compacted, compact};
-use crate::backup::restore::source::{Progress, Source};
+use crate::backup::restore::source::Source;
 use crate::backup::store::StoreError;
 use crate::backup::store::at::{StoreAt, StoreAtError};
 use crate::clock;
@@ -181,15 +181,13 @@ async fn compact_latest(args: Args) -> Result<(Compacted, Leases), Error> {
             loss: Loss::Refused,
             spool: &path,
         };
-        let mut shown = RestoreProgress::start();
-        let now = clock::now();
-        let compacted = compact(&source, writer.as_deref(), now, &mut |what: Progress<
-            '_,
-        >| {
-            shown.show(&what);
-        })?;
-        shown.end();
-        Ok(compacted)
+        let progress = RestoreProgress::start();
+        Ok(compact(
+            &source,
+            writer.as_deref(),
+            clock::now(),
+            &progress,
+        )?)
     });
     Ok((work.await??, leases))
 }

@@ -17,7 +17,8 @@ use tokio::runtime::Handle;
 use super::parts::{RestoreRequest, Target};
 use crate::backup::meter::{Channel, Meter};
 use crate::backup::restore::fork::{self, Fork, ForkError};
-use crate::backup::restore::source::{Progress, Source};
+use crate::backup::restore::progress::{Observer, Progress};
+use crate::backup::restore::source::Source;
 use crate::backup::store::location::Location;
 use crate::clock;
 use crate::etcd::data_dir::DataDir;
@@ -73,10 +74,8 @@ impl Restorer {
             seen: request.seen,
             max_bytes,
         };
-        let meter = Meter::new(Channel::Log);
-        let forked = fork::restore(&source, &identity(member)?, &fork, &self.dir, &mut |it| {
-            log_progress(it, &meter);
-        })?;
+        let log = RestoreLog(Meter::new(Channel::Log));
+        let forked = fork::restore(&source, &identity(member)?, &fork, &self.dir, &log)?;
         let replayed = &forked.restored.replayed;
         let chain = &replayed.chain;
         tracing::info!(
@@ -101,16 +100,22 @@ impl Restorer {
     }
 }
 
-fn log_progress(progress: Progress<'_>, meter: &Meter) {
-    match progress {
-        Progress::Base(key) => tracing::info!(%key, "decompressing full snapshot"),
-        Progress::Delta(key, number, of) => {
-            tracing::info!(%key, number, of, "applying delta snapshot");
+/// Logs each snapshot of a restore, in addition to the progress.
+struct RestoreLog(Meter);
+
+impl Observer for RestoreLog {
+    fn observe(&self, progress: Progress<'_>) -> io::Result<()> {
+        match progress {
+            Progress::Base(key) => tracing::info!(%key, "decompressing full snapshot"),
+            Progress::Delta(key, number, of) => {
+                tracing::info!(%key, number, of, "applying delta snapshot");
+            }
+            Progress::Damaged(key, why) => {
+                tracing::warn!(%key, why, "snapshot is corrupt; other snapshots may cover its revisions");
+            }
+            Progress::Stage(..) | Progress::Bytes(_) => {}
         }
-        Progress::Damaged(key, why) => {
-            tracing::warn!(%key, why, "snapshot is corrupt; other snapshots may cover its revisions");
-        }
-        Progress::Stage(..) | Progress::Bytes(_) => progress.measure(meter),
+        self.0.observe(progress)
     }
 }
 

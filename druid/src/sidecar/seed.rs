@@ -27,6 +27,7 @@ use super::parts;
 use super::restorer::{create_dir, identity};
 use super::verifier::Verifier;
 use crate::backup::encryption::KeyError;
+use crate::backup::meter::{Channel, Meter};
 use crate::backup::restore::fork::{self, Fork, ForkError};
 use crate::backup::restore::read::{self, ReadError};
 use crate::backup::restore::source::Source;
@@ -211,12 +212,13 @@ impl Seed {
             max_bytes: None,
         };
         let identity = identity(member)?;
-        let mut forked = fork::restore(&source, &identity, &fork, &self.dir, &mut |_| {});
+        let meter = Meter::new(Channel::Log);
+        let mut forked = fork::restore(&source, &identity, &fork, &self.dir, &meter);
         if let Err(error @ (ForkError::Store(_) | ForkError::Upload(_))) = &forked {
             // The snapshotter starts the timeline once the store is available.
             tracing::warn!(%error, "storing the new timeline failed; bumping the revision without it");
             fork.destination = None;
-            forked = fork::restore(&source, &identity, &fork, &self.dir, &mut |_| {});
+            forked = fork::restore(&source, &identity, &fork, &self.dir, &meter);
         }
         let forked = forked?;
         Ok(RestoreReport {

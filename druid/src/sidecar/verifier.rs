@@ -19,6 +19,7 @@ use tokio::sync::Semaphore;
 
 use super::parts::NoSnapshot;
 use super::restorer::create_dir;
+use crate::backup::meter::{Channel, Meter};
 use crate::backup::restore::database::{self, Replayed, RestoreError};
 use crate::backup::restore::read;
 use crate::backup::restore::source::Source;
@@ -94,9 +95,10 @@ impl Verifier {
     fn read(&self, runtime: &Handle, object: &Object, name: &str) -> Result<Value, String> {
         create_dir(&self.spool)?;
         let text = |error: read::ReadError| format!("{name}: {error}");
+        let meter = Meter::new(Channel::Log);
         let base =
-            read::base(runtime, &self.location, object, &self.spool, |_| {}).map_err(text)?;
-        let sha256 = read::stored_digest(runtime, &self.location, object).map_err(text)?;
+            read::base(runtime, &self.location, object, &self.spool, &meter).map_err(text)?;
+        let sha256 = read::stored_digest(runtime, &self.location, object, &meter).map_err(text)?;
         Ok(json!({
             "name": name,
             "lastRevision": base.holds.get(),
@@ -197,7 +199,7 @@ impl Verifier {
             },
             spool: &self.spool,
         };
-        let replayed = database::replay(&source, &Plan::nobody(), &into, &mut |_| {});
+        let replayed = database::replay(&source, &Plan::nobody(), &into, &Meter::new(Channel::Log));
         let replayed = replayed.map_err(|error| match error {
             RestoreError::Refused(_) => NoSnapshot::Damaged(error.to_string()),
             RestoreError::Store(_) | RestoreError::Disk { .. } | RestoreError::Plan(_) => {

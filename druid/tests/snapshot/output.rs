@@ -1,5 +1,7 @@
 //! Snapshots to standard output, output that cannot be written, and warnings about flags.
 
+use std::io::Read as _;
+
 use super::*;
 
 fn full_disk() -> fs::File {
@@ -60,6 +62,33 @@ fn a_dash_writes_the_snapshot_to_standard_output() {
         Some(64)
     );
     assert!(live.workdir.volume().is_empty());
+}
+
+#[test]
+fn slow_snapshot_reports_its_progress_on_standard_error() {
+    let live = empty(1);
+    live.write(500);
+    let mut command = druid(&["snapshot", "-", "--once=full", "-e", live.url()]);
+    let mut child = command
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn()
+        .unwrap();
+    child
+        .stdout
+        .as_mut()
+        .unwrap()
+        .read_exact(&mut [0; 512])
+        .unwrap();
+    // The full pipe blocks the snapshot for one reporting interval.
+    std::thread::sleep(Duration::from_secs(10));
+    let output = child.wait_with_output().unwrap();
+    let text = stderr(&output);
+    assert!(output.status.success(), "{text}");
+    assert_eq!(output.stdout.len() % 512, 32, "a database and its SHA-256");
+    for part in ["taking a full snapshot: ", "B of ", "B/s, ", " remaining\n"] {
+        assert!(text.contains(part), "{text}");
+    }
 }
 
 #[test]

@@ -191,9 +191,7 @@ fn restore_and_look_up(
         source: error,
     };
     let file = tempfile::tempfile_in(source.spool).map_err(unusable)?;
-    let mut progress = RestoreProgress::start();
-    let replayed = replay(source, &Plan::nobody(), &file, &mut |it| progress.show(&it));
-    progress.end();
+    let replayed = replay(source, &Plan::nobody(), &file, &RestoreProgress::start());
     let replayed = replayed.map_err(|it| Error::Restore(naming.apply(&it.to_string())))?;
     Ok((
         replayed.point,

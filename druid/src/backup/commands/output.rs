@@ -1,5 +1,6 @@
 //! Output of the backup commands: text or JSON on stdout, one-line errors on stderr, and progress bars.
 
+use std::io;
 use std::process::ExitCode;
 
 use clap::ValueEnum;
@@ -7,7 +8,7 @@ use druid_core::lines::Lines;
 use serde::Serialize;
 
 use crate::backup::meter::{Channel, Meter};
-use crate::backup::restore::source::Progress;
+use crate::backup::restore::progress::{Observer, Progress};
 use crate::output;
 
 /// `--output`.
@@ -43,7 +44,7 @@ pub(crate) fn fail(command: &str, error: &dyn std::fmt::Display) -> ExitCode {
     ExitCode::FAILURE
 }
 
-/// Shows the progress of a restore and prints a line for each corrupt object.
+/// Shows the progress of a restore and prints a line for each corrupt object. Dropping it removes the progress bar.
 #[derive(Debug)]
 pub(crate) struct RestoreProgress(Meter);
 
@@ -51,17 +52,14 @@ impl RestoreProgress {
     pub(crate) fn start() -> Self {
         Self(Meter::new(Channel::Stderr))
     }
+}
 
-    pub(crate) fn show(&mut self, what: &Progress<'_>) {
-        what.measure(&self.0);
-        if let Progress::Damaged(key, why) = what {
+impl Observer for RestoreProgress {
+    fn observe(&self, progress: Progress<'_>) -> io::Result<()> {
+        if let Progress::Damaged(key, why) = progress {
             let print = || output::eprint_line(format_args!("skipped: {key}: {why}"));
             self.0.suspend(print);
         }
-    }
-
-    /// Removes the progress bar.
-    pub(crate) fn end(self) {
-        drop(self.0);
+        self.0.observe(progress)
     }
 }

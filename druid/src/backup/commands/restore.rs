@@ -19,8 +19,10 @@ use tokio::time::Instant;
 pub(crate) use self::args::{Args, Embedded};
 use self::report::Report;
 use super::output::{self, Format, RestoreProgress};
+use crate::backup::meter::{Channel, Meter};
 use crate::backup::restore::data_dir::{Options, restore};
-use crate::backup::restore::source::{Progress, Source};
+use crate::backup::restore::progress::Observer;
+use crate::backup::restore::source::Source;
 use crate::backup::store::at::StoreAtError;
 use crate::backup::store::input::{Input, Preparation};
 use crate::etcd::data_dir::destination::DestinationError;
@@ -100,16 +102,13 @@ async fn restored(args: Args, options: Options) -> Result<Report, Error> {
             target: args.target.target(),
             spool: &spool,
         };
-        let mut shown = RestoreProgress::start();
-        let progress = &mut |what: Progress<'_>| {
+        let progress: &dyn Observer = match input.naming.file() {
             // A corrupt single snapshot is not skipped. It fails the restore.
-            if input.naming.file().is_none() || !matches!(what, Progress::Damaged(..)) {
-                shown.show(&what);
-            }
+            Some(_) => &Meter::new(Channel::Stderr),
+            None => &RestoreProgress::start(),
         };
         let earlier = dir.wals_moved_aside()?;
         let restored = restore(&source, &identity, options, &dir, clock::now(), progress);
-        shown.end();
         let restored =
             restored.map_err(|error| Error::Restore(input.naming.apply(&error.to_string())))?;
         // The restore has succeeded, even if the previous WAL cannot be named.

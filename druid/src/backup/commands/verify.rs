@@ -160,9 +160,7 @@ fn read_all(
     );
     let mut all = ReadSoFar::default();
     for timeline in inventory::each_timeline(listing) {
-        let mut known = survey(runtime, location, &timeline, directory, &|bytes| {
-            meter.add(bytes);
-        })?;
+        let mut known = survey(runtime, location, &timeline, directory, &meter)?;
         compare_overlaps(runtime, location, &timeline, &mut known, directory)?;
         all.holds.extend(known.holds);
         all.compacted.extend(known.compacted);

@@ -8,6 +8,7 @@ use druid_core::backup::restorable::{Read, ReadSoFar, pending_comparison};
 use tokio::runtime::Handle;
 
 use super::evidence::Evidence;
+use super::progress::Unobserved;
 use super::read::ReadError;
 use super::survey_error::SurveyError;
 use crate::backup::store::location::Location;
@@ -53,7 +54,7 @@ fn compare(
     let mut evidence = Evidence::new(runtime, location, spool, known);
     while let Some(comparison) = next(evidence.known) {
         match evidence
-            .read(Read::Compare(comparison), &mut |_| ())
+            .read(Read::Compare(comparison), &Unobserved)
             .map_err(|it| *it)
         {
             Ok(()) => {}

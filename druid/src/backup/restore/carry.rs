@@ -11,6 +11,7 @@ use druid_core::etcd::snapshot_file::Trailer;
 use thiserror::Error;
 use tokio::runtime::Handle;
 
+use super::progress::{Observer, Unobserved};
 use super::read::{self, LIMIT, PIECE, ReadError};
 use crate::backup::codec::unpack;
 use crate::backup::encryption::{Keys, format};
@@ -81,7 +82,7 @@ fn check_in_transit(
         return read::each_piece(&mut stored, |_| Ok(()));
     }
     let (codec, packed) = read::decode(stored, keys, object)?;
-    check(object, unpack(codec, packed, LIMIT))
+    check(object, unpack(codec, packed, LIMIT), &Unobserved)
 }
 
 /// Sends each compressed piece to both the destination and the verifier.
@@ -118,37 +119,45 @@ pub(crate) fn is_whole(
     location: &Location,
     object: &Object,
 ) -> Result<bool, ReadError> {
-    match verify(runtime, location, object) {
+    match verify(runtime, location, object, &Unobserved) {
         Ok(()) => Ok(true),
         Err(ReadError::Damaged(_)) => Ok(false),
         Err(error) => Err(error),
     }
 }
 
-/// Verifies the checksum of an object without using the disk.
+/// Verifies the checksum of an object without using the disk. A full snapshot advances the current stage by its
+/// uncompressed bytes.
 pub(super) fn verify(
     runtime: &Handle,
     location: &Location,
     object: &Object,
+    progress: &dyn Observer,
 ) -> Result<(), ReadError> {
     let (codec, packed) = read::open(runtime, &location.store, object)?;
-    check(object, unpack(codec, packed, LIMIT))
+    check(object, unpack(codec, packed, LIMIT), progress)
 }
 
-fn check(object: &Object, mut unpacked: impl Read) -> Result<(), ReadError> {
+fn check(
+    object: &Object,
+    mut unpacked: impl Read,
+    progress: &dyn Observer,
+) -> Result<(), ReadError> {
     match object.key.name.kind() {
         Kind::Full => {
             let mut trailer = Trailer::new();
             read::each_piece(&mut unpacked, |piece| {
                 trailer.feed(piece);
-                Ok(())
+                progress
+                    .advance(piece.len() as u64)
+                    .map_err(ReadError::Spool)
             })?;
             let digested = trailer.finish();
             digested
                 .map(drop)
                 .map_err(|it| ReadError::Damaged(it.to_string()))
         }
-        Kind::Delta { .. } => read::drain(&mut unpacked, object, |_| ()).map(drop),
+        Kind::Delta { .. } => read::drain(&mut unpacked, object).map(drop),
     }
 }
 

@@ -14,8 +14,9 @@ use thiserror::Error;
 
 use super::database::{self, Replayed, RestoreError};
 use super::output::{close, into_file};
+use super::progress::{ObservedFile, Observer};
 use super::read;
-use super::source::{Progress, Source};
+use super::source::Source;
 use super::upload::{self, UploadError};
 use crate::backup::store::StoreError;
 use crate::backup::store::encrypted::require_keys;
@@ -55,7 +56,7 @@ pub(crate) fn compact(
     source: &Source<'_>,
     writer: Option<&str>,
     now: Timestamp,
-    progress: &mut dyn FnMut(Progress<'_>),
+    progress: &dyn Observer,
 ) -> Result<Compacted, CompactError> {
     let Source {
         runtime,
@@ -71,7 +72,11 @@ pub(crate) fn compact(
     let replayed = database::replay(source, &Plan::nobody(), &whole, progress)?;
     let whole = FileAt::new(whole).map_err(disk)?;
     let smaller = tempfile::tempfile_in(source.spool).map_err(disk)?;
-    let (report, unpacked) = shrink(&whole, &smaller, source)?;
+    // Compaction reads the history twice.
+    progress
+        .start_stage("compacting the database", Some(2 * replayed.bytes))
+        .map_err(disk)?;
+    let (report, unpacked) = shrink(ObservedFile(&whole, progress), &smaller, source)?;
     drop(whole);
     let is_final = replayed.chain.base.key.name.is_final();
     // A restore may have replaced the timeline during the replay.
@@ -80,7 +85,7 @@ pub(crate) fn compact(
     runtime.block_on(require_keys(location.store.as_ref(), &listing))?;
     let name = compaction::name(&listing, report.revision, created, is_final);
     let key = Key::new(&location.prefix, name).in_layout(timeline.layout());
-    let verify = |object: &Object| read::base(runtime, location, object, spool, |_| ()).map(drop);
+    let verify = |object: &Object| read::base(runtime, location, object, spool, progress).map(drop);
     let object = upload::store(
         runtime,
         location,
@@ -98,7 +103,7 @@ pub(crate) fn compact(
 }
 
 fn shrink(
-    whole: &FileAt,
+    whole: ObservedFile<'_>,
     into: &File,
     source: &Source<'_>,
 ) -> Result<(compaction::Report, u64), CompactError> {

@@ -15,7 +15,8 @@ use jiff::Timestamp;
 use thiserror::Error;
 
 use super::database::{self, Replayed, RestoreError};
-use super::source::{Progress, Source};
+use super::progress::{ObservedFile, Observer};
+use super::source::Source;
 use crate::etcd::data_dir::{DataDir, DataDirError};
 use crate::files::read_at::FileAt;
 use crate::files::writeback;
@@ -63,7 +64,7 @@ pub(crate) fn restore(
     options: Options,
     into: &DataDir,
     now: Timestamp,
-    progress: &mut dyn FnMut(Progress<'_>),
+    progress: &dyn Observer,
 ) -> Result<Restored, RestoreDirError> {
     let building = into.begin()?;
     let plan = Plan {
@@ -107,7 +108,7 @@ pub(super) fn replay_verified(
     source: &Source<'_>,
     plan: &Plan,
     into: &File,
-    progress: &mut dyn FnMut(Progress<'_>),
+    progress: &dyn Observer,
 ) -> Result<Replayed, RestoreDirError> {
     let replay_and_verify = || {
         let replayed = database::replay(source, plan, into, progress)?;
@@ -128,17 +129,14 @@ pub(super) fn reader(database: &File) -> Result<FileAt, RestoreDirError> {
 fn read_back(
     file: &FileAt,
     replayed: &Replayed,
-    progress: &mut dyn FnMut(Progress<'_>),
+    progress: &dyn Observer,
 ) -> Result<(), RestoreDirError> {
     let wrong = |why: String| RestoreDirError::ReadBack(why);
     let mut rows = Rows::default();
-    progress(Progress::Stage(
-        "verifying the database",
-        Some(replayed.bytes),
-    ));
-    let bytes_per_row = replayed.bytes / replayed.report.rows.max(1);
-    let walked = bolt::walk(file, |row| {
-        progress(Progress::Bytes(bytes_per_row));
+    progress
+        .start_stage("verifying the database", Some(replayed.bytes))
+        .map_err(RestoreError::output)?;
+    let walked = bolt::walk(ObservedFile(file, progress), |row| {
         rows.row(row.bucket, row.key, row.value)
     });
     walked.map_err(|error: WalkError<io::Error, RowDamage>| wrong(error.to_string()))?;

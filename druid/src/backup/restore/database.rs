@@ -1,5 +1,6 @@
 //! Builds a database from a snapshot chain by executing the steps that `restorable` returns.
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
 
@@ -12,9 +13,10 @@ use druid_core::etcd::snapshot_file::SnapshotSummary;
 use thiserror::Error;
 
 use super::evidence::Evidence;
+use super::progress::{Observer, Progress};
 use super::read::ReadError;
 use super::replay::{self, Failure};
-use super::source::{Progress, Source};
+use super::source::Source;
 use crate::backup::store::StoreError;
 use crate::clock;
 
@@ -25,6 +27,8 @@ pub(crate) struct Replayed {
     pub(crate) point: Point,
     /// The accepted data loss, if any.
     pub(crate) lost: Option<Box<Refusal>>,
+    /// The corrupt snapshots that the replay skipped, with the reasons.
+    pub(crate) corrupt: BTreeMap<Key, String>,
     pub(crate) report: Report,
     /// The summary of the full snapshot, before replay.
     pub(crate) base: SnapshotSummary,
@@ -62,7 +66,7 @@ pub(crate) fn replay(
     source: &Source<'_>,
     plan: &Plan,
     into: &File,
-    progress: &mut dyn FnMut(Progress<'_>),
+    progress: &dyn Observer,
 ) -> Result<Replayed, RestoreError> {
     let request = Request::new(
         source.listing,
@@ -105,7 +109,7 @@ fn follow(
     evidence: &mut Evidence<'_>,
     plan: &Plan,
     into: &File,
-    progress: &mut dyn FnMut(Progress<'_>),
+    progress: &dyn Observer,
 ) -> Result<Replayed, Failure> {
     let base = evidence.base(&chain.base, progress)?;
     let written = replay::chain(source, base, &chain, plan, into, progress)?;
@@ -120,6 +124,7 @@ fn follow(
         chain,
         point,
         lost,
+        corrupt: evidence.known.damaged.clone(),
         report: written.report,
         base,
         bytes: written.bytes,
@@ -132,11 +137,13 @@ fn damaged(
     key: Key,
     error: ReadError,
     source: &Source<'_>,
-    progress: &mut dyn FnMut(Progress<'_>),
+    progress: &dyn Observer,
 ) -> Result<(), RestoreError> {
     match error {
         ReadError::Damaged(why) => {
-            progress(Progress::Damaged(&key, &why));
+            progress
+                .observe(Progress::Damaged(&key, &why))
+                .map_err(RestoreError::output)?;
             known.damaged.insert(key, why);
             Ok(())
         }

@@ -16,8 +16,8 @@ use druid_core::etcd::snapshot_file::Database;
 use jiff::Timestamp;
 use tokio::runtime::Handle;
 
+use super::progress::Observer;
 use super::read::{self, Base, ReadError};
-use super::source::Progress;
 use crate::backup::store::location::Location;
 
 /// An object that could not be read.
@@ -48,11 +48,7 @@ impl<'a> Evidence<'a> {
         }
     }
 
-    pub(super) fn read(
-        &mut self,
-        read: Read,
-        progress: &mut dyn FnMut(Progress<'_>),
-    ) -> Result<(), Unreadable> {
+    pub(super) fn read(&mut self, read: Read, progress: &dyn Observer) -> Result<(), Unreadable> {
         match read {
             Read::Base(object) => {
                 self.base(&object, progress)?;
@@ -76,19 +72,13 @@ impl<'a> Evidence<'a> {
     pub(super) fn base(
         &mut self,
         object: &Object,
-        progress: &mut dyn FnMut(Progress<'_>),
+        progress: &dyn Observer,
     ) -> Result<&Base, Unreadable> {
         let kept = self.spooled.take().filter(|(key, _)| *key == object.key);
         if let Some(kept) = kept {
             return Ok(&self.spooled.insert(kept).1);
         }
-        progress(Progress::Base(&object.key));
-        progress(Progress::Stage(
-            "downloading the full snapshot",
-            object.bytes,
-        ));
-        let bytes = |more| progress(Progress::Bytes(more));
-        let base = read::base(self.runtime, self.location, object, self.spool, bytes);
+        let base = read::base(self.runtime, self.location, object, self.spool, progress);
         let base = base.map_err(|error| (object.key.clone(), error))?;
         let compacted =
             compaction_revision(Database::of(&base.file)).map_err(|it| of_database(object, it))?;
@@ -119,7 +109,7 @@ impl<'a> Evidence<'a> {
         &mut self,
         comparison: &Comparison,
         object: &Object,
-        progress: &mut dyn FnMut(Progress<'_>),
+        progress: &dyn Observer,
     ) -> Result<Sample, Unreadable> {
         if object.key.name.kind() == Kind::Full {
             let database = Database::of(&self.base(object, progress)?.file);

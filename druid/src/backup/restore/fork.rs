@@ -16,7 +16,8 @@ use thiserror::Error;
 
 use super::carry;
 use super::data_dir::{self, RestoreDirError, Restored};
-use super::source::{Progress, Source};
+use super::progress::Observer;
+use super::source::Source;
 use super::upload::{self, UploadError};
 use crate::backup::store::StoreError;
 use crate::backup::store::encrypted::require_keys;
@@ -70,7 +71,7 @@ pub(crate) fn restore(
     identity: &Identity,
     fork: &Fork<'_>,
     into: &DataDir,
-    progress: &mut dyn FnMut(Progress<'_>),
+    progress: &dyn Observer,
 ) -> Result<Forked, ForkError> {
     let (runtime, writer) = (source.runtime, fork.writer.as_deref());
     let list = |location: &Location| -> Result<_, ForkError> {
@@ -114,7 +115,7 @@ pub(crate) fn restore(
             &location.prefix,
             Name::full(revision, created, Codec::Gzip, false),
         );
-        let verify = |object: &Object| carry::verify(runtime, location, object);
+        let verify = |object: &Object| carry::verify(runtime, location, object, progress);
         upload::store(runtime, location, key, &database, verify, progress)?;
         Ok(timeline.id)
     };

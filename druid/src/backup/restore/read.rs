@@ -21,6 +21,7 @@ use thiserror::Error;
 use tokio::runtime::Handle;
 
 use super::hasher::Hasher;
+use super::progress::{ObservedFile, Observer, Progress, Unobserved};
 use crate::backup::codec::{Limit, unpack};
 use crate::backup::encryption::Keys;
 use crate::backup::encryption::format::{self, DecryptFailure};
@@ -129,24 +130,37 @@ pub(super) fn classify(error: &io::Error) -> ReadError {
 }
 
 /// Decompresses a full snapshot into an unnamed file in `directory`, and verifies its checksum and every page.
-/// `progress` receives the number of additional stored bytes.
 pub(crate) fn base(
     runtime: &Handle,
     location: &Location,
     object: &Object,
     directory: &Path,
-    progress: impl FnMut(u64),
+    progress: &dyn Observer,
 ) -> Result<Base, ReadError> {
-    base_of(runtime, &location.store, object, directory, progress)
+    progress
+        .observe(Progress::Base(&object.key))
+        .map_err(ReadError::Spool)?;
+    progress
+        .start_stage("downloading the full snapshot", object.bytes)
+        .map_err(ReadError::Spool)?;
+    let downloaded = download(runtime, &location.store, object, directory, progress)?;
+    verify_pages(object, downloaded, progress)
 }
 
-fn base_of(
+/// A full snapshot on local disk, of which only the checksum is verified.
+pub(super) struct Downloaded {
+    spool: File,
+    digested: Digested,
+}
+
+/// The first step of [`base`]. Advances the current stage by the stored bytes.
+pub(super) fn download(
     runtime: &Handle,
     store: &Arc<dyn Store>,
     object: &Object,
     directory: &Path,
-    mut progress: impl FnMut(u64),
-) -> Result<Base, ReadError> {
+    progress: &dyn Observer,
+) -> Result<Downloaded, ReadError> {
     let (codec, packed) = open(runtime, store, object)?;
     let mut unpacked = unpack(codec, packed, LIMIT);
     let mut spool = tempfile::tempfile_in(directory).map_err(ReadError::Spool)?;
@@ -166,12 +180,14 @@ fn base_of(
         extent = Some(known);
         spool.write_all(&piece).map_err(ReadError::Spool)?;
         hasher.feed(piece).map_err(ReadError::Spool)?;
-        progress(unpacked.taken() - reported);
+        progress
+            .advance(unpacked.taken() - reported)
+            .map_err(ReadError::Spool)?;
         reported = unpacked.taken();
     }
     let trailer = hasher.finish().map_err(ReadError::Spool)?;
     let digested = trailer.finish().map_err(damaged)?;
-    checked(object, spool, digested)
+    Ok(Downloaded { spool, digested })
 }
 
 /// Returns the hexadecimal SHA-256 of an object's stored bytes.
@@ -179,12 +195,18 @@ pub(crate) fn stored_digest(
     runtime: &Handle,
     location: &Location,
     object: &Object,
+    progress: &dyn Observer,
 ) -> Result<String, ReadError> {
+    progress
+        .start_stage("hashing the stored snapshot", object.bytes)
+        .map_err(ReadError::Spool)?;
     let mut packed = stored(runtime, &location.store, object);
     let mut digest = Sha256::new();
     each_piece(&mut packed, |piece| {
         digest.update(piece);
-        Ok(())
+        progress
+            .advance(piece.len() as u64)
+            .map_err(ReadError::Spool)
     })?;
     let mut text = String::new();
     for byte in digest.finalize() {
@@ -195,9 +217,17 @@ pub(crate) fn stored_digest(
 }
 
 /// Verifies every page, and that the database reaches the revision in the object's name.
-fn checked(object: &Object, spool: File, digested: Digested) -> Result<Base, ReadError> {
+pub(super) fn verify_pages(
+    object: &Object,
+    Downloaded { spool, digested }: Downloaded,
+    progress: &dyn Observer,
+) -> Result<Base, ReadError> {
+    progress
+        .start_stage("verifying the full snapshot", Some(digested.bytes))
+        .map_err(ReadError::Spool)?;
     let file = FileAt::new(spool).map_err(ReadError::Spool)?;
-    let summary = snapshot_file::summarize(&file, digested).map_err(|error| match error {
+    let summary = snapshot_file::summarize(ObservedFile(&file, progress), digested);
+    let summary = summary.map_err(|error| match error {
         VerifyError::Damage(damage) => ReadError::Damaged(damage.to_string()),
         VerifyError::Read(error) => ReadError::Spool(error),
     })?;
@@ -292,10 +322,9 @@ pub(crate) fn delta(
     runtime: &Handle,
     location: &Location,
     object: &Object,
-    progress: impl FnMut(u64),
 ) -> Result<Summary, ReadError> {
     let (codec, packed) = open(runtime, &location.store, object)?;
-    drain(&mut unpack(codec, packed, LIMIT), object, progress)
+    drain(&mut unpack(codec, packed, LIMIT), object)
 }
 
 /// Passes each event of a delta to `each`. The checksum comes last, so the events are unverified until this succeeds.
@@ -326,7 +355,8 @@ pub(crate) fn fingerprint_at(
     directory: &Path,
 ) -> Result<Option<Fingerprint>, ReadError> {
     if object.key.name.kind() == Kind::Full {
-        let base = base_of(runtime, store, object, directory, |_| ())?;
+        let downloaded = download(runtime, store, object, directory, &Unobserved)?;
+        let base = verify_pages(object, downloaded, &Unobserved)?;
         let fingerprint = history::of_database(Database::of(&base.file), at.unwrap_or(base.holds));
         return fingerprint.map_err(|it| ReadError::Damaged(it.to_string()));
     }
@@ -346,16 +376,10 @@ pub(crate) fn fingerprint_at(
 }
 
 /// Verifies an uncompressed delta and discards its events.
-pub(super) fn drain(
-    unpacked: &mut impl Read,
-    object: &Object,
-    mut progress: impl FnMut(u64),
-) -> Result<Summary, ReadError> {
+pub(super) fn drain(unpacked: &mut impl Read, object: &Object) -> Result<Summary, ReadError> {
     let mut events = Events::new();
     each_piece(unpacked, |piece| {
-        events.take(piece, |_| Ok::<(), ReadError>(()))?;
-        progress(piece.len() as u64);
-        Ok(())
+        events.take(piece, |_| Ok::<(), ReadError>(()))
     })?;
     events.finish(object)
 }

@@ -17,10 +17,10 @@ use jiff::Timestamp;
 use super::evidence::Unreadable;
 use super::output::{close, into_file};
 use super::prefetch;
+use super::progress::{ObservedFile, Observer, Progress};
 use super::read::{self, Base, Events, PIECE, ReadError};
-use super::source::{Progress, Source};
+use super::source::Source;
 use crate::backup::codec::unpack;
-use crate::files::read_at::FileAt;
 
 /// Number of 256 KiB pieces buffered for replay. This bounds memory regardless of delta size.
 const BUFFERED_PIECES: usize = 8;
@@ -30,10 +30,16 @@ const BUFFERED_PIECES: usize = 8;
 pub(super) enum Failure {
     /// This object is corrupt or unreadable.
     Object(Box<Key>, ReadError),
-    /// The file could not be written.
+    /// The file could not be written, or the observer aborted the replay.
     Output(io::Error),
     /// The requested restore is impossible with this backup.
     Plan(String),
+}
+
+impl From<io::Error> for Failure {
+    fn from(error: io::Error) -> Self {
+        Self::Output(error)
+    }
 }
 
 impl From<Unreadable> for Failure {
@@ -65,25 +71,20 @@ pub(super) fn chain(
     chain: &Chain,
     plan: &Plan,
     into: &File,
-    progress: &mut dyn FnMut(Progress<'_>),
+    progress: &dyn Observer,
 ) -> Result<Written, Failure> {
-    into.set_len(0).map_err(Failure::Output)?;
+    into.set_len(0)?;
     let mut sink = into_file(into);
     let of_base = |error| of_copy(&chain.base.key, error);
-    let database = Database::of(&base.file);
-    let (in_use, rows) = (base.summary.bytes_in_use, base.summary.total_keys);
-    progress(Progress::Stage("writing the database", Some(in_use)));
-    let mut counted = RowCounter {
-        sink: &mut sink,
-        on_row: || progress(Progress::Bytes(in_use / rows.max(1))),
-    };
-    let mut replay = Replay::begin_until(database, plan.clone(), Some(chain.to), &mut counted)
-        .map_err(of_base)?;
+    let database = Database::of(ObservedFile(&base.file, progress));
+    progress.start_stage("writing the database", Some(base.summary.bytes_in_use))?;
+    let mut replay =
+        Replay::begin_until(database, plan.clone(), Some(chain.to), &mut sink).map_err(of_base)?;
     deltas(source, chain, &mut replay, &mut sink, progress)?;
     let times = replay.times();
     let report = replay.finish(&mut sink);
     let report = report.map_err(|error| of_replay(&chain.base.key, error))?;
-    let bytes = close(sink, into).map_err(Failure::Output)?;
+    let bytes = close(sink, into)?;
     Ok(Written {
         report,
         bytes,
@@ -91,44 +92,25 @@ pub(super) fn chain(
     })
 }
 
-/// A sink that reports each row.
-struct RowCounter<'a, K, F> {
-    sink: &'a mut K,
-    on_row: F,
-}
-
-impl<K: Sink, F: FnMut()> Sink for RowCounter<'_, K, F> {
-    type Error = K::Error;
-
-    fn bucket(&mut self, name: &[u8]) -> Result<(), K::Error> {
-        self.sink.bucket(name)
-    }
-
-    fn row(&mut self, key: &[u8], value: &[u8]) -> Result<(), K::Error> {
-        (self.on_row)();
-        self.sink.row(key, value)
-    }
-}
-
 /// Replays the deltas on this thread while another thread decompresses them.
 fn deltas<K: Sink<Error = DrainError<io::Error>>>(
     source: &Source<'_>,
     chain: &Chain,
-    replay: &mut Replay<Database<&FileAt>>,
+    replay: &mut Replay<Database<ObservedFile<'_>>>,
     sink: &mut K,
-    progress: &mut dyn FnMut(Progress<'_>),
+    progress: &dyn Observer,
 ) -> Result<(), Failure> {
     let stored = chain.deltas.iter().map(|it| it.object.bytes).sum();
-    progress(Progress::Stage("applying delta snapshots", stored));
+    progress.start_stage("applying delta snapshots", stored)?;
     let (pieces, received) = sync_channel(BUFFERED_PIECES);
     std::thread::scope(|scope| {
         scope.spawn(move || unpack_all(source, &chain.deltas, &pieces));
         for (number, delta) in (1..).zip(&chain.deltas) {
             let key = &delta.object.key;
-            progress(Progress::Delta(key, number, chain.deltas.len()));
+            progress.observe(Progress::Delta(key, number, chain.deltas.len()))?;
             replay.delta();
             replay_delta(&delta.object, &received, replay, sink, progress)?;
-            progress(Progress::Bytes(delta.object.bytes.unwrap_or(0)));
+            progress.advance(delta.object.bytes.unwrap_or(0))?;
         }
         // Moving the receiver into the scope unblocks the decompression thread on every exit path.
         drop(received);
@@ -139,9 +121,9 @@ fn deltas<K: Sink<Error = DrainError<io::Error>>>(
 fn replay_delta<K: Sink<Error = DrainError<io::Error>>>(
     object: &Object,
     received: &Receiver<Piece>,
-    replay: &mut Replay<Database<&FileAt>>,
+    replay: &mut Replay<Database<ObservedFile<'_>>>,
     sink: &mut K,
-    progress: &mut dyn FnMut(Progress<'_>),
+    progress: &dyn Observer,
 ) -> Result<(), Failure> {
     let of_object = |error| Failure::Object(Box::new(object.key.clone()), error);
     let mut events = Events::new();
@@ -160,7 +142,7 @@ fn replay_delta<K: Sink<Error = DrainError<io::Error>>>(
                 }
                 taken.map_err(of_object)?;
                 // A delta is counted when it ends, but a restore test checks its free space on every report.
-                progress(Progress::Bytes(0));
+                progress.advance(0)?;
             }
             Ok(Piece::End) => return events.finish(object).map(drop).map_err(of_object),
             Ok(Piece::Failed(error)) => return Err(of_object(error)),

@@ -10,6 +10,7 @@ use druid_core::etcd::Revision;
 use tokio::runtime::Handle;
 
 use super::agreement;
+use super::progress::{Observer, Unobserved};
 use super::read::{self, ReadError};
 pub(crate) use super::survey_error::SurveyError;
 use crate::backup::store::location::Location;
@@ -22,13 +23,13 @@ enum ObjectCheck {
     Damaged(String),
 }
 
-/// Verifies all snapshots and their agreement, and calls `progress` with the stored bytes that it reads. Blocks.
+/// Verifies all snapshots and their agreement, and advances the current stage by the stored bytes that it reads. Blocks.
 pub(crate) fn survey(
     runtime: &Handle,
     location: &Location,
     listing: &Listing,
     directory: &Path,
-    progress: &(dyn Fn(u64) + Sync),
+    progress: &(dyn Observer + Sync),
 ) -> Result<ReadSoFar, Box<SurveyError>> {
     let todo = Mutex::new(listing.snapshots().iter());
     let known = Mutex::new(Ok(ReadSoFar::default()));
@@ -84,14 +85,17 @@ fn read_one(
     location: &Location,
     object: &Object,
     directory: &Path,
-    progress: &(dyn Fn(u64) + Sync),
+    progress: &(dyn Observer + Sync),
 ) -> Result<ObjectCheck, ReadError> {
     let read = match object.key.name.kind() {
-        Kind::Full => read::base(runtime, location, object, directory, progress)
+        Kind::Full => read::download(runtime, &location.store, object, directory, progress)
+            .and_then(|it| read::verify_pages(object, it, &Unobserved))
             .map(|base| ObjectCheck::Whole(Some(base.holds))),
         Kind::Delta { .. } => {
-            progress(object.bytes.unwrap_or(0));
-            read::delta(runtime, location, object, |_| ()).map(|_| ObjectCheck::Whole(None))
+            progress
+                .advance(object.bytes.unwrap_or(0))
+                .map_err(ReadError::Spool)?;
+            read::delta(runtime, location, object).map(|_| ObjectCheck::Whole(None))
         }
     };
     match read {

@@ -7,6 +7,7 @@ mod etcd;
 mod flips;
 mod forks;
 mod member;
+mod progress;
 mod random;
 mod targets;
 mod timelines;
@@ -35,7 +36,7 @@ use tokio::runtime::Runtime;
 
 use super::compact::{CompactError, Compacted, compact};
 use super::database::{self, Replayed, RestoreError};
-use super::source::Progress;
+use super::progress::Unobserved;
 use super::source::Source;
 use super::survey;
 use crate::backup::codec::{Packer, Packing};
@@ -109,7 +110,7 @@ impl Fixture {
     fn survey(&self) -> ReadSoFar {
         let (location, listing) = (self.location(), self.listing());
         let handle = self.runtime.handle();
-        survey::survey(handle, &location, &listing, self.root.path(), &|_| ()).unwrap()
+        survey::survey(handle, &location, &listing, self.root.path(), &Unobserved).unwrap()
     }
 
     fn restore(&self) -> Result<RestoredDatabase, RestoreError> {
@@ -151,7 +152,6 @@ impl Fixture {
         reason = "the error is what is tested, not the disk"
     )]
     fn replay(&self, source: &Source<'_>) -> Result<RestoredDatabase, RestoreError> {
-        let mut passed_over = Vec::new();
         let plan = Plan {
             members: BTreeMap::new(),
             consistent_index: 1,
@@ -159,22 +159,13 @@ impl Fixture {
             bump: None,
         };
         let file = tempfile::tempfile_in(self.root.path()).unwrap();
-        let mut message = |what: Progress<'_>| {
-            if let Progress::Damaged(key, _) = what {
-                passed_over.push(key.name.to_string());
-            }
-        };
-        let replayed = database::replay(source, &plan, &file, &mut message)?;
-        Ok(RestoredDatabase {
-            replayed,
-            passed_over,
-            file,
-        })
+        let replayed = database::replay(source, &plan, &file, &Unobserved)?;
+        Ok(RestoredDatabase { replayed, file })
     }
 
     fn compact(&self, listing: &Listing, writer: Option<&str>) -> Result<Compacted, CompactError> {
         self.source(listing, Target::Latest, |source| {
-            compact(&source, writer, crate::clock::now(), &mut |_| ())
+            compact(&source, writer, crate::clock::now(), &Unobserved)
         })
     }
 
@@ -185,7 +176,6 @@ impl Fixture {
 
 struct RestoredDatabase {
     replayed: Replayed,
-    passed_over: Vec<String>,
     file: File,
 }
 

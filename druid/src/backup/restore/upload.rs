@@ -10,8 +10,8 @@ use druid_core::sha256::Sha256;
 use thiserror::Error;
 use tokio::runtime::Handle;
 
+use super::progress::Observer;
 use super::read::{PIECE, ReadError};
-use super::source::Progress;
 use crate::backup::codec::{Packer, Packing};
 use crate::backup::store::StoreError;
 use crate::backup::store::encrypted::upload_name;
@@ -41,7 +41,7 @@ pub(crate) fn store(
     mut key: Key,
     database: &FileAt,
     verify: impl FnOnce(&Object) -> Result<(), ReadError>,
-    progress: &mut dyn FnMut(Progress<'_>),
+    progress: &dyn Observer,
 ) -> Result<Object, UploadError> {
     key.name = upload_name(location.store.as_ref(), key.name);
     let bytes = database.size();
@@ -64,7 +64,11 @@ pub(crate) fn store(
         key,
         bytes: Some(upload.finish()?),
     };
-    match verify(&object) {
+    let started = progress.start_stage("verifying the upload", Some(bytes));
+    match started
+        .map_err(ReadError::Spool)
+        .and_then(|()| verify(&object))
+    {
         Ok(()) => Ok(object),
         Err(ReadError::Store(error)) => Err(error.into()),
         Err(why) => {
@@ -79,9 +83,9 @@ fn pack(
     database: &FileAt,
     bytes: u64,
     upload: &mut Upload,
-    progress: &mut dyn FnMut(Progress<'_>),
+    progress: &dyn Observer,
 ) -> io::Result<()> {
-    progress(Progress::Stage("uploading the full snapshot", Some(bytes)));
+    progress.start_stage("uploading the full snapshot", Some(bytes))?;
     let mut packer = Packer::new(Packing::Gzip, THREADS, upload)?;
     let mut digest = Sha256::new();
     let mut piece = vec![0; PIECE];
@@ -93,7 +97,7 @@ fn pack(
         digest.update(&*piece);
         packer.write_all(piece)?;
         at += length as u64;
-        progress(Progress::Bytes(length as u64));
+        progress.advance(length as u64)?;
     }
     packer.write_all(&digest.finalize())?;
     packer.finish().map(drop)

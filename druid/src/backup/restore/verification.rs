@@ -1,7 +1,8 @@
 //! The restore test: replays the newest chain into a temporary file, and compares it with a member at one revision.
 
+use std::cell::Cell;
 use std::fs::File;
-use std::panic::{self, AssertUnwindSafe};
+use std::io;
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
@@ -21,7 +22,9 @@ use druid_core::etcd::mvcc::KeyValue;
 use tokio::runtime::Handle;
 
 use super::database::{self, Replayed, RestoreError};
-use super::source::{Progress, Source};
+use super::progress::{Observer, Progress};
+use super::source::Source;
+use crate::backup::meter::{Channel, Meter};
 use crate::backup::store::location::Location;
 use crate::etcd::{Client, Error, Keys, Kind, RangeOptions};
 use crate::files::read_at::FileAt;
@@ -165,21 +168,20 @@ impl Run<'_> {
         let scratch = &self.test.scratch;
         let of_disk = |error| Stop::unavailable(format!("{}: {error}", scratch.display()));
         let file = tempfile::tempfile_in(scratch).map_err(of_disk)?;
-        let (replayed, corrupt) = self.replay(&file)?;
+        let replayed = self.replay(&file)?;
         self.details.full_snapshot = Some(replayed.chain.base.key.name.to_string());
         self.details.delta_snapshots = replayed.chain.deltas.len().try_into().ok();
         // Garbage collection will delete the older snapshots that stood in for a corrupt one.
-        if let Some(why) = corrupt {
+        if let Some((key, why)) = replayed.corrupt.first_key_value() {
             return Err(Stop(
                 Verdict::NotRestorable,
-                format!("{why}; older snapshots still cover its revisions"),
+                format!("{key} is corrupt: {why}; older snapshots still cover its revisions"),
             ));
         }
         FileAt::new(file).map_err(of_disk)
     }
 
-    /// Also returns the first corrupt snapshot that the restore skipped.
-    fn replay(&self, into: &File) -> Result<(Replayed, Option<String>), Stop> {
+    fn replay(&self, into: &File) -> Result<Replayed, Stop> {
         let test = self.test;
         let source = Source {
             runtime: &self.runtime,
@@ -190,31 +192,20 @@ impl Run<'_> {
             loss: Loss::Refused,
             spool: &test.scratch,
         };
-        let (mut corrupt, mut checked) = (None, None);
-        let mut watch = |progress: Progress<'_>| {
-            if let Progress::Damaged(key, why) = progress {
-                corrupt.get_or_insert_with(|| format!("{key} is corrupt: {why}"));
-            }
-            if checked.is_some_and(|it: Instant| it.elapsed() < CHECK_INTERVAL) {
-                return;
-            }
-            checked = Some(Instant::now());
-            // A progress callback cannot return an error. Unwinding closes the replay's files, and logs nothing.
-            if let Err(stop) = self.require_caller().and_then(|()| self.require_space()) {
-                panic::resume_unwind(Box::new(stop));
-            }
+        let watchdog = Watchdog {
+            run: self,
+            meter: Meter::new(Channel::Log),
+            next_check: Cell::new(Instant::now()),
+            stop: Cell::new(None),
         };
-        let replay = || database::replay(&source, &Plan::nobody(), into, &mut watch);
-        match panic::catch_unwind(AssertUnwindSafe(replay)) {
-            Ok(Ok(replayed)) => Ok((replayed, corrupt)),
-            Ok(Err(RestoreError::Refused(refusal))) => {
-                Err(Stop(Verdict::NotRestorable, refusal.to_string()))
+        let replayed = database::replay(&source, &Plan::nobody(), into, &watchdog);
+        replayed.map_err(|error| match (watchdog.stop.take(), error) {
+            (Some(stop), _) => stop,
+            (None, RestoreError::Refused(refusal)) => {
+                Stop(Verdict::NotRestorable, refusal.to_string())
             }
-            Ok(Err(error)) => Err(Stop::unavailable(error)),
-            Err(payload) => Err(*payload
-                .downcast()
-                .unwrap_or_else(|other| panic::resume_unwind(other))),
-        }
+            (None, error) => Stop::unavailable(error),
+        })
     }
 
     /// Reads all keys at `revision`.
@@ -286,6 +277,28 @@ impl Run<'_> {
     fn no_space(&self, full: ScratchFull) -> Stop {
         let why = format!("{}: {full}; expand the volume", self.test.scratch.display());
         Stop(Verdict::Inconclusive(Cause::NoSpace), why)
+    }
+}
+
+/// Aborts the replay if the test is canceled or the volume fills up.
+struct Watchdog<'a> {
+    run: &'a Run<'a>,
+    meter: Meter,
+    next_check: Cell<Instant>,
+    stop: Cell<Option<Stop>>,
+}
+
+impl Observer for Watchdog<'_> {
+    fn observe(&self, progress: Progress<'_>) -> io::Result<()> {
+        let (run, now) = (self.run, Instant::now());
+        if now >= self.next_check.get() {
+            if let Err(stop) = run.require_caller().and_then(|()| run.require_space()) {
+                self.stop.set(Some(stop));
+                return Err(io::Error::other("the restore test was aborted"));
+            }
+            self.next_check.set(now + CHECK_INTERVAL);
+        }
+        self.meter.observe(progress)
     }
 }
 

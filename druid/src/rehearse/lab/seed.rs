@@ -17,7 +17,8 @@ use tokio::runtime::Handle;
 use super::workdir::WorkDir;
 use crate::backup::restore::data_dir::{Options, RestoreDirError, restore};
 use crate::backup::restore::database::{Replayed, RestoreError};
-use crate::backup::restore::source::{Progress, Source};
+use crate::backup::restore::progress::Unobserved;
+use crate::backup::restore::source::Source;
 use crate::backup::store::location::Location;
 use crate::clock;
 use crate::etcd::data_dir::{DataDir, DataDirError};
@@ -37,8 +38,6 @@ pub(crate) struct Seed {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Seeded {
     pub(crate) replayed: Replayed,
-    /// The corrupt objects that were skipped, with their errors. Other objects covered their revisions.
-    pub(crate) damaged: Vec<(String, String)>,
     /// The restore duration of the first member, in milliseconds. The other members get a copy of its database.
     pub(crate) restore_ms: u64,
 }
@@ -142,23 +141,10 @@ impl Seed {
             target: Target::Latest,
             spool,
         };
-        let mut damaged = Vec::new();
-        let mut progress = |now: Progress<'_>| match now {
-            Progress::Damaged(key, why) => damaged.push((key.to_string(), why.to_owned())),
-            Progress::Base(_) | Progress::Delta(..) | Progress::Stage(..) | Progress::Bytes(_) => {}
-        };
         let options = Options::default();
-        let restored = restore(
-            &source,
-            identity,
-            options,
-            data,
-            clock::now(),
-            &mut progress,
-        )?;
+        let restored = restore(&source, identity, options, data, clock::now(), &Unobserved)?;
         Ok(Seeded {
             replayed: restored.replayed,
-            damaged,
             restore_ms: u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX),
         })
     }

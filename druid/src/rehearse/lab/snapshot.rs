@@ -22,6 +22,7 @@ use super::lock;
 use crate::backup::codec::Packing;
 use crate::backup::full;
 use crate::backup::meter::Channel;
+use crate::backup::restore::progress::Unobserved;
 use crate::backup::restore::read;
 use crate::backup::store::Store;
 use crate::backup::store::local::Local;
@@ -172,7 +173,7 @@ impl Snapshots {
             },
             Err(why) => return SnapshotWork::Damaged(why),
         };
-        match read::base(runtime, &location, object, &self.0.dir, |_| ()) {
+        match read::base(runtime, &location, object, &self.0.dir, &Unobserved) {
             Ok(base) => SnapshotWork::Verified {
                 revision: base.summary.revision,
                 bytes: base.summary.bytes,

@@ -82,16 +82,16 @@ pub(crate) fn store(seed: &Seed, runtime: &Handle, applied: &Applied) -> Fallibl
         }
     }
     create_dir(&store.spool)?;
-    let verify =
-        |object: &Object| read::base(runtime, location, object, &store.spool, |_| {}).map(drop);
     let meter = Meter::new(Channel::Log);
+    let verify =
+        |object: &Object| read::base(runtime, location, object, &store.spool, &meter).map(drop);
     upload::store(
         runtime,
         location,
         key(Name::full(revision, created, Codec::Gzip, false)),
         &database,
         verify,
-        &mut |it| it.measure(&meter),
+        &meter,
     )?;
     Ok(Some(Point {
         timeline: timeline.id,

@@ -154,7 +154,13 @@ fn corrupt_base_falls_back_to_an_older_chain() {
         .put("Full-00000000-00000030-120.gz", &newest[..newest.len() / 2])
         .put("Incr-00000031-00000040-130.gz", &gz(&history.delta(31, 40)));
     let restored = has_all(&fixture, &history);
-    assert_eq!(restored.passed_over, ["Full-00000000-00000030-120.gz"]);
+    let corrupt: Vec<_> = restored
+        .replayed
+        .corrupt
+        .keys()
+        .map(|it| it.name.to_string())
+        .collect();
+    assert_eq!(corrupt, ["Full-00000000-00000030-120.gz"]);
     fixture.put("Full-00000000-00000030-120.gz", b"");
     has_all(&fixture, &history);
 }

@@ -116,7 +116,7 @@ fn restored(root: &TempDir, cluster: &Cluster, node: &Node, options: Options) ->
         let identity = whole.member(&node.name.as_str().into(), &node.peer_url);
         let dir = DataDir::new(&node.data).unwrap();
         let now = Timestamp::UNIX_EPOCH;
-        let result = restore(&source, &identity.unwrap(), options, &dir, now, &mut |_| ());
+        let result = restore(&source, &identity.unwrap(), options, &dir, now, &Unobserved);
         let result = result.map_err(|it| it.to_string()).unwrap();
         assert_eq!(result.aside, None);
         result

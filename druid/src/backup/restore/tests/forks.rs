@@ -16,7 +16,7 @@ use crate::backup::tests::store::Failing;
 use crate::etcd::data_dir::DataDir;
 use crate::etcd::{Keys, Kind, Kv};
 
-fn to(destination: &Location, reason: Reason) -> Fork<'_> {
+pub(super) fn to(destination: &Location, reason: Reason) -> Fork<'_> {
     Fork {
         destination: Some(destination),
         reason,
@@ -27,25 +27,25 @@ fn to(destination: &Location, reason: Reason) -> Fork<'_> {
 }
 
 impl Fixture {
-    fn data_dir(&self) -> DataDir {
+    pub(super) fn data_dir(&self) -> DataDir {
         DataDir::new(&self.root.path().join("data")).unwrap()
     }
 
     fn fork(&self, target: Target, fork: &Fork<'_>) -> Result<Forked, ForkError> {
         self.source(&self.listing(), target, |source| {
-            fork::restore(&source, &identity(), fork, &self.data_dir(), &mut |_| ())
+            fork::restore(&source, &identity(), fork, &self.data_dir(), &Unobserved)
         })
     }
 }
 
-fn identity() -> Identity {
+pub(super) fn identity() -> Identity {
     let cluster = InitialCluster::parse("m=http://127.0.0.1:2380", "token").unwrap();
     cluster
         .member(&"m".into(), "http://127.0.0.1:2380")
         .unwrap()
 }
 
-fn backed_up() -> Fixture {
+pub(super) fn backed_up() -> Fixture {
     let (fixture, history) = (Fixture::new(), History::puts(20));
     fixture.full(&history, 10, 100).delta(&history, 11, 20, 200);
     fixture
@@ -178,7 +178,7 @@ fn start_fork(
                 identity,
                 &to(&location, Reason::PointInTime),
                 into,
-                &mut |_| (),
+                &Unobserved,
             )
             .unwrap();
         });

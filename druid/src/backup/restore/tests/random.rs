@@ -149,7 +149,7 @@ fn assert_served(fixture: &Fixture, release: Release, target: i64, expected: &[K
                 Options::default(),
                 into,
                 clock::now(),
-                &mut |_| (),
+                &Unobserved,
             )
             .unwrap();
         });

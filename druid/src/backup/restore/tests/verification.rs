@@ -153,7 +153,7 @@ impl Backed {
 
     async fn compact_snapshots(&self) {
         let now = crate::clock::now();
-        self.with_source(|it| compact(it, None, now, &mut |_| ()).map(drop).unwrap())
+        self.with_source(|it| compact(it, None, now, &Unobserved).map(drop).unwrap())
             .await;
     }
 }
@@ -299,7 +299,7 @@ async fn cluster_with_a_revision_bump_equals_its_own_backup_only() {
             options,
             &dir,
             Timestamp::UNIX_EPOCH,
-            &mut |_| (),
+            &Unobserved,
         )
         .map(drop)
         .unwrap();

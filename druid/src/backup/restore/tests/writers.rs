@@ -115,7 +115,7 @@ fn restored(root: &TempDir, cluster: &Cluster) -> ReadSoFar {
     let dir = DataDir::new(&node.data).unwrap();
     let now = Timestamp::UNIX_EPOCH;
     let options = Options::default();
-    let result = restore(&source, &identity.unwrap(), options, &dir, now, &mut |_| ());
+    let result = restore(&source, &identity.unwrap(), options, &dir, now, &Unobserved);
     result.map_err(|it| it.to_string()).unwrap();
-    survey::survey(&runtime, &location, &listing, root.path(), &|_| ()).unwrap()
+    survey::survey(&runtime, &location, &listing, root.path(), &Unobserved).unwrap()
 }
