@@ -70,9 +70,9 @@ const DOWNGRADE_JOB: &str = "cluster has a downgrade job in progress";
 /// The ping interval while calls are in flight. etcd disconnects clients that ping more often than every 5 s.
 const KEEP_ALIVE: Duration = Duration::from_secs(10);
 
-/// The HTTP/2 flow control window of one response. It allows 500 MB/s at a round-trip time of 2 ms, and bounds the
-/// memory of a snapshot or a watch whose reader is slow.
-const STREAM_WINDOW_BYTES: u32 = 1 << 20;
+/// The HTTP/2 flow control window of one response. It allows 250 MB/s at a round-trip time of 2 ms. With a larger
+/// window, a sidecar retains more heap after a snapshot.
+const STREAM_WINDOW_BYTES: u32 = 512 << 10;
 
 /// A client for one member. Clones are cheap and share one connection, which is established on first use.
 #[derive(Clone, Debug)]

@@ -84,8 +84,9 @@ impl FullError {
 const ETCD_CALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// Extra time for the store to abort an upload.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(10);
-/// Number of 32 KiB chunks buffered between the stream and the compressor.
-const BUFFERED_CHUNKS: usize = 64;
+/// Number of 32 KiB chunks buffered between the stream and the compressor. The compressor has the long queue, because
+/// glibc returns its large blocks to the kernel, but can retain the heap that small chunks have used.
+const BUFFERED_CHUNKS: usize = 8;
 
 /// Input for the compressor. A channel that closes without `End` cancels the snapshot.
 enum Chunk {

@@ -24,8 +24,8 @@ pub(crate) enum Packing {
 const LEVEL: Compression = Compression::new(2);
 /// Block size for parallel gzip. Smaller blocks compress worse.
 const BLOCK: usize = 256 << 10;
-/// Enough work to keep a thread busy while the producer waits for a CPU.
-const BLOCKS_PER_THREAD: usize = 4;
+/// Enough blocks to keep the threads busy while the producer waits for a CPU.
+const MAX_IN_FLIGHT: usize = 16;
 
 impl Packing {
     /// Returns the codec for the object's name.
@@ -84,13 +84,12 @@ impl<W: Write> Write for Packer<W> {
     }
 }
 
-/// Multi-threaded gzip. Holds [`BLOCKS_PER_THREAD`] blocks and their compressed output per thread.
+/// Multi-threaded gzip. Holds up to [`MAX_IN_FLIGHT`] blocks and their compressed output.
 pub(crate) struct Parallel<W> {
     sink: W,
     block: Block,
     jobs: Option<SyncSender<Job>>,
     in_flight: VecDeque<Receiver<io::Result<Block>>>,
-    max_in_flight: usize,
     spare: Vec<Block>,
     crc: Crc,
     threads: Vec<JoinHandle<()>>,
@@ -131,8 +130,7 @@ const HEADER: [u8; 10] = [0x1F, 0x8B, 8, 0, 0, 0, 0, 0, 0, 0xFF];
 impl<W: Write> Parallel<W> {
     fn new(threads: usize, mut sink: W) -> io::Result<Self> {
         sink.write_all(&HEADER)?;
-        let max_in_flight = threads * BLOCKS_PER_THREAD;
-        let (jobs, queue) = sync_channel::<Job>(max_in_flight);
+        let (jobs, queue) = sync_channel::<Job>(MAX_IN_FLIGHT);
         let queue = Arc::new(Mutex::new(queue));
         let spawn = |_| {
             let queue = Arc::clone(&queue);
@@ -144,7 +142,6 @@ impl<W: Write> Parallel<W> {
             block: Block::new(),
             jobs: Some(jobs),
             in_flight: VecDeque::new(),
-            max_in_flight,
             spare: Vec::new(),
             crc: Crc::new(),
             threads: (0..threads).map(spawn).collect::<io::Result<_>>()?,
@@ -152,7 +149,7 @@ impl<W: Write> Parallel<W> {
     }
 
     fn send(&mut self, flush: FlushCompress) -> io::Result<()> {
-        if self.in_flight.len() >= self.max_in_flight {
+        if self.in_flight.len() >= MAX_IN_FLIGHT {
             self.take()?;
         }
         let spare = self.spare.pop().unwrap_or_else(Block::new);
