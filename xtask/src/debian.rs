@@ -1,6 +1,7 @@
 //! Finds and runs system binaries, and installs missing ones from Debian packages.
 
 use std::ffi::OsString;
+use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
@@ -81,7 +82,16 @@ pub fn find(program: &str) -> Option<PathBuf> {
 /// Runs `apt-get` quietly and without prompts. The error is the last line of stderr.
 pub fn apt_get(directory: &Path, words: &[&str]) -> Result<(), String> {
     let quiet = ["-qq", "-o", "DPkg::Lock::Timeout=300"];
-    run_in(directory, "apt-get", &[&quiet[..], words].concat())
+    // That timeout does not cover the lock of the package lists, so concurrent tests would fail in `apt-get update`.
+    run_exclusively(directory, "apt-get", &[&quiet[..], words].concat())
+}
+
+/// Like [`run_in`], but callers in all processes take turns, through an advisory lock on the binary.
+fn run_exclusively(directory: &Path, program: &str, arguments: &[&str]) -> Result<(), String> {
+    let binary = find(program).ok_or_else(|| format!("{program} is not installed"))?;
+    let locked = File::open(binary).and_then(|file| file.lock().map(|()| file));
+    let _lock = locked.map_err(|error| format!("cannot lock {program}: {error}"))?;
+    run_in(directory, program, arguments)
 }
 
 /// Runs a command. The error is the last line of stderr.
@@ -110,6 +120,17 @@ pub fn run_in(directory: &Path, program: &str, arguments: &[&str]) -> Result<(),
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn exclusive_commands_do_not_overlap() {
+        let directory = tempfile::tempdir().unwrap();
+        let script = ["-c", "mkdir held && sleep 0.1 && rmdir held"];
+        std::thread::scope(|scope| {
+            for _ in 0..4 {
+                scope.spawn(|| run_exclusively(directory.path(), "sh", &script).unwrap());
+            }
+        });
+    }
 
     #[test]
     fn last_line_is_the_failure_reason() {
