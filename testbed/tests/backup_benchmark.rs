@@ -10,7 +10,7 @@ use std::process::Command;
 fn every_store_of_the_benchmark_restores_the_original_revision() {
     let testbed = Path::new(env!("CARGO_BIN_EXE_testbed"));
     let output = Command::new(testbed)
-        .args("bench backup --mib 16 --runs 1 --peers-only --druid".split(' '))
+        .args("bench backup --mib 1024 --divide 64 --runs 1 --druid".split(' '))
         .arg(testbed.with_file_name("druid"))
         .output()
         .unwrap();
@@ -19,6 +19,8 @@ fn every_store_of_the_benchmark_restores_the_original_revision() {
     for row in [
         "| Snapshot, Local, encrypted |",
         "| Restore, S3, with deltas |",
+        "| Snapshot compaction |",
+        "| Idle sidecar, after a full snapshot |",
     ] {
         assert!(table.contains(row), "{row} is not in {table}");
     }

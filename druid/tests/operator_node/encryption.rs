@@ -1,4 +1,4 @@
-//! Follows `docs/encryption.md`, and upgrades, recovers and clones the encrypted Etcd under write load.
+//! Encrypted backups. The slow test follows `docs/encryption.md`, and upgrades, recovers and clones under write load.
 
 use std::path::Path;
 use std::time::Duration;
@@ -50,6 +50,13 @@ fn create_with_secondary_store(ns: &Namespace) {
     });
 }
 
+fn write_marker(ns: &Namespace) {
+    let address = Address::plain(ns.client("main"));
+    eventually("the marker is written", || {
+        etcd::block(async { etcd::put(&address.channel(), MARKER, MARKER).await.ok() })
+    });
+}
+
 fn assert_clone_has_the_marker(ns: &Namespace, shell: &Shell) {
     shell.run("kubectl druid snapshot main --delta --wait", 0);
     let (mut spec, keys) = (
@@ -66,6 +73,27 @@ fn assert_clone_has_the_marker(ns: &Namespace, shell: &Shell) {
         etcd::block(async { etcd::beginning(&address.channel(), MARKER).await.ok() })
     });
     assert_eq!(found, [(MARKER.to_owned(), MARKER.to_owned())]);
+}
+
+#[test]
+fn encrypted_backup_is_restored_into_a_clone() {
+    let Some(operator) = Operator::shared().filter(|_| has_age()) else {
+        return;
+    };
+    let _shared = Operator::share();
+    let ns = Namespace::new(operator, "encrypted-clone");
+    let shell = Shell::new(&ns);
+    shell.run("age-keygen -o key.txt && kubectl create secret generic main-backup-key --from-file=key.txt", 0);
+    let mut spec = ns.single("main");
+    spec["backup"]["encryption"] = json!({ "secretRef": { "name": "main-backup-key" } });
+    ns.ready("main", &spec);
+    write_marker(&ns);
+    shell.run("kubectl druid snapshot main --full --wait", 0);
+    assert_clone_has_the_marker(&ns, &shell);
+    for bucket in ["main", "clone"].map(|it| ns.bucket(it)) {
+        assert!(!files(&bucket).is_empty());
+        assert!(!reveals(&bucket, MARKER.as_bytes()), "{}", bucket.display());
+    }
 }
 
 #[test]
@@ -96,11 +124,8 @@ fn encrypted_etcd_is_upgraded_recovered_and_cloned_and_its_key_is_rotated() {
         "-o=jsonpath={.metadata.finalizers}",
     ]);
     assert!(finalizers.contains("gardener.cloud"), "{finalizers}");
-    let address = Address::plain(ns.client("main"));
-    eventually("the marker is written", || {
-        etcd::block(async { etcd::put(&address.channel(), MARKER, MARKER).await.ok() })
-    });
-    let writer = Writer::start(address);
+    write_marker(&ns);
+    let writer = Writer::start(Address::plain(ns.client("main")));
 
     // As a CRD would prune it.
     ns.patch(
