@@ -164,17 +164,11 @@ fn plan_shows_size_duration_and_data_loss() {
 
 #[test]
 fn estimate_uses_the_measured_rate() {
-    let benchmarks = include_str!("../../BENCHMARKS.md");
-    let row = "225 MB compressed | 2.46 s |";
-    assert!(
-        benchmarks.contains(row),
-        "the rate in core/src/kubectl/restore_plan is from this row"
-    );
-    let of = |size: u64| {
-        let created = plan(
-            &seen(StoreReport::Listed(read(&reported(&[], Some(size))))),
-            now(),
-        );
+    let of = |suffix: &str, size: u64| {
+        let mut listing = reported(&[], Some(size));
+        listing["fullSnapshot"]["snapName"] =
+            json!(format!("Full-00000000-00104000-1795467630{suffix}"));
+        let created = plan(&seen(StoreReport::Listed(read(&listing))), now());
         let Answered::Known(estimate) = created.estimate else {
             panic!("{created:?}");
         };
@@ -182,9 +176,26 @@ fn estimate_uses_the_measured_rate() {
         estimate.seconds
     };
     assert_eq!(
-        [0, 91_000_000, 91_000_001, 910_000_000].map(of),
-        [1, 1, 2, 10]
+        [0, 30_000_000, 30_000_001].map(|size| of(".gz", size)),
+        [1, 1, 2]
     );
+
+    // The last such row is that of the 8 GiB database.
+    let benchmarks = include_str!("../../BENCHMARKS.md");
+    let (_, row) = benchmarks.rsplit_once("| Restore, S3 | ").unwrap();
+    let measured: u64 = row.split_once('.').unwrap().0.parse().unwrap();
+    for (suffix, size) in [
+        ("", 8 << 30),
+        (".gz", 1_710_000_000),
+        (".age", 1_710_000_000),
+    ] {
+        let estimated = of(suffix, size);
+        assert!(
+            estimated.abs_diff(measured) <= measured / 4,
+            "{suffix}: estimated {estimated} s, measured {measured} s"
+        );
+    }
+
     let created = plan(
         &seen(StoreReport::Listed(read(&reported(&DELTAS, None)))),
         now(),

@@ -4,6 +4,7 @@
 //! restore of the latest backup. If no sidecar can be queried, the snapshot Leases provide only the last revision that
 //! was backed up.
 
+mod estimate;
 mod page;
 
 use jiff::Timestamp;
@@ -21,9 +22,7 @@ use crate::operator::ops_task::{Covered, Latest, Link};
 use crate::operator::render::{Cloud, Provider, Spec};
 use crate::operator::status::Lookup;
 
-/// Restore throughput in compressed bytes: 225 MB in 2.46 s on two cores, as measured in `BENCHMARKS.md`.
-const RESTORE_BYTES_PER_SECOND: u64 = 91_000_000;
-const ESTIMATE_BASIS: &str = "estimated at 91 MB of compressed snapshots per second on two cores, see BENCHMARKS.md; excludes the download time";
+pub use estimate::Estimate;
 
 #[derive(Clone, Debug)]
 pub struct RestorePlanInputs {
@@ -90,13 +89,6 @@ pub struct Deltas {
     /// The total stored size in bytes; `null` if any size is unknown.
     pub size: Option<u64>,
     pub last: Option<Snapshot>,
-}
-
-/// The estimated duration of a restore.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Estimate {
-    pub seconds: u64,
-    pub basis: &'static str,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -226,17 +218,13 @@ impl Plan {
         self.hole = hole;
         let reached = used.iter().map(|it| it.last).fold(full.last, i64::max);
         let size: Option<u64> = used.iter().map(|it| it.size).sum();
+        let no_sizes = || "the sidecar does not report sizes".to_owned();
         self.size = match (full.size, size) {
             (Some(full), Some(deltas)) => Answered::Known(full + deltas),
-            _ => Answered::Unknown("the sidecar does not report sizes".to_owned()),
+            _ => Answered::Unknown(no_sizes()),
         };
-        self.estimate = match &self.size {
-            Answered::Known(size) => Answered::Known(Estimate {
-                seconds: size.div_ceil(RESTORE_BYTES_PER_SECOND).max(1),
-                basis: ESTIMATE_BASIS,
-            }),
-            Answered::Unknown(why) => Answered::Unknown(why.clone()),
-        };
+        self.estimate = Estimate::of(used.iter().chain([full]))
+            .map_or_else(|| Answered::Unknown(no_sizes()), Answered::Known);
         self.backed_up_at = Some(Time::seconds(used.last().map_or(full.at, |it| it.at)));
         self.deltas = Answered::Known(Deltas {
             count: used.len(),

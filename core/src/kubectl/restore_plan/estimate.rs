@@ -1,0 +1,41 @@
+//! Estimates the duration of a restore from the stored sizes of its snapshots.
+
+use serde::Serialize;
+
+use crate::backup::codec::Codec;
+use crate::backup::names::{Name, Suffix};
+use crate::operator::ops_task::Link;
+
+/// The median rate of the restores of 8 GiB in `BENCHMARKS.md`, rounded. Smaller databases restore faster.
+const DATABASE_BYTES_PER_SECOND: u64 = 150_000_000;
+/// How well the benchmark's Kubernetes-like objects compress.
+const COMPRESSION_RATIO: u64 = 5;
+const BASIS: &str = "estimated at 30 MB/s for compressed and 150 MB/s for uncompressed snapshots, see BENCHMARKS.md; \
+                     excludes the new full snapshot and etcd's startup";
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Estimate {
+    pub seconds: u64,
+    pub basis: &'static str,
+}
+
+impl Estimate {
+    /// Returns `None` if the size of a snapshot is unknown.
+    pub(super) fn of<'a>(mut chain: impl Iterator<Item = &'a Link>) -> Option<Self> {
+        let bytes = chain.try_fold(0_u64, |sum, it| {
+            Some(sum.saturating_add(database_bytes(it)?))
+        })?;
+        Some(Self {
+            seconds: bytes.div_ceil(DATABASE_BYTES_PER_SECOND).max(1),
+            basis: BASIS,
+        })
+    }
+}
+
+/// The name of an encrypted snapshot hides its compression. It counts as compressed, which gives the longer estimate.
+fn database_bytes(snapshot: &Link) -> Option<u64> {
+    let is_plain =
+        Name::parse(&snapshot.name).is_ok_and(|it| *it.suffix() == Suffix::Known(Codec::Plain));
+    let ratio = if is_plain { 1 } else { COMPRESSION_RATIO };
+    Some(snapshot.size?.saturating_mul(ratio))
+}
