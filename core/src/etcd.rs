@@ -6,10 +6,11 @@ pub mod bolt;
 pub mod call;
 pub mod data_dir;
 pub mod mvcc;
+pub mod offline_hash;
 mod revision;
 pub mod snapshot_file;
 
 pub use druid_upgrade::etcd::{
-    cluster, hashkv, health, member, member_files, member_template, version,
+    cluster, hashkv, health, member, member_files, member_template, size, version,
 };
 pub use revision::Revision;

@@ -212,6 +212,7 @@ fn wait_reasons() -> Vec<WaitReason> {
             member: m1(),
             problem: MemberProblem::NoLeader,
         },
+        WaitReason::Comparing("hashing main-1 (1 of 3)".to_owned()),
         WaitReason::NotComparable("the members have different compact revisions".to_owned()),
         WaitReason::MembershipUnknown(connection_error("MemberList")),
         WaitReason::MembershipDiffers {

@@ -2,15 +2,17 @@
 //! has a timeout that includes connecting. Every error names the call and the member, and shows whether a write may
 //! have been applied.
 //!
-//! [`transport`] is the route-independent interface, [`observe`] queries a whole cluster, [`data_dir`] manages a
-//! member's files, and [`shim`] starts an etcd that exits with its parent.
+//! [`transport`] is the route-independent interface, [`observe`] queries a whole cluster, [`compare`] compares its
+//! members' data, [`data_dir`] manages a member's files, and [`shim`] starts an etcd that exits with its parent.
 
 mod auth_state;
+pub(crate) mod compare;
 pub(crate) mod data_dir;
 pub(crate) mod endpoint;
 mod error;
 #[cfg(feature = "full")]
 pub(crate) mod etcdctl;
+pub(crate) mod hashing;
 mod http;
 mod login;
 #[cfg(feature = "full")]
@@ -85,6 +87,7 @@ pub(crate) struct Client {
     quota: Arc<OnceCell<Option<u64>>>,
     /// Whether TLS is used without a client certificate.
     lacks_certificate: bool,
+    hasher: Option<Arc<hashing::Hasher>>,
 }
 
 /// A channel that adds the authentication token, once there is one.
@@ -128,7 +131,8 @@ impl Client {
             .connect_timeout(CONNECT_TIMEOUT)
             .tcp_nodelay(true)
             .initial_stream_window_size(STREAM_WINDOW_BYTES)
-            .initial_connection_window_size(2 * STREAM_WINDOW_BYTES)
+            // A slow upload and a hash can each fill the window of a snapshot stream.
+            .initial_connection_window_size(3 * STREAM_WINDOW_BYTES)
             .http2_keep_alive_interval(KEEP_ALIVE);
         if let (true, Some(tls)) = (endpoint.is_tls(), tls) {
             let (config, trust) = (
@@ -149,6 +153,7 @@ impl Client {
             token: Token::default(),
             login: None,
             quota: Arc::default(),
+            hasher: None,
             lacks_certificate: tls.is_some_and(|tls| !tls.has_certificate),
         })
     }
@@ -234,6 +239,20 @@ impl Client {
             more: answer.more,
             revision: revision(answer.header),
         })
+    }
+
+    /// Reads one of many ranges of a background scan. etcd blocks writes while it walks the index to the end of the
+    /// range, whatever the limit, so the scan pauses for as long as the request took.
+    pub(crate) async fn scan(
+        &self,
+        keys: Keys<'_>,
+        options: RangeOptions,
+        deadline: Duration,
+    ) -> Result<Range, Error> {
+        let started = tokio::time::Instant::now();
+        let range = self.range(keys, options, deadline).await?;
+        tokio::time::sleep(started.elapsed()).await;
+        Ok(range)
     }
 
     /// Deletes keys. Returns the number of deleted keys and the revision.
@@ -593,7 +612,17 @@ impl Client {
         Ok(())
     }
 
-    /// Returns the hash of the member's data at a revision, where 0 is the latest. Learners reject the call.
+    /// Makes the member read its entire database, without blocking writes. The result of this call, `Hash`, includes
+    /// local state, so it cannot be compared between members.
+    async fn read_database(&self, deadline: Duration) -> Result<(), Error> {
+        let request = pb::HashRequest {};
+        self.call_as_user("Hash", deadline, ask!(self.maintenance, hash, request))
+            .await?;
+        Ok(())
+    }
+
+    /// Returns the hash of the member's data at a revision, where 0 is the latest. Learners reject the call. The member
+    /// applies no write in the meantime, so use [`Self::hash`] for a member that has clients.
     pub(crate) async fn hash_kv(
         &self,
         at_revision: i64,

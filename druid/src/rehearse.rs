@@ -67,9 +67,9 @@ const JOB_ENDS_WITHIN: Duration = Duration::from_secs(15);
 /// How long the load runs before the first pass, to establish a baseline.
 const WARM_UP: Duration = Duration::from_secs(1);
 
-/// Returns the engine's timeouts. Local members start within about 2 s and are killed 8 s after a stop request, but a
-/// backup can have any size.
-pub(super) fn limits() -> Limits {
+/// Returns the engine's timeouts. Local members start within about 2 s and are killed 8 s after a stop request. The
+/// engine adds time for the size of the database.
+fn limits() -> Limits {
     Limits {
         member: SignedDuration::from_secs(45),
         snapshot: SignedDuration::from_mins(10),
@@ -83,14 +83,14 @@ pub(super) struct Rehearsal {
     seed: u64,
     journal: Journal,
     ui: Arc<Ui>,
-    /// The longest write gap so far, in milliseconds.
-    longest_gap: u64,
     host: Arc<Host>,
     sampler: MemberPoller,
     /// The running load. When it stops, `evidence` is set.
     load: Option<Load>,
     evidence: Option<Evidence>,
     filled: Option<Filled>,
+    /// Whether the prefilled data was read after the last pass.
+    is_fill_verified: bool,
     source: Option<Source>,
     warnings: Vec<Problem>,
     /// The cluster's current version.
@@ -117,6 +117,7 @@ pub(crate) async fn run(args: Args) -> u8 {
     };
     let held = tokio::select! {
         held = hold(args.clone(), ui.clone()) => held,
+        never = ui.keep_refreshing() => match never {},
         _ = tokio::signal::ctrl_c() => Err(RehearseError::Interrupted),
         _ = terminated.recv() => Err(RehearseError::Interrupted),
         _ = hung_up.recv() => Err(RehearseError::Interrupted),
@@ -171,8 +172,9 @@ async fn hold(args: Args, ui: Arc<Ui>) -> Result<Report, RehearseError> {
     } else {
         args.from
     };
-    let seed = source::open(&args).await?;
+    let seed = source::open(&args, ui.clone()).await?;
     let lab = Arc::new(start_lab(&args, runs, seed, &mut journal).await?);
+    lab.snapshots().show_progress_on(ui.clone());
     match hold_on(lab.clone(), args, ui, journal, runs).await {
         // A full disk is the likely cause of any error.
         Err(error) if disk_is_full(lab.dir()) => {
@@ -208,7 +210,9 @@ async fn hold_on(
     }
     let evidence = rehearsal.stop_load().await?;
     let findings = judge(evidence.clone()).await?;
-    rehearsal.journal.end(StepResult::Passed);
+    let violations = violations(&findings);
+    rehearsal.journal.end(StepResult::of_check(&violations));
+    rehearsal.broken.extend(violations);
     let report = rehearsal.report(&findings, &evidence.record);
     rehearsal.close().await;
     Ok(report)
@@ -218,6 +222,12 @@ async fn hold_on(
 async fn judge(evidence: Evidence) -> Result<Findings, RehearseError> {
     let judged = tokio::task::spawn_blocking(move || evidence.judge(linearizability::BOUND));
     judged.await.map_err(|_| RehearseError::NoEvidence)
+}
+
+fn violations(findings: &Findings) -> Vec<String> {
+    let unread = findings.members_unread.iter();
+    let unread = unread.map(|(member, why)| format!("{member} could not be read: {why}"));
+    findings.faults().into_iter().chain(unread).collect()
 }
 
 /// Performs the steps before the first pass.
@@ -243,7 +253,7 @@ async fn prepare(
         kill_engine,
     });
 
-    let (source, warnings) = inspect_source(&args, &host, &mut journal).await?;
+    let (source, warnings) = inspect_source(&args, &host, &mut journal, &ui).await?;
     let filled = match args.keys() {
         Some(keys) => {
             let spec = FillSpec {
@@ -256,8 +266,8 @@ async fn prepare(
         None => None,
     };
     journal.begin("load", None);
-    let load = Load::start(
-        host.clients.clone(),
+    let load = Load::start_on_thread(
+        || self::clients(&host.lab),
         LoadSpec::with_seed(seed).at(args.rate),
         journal.origin,
     )
@@ -268,12 +278,12 @@ async fn prepare(
         seed,
         journal,
         ui,
-        longest_gap: 0,
         host,
         sampler,
         load: Some(load),
         evidence: None,
         filled,
+        is_fill_verified: false,
         source,
         warnings,
         runs,
@@ -291,12 +301,14 @@ async fn inspect_source(
     args: &Args,
     host: &Host,
     journal: &mut Journal,
+    ui: &Ui,
 ) -> Result<(Option<Source>, Vec<Problem>), RehearseError> {
-    let (Some(seeded), Some(store)) = (host.lab.seeded(), &args.from_store) else {
+    let seeded = host.lab.seeded().filter(|_| !args.skip_restored_keys);
+    let (Some(seeded), Some(store)) = (seeded, &args.from_store) else {
         return Ok((None, Vec::new()));
     };
     journal.begin("inspect the backup", None);
-    let source = source::inspect(store, seeded, &host.clients).await?;
+    let source = source::inspect(store, seeded, &host.clients, ui).await?;
     let warnings = source::warn(seeded, args.quota(), args.from, args.to);
     journal.found(format!(
         "revision {}, {}, {} and {}, restored in {}",
@@ -315,9 +327,9 @@ async fn fill(
     journal: &mut Journal,
     ui: &Ui,
 ) -> Result<Filled, RehearseError> {
-    journal.begin("fill", Some(u64::from(spec.keys)));
+    journal.begin("fill", None);
     let each: Vec<Client> = clients.iter().map(|(_, client)| client.clone()).collect();
-    let filled = load::fill(&each, spec, |done, _| ui.step_progress(done)).await?;
+    let filled = load::fill(&each, spec, value_progress(ui, "writing the keys", spec)).await?;
     journal.found(format!(
         "{} keys of {} bytes, {} leases",
         spec.keys,
@@ -325,6 +337,12 @@ async fn fill(
         filled.leases.len()
     ));
     Ok(filled)
+}
+
+/// Returns a callback that displays the completed and total number of values as bytes.
+fn value_progress(ui: &Ui, activity: &'static str, spec: FillSpec) -> impl Fn(u64, u64) {
+    let size = spec.value_size as u64;
+    move |done, total| ui.transferred(activity, done * size, Some(total * size))
 }
 
 fn members(count: usize) -> String {
@@ -372,7 +390,8 @@ async fn start_lab(
 fn clients(lab: &Lab) -> Result<Vec<(MemberName, Client)>, RehearseError> {
     let client = |(name, url): (MemberName, String)| {
         let endpoint: Endpoint = url.parse()?;
-        Ok((name, Client::new(endpoint, None)?))
+        let database = lab.database(&name);
+        Ok((name, Client::new(endpoint, None)?.with_database(database)))
     };
     lab.client_urls().into_iter().map(client).collect()
 }
@@ -417,15 +436,15 @@ impl Rehearsal {
         Ok(())
     }
 
-    fn show_counters(&mut self) {
+    fn show_counters(&self) {
         let Some(load) = &self.load else { return };
         let now = load.progress();
-        if now.acknowledged > 0 {
-            self.longest_gap = self.longest_gap.max(now.since_last_write_us / 1000);
+        if now.acknowledged == 0 {
+            return;
         }
         self.ui.counters(Counters {
             acknowledged: now.acknowledged,
-            longest_gap_ms: self.longest_gap,
+            longest_gap_ms: now.longest_gap_us.div_ceil(1000),
             events: now.events,
         });
     }
@@ -434,13 +453,41 @@ impl Rehearsal {
     async fn stop_load(&mut self) -> Result<Evidence, RehearseError> {
         if let Some(load) = self.load.take() {
             self.journal.begin("check the load", None);
-            self.evidence = Some(load.stop(self.filled.as_ref()).await?);
+            let mut evidence = load.stop().await?;
+            self.verify_fill(&mut evidence).await;
+            self.evidence = Some(evidence);
         }
         self.evidence.clone().ok_or(RehearseError::NoEvidence)
     }
 
+    /// Reads the prefilled data from every member, at most once per pass.
+    async fn verify_fill(&mut self, evidence: &mut Evidence) {
+        if let Some(filled) = self.filled.as_ref().filter(|_| !self.is_fill_verified) {
+            let progress = value_progress(&self.ui, "reading the keys of all members", filled.spec);
+            load::verify_fill(&self.host.clients, filled, evidence, progress).await;
+            self.is_fill_verified = true;
+        }
+    }
+
+    async fn evict_page_cache(&mut self) -> Result<(), RehearseError> {
+        self.journal.begin("evict the page cache", None);
+        #[cfg(target_os = "linux")]
+        let evicted = lab::page_cache::evict(&self.host.lab).await;
+        #[cfg(not(target_os = "linux"))]
+        let evicted: std::io::Result<()> = Err(std::io::ErrorKind::Unsupported.into());
+        evicted.map_err(RehearseError::Evict)?;
+        // The eviction pauses the members. The resulting stalls must end before the pass starts.
+        tokio::time::sleep(3 * WARM_UP).await;
+        self.journal.end(StepResult::Passed);
+        Ok(())
+    }
+
     /// Runs and verifies one pass. Returns false if no further pass should run.
     async fn do_pass(&mut self, pass: Pass, to: Version) -> Result<bool, RehearseError> {
+        if self.args.cold_cache {
+            self.evict_page_cache().await?;
+        }
+        self.is_fill_verified = false;
         let end = if self.args.naive_roll {
             self.naive_pass(pass, to).await?
         } else {
@@ -459,15 +506,10 @@ impl Rehearsal {
         if goes_on {
             self.journal.begin(&format!("verify {pass}"), None);
             self.verify(arrived.then_some(to)).await?;
-            let result = if self.broken.is_empty() {
-                StepResult::Passed
-            } else {
-                StepResult::Failed
-            };
             if !self.broken.is_empty() {
                 self.journal.found(self.broken.join("; "));
             }
-            self.journal.end(result);
+            self.journal.end(StepResult::of_check(&self.broken));
         }
         Ok(goes_on && self.broken.is_empty())
     }
@@ -482,13 +524,14 @@ impl Rehearsal {
         self.broken.extend(checked.broken);
         self.hash_kv = checked.hash_kv;
         if let Some(source) = &mut self.source {
-            let differ = source::compare(source, &self.host.clients).await?;
+            let differ = source::compare(source, &self.host.clients, &self.ui).await?;
             self.broken.extend(differ);
         }
         if let Some(load) = &self.load {
-            let evidence = load.checkpoint(self.filled.as_ref()).await?;
+            let mut evidence = load.checkpoint().await?;
+            self.verify_fill(&mut evidence).await;
             let findings = judge(evidence).await?;
-            self.broken.extend(findings.faults());
+            self.broken.extend(violations(&findings));
             let backup = self.source.as_ref().map_or_else(String::new, |source| {
                 format!(", {} restored keys unchanged", source.survived.keys)
             });

@@ -243,7 +243,7 @@ pub(crate) async fn serve(args: &Args) -> Result<ExitCode, ServerError> {
         data: Arc::clone(&initialization.parts().data),
         snapshots: snapshots.clone(),
     };
-    shared.start(args, schedule, reports, &mut tasks);
+    shared.start(args, schedule, reports, &delegate, &mut tasks);
     let lease_updates = shared.report_snapshots(args, snapshots.as_ref());
     let api = shared.api(delegate, initialization, snapshots.clone(), refresh);
     let api = Arc::new(api);
@@ -286,7 +286,9 @@ impl Prepared {
         environment: Environment,
         tasks: &mut JoinSet<()>,
     ) -> Result<Self, ServerError> {
-        let clients = Arc::new(clients(args, &source)?);
+        let clients = clients(args, &source)?;
+        let dir = DataDir::new(&args.data_dir)?;
+        let clients = Arc::new(clients.with_database(dir.database()));
         let (sender, leadership) = watch::channel(Leadership::default());
         let shared = Shared {
             source,
@@ -302,7 +304,6 @@ impl Prepared {
             own: args.sidecar_cert.clone().zip(args.sidecar_key.clone()),
             deadline: stored::full_deadline(args) + FORWARDING_MARGIN,
         });
-        let dir = DataDir::new(&args.data_dir)?;
         let restorer = stored::restorer(args, dir.clone(), environment.writer())?;
         let bootstrap = args.bootstrap.resolve(&args.store.flags(), &restorer);
         let stored = stored::services(
@@ -375,6 +376,7 @@ impl Shared {
         args: &Args,
         schedule: Schedule,
         reports: heartbeat::Reports,
+        sidecars: &Arc<Delegate>,
         tasks: &mut JoinSet<()>,
     ) {
         let clients = || Arc::clone(&self.clients);
@@ -400,7 +402,7 @@ impl Shared {
             self.leadership.clone(),
         ));
         if args.enable_member_lease_renewal {
-            tasks.spawn(Arc::clone(&reports.maintenance).run(clients()));
+            tasks.spawn(Arc::clone(&reports.maintenance).run(Arc::clone(sidecars)));
             tasks.spawn(heartbeat::run(
                 Arc::clone(&self.leases),
                 clients(),

@@ -10,6 +10,7 @@ mod encryption;
 mod gardener;
 mod gate;
 mod in_place;
+mod large;
 mod life;
 mod maintenance;
 mod moving;

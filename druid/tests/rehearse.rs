@@ -2,7 +2,7 @@
 //! so that they do not disturb each other.
 
 use druid_core::etcd::version::Version;
-use druid_core::rehearse::report::{Outcome, Pass, Report};
+use druid_core::rehearse::report::{Outcome, Pass, Report, StepResult};
 use test_support::docs::{arguments, example};
 use test_support::rehearsal::{RehearsalRun, no_orphans, rehearse, rehearse_in};
 
@@ -59,6 +59,8 @@ fn three_members_go_up_back_and_up_again() {
     let rehearsal = documented(&example("rehearsal.md", "--report", &instead));
     let report = passed(&rehearsal, ALL);
     assert_eq!(report.seed, 7);
+    let preflight = report.steps.iter().find(|it| it.name == "preflight");
+    assert!(report.rolls[0].started_ms <= report.since_start_ms(preflight.unwrap().started));
     for roll in &report.rolls {
         assert_eq!(roll.leader_changes, 1, "{roll:?}");
     }
@@ -310,8 +312,9 @@ fn refused(fault: &str, code: &str, runs: Version) {
     // There are no writes after the fault, and restarts that inject it do not count toward the upgrade.
     assert_eq!(
         (report.writes.longest_gap_ms, report.writes.gaps_over_100ms),
-        (0, 0)
+        (None, 0)
     );
+    assert_eq!(rehearsal.count("write gap not measured"), 1);
     for member in &report.members {
         assert_eq!(
             (&member.versions[..], member.restarts),
@@ -319,6 +322,23 @@ fn refused(fault: &str, code: &str, runs: Version) {
             "{}",
             member.name
         );
+    }
+}
+
+#[test]
+fn a_refusal_under_load_is_reported_with_its_write_gap() {
+    // The step to 3.7 skips a minor version.
+    let etcd = format!("3.7.2={}", testbed::etcd::path("3.7.2").unwrap().display());
+    let rehearsal = rehearse(&["--keys=0", "--from=3.5.27", "--to=3.7.2", "--etcd", &etcd]);
+    let report = rehearsal.report();
+    assert_eq!(report.rolls[0].result, StepResult::Refused);
+    assert!(report.writes.longest_gap_ms > Some(0));
+    for words in [
+        "preflight: refused",
+        "3.7.2: refused after",
+        "for one client",
+    ] {
+        assert!(rehearsal.text.contains(words), "{}", rehearsal.text);
     }
 }
 

@@ -39,6 +39,13 @@ pub fn alter_database(data_dir: &Path, value: &str) {
     });
 }
 
+/// Returns how often a member has computed `HashKV` itself, according to its metrics.
+pub fn hashes_in_etcd(metrics: &str) -> u64 {
+    let mut lines = metrics.lines();
+    let count = lines.find_map(|it| it.strip_prefix("etcd_mvcc_hash_rev_duration_seconds_count "));
+    count.unwrap().parse().unwrap()
+}
+
 /// Asserts that machine-readable fields exist. Each is a JSON pointer without the leading slash.
 #[track_caller]
 pub fn keeps(report: &serde_json::Value, fields: &str) {

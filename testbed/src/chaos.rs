@@ -292,11 +292,16 @@ fn summarize(options: &Chaos, result: &RunResult, findings: &[Finding]) {
     }
     let account = &result.account;
     let writes = &account.writes;
-    println!(
-        "  writes    {} acknowledged, {} lost",
-        writes.acknowledged, writes.lost
-    );
-    println!("  write gap {} ms at most", writes.longest_gap_ms);
+    if let Some((gap, stall)) = writes.longest_gap_ms.zip(account.load.longest_stall_ms) {
+        println!(
+            "  writes    {} acknowledged, {} lost",
+            writes.acknowledged, writes.lost
+        );
+        println!("  write gap {gap} ms at most");
+        println!("  stall     {stall} ms at most, for one client");
+    } else {
+        println!("  writes    not measured");
+    }
     println!("  cluster   {}", cluster_ids(result).join(", then "));
     if let Some(time) = result.time_to_recover {
         let (first, last) = (

@@ -151,6 +151,11 @@ struct DemoProgress {
 impl DemoProgress {
     /// Records and prints a successful step.
     fn passed(&mut self, name: &str, began: Timestamp, detail: String) {
+        self.checked(name, began, detail, &[]);
+    }
+
+    /// Records and prints a step, which has failed if there are violations.
+    fn checked(&mut self, name: &str, began: Timestamp, detail: String, violations: &[String]) {
         let at_ms = since(self.started, began);
         let line = wording::line(since(self.started, now()), name);
         println!("{line}: {detail}");
@@ -158,7 +163,7 @@ impl DemoProgress {
         self.marks.push(Mark { at_ms, label });
         self.steps.push(Step {
             name: name.to_owned(),
-            result: StepResult::Passed,
+            result: StepResult::of_check(violations),
             started: began,
             ended: now(),
             detail,
@@ -210,7 +215,7 @@ fn execute(
         let done = one_pass(pass, gate, setup, witnesses, &mut load)?;
         let took = wording::seconds(since(done.switched, done.done));
         let detail = format!("{} -> {} in {took}", done.from, done.to);
-        progress.passed(&pass.to_string(), began, detail);
+        progress.checked(&pass.to_string(), began, detail, &done.violations());
         snapshot = snapshot.or_else(|| snapshot_of(witnesses.etcd()));
         passes.push(done);
         witnesses.rest(REST)?;
@@ -218,7 +223,7 @@ fn execute(
     let began = now();
     let account = end(&mut load, witnesses)?;
     let writes = account.writes.acknowledged;
-    progress.passed("check", began, format!("{writes} writes"));
+    progress.checked("check", began, format!("{writes} writes"), &account.broken);
     let ends = passes.iter().skip(1).map(|it| it.switched).chain([now()]);
     let windows: Vec<_> = passes.iter().map(|it| it.switched).zip(ends).collect();
     let writes = setup.audited(&windows)?;

@@ -6,4 +6,5 @@ pub mod health;
 pub mod member;
 pub mod member_files;
 pub mod member_template;
+pub mod size;
 pub mod version;

@@ -132,15 +132,12 @@ impl Changed for Observation {
 
     fn with_preflight(mut self) -> Self {
         self.deep_reads = DeepReads::Preflight(PreflightReads {
-            hashes: Hashes::Equal {
-                revision: 50,
-                hash: 1,
-            },
+            hashes: Hashes::Equal { revision: 50 },
             auth: Answered::Known(Switch::Off),
             downgrade: (1..=3)
                 .map(|n| (name(n), Answered::Known(Switch::Off)))
                 .collect(),
-            terms: (2, 2),
+            terms: Answered::Known((2, 2)),
             write: None,
             verifier: None,
             files: [].into(),
@@ -159,10 +156,7 @@ impl Changed for Observation {
     }
 }
 
-pub const EQUAL: Hashes = Hashes::Equal {
-    revision: 50,
-    hash: 1,
-};
+pub const EQUAL: Hashes = Hashes::Equal { revision: 50 };
 
 pub fn want(target: Version) -> DesiredState {
     DesiredState {

@@ -27,6 +27,8 @@ pub mod problem;
 mod record;
 pub mod refusal;
 mod replacement;
+#[cfg(test)]
+mod size_tests;
 mod snapshot;
 mod step;
 #[cfg(test)]
@@ -39,7 +41,7 @@ use jiff::Timestamp;
 
 pub use record::{
     DesiredState, Limits, MemberPhase, Phase, Policy, Record, Replacement, Restarts, Snapshot,
-    SnapshotState,
+    SnapshotState, Startup,
 };
 pub use step::{Act, Halt, MemberProblem, Needs, Step, Wait, WaitReason};
 
@@ -211,7 +213,7 @@ impl Round<'_> {
                 }));
             }
             let DeepReads::Data(hashes) = &self.seen.deep_reads else {
-                return Some(Step::Observe(Needs::Data));
+                return Some(self.observe(Needs::Data));
             };
             if let Some(step) = self.require_equal_hashes(hashes) {
                 return Some(step);
@@ -222,13 +224,14 @@ impl Round<'_> {
         Some(Step::Done)
     }
 
-    /// Requires a passed preflight, which expires until the first member has restarted. The rollback of an unfinished
-    /// upgrade requires only a supported version step, because it must be possible from every point.
+    /// Requires a passed preflight, which expires until the first member has restarted. It is not repeated while the
+    /// snapshot runs. The rollback of an unfinished upgrade requires only a supported version step, because it must be
+    /// possible from every point.
     fn require_preflight(&mut self) -> Option<Step> {
         let is_valid = |at: Timestamp| {
             self.record.touched || self.now.duration_since(at) <= self.want.limits.preflight_age
         };
-        if self.record.cleared.is_some_and(is_valid) {
+        if self.record.cleared.is_some_and(is_valid) || self.is_snapshot_running() {
             return None;
         }
         self.record.phase = Phase::Preflight;
@@ -256,7 +259,7 @@ impl Round<'_> {
             let DeepReads::Preflight(reads) = &self.seen.deep_reads else {
                 let refusals = preflight::quick_refusals(&request, &self.seen.etcd);
                 return Some(if refusals.is_empty() {
-                    Step::Observe(Needs::Preflight)
+                    self.observe(Needs::Preflight)
                 } else {
                     Step::Refuse(refusals)
                 });
@@ -341,6 +344,15 @@ impl Round<'_> {
             .then(|| self.wait(WaitReason::NoLeader))
     }
 
+    /// Requests additional reads, or waits for the hash comparison that an earlier request has started.
+    fn observe(&mut self, needs: Needs) -> Step {
+        let DeepReads::Comparing(progress) = &self.seen.deep_reads else {
+            return Step::Observe(needs);
+        };
+        let retry = self.continued_wait(&needs, &format!("retrying: {progress}"));
+        self.wait(retry.unwrap_or_else(|| WaitReason::Comparing(progress.clone())))
+    }
+
     /// Halts if the hashes differ, and waits if they could not be compared.
     fn require_equal_hashes(&mut self, hashes: &Hashes) -> Option<Step> {
         match hashes {
@@ -367,7 +379,6 @@ impl Round<'_> {
 
     /// Returns a wait with its deadline. A wait keeps its start time as long as its reason has the same code.
     fn wait(&mut self, why: WaitReason) -> Step {
-        let limits = &self.want.limits;
         let since = match (&self.record.waiting, &self.record.current) {
             (_, Some(current)) if matches!(why, WaitReason::ComingUp { .. }) => {
                 let begun = self.record.begun.as_ref().map(|(_, at)| *at);
@@ -376,23 +387,30 @@ impl Round<'_> {
             (Some((code, since)), _) if code == why.code() => *since,
             _ => self.now,
         };
-        let limit = if matches!(
+        let deadline = if matches!(
             why,
             WaitReason::ComingUp { .. } | WaitReason::NotStarted { .. }
         ) {
-            limits.member
+            self.member_deadline(since)
         } else if matches!(
             why,
-            WaitReason::SnapshotTaking(_) | WaitReason::SnapshotVerifying(_)
+            WaitReason::SnapshotTaking(_)
+                | WaitReason::SnapshotVerifying(_)
+                | WaitReason::Comparing(_)
         ) {
-            limits.snapshot
+            self.snapshot_deadline(since)
+        } else if matches!(
+            why,
+            WaitReason::PreflightUnknown(_) | WaitReason::NotComparable(_)
+        ) {
+            since + self.want.limits.wait + self.seen.etcd.read_allowance()
         } else {
-            limits.wait
+            since + self.want.limits.wait
         };
         // The task ahead of a queued snapshot has its own timeout.
         let is_unbounded =
             why.is_requested_pause() || matches!(why, WaitReason::SnapshotQueued { .. });
-        let deadline = (!is_unbounded).then(|| since + limit);
+        let deadline = (!is_unbounded).then_some(deadline);
         let overdue = deadline.is_some_and(|deadline| self.now > deadline);
         Step::Wait(Wait {
             why,
@@ -410,15 +428,16 @@ impl Round<'_> {
         }
     }
 
-    /// Whether these reads retry the reads that the current wait is about, so that the wait continues.
-    fn continues_wait(&self, needs: &Needs) -> bool {
+    /// Returns the reason of the current wait if these reads retry the reads that it is about. The wait then keeps its
+    /// deadline, so that reads which never succeed become overdue.
+    fn continued_wait(&self, needs: &Needs, detail: &str) -> Option<WaitReason> {
         let unknown = match needs {
-            Needs::Preflight => WaitReason::PreflightUnknown(Vec::new()),
-            Needs::Data => WaitReason::NotComparable(String::new()),
-            Needs::Nothing | Needs::Member(_) => return false,
+            Needs::Preflight => WaitReason::PreflightUnknown(vec![detail.to_owned()]),
+            Needs::Data | Needs::Member(_) => WaitReason::NotComparable(detail.to_owned()),
+            Needs::Nothing => return None,
         };
-        let waiting = self.record.waiting.as_ref();
-        waiting.is_some_and(|(code, _)| code == unknown.code())
+        let (code, _) = self.record.waiting.as_ref()?;
+        (code == unknown.code()).then_some(unknown)
     }
 
     /// Updates the record's timer, wait and phase to match the step.
@@ -428,11 +447,14 @@ impl Round<'_> {
         if self.record.current.is_none() && !is_snapshot_requested {
             self.record.begun = None;
         }
+        if self.record.current.is_none() {
+            self.record.startup = Startup::default();
+        }
         match step {
             Step::Wait(wait) => {
                 self.record.waiting = Some((wait.why.code().to_owned(), wait.since));
             }
-            Step::Observe(needs) if self.continues_wait(needs) => {}
+            Step::Observe(needs) if self.continued_wait(needs, "").is_some() => {}
             Step::Done | Step::Observe(_) | Step::Act(_) | Step::Refuse(_) | Step::Halt(_) => {
                 self.record.waiting = None;
             }

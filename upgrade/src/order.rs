@@ -1,7 +1,9 @@
 //! Selects the next member to restart. Members restart one at a time: a member that serves no client first, then the
 //! followers, then the leader.
 
-use super::{Act, MemberPhase, MemberProblem, Phase, Replacement, Round, Step, WaitReason};
+use super::{
+    Act, MemberPhase, MemberProblem, Phase, Replacement, Round, Startup, Step, WaitReason,
+};
 use crate::etcd::cluster::{AlarmKind, Answered, Process};
 use crate::etcd::member::MemberName;
 use crate::etcd::version::Direction;
@@ -188,6 +190,15 @@ impl Round<'_> {
         ) {
             self.record.note_due_restart(member, *incarnation, self.now);
         }
+        let size = self
+            .seen
+            .etcd
+            .database_bytes()
+            .or(self.record.startup.database_bytes);
+        self.record.startup = Startup {
+            database_bytes: size.filter(|_| self.seen.processes.len() == 1),
+            applied: None,
+        };
         self.record.touched = true;
         self.record
             .members

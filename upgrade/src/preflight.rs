@@ -68,7 +68,7 @@ pub fn quick_refusals(request: &PreflightRequest, etcd: &ClusterState) -> Vec<Re
         hashes,
         auth: Answered::Known(Switch::Off),
         downgrade: BTreeMap::new(),
-        terms: (0, 0),
+        terms: Answered::Unknown("not queried".to_owned()),
         write: None,
         verifier: None,
         files: BTreeMap::new(),
@@ -305,13 +305,16 @@ fn check_leader(etcd: &ClusterState, reads: &PreflightReads, found: &mut Preflig
         return;
     } else if voters <= cluster_size / 2 {
         "no leader is reported by a majority of the members".to_owned()
-    } else if reads.terms.0 != reads.terms.1 {
-        format!(
-            "an election took place during the preflight (raft term {} -> {})",
-            reads.terms.0, reads.terms.1
-        )
     } else {
-        return;
+        match &reads.terms {
+            Answered::Known((before, after)) if before == after => return,
+            Answered::Known((before, after)) => {
+                format!(
+                    "an election took place during the preflight (raft term {before} -> {after})"
+                )
+            }
+            Answered::Unknown(why) => return found.unknowns.push(format!("the raft term: {why}")),
+        }
     };
     found.refusals.push(Refusal::NoStableLeader { why });
 }

@@ -35,7 +35,7 @@ pub struct Policy {
     pub hold_last: bool,
 }
 
-/// Timeouts and failure limits.
+/// Timeouts and failure limits. `member` and `snapshot` are extended by the size of the database.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Limits {
     /// The time that a restarted member has to become healthy before it is reverted or the attempt halts.
@@ -101,12 +101,26 @@ pub struct Record {
     /// Between the decision to restart an unresponsive member and the request, it names that restart.
     #[serde(default)]
     pub begun: Option<(String, Timestamp)>,
+    /// Like `begun`, the operator does not persist this.
+    #[serde(default)]
+    pub startup: Startup,
     /// The phase of each member that this attempt has restarted.
     pub members: BTreeMap<MemberName, MemberPhase>,
     /// The [`super::WaitReason::code`] and the start time of the current wait.
     pub waiting: Option<(String, Timestamp)>,
     /// Set while the attempt requires manual intervention.
     pub halt: Option<Halt>,
+}
+
+/// What extends the start timeout of the current replacement.
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+)]
+pub struct Startup {
+    /// The size of a single member's database before the restart. Otherwise the other members report the size.
+    pub database_bytes: Option<u64>,
+    /// The last raft entry that the member has applied while it was catching up.
+    pub applied: Option<u64>,
 }
 
 /// Counts restarts, so that every restart loop is bounded.
@@ -216,6 +230,7 @@ impl Record {
             restarts: Restarts::default(),
             current: None,
             begun: None,
+            startup: Startup::default(),
             members: BTreeMap::new(),
             waiting: None,
             halt: None,
@@ -315,6 +330,7 @@ impl Record {
             attempt: self.attempt + 1,
             mixed,
             current,
+            startup: self.startup,
             from,
             phase: Phase::Preflight,
             ..Self::new(to, now)

@@ -9,8 +9,9 @@ use super::{
     Act, Halt, MemberPhase, MemberProblem, Phase, Replacement, Restarts, Round, Step, WaitReason,
 };
 use crate::Needs;
-use crate::etcd::cluster::{AlarmKind, Answered, DeepReads, Process};
+use crate::etcd::cluster::{AlarmKind, Answer, Answered, DeepReads, Process};
 use crate::etcd::member_template::{MemberTemplate, TemplateHash};
+use crate::etcd::size::{ASSUMED_BYTES, read_allowance};
 use crate::etcd::version::{Direction, requires_downgrade_job};
 
 impl Round<'_> {
@@ -131,6 +132,7 @@ impl Round<'_> {
             DeepReads::Member { .. }
             | DeepReads::Nothing
             | DeepReads::Preflight(_)
+            | DeepReads::Comparing(_)
             | DeepReads::Data(_) => None,
         }
     }
@@ -192,7 +194,7 @@ impl Round<'_> {
             Process::Absent | Process::Running { .. } | Process::Failing { .. } => None,
         };
         let started = self.timeout_start(&replacement, process);
-        let timed_out = self.now.duration_since(started) > self.want.limits.member;
+        let timed_out = self.now > self.member_deadline(started);
         let is_fatal = self.is_fatal(&problem);
         let has_failed = is_fatal || timed_out;
         let is_reverting = replacement.failed.is_some();
@@ -252,8 +254,35 @@ impl Round<'_> {
         }
     }
 
-    /// Returns when the member start timeout begins. Waiting for a node, a volume or an image does not count.
+    /// A starting member reads its entire database, or receives it from the leader.
+    pub(super) fn member_deadline(&self, started: Timestamp) -> Timestamp {
+        let size = self
+            .seen
+            .etcd
+            .database_bytes()
+            .or(self.record.startup.database_bytes);
+        started + self.want.limits.member + read_allowance(size.unwrap_or(ASSUMED_BYTES))
+    }
+
+    /// Returns when the member start timeout begins. Waiting for a node, a volume or an image does not count, and the
+    /// timeout restarts whenever a member that is catching up has applied more entries.
     fn timeout_start(&mut self, replacement: &Replacement, process: &Process) -> Timestamp {
+        let etcd = &self.seen.etcd;
+        let status = etcd
+            .members
+            .get(&replacement.member)
+            .and_then(Answer::status);
+        if let Some(status) = status.filter(|it| etcd.lag(it).is_some()) {
+            let applied = self
+                .record
+                .startup
+                .applied
+                .get_or_insert(status.raft_applied_index);
+            if *applied < status.raft_applied_index {
+                *applied = status.raft_applied_index;
+                self.record.begun = None;
+            }
+        }
         match process {
             Process::Absent => replacement.since,
             Process::NotStarted { .. } => self.now,
@@ -356,14 +385,20 @@ impl Round<'_> {
                 write,
                 hashes,
             } if *name == member && (*write == Answered::Known(()) || self.is_out_of_space()) => {
-                hashes
+                Some(hashes)
             }
+            DeepReads::Comparing(_) => None,
             DeepReads::Member { .. }
             | DeepReads::Nothing
             | DeepReads::Preflight(_)
             | DeepReads::Data(_) => {
                 return Some(Step::Observe(Needs::Member(member)));
             }
+        };
+        // The member has started, so one late response during a long comparison must not revert it.
+        self.record.begun = None;
+        let Some(hashes) = hashes else {
+            return Some(self.observe(Needs::Member(member)));
         };
         self.require_equal_hashes(hashes)
             .or_else(|| self.finish_replacement(replacement))

@@ -2,19 +2,24 @@
 //! cluster had when it was requested. A failed snapshot is retried with a backoff. By default, the third failure halts
 //! the attempt.
 
-use jiff::SignedDuration;
+use jiff::{SignedDuration, Timestamp};
 
 use super::{Act, Halt, Phase, Round, SnapshotState, Step, WaitReason};
 use crate::etcd::cluster::SnapshotWork;
 use crate::etcd::version::Direction;
 
 impl Round<'_> {
-    /// Requires a verified snapshot before an upgrade. A rollback needs none because it keeps the current data, and a
-    /// same-version update needs none because the data format does not change.
+    /// Only an upgrade needs a snapshot. A rollback keeps the current data, and a same-version update does not change the
+    /// data format.
+    fn needs_snapshot(&self) -> bool {
+        self.want.snapshot
+            && self.record.direction() == Direction::Upgrade
+            && self.members_on_other_version().next().is_some()
+    }
+
+    /// Requires a verified snapshot before an upgrade.
     pub(super) fn require_snapshot(&mut self) -> Option<Step> {
-        let is_upgrade = self.record.direction() == Direction::Upgrade
-            && self.members_on_other_version().next().is_some();
-        if !self.want.snapshot || !is_upgrade {
+        if !self.needs_snapshot() {
             return None;
         }
         match &self.record.snapshot.state {
@@ -33,8 +38,9 @@ impl Round<'_> {
                     | SnapshotWork::Verified { .. }
                     | SnapshotWork::Damaged(_) => self.running_since(self.record.snapshot_name()),
                 };
-                let overdue = self.now.duration_since(since) > self.want.limits.snapshot;
-                self.await_snapshot(floor, overdue)
+                // The preflight is repeated while the snapshot is queued, and sets its own phase.
+                self.record.phase = Phase::Snapshot;
+                self.await_snapshot(floor, self.now > self.snapshot_deadline(since))
             }
             SnapshotState::Verified { at, .. } => {
                 let age = self.now.duration_since(*at);
@@ -42,6 +48,21 @@ impl Round<'_> {
                 is_stale.then(|| self.request_snapshot())
             }
         }
+    }
+
+    /// Whether [`Self::require_snapshot`] is certain to continue with the current snapshot.
+    pub(super) fn is_snapshot_running(&self) -> bool {
+        self.needs_snapshot()
+            && matches!(self.record.snapshot.state, SnapshotState::Asked { at, .. } if self.now <= self.snapshot_deadline(at))
+            && matches!(
+                self.seen.snapshot,
+                SnapshotWork::Taking | SnapshotWork::Taken | SnapshotWork::Verifying
+            )
+    }
+
+    /// The data is read twice: for the upload, and for the verification.
+    pub(super) fn snapshot_deadline(&self, started: Timestamp) -> Timestamp {
+        started + self.want.limits.snapshot + 2 * self.seen.etcd.read_allowance()
     }
 
     fn request_snapshot(&mut self) -> Step {

@@ -141,6 +141,8 @@ pub enum WaitReason {
         member: MemberName,
         problem: MemberProblem,
     },
+    #[error("the members' data is being compared: {0}")]
+    Comparing(String),
     #[error("the members' data could not be compared: {0}")]
     NotComparable(String),
     #[error("the member list could not be read: {0}")]
@@ -189,6 +191,7 @@ impl WaitReason {
             Self::NotStarted { .. } => "NotStarted",
             Self::ComingUp { .. } => "ComingUp",
             Self::Unhealthy { .. } => "Unhealthy",
+            Self::Comparing(_) => "Comparing",
             Self::NotComparable(_) => "NotComparable",
             Self::MembershipUnknown(_) => "MembershipUnknown",
             Self::MembershipDiffers { .. } => "MembershipDiffers",
@@ -216,6 +219,7 @@ impl WaitReason {
             | Self::NotStarted { .. }
             | Self::ComingUp { .. }
             | Self::Unhealthy { .. }
+            | Self::Comparing(_)
             | Self::NotComparable(_)
             | Self::MembershipUnknown(_)
             | Self::MembershipDiffers { .. }

@@ -230,7 +230,7 @@ spec:
                     - name
                     x-kubernetes-list-type: map
                   etcdSnapshotTimeout:
-                    description: "Timeout of a full snapshot. Default: 15m."
+                    description: "Timeout of a full snapshot. druid adds one minute per GiB of database. Default: 15m."
                     pattern: ^([0-9]+(\.[0-9]+)?(ns|us|µs|ms|s|m|h))+$
                     type: string
                   fullSnapshotSchedule:
@@ -1841,6 +1841,7 @@ spec:
                   memberStartTimeout:
                     description: |-
                       How long a restarted member may take to become healthy before the operator reverts it or halts the update.
+                      The operator adds one minute per GiB of database.
                       Default: the operator's `controllers.etcd.memberStartTimeout`.
                     maxLength: 32
                     pattern: ^([0-9]+(\.[0-9]+)?(ns|us|µs|ms|s|m|h))+$
@@ -3811,9 +3812,9 @@ spec:
                         type: boolean
                       etcdReadyTimeout:
                         default: 300s
-                        description: >-
-                          Timeout for all other members to rejoin after the seed member has started
-                          serving.
+                        description: |-
+                          Timeout for all other members to rejoin after the seed member has started serving. The operator adds one
+                          minute per GiB of database and member.
                         pattern: ^([0-9]+(\.[0-9]+)?(ns|us|µs|ms|s|m|h))+$
                         type: string
                       podReadyTimeout:
@@ -3861,9 +3862,9 @@ spec:
                     properties:
                       etcdReadyTimeout:
                         default: 300s
-                        description: >-
-                          Timeout for all other members to rejoin after the seed member has started
-                          serving.
+                        description: |-
+                          Timeout for all other members to rejoin after the seed member has started serving. The operator adds one
+                          minute per GiB of database and member.
                         pattern: ^([0-9]+(\.[0-9]+)?(ns|us|µs|ms|s|m|h))+$
                         type: string
                       podReadyTimeout:

@@ -206,7 +206,8 @@ pub struct RecoveryTimeouts {
     #[serde(rename = "podReadyTimeout", default = "three_minutes")]
     #[schemars(extend("pattern" = DURATION))]
     pub pod_ready: String,
-    /// Timeout for all other members to rejoin after the seed member has started serving.
+    /// Timeout for all other members to rejoin after the seed member has started serving. The operator adds one
+    /// minute per GiB of database and member.
     #[serde(rename = "etcdReadyTimeout", default = "five_minutes")]
     #[schemars(extend("pattern" = DURATION))]
     pub etcd_ready: String,

@@ -52,6 +52,9 @@ pub use releases::{Releases, UnknownRelease, template_image};
 pub use revisions::{MemberTemplate, RevisionHistory};
 pub use roll_plan::{ReadinessUpdate, RollInputs, RollPlan};
 pub use scale_out::{DeferredScaleOut, Placement, ScaleOutInputs, defer_scale_out};
-pub use snapshot::{SNAPSHOT_TASK_TTL_SECONDS, snapshot_task, snapshot_work, task_name};
+pub use snapshot::{
+    SNAPSHOT_TASK_TTL_SECONDS, snapshot_task, snapshot_timeout, snapshot_work, task_name,
+    with_snapshot_timeout,
+};
 pub use template_hash::{pod_spec_hash, template_hash};
 pub use upgrade_slots::{UpgradeProgress, UpgradeSlots, is_progressing};

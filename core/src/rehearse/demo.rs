@@ -10,8 +10,8 @@ use crate::etcd::version::Version;
 use crate::rehearse::oracle::gaps::Gaps;
 use crate::rehearse::report::{
     Durations, HashKv, Lane, LeaderChanges, LeaderSince, Load, LogLine, Mark, Member,
-    OperatorWrites, Outcome, Pass, Report, Roll, Seconds, Snapshot, Step, Timeline, Watch,
-    WriteBucket, Writes,
+    OperatorWrites, Outcome, Pass, Report, Roll, Seconds, Snapshot, Step, StepResult, Timeline,
+    Watch, WriteBucket, Writes,
 };
 
 /// A request to the load generator, sent as one line of JSON.
@@ -105,6 +105,41 @@ pub struct ObservedPass {
     pub snapshots: u64,
 }
 
+impl ObservedPass {
+    pub fn violations(&self) -> Vec<String> {
+        let mut broken = Vec::new();
+        let Self {
+            pass,
+            seen,
+            restarts,
+            ..
+        } = self;
+        broken.extend(seen.broken.iter().map(|it| format!("{pass}: {it}")));
+        if seen.hash_kv.equal != Some(true) {
+            broken.push(format!("{pass}: the members' data was not found equal"));
+        }
+        if seen.leader_changes != 1 {
+            let changes = seen.leader_changes;
+            broken.push(format!(
+                "{pass}: the leader changed {changes} times, not once"
+            ));
+        }
+        for (member, restarts) in restarts.iter().filter(|(_, restarts)| **restarts != 1) {
+            broken.push(format!(
+                "{pass}: {member} was restarted {restarts} times, not once"
+            ));
+        }
+        let expected = u64::from(*pass != Pass::Rollback);
+        if self.snapshots != expected {
+            let taken = self.snapshots;
+            broken.push(format!(
+                "{pass}: {taken} snapshots were taken, not {expected}"
+            ));
+        }
+        broken
+    }
+}
+
 /// The input for the demo's report.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DemoObservations {
@@ -130,34 +165,7 @@ pub struct DemoObservations {
 pub fn broken(observations: &DemoObservations) -> Vec<String> {
     let mut broken = Vec::new();
     for passed in &observations.passes {
-        let ObservedPass {
-            pass,
-            seen,
-            restarts,
-            ..
-        } = passed;
-        broken.extend(seen.broken.iter().map(|it| format!("{pass}: {it}")));
-        if seen.hash_kv.equal != Some(true) {
-            broken.push(format!("{pass}: the members' data was not found equal"));
-        }
-        if seen.leader_changes != 1 {
-            let changes = seen.leader_changes;
-            broken.push(format!(
-                "{pass}: the leader changed {changes} times, not once"
-            ));
-        }
-        for (member, restarts) in restarts.iter().filter(|(_, restarts)| **restarts != 1) {
-            broken.push(format!(
-                "{pass}: {member} was restarted {restarts} times, not once"
-            ));
-        }
-        let expected = u64::from(*pass != Pass::Rollback);
-        if passed.snapshots != expected {
-            let taken = passed.snapshots;
-            broken.push(format!(
-                "{pass}: {taken} snapshots were taken, not {expected}"
-            ));
-        }
+        broken.extend(passed.violations());
     }
     broken.extend(observations.account.broken.iter().cloned());
     if observations.account.hash_kv.equal != Some(true) {
@@ -202,7 +210,7 @@ pub fn report(observations: DemoObservations) -> Report {
         command: observations.command.clone(),
         steps: observations.steps.clone(),
         writes: Writes {
-            longest_gap_ms: rolls.iter().map(|it| it.longest_gap_ms).max().unwrap_or(0),
+            longest_gap_ms: rolls.iter().filter_map(|it| it.longest_gap_ms).max(),
             gaps_over_100ms: rolls.iter().map(|it| it.gaps_over_100ms).sum(),
             ..observations.account.writes.clone()
         },
@@ -259,11 +267,13 @@ fn roll(passed: &ObservedPass, since: &impl Fn(Timestamp) -> u64) -> Roll {
     let gaps = &passed.seen.gaps;
     Roll {
         direction: passed.pass,
+        result: StepResult::of_check(&passed.violations()),
         from: passed.from,
         to: passed.to,
         started_ms: since(passed.switched),
         duration_ms: milliseconds(passed.switched, passed.done),
-        longest_gap_ms: gaps.longest_gap_ms,
+        longest_gap_ms: Some(gaps.longest_gap_ms),
+        longest_stall_ms: Some(gaps.longest_stall_ms),
         gaps_over_100ms: gaps.gaps_over_100ms,
         gap_total_ms: gaps.gaps_over_100ms_total_ms,
         leader_changes: passed.seen.leader_changes,
@@ -413,7 +423,12 @@ mod tests {
             let mut observations = observations();
             damage(&mut observations);
             assert_eq!(broken(&observations), [*expected]);
-            assert_eq!(report(observations).outcome, Outcome::Failed);
+            let report = report(observations);
+            assert_eq!(report.outcome, Outcome::Failed);
+            assert_eq!(
+                report.rolls[0].result == StepResult::Failed,
+                expected.starts_with("upgrade")
+            );
         }
     }
 }

@@ -107,14 +107,24 @@ pub enum StepResult {
     Skipped,
 }
 
+impl StepResult {
+    pub fn of_check(violations: &[String]) -> Self {
+        if violations.is_empty() {
+            Self::Passed
+        } else {
+            Self::Failed
+        }
+    }
+}
+
 /// The writes of all writers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Writes {
     pub acknowledged: u64,
     /// Acknowledged writes that were missing or had a different value at the end.
     pub lost: u64,
-    /// The longest write gap of all passes.
-    pub longest_gap_ms: u64,
+    /// The longest write gap of all passes; `None` if none ran under load.
+    pub longest_gap_ms: Option<u64>,
     pub gaps_over_100ms: u64,
 }
 
@@ -203,13 +213,16 @@ pub struct Survived {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Roll {
     pub direction: Pass,
+    pub result: StepResult,
     pub from: Version,
     pub to: Version,
     pub started_ms: u64,
-    /// From the first action until the last member is healthy.
+    /// From the start of the preflight until the pass ends.
     pub duration_ms: u64,
-    /// The longest time without an acknowledged write.
-    pub longest_gap_ms: u64,
+    /// The longest time without an acknowledged write; `None` if the pass ran without load.
+    pub longest_gap_ms: Option<u64>,
+    /// The longest time between two acknowledgements of one writer; `None` if the pass ran without load.
+    pub longest_stall_ms: Option<u64>,
     /// The number of write gaps longer than 100 ms.
     pub gaps_over_100ms: u64,
     /// The total length of the gaps over 100 ms.
@@ -238,8 +251,8 @@ pub struct Load {
     pub reads: u64,
     /// Writes with an unknown outcome. They count as neither acknowledged nor lost.
     pub ambiguous_writes: u64,
-    /// The longest time between two acknowledgements of one writer.
-    pub longest_stall_ms: u64,
+    /// The longest time between two acknowledgements of one writer, also between passes; `None` without writers.
+    pub longest_stall_ms: Option<u64>,
 }
 
 /// Operator timings in seconds, with millisecond precision.
@@ -388,7 +401,7 @@ pub fn load(writers: u16, findings: &Findings) -> Load {
         writers: u64::from(writers),
         reads: findings.reads.answered,
         ambiguous_writes: findings.writes.ambiguous,
-        longest_stall_ms: findings.writes.gaps.longest_stall_ms,
+        longest_stall_ms: (writers > 0).then_some(findings.writes.gaps.longest_stall_ms),
     }
 }
 
@@ -407,8 +420,8 @@ impl Outcome {
     pub fn meaning(self) -> &'static str {
         match self {
             Self::Passed => {
-                "With this data and load, you can expect the upgrade and the rollback to behave the same in \
-                 production."
+                "The checks passed with this data and load on this machine. Durations and write gaps in production \
+                 depend on its database size, disks, network and clients."
             }
             Self::Failed => {
                 "Do not upgrade production: a check failed with these versions, this data and this load."
@@ -539,6 +552,11 @@ impl Report {
                 "Reverted: {to} failed to run, and {members} is healthy on {from}, as expected."
             ),
         }
+    }
+
+    /// Returns the longest stall of one writer in any pass; `None` if no pass ran under load.
+    pub fn longest_stall_ms(&self) -> Option<u64> {
+        self.rolls.iter().filter_map(|it| it.longest_stall_ms).max()
     }
 
     /// Formats the versions that the cluster went through.

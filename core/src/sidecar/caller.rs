@@ -1,4 +1,4 @@
-//! Authorization for the sidecar's HTTP API. Read-only routes are open to every client.
+//! Authorization for the sidecar's HTTP API. Read-only routes are open to every client, except the hash of the data.
 
 use thiserror::Error;
 
@@ -11,21 +11,23 @@ pub struct Caller {
     pub known: Option<bool>,
 }
 
-/// A client without a trusted certificate requested a mutating route.
+/// A client without a trusted certificate requested a protected route.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error(
-    "ClientCertificate: {path} changes state and requires a client certificate signed by the CA in \
+    "ClientCertificate: {path} requires a client certificate signed by the CA in \
      spec.backup.tls; use the certificate in clientTLSSecretRef"
 )]
 pub struct Unknown {
     path: &'static str,
 }
 
-/// Each mutating route, and whether `start-etcd` calls it. `start-etcd` has no client certificate.
-const MUTATING_ROUTES: [(&str, bool); 4] = [
+/// Each protected route, and whether `start-etcd` calls it. `start-etcd` has no client certificate.
+const PROTECTED_ROUTES: [(&str, bool); 5] = [
     ("/initialization/start", true),
     // In etcd-backup-restore, reading the result resets it.
     ("/initialization/status", true),
+    // The hashes of two consecutive revisions reveal a checksum of the write between them.
+    ("/member/hash", false),
     ("/snapshot/delta", false),
     ("/snapshot/full", false),
 ];
@@ -35,7 +37,7 @@ const MUTATING_ROUTES: [(&str, bool); 4] = [
 /// # Errors
 /// Fails if the route requires a client certificate that the caller lacks.
 pub fn allowed(caller: Caller, path: &str) -> Result<(), Unknown> {
-    let Some((path, starts_etcd)) = MUTATING_ROUTES.into_iter().find(|it| it.0 == path) else {
+    let Some((path, starts_etcd)) = PROTECTED_ROUTES.into_iter().find(|it| it.0 == path) else {
         return Ok(());
     };
     if caller.known.unwrap_or(true) || (starts_etcd && caller.in_pod) {
@@ -49,10 +51,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn mutating_routes_require_a_trusted_client() {
+    fn protected_routes_require_a_trusted_client() {
         let known = |known, in_pod| Caller { in_pod, known };
         let may = |caller, path| allowed(caller, path).is_ok();
-        for path in ["/snapshot/full", "/snapshot/delta"] {
+        for path in ["/snapshot/full", "/snapshot/delta", "/member/hash"] {
             assert!(may(known(None, false), path));
             assert!(may(known(Some(true), false), path));
             assert!(!may(known(Some(false), false), path));

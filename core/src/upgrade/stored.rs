@@ -4,7 +4,8 @@ use jiff::Timestamp;
 use thiserror::Error;
 
 use super::{
-    Halt, MemberPhase, MemberProblem, Phase, Record, Replacement, Restarts, Snapshot, SnapshotState,
+    Halt, MemberPhase, MemberProblem, Phase, Record, Replacement, Restarts, Snapshot,
+    SnapshotState, Startup,
 };
 use crate::api;
 use crate::etcd::member::MemberName;
@@ -110,6 +111,7 @@ impl api::UpgradeRecord {
             },
             current: current.map(|stored| stored.read(present)).transpose()?,
             begun: None,
+            startup: Startup::default(),
             members: self
                 .members
                 .iter()

@@ -10,6 +10,7 @@ use druid_core::backup::listing::Object;
 use druid_core::backup::names::{Key, Layout, Name, Prefix, UnixSeconds};
 use druid_core::backup::snapshotter::Event;
 use druid_core::etcd::Revision;
+use druid_core::etcd::size::read_allowance;
 use druid_core::etcd::snapshot_file::{SnapshotDamage, Trailer};
 use druid_core::sidecar::metrics::Failure;
 use thiserror::Error;
@@ -36,7 +37,7 @@ pub(crate) struct Request {
     pub(crate) is_final: bool,
     /// The snapshot is skipped if etcd is still at this revision.
     pub(crate) skip_at_revision: Option<Revision>,
-    /// The overall timeout: `--etcd-snapshot-timeout`.
+    /// `--etcd-snapshot-timeout`. The size of the database extends it.
     pub(crate) timeout: Duration,
     pub(crate) progress: Channel,
 }
@@ -167,6 +168,8 @@ async fn stream_to_store(
 ) -> Result<u64, FullError> {
     let endpoint = stream.endpoint().to_string();
     let total = first.len() as u64 + stream.remaining();
+    let allowance = read_allowance(total);
+    let (until, timeout) = (until + allowance, request.timeout + allowance);
     // Incompressible blocks grow by a few bytes.
     let at_most = total + total / 1000 + 4096;
     let (sink, body) = Sink::new(Some(at_most));
@@ -181,7 +184,7 @@ async fn stream_to_store(
         let fed = tokio::select! {
             fed = feed(stream, first, &chunks, &meter) => fed.map_err(FullError::from),
             _ = cancel => Err(FullError::Cancelled),
-            () = tokio::time::sleep_until(until) => Err(FullError::TimedOut(request.timeout)),
+            () = tokio::time::sleep_until(until) => Err(FullError::TimedOut(timeout)),
         };
         if fed.is_ok() {
             // If the compressor has stopped, it reports its own error.
@@ -194,7 +197,7 @@ async fn stream_to_store(
     let all = async { tokio::join!(feeding, work, put) };
     let (fed, packed, written) = timeout_at(until + CLEANUP_TIMEOUT, all)
         .await
-        .map_err(|_| FullError::TimedOut(request.timeout))?;
+        .map_err(|_| FullError::TimedOut(timeout))?;
     let packed = packed.map_err(|it| FullError::Pack(io::Error::other(it)))?;
     match (fed, packed, written) {
         (Ok(()), Ok(()), Ok(written)) => Ok(written),

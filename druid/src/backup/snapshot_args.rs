@@ -63,7 +63,7 @@ pub(crate) struct SnapshotArgs {
     /// Compression format; lzw is only supported for reading, so selecting it writes gzip
     #[arg(long, default_value = "gzip", value_parser = ["gzip", "lzw", "zlib"], value_name = "CODEC")]
     pub(crate) compression_policy: String,
-    /// Timeout for a full snapshot
+    /// Timeout for a full snapshot; an upload to a backup store gets one more minute per GiB of database
     #[arg(long, default_value = "15m", value_name = "DURATION")]
     pub(crate) etcd_snapshot_timeout: GoDuration,
     /// Directory in which a restore decompresses the full snapshot, as an unnamed temporary file

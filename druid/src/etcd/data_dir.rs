@@ -267,7 +267,7 @@ fn wal_dir(data_dir: &Path) -> PathBuf {
     data_dir.join("member/wal")
 }
 
-fn database_of(data_dir: &Path) -> PathBuf {
+pub(crate) fn database_of(data_dir: &Path) -> PathBuf {
     snap_dir(data_dir).join("db")
 }
 

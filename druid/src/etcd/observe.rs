@@ -7,10 +7,8 @@ use std::time::Duration;
 
 use druid_core::etcd::call::Call;
 use druid_core::etcd::cluster::{
-    Answer, Answered, ClusterState, DeepReads, ForcedSnapshots, Hashes, Listed, PreflightReads,
-    Switch,
+    Answer, Answered, ClusterState, ForcedSnapshots, Hashes, Listed, PreflightReads, Switch,
 };
-use druid_core::etcd::hashkv::{self, Hash, MAX_ROUNDS, Round, RoundResult};
 use druid_core::etcd::member::MemberName;
 use druid_core::etcd::version::Minor;
 use tokio::task::JoinSet;
@@ -18,16 +16,10 @@ use tokio::time::sleep;
 
 pub(crate) use crate::etcd::transport::PROBE_KEY;
 use crate::etcd::transport::{Membership, Probe, Transport, call, status};
-use crate::etcd::{Client, Error, HashKv, Kind, Member};
+use crate::etcd::{Client, Error, Member};
 
 /// The interval between the two readings of the raft term.
 const TERMS_APART: Duration = Duration::from_secs(1);
-
-/// The delay before `HashKV` is retried at a newer revision.
-const BETWEEN_ROUNDS: Duration = Duration::from_millis(300);
-
-/// The lowest expected rate at which a member reads its database.
-const MIN_READ_BYTES_PER_SECOND: u64 = 32 << 20;
 
 /// The members to query, by name.
 pub(crate) type Members<T = Client> = [(MemberName, T)];
@@ -55,7 +47,7 @@ impl Survey {
     }
 }
 
-/// Returns the cluster state. Takes at most three timeouts, however many members hang.
+/// Returns the cluster state. Takes at most four timeouts, however many members hang.
 pub(crate) async fn etcd(members: &Members<impl Transport>, deadline: Duration) -> ClusterState {
     survey(members, deadline).await.etcd
 }
@@ -67,38 +59,36 @@ pub(crate) async fn survey(members: &Members<impl Transport>, deadline: Duration
         |client| async move { status(&client, deadline).await },
     )
     .await;
-    let mut why = "no member responds".to_owned();
-    for client in healthy(members, &answers).into_iter().take(2) {
+    let (mut etcd, mut listed) = (
+        unlisted(answers, "no member responds".to_owned()),
+        Vec::new(),
+    );
+    for client in healthy(members, &etcd.members).into_iter().take(2) {
         match call::<Membership>(&client, Call::Membership, deadline).await {
-            Ok((listed, alarms)) => {
-                let membership = listed.iter().map(line).collect();
-                return Survey {
-                    etcd: ClusterState {
-                        members: answers,
-                        membership: Answered::Known(membership),
-                        alarms: Answered::Known(alarms),
-                    },
-                    listed,
-                };
+            Ok((members, alarms)) => {
+                etcd.membership = Answered::Known(members.iter().map(line).collect());
+                (etcd.alarms, listed) = (Answered::Known(alarms), members);
+                break;
             }
-            Err(error) => why = error.to_string(),
+            Err(error) => etcd = unlisted(etcd.members, error.to_string()),
         }
     }
-    Survey {
-        etcd: ClusterState {
-            members: answers,
-            membership: Answered::Unknown(why.clone()),
-            alarms: Answered::Unknown(why),
-        },
-        listed: Vec::new(),
+    confirm_lag(members, &mut etcd, deadline).await;
+    Survey { etcd, listed }
+}
+
+fn unlisted(members: BTreeMap<MemberName, Answer>, why: String) -> ClusterState {
+    ClusterState {
+        members,
+        membership: Answered::Unknown(why.clone()),
+        alarms: Answered::Unknown(why),
     }
 }
 
-/// Separates raft lag from the skew of a slow transport. Statuses that were read at different moments differ by the
+/// Separates raft lag from the skew of slow responses. Statuses that were read at different moments differ by the
 /// writes in between, so under load the member that answered first always appears to lag. Each such member is
 /// queried once more, and lags only if it still has not applied what was committed during the survey.
-#[cfg(feature = "full")]
-pub(crate) async fn confirm_lag(
+async fn confirm_lag(
     members: &Members<impl Transport>,
     seen: &mut ClusterState,
     deadline: Duration,
@@ -123,6 +113,7 @@ pub(crate) async fn confirm_lag(
 pub(crate) async fn deep(
     members: &Members<impl Transport>,
     seen: &Survey,
+    hashes: Hashes,
     deadline: Duration,
     probe_writes: bool,
 ) -> PreflightReads {
@@ -140,8 +131,7 @@ pub(crate) async fn deep(
             None
         }
     };
-    let (hashes, auth, downgrade, terms, write) = tokio::join!(
-        hashes(members, &seen.etcd, deadline),
+    let (auth, downgrade, terms, write) = tokio::join!(
         auth,
         downgrade_jobs(members, &seen.etcd, deadline),
         terms(members, &seen.etcd, deadline),
@@ -159,32 +149,24 @@ pub(crate) async fn deep(
     }
 }
 
-/// Checks that a restarted member accepts writes and has the same data as its peers. Writes [`PROBE_KEY`].
-pub(crate) async fn member(
+/// Writes [`PROBE_KEY`] through a restarted member, and reads it through another member.
+pub(crate) async fn write_through(
     name: &MemberName,
     members: &Members<impl Transport>,
+    seen: &ClusterState,
     deadline: Duration,
-) -> DeepReads {
-    let seen = etcd(members, deadline).await;
-    let client = members.iter().find(|(member, _)| member == name);
-    let write = match client {
-        Some((_, client)) => {
-            let mut others = healthy(members, &seen.members).into_iter();
-            let reader = others.find(|other| other.endpoint() != client.endpoint());
-            probe(
-                client,
-                &[reader.unwrap_or_else(|| client.clone())],
-                deadline,
-            )
-            .await
-        }
-        None => Answered::Unknown(format!("{name} is not a member")),
+) -> Answered<()> {
+    let Some((_, client)) = members.iter().find(|(member, _)| member == name) else {
+        return Answered::Unknown(format!("{name} is not a member"));
     };
-    DeepReads::Member {
-        name: name.clone(),
-        write,
-        hashes: hashes(members, &seen, deadline).await,
-    }
+    let mut others = healthy(members, &seen.members).into_iter();
+    let reader = others.find(|other| other.endpoint() != client.endpoint());
+    probe(
+        client,
+        &[reader.unwrap_or_else(|| client.clone())],
+        deadline,
+    )
+    .await
 }
 
 /// Writes [`PROBE_KEY`], and confirms that every responding voter has applied the write.
@@ -223,96 +205,6 @@ pub(crate) async fn raft_snapshots(
         }
     };
     each(members, ask).await
-}
-
-/// Compares `HashKV` over all voters.
-pub(crate) async fn hashes(
-    members: &Members<impl Transport>,
-    seen: &ClusterState,
-    deadline: Duration,
-) -> Hashes {
-    let voters = voters(members, seen);
-    let silent = members
-        .iter()
-        .find(|(name, _)| seen.members.get(name).and_then(Answer::status).is_none());
-    let mut why = "no voting member responds".to_owned();
-    let mut previous = None;
-    for _ in 0..MAX_ROUNDS {
-        let Some(first) = healthy(&voters, &seen.members).into_iter().next() else {
-            break;
-        };
-        let asked = round(&first, &voters, previous, deadline, reading(seen));
-        let (round, is_permanent) = match asked.await {
-            Ok(round) => round,
-            Err(error) => return Hashes::Unknown(error.to_string()),
-        };
-        previous = Some(round.revision);
-        match (hashkv::evaluate(&round), silent) {
-            (RoundResult::Done(Hashes::Equal { .. }), Some((name, _))) => {
-                return Hashes::Unknown(format!("{name} does not respond"));
-            }
-            (RoundResult::Done(hashes), _) => return hashes,
-            (RoundResult::Inconclusive(reason), _) => why = reason,
-        }
-        if is_permanent {
-            break;
-        }
-        sleep(BETWEEN_ROUNDS).await;
-    }
-    Hashes::Unknown(why)
-}
-
-/// Returns the time that a member may require to read its entire database.
-fn reading(seen: &ClusterState) -> Duration {
-    let sizes = seen.answers().map(|(_, status)| status.db_size);
-    Duration::from_secs(sizes.max().unwrap_or_default() / MIN_READ_BYTES_PER_SECOND)
-}
-
-/// Hashes all voters at the current revision, and also returns whether a retry would fail the same way. `previous` is
-/// the revision of the preceding round.
-async fn round(
-    first: &impl Transport,
-    voters: &Members<impl Transport>,
-    previous: Option<i64>,
-    deadline: Duration,
-    reading: Duration,
-) -> Result<(Round, bool), Error> {
-    let Probe { revision, .. } = call(first, Call::ReadProbe, deadline).await?;
-    let deadline = deadline + reading;
-    let is_idle = previous == Some(revision);
-    let hash = |client| async move {
-        let found = hash_at(&client, revision, is_idle, deadline).await?;
-        Ok::<_, Error>(Hash {
-            hash: found.hash,
-            compact_revision: found.compact_revision,
-        })
-    };
-    let hashes = each(voters, hash).await;
-    let is_transient = |kind: &Kind| matches!(kind, Kind::Compacted(_) | Kind::FutureRevision);
-    let is_permanent = hashes
-        .values()
-        .any(|hash| hash.as_ref().is_err_and(|error| !is_transient(&error.kind)));
-    let answers = hashes
-        .into_iter()
-        .map(|(name, hash)| (name, known(hash)))
-        .collect();
-    Ok((Round { revision, answers }, is_permanent))
-}
-
-/// An idle member is asked for its latest revision, which bypasses the hash that it cached during a compaction.
-async fn hash_at(
-    member: &impl Transport,
-    revision: i64,
-    is_idle: bool,
-    deadline: Duration,
-) -> Result<HashKv, Error> {
-    if is_idle {
-        let latest: HashKv = call(member, Call::Hash(0), deadline).await?;
-        if latest.revision == revision {
-            return Ok(latest);
-        }
-    }
-    call(member, Call::Hash(revision), deadline).await
 }
 
 async fn probe<T: Transport>(through: &T, readers: &[T], deadline: Duration) -> Answered<()> {
@@ -372,7 +264,7 @@ async fn terms(
     members: &Members<impl Transport>,
     seen: &ClusterState,
     deadline: Duration,
-) -> (u64, u64) {
+) -> Answered<(u64, u64)> {
     sleep(TERMS_APART).await;
     let answered: Vec<_> = members
         .iter()
@@ -389,7 +281,8 @@ async fn terms(
         .filter_map(Answer::status)
         .map(|status| status.term)
         .max();
-    (before.unwrap_or_default(), after.unwrap_or_default())
+    let unknown = || Answered::Unknown("no member responded to the second request".to_owned());
+    before.zip(after).map_or_else(unknown, Answered::Known)
 }
 
 /// Returns the members that responded, with ready voters first.

@@ -8,17 +8,12 @@ use druid_core::etcd::cluster::{Alarm, Answer, Status, Switch};
 use druid_core::etcd::version::Version;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use serde::{Deserialize, Serialize};
-use tokio::time::{Instant, sleep};
 
 use super::{Client, Compactions, Endpoint, Error, HashKv, Kind, Member};
 
 /// The key that probe writes go to. Kubernetes does not use it.
 pub(crate) const PROBE_KEY: &str = "druid.gardener.cloud/probe";
 
-/// The interval between requests to a member that has not reached a revision yet.
-const CATCH_UP_INTERVAL: Duration = Duration::from_millis(20);
-/// No member answers in less time.
-const MIN_DEADLINE: Duration = Duration::from_millis(50);
 /// This many raft entries are in flight at once, which leaves capacity for the cluster's clients.
 const CONCURRENT_ENTRIES: usize = 32;
 
@@ -138,7 +133,7 @@ async fn execute(client: &Client, call: Call, deadline: Duration) -> Result<Repl
             let pairs = [(key.to_vec(), b"probe".to_vec())];
             Reply::Revision(client.txn_put(&pairs, deadline).await?)
         }
-        Call::Hash(revision) => Reply::Hash(hash_at(client, revision, deadline).await?),
+        Call::Hash(revision) => Reply::Hash(client.hash(revision, deadline).await?),
         Call::Auth => Reply::Switch(client.auth_probe(deadline).await?),
         Call::DowngradeJob(agreed) => Reply::Switch(client.downgrade_job(agreed, deadline).await?),
         Call::SetDowngradeJob(to) => Reply::Done(client.set_downgrade_job(to, deadline).await?),
@@ -219,23 +214,6 @@ async fn membership(client: &Client, deadline: Duration) -> Result<Membership, E
     match tokio::time::timeout(deadline, both).await {
         Ok(answers) => answers,
         Err(_) => Err(client.error("MemberList", Kind::DeadlineExceeded(deadline))),
-    }
-}
-
-/// A member's hash at a revision that it may not have reached yet.
-async fn hash_at(client: &Client, revision: i64, deadline: Duration) -> Result<HashKv, Error> {
-    let started = Instant::now();
-    let mut left = deadline;
-    loop {
-        let error = match client.hash_kv(revision, left).await {
-            Ok(found) => return Ok(found),
-            Err(error) => error,
-        };
-        left = deadline.saturating_sub(started.elapsed() + CATCH_UP_INTERVAL);
-        if error.kind != Kind::FutureRevision || left < MIN_DEADLINE {
-            return Err(error);
-        }
-        sleep(CATCH_UP_INTERVAL).await;
     }
 }
 

@@ -1,5 +1,6 @@
 //! Positional file reads, which let the core read a database without loading it into memory.
 
+use std::borrow::Borrow;
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt as _;
@@ -9,8 +10,8 @@ use druid_core::etcd::bolt::ReadAt;
 
 /// An open file and its size at the time it was opened.
 #[derive(Debug)]
-pub(crate) struct FileAt {
-    file: File,
+pub(crate) struct FileAt<F = File> {
+    file: F,
     size: u64,
 }
 
@@ -18,14 +19,16 @@ impl FileAt {
     pub(crate) fn open(path: &Path) -> io::Result<Self> {
         Self::new(File::open(path)?)
     }
+}
 
-    pub(crate) fn new(file: File) -> io::Result<Self> {
-        let size = file.metadata()?.len();
+impl<F: Borrow<File>> FileAt<F> {
+    pub(crate) fn new(file: F) -> io::Result<Self> {
+        let size = file.borrow().metadata()?.len();
         Ok(Self { file, size })
     }
 }
 
-impl ReadAt for FileAt {
+impl<F: Borrow<File>> ReadAt for FileAt<F> {
     type Error = io::Error;
 
     fn size(&self) -> u64 {
@@ -33,7 +36,7 @@ impl ReadAt for FileAt {
     }
 
     fn read_at(&self, offset: u64, into: &mut [u8]) -> io::Result<()> {
-        self.file.read_exact_at(into, offset)
+        self.file.borrow().read_exact_at(into, offset)
     }
 }
 

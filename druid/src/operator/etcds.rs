@@ -11,6 +11,7 @@ mod claims;
 mod cluster_objects;
 mod disruption_budget;
 mod fence;
+mod hash_routes;
 mod hibernation;
 mod images;
 mod in_sync;

@@ -128,6 +128,12 @@ pub(crate) struct Args {
     /// snapshot and no leadership transfer.
     #[arg(long, hide = true)]
     pub(super) naive_roll: bool,
+    /// Evict the members' databases from the page cache before each pass, for benchmarks.
+    #[arg(long, hide = true)]
+    pub(super) cold_cache: bool,
+    /// Do not read and compare the keys of --from-store, to shorten benchmarks. HashKV is still compared.
+    #[arg(long, hide = true)]
+    pub(super) skip_restored_keys: bool,
 }
 
 fn quota(text: &str) -> Result<u64, String> {

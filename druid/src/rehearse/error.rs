@@ -44,6 +44,10 @@ pub(crate) enum RehearseError {
     /// The load was stopped twice.
     #[error("the load recorded no results; please report this bug")]
     NoEvidence,
+    #[error(
+        "cannot evict the databases from the page cache: {0}; this requires fincore, and --dir on ext4 or XFS"
+    )]
+    Evict(std::io::Error),
     #[error("cannot locate the druid binary: {0}")]
     Program(std::io::Error),
     #[error("cannot install signal handlers: {0}")]
@@ -68,6 +72,7 @@ impl RehearseError {
             | Self::Report(_)
             | Self::NoEvidence
             | Self::DiskFull { .. }
+            | Self::Evict(_)
             | Self::Program(_)
             | Self::Signals(_) => 1,
         }

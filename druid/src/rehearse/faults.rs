@@ -134,7 +134,7 @@ pub(super) async fn inject(
         Fault::MemberDown => lab.hold_down(first).await?,
         Fault::DivergedMember => {
             lab.flip_byte(first).await?;
-            until_all_answer(clients).await;
+            until_all_answer(clients, 3 * DEADLINE + lab.read_allowance()).await;
         }
         Fault::Alarm => {
             let member = client.status(DEADLINE).await?.id;
@@ -189,9 +189,10 @@ async fn until_all_authenticate(clients: &[(MemberName, Client)]) {
     }
 }
 
-async fn until_all_answer(clients: &[(MemberName, Client)]) {
+async fn until_all_answer(clients: &[(MemberName, Client)], timeout: Duration) {
+    let give_up = tokio::time::Instant::now() + timeout;
     for (_, client) in clients {
-        for _ in 0..100 {
+        while tokio::time::Instant::now() < give_up {
             let answer = client
                 .get(b"rehearse", true, Duration::from_millis(500))
                 .await;

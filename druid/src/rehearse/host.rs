@@ -1,7 +1,7 @@
 //! The lab's side of a pass: starts the engine process, serves its requests, and kills and restarts it for the
 //! `kill-engine` fault.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::process::Stdio;
 use std::sync::Arc;
@@ -10,18 +10,20 @@ use std::time::Duration;
 use druid_core::etcd::member::MemberName;
 use druid_core::etcd::member_template::MemberTemplate;
 use druid_core::etcd::version::Version;
-use druid_core::upgrade::{Act, DesiredState, member_files};
+use druid_core::upgrade::{Act, DesiredState};
 use thiserror::Error;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, Lines};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 
 use super::wire::{DecisionSummary, Plan, Reply, Request, View};
 use super::worker;
-use crate::etcd::Client;
+use crate::etcd::{Client, observe};
 use crate::rehearse::lab::cluster::{Lab, LabError};
 
 /// Far longer than the sum of the engine's own timeouts.
 const PASS_TIMEOUT: Duration = Duration::from_mins(20);
+/// How often the hashes, the snapshot and the restarts of one pass read a database.
+const READS_PER_PASS: u32 = 20;
 
 #[derive(Debug, Error)]
 pub(crate) enum HostError {
@@ -33,8 +35,8 @@ pub(crate) enum HostError {
     EngineEnded { status: String, log: PathBuf },
     #[error("invalid message from the engine: {0}")]
     Json(#[from] serde_json::Error),
-    #[error("the rolling update timed out after {} s; last status: {last}", PASS_TIMEOUT.as_secs())]
-    NoEnd { last: String },
+    #[error("the rolling update timed out after {} s; last status: {last}", limit.as_secs())]
+    NoEnd { last: String, limit: Duration },
     #[error("{0}")]
     Lab(#[from] LabError),
 }
@@ -69,16 +71,13 @@ impl Host {
         runs: Version,
         on_event: &mut (dyn FnMut(EngineEvent) + Send),
     ) -> Result<DecisionSummary, HostError> {
-        let data_dirs = if member_files::are_required(runs, want.target.version) {
-            self.lab.data_dirs()
-        } else {
-            BTreeMap::new()
-        };
+        let seen = observe::etcd(&self.clients, Duration::from_secs(1)).await;
+        let limit = PASS_TIMEOUT + READS_PER_PASS * seen.read_allowance();
         let plan = Plan {
             want,
             runs: MemberTemplate::plain(runs),
             members: self.lab.client_urls(),
-            data_dirs,
+            data_dirs: self.lab.data_dirs(),
         };
         let mut crossed = BTreeSet::new();
         let mut last = "nothing".to_owned();
@@ -96,9 +95,9 @@ impl Host {
                 }
             }
         };
-        match tokio::time::timeout(PASS_TIMEOUT, lives).await {
+        match tokio::time::timeout(limit, lives).await {
             Ok(end) => end,
-            Err(_) => Err(HostError::NoEnd { last }),
+            Err(_) => Err(HostError::NoEnd { last, limit }),
         }
     }
 

@@ -9,6 +9,8 @@ pub(crate) mod cluster;
 pub(crate) mod config;
 pub(crate) mod events;
 pub(crate) mod flip;
+#[cfg(target_os = "linux")]
+pub(crate) mod page_cache;
 pub(crate) mod ports;
 pub(crate) mod probe;
 pub(crate) mod process;

@@ -20,13 +20,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use druid_core::etcd::member::MemberName;
-use druid_core::rehearse::oracle::fill::Filled;
 use druid_core::rehearse::oracle::findings::Evidence;
 use thiserror::Error;
+use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 
 use crate::etcd::Client;
 
+pub(crate) use evidence::verify_fill;
 pub(crate) use fill::fill;
 pub(crate) use log::Counters;
 
@@ -147,6 +148,8 @@ pub(crate) enum Error {
     },
     #[error("a load client failed: {0}; please report this bug")]
     ClientDied(tokio::task::JoinError),
+    #[error("cannot start the thread of the load generator: {0}")]
+    Thread(std::io::Error),
     /// The initial fill failed.
     #[error("cannot fill the cluster ({what}): {why}")]
     Fill {
@@ -184,6 +187,8 @@ pub(crate) struct Load {
     clients: JoinSet<()>,
     /// Tasks that run until aborted: the watchers and the roster monitor.
     background: JoinSet<()>,
+    /// Dropping this ends the thread of [`Load::start_on_thread`].
+    thread: Option<oneshot::Sender<()>>,
 }
 
 impl Load {
@@ -226,7 +231,33 @@ impl Load {
             shared,
             clients,
             background,
+            thread: None,
         })
+    }
+
+    /// Starts the load with its own thread and connections. Otherwise the caller's work, such as streaming a snapshot,
+    /// would delay the clients and appear as a write gap.
+    pub(crate) async fn start_on_thread<E: From<Error>>(
+        connect: impl FnOnce() -> Result<Vec<(MemberName, Client)>, E>,
+        spec: LoadSpec,
+        origin: Instant,
+    ) -> Result<Self, E> {
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()
+            .map_err(Error::Thread)?;
+        let handle = runtime.handle().clone();
+        let (running, dropped) = oneshot::channel();
+        std::thread::spawn(move || runtime.block_on(dropped));
+        let members = {
+            // A connection runs on the runtime in which its client is created.
+            let _context = handle.enter();
+            connect()?
+        };
+        let started = handle.spawn(Self::start(members, spec, origin)).await;
+        let mut load = started.map_err(Error::ClientDied)??;
+        load.thread = Some(running);
+        Ok(load)
     }
 
     /// Returns the nanoseconds since the origin, for use as the bounds of a write gap window.
@@ -241,19 +272,19 @@ impl Load {
             .counters(self.now(), self.shared.roster.up())
     }
 
-    /// Collects evidence without stopping the load, and verifies `filled` if given.
-    pub(crate) async fn checkpoint(&self, filled: Option<&Filled>) -> Result<Evidence, Error> {
-        evidence::gather(&self.shared, filled, None).await
+    /// Collects evidence without stopping the load.
+    pub(crate) async fn checkpoint(&self) -> Result<Evidence, Error> {
+        evidence::gather(&self.shared, None).await
     }
 
     /// Stops the load and collects evidence, after the clients finish their requests and the watchers catch up.
-    pub(crate) async fn stop(mut self, filled: Option<&Filled>) -> Result<Evidence, Error> {
+    pub(crate) async fn stop(mut self) -> Result<Evidence, Error> {
         let announced_at = self.now();
         self.shared.stopping.store(true, Ordering::Relaxed);
         while let Some(ended) = self.clients.join_next().await {
             ended.map_err(Error::ClientDied)?;
         }
-        let evidence = evidence::gather(&self.shared, filled, Some(announced_at)).await?;
+        let evidence = evidence::gather(&self.shared, Some(announced_at)).await?;
         self.background.shutdown().await;
         Ok(evidence)
     }

@@ -7,16 +7,17 @@ use druid_core::etcd::member::MemberName;
 use druid_core::etcd::member_template::MemberTemplate;
 use druid_core::etcd::version::Version;
 use druid_core::rehearse::report::{Pass, StepResult};
-use druid_core::upgrade::{Act, DesiredState, MemberPhase, Phase, Policy};
+use druid_core::upgrade::{DesiredState, MemberPhase, Phase, Policy};
 use jiff::Timestamp;
 
 use super::faults::{self, Fault, SlowMember};
 use super::host::{EngineEvent, HostError, leader};
+use super::lab::cluster::LabError;
 use super::wire::{DecisionSummary, Kind};
 use super::{Rehearsal, limits};
 use crate::clock;
 
-/// How long the naive rolling update waits for a member.
+/// How long the naive rolling update waits for a member with an empty database.
 const NAIVE_TIMEOUT: Duration = Duration::from_mins(1);
 
 pub(super) struct PassEnd {
@@ -25,8 +26,6 @@ pub(super) struct PassEnd {
     /// The description of that decision.
     pub(super) words: String,
     pub(super) began: Timestamp,
-    /// When the first member was changed, or else when the pass started.
-    pub(super) from: Timestamp,
     pub(super) to: Timestamp,
 }
 
@@ -35,7 +34,6 @@ struct PassListener<'a> {
     rehearsal: &'a mut Rehearsal,
     pass: Pass,
     last: String,
-    touched: Option<Timestamp>,
     kill_leader: Option<tokio::sync::oneshot::Sender<()>>,
 }
 
@@ -62,6 +60,8 @@ impl Rehearsal {
         };
         let slow = self.slow_follower(upgrade).await;
         let began = clock::now();
+        // Otherwise the previous step would stay open, and take the result of an immediate refusal.
+        self.journal.end(StepResult::Passed);
         let (kill_leader, killer) = self.leader_killer();
         let host = self.host.clone();
         let runs = self.runs;
@@ -69,13 +69,11 @@ impl Rehearsal {
             rehearsal: self,
             pass,
             last: String::new(),
-            touched: None,
             kill_leader,
         };
         let end = host
             .roll(want, runs, &mut |event| listener.on_event(event))
             .await;
-        let touched = listener.touched;
         killer.abort();
         drop(slow);
         let message = end?;
@@ -83,7 +81,6 @@ impl Rehearsal {
             kind: message.kind,
             words: message.step,
             began,
-            from: touched.unwrap_or(began),
             to: clock::now(),
         })
     }
@@ -126,7 +123,8 @@ impl Rehearsal {
     ) -> Result<PassEnd, HostError> {
         let members = self.host.clients.len() as u64;
         self.journal.begin(&pass.to_string(), Some(members));
-        let from = clock::now();
+        let began = clock::now();
+        let after = NAIVE_TIMEOUT + self.host.lab.read_allowance();
         self.host.lab.set_template(to).await?;
         let clients = self.host.clients.clone();
         for (done, (name, client)) in (1..).zip(clients.iter().rev()) {
@@ -148,14 +146,15 @@ impl Rehearsal {
                     tokio::time::sleep(Duration::from_millis(40)).await;
                 }
             };
-            if tokio::time::timeout(NAIVE_TIMEOUT, ready).await.is_err() {
-                return Err(HostError::NoEnd {
-                    last: format!("{name} is not ready"),
-                });
+            if tokio::time::timeout(after, ready).await.is_err() {
+                let silent = name.to_string();
+                return Err(LabError::NotFormed { after, silent }.into());
             }
             self.journal.progress(done);
         }
         // Wait for the cluster version, as the engine does, so that the durations are comparable.
+        self.journal
+            .say("wait: the cluster version has not been updated yet");
         let agreed = async {
             for (_, client) in &clients {
                 while !client
@@ -168,16 +167,15 @@ impl Rehearsal {
                 }
             }
         };
-        if tokio::time::timeout(NAIVE_TIMEOUT, agreed).await.is_err() {
-            let last = "the cluster version has not been updated".to_owned();
-            return Err(HostError::NoEnd { last });
+        if tokio::time::timeout(after, agreed).await.is_err() {
+            let silent = "the cluster version has not been updated".to_owned();
+            return Err(LabError::NotFormed { after, silent }.into());
         }
         let to = clock::now();
         Ok(PassEnd {
             kind: Kind::Done,
             words: "done".to_owned(),
-            began: from,
-            from,
+            began,
             to,
         })
     }
@@ -230,9 +228,6 @@ impl PassListener<'_> {
             .count();
         if record.phase == Phase::Rolling {
             journal.progress(replaced as u64);
-        }
-        if let Kind::Acts(Act::Restart { .. } | Act::MoveLeader { .. }) = message.kind {
-            self.touched.get_or_insert_with(clock::now);
         }
         let alone = self.rehearsal.host.clients.len() == 1;
         let midway =

@@ -44,7 +44,7 @@ fn row(
     let state = match (status, process) {
         (Some(status), _) if status.leader == MemberId::NONE => State::NotReady,
         (Some(_), _) => State::Healthy,
-        (None, Process::NotStarted { .. } | Process::Running { .. }) => State::Starting,
+        (None, Process::NotStarted { .. } | Process::Running { .. }) => State::NoResponse,
         (None, Process::Absent | Process::Failing { .. }) => State::Down,
     };
     let lag = |status: &MemberStatus| status.raft_index.saturating_sub(status.raft_applied_index);

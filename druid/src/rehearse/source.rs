@@ -23,14 +23,17 @@ use crate::backup::store::flags::StoreFlags;
 use crate::etcd::observe::PROBE_KEY;
 use crate::etcd::{self, Client, Keys, Range, RangeOptions};
 use crate::rehearse::lab::seed::{Seed, Seeded};
+use crate::rehearse::report::terminal::Ui;
 
 /// The timeout for reading one page of keys.
-const TIMEOUT: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_mins(1);
 /// Attempts per page, rotating through the members.
 const TRIES: usize = 6;
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// The approximate page size, in bytes.
 const PAGE: u64 = 4 << 20;
+/// The number of pages between two walks of the remaining index; see [`section_end`].
+const SECTION_PAGES: i64 = 16;
 const MAX_PAGE_KEYS: u64 = 4096;
 /// The first page is small because values may be large.
 const FIRST_PAGE_KEYS: u64 = 16;
@@ -57,7 +60,7 @@ pub(super) enum SourceError {
 }
 
 /// Opens and lists the store, if one is given.
-pub(super) async fn open(args: &Args) -> Result<Option<Seed>, SourceError> {
+pub(super) async fn open(args: &Args, ui: Arc<Ui>) -> Result<Option<Seed>, SourceError> {
     let Some(store) = &args.from_store else {
         return Ok(None);
     };
@@ -74,6 +77,7 @@ pub(super) async fn open(args: &Args) -> Result<Option<Seed>, SourceError> {
     Ok(Some(Seed {
         location,
         listing,
+        ui,
         begin: args.base.clone().map_or(BaseChoice::Newest, BaseChoice::At),
         loss: if args.accept_loss {
             Loss::Accepted
@@ -88,6 +92,7 @@ pub(super) async fn inspect(
     store: &str,
     seeded: &Seeded,
     clients: &[(MemberName, Client)],
+    ui: &Ui,
 ) -> Result<report::Source, SourceError> {
     for (_, client) in clients {
         match client.auth_probe(TIMEOUT).await? {
@@ -106,7 +111,7 @@ pub(super) async fn inspect(
             prefix: OWN_PREFIX,
         });
     }
-    let counted = census(clients).await?;
+    let counted = census(clients, ui).await?;
     let replayed = &seeded.replayed;
     Ok(report::Source {
         store: store.to_owned(),
@@ -153,8 +158,9 @@ pub(super) fn warn(seeded: &Seeded, quota: u64, from: Version, to: Version) -> V
 pub(super) async fn compare(
     source: &mut report::Source,
     clients: &[(MemberName, Client)],
+    ui: &Ui,
 ) -> Result<Option<String>, SourceError> {
-    let now = census(clients).await?;
+    let now = census(clients, ui).await?;
     let survived = &mut source.survived;
     let same = now.keys == survived.keys && now.sha256 == survived.sha256;
     survived.checks += 1;
@@ -168,7 +174,7 @@ pub(super) async fn compare(
 }
 
 /// Hashes all keys at one revision, except the rehearsal's own keys and the engine's probe key.
-async fn census(clients: &[(MemberName, Client)]) -> Result<KeyDigest, SourceError> {
+async fn census(clients: &[(MemberName, Client)], ui: &Ui) -> Result<KeyDigest, SourceError> {
     let own_end = [OWN_PREFIX.trim_end_matches('/').as_bytes(), b"0"].concat();
     // A range end of one zero byte means the end of the keyspace.
     let ranges = [
@@ -176,18 +182,24 @@ async fn census(clients: &[(MemberName, Client)]) -> Result<KeyDigest, SourceErr
         (own_end, vec![0]),
     ];
     let mut census = KeyDigester::default();
-    let mut options = RangeOptions::default();
+    let any_key = page(clients, Keys::One(&[0]), RangeOptions::default()).await?;
+    let mut options = RangeOptions {
+        revision: any_key.revision,
+        ..RangeOptions::default()
+    };
     let (mut bytes, mut keys) = (0_u64, 0_u64);
     for (mut from, end) in ranges {
+        let mut until = from.clone();
         loop {
             // Size the page from the mean size so far.
             let fit = (PAGE * keys).checked_div(bytes).unwrap_or(FIRST_PAGE_KEYS);
             let limit = fit.clamp(1, MAX_PAGE_KEYS.min((keys * 2).max(FIRST_PAGE_KEYS)));
             options.limit = i64::try_from(limit).unwrap_or(1);
-            let found = page(clients, Keys::Range(&from, &end), options).await?;
-            if options.revision == 0 {
-                options.revision = found.revision;
+            if from == until {
+                until = section_end(clients, &from, &end, options).await?;
             }
+            let found = page(clients, Keys::Range(&from, &until), options).await?;
+            ui.transferred("reading the restored keys", bytes, None);
             for kv in &found.kvs {
                 keys += 1;
                 bytes += (kv.key.len() + kv.value.len()) as u64;
@@ -205,11 +217,30 @@ async fn census(clients: &[(MemberName, Client)]) -> Result<KeyDigest, SourceErr
             }
             match found.kvs.last() {
                 Some(last) if found.more => from = [&last.key[..], &[0]].concat(),
-                Some(_) | None => break,
+                Some(_) | None if until == end => break,
+                Some(_) | None => from.clone_from(&until),
             }
         }
     }
     Ok(census.finish())
+}
+
+/// Returns a range end for the next pages. etcd walks its index to the end of the requested range regardless of the
+/// limit, and blocks writes meanwhile.
+async fn section_end(
+    clients: &[(MemberName, Client)],
+    from: &[u8],
+    end: &[u8],
+    options: RangeOptions,
+) -> Result<Vec<u8>, etcd::Error> {
+    let options = RangeOptions {
+        limit: options.limit * SECTION_PAGES,
+        keys_only: true,
+        ..options
+    };
+    let mut found = page(clients, Keys::Range(from, end), options).await?;
+    let last = found.kvs.pop().filter(|_| found.more);
+    Ok(last.map_or_else(|| end.to_vec(), |it| it.key))
 }
 
 /// Reads one page. The read is linearizable, so it cannot return stale data.

@@ -9,14 +9,14 @@ use druid_core::etcd::version::Version;
 use druid_core::problem::Diagnostic as _;
 use druid_core::problem::Problem;
 use druid_core::rehearse::oracle::findings::{Findings, Record};
-use druid_core::rehearse::oracle::gaps::{Gaps, Window};
+use druid_core::rehearse::oracle::gaps::Window;
 use druid_core::rehearse::report::{
     self, LeaderChanges, Outcome, Pass, Report, Roll, Timeline, WriteBucket,
 };
 use druid_core::upgrade::Halt;
 use jiff::Timestamp;
 
-use super::pass::{PassEnd, demanded};
+use super::pass::{PassEnd, demanded, result};
 use super::wire::Kind;
 use super::{Rehearsal, faults};
 use crate::clock;
@@ -26,10 +26,6 @@ impl Rehearsal {
     pub(super) fn report(&mut self, findings: &Findings, record: &Record) -> Report {
         self.judge_restarts();
         self.judge_processes();
-        self.broken.extend(findings.faults());
-        let unread = findings.members_unread.iter();
-        self.broken
-            .extend(unread.map(|(member, why)| format!("{member} could not be read: {why}")));
         let ended = clock::now();
         let (outcome, reason) = self.outcome();
         let seen = self.sampler.seen();
@@ -161,25 +157,23 @@ impl Rehearsal {
             u64::try_from(moment.duration_since(self.journal.started).as_nanos()).unwrap_or(0)
         };
         let window = Window {
-            from: nanoseconds(end.from),
+            from: nanoseconds(end.began),
             to: nanoseconds(end.to),
         };
-        // The load stops before a fault that causes a refusal, so there are no writes to measure.
-        let gaps = if matches!(end.kind, Kind::Refuses(_)) || record.writers == 0 {
-            Gaps::default()
-        } else {
-            record.gaps(window)
-        };
+        let gaps = record.gaps_under_load(window);
+        let gaps = gaps.as_ref();
         Roll {
             direction: *pass,
+            result: result(&end.kind),
             from: *from,
             to: *to,
-            started_ms: self.journal.since(end.from),
-            duration_ms: self.journal.since(end.to) - self.journal.since(end.from),
-            longest_gap_ms: gaps.longest_gap_ms,
-            gaps_over_100ms: gaps.gaps_over_100ms,
-            gap_total_ms: gaps.gaps_over_100ms_total_ms,
-            leader_changes: self.sampler.seen().leader_changes(end.from, end.to),
+            started_ms: self.journal.since(end.began),
+            duration_ms: self.journal.since(end.to) - self.journal.since(end.began),
+            longest_gap_ms: gaps.map(|it| it.longest_gap_ms),
+            longest_stall_ms: gaps.map(|it| it.longest_stall_ms),
+            gaps_over_100ms: gaps.map_or(0, |it| it.gaps_over_100ms),
+            gap_total_ms: gaps.map_or(0, |it| it.gaps_over_100ms_total_ms),
+            leader_changes: self.sampler.seen().leader_changes(end.began, end.to),
             restarts: demanded(&self.host.lab.events(), end.began, end.to).len() as u64,
             partial: matches!(end.kind, Kind::Waits { .. }),
         }
@@ -221,11 +215,10 @@ impl Rehearsal {
 }
 
 fn writes(findings: &Findings, rolls: &[Roll]) -> report::Writes {
-    let in_rolls = rolls.iter().map(|roll| roll.longest_gap_ms).max();
     report::Writes {
         acknowledged: findings.writes.acknowledged,
         lost: findings.writes.lost,
-        longest_gap_ms: in_rolls.unwrap_or(findings.writes.gaps.longest_gap_ms),
+        longest_gap_ms: rolls.iter().filter_map(|roll| roll.longest_gap_ms).max(),
         gaps_over_100ms: rolls.iter().map(|roll| roll.gaps_over_100ms).sum(),
     }
 }

@@ -48,7 +48,6 @@ pub(super) struct Plan {
     pub(super) runs: MemberTemplate,
     /// The client address of each member.
     pub(super) members: BTreeMap<MemberName, String>,
-    /// The data directories that the preflight reads; none if the step does not depend on them.
     pub(super) data_dirs: BTreeMap<MemberName, PathBuf>,
 }
 

@@ -10,7 +10,7 @@ use druid_core::etcd::cluster::{
 };
 use druid_core::etcd::member::MemberName;
 use druid_core::etcd::member_files::MemberFiles;
-use druid_core::upgrade::member_files::Repair;
+use druid_core::upgrade::member_files::{self, Repair};
 use druid_core::upgrade::{Act, Decision, Needs, Record, Step};
 use thiserror::Error;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, Lines, Stdin, Stdout};
@@ -19,8 +19,9 @@ use super::wire::{DecisionSummary, Kind, Plan, Reply, Request, View};
 use crate::clock;
 use crate::etcd;
 use crate::etcd::Client;
-use crate::etcd::data_dir::DataDir;
+use crate::etcd::data_dir::{DataDir, database_of};
 use crate::etcd::observe;
+use crate::upgrade::checks::{Checks, MemberReads, Subject};
 use crate::upgrade::downgrade_job::set_downgrade_job;
 use crate::upgrade::engine::{Platform, round};
 use crate::upgrade::repair::repair;
@@ -69,7 +70,12 @@ pub(crate) async fn run(state: &Path) -> Result<(), WorkerError> {
         lab,
         state: state.to_owned(),
         clients: clients(&plan)?,
-        data_dirs: plan.data_dirs,
+        data_dirs: if member_files::are_required(plan.runs.version, want.target.version) {
+            plan.data_dirs
+        } else {
+            BTreeMap::new()
+        },
+        checks: Checks::default(),
         forced_snapshots: ForcedSnapshots::default(),
     };
     let mut needs = Needs::Nothing;
@@ -99,7 +105,10 @@ fn clients(plan: &Plan) -> Result<Vec<(MemberName, Client)>, WorkerError> {
             .map_err(|error| WorkerError::Address(format!("{error}")))?;
         let client =
             Client::new(endpoint, None).map_err(|error| WorkerError::Address(error.to_string()))?;
-        Ok((name.clone(), client))
+        Ok((
+            name.clone(),
+            client.with_database(database_of(&plan.data_dirs[name])),
+        ))
     };
     plan.members.iter().map(client).collect()
 }
@@ -181,7 +190,9 @@ struct Processes {
     lab: Lab,
     state: PathBuf,
     clients: Vec<(MemberName, Client)>,
+    /// The data directories that the preflight reads; none if the step does not depend on them.
     data_dirs: BTreeMap<MemberName, PathBuf>,
+    checks: Checks,
     forced_snapshots: ForcedSnapshots,
 }
 
@@ -204,17 +215,18 @@ impl Platform for Processes {
         };
         let clients = &self.clients;
         let survey = observe::survey(clients, DEADLINE).await;
-        let deep_reads = match needs {
-            Needs::Nothing => DeepReads::Nothing,
-            Needs::Preflight => {
-                let mut deep = observe::deep(clients, &survey, DEADLINE, false).await;
-                deep.files = self.member_files();
-                deep.forced_snapshots = self.forced_snapshots;
-                DeepReads::Preflight(deep)
-            }
-            Needs::Member(name) => observe::member(name, clients, DEADLINE).await,
-            Needs::Data => DeepReads::Data(observe::hashes(clients, &survey.etcd, DEADLINE).await),
+        let reads = MemberReads {
+            members: clients,
+            survey: &survey,
+            deadline: DEADLINE,
         };
+        // An engine process makes only one attempt.
+        let subject = Subject::new(0, &processes);
+        let mut deep_reads = self.checks.read(needs, subject, &reads).await;
+        if let DeepReads::Preflight(deep) = &mut deep_reads {
+            deep.files = self.member_files();
+            deep.forced_snapshots = self.forced_snapshots;
+        }
         let etcd = survey.etcd;
         Ok(Observation {
             preparing: None,

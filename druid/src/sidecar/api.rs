@@ -24,7 +24,8 @@ use super::metrics::SharedMetrics;
 use super::mounted::{MountedError, Source};
 use super::parts::{self, BoxFuture, NoSnapshot, Snapshots};
 use super::seed::Seed;
-use crate::etcd::observe;
+use crate::etcd::compare::hash_timeout;
+use crate::etcd::{hashing, observe};
 use crate::web::serve::{self, Answer, Service};
 
 const JSON: &str = "application/json";
@@ -95,6 +96,7 @@ impl Api {
             "/metrics" => self.metrics().await,
             "/member" => self.member().await,
             "/member/files" => self.member_files().await,
+            hashing::ROUTE => self.hash(query).await,
             delegate::HISTORY => self.history(query).await,
             "/snapshot/full" => match is_final(query) {
                 Ok(is_final) => self.snapshot(request, move |it| it.full(is_final)).await,
@@ -257,6 +259,29 @@ impl Api {
             Ok(files) => json(StatusCode::OK, &json!(files)),
             Err(why) => serve::text(StatusCode::INTERNAL_SERVER_ERROR, format!("{why}\n")),
         }
+    }
+
+    /// Hashes the local member's data, provided that it is the requested member.
+    async fn hash(&self, query: &str) -> Answer {
+        let revision = parameter(query, "revision").and_then(|it| it.parse().ok());
+        let (Some(member), Some(revision @ 0..)) = (parameter(query, "member"), revision) else {
+            return serve::text(
+                StatusCode::BAD_REQUEST,
+                "invalid parameters: use member=ID&revision=N\n",
+            );
+        };
+        let local = self.clients.local();
+        let hash = match local.status(hash_timeout(0)).await {
+            Ok(status) if status.id.to_string() != member => {
+                return serve::text(
+                    StatusCode::CONFLICT,
+                    format!("this is the sidecar of member {}\n", status.id),
+                );
+            }
+            Ok(status) => local.hash(revision, hash_timeout(status.db_size)).await,
+            Err(error) => Err(error),
+        };
+        json(StatusCode::OK, &json!(hash.map_err(|error| error.kind)))
     }
 
     /// Reports to a peer whether the local member has ever run, and whether its data reaches the revision `reaches`.

@@ -37,6 +37,8 @@ pub(crate) struct Clients {
     service: Vec<Endpoint>,
     tls: Tls,
     login: Option<Login>,
+    /// The database file of the local member.
+    database: Option<PathBuf>,
     cached: Mutex<CachedClients>,
 }
 
@@ -63,13 +65,24 @@ impl Clients {
             service,
             tls,
             login,
+            database: None,
             cached: Mutex::new(cached),
         })
     }
 
+    /// Makes the local client compute hashes from this database file.
+    pub(crate) fn with_database(mut self, path: PathBuf) -> Self {
+        self.database = Some(path);
+        self
+    }
+
     /// Returns the client for the local member.
     pub(crate) fn local(&self) -> Client {
-        self.with(|cached| cached.local.clone())
+        let local = self.with(|cached| cached.local.clone());
+        match &self.database {
+            Some(path) => local.with_database(path.clone()),
+            None => local,
+        }
     }
 
     /// Returns one client per cluster endpoint.

@@ -111,11 +111,7 @@ impl Delegate {
         query: &str,
         deadline: Duration,
     ) -> Result<PeerAnswer, String> {
-        let base = self
-            .sidecar_url(peer_url)
-            .ok_or("its peer URL is invalid")?;
-        let trust = self.trust().map_err(|error| error.to_string())?;
-        let http_client = HttpClient::new(&trust).map_err(|error| error.to_string())?;
+        let (http_client, base) = self.at(peer_url)?;
         match http_client
             .get(&format!("{base}{HISTORY}{query}"), deadline)
             .await
@@ -124,6 +120,13 @@ impl Delegate {
             Err(HttpError::Untrusted { .. }) => Ok(PeerAnswer::CannotSay),
             Err(error) => Err(error.to_string()),
         }
+    }
+
+    /// Returns a client and the base URL for the sidecar on the host of a member's URL.
+    pub(crate) fn at(&self, url: &str) -> Result<(HttpClient, String), String> {
+        let base = self.sidecar_url(url).ok_or("the member's URL is invalid")?;
+        let http_client = self.trust().and_then(|it| HttpClient::new(&it));
+        Ok((http_client.map_err(|error| error.to_string())?, base))
     }
 
     /// Returns the base URL of the sidecar on the host of `url`.

@@ -21,6 +21,7 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 
 use super::clients::Clients;
+use super::delegate::Delegate;
 use crate::clock::now;
 use crate::etcd::MemberStatus;
 
@@ -87,10 +88,10 @@ impl Monitor {
         }));
     }
 
-    pub(super) async fn run(self: Arc<Self>, clients: Arc<Clients>) {
+    pub(super) async fn run(self: Arc<Self>, sidecars: Arc<Delegate>) {
         tokio::join!(
-            self.observe_space(&clients),
-            self.compare_on_schedule(&clients)
+            self.observe_space(&sidecars.clients),
+            self.compare_on_schedule(&sidecars)
         );
     }
 
@@ -126,13 +127,13 @@ impl Monitor {
         }
     }
 
-    async fn compare_on_schedule(&self, clients: &Clients) {
+    async fn compare_on_schedule(&self, sidecars: &Delegate) {
         let mut done = None;
         while let Some(beat) = self.next_beat().await {
             let current = slot(now(), beat.settings.hash_seconds, beat.cluster);
             if beat.leads && done.is_some() && current.is_some() && current != done {
                 let interval = Duration::from_secs(beat.settings.hash_seconds);
-                match Box::pin(comparison::compare(clients, interval.min(REPEAT_DELAY))).await {
+                match Box::pin(comparison::compare(sidecars, interval.min(REPEAT_DELAY))).await {
                     Ok(groups) => drop(
                         self.comparison
                             .send_replace(groups.map(|groups| Comparison { at: now(), groups })),

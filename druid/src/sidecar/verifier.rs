@@ -26,6 +26,8 @@ use crate::backup::restore::source::Source;
 use crate::backup::restore::verification::RestoreTest;
 use crate::backup::store::location::Location;
 use crate::etcd::Client;
+use crate::files::scratch::Scratch;
+use crate::files::writeback;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Verifier {
@@ -182,7 +184,7 @@ impl Verifier {
         target: Target,
     ) -> Result<Replayed, NoSnapshot> {
         create_dir(&self.spool).map_err(NoSnapshot::Failed)?;
-        let into = tempfile::tempfile_in(&self.spool);
+        let into = Scratch::new(&self.spool);
         let into =
             into.map_err(|error| NoSnapshot::Failed(format!("{}: {error}", self.spool.display())))?;
         let source = Source {
@@ -199,7 +201,9 @@ impl Verifier {
             },
             spool: &self.spool,
         };
-        let replayed = database::replay(&source, &Plan::nobody(), &into, &Meter::new(Channel::Log));
+        let (into, meter) = (into.file(), Meter::new(Channel::Log));
+        let replay = || database::replay(&source, &Plan::nobody(), into, &meter);
+        let replayed = writeback::during(into, replay, RestoreError::output);
         let replayed = replayed.map_err(|error| match error {
             RestoreError::Refused(_) => NoSnapshot::Damaged(error.to_string()),
             RestoreError::Store(_) | RestoreError::Disk { .. } | RestoreError::Plan(_) => {

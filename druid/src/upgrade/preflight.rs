@@ -192,11 +192,21 @@ fn read_inputs(args: &Args) -> Result<Inputs, UsageError> {
     })
 }
 
+/// From this database size on, the hashes can take long enough to report their progress.
+const MIN_REPORTED_BYTES: u64 = 128 << 20;
+
 async fn run_checks(inputs: &Inputs, args: &Args) -> (ClusterState, Preflight) {
     let (request, timeout) = (&inputs.request, args.connection.timeout);
     let (members, seen) = inputs.members.survey(timeout).await;
+    let is_slow = seen.etcd.database_bytes() >= Some(MIN_REPORTED_BYTES);
+    let progress = |step| {
+        if is_slow {
+            crate::output::eprint_line(step);
+        }
+    };
+    let hashes = crate::etcd::compare::hashes(&members, &seen.etcd, None, &progress).await;
     let (mut deep, saved) = tokio::join!(
-        observe::deep(&members, &seen, timeout, args.probe_writes),
+        observe::deep(&members, &seen, hashes, timeout, args.probe_writes),
         observe::raft_snapshots(&members, timeout),
     );
     let unread;

@@ -11,11 +11,12 @@ use assert_cmd::cargo::cargo_bin;
 use serde_json::{Value, json};
 use testbed::deploy;
 
+use super::large::{OFFLOADED_BYTES, assert_no_hash_in_etcd};
 use super::obstacles::Closed;
 use test_support::cluster::{Cluster, poll};
 use test_support::kube_api::etcd_druid::like_etcd_druid;
 use test_support::operator::audit::{self, Mark};
-use test_support::operator::etcd::Address;
+use test_support::operator::etcd::{Address, fill};
 use test_support::operator::namespace::{Namespace, Pod, condition, text};
 use test_support::operator::writer::Writer;
 use test_support::operator::{NEW, OLD, Operator, eventually, gardener};
@@ -36,6 +37,7 @@ fn the_gate_upgrades_and_rolls_back_under_gardeners_role_crds_and_network() {
         return;
     };
     create_etcds(&ns);
+    fill(&Address::plain(ns.client(EVENTS)), OFFLOADED_BYTES);
     let writers = [MAIN, EVENTS].map(|it| Writer::start(Address::plain(ns.client(it))));
 
     let (before, since) = (pods(&ns), ns.mark());
@@ -184,6 +186,7 @@ fn await_version(
         ns.restarted_once(etcd, &before[etcd], since);
         assert_eq!(ns.etcd(etcd)["status"]["upgrade"], Value::Null);
     }
+    assert_no_hash_in_etcd(ns, EVENTS);
     let writes = audit::of_operator(&ns.operator.cluster, since, ns.name);
     assert!(!writes.iter().any(|it| it.patches_images));
     assert!(dropped_client_packets(ns) > 0, "the network is not blocked");

@@ -4,8 +4,9 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 
+use super::large::{OFFLOADED_BYTES, assert_no_hash_in_etcd};
 use test_support::operator::Operator;
-use test_support::operator::etcd::Address;
+use test_support::operator::etcd::{Address, fill};
 use test_support::operator::namespace::{Namespace, condition};
 use test_support::operator::writer::Writer;
 
@@ -44,8 +45,10 @@ fn scaling_from_five_to_three_to_one_to_three_loses_no_write() {
     spec["replicas"] = json!(5);
     ns.ready("main", &spec);
     let before = ns.pods("main");
+    fill(&Address::plain(ns.client("main")), OFFLOADED_BYTES);
     let writer = Writer::start(Address::plain(ns.client("main")));
     let mut took = vec![scale(&ns, 3)];
+    assert_no_hash_in_etcd(&ns, "main");
     writer.await_more();
     assert_eq!(volumes(&ns), ["0", "1", "2", "3", "4"]);
     let deletes = json!({ "whenScaled": "Delete" });

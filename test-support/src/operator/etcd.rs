@@ -1,5 +1,6 @@
 //! A minimal etcd gRPC client. The members of an Etcd do not serve the JSON gateway.
 
+use std::hash::{BuildHasher as _, RandomState};
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -19,6 +20,18 @@ struct Put {
     key: Vec<u8>,
     #[prost(bytes = "vec", tag = "2")]
     value: Vec<u8>,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+struct Operation {
+    #[prost(message, optional, tag = "2")]
+    put: Option<Put>,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+struct Txn {
+    #[prost(message, repeated, tag = "2")]
+    success: Vec<Operation>,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -66,6 +79,8 @@ struct StatusOf {
     header: Option<Header>,
     #[prost(string, tag = "2")]
     version: String,
+    #[prost(uint64, tag = "3")]
+    db_size: u64,
     #[prost(uint64, tag = "4")]
     leader: u64,
     #[prost(uint64, tag = "6")]
@@ -151,6 +166,38 @@ pub async fn put(channel: &Channel, key: &str, value: &str) -> Result<i64, Statu
     };
     let written: Written = call(channel, "/etcdserverpb.KV/Put", request).await?;
     Ok(written.header.unwrap_or_default().revision)
+}
+
+/// Writes values of 5 kB, which compress to about a third, until the database has this size.
+pub fn fill(address: &Address, bytes: u64) {
+    let hasher = RandomState::new();
+    let text: Vec<u8> = (0..100 * 5000)
+        .map(|it| b"etcd"[usize::try_from(hasher.hash_one(it) % 4).unwrap()])
+        .collect();
+    block(async {
+        let (channel, mut failures) = (address.channel(), 0);
+        for batch in 0_u32.. {
+            let status =
+                call::<_, StatusOf>(&channel, "/etcdserverpb.Maintenance/Status", Nothing {});
+            if status.await.is_ok_and(|it| it.db_size >= bytes) {
+                return;
+            }
+            let put = |(number, value): (usize, &[u8])| Operation {
+                put: Some(Put {
+                    key: format!("fill/{batch}/{number}").into(),
+                    value: value.into(),
+                }),
+            };
+            let success = text.chunks(5000).enumerate().map(put).collect();
+            if let Err(error) =
+                call::<_, Written>(&channel, "/etcdserverpb.KV/Txn", Txn { success }).await
+            {
+                failures += 1;
+                assert!(failures < 20, "{error}");
+                tokio::time::sleep(Duration::from_secs(1)).await;
+            }
+        }
+    });
 }
 
 /// Returns all keys with this prefix and their values, using a linearizable read.

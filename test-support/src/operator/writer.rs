@@ -82,12 +82,10 @@ impl Writer {
         self.count.load(Ordering::Relaxed)
     }
 
-    /// Returns the longest write gap since the previous call.
+    /// Returns the longest write gap since the previous call. A gap that is open during a call also counts, in full,
+    /// for the next call.
     pub fn gap(&self) -> Duration {
-        let mut gap = self.gap.lock().unwrap();
-        let longest = gap.longest();
-        *gap = Gap::default();
-        longest
+        self.gap.lock().unwrap().take()
     }
 
     /// Prints the write gap, and asserts that it is within `DRUID_MAX_GAP_MS` if that is set.
@@ -152,6 +150,10 @@ impl Default for Gap {
 }
 
 impl Gap {
+    fn take(&mut self) -> Duration {
+        std::mem::take(&mut self.longest).max(self.last.elapsed())
+    }
+
     fn longest(&self) -> Duration {
         self.longest.max(self.last.elapsed())
     }

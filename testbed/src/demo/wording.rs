@@ -94,17 +94,18 @@ fn of_roll(roll: &Roll, writes: Option<u64>) -> String {
         from,
         to,
         duration_ms,
-        longest_gap_ms,
         leader_changes,
         restarts,
         ..
     } = roll;
+    let [gap, stall] = [roll.longest_gap_ms, roll.longest_stall_ms]
+        .map(|it| it.map_or("not measured".to_owned(), |ms| format!("{ms} ms")));
     let s = |count: u64| if count == 1 { "" } else { "s" };
     let writes = writes.map_or_else(String::new, |writes| {
         format!(", {writes} API writes by the operator")
     });
     format!(
-        "{from} -> {to} in {} after the feature gate change, longest write gap {longest_gap_ms} ms, \
+        "{from} -> {to} in {} after the feature gate change, longest write gap {gap}, longest stall {stall}, \
          {leader_changes} leader change{}, {restarts} restart{}{writes}",
         seconds(*duration_ms),
         s(*leader_changes),

@@ -184,6 +184,8 @@ impl std::fmt::Display for AlarmKind {
 pub enum DeepReads {
     #[default]
     Nothing,
+    /// The hash comparison, which all other variants need, is still running. Contains its progress.
+    Comparing(String),
     Preflight(PreflightReads),
     /// Whether all members hold the same data.
     Data(Hashes),
@@ -205,7 +207,7 @@ pub struct PreflightReads {
     /// Whether each member reports an enabled downgrade job. Members on 3.4, which has no such job, are omitted.
     pub downgrade: BTreeMap<MemberName, Answered<Switch>>,
     /// The raft terms of two readings, at least a second apart.
-    pub terms: (u64, u64),
+    pub terms: Answered<(u64, u64)>,
     /// The result of the probe write. Set only with `--probe-writes`.
     pub write: Option<Answered<()>>,
     /// Whether the leader's sidecar can verify a snapshot. Set only if the upgrade takes a snapshot.
@@ -268,7 +270,7 @@ pub enum Switch {
 #[serde(rename_all = "snake_case")]
 pub enum Hashes {
     /// All voters have the same data.
-    Equal { revision: i64, hash: u32 },
+    Equal { revision: i64 },
     /// At least two voters hold different data.
     Different {
         revision: i64,

@@ -6,12 +6,16 @@
 //! etcd then computes the hash instead of returning the hash that it cached during the compaction.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
-use crate::etcd::cluster::{Answered, Hashes};
+use crate::etcd::cluster::{Answered, ClusterState, Hashes};
 use crate::etcd::member::MemberName;
 
 /// The number of inconclusive rounds after which the result is unknown.
 pub const MAX_ROUNDS: usize = 5;
+
+/// The maximum age of a result on which a decision is made.
+pub const MAX_AGE: Duration = Duration::from_hours(1);
 
 /// One member's `HashKV` response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,14 +67,32 @@ pub fn evaluate(round: &Round) -> RoundResult {
     }
     let mut groups = groups.into_values();
     match (groups.next(), groups.next()) {
-        (Some(group), None) => RoundResult::Done(Hashes::Equal {
+        (Some(_), None) => RoundResult::Done(Hashes::Equal {
             revision: round.revision,
-            hash: group.into_values().next().unwrap_or_default(),
         }),
         (Some(_), Some(_)) => {
             RoundResult::Inconclusive("the members have different compact revisions".to_owned())
         }
         (None, _) => RoundResult::Inconclusive("no voter was queried".to_owned()),
+    }
+}
+
+/// Returns the voters in the order of hashing: the restarted member, the followers, and the leader.
+pub fn order<'a>(seen: &'a ClusterState, restarted: Option<&MemberName>) -> Vec<&'a MemberName> {
+    let voters = seen.answers().filter(|(_, status)| !status.learner);
+    let mut voters: Vec<_> = voters.collect();
+    voters.sort_by_key(|(name, status)| (Some(*name) != restarted, status.leader == status.id));
+    voters.into_iter().map(|(name, _)| name).collect()
+}
+
+/// Returns how long a result is used again while no member restarts. A paused or refused upgrade repeats its preflight
+/// indefinitely, and its members then spend about 1% of the time on hashes.
+pub fn reuse_period(result: &Hashes, took: Duration) -> Duration {
+    let minute = Duration::from_mins(1);
+    match result {
+        Hashes::Equal { .. } => (100 * took).min(MAX_AGE),
+        Hashes::Different { .. } => (100 * took).clamp(minute, 10 * minute),
+        Hashes::Unknown(_) => took.min(minute),
     }
 }
 
@@ -104,10 +126,7 @@ mod tests {
 
     #[test]
     fn equal_hashes_at_same_compaction_match() {
-        let equal = RoundResult::Done(Hashes::Equal {
-            revision: 9,
-            hash: 7,
-        });
+        let equal = RoundResult::Done(Hashes::Equal { revision: 9 });
         assert_eq!(round(&[("a", Ok((7, 1)))]), equal);
         assert_eq!(round(&[("a", Ok((7, 1))), ("b", Ok((7, 1)))]), equal);
     }

@@ -64,13 +64,10 @@ fn sized(members: u64, from: Version, to: Version) -> Scenario {
             alarms: Answered::Known(Vec::new()),
         },
         deep: PreflightReads {
-            hashes: Hashes::Equal {
-                revision: 900,
-                hash: 7,
-            },
+            hashes: Hashes::Equal { revision: 900 },
             auth: Answered::Known(Switch::Off),
             downgrade: jobs.filter(|_| from.minor >= Minor::new(3, 5)).collect(),
-            terms: (5, 5),
+            terms: Answered::Known((5, 5)),
             write: None,
             verifier: None,
             files: BTreeMap::new(),
@@ -206,7 +203,9 @@ fn same_version_update_is_refused_only_for_an_unhealthy_cluster() {
         ("MemberCountMismatch", |scenario| {
             scenario.list().push(listed(4, "m4"));
         }),
-        ("NoStableLeader", |scenario| scenario.deep.terms = (5, 6)),
+        ("NoStableLeader", |scenario| {
+            scenario.deep.terms = Answered::Known((5, 6));
+        }),
         ("HashMismatch", |scenario| {
             scenario.deep.hashes = Hashes::Different {
                 revision: 9,
@@ -540,7 +539,7 @@ fn without_a_member_list_a_majority_of_endpoints_confirms_the_leader() {
 #[test]
 fn election_during_the_preflight_is_refused() {
     let mut scenario = healthy(OLD, NEW);
-    scenario.deep.terms = (5, 6);
+    scenario.deep.terms = Answered::Known((5, 6));
     only(&scenario, "NoStableLeader");
 }
 

@@ -98,7 +98,7 @@ pub struct Backup {
     /// setting. Default: false.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub enable_profiling: Option<bool>,
-    /// Timeout of a full snapshot. Default: 15m.
+    /// Timeout of a full snapshot. druid adds one minute per GiB of database. Default: 15m.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("pattern" = DURATION))]
     pub etcd_snapshot_timeout: Option<String>,

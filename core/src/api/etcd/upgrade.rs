@@ -32,6 +32,7 @@ pub struct Upgrade {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub replace_pods: Option<bool>,
     /// How long a restarted member may take to become healthy before the operator reverts it or halts the update.
+    /// The operator adds one minute per GiB of database.
     /// Default: the operator's `controllers.etcd.memberStartTimeout`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 32), extend("pattern" = DURATION, "x-kubernetes-validations" =

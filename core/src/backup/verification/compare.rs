@@ -1,20 +1,15 @@
-//! Computes etcd's HashKV, and a digest of all keys, from a restored database.
+//! Compares a restored database with a member, by etcd's HashKV or by a digest of all keys.
 //!
-//! etcd 3.4.34, 3.5.27, 3.6 and 3.7 define HashKV at revision R with compaction revision C identically. It is the CRC-32C
-//! of the bucket's name and of the rows of bucket `key` up to R. A row up to C counts only if it is the latest version
-//! of a key that exists at R. That excludes a tombstone at C, which etcd deletes up to 3.4.33 and 3.5.15 and keeps since.
-//!
-//! If no key exists at R, etcd hashes whichever rows up to C it has not deleted yet, so a different hash proves nothing.
+//! If no key exists, etcd hashes whichever compacted rows it has not deleted yet, so a different hash proves nothing.
 
-use std::collections::BTreeMap;
 use std::convert::Infallible;
 
 use crate::backup::database::{self, CopyError};
 use crate::etcd::Revision;
-use crate::etcd::bolt::{ReadAt, Reader};
+use crate::etcd::bolt::ReadAt;
 use crate::etcd::hashkv::Hash;
-use crate::etcd::mvcc::{KeyValue, bucket};
-use crate::sha256::Sha256;
+use crate::etcd::mvcc::KeyValue;
+use crate::etcd::offline_hash::{checksum, live_rows, short_digest};
 
 type Unreadable<S> = CopyError<<S as ReadAt>::Error, Infallible>;
 
@@ -43,7 +38,7 @@ pub fn compare_hash<S: ReadAt>(
     let mark = Revision::new(member.compact_revision).unwrap_or(Revision::FIRST);
     let live = live_rows(&mut reader, revision)?;
     if compacted <= mark {
-        if hash_kv(&mut reader, revision, mark, &live)? == member.hash {
+        if checksum(&mut reader, revision, Some(mark), &live)? == member.hash {
             return Ok(HashComparison::Equal);
         }
         if !live.is_empty() || mark == Revision::FIRST {
@@ -60,47 +55,6 @@ pub fn compare_hash<S: ReadAt>(
         Ok(())
     })?;
     Ok(HashComparison::CompareKeys(digest))
-}
-
-/// Returns the ascending positions of the rows that hold the latest version of each key that exists at `revision`.
-fn live_rows<S: ReadAt>(
-    reader: &mut Reader<S>,
-    revision: Revision,
-) -> Result<Vec<u64>, Unreadable<S>> {
-    // Digests of the keys bound the memory regardless of their length.
-    let (mut latest, mut position) = (BTreeMap::new(), 0);
-    database::history(reader, |row, record, _| {
-        if row.main() <= revision {
-            let key = short_digest(record.key);
-            if row.is_tombstone() {
-                latest.remove(&key);
-            } else {
-                latest.insert(key, position);
-            }
-        }
-        position += 1;
-        Ok(())
-    })?;
-    let mut positions: Vec<u64> = latest.into_values().collect();
-    positions.sort_unstable();
-    Ok(positions)
-}
-
-fn hash_kv<S: ReadAt>(
-    reader: &mut Reader<S>,
-    revision: Revision,
-    mark: Revision,
-    live: &[u64],
-) -> Result<u32, Unreadable<S>> {
-    let (mut hash, mut position) = (crc32c::crc32c(bucket::KEY), 0);
-    database::history(reader, |key, _, row| {
-        if key.main() <= revision && (key.main() > mark || live.binary_search(&position).is_ok()) {
-            hash = crc32c::crc32c_append(crc32c::crc32c_append(hash, row.key), row.value);
-        }
-        position += 1;
-        Ok(())
-    })?;
-    Ok(hash)
 }
 
 /// A digest of keys with their values, revisions, versions and leases. The order of the keys does not matter.
@@ -120,9 +74,4 @@ impl KeyDigest {
             .sum
             .wrapping_add(u128::from_be_bytes(short_digest(&encoded)));
     }
-}
-
-fn short_digest(bytes: &[u8]) -> [u8; 16] {
-    let digest = Sha256::digest(bytes);
-    digest.first_chunk().copied().unwrap_or_default()
 }

@@ -127,7 +127,7 @@ pub const FIELDS: [Field; 54] = [
     field(
         "controllers.etcd.memberStartTimeout",
         "2m",
-        "How long a restarted member may take to become healthy before the operator reverts it or halts the update. `spec.upgrade.memberStartTimeout` overrides it.",
+        "How long a restarted member may take to become healthy before the operator reverts it or halts the update. The operator adds one minute per GiB of database. `spec.upgrade.memberStartTimeout` overrides it.",
     ),
     field(
         "controllers.etcd.snapshotBeforeHibernation",
@@ -256,7 +256,7 @@ pub const FIELDS: [Field; 54] = [
         "sidecars.requireClientCertificate",
         "false",
         "Makes sidecars with TLS require a client certificate from the CA in `spec.backup.tls` for on-demand \
-         snapshots. Applies to pods at their next restart.",
+         snapshots and hashes. Applies to pods at their next restart.",
     ),
     field(
         "webhooks.etcdComponentProtection.enabled",

@@ -112,7 +112,7 @@ impl Pace {
                 | WaitReason::SnapshotTaking(_),
                 false,
             )
-            | (WaitReason::SnapshotBackoff { .. }, _)
+            | (WaitReason::SnapshotBackoff { .. } | WaitReason::Comparing(_), _)
             | (
                 WaitReason::SnapshotTaking(_)
                 | WaitReason::SnapshotVerifying(_)

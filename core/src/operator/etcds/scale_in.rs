@@ -175,6 +175,9 @@ fn require_matching_hashes(inputs: &ScaleInInputs<'_>, _: &[Listed]) -> Option<S
         DeepReads::Data(Hashes::Unknown(why)) => {
             Some(Step::Wait(ScaleInBlocker::NotComparable(why.clone())))
         }
+        DeepReads::Comparing(progress) => {
+            Some(Step::Wait(ScaleInBlocker::Comparing(progress.clone())))
+        }
         DeepReads::Nothing | DeepReads::Preflight(_) | DeepReads::Member { .. } => {
             Some(Step::Compare)
         }
@@ -233,6 +236,7 @@ impl ScaleInBlocker {
     pub fn pace(&self) -> Pace {
         match self {
             Self::DataDiffers(_) => Pace::Rarely,
+            Self::Comparing(_) => Pace::Often,
             Self::Suspended
             | Self::Task(_)
             | Self::RollingUpdate

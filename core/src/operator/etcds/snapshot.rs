@@ -1,15 +1,35 @@
 //! The `EtcdOpsTask` that takes the snapshot of an upgrade.
 
+use std::time::Duration;
+
+use jiff::SignedDuration;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 
 use crate::api::{
     EtcdOpsTask, EtcdOpsTaskConfig, EtcdOpsTaskSpec, Int32, OnDemandSnapshot, TaskSnapshot, names,
 };
 use crate::etcd::cluster::SnapshotWork;
-use crate::operator::render::Identity;
+use crate::operator::render::{Identity, Spec};
+use crate::upgrade::Limits;
 
 /// The task's TTL after it has finished, in seconds. The upgrade record keeps everything that is needed later.
 pub const SNAPSHOT_TASK_TTL_SECONDS: i64 = 3600;
+
+/// The default of `spec.backup.etcdSnapshotTimeout`.
+const DEFAULT_TIMEOUT: Duration = Duration::from_mins(15);
+
+/// Returns how long the operator waits for the snapshot of a small database: at least as long as the sidecar.
+pub fn snapshot_timeout(spec: &Spec) -> Duration {
+    let configured = spec.pods.iter().find_map(|it| it.sidecar.snapshot_timeout);
+    configured.map_or(DEFAULT_TIMEOUT, |it| it.0.max(DEFAULT_TIMEOUT))
+}
+
+/// Extends the engine's timeout, which covers the snapshot and its verification, by a raised [`snapshot_timeout`].
+pub fn with_snapshot_timeout(mut limits: Limits, spec: &Spec) -> Limits {
+    let raised_by = snapshot_timeout(spec).saturating_sub(DEFAULT_TIMEOUT);
+    limits.snapshot += SignedDuration::try_from(2 * raised_by).unwrap_or_default();
+    limits
+}
 
 /// Returns the task's name. It is unique because Etcd names are unique within a namespace, and snapshot names within
 /// the lifetime of an Etcd.
@@ -18,7 +38,7 @@ pub fn task_name(etcd: &str, snapshot: &str) -> String {
 }
 
 /// Builds the task, which the Etcd owns. Setting the finalizer here saves a write.
-pub fn snapshot_task(identity: &Identity, snapshot: &str) -> EtcdOpsTask {
+pub fn snapshot_task(identity: &Identity, snapshot: &str, timeout: Duration) -> EtcdOpsTask {
     EtcdOpsTask {
         metadata: ObjectMeta {
             name: Some(task_name(&identity.name, snapshot)),
@@ -40,7 +60,9 @@ pub fn snapshot_task(identity: &Identity, snapshot: &str) -> EtcdOpsTask {
                     kind: "full".to_owned(),
                     is_final: None,
                     timeout_seconds_delta: Int32(60),
-                    timeout_seconds_full: Int32(900),
+                    timeout_seconds_full: Int32(
+                        i32::try_from(timeout.as_secs()).unwrap_or(i32::MAX).into(),
+                    ),
                 }),
                 ..EtcdOpsTaskConfig::default()
             },
@@ -110,14 +132,14 @@ mod tests {
     }
 
     fn after(status: Value) -> SnapshotWork {
-        let mut task = snapshot_task(&identity(), "upgrade-1-try-1");
+        let mut task = snapshot_task(&identity(), "upgrade-1-try-1", DEFAULT_TIMEOUT);
         task.status = serde_json::from_value(status).unwrap();
         snapshot_work(Some(&task), "u").0
     }
 
     #[test]
     fn task_is_named_after_etcd_and_attempt_and_owned_by_the_etcd() {
-        let task = snapshot_task(&identity(), "upgrade-1-try-2");
+        let task = snapshot_task(&identity(), "upgrade-1-try-2", DEFAULT_TIMEOUT);
         let name = task.metadata.name.as_deref();
         assert_eq!(name, Some("main-upgrade-1-try-2"));
         assert_eq!(task.metadata.owner_references.unwrap()[0].uid, "u");
@@ -153,7 +175,7 @@ mod tests {
 
     #[test]
     fn task_of_another_etcd_is_ignored() {
-        let mut task = snapshot_task(&identity(), "upgrade-1-try-1");
+        let mut task = snapshot_task(&identity(), "upgrade-1-try-1", DEFAULT_TIMEOUT);
         task.status = serde_json::from_value(json!({
             "state": "Succeeded", "result": { "snapshot": { "name": "Full-1", "revision": 7 } },
         }))

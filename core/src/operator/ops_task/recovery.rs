@@ -45,6 +45,7 @@ use crate::api::{RecoverFromQuorumLoss, RecoveryTimeouts, TaskResult};
 use crate::duration::GoDuration;
 use crate::etcd::cluster::{Answer, Answered, ClusterState, Hashes};
 use crate::etcd::member::MemberName;
+use crate::etcd::size::read_allowance;
 use crate::sidecar::recovery::{Instruction, Order, OrderProgress};
 use member_resources::uid;
 use outcome::seed_result;
@@ -385,8 +386,15 @@ impl Recovery {
         if !joins.is_empty() {
             return Ok(RecoveryStep::Instruct(joins));
         }
+        // Each member receives the database in turn, which requires a seed that responds.
+        let size = inputs.cluster.etcd.database_bytes().unwrap_or_default();
+        let transfers = read_allowance(size.saturating_mul(inputs.cluster.resources.len() as u64));
+        let timeout = saturating_add(
+            self.join_timeout,
+            transfers.try_into().unwrap_or(SignedDuration::MAX),
+        );
         let wait_for = |awaited: String| {
-            inputs.wait(self.join_timeout, awaited.clone(), || {
+            inputs.wait(timeout, awaited.clone(), || {
                 RecoveryBlocker::JoinTimeout(awaited)
             })
         };

@@ -43,6 +43,9 @@ pub enum ScaleInBlocker {
     /// The full snapshot that precedes the scale-in failed.
     #[error("snapshot {name} failed: {why}")]
     SnapshotFailed { name: String, why: String },
+    /// The data of the members is being compared.
+    #[error("the data of the members is being compared: {0}")]
+    Comparing(String),
     /// The members hold different data at the same revision.
     #[error("members hold different data at revision {0}")]
     DataDiffers(i64),
@@ -72,6 +75,7 @@ impl Diagnostic for ScaleInBlocker {
             Self::Unhealthy { .. } => "MemberUnwell",
             Self::SnapshotTaking(_) => "SnapshotTaking",
             Self::SnapshotFailed { .. } => "SnapshotFailed",
+            Self::Comparing(_) => "ComparingData",
             Self::DataDiffers(_) => "DataDiffers",
             Self::NotComparable(_) => "DataNotComparable",
             Self::Quorum { .. } => "NoMajorityLeft",
@@ -102,6 +106,7 @@ impl Diagnostic for ScaleInBlocker {
                  Etcd with {}=",
                 names::SKIP_UPDATE_SNAPSHOT
             ),
+            Self::Comparing(_) => "wait for the comparison to finish".to_owned(),
             Self::DataDiffers(_) => {
                 "restore the previous spec.replicas, and investigate the mismatch with `kubectl druid doctor`"
                     .to_owned()

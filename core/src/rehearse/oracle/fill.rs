@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::ops::Range;
 
 use serde::Serialize;
 
@@ -143,23 +144,21 @@ impl Filled {
         self.spec.keys - u32::try_from((0..self.spec.keys).filter(deleted).count()).unwrap_or(0)
     }
 
-    /// Compares the prefilled data with the keys stored under [`FILL_PREFIX`] and the live leases.
-    pub fn verify(&self, mut stored: BTreeMap<String, StoredKey>, alive: &[i64]) -> FillFindings {
-        let mut findings = FillFindings {
-            keys: self.present(),
-            leases_gone: self.leases.clone(),
-            ..FillFindings::default()
-        };
-        findings.leases_gone.retain(|lease| !alive.contains(lease));
-        for number in 0..self.spec.keys {
+    /// Compares the keys with these numbers with everything that is stored in their key range.
+    pub fn verify_keys(
+        &self,
+        numbers: Range<u32>,
+        mut stored: BTreeMap<String, StoredKey>,
+        findings: &mut FillFindings,
+    ) {
+        for number in numbers {
             let key = self.spec.key(number);
             if let Some(wrong) = self.judge(number, stored.remove(&key).as_ref()) {
                 findings.wrong.insert(key, wrong);
             }
         }
-        let unknown_members = stored.into_keys().map(|key| (key, KeyMismatch::NotGone));
-        findings.wrong.extend(unknown_members);
-        findings
+        let unexpected = stored.into_keys().map(|key| (key, KeyMismatch::NotGone));
+        findings.wrong.extend(unexpected);
     }
 
     fn judge(&self, number: u32, stored: Option<&StoredKey>) -> Option<KeyMismatch> {
@@ -241,7 +240,8 @@ mod tests {
         let (filled, stored) = filled();
         assert_eq!(filled.present(), 38);
         assert_eq!(stored.len(), 38);
-        let findings = filled.verify(stored, &filled.leases);
+        let mut findings = FillFindings::default();
+        filled.verify_keys(0..40, stored, &mut findings);
         assert!(findings.is_complete(), "{findings:?}");
     }
 
@@ -251,7 +251,8 @@ mod tests {
         let damaged = |damage: &dyn Fn(&mut BTreeMap<String, StoredKey>)| {
             let mut stored = whole.clone();
             damage(&mut stored);
-            let findings = filled.verify(stored, &filled.leases);
+            let mut findings = FillFindings::default();
+            filled.verify_keys(0..40, stored, &mut findings);
             assert!(!findings.is_complete());
             assert_eq!(findings.wrong.len(), 1);
             findings.wrong.into_iter().next().unwrap()
@@ -285,13 +286,5 @@ mod tests {
             }),
             (key(7), KeyMismatch::NotGone)
         );
-    }
-
-    #[test]
-    fn missing_lease_is_reported() {
-        let (filled, stored) = filled();
-        let findings = filled.verify(stored, &filled.leases[1..]);
-        assert_eq!(findings.leases_gone, [100]);
-        assert!(!findings.is_complete());
     }
 }

@@ -110,7 +110,19 @@ pub struct Findings {
 impl Record {
     /// Measures the write gaps within a window, such as one rolling update.
     pub fn gaps(&self, window: Window) -> Gaps {
-        gaps::measure(&self.ledger.acknowledged, self.writers, window)
+        gaps::measure(&self.ledger.acknowledged, self.writers, self.span(), window)
+    }
+
+    /// Like [`Self::gaps`], but `None` if no client tried to write during the window.
+    pub fn gaps_under_load(&self, window: Window) -> Option<Gaps> {
+        (self.writers > 0 && self.span().overlaps(window)).then(|| self.gaps(window))
+    }
+
+    fn span(&self) -> Window {
+        Window {
+            from: self.began,
+            to: self.ended,
+        }
     }
 }
 
@@ -129,10 +141,7 @@ impl Evidence {
                 unwritten,
                 ambiguous: record.ledger.doubtful.len() as u64,
                 failed: record.failed,
-                gaps: record.gaps(Window {
-                    from: record.began,
-                    to: record.ended,
-                }),
+                gaps: record.gaps(record.span()),
             },
             reads: Reads {
                 answered: record.reads,

@@ -2,8 +2,8 @@
 //!
 //! A *gap* is the time between two consecutive acknowledgements, across all clients. A *stall* is the same for a single
 //! client: after a leader change, a client whose write was dropped waits for its timeout while the others continue. The
-//! edges of the window count as acknowledgements. This exposes writes that never resume, and clips a gap or stall that
-//! crosses an edge.
+//! start and the end of the load count as acknowledgements, which exposes writes that never resume. A gap or stall that
+//! overlaps a window counts with its full length.
 
 use std::collections::BTreeMap;
 
@@ -24,6 +24,12 @@ pub const BUCKET_MS: u64 = 100;
 pub struct Window {
     pub from: u64,
     pub to: u64,
+}
+
+impl Window {
+    pub fn overlaps(self, other: Self) -> bool {
+        self.from < other.to && other.from < self.to
+    }
 }
 
 /// Write gap statistics for a window. Milliseconds are rounded up.
@@ -63,21 +69,24 @@ pub struct Bucket {
 }
 
 /// Measures `writes`, which may be unsorted, within `window`. Stalls are measured for the write-only clients, whose IDs
-/// are below `clients`.
-pub fn measure(writes: &[Acknowledged], clients: u16, window: Window) -> Gaps {
-    let mut within: Vec<&Acknowledged> = writes
-        .iter()
-        .filter(|write| (window.from..window.to).contains(&write.ack))
-        .collect();
-    within.sort_unstable_by_key(|write| write.ack);
+/// are below `clients`. `load` is the time in which the clients ran.
+pub fn measure(writes: &[Acknowledged], clients: u16, load: Window, window: Window) -> Gaps {
+    let during = |window: Window| {
+        writes
+            .iter()
+            .filter(move |write| (window.from..window.to).contains(&write.ack))
+    };
+    let within: Vec<_> = during(window).collect();
+    let mut all: Vec<_> = during(load).collect();
+    all.sort_unstable_by_key(|write| write.ack);
     let mut gaps = Gaps {
         acknowledged: within.len() as u64,
         latency: latency(&within),
         ..Gaps::default()
     };
-    let times: Vec<u64> = within.iter().map(|write| write.ack).collect();
+    let times: Vec<u64> = all.iter().map(|write| write.ack).collect();
     let mut longest = 0;
-    for (from, to) in silences(&times, window) {
+    for (from, to) in silences(&times, load, window) {
         let length = to - from;
         if length > longest {
             longest = length;
@@ -91,14 +100,14 @@ pub fn measure(writes: &[Acknowledged], clients: u16, window: Window) -> Gaps {
     gaps.longest_gap_ms = longest.div_ceil(MS);
     let mut by_client: BTreeMap<u16, Vec<u64>> =
         (0..clients).map(|client| (client, Vec::new())).collect();
-    for write in within {
+    for write in all {
         if let Some(times) = by_client.get_mut(&write.writer) {
             times.push(write.ack);
         }
     }
     let stalls = by_client
         .values()
-        .flat_map(|times| silences(times, window))
+        .flat_map(|times| silences(times, load, window))
         .map(|(from, to)| to - from);
     gaps.longest_stall_ms = stalls.max().unwrap_or(0).div_ceil(MS);
     gaps
@@ -124,11 +133,12 @@ pub fn series(writes: &[Acknowledged], until: u64) -> Vec<Bucket> {
     buckets
 }
 
-/// Returns the intervals into which the sorted `times` divide the window.
-fn silences(times: &[u64], window: Window) -> Vec<(u64, u64)> {
-    let ends = times.iter().copied().chain([window.to.max(window.from)]);
-    let mut from = window.from;
+/// Divides `load` at the sorted `times`, and returns the intervals that overlap `window`.
+fn silences(times: &[u64], load: Window, window: Window) -> Vec<(u64, u64)> {
+    let ends = times.iter().copied().chain([load.to.max(load.from)]);
+    let mut from = load.from;
     ends.map(|to| (std::mem::replace(&mut from, to), to))
+        .filter(|&(from, to)| window.overlaps(Window { from, to }))
         .collect()
 }
 
@@ -166,6 +176,10 @@ mod tests {
         }
     }
 
+    fn whole(writes: &[Acknowledged], clients: u16, load: Window) -> Gaps {
+        measure(writes, clients, load, load)
+    }
+
     fn window(from_ms: u64, to_ms: u64) -> Window {
         Window {
             from: from_ms * MS,
@@ -179,46 +193,46 @@ mod tests {
             .map(|at| acknowledged(0, at * 10, at * 10 + 5))
             .collect();
         writes.extend([acknowledged(1, 0, 5), acknowledged(1, 10, 900)]);
-        let gaps = measure(&writes, 2, window(0, 1_000));
+        let gaps = whole(&writes, 2, window(0, 1_000));
         assert_eq!(gaps.acknowledged, 102);
         assert_eq!((gaps.longest_gap_ms, gaps.gaps_over_100ms), (10, 0));
         assert_eq!(gaps.longest_stall_ms, 895);
         assert_eq!(gaps.latency.p50_us, 5_000);
         assert_eq!(gaps.latency.max_us, 890_000);
         // Writer 1 is not a write-only client, so its idle time is not a stall.
-        assert_eq!(measure(&writes, 1, window(0, 1_000)).longest_stall_ms, 10);
+        assert_eq!(whole(&writes, 1, window(0, 1_000)).longest_stall_ms, 10);
         // A client without a successful write stalls for the entire window.
-        assert_eq!(
-            measure(&writes, 3, window(0, 1_000)).longest_stall_ms,
-            1_000
-        );
+        assert_eq!(whole(&writes, 3, window(0, 1_000)).longest_stall_ms, 1_000);
     }
 
     #[test]
-    fn gaps_are_clipped_to_the_window() {
+    fn gaps_that_cross_an_edge_of_the_window_count_in_full() {
         let writes = [
             acknowledged(0, 90, 95),
             acknowledged(0, 250, 260),
             acknowledged(0, 300, 310),
             acknowledged(0, 700, 710),
         ];
-        let gaps = measure(&writes, 1, window(100, 600));
+        let gaps = measure(&writes, 1, window(0, 5_000), window(100, 600));
         assert_eq!(gaps.acknowledged, 2);
-        assert_eq!((gaps.longest_gap_ms, gaps.longest_gap_at_ms), (290, 310));
+        assert_eq!((gaps.longest_gap_ms, gaps.longest_gap_at_ms), (400, 310));
         assert_eq!(gaps.gaps_over_100ms, 2);
-        assert_eq!(gaps.gaps_over_100ms_total_ms, 160 + 290);
-        assert_eq!(measure(&[], 1, window(0, 50)).longest_gap_ms, 50);
+        assert_eq!(gaps.gaps_over_100ms_total_ms, 165 + 400);
+        let never_resumed = measure(&writes, 1, window(0, 5_000), window(800, 900));
+        assert_eq!(never_resumed.longest_gap_ms, 4_290);
+        assert_eq!(whole(&[], 1, window(0, 50)).longest_gap_ms, 50);
         let exactly = [acknowledged(0, 0, 100)];
-        assert_eq!(measure(&exactly, 1, window(0, 200)).gaps_over_100ms, 0);
+        assert_eq!(whole(&exactly, 1, window(0, 200)).gaps_over_100ms, 0);
     }
 
     #[test]
-    fn a_stall_that_starts_before_the_window_is_clipped() {
+    fn a_stall_that_starts_before_the_window_counts_in_full() {
         // A write sent at 950 ms times out at 1,950 ms, and the next write succeeds.
         let writes = [acknowledged(0, 940, 950), acknowledged(0, 1_960, 1_970)];
-        let stall = |from| measure(&writes, 1, window(from, 2_000)).longest_stall_ms;
-        assert_eq!(stall(1_000), 970);
-        assert_eq!(stall(0), 1_020);
+        let stall =
+            |from| measure(&writes, 1, window(0, 2_000), window(from, 2_000)).longest_stall_ms;
+        assert_eq!(stall(1_000), 1_020);
+        assert_eq!(stall(1_980), 30);
     }
 
     #[test]

@@ -43,7 +43,7 @@ pub struct Reading {
 impl Reading {
     /// Returns the only group, if this reading suffices to show that the members have the same data.
     pub fn agreement(&self) -> Option<Groups> {
-        let covers_all = matches!(self.hashes, Hashes::Equal { revision, .. } if revision >= self.cluster.revision());
+        let covers_all = matches!(self.hashes, Hashes::Equal { revision } if revision >= self.cluster.revision());
         self.by_hash().filter(|_| covers_all)
     }
 
@@ -60,8 +60,8 @@ impl Reading {
             .cluster
             .answers()
             .map(|(name, status)| match &self.hashes {
-                Hashes::Equal { hash, .. } => Some((status.id, *hash)),
-                Hashes::Different { hashes, .. } => Some((status.id, *hashes.get(name)?)),
+                Hashes::Equal { .. } => Some((status.id, None)),
+                Hashes::Different { hashes, .. } => Some((status.id, Some(hashes.get(name)?))),
                 Hashes::Unknown(_) => None,
             });
         hashes.collect::<Option<_>>().map(group)
@@ -138,7 +138,7 @@ mod tests {
                 },
             )
         };
-        let equal = |revision| reading(revision, 20, Hashes::Equal { revision, hash: 1 });
+        let equal = |revision| reading(revision, 20, Hashes::Equal { revision });
         let unknown =
             |revision, applied| reading(revision, applied, Hashes::Unknown(String::new()));
         for (earlier, later, expected) in [

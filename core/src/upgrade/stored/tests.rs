@@ -149,6 +149,7 @@ fn records() -> impl Strategy<Value = Record> {
                     last: None,
                 },
                 begun: None,
+                startup: Startup::default(),
                 members,
                 waiting,
                 halt,

@@ -87,6 +87,7 @@ pub(super) fn is_progress(why: &WaitReason) -> bool {
     match why {
         WaitReason::SnapshotTaking(_)
         | WaitReason::SnapshotVerifying(_)
+        | WaitReason::Comparing(_)
         | WaitReason::Preparing(_)
         | WaitReason::GoingDown { .. }
         | WaitReason::NotStarted { .. }

@@ -44,6 +44,7 @@ fn wait_reason(why: &WaitReason) -> String {
         | WaitReason::SnapshotBackoff { .. }
         | WaitReason::GoingDown { .. }
         | WaitReason::NotStarted { .. }
+        | WaitReason::Comparing(_)
         | WaitReason::NotComparable(_)
         | WaitReason::MembershipUnknown(_)
         | WaitReason::MembershipDiffers { .. }

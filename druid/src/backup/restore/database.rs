@@ -54,7 +54,7 @@ pub(crate) enum RestoreError {
 
 impl RestoreError {
     /// Wraps a failure to write the new database.
-    pub(super) fn output(source: io::Error) -> Self {
+    pub(crate) fn output(source: io::Error) -> Self {
         let path = "the new database".into();
         Self::Disk { path, source }
     }

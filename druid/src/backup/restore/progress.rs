@@ -6,7 +6,6 @@ use druid_core::backup::names::Key;
 use druid_core::etcd::bolt::ReadAt;
 
 use crate::backup::meter::Meter;
-use crate::files::read_at::FileAt;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Progress<'a> {
@@ -57,7 +56,10 @@ impl Observer for Meter {
 
 /// A file whose reads advance the current stage. It measures the database walks of `druid_core`.
 #[derive(Clone, Copy)]
-pub(super) struct ObservedFile<'a>(pub(super) &'a FileAt, pub(super) &'a dyn Observer);
+pub(super) struct ObservedFile<'a>(
+    pub(super) &'a dyn ReadAt<Error = io::Error>,
+    pub(super) &'a dyn Observer,
+);
 
 impl ReadAt for ObservedFile<'_> {
     type Error = io::Error;

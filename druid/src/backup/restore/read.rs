@@ -30,6 +30,8 @@ use crate::backup::store::location::Location;
 use crate::backup::store::read::{ObjectReader, store_error};
 use crate::backup::store::{Store, StoreError};
 use crate::files::read_at::FileAt;
+use crate::files::scratch::Scratch;
+use crate::files::writeback;
 
 /// Bytes decompressed at a time. The first piece is large enough for [`Extent`].
 pub(super) const PIECE: usize = 2 * Extent::HEAD;
@@ -58,7 +60,7 @@ pub(crate) enum ReadError {
 #[derive(Debug)]
 pub(crate) struct Base {
     /// An unnamed file with the database and its checksum.
-    pub(crate) file: FileAt,
+    pub(crate) file: FileAt<Scratch>,
     pub(crate) summary: snapshot_file::SnapshotSummary,
     /// The revision that the database actually contains.
     pub(crate) holds: Revision,
@@ -149,7 +151,7 @@ pub(crate) fn base(
 
 /// A full snapshot on local disk, of which only the checksum is verified.
 pub(super) struct Downloaded {
-    spool: File,
+    spool: Scratch,
     digested: Digested,
 }
 
@@ -161,9 +163,21 @@ pub(super) fn download(
     directory: &Path,
     progress: &dyn Observer,
 ) -> Result<Downloaded, ReadError> {
+    let spool = Scratch::new(directory).map_err(ReadError::Spool)?;
+    let write = || decompress(runtime, store, object, spool.file(), progress);
+    let digested = writeback::during(spool.file(), write, ReadError::Spool)?;
+    Ok(Downloaded { spool, digested })
+}
+
+fn decompress(
+    runtime: &Handle,
+    store: &Arc<dyn Store>,
+    object: &Object,
+    mut spool: &File,
+    progress: &dyn Observer,
+) -> Result<Digested, ReadError> {
     let (codec, packed) = open(runtime, store, object)?;
     let mut unpacked = unpack(codec, packed, LIMIT);
-    let mut spool = tempfile::tempfile_in(directory).map_err(ReadError::Spool)?;
     let damaged = |it: SnapshotDamage| ReadError::Damaged(it.to_string());
     let hasher = Hasher::start().map_err(ReadError::Spool)?;
     let (mut extent, mut bytes, mut reported) = (None, 0, 0);
@@ -186,8 +200,7 @@ pub(super) fn download(
         reported = unpacked.taken();
     }
     let trailer = hasher.finish().map_err(ReadError::Spool)?;
-    let digested = trailer.finish().map_err(damaged)?;
-    Ok(Downloaded { spool, digested })
+    trailer.finish().map_err(damaged)
 }
 
 /// Returns the hexadecimal SHA-256 of an object's stored bytes.

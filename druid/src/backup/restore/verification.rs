@@ -26,11 +26,13 @@ use super::progress::{Observer, Progress};
 use super::source::Source;
 use crate::backup::meter::{Channel, Meter};
 use crate::backup::store::location::Location;
+use crate::etcd::compare::{hash_at, hash_timeout};
 use crate::etcd::{Client, Error, Keys, Kind, RangeOptions};
 use crate::files::read_at::FileAt;
+use crate::files::scratch::Scratch;
+use crate::files::writeback;
 
 const REVISION_TIMEOUT: Duration = Duration::from_secs(10);
-/// HashKV reads the entire database.
 const READ_TIMEOUT: Duration = Duration::from_mins(5);
 /// The interval between checks of the free space. A restore writes a few megabytes in this time.
 const CHECK_INTERVAL: Duration = Duration::from_millis(10);
@@ -164,11 +166,11 @@ impl Run<'_> {
         Err(Stop(Verdict::NotRestorable, why))
     }
 
-    fn restore(&mut self) -> Result<FileAt, Stop> {
+    fn restore(&mut self) -> Result<FileAt<Scratch>, Stop> {
         let scratch = &self.test.scratch;
         let of_disk = |error| Stop::unavailable(format!("{}: {error}", scratch.display()));
-        let file = tempfile::tempfile_in(scratch).map_err(of_disk)?;
-        let replayed = self.replay(&file)?;
+        let file = Scratch::new(scratch).map_err(of_disk)?;
+        let replayed = writeback::during(file.file(), || self.replay(file.file()), of_disk)?;
         self.details.full_snapshot = Some(replayed.chain.base.key.name.to_string());
         self.details.delta_snapshots = replayed.chain.deltas.len().try_into().ok();
         // Garbage collection will delete the older snapshots that stood in for a corrupt one.
@@ -222,7 +224,7 @@ impl Run<'_> {
             let read = self
                 .test
                 .etcd
-                .range(Keys::Range(&from, &[0]), options, READ_TIMEOUT);
+                .scan(Keys::Range(&from, &[0]), options, READ_TIMEOUT);
             let page = match self.runtime.block_on(read) {
                 Err(error) if is_compacted(&error) => return Err(Stop::compacted(revision)),
                 page => page.map_err(Stop::unavailable)?,
@@ -314,27 +316,15 @@ async fn member_hash(etcd: &Client, revision: Revision) -> Result<Option<Hash>, 
         );
         return Err(Stop(Verdict::Mismatch, why));
     }
-    // For a revision at which it has compacted, etcd 3.5 and later return a cached hash that includes the removed
-    // history. Revision 0 makes an idle member compute the hash.
-    let mut latest = None;
-    if present == revision.get() {
-        let hash = etcd
-            .hash_kv(0, READ_TIMEOUT)
-            .await
-            .map_err(Stop::unavailable)?;
-        latest = (hash.revision == present).then_some(hash);
+    let status = etcd
+        .status(REVISION_TIMEOUT)
+        .await
+        .map_err(Stop::unavailable)?;
+    let timeout = hash_timeout(status.db_size);
+    match hash_at(etcd, revision.get(), present == revision.get(), timeout).await {
+        Err(error) if is_compacted(&error) => Ok(None),
+        hash => hash.map(Some).map_err(Stop::unavailable),
     }
-    let hash = match latest {
-        Some(hash) => hash,
-        None => match etcd.hash_kv(revision.get(), READ_TIMEOUT).await {
-            Err(error) if is_compacted(&error) => return Ok(None),
-            hash => hash.map_err(Stop::unavailable)?,
-        },
-    };
-    Ok(Some(Hash {
-        hash: hash.hash,
-        compact_revision: hash.compact_revision,
-    }))
 }
 
 fn is_compacted(error: &Error) -> bool {

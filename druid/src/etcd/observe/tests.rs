@@ -9,6 +9,7 @@ use nix::sys::signal::Signal;
 
 use super::*;
 
+use crate::etcd::compare::hashes;
 use crate::etcd::transport::Reply;
 use test_support::etcd::{Cluster, Release};
 
@@ -39,25 +40,20 @@ async fn equal_data_has_equal_hashes_across_versions_and_compactions() {
     members[0].1.compact(head, true, D).await.unwrap();
 
     let seen = etcd(&members, D).await;
-    let at_the_compaction = hashes(&members, &seen, D).await;
+    let at_the_compaction = hashes(&members, &seen, None, &drop).await;
     assert!(
-        matches!(at_the_compaction, Hashes::Equal { revision, .. } if revision == head),
+        matches!(at_the_compaction, Hashes::Equal { revision } if revision == head),
         "{at_the_compaction:?}"
     );
 
     for (name, _) in &members {
-        let deep_reads = member(name, &members, D).await;
-        let DeepReads::Member {
-            name: looked_at,
-            write,
-            hashes,
-        } = deep_reads
-        else {
-            panic!("{deep_reads:?}");
-        };
-        assert_eq!((&looked_at, write), (name, Answered::Known(())));
+        assert_eq!(
+            write_through(name, &members, &seen, D).await,
+            Answered::Known(())
+        );
+        let hashes = hashes(&members, &seen, Some(name), &drop).await;
         assert!(
-            matches!(hashes, Hashes::Equal { revision, .. } if revision > head),
+            matches!(hashes, Hashes::Equal { revision } if revision > head),
             "{hashes:?}"
         );
     }
@@ -99,12 +95,18 @@ async fn hung_member_times_out_without_hiding_the_others() {
     assert!(matches!(&seen.etcd.membership, Answered::Known(listed) if listed.len() == 3));
 
     let started = Instant::now();
-    let deep = deep(&members, &seen, D, true).await;
+    let hashes = hashes(&members, &seen.etcd, None, &drop).await;
+    let deep = deep(&members, &seen, hashes, D, true).await;
     assert!(started.elapsed() < D * 2, "{:?}", started.elapsed());
     assert!(matches!(deep.hashes, Hashes::Unknown(why) if why.contains(&members[hung].0.0)));
     assert_eq!(deep.write, Some(Answered::Known(())));
     assert_eq!(deep.downgrade.len(), 2);
-    assert!(deep.terms.0 > 0 && deep.terms.0 == deep.terms.1);
+    assert!(
+        matches!(deep.terms, Answered::Known((before, after)) if before > 0 && before == after)
+    );
+    let silent = [(leader, members[hung].1.clone())];
+    let terms = terms(&silent, &seen.etcd, D / 10).await;
+    assert!(matches!(terms, Answered::Unknown(_)), "{terms:?}");
 
     let other = (0..3).find(|i| *i != hung).unwrap();
     cluster.nodes[other].signal(Signal::SIGSTOP);
@@ -143,7 +145,8 @@ async fn busy_cluster_is_comparable_and_not_reported_as_lagging() {
     for _ in 0..20 {
         let seen = survey(&members, deadline).await;
         let before = seen.etcd.revision();
-        let deep = deep(&members, &seen, deadline, false).await;
+        let hashes = hashes(&members, &seen.etcd, None, &drop).await;
+        let deep = deep(&members, &seen, hashes, deadline, false).await;
         let found = evaluate(&ask, &seen.etcd, &deep);
         assert_eq!(found.verdict(), PreflightVerdict::Allowed, "{found:?}");
         let after = etcd(&members, deadline).await.revision();
@@ -154,38 +157,6 @@ async fn busy_cluster_is_comparable_and_not_reported_as_lagging() {
         }
     }
     panic!("it was busy only {busy} times");
-}
-
-#[test]
-fn read_timeout_grows_with_the_data_size() {
-    let seen = |db_size| {
-        let status = Status {
-            id: MemberId(1),
-            version: Version::new(3, 4, 34),
-            cluster_version: None,
-            leader: MemberId(1),
-            term: 1,
-            raft_index: 1,
-            raft_applied_index: 1,
-            revision: 1,
-            db_size,
-            db_size_in_use: 1,
-            quota: None,
-            storage_version: None,
-            downgrade: None,
-            learner: false,
-            ready: Ok(()),
-            errors: Vec::new(),
-        };
-        ClusterState {
-            members: [("m1".into(), Answer::Status(status))].into(),
-            membership: Answered::Known(Vec::new()),
-            alarms: Answered::Known(Vec::new()),
-        }
-    };
-    assert_eq!(reading(&seen(1 << 20)), Duration::ZERO);
-    let large = reading(&seen(8 << 30));
-    assert!(large >= Duration::from_mins(2), "{large:?}");
 }
 
 /// A member that answers every call with this status.

@@ -4,7 +4,6 @@ use druid_core::api;
 use druid_core::etcd::cluster::{ForcedSnapshots, Listed};
 use druid_core::operator::etcds::image_check::Verdict;
 use druid_core::operator::etcds::in_place::Patchability;
-use druid_core::operator::etcds::scale_in::ScaleInBlocker;
 use druid_core::operator::etcds::{Conflicts, RevisionHistory};
 use druid_core::upgrade::{DesiredState, Needs, Record, Step, UpgradeSummary};
 use jiff::Timestamp;
@@ -12,6 +11,7 @@ use std::collections::BTreeMap;
 
 use super::members::Clients;
 use super::write_gap::WriteGap;
+use crate::upgrade::checks::Checks;
 
 /// Losing this cache is always safe. Every Etcd has one, so large fields that are usually absent are boxed.
 #[derive(Debug, Default)]
@@ -49,8 +49,7 @@ pub(super) struct ReconcileCache {
     /// the cluster is hibernated or has no StatefulSet.
     pub(super) has_leaving_members: bool,
     pub(super) is_local_store_reported: bool,
-    /// When the hash comparison of a scale-in may be repeated, and the blocker that it found.
-    pub(super) hash_blocker: Option<(Timestamp, ScaleInBlocker)>,
+    pub(super) checks: Checks,
     /// The last refusal that required reading all data.
     pub(super) refused: Option<Box<Refused>>,
 }

@@ -1,7 +1,10 @@
 //! Takes a full snapshot before a cluster hibernates.
 
 use druid_core::etcd::cluster::SnapshotWork;
-use druid_core::operator::etcds::{EffectiveSpec, ready, snapshot_task, snapshot_work, task_name};
+use druid_core::etcd::size::{ASSUMED_BYTES, read_allowance};
+use druid_core::operator::etcds::{
+    EffectiveSpec, ready, snapshot_task, snapshot_timeout, snapshot_work, task_name,
+};
 
 use super::Context;
 use super::cluster_objects::ClusterObjects;
@@ -27,7 +30,9 @@ pub(super) async fn await_snapshot(
     let why = match snapshot_work(found.as_ref(), &identity.uid).0 {
         SnapshotWork::Taken => return Ok(None),
         SnapshotWork::Absent => {
-            apis.create_task(&snapshot_task(identity, &name)).await?;
+            let timeout = snapshot_timeout(&desired.spec) + read_allowance(ASSUMED_BYTES);
+            apis.create_task(&snapshot_task(identity, &name, timeout))
+                .await?;
             "is in progress".to_owned()
         }
         SnapshotWork::Failed(why) | SnapshotWork::Rejected(why) => {

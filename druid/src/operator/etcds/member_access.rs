@@ -24,6 +24,7 @@ use kube::api::{ApiResource, DynamicObject};
 
 use super::apis::Apis;
 use super::cluster_objects::{self, ClusterObjects};
+use super::hash_routes::HashRoutes;
 use super::members::{self, Clients};
 use super::network::Network;
 use crate::clock::now;
@@ -102,6 +103,26 @@ impl Cluster {
         self.is_blocked = survey.etcd.answers().next().is_some();
         let reached = self.clients.of(spec, &objects.pods, &certificates);
         Ok((reached.members, survey.etcd))
+    }
+
+    /// Prepares the clients of this Etcd's members for a hash comparison.
+    ///
+    /// # Errors
+    /// Fails if the Etcd or its objects cannot be read.
+    pub(in crate::operator) async fn route_hashes(
+        &self,
+        members: &mut [(MemberName, MemberClient)],
+        seen: &ClusterState,
+    ) -> Result<(), TaskFailure> {
+        let etcd = self.etcd().await?;
+        let (spec, _) = self.objects(&etcd).await?;
+        let routes = HashRoutes::new(
+            &self.apis.client,
+            ops_task::Cluster::of(&etcd).sidecar,
+            &spec,
+        );
+        Box::pin(routes.apply(members, seen)).await;
+        Ok(())
     }
 
     /// Reads each member's pod, PVC and Lease, and queries the members.

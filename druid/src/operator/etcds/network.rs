@@ -4,21 +4,24 @@ use std::time::Duration;
 
 use druid_core::etcd::call::Call;
 use druid_core::etcd::cluster::{
-    Answered, ClusterState, DeepReads, Hashes, PreflightReads, SnapshotWork, Verifier,
+    Answered, ClusterState, Hashes, PreflightReads, SnapshotWork, Verifier,
 };
 use druid_core::etcd::member::{MemberId, MemberName};
 use druid_core::etcd::member_files::MemberFiles;
 use druid_core::etcd::version::Minor;
 use druid_core::operator::ops_task::Sidecar;
 use druid_core::upgrade::member_files::Repair;
+use futures_util::FutureExt as _;
 use tokio::sync::watch;
 use tracing::Instrument as _;
 
+use super::hash_routes::HashRoutes;
 use super::sidecar::{self, EtcdSidecars};
-use crate::etcd::Error;
 use crate::etcd::observe::{self, Survey};
 use crate::etcd::transport::call;
+use crate::etcd::{Error, compare};
 use crate::operator::relay::{MemberClient, Timer};
+use crate::upgrade::checks::Reads;
 use crate::upgrade::downgrade_job::set_downgrade_job;
 use crate::upgrade::repair::repair;
 
@@ -54,24 +57,10 @@ impl Network {
 
     /// Queries the status of all members.
     pub(super) async fn survey(&self, members: &Members) -> Survey {
-        if is_relayed(members) {
-            let mut survey = observe::survey(members, DEADLINE).await;
-            observe::confirm_lag(members, &mut survey.etcd, DEADLINE).await;
-            return survey;
-        }
-        match self {
+        match self.over(is_relayed(members)) {
             Self::Real => observe::survey(members, DEADLINE).await,
             #[cfg(test)]
             Self::Simulated(it) => it.survey(members),
-        }
-    }
-
-    /// Performs the expensive reads of a preflight.
-    pub(super) async fn deep(&self, members: &Members, survey: &Survey) -> PreflightReads {
-        match self.over(is_relayed(members)) {
-            Self::Real => observe::deep(members, survey, DEADLINE, false).await,
-            #[cfg(test)]
-            Self::Simulated(it) => it.deep(members),
         }
     }
 
@@ -81,24 +70,6 @@ impl Network {
             Self::Real => observe::write_probe(members, seen, DEADLINE).await,
             #[cfg(test)]
             Self::Simulated(it) => it.write_probe(),
-        }
-    }
-
-    /// Compares the members' data by hash.
-    pub(super) async fn hashes(&self, members: &Members, seen: &ClusterState) -> Hashes {
-        match self.over(is_relayed(members)) {
-            Self::Real => observe::hashes(members, seen, DEADLINE).await,
-            #[cfg(test)]
-            Self::Simulated(_) => super::simulation::Members::hashes(),
-        }
-    }
-
-    /// Checks that a restarted member accepts writes and has the same data as the others.
-    pub(super) async fn member(&self, name: &MemberName, members: &Members) -> DeepReads {
-        match self.over(is_relayed(members)) {
-            Self::Real => observe::member(name, members, DEADLINE).await,
-            #[cfg(test)]
-            Self::Simulated(_) => super::simulation::Members::member(name),
         }
     }
 
@@ -197,6 +168,7 @@ impl Network {
         client: &kube::Client,
         sidecars: Sidecar,
         snapshot: druid_core::api::TaskSnapshot,
+        timeout: Duration,
     ) -> watch::Receiver<SnapshotWork> {
         match self {
             Self::Real => {}
@@ -206,7 +178,7 @@ impl Network {
         let (sender, receiver) = watch::channel(SnapshotWork::Verifying);
         let client = client.clone();
         let verification = async move {
-            let work = sidecar::verify(&client, &sidecars, &snapshot);
+            let work = sidecar::verify(&client, &sidecars, &snapshot, timeout);
             tokio::select! {
                 work = work => drop(sender.send_replace(work)),
                 () = sender.closed() => {}
@@ -214,5 +186,66 @@ impl Network {
         };
         tokio::spawn(verification.in_current_span());
         receiver
+    }
+}
+
+/// The reads of one observation of an Etcd.
+pub(super) struct PodReads<'a> {
+    pub(super) network: &'a Network,
+    pub(super) members: &'a Members,
+    pub(super) survey: &'a Survey,
+    pub(super) routes: HashRoutes,
+}
+
+impl PodReads<'_> {
+    fn network(&self) -> &Network {
+        self.network.over(is_relayed(self.members))
+    }
+}
+
+impl Reads for PodReads<'_> {
+    fn seen(&self) -> &ClusterState {
+        &self.survey.etcd
+    }
+
+    async fn preflight(&self, hashes: Hashes) -> PreflightReads {
+        match self.network() {
+            Network::Real => {
+                observe::deep(self.members, self.survey, hashes, DEADLINE, false).await
+            }
+            #[cfg(test)]
+            Network::Simulated(it) => it.deep(self.members, hashes),
+        }
+    }
+
+    async fn write_through(&self, member: &MemberName) -> Answered<()> {
+        match self.network() {
+            Network::Real => {
+                observe::write_through(member, self.members, self.seen(), DEADLINE).await
+            }
+            #[cfg(test)]
+            Network::Simulated(_) => Answered::Known(()),
+        }
+    }
+
+    fn compare(
+        &self,
+        restarted: Option<MemberName>,
+        progress: impl Fn(String) + Send + Sync + 'static,
+    ) -> impl Future<Output = Hashes> + Send + 'static {
+        let (mut members, seen, routes) = (
+            self.members.to_vec(),
+            self.seen().clone(),
+            self.routes.clone(),
+        );
+        match self.network() {
+            Network::Real => async move {
+                routes.apply(&mut members, &seen).await;
+                compare::hashes(&members, &seen, restarted.as_ref(), &progress).await
+            }
+            .boxed(),
+            #[cfg(test)]
+            Network::Simulated(_) => async { Hashes::Equal { revision: 1 } }.boxed(),
+        }
     }
 }

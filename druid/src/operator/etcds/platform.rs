@@ -1,27 +1,32 @@
 //! Implements the upgrade engine's [`Platform`] for Kubernetes pods.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use druid_core::etcd::cluster::{
-    Answer, Answered, ClusterState, DeepReads, ImageCheck, Observation, SnapshotWork, Verifier,
+    Answer, Answered, ClusterState, DeepReads, ImageCheck, Observation, Process, SnapshotWork,
+    Verifier,
 };
 use druid_core::etcd::member::MemberName;
 use druid_core::etcd::member_files::MemberFiles;
 use druid_core::etcd::version::Version;
-use druid_core::operator::etcds::{snapshot_task, snapshot_work, task_name};
+use druid_core::operator::etcds::{snapshot_task, snapshot_timeout, snapshot_work, task_name};
 use druid_core::operator::ops_task::Cluster;
 use druid_core::operator::status::operation::Component;
 use druid_core::upgrade::{Act, Decision, Needs, Record, SnapshotTask, member_files, summarize};
 
 use super::cache::UnwrittenRecord;
 use super::children;
+use super::hash_routes::HashRoutes;
+use super::network::PodReads;
 use super::progress::Progress;
 use super::reconcile::{Reconcile, ReconcileError};
 use super::sidecar::EtcdSidecars;
 use crate::clock::now;
-use crate::etcd::observe::Members;
+use crate::etcd::observe::{Members, Survey};
 use crate::operator::leading::Sidecars;
 use crate::operator::relay::MemberClient;
+use crate::upgrade::checks::Subject;
 use crate::upgrade::engine::Platform;
 
 /// The upgrade engine's platform for the duration of one reconcile.
@@ -41,6 +46,9 @@ impl Platform for PodPlatform<'_, '_> {
         needs: &Needs,
     ) -> Result<Observation, ReconcileError> {
         let mut observation = self.reconcile.observation(snapshot, needs).await?;
+        if matches!(observation.deep_reads, DeepReads::Comparing(_)) {
+            self.reconcile.measure_write_gap();
+        }
         observation.images = self.reconcile.image_check(self.target);
         Ok(observation)
     }
@@ -118,32 +126,18 @@ impl Reconcile<'_> {
         self.require_complete_observation()?;
         self.note_revision();
         let members = self.members().members;
-        let network = &self.context.network;
         let survey = self.observed.survey.clone();
-        let deep_reads = match needs {
-            Needs::Nothing => DeepReads::Nothing,
-            Needs::Preflight => {
-                let deep = network.deep(&members, &survey);
-                let (mut deep, verifier) = tokio::join!(Box::pin(deep), Box::pin(self.verifier()));
-                deep.verifier = verifier;
-                deep.files = Box::pin(self.member_files()).await;
-                deep.forced_snapshots = self.wal_preparation().forced_snapshots;
-                DeepReads::Preflight(deep)
-            }
-            Needs::Data => DeepReads::Data(network.hashes(&members, &survey.etcd).await),
-            Needs::Member(name) => network.member(name, &members).await,
-        };
+        let mut deep_reads = Box::pin(self.deep_reads(needs, &members, &survey)).await;
+        if let DeepReads::Preflight(deep) = &mut deep_reads {
+            deep.verifier = Box::pin(self.verifier()).await;
+            deep.files = Box::pin(self.member_files()).await;
+            deep.forced_snapshots = self.wal_preparation().forced_snapshots;
+        }
         self.require_complete_observation()?;
         let work = self.snapshot_work(snapshot).await?;
         Ok(Observation {
             template: self.template.clone(),
-            processes: self.observed.objects.processes(
-                &self.desired.spec,
-                &survey.etcd,
-                &self.revisions,
-                &self.template,
-                self.context.limits.exits,
-            ),
+            processes: self.processes(),
             etcd: survey.etcd,
             snapshot_name: snapshot.to_owned(),
             snapshot: work,
@@ -151,6 +145,40 @@ impl Reconcile<'_> {
             images: ImageCheck::NoObjection,
             deep_reads,
         })
+    }
+
+    fn processes(&self) -> BTreeMap<MemberName, Process> {
+        self.observed.objects.processes(
+            &self.desired.spec,
+            &self.observed.survey.etcd,
+            &self.revisions,
+            &self.template,
+            self.context.limits.exits,
+        )
+    }
+
+    /// The engine and a scale-in share one comparison, so they never hash at the same time.
+    pub(super) async fn deep_reads(
+        &mut self,
+        needs: &Needs,
+        members: &Members<MemberClient>,
+        survey: &Survey,
+    ) -> DeepReads {
+        let sidecar = Cluster::of(&self.desired.etcd).sidecar;
+        let reads = PodReads {
+            network: &self.context.network,
+            members,
+            survey,
+            routes: HashRoutes::new(&self.context.apis.client, sidecar, &self.desired.spec),
+        };
+        let attempt = self.current_record().map_or(0, |it| it.attempt);
+        let subject = Subject::new(attempt, &self.processes());
+        self.cache.checks.read(needs, subject, &reads).await
+    }
+
+    /// Returns the timeout for taking a full snapshot, and for verifying it.
+    pub(super) fn snapshot_timeout(&self) -> Duration {
+        snapshot_timeout(&self.desired.spec) + self.observed.survey.etcd.read_allowance()
     }
 
     /// A lost call makes a healthy member look silent, and the engine would restart or revert that member. The next
@@ -184,10 +212,7 @@ impl Reconcile<'_> {
             progress.refuse(self.key, [self.unapproved_message()]);
             return Ok(());
         }
-        let is_direct = self.cache.clients.relay.is_none();
-        if is_direct && matches!(act, Act::Restart { .. } | Act::MoveLeader { .. }) {
-            self.measure_write_gap();
-        }
+        self.measure_write_gap();
         self.write_status(progress).await?;
         // A task stores its start and then reads the record. With the opposite order here, one sees the other.
         if matches!(act, Act::Restart { .. }) && self.is_blocked_by_task(true, progress).await? {
@@ -201,14 +226,16 @@ impl Reconcile<'_> {
         let network = &self.context.network;
         match act {
             Act::TakeSnapshot(name) => {
-                let task = snapshot_task(&self.desired.spec.identity, name);
+                let task =
+                    snapshot_task(&self.desired.spec.identity, name, self.snapshot_timeout());
                 self.context.apis.create_task(&task).await?;
             }
             Act::VerifySnapshot(name) => {
                 if let Some(snapshot) = self.observed.snapshot.clone() {
                     let sidecar = Cluster::of(&self.desired.etcd).sidecar;
                     let client = &self.context.apis.client;
-                    let receiver = network.verify(client, sidecar, snapshot);
+                    let receiver =
+                        network.verify(client, sidecar, snapshot, self.snapshot_timeout());
                     self.cache.verified = Some((name.clone(), receiver));
                 }
             }

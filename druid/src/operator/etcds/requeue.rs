@@ -20,6 +20,7 @@ use super::scale_out::scaling_reason;
 use crate::clock::now;
 use crate::operator::object_key::ObjectKey;
 use crate::operator::workqueue::Next;
+use crate::upgrade::checks::Checks;
 
 /// How long an unsettled Etcd is polled frequently after its readiness has changed.
 const RECENT_CHANGE: SignedDuration = SignedDuration::from_mins(1);
@@ -146,7 +147,11 @@ impl Reconcile<'_> {
             .as_ref()
             .map_or(pace != Pace::Often, |it| !is_progressing(it, false))
         {
-            self.cache.write_gap = None;
+            // An outage stops the upgrade, and is measured to its end.
+            let is_unfinished = progress.step.as_ref().is_some_and(|it| *it != Step::Done);
+            self.cache
+                .write_gap
+                .take_if(|it| !(is_unfinished && it.is_open()));
         }
         let is_rolling = progress.step.is_some() && matches!(pace, Pace::Soon | Pace::Often);
         if !is_rolling {
@@ -155,6 +160,7 @@ impl Reconcile<'_> {
         let idle = pace == Pace::Idle && !matches!(writing, StatusWrite::At(_));
         if idle {
             self.cache.image_checks.clear();
+            self.cache.checks = Checks::default();
         }
         self.cache.idle = idle.then(|| Idle {
             leases: self.desired.spec.members().collect(),

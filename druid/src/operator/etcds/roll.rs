@@ -8,6 +8,7 @@ use druid_core::etcd::member_template::MemberTemplate;
 use druid_core::etcd::version::{Direction, Version};
 use druid_core::operator::etcds::{
     Pace, ReadinessUpdate, RollInputs, RollPlan, UpgradeProgress, is_progressing, stranded,
+    with_snapshot_timeout,
 };
 use druid_core::operator::ops_task::{recovering, task_operating_on_members};
 use druid_core::operator::rollout::{Permit, Turn};
@@ -87,6 +88,7 @@ impl Reconcile<'_> {
         };
         if limited
             && self.desired.spec.replicas > 1
+            && self.cache.clients.relay.is_none()
             && self.cache.write_gap.is_none()
             && is_upgrade()
         {
@@ -97,7 +99,11 @@ impl Reconcile<'_> {
                 .as_ref()
                 .and_then(|it| it.upgrade.as_ref());
             let in_progress = upgrade.filter(|it| {
-                it.finished_at.is_none() && it.record.as_ref().is_some_and(|it| it.touched)
+                it.finished_at.is_none()
+                    && it
+                        .record
+                        .as_ref()
+                        .is_some_and(|it| it.touched || it.snapshot.tries > 0)
             });
             let so_far = in_progress
                 .and_then(|it| it.longest_write_gap_milliseconds)
@@ -108,6 +114,7 @@ impl Reconcile<'_> {
 
     /// Builds the engine's desired state.
     fn desired_state(&self, version: Version, pause_after: Option<usize>) -> DesiredState {
+        let limits = with_snapshot_timeout(self.context.limits, &self.desired.spec);
         DesiredState {
             target: MemberTemplate {
                 version,
@@ -120,7 +127,7 @@ impl Reconcile<'_> {
                 hold_last: self.desired.spec.upgrade.hold_last,
             },
             acknowledged: self.acknowledged(),
-            limits: self.desired.spec.upgrade.limits(self.context.limits),
+            limits: self.desired.spec.upgrade.limits(limits),
         }
     }
 

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow::{self, Break, Continue};
 
 use druid_core::api::{self, MAX_MEMBERS};
-use druid_core::etcd::cluster::{Answer, Answered, DeepReads, Listed, Observation};
+use druid_core::etcd::cluster::{Answer, Answered, Listed, Observation};
 use druid_core::etcd::member::{MemberId, MemberName};
 use druid_core::operator::etcds::scale_in::{
     RequiredHealth, RunningTask, ScaleInBlocker, ScaleInInputs, Step, decide,
@@ -24,8 +24,7 @@ use kube::api::ApiResource;
 use super::progress::Progress;
 use super::reconcile::{Reconcile, ReconcileError};
 use super::scale_out::scaling_reason;
-use crate::clock::now;
-use crate::etcd::observe::Members;
+use crate::etcd::observe::{Members, Survey};
 use crate::operator::relay::MemberClient;
 use crate::operator::workqueue::Next;
 
@@ -85,7 +84,8 @@ impl Reconcile<'_> {
             Step::Wait(why) => progress.scale_in = waits(Some(why)),
             Step::TakeSnapshot => {
                 let name = self.snapshot_name();
-                let task = snapshot_task(&self.desired.spec.identity, &name);
+                let task =
+                    snapshot_task(&self.desired.spec.identity, &name, self.snapshot_timeout());
                 self.context.apis.create_task(&task).await?;
                 progress.scale_in = waits(Some(ScaleInBlocker::SnapshotTaking(name)));
             }
@@ -192,26 +192,18 @@ impl Reconcile<'_> {
         if next(&seen) != Step::Compare {
             return Ok((next(&seen), clients));
         }
-        if let Some((until, why)) = &self.cache.hash_blocker
-            && now() < *until
-        {
-            return Ok((Step::Wait(why.clone()), clients));
-        }
         let listed = member_ids(&seen);
         let is_listed = |name: &MemberName| {
             let status = seen.etcd.members.get(name).and_then(Answer::status);
             status.is_some_and(|it| listed.contains(&it.id))
         };
         clients.retain(|(name, _)| is_listed(name));
-        let hashes = self.context.network.hashes(&clients, &seen.etcd).await;
-        seen.deep_reads = DeepReads::Data(hashes);
-        let step = next(&seen);
-        self.cache.hash_blocker = if let Step::Wait(why) = &step {
-            why.pace().after().map(|it| (now() + it, why.clone()))
-        } else {
-            None
+        let survey = Survey {
+            etcd: seen.etcd.clone(),
+            listed: Vec::new(),
         };
-        Ok((step, clients))
+        seen.deep_reads = Box::pin(self.deep_reads(&Needs::Data, &clients, &survey)).await;
+        Ok((next(&seen), clients))
     }
 
     /// Returns the running recovery or replacement. A recovery of a source in another namespace shows only in the

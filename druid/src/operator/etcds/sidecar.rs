@@ -17,9 +17,6 @@ use tokio::time::Instant;
 
 use crate::operator::leading::{self, Sidecars};
 
-/// Verifying the largest snapshots takes minutes.
-const VERIFY_TIMEOUT: Duration = Duration::from_mins(15);
-
 /// The retry interval while the sidecar is verifying another snapshot.
 const BUSY_RETRY_INTERVAL: Duration = Duration::from_secs(10);
 /// The timeout of cheap requests.
@@ -142,6 +139,7 @@ pub(super) async fn verify(
     client: &Client,
     sidecar: &Sidecar,
     snapshot: &TaskSnapshot,
+    timeout: Duration,
 ) -> SnapshotWork {
     match read(
         client,
@@ -149,6 +147,7 @@ pub(super) async fn verify(
         sidecar,
         &snapshot.name,
         BUSY_RETRY_INTERVAL,
+        timeout,
     )
     .await
     {
@@ -203,7 +202,7 @@ impl VerifyError {
     }
 }
 
-/// Requests the verification with the retry limits of a snapshot task, all within [`VERIFY_TIMEOUT`]. Each attempt
+/// Requests the verification with the retry limits of a snapshot task, all within `timeout`. Each attempt
 /// finds the leader again. A busy sidecar is polled every `busy`, which does not count as a failure.
 async fn read(
     client: &Client,
@@ -211,11 +210,12 @@ async fn read(
     sidecar: &Sidecar,
     name: &str,
     busy: Duration,
+    timeout: Duration,
 ) -> Result<Verification, VerifyError> {
     let limits = Limits::default();
     let (began, mut failed) = (Instant::now(), 0);
     loop {
-        let left = VERIFY_TIMEOUT.saturating_sub(began.elapsed());
+        let left = timeout.saturating_sub(began.elapsed());
         let why = match read_once(client, sidecars, sidecar, name, left).await {
             Ok(read) => return Ok(read),
             Err(why) => why,
@@ -227,7 +227,7 @@ async fn read(
             let again = limits.again(failed, 0).filter(|_| why.is_transient());
             again.map(SignedDuration::unsigned_abs)
         };
-        let wait = wait.filter(|it| began.elapsed() + *it < VERIFY_TIMEOUT);
+        let wait = wait.filter(|it| began.elapsed() + *it < timeout);
         let Some(wait) = wait else { return Err(why) };
         tracing::info!(%why, name, "snapshot verification failed; retrying");
         tokio::time::sleep(wait).await;
@@ -290,7 +290,15 @@ mod tests {
         does.push(SnapshotBehavior::Says(200, read_again));
         let scripted = Scripted::new(&does).await;
         let sidecars = Sidecars::Loopback(Ports::one("n", "e", scripted.port));
-        let read = read(&client, &sidecars, &sidecar, "Full-1", Duration::ZERO).await;
+        let read = read(
+            &client,
+            &sidecars,
+            &sidecar,
+            "Full-1",
+            Duration::ZERO,
+            Duration::from_mins(1),
+        )
+        .await;
         let revision = read
             .map(|it| it.last_revision)
             .map_err(|why| why.to_string());

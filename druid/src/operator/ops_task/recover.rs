@@ -21,7 +21,7 @@ use super::api::Apis;
 use super::restore;
 use super::running_tasks::ProgressReporter;
 use crate::clock::now;
-use crate::etcd::observe;
+use crate::etcd::compare;
 use crate::operator::leading::{self, Sidecars};
 use scope::{Observed, Scope};
 
@@ -31,8 +31,6 @@ const FIRST_READ_TIMEOUT: Duration = Duration::from_secs(8);
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const MAX_CONSECUTIVE_FAILURES: u32 = 20;
-/// The timeout of HashKV on one member.
-const HASH_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Runs one attempt, resuming from the state in the member Leases.
 pub(super) async fn attempt(
@@ -187,16 +185,17 @@ impl Work<'_> {
                 }
             }
             RecoveryStep::Compare => {
-                let mut members: Vec<_> = self
-                    .scope
-                    .handles()
-                    .flat_map(|it| &it.found)
-                    .flat_map(|it| it.members.clone())
-                    .collect();
+                let mut members = Vec::new();
+                for handle in self.scope.handles() {
+                    let Some(found) = &handle.found else { continue };
+                    let mut own = found.members.clone();
+                    handle.cluster.route_hashes(&mut own, cluster.etcd).await?;
+                    members.extend(own);
+                }
                 members.retain(|(name, _)| {
                     cluster.resources.contains_key(name) && !cluster.cannot_join(name)
                 });
-                self.hashes = Some(observe::hashes(&members, cluster.etcd, HASH_TIMEOUT).await);
+                self.hashes = Some(compare::hashes(&members, cluster.etcd, None, &drop).await);
             }
             // The reconcile loop writes the reported result to the status, where a later step reads it.
             RecoveryStep::Record(_) | RecoveryStep::Wait(_) => sleep(POLL_INTERVAL).await,

@@ -6,6 +6,7 @@ use std::time::Duration;
 use druid_core::api::TaskResult;
 use druid_core::etcd::call::Call;
 use druid_core::etcd::cluster::AlarmKind;
+use druid_core::etcd::hashkv::reuse_period;
 use druid_core::etcd::member::MemberName;
 use druid_core::operator::ops_task::replacement::{
     Comparison, ReplacementBlocker, ReplacementInputs, Step, decide,
@@ -16,14 +17,13 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::api::Apis;
 use super::running_tasks::ProgressReporter;
-use crate::etcd::observe;
+use crate::etcd::compare;
 use crate::etcd::transport::call;
 use crate::operator::etcds::{Cluster, ReplacementSurvey};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
-const HASH_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long a comparison of the data stays valid.
+/// The minimum time for which a comparison of the data stays valid.
 const COMPARISON_TTL: Duration = Duration::from_mins(1);
 /// How long a blocker may last before the task is rejected. It outlasts an election.
 const ADMISSION_GRACE: Duration = Duration::from_secs(15);
@@ -69,6 +69,7 @@ struct Work<'a> {
     claim_removal: ClaimRemoval,
     /// The result as it is reported. Decisions use the stored result instead.
     result: TaskResult,
+    /// The last comparison, and when it expires.
     comparison: Option<(Instant, Comparison)>,
     awaited: String,
 }
@@ -108,7 +109,7 @@ impl Work<'_> {
         .await?;
         let mut survey = survey.map_err(|it| self.failure(it))?;
         self.comparison
-            .take_if(|(at, _)| at.elapsed() > COMPARISON_TTL);
+            .take_if(|(until, _)| Instant::now() > *until);
         loop {
             let step = decide(&ReplacementInputs {
                 seen: &survey.seen,
@@ -142,8 +143,13 @@ impl Work<'_> {
             Step::Compare(compared) => {
                 let mut members = survey.members.clone();
                 members.retain(|(name, _)| compared.contains_key(name));
-                let hashes = observe::hashes(&members, &survey.etcd, HASH_TIMEOUT).await;
-                self.comparison = Some((Instant::now(), Comparison::of(compared, hashes)));
+                let routed = self.cluster.route_hashes(&mut members, &survey.etcd);
+                routed.await.map_err(|it| it.to_string())?;
+                let (started, progress) =
+                    (Instant::now(), |it| self.report(format!("{step}: {it}")));
+                let hashes = compare::hashes(&members, &survey.etcd, None, &progress).await;
+                let ttl = reuse_period(&hashes, started.elapsed()).max(COMPARISON_TTL);
+                self.comparison = Some((Instant::now() + ttl, Comparison::of(compared, hashes)));
             }
             // The status may get the first value at any moment, so a later value must not replace it.
             Step::Pin(pinned) => {

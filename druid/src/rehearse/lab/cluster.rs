@@ -14,6 +14,7 @@ use druid_core::etcd::member::MemberName;
 use druid_core::etcd::member_template::MemberTemplate;
 #[cfg(test)]
 use druid_core::etcd::member_template::TemplateHash;
+use druid_core::etcd::size::read_allowance;
 use druid_core::etcd::version::Version;
 use nix::sys::signal::Signal;
 use thiserror::Error;
@@ -178,7 +179,7 @@ pub(crate) struct Lab {
     dir: WorkDir,
 }
 
-/// The timeout for cluster bootstrap.
+/// The timeout for the bootstrap of an empty cluster.
 const FORMING: Duration = Duration::from_secs(30);
 /// The maximum number of port allocation attempts.
 const PORT_TRIES: u32 = 4;
@@ -210,10 +211,7 @@ impl Lab {
                 .map_err(|source| LabError::NoPort { source })?;
             let lab = Self::boot(spec.clone(), &image, held).await?;
             match lab.formed(attempt).await {
-                Ok(()) => {
-                    lab.configure()?;
-                    return Ok(lab);
-                }
+                Ok(()) => return Ok(lab),
                 Err(LabError::PortTaken { .. }) if attempt < PORT_TRIES => {}
                 Err(error) => return Err(error),
             }
@@ -248,20 +246,9 @@ impl Lab {
             spec,
             dir,
         };
-        // Restored members that start together would each wait 7 s per peer in the initial corruption check.
-        let tuning = Tuning {
-            initial_corrupt_check: lab.seeded.is_none() && lab.spec.tuning.initial_corrupt_check,
-            ..lab.spec.tuning.clone()
-        };
         let cluster = initial_cluster(founders.iter().map(|(name, (at, _))| (name, at)));
         for (name, (addresses, held)) in founders {
-            let plan = lab.plan(
-                &name,
-                &addresses,
-                &cluster,
-                InitialClusterState::New,
-                &tuning,
-            )?;
+            let plan = lab.plan(&name, &addresses, &cluster, InitialClusterState::New)?;
             let claims = held.hand_over();
             let supervisor = Supervisor::start(plan, image.clone(), lab.shared.clone());
             let member = Member {
@@ -281,7 +268,6 @@ impl Lab {
         addresses: &Addresses,
         cluster: &str,
         joins: InitialClusterState,
-        tuning: &Tuning,
     ) -> Result<Plan, LabError> {
         let home = self.dir.path().join(&name.0);
         let plan = Plan {
@@ -292,6 +278,7 @@ impl Lab {
             log: home.join("etcd.log"),
             data: home.join("data"),
         };
+        let tuning = &self.spec.tuning;
         let config = Config::new(name, &plan.data, addresses, cluster, joins, tuning);
         // The directory already exists if the member was restored.
         fs::create_dir_all(&home).map_err(|error| unwritable(&home, error))?;
@@ -299,31 +286,9 @@ impl Lab {
         Ok(plan)
     }
 
-    /// Writes the regular configuration for restored members. It takes effect at their next start.
-    fn configure(&self) -> Result<(), LabError> {
-        if self.seeded.is_none() {
-            return Ok(());
-        }
-        let members = self.members.iter().map(|(name, m)| (name, &m.addresses));
-        let cluster = initial_cluster(members.clone());
-        for (name, addresses) in members {
-            let home = self.dir.path().join(&name.0);
-            let (data, tuning) = (home.join("data"), &self.spec.tuning);
-            let config = Config::new(
-                name,
-                &data,
-                addresses,
-                &cluster,
-                InitialClusterState::New,
-                tuning,
-            );
-            write(&config, &home.join("etcd.yaml"))?;
-        }
-        Ok(())
-    }
-
     async fn formed(&self, attempt: u32) -> Result<(), LabError> {
-        let until = Instant::now() + FORMING;
+        let after = FORMING + self.read_allowance();
+        let until = Instant::now() + after;
         loop {
             let mut silent = Vec::new();
             for (name, member) in &self.members {
@@ -337,7 +302,7 @@ impl Lab {
             }
             if Instant::now() >= until {
                 return Err(LabError::NotFormed {
-                    after: FORMING,
+                    after,
                     silent: silent.join(", "),
                 });
             }
@@ -408,6 +373,19 @@ impl Lab {
         self.members.keys().map(of).collect()
     }
 
+    pub(crate) fn database(&self, name: &MemberName) -> PathBuf {
+        self.dir().join(&name.0).join("data/member/snap/db")
+    }
+
+    /// Returns the time to add to a timeout for reading the databases. All of them count, because they share a disk.
+    pub(crate) fn read_allowance(&self) -> Duration {
+        let files = self
+            .members
+            .keys()
+            .flat_map(|it| self.database(it).metadata());
+        read_allowance(files.map(|it| it.len()).sum())
+    }
+
     fn urls(&self, url: impl Fn(&Addresses) -> String) -> BTreeMap<MemberName, String> {
         let url = |(name, member): (&MemberName, &Member)| (name.clone(), url(&member.addresses));
         self.members.iter().map(url).collect()
@@ -422,7 +400,6 @@ impl Lab {
     }
 
     /// Returns all PIDs, including those of stray members.
-    #[cfg_attr(not(test), expect(dead_code, reason = "only tests ask for it so far"))]
     pub(crate) fn pids(&self) -> BTreeMap<MemberName, u32> {
         let strays = lock(&self.strays);
         self.members
@@ -535,14 +512,7 @@ impl Lab {
         } = new;
         let members = self.members.iter().map(|(name, m)| (name, &m.addresses));
         let cluster = initial_cluster(members.chain([(&name, &addresses)]));
-        let tuning = &self.spec.tuning;
-        let plan = self.plan(
-            &name,
-            &addresses,
-            &cluster,
-            InitialClusterState::Existing,
-            tuning,
-        )?;
+        let plan = self.plan(&name, &addresses, &cluster, InitialClusterState::Existing)?;
         let image = lock(&self.shared.template).clone();
         let claims = held.hand_over();
         let supervisor = Supervisor::start(plan, image, self.shared.clone());

@@ -21,8 +21,6 @@ pub(crate) struct Tuning {
     pub(crate) heartbeat: Duration,
     /// The election timeout.
     pub(crate) election: Duration,
-    /// Whether a member compares its data with the others' before it serves.
-    pub(crate) initial_corrupt_check: bool,
 }
 
 impl Default for Tuning {
@@ -32,7 +30,6 @@ impl Default for Tuning {
             quota_backend_bytes: 2 * 1024 * 1024 * 1024,
             heartbeat: Duration::from_millis(100),
             election: Duration::from_secs(1),
-            initial_corrupt_check: true,
         }
     }
 }
@@ -46,13 +43,9 @@ pub(crate) enum InitialClusterState {
     Existing,
 }
 
-/// A configuration file.
+/// A configuration file. As in the operator, the initial corruption check is off: it stalls all peers at each restart.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "kebab-case")]
-#[expect(
-    clippy::struct_excessive_bools,
-    reason = "the file is etcd's, not ours"
-)]
 pub(crate) struct Config<'a> {
     name: &'a str,
     data_dir: &'a Path,
@@ -77,7 +70,6 @@ pub(crate) struct Config<'a> {
     /// Set under both spellings of the key, because the default changed in 3.5 and made databases grow.
     experimental_backend_bbolt_freelist_type: &'static str,
     backend_bbolt_freelist_type: &'static str,
-    experimental_initial_corrupt_check: bool,
 }
 
 impl<'a> Config<'a> {
@@ -113,7 +105,6 @@ impl<'a> Config<'a> {
             next_cluster_version_compatible: true,
             experimental_backend_bbolt_freelist_type: "array",
             backend_bbolt_freelist_type: "array",
-            experimental_initial_corrupt_check: tuning.initial_corrupt_check,
         }
     }
 

@@ -17,11 +17,11 @@ use tokio::runtime::Handle;
 use super::workdir::WorkDir;
 use crate::backup::restore::data_dir::{Options, RestoreDirError, restore};
 use crate::backup::restore::database::{Replayed, RestoreError};
-use crate::backup::restore::progress::Unobserved;
 use crate::backup::restore::source::Source;
 use crate::backup::store::location::Location;
 use crate::clock;
 use crate::etcd::data_dir::{DataDir, DataDirError};
+use crate::rehearse::report::terminal::Ui;
 
 /// The backup to restore from.
 #[derive(Clone, Debug)]
@@ -32,6 +32,7 @@ pub(crate) struct Seed {
     pub(crate) begin: BaseChoice,
     /// Whether data loss is accepted.
     pub(crate) loss: Loss,
+    pub(crate) ui: Arc<Ui>,
 }
 
 /// The result of the initial restore.
@@ -107,7 +108,7 @@ impl Seed {
             .collect();
         let cluster = InitialCluster::parse(&pairs.join(","), token)?;
         let mut first: Option<(DataDir, Seeded)> = None;
-        for (name, url) in founders {
+        for (done, (name, url)) in (1..).zip(founders) {
             let identity = cluster.clone().member(name, url)?;
             let data = DataDir::new(&dir.join(&name.0).join("data"))?;
             match &first {
@@ -117,6 +118,10 @@ impl Seed {
                 }
                 Some((from, _)) => copy(from, &identity, &data)?,
             }
+            let size = first.as_ref().map_or(0, |(_, it)| it.replayed.bytes);
+            let total = founders.len() as u64 * size;
+            self.ui
+                .transferred("copying the database", done * size, Some(total));
         }
         match first {
             Some((_, seeded)) => Ok(seeded),
@@ -142,7 +147,7 @@ impl Seed {
             spool,
         };
         let options = Options::default();
-        let restored = restore(&source, identity, options, data, clock::now(), &Unobserved)?;
+        let restored = restore(&source, identity, options, data, clock::now(), &*self.ui)?;
         Ok(Seeded {
             replayed: restored.replayed,
             restore_ms: u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX),

@@ -3,13 +3,14 @@
 //! partial state.
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::fs;
 use std::future::Future;
 use std::io;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use druid_core::backup::listing::Object;
@@ -22,15 +23,16 @@ use super::lock;
 use crate::backup::codec::Packing;
 use crate::backup::full;
 use crate::backup::meter::Channel;
-use crate::backup::restore::progress::Unobserved;
+use crate::backup::restore::progress::{Observer, Unobserved};
 use crate::backup::restore::read;
 use crate::backup::store::Store;
 use crate::backup::store::local::Local;
 use crate::backup::store::location::Location;
 use crate::etcd::Client;
+use crate::rehearse::report::terminal::Ui;
 
-/// The total timeout for a snapshot.
-const TIMEOUT: Duration = Duration::from_mins(5);
+/// A last resort: each chunk of the stream has a timeout, and the engine limits the total time by database size.
+const TIMEOUT: Duration = Duration::from_hours(6);
 
 /// The snapshots of a rehearsal. Clones share state.
 #[derive(Clone, Debug)]
@@ -47,6 +49,7 @@ struct Inner {
     taken: Mutex<BTreeMap<String, Object>>,
     fail_takes: AtomicBool,
     corrupt: AtomicBool,
+    ui: OnceLock<Arc<Ui>>,
 }
 
 impl Snapshots {
@@ -61,7 +64,26 @@ impl Snapshots {
             taken: Mutex::default(),
             fail_takes: AtomicBool::new(false),
             corrupt: AtomicBool::new(false),
+            ui: OnceLock::new(),
         }))
+    }
+
+    pub(crate) fn show_progress_on(&self, ui: Arc<Ui>) {
+        self.0.ui.get_or_init(|| ui);
+    }
+
+    /// Displays the size of the file that a snapshot is being written to.
+    async fn show_upload(&self, name: &str) -> Infallible {
+        loop {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            let files = fs::read_dir(self.0.root.join(name).join("v2"));
+            let size = files
+                .ok()
+                .and_then(|mut it| it.next()?.ok()?.metadata().ok());
+            if let Some((ui, size)) = self.0.ui.get().zip(size) {
+                ui.transferred("writing the compressed snapshot", size.len(), None);
+            }
+        }
     }
 
     /// Injects `snapshot-fails`: every later snapshot fails.
@@ -149,10 +171,13 @@ impl Snapshots {
             // The rehearsal has its own display.
             progress: Channel::Hidden,
         };
-        // Progress is ignored, and verification is never canceled.
+        // Events are ignored, and verification is never canceled.
         let (say, _) = mpsc::channel(1);
         let (_go_on, cancel) = oneshot::channel();
-        let taken = full::take(&request, &client, &self.0.store, &say, cancel).await;
+        let taken = tokio::select! {
+            taken = full::take(&request, &client, &self.0.store, &say, cancel) => taken,
+            never = self.show_upload(name) => match never {},
+        };
         let object = taken
             .map_err(|error| error.to_string())?
             .ok_or("no snapshot was taken")?;
@@ -173,7 +198,12 @@ impl Snapshots {
             },
             Err(why) => return SnapshotWork::Damaged(why),
         };
-        match read::base(runtime, &location, object, &self.0.dir, &Unobserved) {
+        let progress = self
+            .0
+            .ui
+            .get()
+            .map_or::<&dyn Observer, _>(&Unobserved, |ui| &**ui);
+        match read::base(runtime, &location, object, &self.0.dir, progress) {
             Ok(base) => SnapshotWork::Verified {
                 revision: base.summary.revision,
                 bytes: base.summary.bytes,

@@ -231,7 +231,7 @@ impl Running {
         runs: Version,
     ) -> Result<ClientObservations, LoadError> {
         let checked = check(&self.members, Some(runs), NAMES).await;
-        let evidence = self.load.checkpoint(None).await?;
+        let evidence = self.load.checkpoint().await?;
         let gaps = evidence.record.gaps(Window {
             from: self.nanoseconds(from),
             to: self.nanoseconds(to),
@@ -248,7 +248,7 @@ impl Running {
     }
 
     async fn end(self) -> Result<(Account, Stopped), LoadError> {
-        let evidence = self.load.stop(None).await?;
+        let evidence = self.load.stop().await?;
         let ended = clock::now();
         let checked = check(&self.members, None, NAMES).await;
         let (findings, evidence) = judge(evidence).await?;
@@ -267,7 +267,7 @@ impl Running {
             writes: report::Writes {
                 acknowledged: findings.writes.acknowledged,
                 lost: findings.writes.lost,
-                longest_gap_ms: gaps.longest_gap_ms,
+                longest_gap_ms: (evidence.record.writers > 0).then_some(gaps.longest_gap_ms),
                 gaps_over_100ms: gaps.gaps_over_100ms,
             },
             watch: (&findings).into(),

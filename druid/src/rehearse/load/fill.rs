@@ -1,8 +1,8 @@
 //! Fills a cluster with data before the load begins.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use druid_core::rehearse::oracle::fill::{FillSpec, Filled, Kind, LEASE_TTL, LEASES};
+use druid_core::rehearse::oracle::fill::{FILL_PREFIX, FillSpec, Filled, Kind, LEASE_TTL, LEASES};
 use tokio::task::JoinSet;
 
 use super::Error;
@@ -11,14 +11,19 @@ use crate::etcd::{self, Client, Keys};
 /// The timeout for one write.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
+/// How long a write is retried. On a slow disk, the fill itself causes request timeouts and elections.
+const RETRY_FOR: Duration = Duration::from_mins(2);
+
+const RETRY_DELAY: Duration = Duration::from_millis(200);
+
 /// The maximum number of concurrent writes.
 const AT_ONCE: usize = 32;
 
 /// The maximum number of keys per transaction. etcd's limit is 128.
 const BATCH: usize = 100;
 
-/// The maximum size of a transaction. etcd's limit is 1.5 MiB.
-const BATCH_BYTES: usize = 512 << 10;
+/// The maximum size of a transaction. A member must sync [`AT_ONCE`] of them within the election timeout.
+const BATCH_BYTES: usize = 256 << 10;
 
 /// A unit of work. The jobs of one round use different keys, so their order does not matter.
 enum Job {
@@ -124,27 +129,23 @@ fn batches(spec: FillSpec, write: u32) -> Vec<Job> {
 }
 
 async fn run(client: Client, spec: FillSpec, job: Job) -> Result<FilledBatch, Error> {
-    let (keys, written) = match job {
-        Job::Batch { write, keys } => {
-            let pair = |number: &u32| (spec.key(*number).into_bytes(), spec.value(*number, write));
-            let pairs: Vec<_> = keys.iter().map(pair).collect();
-            let written = client.txn_put(&pairs, TIMEOUT).await;
-            (keys, written)
-        }
-        Job::Leased { number, lease } => {
-            let (key, value) = (spec.key(number), spec.value(number, 0));
-            let written = client.put(key.as_bytes(), &value, Some(lease), TIMEOUT);
-            (vec![number], written.await)
-        }
-        Job::Deleted(number) => {
-            let key = spec.key(number);
-            let deleted = client.delete(Keys::One(key.as_bytes()), TIMEOUT).await;
-            (vec![number], deleted.map(|(_, revision)| revision))
-        }
+    let (keys, version) = match &job {
+        Job::Batch { write, keys } => (keys.clone(), i64::from(*write) + 1),
+        Job::Leased { number, .. } => (vec![*number], 1),
+        Job::Deleted(number) => (vec![*number], 0),
     };
     let first = keys
         .first()
         .map_or(String::new(), |number| spec.key(*number));
+    let began = Instant::now();
+    let mut written = send(&client, spec, &job).await;
+    while written.as_ref().is_err_and(etcd::Error::is_retryable) && began.elapsed() < RETRY_FOR {
+        tokio::time::sleep(RETRY_DELAY).await;
+        written = match applied_at(&client, &first, version).await.transpose() {
+            Some(outcome) => outcome,
+            None => send(&client, spec, &job).await,
+        };
+    }
     let revision = written.map_err(|why| failed(&first, why))?;
     let writes = keys.len() as u64;
     Ok(FilledBatch {
@@ -152,6 +153,40 @@ async fn run(client: Client, spec: FillSpec, job: Job) -> Result<FilledBatch, Er
         revision,
         writes,
     })
+}
+
+/// Returns the revision of a put with an unknown outcome, if it was applied. Repeating such a put would change the key's
+/// version, which the checks compare.
+async fn applied_at(client: &Client, key: &str, version: i64) -> Result<Option<i64>, etcd::Error> {
+    // This deletes nothing, but follows a pending put through the raft log.
+    client
+        .delete(Keys::One(FILL_PREFIX.as_bytes()), TIMEOUT)
+        .await?;
+    let (found, _) = client.get(key.as_bytes(), true, TIMEOUT).await?;
+    Ok(found
+        .filter(|it| it.version == version)
+        .map(|it| it.mod_revision))
+}
+
+async fn send(client: &Client, spec: FillSpec, job: &Job) -> Result<i64, etcd::Error> {
+    match job {
+        Job::Batch { write, keys } => {
+            let pair = |number: &u32| (spec.key(*number).into_bytes(), spec.value(*number, *write));
+            let pairs: Vec<_> = keys.iter().map(pair).collect();
+            client.txn_put(&pairs, TIMEOUT).await
+        }
+        Job::Leased { number, lease } => {
+            let (key, value) = (spec.key(*number), spec.value(*number, 0));
+            client
+                .put(key.as_bytes(), &value, Some(*lease), TIMEOUT)
+                .await
+        }
+        Job::Deleted(number) => {
+            let key = spec.key(*number);
+            let deleted = client.delete(Keys::One(key.as_bytes()), TIMEOUT).await;
+            deleted.map(|(_, revision)| revision)
+        }
+    }
 }
 
 fn failed(what: &str, why: etcd::Error) -> Error {

@@ -30,8 +30,8 @@ pub(crate) struct Counters {
     pub(crate) members_up: usize,
     /// The latency of the last acknowledged write, in microseconds.
     pub(crate) write_latency_us: u64,
-    /// The current write gap, in microseconds.
-    pub(crate) since_last_write_us: u64,
+    /// The longest write gap so far, including an open gap, in microseconds.
+    pub(crate) longest_gap_us: u64,
 }
 
 /// An in-flight operation.
@@ -101,6 +101,8 @@ struct Inner {
     /// The revision up to which each watcher has received all events.
     reached: Vec<i64>,
     events: u64,
+    /// The longest write gap that has ended, in nanoseconds.
+    longest_gap: u64,
 }
 
 impl Log {
@@ -122,6 +124,7 @@ impl Log {
                 recent: vec![None; spec.writers.into()],
                 reached: vec![after; spec.watchers.into()],
                 events: 0,
+                longest_gap: 0,
             }),
         }
     }
@@ -194,8 +197,7 @@ impl Log {
             reconnects: record.watchers.iter().map(|w| w.reconnects).sum(),
             write_latency_us: last.map_or(0, |write| (write.ack - write.call) / 1_000),
             members_up,
-            since_last_write_us: now.saturating_sub(last.map_or(record.began, |write| write.ack))
-                / 1_000,
+            longest_gap_us: inner.longest_gap_until(now) / 1_000,
         }
     }
 
@@ -235,6 +237,12 @@ fn unanswered(record: &mut Record, client: u16, running: &Running) {
 }
 
 impl Inner {
+    fn longest_gap_until(&self, now: u64) -> u64 {
+        let last = self.record.ledger.acknowledged.last();
+        let open = now.saturating_sub(last.map_or(self.record.began, |write| write.ack));
+        self.longest_gap.max(open)
+    }
+
     fn end(&mut self, client: u16, running: Running, answer: Answer, now: u64) {
         let record = &mut self.record;
         let action = match (answer, running.effect) {
@@ -296,6 +304,7 @@ impl Inner {
         {
             *recent = Some((*tag, revision));
         }
+        self.longest_gap = self.longest_gap_until(now);
         self.record.ledger.acknowledged.push(Acknowledged {
             writer: client,
             key: running.key.clone(),

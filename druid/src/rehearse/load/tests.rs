@@ -135,3 +135,18 @@ fn total_write_rate_approximates_the_requested_rate() {
         assert!(tried.abs_diff(writes_per_second) < 25, "{tried}");
     }
 }
+
+#[test]
+fn fill_is_read_in_bounded_ranges_that_cover_its_prefix() {
+    let spec = druid_core::rehearse::oracle::fill::FillSpec {
+        keys: 5,
+        value_size: 500_000,
+        seed: 1,
+    };
+    let expected = [
+        (0..2, "rehearse/fill/".to_owned()..spec.key(2)),
+        (2..4, spec.key(2)..spec.key(4)),
+        (4..5, spec.key(4).."rehearse/fill0".to_owned()),
+    ];
+    assert_eq!(evidence::fill_pages(spec).collect::<Vec<_>>(), expected);
+}

@@ -7,7 +7,7 @@ use druid_core::lines::escape_html as escape;
 use druid_core::rehearse::report::{Outcome, Report, StepResult};
 
 use super::svg;
-use super::text::{data_words, history_words, source_words, survived_words};
+use super::text::{data_words, history_words, measured, source_words, survived_words};
 use crate::units::{bytes, counted, duration, grouped};
 
 pub(crate) fn render(report: &Report) -> String {
@@ -85,13 +85,15 @@ fn figures(report: &Report) -> String {
         grouped(writes.acknowledged),
         grouped(writes.lost)
     );
-    if !report.rolls.is_empty() && report.outcome != Outcome::Refused {
+    if !report.rolls.is_empty() {
         let changes: u64 = report.rolls.iter().map(|roll| roll.leader_changes).sum();
         let _ = write!(
             cards,
             "<div class=\"figure\"><b>{}</b><span>longest write gap</span></div>\n\
+             <div class=\"figure\"><b>{}</b><span>longest stall of one client</span></div>\n\
              <div class=\"figure\"><b>{changes}</b><span>leader changes in {}</span></div>\n",
-            duration(writes.longest_gap_ms),
+            measured(writes.longest_gap_ms),
+            measured(report.longest_stall_ms()),
             counted(count(&report.rolls), "rolling update")
         );
     }
@@ -281,21 +283,23 @@ fn rolls(report: &Report) -> String {
         return String::new();
     }
     let mut html = "<h2>Rolling updates</h2>\n<div class=\"wide\"><table>\n<tr>\
-                    <th>Pass</th><th>From</th><th>To</th><th class=\"n\">Duration</th>\
+                    <th>Direction</th><th>Result</th><th>From</th><th>To</th><th class=\"n\">Duration</th>\
                     <th class=\"n\">Longest write gap</th><th class=\"n\">Gaps over 100 ms</th>\
                     <th class=\"n\">Leader changes</th><th class=\"n\">Restarts</th></tr>\n"
         .to_owned();
     for roll in &report.rolls {
         let _ = writeln!(
             html,
-            "<tr><td>{}</td><td>{}</td><td>{}</td><td class=\"n\">{}</td><td class=\"n\">{}</td>\
+            "<tr><td>{}</td><td>{}</td><td>{}</td><td>{}</td><td class=\"n\">{}</td><td class=\"n\">{}</td>\
              <td class=\"n\">{}</td><td class=\"n\">{}</td><td class=\"n\">{}</td></tr>",
             roll.direction,
+            tag(roll.result),
             roll.from,
             roll.to,
             duration(roll.duration_ms),
-            duration(roll.longest_gap_ms),
-            grouped(roll.gaps_over_100ms),
+            measured(roll.longest_gap_ms),
+            roll.longest_gap_ms
+                .map_or_else(|| measured(None), |_| grouped(roll.gaps_over_100ms)),
             grouped(roll.leader_changes),
             grouped(roll.restarts)
         );
@@ -321,11 +325,11 @@ fn members(report: &Report) -> String {
     let load = &report.load;
     let _ = writeln!(
         html,
-        "</table></div>\n<p>Load: {}, {}. The longest stall of a single writer was {}. {} had an unknown \
-         outcome; the checks accept such writes as either applied or not applied.</p>",
+        "</table></div>\n<p>Load: {}, {}. The longest stall of one client in the entire run was {}. {} had an \
+         unknown outcome; the checks accept such writes as either applied or not applied.</p>",
         counted(load.writers, "writer"),
         counted(load.reads, "linearizable read"),
-        duration(load.longest_stall_ms),
+        measured(load.longest_stall_ms),
         counted(load.ambiguous_writes, "write")
     );
     if let Some(source) = &report.source {

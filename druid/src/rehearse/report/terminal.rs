@@ -3,6 +3,8 @@
 //! A terminal shows finished steps, a progress bar, a live member table and counters. A pipe or CI log gets one plain
 //! line per event.
 
+use std::convert::Infallible;
+use std::fmt;
 use std::io::{self, Write};
 use std::path::Path;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -14,11 +16,12 @@ use druid_core::lines::{Line, Lines as Text};
 use druid_core::rehearse::report::{Outcome, Report, StepResult};
 use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
 
-use super::text::{data_words, history_words, source_words, survived_words};
+use super::text::{data_words, history_words, measured, source_words, survived_words};
+use crate::backup::restore::progress::{Observer, Progress};
 use crate::terminal::Mode;
 use crate::units::{bytes, counted, duration, grouped};
 
-/// Interval between counter lines in plain output.
+/// Interval between counter lines, and between progress lines, in plain output.
 const COUNTS_EVERY: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -47,8 +50,8 @@ pub(crate) enum State {
     Healthy,
     /// Responds, but is not ready.
     NotReady,
-    /// Started, but does not respond yet.
-    Starting,
+    /// The process is starting, stopping or slow.
+    NoResponse,
     /// There is no process.
     Down,
 }
@@ -80,7 +83,7 @@ impl State {
         match self {
             Self::Healthy => "healthy",
             Self::NotReady => "not ready",
-            Self::Starting => "starting",
+            Self::NoResponse => "no response",
             Self::Down => "down",
         }
     }
@@ -90,6 +93,39 @@ impl State {
 pub(crate) struct Ui {
     began: Instant,
     screen: Mutex<Screen>,
+    transfer: Mutex<Option<Transfer>>,
+}
+
+/// The part of a step that is measured in bytes.
+struct Transfer {
+    activity: &'static str,
+    done: u64,
+    total: Option<u64>,
+}
+
+impl fmt::Display for Transfer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}, {}", self.activity, bytes(self.done))?;
+        self.total
+            .map_or(Ok(()), |total| write!(f, " of {}", bytes(total)))
+    }
+}
+
+impl fmt::Debug for Ui {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Ui").finish_non_exhaustive()
+    }
+}
+
+impl Observer for Ui {
+    fn observe(&self, progress: Progress<'_>) -> io::Result<()> {
+        match progress {
+            Progress::Stage(activity, total) => self.transferred(activity, 0, total),
+            Progress::Bytes(more) => self.transfer().iter_mut().for_each(|it| it.done += more),
+            Progress::Base(_) | Progress::Delta(..) | Progress::Damaged(..) => {}
+        }
+        Ok(())
+    }
 }
 
 enum Screen {
@@ -108,16 +144,19 @@ impl Ui {
         };
         Self {
             began: Instant::now(),
+            transfer: Mutex::default(),
             screen: Mutex::new(screen),
         }
     }
 
     /// Reports the start of a step. `total` is its number of work units, if known.
     pub(crate) fn step_started(&self, name: &str, total: Option<u64>) {
+        *self.transfer() = None;
         match &mut *self.screen() {
             Screen::Live(live) => live.step_started(name, total),
             Screen::Lines(lines) => {
                 lines.step.replace_range(.., name);
+                lines.progress_due = self.began.elapsed() + COUNTS_EVERY;
                 lines.line(self.began.elapsed(), "started");
             }
             Screen::Quiet => {}
@@ -131,6 +170,44 @@ impl Ui {
         {
             bar.set_position(done);
         }
+    }
+
+    /// Reports the bytes that an activity of the current step has processed.
+    pub(crate) fn transferred(&self, activity: &'static str, done: u64, total: Option<u64>) {
+        *self.transfer() = Some(Transfer {
+            activity,
+            done,
+            total,
+        });
+    }
+
+    /// Displays the progress of the current step periodically, so that a slow step is not mistaken for a hang.
+    pub(crate) async fn keep_refreshing(&self) -> Infallible {
+        loop {
+            tokio::time::sleep(Duration::from_millis(250)).await;
+            self.refresh(self.began.elapsed());
+        }
+    }
+
+    fn refresh(&self, at: Duration) {
+        let is_open = |it: &&Transfer| it.total.is_none_or(|total| it.done < total);
+        let text = self
+            .transfer()
+            .as_ref()
+            .filter(is_open)
+            .map(ToString::to_string);
+        match &mut *self.screen() {
+            Screen::Live(Live { bar: Some(bar), .. }) => bar.set_message(text.unwrap_or_default()),
+            Screen::Lines(lines) if at >= lines.progress_due => {
+                lines.progress_due = at + COUNTS_EVERY;
+                lines.line(at, text.as_deref().unwrap_or("still running"));
+            }
+            Screen::Live(_) | Screen::Lines(_) | Screen::Quiet => {}
+        }
+    }
+
+    fn transfer(&self) -> MutexGuard<'_, Option<Transfer>> {
+        self.transfer.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Reports the result of the current step.
@@ -232,8 +309,8 @@ impl Live {
         let shape = match (total.is_some(), self.colours) {
             (true, true) => "{spinner:.cyan} {prefix:24} {bar:24.cyan/238} {pos}/{len}  {elapsed}",
             (true, false) => "{spinner} {prefix:24} {bar:24} {pos}/{len}  {elapsed}",
-            (false, true) => "{spinner:.cyan} {prefix:24} {elapsed}",
-            (false, false) => "{spinner} {prefix:24} {elapsed}",
+            (false, true) => "{spinner:.cyan} {prefix:24} {elapsed}  {msg}",
+            (false, false) => "{spinner} {prefix:24} {elapsed}  {msg}",
         };
         let bar = ProgressBar::new(total.unwrap_or(0)).with_style(style(shape));
         let bar = self.all.insert_before(&self.table, bar);
@@ -306,6 +383,7 @@ struct Lines {
     step: String,
     members: Vec<MemberRow>,
     counts_due: Duration,
+    progress_due: Duration,
 }
 
 impl Lines {
@@ -315,6 +393,7 @@ impl Lines {
             step: String::new(),
             members: Vec::new(),
             counts_due: COUNTS_EVERY,
+            progress_due: COUNTS_EVERY,
         }
     }
 
@@ -354,7 +433,7 @@ fn change(before: Option<&MemberRow>, now: &MemberRow) -> Option<String> {
         Some(_) | None => now.version.to_string(),
     };
     let role = match (now.state, now.role) {
-        (State::Down | State::Starting, _) | (_, Role::Unknown) => String::new(),
+        (State::Down | State::NoResponse, _) | (_, Role::Unknown) => String::new(),
         (_, role) => format!(", {}", role.word()),
     };
     Some(format!("{} {version} {}{role}", now.name, now.state.word()))
@@ -393,7 +472,7 @@ fn table(rows: &[MemberRow], colours: bool) -> String {
         });
         let state = Cell::new(row.state.word()).fg(match row.state {
             State::Healthy => Color::Green,
-            State::NotReady | State::Starting => Color::Yellow,
+            State::NotReady | State::NoResponse => Color::Yellow,
             State::Down => Color::Red,
         });
         let role = match row.role {
@@ -468,15 +547,16 @@ fn figures(report: &Report) -> Vec<(&'static str, String)> {
             grouped(writes.lost)
         ),
     ));
-    if !report.rolls.is_empty() && report.outcome != Outcome::Refused {
-        figures.push((
-            "write gap",
-            format!(
-                "longest {}, {} over 100 ms",
-                duration(writes.longest_gap_ms),
-                grouped(writes.gaps_over_100ms)
-            ),
-        ));
+    if let Some((gap, stall)) = writes.longest_gap_ms.zip(report.longest_stall_ms()) {
+        let (gap, stall, long) = (
+            duration(gap),
+            duration(stall),
+            grouped(writes.gaps_over_100ms),
+        );
+        figures.push(("write gap", format!("longest {gap}, {long} over 100 ms")));
+        figures.push(("stall", format!("longest {stall} for one client")));
+    } else {
+        figures.push(("write gap", measured(None)));
     }
     figures.push((
         "watch",
@@ -491,12 +571,13 @@ fn figures(report: &Report) -> Vec<(&'static str, String)> {
     figures.push(("history", history_words(report.linearizable).to_owned()));
     for roll in &report.rolls {
         figures.push((
-            "pass",
+            "update",
             format!(
-                "{} {} \u{2192} {}: {}, {}, {}",
+                "{} {} \u{2192} {}: {} after {}, {}, {}",
                 roll.direction,
                 roll.from,
                 roll.to,
+                roll.result,
                 duration(roll.duration_ms),
                 counted(roll.leader_changes, "leader change"),
                 counted(roll.restarts, "restart")
@@ -542,10 +623,11 @@ mod tests {
     }
 
     #[test]
-    fn plain_output_reports_each_change_once() {
+    fn plain_output_reports_each_change_once_and_progress_periodically() {
         let out = Shared::default();
         let ui = Ui {
             began: Instant::now(),
+            transfer: Mutex::default(),
             screen: Mutex::new(Screen::Lines(Lines::to(Box::new(out.clone())))),
         };
         ui.step_started("upgrade", Some(3));
@@ -557,6 +639,11 @@ mod tests {
         }]);
         ui.members(&[row("etcd-1", "3.5.27", Role::Unknown, State::Healthy)]);
         ui.counters(Counters::default());
+        ui.refresh(2 * COUNTS_EVERY);
+        ui.start_stage("reading", Some(900)).unwrap();
+        ui.advance(300).unwrap();
+        ui.refresh(3 * COUNTS_EVERY);
+        ui.refresh(3 * COUNTS_EVERY);
         ui.step_ended("upgrade", StepResult::PutBack, "it exits at once");
         ui.say("bye");
         let message = String::from_utf8(out.0.lock().unwrap().clone()).unwrap();
@@ -570,6 +657,8 @@ mod tests {
                 "upgrade: started",
                 "upgrade: etcd-1 3.4.34 healthy, follower",
                 "upgrade: etcd-1 3.4.34 -> 3.5.27 healthy",
+                "upgrade: still running",
+                "upgrade: reading, 300 B of 900 B",
                 "upgrade: reverted: it exits at once",
                 "bye",
             ]

@@ -4,6 +4,11 @@ use druid_core::rehearse::report::{HashKv, Source, Survived};
 
 use crate::units::{bytes, counted, duration, grouped};
 
+/// Formats a write gap or a stall, which is unknown without load.
+pub(super) fn measured(ms: Option<u64>) -> String {
+    ms.map_or_else(|| "not measured".to_owned(), duration)
+}
+
 /// Describes whether the members have the same data.
 pub(super) fn data_words(hash_kv: &HashKv) -> String {
     let at = hash_kv

@@ -6,6 +6,7 @@ use druid_core::etcd::cluster::{Answer, ClusterState, Hashes};
 use druid_core::etcd::version::Version;
 use druid_core::rehearse::report::HashKv;
 
+use crate::etcd::compare;
 use crate::etcd::observe::{self, Members};
 
 /// The timeout for one request.
@@ -53,8 +54,8 @@ pub(crate) async fn check(
             ));
         }
     }
-    let (revision, equal) = match observe::hashes(members, &etcd, DEADLINE).await {
-        Hashes::Equal { revision, .. } => (Some(revision), Some(true)),
+    let (revision, equal) = match compare::hashes(members, &etcd, None, &drop).await {
+        Hashes::Equal { revision } => (Some(revision), Some(true)),
         Hashes::Different { revision, .. } => {
             broken.push(format!("HashKV at revision {revision} differs"));
             (Some(revision), Some(false))

@@ -5,24 +5,23 @@ use std::time::Duration;
 use druid_core::etcd::cluster::Hashes;
 use druid_core::sidecar::maintenance::comparison::{Groups, Reading};
 
-use super::REQUEST_TIMEOUT;
-use crate::etcd::observe;
-use crate::sidecar::clients::Clients;
+use crate::etcd::compare::hashes;
 use crate::sidecar::defragment::healthy_cluster;
+use crate::sidecar::delegate::Delegate;
 
 /// Returns the members grouped by equal data, `None` for a single member, or why the comparison is inconclusive.
 pub(super) async fn compare(
-    clients: &Clients,
+    sidecars: &Delegate,
     between_readings: Duration,
 ) -> Result<Option<Groups>, String> {
-    let Some(first) = read(clients).await? else {
+    let Some(first) = read(sidecars).await? else {
         return Ok(None);
     };
     if let Some(groups) = first.agreement() {
         return Ok(Some(groups));
     }
     tokio::time::sleep(between_readings).await;
-    let second = read(clients).await?.ok_or("the membership has changed")?;
+    let second = read(sidecars).await?.ok_or("the membership has changed")?;
     match (second.conclusion(&first), second.hashes) {
         (Some(groups), hashes) => {
             if groups.len() > 1 {
@@ -37,11 +36,15 @@ pub(super) async fn compare(
     }
 }
 
-async fn read(clients: &Clients) -> Result<Option<Reading>, String> {
-    let (members, cluster) = healthy_cluster(clients).await?;
+async fn read(sidecars: &Delegate) -> Result<Option<Reading>, String> {
+    let (mut members, cluster) = healthy_cluster(&sidecars.clients).await?;
     if members.len() < 2 {
         return Ok(None);
     }
-    let hashes = observe::hashes(&members, &cluster, REQUEST_TIMEOUT).await;
+    for (_, client) in &mut members {
+        let (http, base) = sidecars.at(client.endpoint().as_str())?;
+        *client = client.clone().with_sidecar(http, base);
+    }
+    let hashes = hashes(&members, &cluster, None, &drop).await;
     Ok(Some(Reading { cluster, hashes }))
 }

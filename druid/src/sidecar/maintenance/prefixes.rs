@@ -22,12 +22,12 @@ pub(super) async fn largest(client: &Client) -> Result<Vec<PrefixUsage>, Error> 
     let (mut scan, mut from) = (Scan::default(), vec![0]);
     loop {
         let mut next = client
-            .range(Keys::Range(&from, OPEN_END), one_key, REQUEST_TIMEOUT)
+            .scan(Keys::Range(&from, OPEN_END), one_key, REQUEST_TIMEOUT)
             .await?;
         let Some(first) = next.kvs.pop() else { break };
         let range = scan.range_from(&first.key);
         let found = client
-            .range(Keys::Range(&first.key, &range.end), sample, REQUEST_TIMEOUT)
+            .scan(Keys::Range(&first.key, &range.end), sample, REQUEST_TIMEOUT)
             .await?;
         let sizes: Vec<_> = found
             .kvs

@@ -21,10 +21,20 @@ fn clients(cluster: &Cluster, index: usize) -> Clients {
     .unwrap()
 }
 
-async fn conclusive(clients: &Clients) -> Groups {
+fn sidecars(cluster: &Cluster) -> Delegate {
+    Delegate {
+        clients: Arc::new(clients(cluster, 0)),
+        port: 1,
+        certificate: None,
+        own: None,
+        deadline: D,
+    }
+}
+
+async fn conclusive(sidecars: &Delegate) -> Groups {
     let started = tokio::time::Instant::now();
     loop {
-        match Box::pin(comparison::compare(clients, Duration::from_millis(50))).await {
+        match Box::pin(comparison::compare(sidecars, Duration::from_millis(50))).await {
             Ok(groups) => return groups.unwrap(),
             Err(why) => assert!(started.elapsed() < 3 * D, "{why}"),
         }
@@ -34,8 +44,8 @@ async fn conclusive(clients: &Clients) -> Groups {
 
 async fn only_an_altered_member_differs(release: Release) {
     let mut cluster = Cluster::start(&[release; 3]);
-    let own = clients(&cluster, 0);
-    let local = own.local();
+    let own = sidecars(&cluster);
+    let local = own.clients.local();
     local
         .put(b"marker", b"original-value", None, D)
         .await
@@ -114,7 +124,7 @@ async fn observes_later_versions_and_compares_no_mixed_cluster() {
     }
     let mixed = Cluster::start(&[Release::V3_4_34, Release::V3_5_27, Release::V3_5_27]);
     assert!(
-        Box::pin(comparison::compare(&clients(&mixed, 0), Duration::ZERO))
+        Box::pin(comparison::compare(&sidecars(&mixed), Duration::ZERO))
             .await
             .is_err()
     );

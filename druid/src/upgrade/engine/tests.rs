@@ -1,12 +1,13 @@
 //! Runs the engine on real etcd processes, for rolling updates that change the template and keep the version.
 
 mod remedies;
+mod slow_members;
 
 use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use druid_core::etcd::cluster::{Alarm, AlarmKind, Answer, DeepReads, ImageCheck};
+use druid_core::etcd::cluster::{Alarm, AlarmKind, Answer, ImageCheck};
 use druid_core::etcd::member::{MemberId, MemberName};
 use druid_core::etcd::member_template::{MemberTemplate, TemplateHash};
 use druid_core::upgrade::{Halt, Limits, Policy};
@@ -18,6 +19,7 @@ use crate::etcd::{Client, Kind};
 use crate::rehearse::lab::cluster::{Lab, Size, Spec};
 use crate::rehearse::lab::config::Tuning;
 use crate::rehearse::lab::tests::{V34, spec};
+use crate::upgrade::checks::{Checks, MemberReads, Subject};
 
 const DEADLINE: Duration = Duration::from_secs(2);
 const MIB: u64 = 1 << 20;
@@ -27,22 +29,23 @@ struct LabPlatform {
     lab: Lab,
     clients: Vec<(MemberName, Client)>,
     acts: Vec<Act>,
+    checks: Checks,
+    hashes: slow_members::SlowHashes,
 }
 
 impl Platform for LabPlatform {
     type Error = String;
 
     async fn observe(&mut self, snapshot: &str, needs: &Needs) -> Result<Observation, String> {
-        let clients = &self.clients;
+        let clients = &self.hashes.wrap(&self.clients);
         let survey = observe::survey(clients, DEADLINE).await;
-        let deep_reads = match needs {
-            Needs::Nothing => DeepReads::Nothing,
-            Needs::Preflight => {
-                DeepReads::Preflight(observe::deep(clients, &survey, DEADLINE, false).await)
-            }
-            Needs::Member(name) => observe::member(name, clients, DEADLINE).await,
-            Needs::Data => DeepReads::Data(observe::hashes(clients, &survey.etcd, DEADLINE).await),
+        let reads = MemberReads {
+            members: clients,
+            survey: &survey,
+            deadline: DEADLINE,
         };
+        let subject = Subject::new(0, &self.lab.processes());
+        let deep_reads = self.checks.read(needs, subject, &reads).await;
         Ok(Observation {
             preparing: None,
             images: ImageCheck::NoObjection,
@@ -102,6 +105,8 @@ impl LabPlatform {
             lab,
             clients,
             acts: Vec::new(),
+            checks: Checks::default(),
+            hashes: slow_members::SlowHashes::default(),
         }
     }
 

@@ -230,10 +230,7 @@ impl Cluster {
                 hashes,
             }
         } else {
-            Hashes::Equal {
-                revision: REVISION,
-                hash: 1,
-            }
+            Hashes::Equal { revision: REVISION }
         }
     }
 
@@ -247,7 +244,7 @@ impl Cluster {
                 downgrade: (0..self.members.len())
                     .map(|m| (name(m), Answered::Known(job)))
                     .collect(),
-                terms: (1, 1),
+                terms: Answered::Known((1, 1)),
                 write: None,
                 verifier: None,
                 files: BTreeMap::new(),

@@ -8,10 +8,7 @@ use druid_upgrade::examples::{self, Changed as _, OLD, name};
 /// Returns the result of a hash comparison.
 pub(super) fn hashes(same: bool) -> DeepReads {
     DeepReads::Data(if same {
-        Hashes::Equal {
-            revision: 7,
-            hash: 1,
-        }
+        Hashes::Equal { revision: 7 }
     } else {
         Hashes::Different {
             revision: 7,

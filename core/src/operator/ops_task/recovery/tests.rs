@@ -246,8 +246,8 @@ impl ModelState {
             RecoveryStep::Delete(all) => all.iter().for_each(|it| self.delete(it)),
             RecoveryStep::Record(result) => self.result = result.as_ref().clone(),
             RecoveryStep::Compare => {
-                let (revision, hash) = (self.revision, 1);
-                self.hashes = Some(Hashes::Equal { revision, hash });
+                let revision = self.revision;
+                self.hashes = Some(Hashes::Equal { revision });
             }
             RecoveryStep::VerifyBackup | RecoveryStep::Wait(_) | RecoveryStep::Finished => {}
         }
@@ -897,13 +897,7 @@ fn finishes_when_all_members_vote_serve_and_match() {
     model.cluster.push(MemberName("m-1".to_owned()));
     assert_eq!(next(&model), Ok(RecoveryStep::Compare));
     for (hashes, expected) in [
-        (
-            Hashes::Equal {
-                revision: 5,
-                hash: 1,
-            },
-            Ok(RecoveryStep::Finished),
-        ),
+        (Hashes::Equal { revision: 5 }, Ok(RecoveryStep::Finished)),
         (
             Hashes::Different {
                 revision: 5,

@@ -11,8 +11,8 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use druid_core::api::TaskSnapshot;
 use druid_core::etcd::cluster::{
-    Answer, Answered, ClusterState, DeepReads, ForcedSnapshots, Hashes, Listed, PreflightReads,
-    SnapshotWork, Status, Switch, Verifier,
+    Answer, Answered, ClusterState, ForcedSnapshots, Hashes, Listed, PreflightReads, SnapshotWork,
+    Status, Switch, Verifier,
 };
 use druid_core::etcd::member::{MemberId, MemberName};
 use druid_core::etcd::member_files::{ConfState, MemberFiles};
@@ -773,20 +773,24 @@ impl Members {
         }
     }
 
-    pub(in super::super) fn deep(&self, members: &[(MemberName, MemberClient)]) -> PreflightReads {
+    pub(in super::super) fn deep(
+        &self,
+        members: &[(MemberName, MemberClient)],
+        hashes: Hashes,
+    ) -> PreflightReads {
         let mut cluster = self.cluster();
         cluster.deep_reads += 1;
         let off =
             |(name, _): &(MemberName, MemberClient)| (name.clone(), Answered::Known(Switch::Off));
         PreflightReads {
-            hashes: Self::hashes(),
+            hashes,
             auth: Answered::Known(if cluster.auth.is_some() {
                 Switch::On
             } else {
                 Switch::Off
             }),
             downgrade: members.iter().map(off).collect(),
-            terms: (1, 1),
+            terms: Answered::Known((1, 1)),
             write: None,
             verifier: None,
             files: BTreeMap::new(),
@@ -799,21 +803,6 @@ impl Members {
             Verifier::Foreign
         } else {
             Verifier::Able
-        }
-    }
-
-    pub(in super::super) fn hashes() -> Hashes {
-        Hashes::Equal {
-            revision: 1,
-            hash: 1,
-        }
-    }
-
-    pub(in super::super) fn member(name: &MemberName) -> DeepReads {
-        DeepReads::Member {
-            name: name.clone(),
-            write: Answered::Known(()),
-            hashes: Self::hashes(),
         }
     }
 

@@ -9,6 +9,7 @@ use druid_core::operator::ops_task::CompactionTarget;
 
 use super::*;
 use crate::etcd::Client;
+use crate::etcd::compare;
 use crate::etcd::observe;
 use crate::etcd::{Keys, RangeOptions};
 use test_support::etcd::{Cluster as Members, Release};
@@ -136,13 +137,8 @@ async fn all_members_reclaim_space_under_write_load() {
     assert_eq!(after.leader().unwrap().0, *heir);
     let terms = |etcd: &ClusterState| etcd.answers().map(|(_, it)| it.term).max().unwrap();
     assert_eq!(terms(&after), terms(&before) + 1, "more than one election");
-    assert!(
-        matches!(
-            observe::hashes(&members, &after, D).await,
-            Hashes::Equal { .. }
-        ),
-        "their data differs"
-    );
+    let hashes = compare::hashes(&members, &after, None, &drop).await;
+    assert!(matches!(hashes, Hashes::Equal { .. }), "{hashes:?}");
     let early = RangeOptions {
         revision: revision - 1,
         ..RangeOptions::default()

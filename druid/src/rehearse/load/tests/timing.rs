@@ -1,6 +1,6 @@
 //! Tests that assert on throughput or latency on real etcd. The test runner runs `timing` modules alone.
 
-use druid_core::rehearse::oracle::fill::{FillSpec, KeyMismatch};
+use druid_core::rehearse::oracle::fill::{FillSpec, Filled, KeyMismatch};
 use druid_core::rehearse::oracle::findings::Findings;
 use druid_core::rehearse::oracle::gaps::Window;
 use druid_core::rehearse::oracle::linearizability::{Action, BOUND, End, Linearizability};
@@ -48,7 +48,8 @@ async fn undisturbed_load_is_clean_and_checks_detect_violations() {
     };
     let counters = load.progress();
     let asked = Instant::now();
-    let evidence = load.checkpoint(Some(&filled)).await.unwrap();
+    let mut evidence = load.checkpoint().await.unwrap();
+    verify_fill(&cluster.members(), &filled, &mut evidence, |_, _| ()).await;
     println!("checkpoint took {:?}; {counters:?}", asked.elapsed());
     let findings = evidence.judge(BOUND);
     assert_clean(&findings);
@@ -147,7 +148,9 @@ async fn assert_detects_external_writes(
         .unwrap();
     client.lease_revoke(filled.leases[1], SECOND).await.unwrap();
 
-    let findings = load.stop(Some(filled)).await.unwrap().judge(BOUND);
+    let mut evidence = load.stop().await.unwrap();
+    verify_fill(&cluster.members(), filled, &mut evidence, |_, _| ()).await;
+    let findings = evidence.judge(BOUND);
     assert_eq!(findings.writes.lost, 1);
     assert_eq!(findings.writes.losses.len(), 3, "on each member");
     assert_eq!(&findings.writes.losses[0].key, victim);
@@ -177,7 +180,7 @@ async fn killed_leader_causes_only_a_write_gap() {
     cluster.answers(leader).await;
     for_a_while(SECOND).await;
     assert_eq!(load.progress().members_up, 3);
-    let evidence = load.stop(None).await.unwrap();
+    let evidence = load.stop().await.unwrap();
     let findings = evidence.judge(BOUND);
     assert_clean(&findings);
     let gaps = evidence.record.gaps(Window { from, to });
@@ -218,11 +221,11 @@ async fn minor_upgrade_and_rollback_are_clean() {
             from,
             to: load.now(),
         };
-        let evidence = load.checkpoint(None).await.unwrap();
+        let evidence = load.checkpoint().await.unwrap();
         println!("{:?}", evidence.record.gaps(window));
         assert_eq!(evidence.judge(BOUND).faults(), [""; 0]);
     }
-    let findings = load.stop(None).await.unwrap().judge(BOUND);
+    let findings = load.stop().await.unwrap().judge(BOUND);
     assert_clean(&findings);
     assert!(findings.watch.reconnects >= 2);
 }
@@ -247,7 +250,7 @@ async fn hung_follower_of_five_is_avoided_until_it_recovers() {
     cluster.answers(follower).await;
     for_a_while(SECOND).await;
     assert_eq!(load.progress().members_up, 5);
-    let evidence = load.stop(None).await.unwrap();
+    let evidence = load.stop().await.unwrap();
     let findings = evidence.judge(BOUND);
     assert_clean(&findings);
     let gaps = evidence.record.gaps(window);
@@ -256,13 +259,9 @@ async fn hung_follower_of_five_is_avoided_until_it_recovers() {
         gaps.longest_gap_ms < 900,
         "the other members must keep serving"
     );
-    // A write can already be in flight when the follower stops. Its timeout then starts before `window`, which
-    // clips the stall, so measure from one timeout earlier.
-    let from = from.saturating_sub(u64::try_from(TIMEOUT.as_nanos()).unwrap());
-    let stalls = evidence.record.gaps(Window { from, ..window });
     assert!(
-        stalls.longest_stall_ms >= 1_000,
-        "the follower's clients must wait for their timeout: {stalls:?}"
+        gaps.longest_stall_ms >= 1_000,
+        "the follower's clients must wait for their timeout: {gaps:?}"
     );
     assert!(findings.writes.ambiguous > 0);
 }
@@ -281,9 +280,9 @@ async fn killed_single_member_keeps_acknowledged_writes() {
     cluster.run(0, etcd34::etcd_bin_path().unwrap());
     cluster.answers(0).await;
     for_a_while(SECOND).await;
-    let findings = load.stop(None).await.unwrap().judge(BOUND);
+    let findings = load.stop().await.unwrap().judge(BOUND);
     assert_clean(&findings);
-    assert!(failing.failed > 0 && failing.since_last_write_us > 300_000);
+    assert!(failing.failed > 0 && failing.longest_gap_us > 300_000);
     assert!(findings.writes.acknowledged > failing.acknowledged);
     assert!(findings.writes.gaps.longest_gap_ms > 500);
 
@@ -300,7 +299,7 @@ async fn acknowledged_writes_are_checked_against_another_etcd() {
         .unwrap();
     for_a_while(SECOND).await;
     let stopped = command::Stopped {
-        evidence: load.stop(None).await.unwrap(),
+        evidence: load.stop().await.unwrap(),
         broken: Vec::new(),
         value_size: spec.value_size,
     };
@@ -323,4 +322,37 @@ async fn acknowledged_writes_are_checked_against_another_etcd() {
     let (broken, _) = stopped.reread(&cluster.clients[0]).await.unwrap();
     let lost = broken.iter().filter(|it| it.starts_with("lost: ")).count();
     assert!(lost > 100, "{broken:?}");
+}
+
+#[tokio::test]
+async fn load_continues_while_the_caller_blocks() {
+    let cluster = Cluster::start(1).await;
+    let client = || Client::new(cluster.clients[0].endpoint().clone(), None).unwrap();
+    let connect = || Ok::<_, Error>(vec![("m0".into(), client())]);
+    let load = Load::start_on_thread(connect, LoadSpec::with_seed(1), Instant::now())
+        .await
+        .unwrap();
+    std::thread::sleep(2 * SECOND);
+    assert!(load.progress().acknowledged > 50);
+}
+
+#[tokio::test]
+async fn interrupted_fill_applies_every_write_once() {
+    let mut cluster = Cluster::start(1).await;
+    let (clients, members) = (cluster.clients.clone(), cluster.members());
+    let spec = FillSpec {
+        keys: 5_000,
+        value_size: 256,
+        seed: 1,
+    };
+    let writing = tokio::sync::Notify::new();
+    let (filled, ()) = tokio::join!(fill(&clients, spec, |_, _| writing.notify_one()), async {
+        writing.notified().await;
+        cluster.end(0, Signal::SIGKILL);
+        cluster.run(0, etcd34::etcd_bin_path().unwrap());
+    });
+    let load = Load::start(members.clone(), LoadSpec::with_seed(1), Instant::now());
+    let mut evidence = load.await.unwrap().stop().await.unwrap();
+    verify_fill(&members, &filled.unwrap(), &mut evidence, |_, _| ()).await;
+    assert!(evidence.unread.is_empty() && evidence.fill.unwrap().is_complete());
 }

@@ -59,8 +59,6 @@ impl Upgrade {
     async fn paused(size: Size, from: Version, to: Version) -> Self {
         let tuning = Tuning {
             quota_backend_bytes: QUOTA,
-            // A member with modified data has to start, so that the engine is the one to detect the difference.
-            initial_corrupt_check: false,
             ..Tuning::default()
         };
         let platform = LabPlatform::start(Spec {

@@ -1,0 +1,26 @@
+//! Extends timeouts by the size of the database.
+
+use std::time::Duration;
+
+use super::cluster::ClusterState;
+
+/// The size to assume if no member reports one: the default quota, which is also etcd's recommended maximum.
+pub const ASSUMED_BYTES: u64 = 8 << 30;
+
+/// Returns the time to allow for reading or transferring this much data: one minute per GiB, in whole seconds. A
+/// throttled volume that also serves a WAL still reaches that rate.
+pub fn read_allowance(bytes: u64) -> Duration {
+    Duration::from_secs(bytes.saturating_mul(60) >> 30)
+}
+
+impl ClusterState {
+    /// Returns the size of the largest database among the responding members.
+    pub fn database_bytes(&self) -> Option<u64> {
+        self.answers().map(|(_, status)| status.db_size).max()
+    }
+
+    /// Returns the [`read_allowance`] for one member's database.
+    pub fn read_allowance(&self) -> Duration {
+        read_allowance(self.database_bytes().unwrap_or(ASSUMED_BYTES))
+    }
+}
