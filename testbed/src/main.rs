@@ -79,7 +79,7 @@ enum Bench {
     ///
     /// druid restarts the followers first and the leader last, after a leadership transfer. A StatefulSet starts at the
     /// highest ordinal, sends SIGTERM and waits for /readyz. The two strategies take turns upgrading from 3.4.34 to
-    /// 3.5.27 under the same load. Prints a table for BENCHMARKS.md.
+    /// 3.5.27 and rolling back under the same load, with a warm and a cold page cache. Prints tables for BENCHMARKS.md.
     Upgrade(bench::upgrade::Upgrade),
     /// Measure the time and memory of backup, restore and snapshot compaction
     ///

@@ -2,7 +2,7 @@
 //!
 //! [`peers`] compares snapshots and restores with etcdctl, and [`sidecar`] measures the sidecar's other work.
 
-mod etcd;
+pub(super) mod etcd;
 mod measure;
 mod peers;
 mod sidecar;

@@ -33,12 +33,18 @@ impl Process {
 
     /// Returns a field of `/proc/PID/status` such as `VmRSS`, or 0 after the process has exited.
     pub(super) fn kib(&self, field: &str) -> u64 {
-        let status = self.read("status");
-        let value = status
-            .lines()
-            .find_map(|it| it.strip_prefix(field)?.strip_prefix(':'));
-        let number = value.and_then(|it| it.split_whitespace().next()?.parse().ok());
-        number.unwrap_or_default()
+        kib(&self.read("status"), field).unwrap_or_default()
+    }
+
+    /// Returns the PID and the anonymous memory in KiB of the child process that has this argument.
+    pub(super) fn child_memory(&self, argument: &str) -> Option<(u32, u64)> {
+        let read =
+            |pid: &str, file| fs::read_to_string(format!("/proc/{pid}/{file}")).unwrap_or_default();
+        let children = self.read(&format!("task/{}/children", self.0.id()));
+        let pid = children
+            .split_whitespace()
+            .find(|pid| read(pid, "cmdline").contains(argument))?;
+        pid.parse().ok().zip(kib(&read(pid, "status"), "RssAnon"))
     }
 
     /// Formats memory usage. Anonymous memory comes first, because RSS includes shared pages of the binary.
@@ -72,6 +78,13 @@ impl Process {
     fn read(&self, file: &str) -> String {
         fs::read_to_string(format!("/proc/{}/{file}", self.0.id())).unwrap_or_default()
     }
+}
+
+fn kib(status: &str, field: &str) -> Option<u64> {
+    let value = status
+        .lines()
+        .find_map(|it| it.strip_prefix(field)?.strip_prefix(':'))?;
+    value.split_whitespace().next()?.parse().ok()
 }
 
 impl Drop for Process {

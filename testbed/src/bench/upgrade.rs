@@ -1,20 +1,38 @@
-//! `cargo xtask bench upgrade`: compares druid's rolling update with a naive one, in alternating runs.
+//! `cargo xtask bench upgrade`: compares druid's upgrade and rollback with a StatefulSet's, in alternating runs.
 #![expect(clippy::print_stdout, reason = "output of a developer command")]
 
 use std::fmt::Write as _;
+use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Command, ExitCode, Stdio};
+use std::process::{Command, ExitCode};
+use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
-use thiserror::Error;
+use druid_core::rehearse::report::{Pass, Report, Roll};
+use druid_core::upgrade::WaitReason;
+use serde::Serialize;
+use xtask::{command, etcd};
 
-use xtask::command::{self, CommandError, Profile, build_druid};
-use xtask::etcd;
+use super::DruidArg;
+use super::backup::etcd::Etcd;
+use super::process::Process;
+
+type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
+
+/// The measured number of `druid bulk` objects in one MiB of a restored database.
+const OBJECTS_PER_MIB: u64 = 250;
 
 /// Options of `cargo xtask bench upgrade`.
 #[derive(clap::Args)]
 pub(crate) struct Upgrade {
-    /// Number of runs per strategy
+    /// Size of the database, filled with Kubernetes-like data. Default: the rehearsal's 5000 small keys
+    ///
+    /// The data is generated once, and kept as a backup in target/bench.
+    #[arg(long, value_name = "N")]
+    mib: Option<u64>,
+    /// State of the page cache before each direction. `cold` requires fincore, and ext4 or XFS
+    #[arg(long, value_delimiter = ',', default_value = "warm,cold")]
+    cache: Vec<Cache>,
+    /// Number of runs per strategy and cache state
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..))]
     repetitions: u64,
     /// Number of cluster members
@@ -26,288 +44,266 @@ pub(crate) struct Upgrade {
     /// Write every measurement into this file
     #[arg(long, value_name = "FILE")]
     json: Option<PathBuf>,
+    #[command(flatten)]
+    druid: DruidArg,
     /// Additional arguments for `druid rehearse`, used with both strategies
     #[arg(last = true)]
     args: Vec<String>,
 }
 
-#[derive(Debug, Error)]
-enum BenchError {
-    #[error("`{line}` did not finish a rolling update ({outcome}):\n{output}")]
-    NoRoll {
-        line: String,
-        outcome: String,
-        output: String,
-    },
-    #[error("{}: {source}", path.display())]
-    Report {
-        path: PathBuf,
-        source: serde_json::Error,
-    },
-    #[error("{}: {source}", path.display())]
-    File {
-        path: PathBuf,
-        source: std::io::Error,
-    },
-    #[error(transparent)]
-    Command(#[from] CommandError),
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, clap::ValueEnum)]
+#[serde(rename_all = "snake_case")]
+enum Cache {
+    Warm,
+    Cold,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Strategy {
-    Ours,
-    Naive,
-}
-
-/// The part of report.json that is measured.
-#[derive(Deserialize)]
-struct Report {
-    outcome: String,
-    #[serde(default)]
-    rolls: Vec<Roll>,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Roll {
-    longest_gap_ms: u64,
-    gap_total_ms: u64,
-    leader_changes: u64,
-    duration_ms: u64,
+/// The measurements of one direction. A phase that did not occur is `None`.
+#[derive(Serialize)]
+struct Sample {
+    cache: Cache,
+    #[serde(flatten)]
+    roll: Roll,
+    preflight_ms: Option<u64>,
+    snapshot_ms: Option<u64>,
+    restarts_ms: Option<u64>,
+    cluster_version_ms: Option<u64>,
+    hashes_ms: Option<u64>,
+    engine_kib: Option<u64>,
+    database_bytes: Option<u64>,
 }
 
 #[derive(Default, Serialize)]
 struct Measured {
-    ours: Vec<Roll>,
-    naive: Vec<Roll>,
+    ours: Vec<Sample>,
+    naive: Vec<Sample>,
 }
 
-type Figure = (&'static str, fn(&Roll) -> u64);
+type Figure = (&'static str, fn(&Sample) -> Option<u64>);
 
-const FIGURES: [Figure; 4] = [
-    ("longest write gap, ms", |roll| roll.longest_gap_ms),
-    ("write gaps over 100 ms, total ms", |roll| roll.gap_total_ms),
-    ("leader changes", |roll| roll.leader_changes),
-    ("duration, ms", |roll| roll.duration_ms),
+const FIGURES: [Figure; 12] = [
+    ("Longest write gap, ms", |it| it.roll.longest_gap_ms),
+    ("Write gaps over 100 ms, total ms", |it| {
+        it.roll.longest_gap_ms.and(Some(it.roll.gap_total_ms))
+    }),
+    ("Longest stall of one client, ms", |it| {
+        it.roll.longest_stall_ms
+    }),
+    ("Leader changes", |it| Some(it.roll.leader_changes)),
+    ("Duration, ms", |it| Some(it.roll.duration_ms)),
+    ("Preflight, ms", |it| it.preflight_ms),
+    ("Snapshot, ms", |it| it.snapshot_ms),
+    ("Restarts and their checks, ms", |it| it.restarts_ms),
+    ("Cluster version, ms", |it| it.cluster_version_ms),
+    ("Waiting for hashes, within the phases, ms", |it| {
+        it.hashes_ms
+    }),
+    ("Peak anonymous memory of the engine, KiB", |it| {
+        it.engine_kib
+    }),
+    ("Database in the snapshot, MiB", |it| {
+        Some(it.database_bytes? >> 20)
+    }),
 ];
 
-/// Runs the benchmark and prints a Markdown table.
-pub(crate) fn run(options: &Upgrade) -> Result<ExitCode, Box<dyn std::error::Error>> {
-    let etcd = etcd::flags()?;
-    // The load generator shares the CPUs with the cluster, so use a release build to minimize its overhead.
-    let druid = build_druid(Profile::Release)?;
-    let reports = tempfile::tempdir()?;
+/// Runs the benchmark and prints a Markdown table per cache state.
+pub(crate) fn run(options: &Upgrade) -> Result<ExitCode> {
+    let druid = options.druid.program()?;
+    let dir = xtask::root().join("target/bench");
+    let store = options
+        .mib
+        .map(|mib| backup(&druid, &dir, mib))
+        .transpose()?;
     let mut measured = Measured::default();
-    for repetition in 0..options.repetitions {
-        let seed = options.seed + repetition;
-        // Alternate the order too, because disk performance drifts over time.
-        let order = if repetition.is_multiple_of(2) {
-            [Strategy::Ours, Strategy::Naive]
-        } else {
-            [Strategy::Naive, Strategy::Ours]
-        };
-        for strategy in order {
-            let into = reports.path().join(format!("{strategy:?}-{repetition}"));
-            let mut rehearse = Command::new(&druid);
-            rehearse
-                .args(["rehearse", "--stop-after", "upgrade"])
-                .args(["--members", &options.members.to_string()])
-                .args(["--seed", &seed.to_string()])
-                .arg("--report")
-                .arg(&into)
-                .args(&etcd)
-                .args(&options.args);
-            if strategy == Strategy::Naive {
-                rehearse.arg("--naive-roll");
-            }
-            let roll = measure(&mut rehearse, &into)?;
-            eprintln!(
-                "{:>2}/{} {strategy:?}: {roll:?}",
-                repetition + 1,
-                options.repetitions
-            );
-            match strategy {
-                Strategy::Ours => measured.ours.push(roll),
-                Strategy::Naive => measured.naive.push(roll),
+    let cores = std::thread::available_parallelism()?;
+    let (members, runs) = (options.members, options.repetitions);
+    println!(
+        "{members} members, {cores} cores, runs: {runs}; median, and the worst run in parentheses"
+    );
+    for &cache in &options.cache {
+        for repetition in 0..runs {
+            // Alternate the order too, because disk performance drifts over time.
+            let mut order = [("ours", &mut measured.ours), ("naive", &mut measured.naive)];
+            order.rotate_left(usize::from(!repetition.is_multiple_of(2)));
+            for (strategy, samples) in order {
+                let into =
+                    dir.join(format!("upgrade-{cache:?}-{strategy}-{repetition}").to_lowercase());
+                let mut rehearse = Command::new(&druid);
+                rehearse
+                    .args(["rehearse", "--stop-after=rollback", "--report"])
+                    .arg(&into)
+                    .arg(format!("--members={members}"))
+                    .arg(format!("--seed={}", options.seed + repetition))
+                    .args((strategy == "naive").then_some("--naive-roll"))
+                    .args((cache == Cache::Cold).then_some("--cold-cache"))
+                    .args(etcd::flags()?)
+                    .args(&options.args);
+                if let Some(store) = &store {
+                    rehearse
+                        .args(["--skip-restored-keys", "--from-store"])
+                        .arg(store);
+                }
+                samples.extend(measure(&mut rehearse, &into, cache)?);
             }
         }
+        print!("{}", table(cache, &measured));
     }
-    print!("{}", table(options, &measured));
     if let Some(path) = &options.json {
         let json = serde_json::to_string_pretty(&measured)? + "\n";
-        std::fs::write(path, json).map_err(|source| BenchError::File {
-            path: path.clone(),
-            source,
-        })?;
+        fs::write(path, json).map_err(|error| format!("{}: {error}", path.display()))?;
     }
     Ok(ExitCode::SUCCESS)
 }
 
-fn measure(rehearse: &mut Command, into: &Path) -> Result<Roll, BenchError> {
-    let output = rehearse
-        .stdin(Stdio::null())
-        .output()
-        .map_err(|source| CommandError::Start {
-            line: command::line(rehearse),
-            source,
-        })?;
-    let no_roll = |outcome: String| BenchError::NoRoll {
-        line: command::line(rehearse),
-        outcome,
-        output: String::from_utf8_lossy(&output.stderr).into_owned()
-            + &String::from_utf8_lossy(&output.stdout),
+/// Returns a backup store with the data. A restore is faster than a fill, and gives every run the same database.
+fn backup(druid: &Path, dir: &Path, mib: u64) -> Result<PathBuf> {
+    let objects = mib * OBJECTS_PER_MIB;
+    let store = dir.join(format!("objects-{objects}"));
+    if !store.exists() {
+        eprintln!("generating {mib} MiB of data for {}", store.display());
+        fs::create_dir_all(dir)?;
+        let scratch = tempfile::tempdir_in(dir)?;
+        let [(_, oldest), _] = etcd::workspace_binaries()?;
+        let etcd = Etcd::start(&oldest, &scratch.path().join("data"))?;
+        let bulk = [
+            "bulk",
+            "--objects-from=0",
+            "--at-once=16",
+            "--endpoint",
+            &etcd.url,
+        ];
+        command::output(
+            Command::new(druid)
+                .args(bulk)
+                .arg(format!("--puts={objects}")),
+        )?;
+        let draft = scratch.path().join("store");
+        let snapshot = ["snapshot", "--once=full", "--endpoints", &etcd.url];
+        command::output(Command::new(druid).args(snapshot).arg(&draft))?;
+        fs::rename(draft, &store)?;
+    }
+    Ok(store)
+}
+
+fn measure(rehearse: &mut Command, into: &Path, cache: Cache) -> Result<Vec<Sample>> {
+    let mut process = Process::start(rehearse.stdout(std::io::stderr()))?;
+    let mut memory = Vec::new();
+    let status = loop {
+        if let Some(status) = process.try_wait()? {
+            break status;
+        }
+        memory.extend(process.child_memory("__rehearse-engine"));
+        std::thread::sleep(Duration::from_millis(50));
     };
-    let path = into.join("report.json");
-    let Ok(text) = std::fs::read_to_string(&path) else {
-        return Err(no_roll(output.status.to_string()));
+    if !status.success() {
+        return Err(format!("`{}` did not pass ({status})", command::line(rehearse)).into());
+    }
+    let report: Report = serde_json::from_slice(&fs::read(into.join("report.json"))?)?;
+    // Each direction has its own engine process.
+    let engines = memory.chunk_by(|a, b| a.0 == b.0);
+    let mut peaks = engines.filter_map(|it| it.iter().map(|(_, kib)| *kib).max());
+    Ok(report
+        .rolls
+        .iter()
+        .map(|roll| sample(&report, roll, cache, peaks.next()))
+        .collect())
+}
+
+fn sample(report: &Report, roll: &Roll, cache: Cache, engine_kib: Option<u64>) -> Sample {
+    let end = roll.started_ms + roll.duration_ms;
+    let within = |from: u64, to: u64| to.min(end).checked_sub(from.max(roll.started_ms));
+    let step = |name: &str| {
+        let steps = report.steps.iter().filter(|it| it.name.starts_with(name));
+        steps
+            .filter_map(|it| {
+                within(
+                    report.since_start_ms(it.started),
+                    report.since_start_ms(it.ended),
+                )
+            })
+            .reduce(u64::saturating_add)
     };
-    let report: Report =
-        serde_json::from_str(&text).map_err(|source| BenchError::Report { path, source })?;
-    match report.rolls.into_iter().next() {
-        Some(roll) if report.outcome == "passed" => Ok(roll),
-        Some(_) | None => Err(no_roll(report.outcome)),
+    // A wait lasts until the next log line.
+    let wait = |topic: &str| {
+        let ends = report.log.iter().skip(1).map(|it| it.at_ms).chain([end]);
+        let lines = report
+            .log
+            .iter()
+            .zip(ends)
+            .filter(|(it, _)| it.at_ms >= roll.started_ms);
+        let waits = lines.filter(|(it, _)| it.text.starts_with("wait") && it.text.contains(topic));
+        waits
+            .filter_map(|(it, to)| within(it.at_ms, to))
+            .reduce(u64::saturating_add)
+    };
+    let (snapshot_ms, cluster_version_ms) = (step("snapshot"), wait("cluster version"));
+    Sample {
+        cache,
+        roll: roll.clone(),
+        preflight_ms: step("preflight"),
+        snapshot_ms,
+        restarts_ms: step(&roll.direction.to_string())
+            .map(|ms| ms.saturating_sub(cluster_version_ms.unwrap_or(0))),
+        cluster_version_ms,
+        hashes_ms: wait(&WaitReason::Comparing(String::new()).to_string()),
+        engine_kib,
+        database_bytes: snapshot_ms.and(report.snapshot.as_ref()).map(|it| it.bytes),
     }
 }
 
-fn table(options: &Upgrade, measured: &Measured) -> String {
-    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+fn table(cache: Cache, measured: &Measured) -> String {
     let mut text = format!(
-        "\n{} members, 3.4.34 -> 3.5.27, {} repetitions each, {cores} cores, {} {}\n\n\
-         | | ours, median | ours, worst | naive, median | naive, worst | naive / ours |\n\
-         |---|--:|--:|--:|--:|--:|\n",
-        options.members,
-        options.repetitions,
-        std::env::consts::OS,
-        std::env::consts::ARCH
+        "\n| {cache:?} page cache | Upgrade, druid | Upgrade, StatefulSet order | Rollback, druid | \
+         Rollback, StatefulSet order |\n|---|--:|--:|--:|--:|\n"
     );
     for (name, figure) in FIGURES {
-        let [ours, naive] = [&measured.ours, &measured.naive].map(|rolls| spread(rolls, figure));
-        let _ = writeln!(
-            text,
-            "| {name} | {} | {} | {} | {} | {} |",
-            half(ours.twice_median),
-            ours.worst,
-            half(naive.twice_median),
-            naive.worst,
-            ratio(naive.twice_median, ours.twice_median)
-        );
+        let cells = [Pass::Upgrade, Pass::Rollback].map(|pass| {
+            [&measured.ours, &measured.naive].map(|samples| {
+                let runs = samples
+                    .iter()
+                    .filter(|it| it.cache == cache && it.roll.direction == pass);
+                median_and_worst(runs.filter_map(figure).collect())
+            })
+        });
+        let _ = writeln!(text, "| {name} | {} |", cells.concat().join(" | "));
     }
     text
 }
 
-/// Stores twice the median, which is always an integer.
-#[derive(Debug, PartialEq, Eq)]
-struct Spread {
-    twice_median: u64,
-    worst: u64,
-}
-
-fn spread(rolls: &[Roll], figure: fn(&Roll) -> u64) -> Spread {
-    let mut values: Vec<u64> = rolls.iter().map(figure).collect();
+fn median_and_worst(mut values: Vec<u64>) -> String {
     values.sort_unstable();
-    let at = |index: usize| values.get(index).copied().unwrap_or(0);
-    Spread {
-        twice_median: at(values.len().saturating_sub(1) / 2) + at(values.len() / 2),
-        worst: at(values.len().saturating_sub(1)),
+    match values[..] {
+        [] => "-".to_owned(),
+        [only] => only.to_string(),
+        [.., worst] => {
+            let middle = values[(values.len() - 1) / 2] + values[values.len() / 2];
+            format!("{} ({worst})", middle.div_ceil(2))
+        }
     }
-}
-
-fn half(twice: u64) -> String {
-    let point = if twice.is_multiple_of(2) { "" } else { ".5" };
-    format!("{}{point}", twice / 2)
-}
-
-fn ratio(naive: u64, ours: u64) -> String {
-    if ours == 0 {
-        return "-".to_owned();
-    }
-    let tenths = (naive * 10 + ours / 2) / ours;
-    format!("{}.{} x", tenths / 10, tenths % 10)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn rolls(gaps: &[u64]) -> Vec<Roll> {
-        gaps.iter()
-            .map(|&longest_gap_ms| Roll {
-                longest_gap_ms,
-                gap_total_ms: 0,
-                leader_changes: 1,
-                duration_ms: 9000,
-            })
-            .collect()
-    }
-
     #[test]
     fn the_median_and_the_worst() {
-        let of = |gaps: &[u64]| spread(&rolls(gaps), |roll| roll.longest_gap_ms);
-        assert_eq!(
-            of(&[30, 10, 20]),
-            Spread {
-                twice_median: 40,
-                worst: 30
-            }
-        );
-        assert_eq!(
-            of(&[41, 10, 20, 30]),
-            Spread {
-                twice_median: 50,
-                worst: 41
-            }
-        );
-        assert_eq!(
-            of(&[7]),
-            Spread {
-                twice_median: 14,
-                worst: 7
-            }
-        );
-        assert_eq!((half(50).as_str(), half(51).as_str()), ("25", "25.5"));
-        assert_eq!(
-            (ratio(900, 40).as_str(), ratio(9, 0).as_str()),
-            ("22.5 x", "-")
-        );
+        assert_eq!(median_and_worst(vec![30, 10, 20]), "20 (30)");
+        assert_eq!(median_and_worst(vec![41, 10, 20, 30]), "25 (41)");
     }
 
     #[test]
-    fn only_a_passed_run_with_a_roll_is_measured() {
-        let directory = tempfile::tempdir().unwrap();
-        let roll = r#"{"longest_gap_ms":1,"gap_total_ms":2,"leader_changes":3,"duration_ms":4}"#;
-        let measured = |outcome: &str, rolls: &str| {
-            let report = format!(r#"{{"outcome":"{outcome}","rolls":[{rolls}],"seed":1}}"#);
-            std::fs::write(directory.path().join("report.json"), report).unwrap();
-            measure(&mut Command::new("true"), directory.path()).map_err(|error| error.to_string())
-        };
-        assert_eq!(measured("passed", roll).unwrap().gap_total_ms, 2);
-        assert!(measured("failed", roll).unwrap_err().contains("(failed)"));
-        assert!(
-            measured("passed", "")
-                .unwrap_err()
-                .contains("did not finish a rolling update")
-        );
-        let nowhere = directory.path().join("nowhere");
-        let error = measure(&mut Command::new("false"), &nowhere).unwrap_err();
-        assert!(error.to_string().contains("`false`"), "{error}");
-    }
-
-    #[test]
-    fn the_table_is_markdown() {
-        let options = Upgrade {
-            repetitions: 2,
-            members: 3,
-            seed: 1,
-            json: None,
-            args: vec![],
-        };
+    fn only_measured_figures_of_a_passed_run_are_shown() {
+        let reports = xtask::root().join("core/tests/golden");
+        let run = |program| measure(&mut Command::new(program), &reports, Cache::Cold);
+        assert!(run("false").is_err());
         let measured = Measured {
-            ours: rolls(&[40, 41]),
-            naive: rolls(&[1500, 1700]),
+            ours: run("true").unwrap(),
+            naive: Vec::new(),
         };
-        let text = table(&options, &measured);
-        assert!(
-            text.contains("| longest write gap, ms | 40.5 | 41 | 1600 | 1700 | 39.5 x |\n"),
-            "{text}"
-        );
+        let text = table(Cache::Cold, &measured);
+        for row in ["gap, ms | 38 | - | 41 | - |", "KiB | - | - | - | - |"] {
+            assert!(text.contains(row), "{text}");
+        }
     }
 }

@@ -15,14 +15,14 @@ use xtask::command;
 const START_TIMEOUT: Duration = Duration::from_mins(10);
 
 /// The process is killed on drop.
-pub(super) struct Etcd {
+pub(crate) struct Etcd {
     _process: Process,
-    pub(super) url: String,
+    pub(crate) url: String,
 }
 
 impl Etcd {
     /// Starts etcd on a new or restored data directory, and waits until it is healthy.
-    pub(super) fn start(program: &Path, data: &Path) -> Result<Self> {
+    pub(crate) fn start(program: &Path, data: &Path) -> Result<Self> {
         let [client, peer] = ports::free()?;
         let [url, peer] = [client, peer].map(|it| format!("http://127.0.0.1:{it}"));
         let mut command = Command::new(program);
