@@ -170,8 +170,17 @@ pub async fn put(channel: &Channel, key: &str, value: &str) -> Result<i64, Statu
 
 /// Writes values of 5 kB, which compress to about a third, until the database has this size.
 pub fn fill(address: &Address, bytes: u64) {
+    std::thread::scope(|scope| {
+        for writer in 0..8 {
+            scope.spawn(move || fill_as(writer, address, bytes));
+        }
+    });
+}
+
+/// The transactions are small, because etcd keeps thousands of them in memory.
+fn fill_as(writer: u8, address: &Address, bytes: u64) {
     let hasher = RandomState::new();
-    let text: Vec<u8> = (0..100 * 5000)
+    let text: Vec<u8> = (0..10 * 5000)
         .map(|it| b"etcd"[usize::try_from(hasher.hash_one(it) % 4).unwrap()])
         .collect();
     block(async {
@@ -184,7 +193,7 @@ pub fn fill(address: &Address, bytes: u64) {
             }
             let put = |(number, value): (usize, &[u8])| Operation {
                 put: Some(Put {
-                    key: format!("fill/{batch}/{number}").into(),
+                    key: format!("fill/{writer}/{batch}/{number}").into(),
                     value: value.into(),
                 }),
             };
