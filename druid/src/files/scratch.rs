@@ -2,29 +2,55 @@
 
 use std::borrow::Borrow;
 use std::fs::File;
-use std::io;
+use std::io::{self, Write as _};
 use std::path::Path;
 
+const SYNC_BYTES: usize = 4 << 20;
 const RELEASE_BYTES: u64 = 32 << 20;
 
-/// An unnamed file that is freed in steps. Freeing gigabytes at once delays the WAL syncs of etcd, especially if the
-/// volume is mounted with `discard`. Dropping it blocks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Volume {
+    /// Only throughput matters.
+    Idle,
+    /// The WAL syncs of etcd would queue behind a large flush or discard, so the file is synced and freed in steps.
+    SharedWithEtcd,
+}
+
+/// An unnamed file. Dropping it can block.
 #[derive(Debug)]
-pub(crate) struct Scratch(File);
+pub(crate) struct Scratch {
+    file: File,
+    volume: Volume,
+    unsynced: usize,
+}
 
 impl Scratch {
-    pub(crate) fn new(directory: &Path) -> io::Result<Self> {
-        tempfile::tempfile_in(directory).map(Self)
+    pub(crate) fn new(directory: &Path, volume: Volume) -> io::Result<Self> {
+        Ok(Self {
+            file: tempfile::tempfile_in(directory)?,
+            volume,
+            unsynced: 0,
+        })
     }
 
     pub(crate) fn file(&self) -> &File {
-        &self.0
+        &self.file
+    }
+
+    pub(crate) fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.file.write_all(bytes)?;
+        self.unsynced += bytes.len();
+        if self.volume == Volume::SharedWithEtcd && self.unsynced >= SYNC_BYTES {
+            self.unsynced = 0;
+            self.file.sync_data()?;
+        }
+        Ok(())
     }
 
     fn shrink(&self) -> io::Result<()> {
-        for step in (0..self.0.metadata()?.len() / RELEASE_BYTES).rev() {
-            self.0.set_len(step * RELEASE_BYTES)?;
-            self.0.sync_data()?;
+        for step in (0..self.file.metadata()?.len() / RELEASE_BYTES).rev() {
+            self.file.set_len(step * RELEASE_BYTES)?;
+            self.file.sync_data()?;
         }
         Ok(())
     }
@@ -32,13 +58,15 @@ impl Scratch {
 
 impl Borrow<File> for Scratch {
     fn borrow(&self) -> &File {
-        &self.0
+        &self.file
     }
 }
 
 impl Drop for Scratch {
     fn drop(&mut self) {
-        // Closing the file frees the rest.
-        let _ = self.shrink();
+        if self.volume == Volume::SharedWithEtcd {
+            // Closing the file frees the rest.
+            let _ = self.shrink();
+        }
     }
 }

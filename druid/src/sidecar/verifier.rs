@@ -21,12 +21,13 @@ use super::parts::NoSnapshot;
 use super::restorer::create_dir;
 use crate::backup::meter::{Channel, Meter};
 use crate::backup::restore::database::{self, Replayed, RestoreError};
+use crate::backup::restore::progress::BesideEtcd;
 use crate::backup::restore::read;
 use crate::backup::restore::source::Source;
 use crate::backup::restore::verification::RestoreTest;
 use crate::backup::store::location::Location;
 use crate::etcd::Client;
-use crate::files::scratch::Scratch;
+use crate::files::scratch::{Scratch, Volume};
 use crate::files::writeback;
 
 #[derive(Clone, Debug)]
@@ -98,8 +99,14 @@ impl Verifier {
         create_dir(&self.spool)?;
         let text = |error: read::ReadError| format!("{name}: {error}");
         let meter = Meter::new(Channel::Log);
-        let base =
-            read::base(runtime, &self.location, object, &self.spool, &meter).map_err(text)?;
+        let base = read::base(
+            runtime,
+            &self.location,
+            object,
+            &self.spool,
+            &BesideEtcd(&meter),
+        )
+        .map_err(text)?;
         let sha256 = read::stored_digest(runtime, &self.location, object, &meter).map_err(text)?;
         Ok(json!({
             "name": name,
@@ -184,7 +191,7 @@ impl Verifier {
         target: Target,
     ) -> Result<Replayed, NoSnapshot> {
         create_dir(&self.spool).map_err(NoSnapshot::Failed)?;
-        let into = Scratch::new(&self.spool);
+        let into = Scratch::new(&self.spool, Volume::SharedWithEtcd);
         let into =
             into.map_err(|error| NoSnapshot::Failed(format!("{}: {error}", self.spool.display())))?;
         let source = Source {
@@ -202,7 +209,7 @@ impl Verifier {
             spool: &self.spool,
         };
         let (into, meter) = (into.file(), Meter::new(Channel::Log));
-        let replay = || database::replay(&source, &Plan::nobody(), into, &meter);
+        let replay = || database::replay(&source, &Plan::nobody(), into, &BesideEtcd(&meter));
         let replayed = writeback::during(into, replay, RestoreError::output);
         let replayed = replayed.map_err(|error| match error {
             RestoreError::Refused(_) => NoSnapshot::Damaged(error.to_string()),

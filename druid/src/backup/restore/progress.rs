@@ -6,6 +6,7 @@ use druid_core::backup::names::Key;
 use druid_core::etcd::bolt::ReadAt;
 
 use crate::backup::meter::Meter;
+use crate::files::scratch::Volume;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Progress<'a> {
@@ -31,6 +32,24 @@ pub(crate) trait Observer {
 
     fn advance(&self, bytes: u64) -> io::Result<()> {
         self.observe(Progress::Bytes(bytes))
+    }
+
+    /// Returns who else uses the volume of the temporary files.
+    fn volume(&self) -> Volume {
+        Volume::Idle
+    }
+}
+
+/// Observes work on the volume of a running member.
+pub(crate) struct BesideEtcd<'a>(pub(crate) &'a dyn Observer);
+
+impl Observer for BesideEtcd<'_> {
+    fn observe(&self, progress: Progress<'_>) -> io::Result<()> {
+        self.0.observe(progress)
+    }
+
+    fn volume(&self) -> Volume {
+        Volume::SharedWithEtcd
     }
 }
 

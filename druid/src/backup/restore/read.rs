@@ -2,8 +2,7 @@
 //! local disk.
 
 use std::fmt::Write as _;
-use std::fs::File;
-use std::io::{self, Read, Write as _};
+use std::io::{self, Read};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -31,7 +30,6 @@ use crate::backup::store::read::{ObjectReader, store_error};
 use crate::backup::store::{Store, StoreError};
 use crate::files::read_at::FileAt;
 use crate::files::scratch::Scratch;
-use crate::files::writeback;
 
 /// Bytes decompressed at a time. The first piece is large enough for [`Extent`].
 pub(super) const PIECE: usize = 2 * Extent::HEAD;
@@ -163,21 +161,9 @@ pub(super) fn download(
     directory: &Path,
     progress: &dyn Observer,
 ) -> Result<Downloaded, ReadError> {
-    let spool = Scratch::new(directory).map_err(ReadError::Spool)?;
-    let write = || decompress(runtime, store, object, spool.file(), progress);
-    let digested = writeback::during(spool.file(), write, ReadError::Spool)?;
-    Ok(Downloaded { spool, digested })
-}
-
-fn decompress(
-    runtime: &Handle,
-    store: &Arc<dyn Store>,
-    object: &Object,
-    mut spool: &File,
-    progress: &dyn Observer,
-) -> Result<Digested, ReadError> {
     let (codec, packed) = open(runtime, store, object)?;
     let mut unpacked = unpack(codec, packed, LIMIT);
+    let mut spool = Scratch::new(directory, progress.volume()).map_err(ReadError::Spool)?;
     let damaged = |it: SnapshotDamage| ReadError::Damaged(it.to_string());
     let hasher = Hasher::start().map_err(ReadError::Spool)?;
     let (mut extent, mut bytes, mut reported) = (None, 0, 0);
@@ -192,7 +178,7 @@ fn decompress(
         bytes += piece.len() as u64;
         known.admit(bytes).map_err(damaged)?;
         extent = Some(known);
-        spool.write_all(&piece).map_err(ReadError::Spool)?;
+        spool.append(&piece).map_err(ReadError::Spool)?;
         hasher.feed(piece).map_err(ReadError::Spool)?;
         progress
             .advance(unpacked.taken() - reported)
@@ -200,7 +186,8 @@ fn decompress(
         reported = unpacked.taken();
     }
     let trailer = hasher.finish().map_err(ReadError::Spool)?;
-    trailer.finish().map_err(damaged)
+    let digested = trailer.finish().map_err(damaged)?;
+    Ok(Downloaded { spool, digested })
 }
 
 /// Returns the hexadecimal SHA-256 of an object's stored bytes.

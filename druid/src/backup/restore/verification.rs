@@ -22,14 +22,14 @@ use druid_core::etcd::mvcc::KeyValue;
 use tokio::runtime::Handle;
 
 use super::database::{self, Replayed, RestoreError};
-use super::progress::{Observer, Progress};
+use super::progress::{BesideEtcd, Observer, Progress};
 use super::source::Source;
 use crate::backup::meter::{Channel, Meter};
 use crate::backup::store::location::Location;
 use crate::etcd::compare::{hash_at, hash_timeout};
 use crate::etcd::{Client, Error, Keys, Kind, RangeOptions};
 use crate::files::read_at::FileAt;
-use crate::files::scratch::Scratch;
+use crate::files::scratch::{Scratch, Volume};
 use crate::files::writeback;
 
 const REVISION_TIMEOUT: Duration = Duration::from_secs(10);
@@ -169,7 +169,7 @@ impl Run<'_> {
     fn restore(&mut self) -> Result<FileAt<Scratch>, Stop> {
         let scratch = &self.test.scratch;
         let of_disk = |error| Stop::unavailable(format!("{}: {error}", scratch.display()));
-        let file = Scratch::new(scratch).map_err(of_disk)?;
+        let file = Scratch::new(scratch, Volume::SharedWithEtcd).map_err(of_disk)?;
         let replayed = writeback::during(file.file(), || self.replay(file.file()), of_disk)?;
         self.details.full_snapshot = Some(replayed.chain.base.key.name.to_string());
         self.details.delta_snapshots = replayed.chain.deltas.len().try_into().ok();
@@ -200,7 +200,7 @@ impl Run<'_> {
             next_check: Cell::new(Instant::now()),
             stop: Cell::new(None),
         };
-        let replayed = database::replay(&source, &Plan::nobody(), into, &watchdog);
+        let replayed = database::replay(&source, &Plan::nobody(), into, &BesideEtcd(&watchdog));
         replayed.map_err(|error| match (watchdog.stop.take(), error) {
             (Some(stop), _) => stop,
             (None, RestoreError::Refused(refusal)) => {

@@ -24,7 +24,7 @@ use super::{Options, STORE_TIMEOUT, timeout_message};
 use crate::backup::capture::history::of_etcd;
 use crate::backup::encryption::{KeyError, Keys};
 use crate::backup::full::FullError;
-use crate::backup::restore::progress::Unobserved;
+use crate::backup::restore::progress::{BesideEtcd, Unobserved};
 use crate::backup::restore::read::{self, ReadError};
 use crate::backup::store::encrypted::{outdated_snapshot, require_keys};
 use crate::backup::store::location::{Location, read_listing};
@@ -264,7 +264,13 @@ impl Surveyor {
     pub(super) async fn stored_auth(&self, base: &Object) -> Result<Option<AuthState>, StoreError> {
         let (location, directory) = (self.for_comparison(), self.temporary.clone());
         let read = read_object(base, move |runtime, object| {
-            let base = read::base(runtime, &location, object, &directory, &Unobserved)?;
+            let base = read::base(
+                runtime,
+                &location,
+                object,
+                &directory,
+                &BesideEtcd(&Unobserved),
+            )?;
             let state = AuthState::of_database(Database::of(&base.file));
             state.map_err(|it| ReadError::Damaged(it.to_string()))
         });

@@ -23,7 +23,7 @@ use super::lock;
 use crate::backup::codec::Packing;
 use crate::backup::full;
 use crate::backup::meter::Channel;
-use crate::backup::restore::progress::{Observer, Unobserved};
+use crate::backup::restore::progress::{BesideEtcd, Observer, Unobserved};
 use crate::backup::restore::read;
 use crate::backup::store::Store;
 use crate::backup::store::local::Local;
@@ -203,7 +203,13 @@ impl Snapshots {
             .ui
             .get()
             .map_or::<&dyn Observer, _>(&Unobserved, |ui| &**ui);
-        match read::base(runtime, &location, object, &self.0.dir, progress) {
+        match read::base(
+            runtime,
+            &location,
+            object,
+            &self.0.dir,
+            &BesideEtcd(progress),
+        ) {
             Ok(base) => SnapshotWork::Verified {
                 revision: base.summary.revision,
                 bytes: base.summary.bytes,
