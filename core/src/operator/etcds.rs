@@ -46,7 +46,9 @@ pub use effective_spec::{
 pub use hibernation::registered_members;
 pub use pace::{Pace, StatusWrite};
 pub use pinned_images::PinnedImages;
-pub use processes::{Process, endpoint, incarnation, manually_changed_template, process, stranded};
+pub use processes::{
+    Process, endpoint, etcd_restarts, incarnation, manually_changed_template, process, stranded,
+};
 pub use readiness_update::{MemberObjects, ReadinessStep, readiness_step};
 pub use releases::{Releases, UnknownRelease, template_image};
 pub use revisions::{MemberTemplate, RevisionHistory};

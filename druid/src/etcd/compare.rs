@@ -55,7 +55,8 @@ pub(crate) async fn hashes<T: Transport>(
     pair
 }
 
-/// Repeats the comparison while compactions or a lagging member make it inconclusive.
+/// Repeats the comparison while compactions or a lagging member make it inconclusive. Members that have matched are
+/// represented by one of them, so that only two hashes have to fit between two compactions.
 async fn rounds(
     voters: &Members<impl Transport>,
     seen: &ClusterState,
@@ -68,7 +69,7 @@ async fn rounds(
     else {
         return Hashes::Unknown("no voting member responds".to_owned());
     };
-    let (mut why, mut previous) = (String::new(), None);
+    let (mut why, mut previous, mut matched) = (String::new(), None, 0);
     for _ in 0..MAX_ROUNDS {
         let revision = match call(reference, Call::ReadProbe, BASE_TIMEOUT).await {
             Ok(Probe { revision, .. }) if voters.len() == 1 => return Hashes::Equal { revision },
@@ -76,18 +77,27 @@ async fn rounds(
             Err(error) => return Hashes::Unknown(error.to_string()),
         };
         let is_idle = previous.replace(revision) == Some(revision);
-        let (mut answers, mut may_retry) = (BTreeMap::new(), true);
-        for (number, (name, member)) in (1..).zip(voters) {
-            progress(format!("hashing {name} ({number} of {})", voters.len()));
-            match hash_at(member, revision, is_idle, timeout).await {
-                Ok(hash) => drop(answers.insert(name.clone(), Answered::Known(hash))),
+        let (mut answers, mut may_retry, mut first) = (BTreeMap::new(), true, None);
+        for (index, (name, member)) in voters.iter().enumerate().skip(matched) {
+            progress(format!(
+                "hashing {name} ({} of {})",
+                index + 1,
+                voters.len()
+            ));
+            let hash = match hash_at(member, revision, is_idle, timeout).await {
+                Ok(hash) => hash,
                 // The member may still be hashing, so no other member starts.
                 Err(error) => {
                     may_retry = matches!(error.kind, Kind::Compacted(_) | Kind::FutureRevision);
                     answers.insert(name.clone(), Answered::Unknown(error.to_string()));
                     break;
                 }
+            };
+            answers.insert(name.clone(), Answered::Known(hash));
+            if index == matched + 1 && first == Some(hash) {
+                matched = index;
             }
+            first.get_or_insert(hash);
         }
         match hashkv::evaluate(&Round { revision, answers }) {
             RoundResult::Done(hashes) => return hashes,

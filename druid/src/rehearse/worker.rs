@@ -221,7 +221,7 @@ impl Platform for Processes {
             deadline: DEADLINE,
         };
         // An engine process makes only one attempt.
-        let subject = Subject::new(0, &processes);
+        let subject = Subject::new(0, 0, &processes);
         let mut deep_reads = self.checks.read(needs, subject, &reads).await;
         if let DeepReads::Preflight(deep) = &mut deep_reads {
             deep.files = self.member_files();

@@ -72,11 +72,17 @@ impl<T: Transport> Reads for MemberReads<'_, T> {
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Subject {
     attempt: u32,
+    /// A container keeps its incarnation after a crash.
+    container_restarts: i32,
     incarnations: BTreeMap<MemberName, u64>,
 }
 
 impl Subject {
-    pub(crate) fn new(attempt: u32, processes: &BTreeMap<MemberName, Process>) -> Self {
+    pub(crate) fn new(
+        attempt: u32,
+        container_restarts: i32,
+        processes: &BTreeMap<MemberName, Process>,
+    ) -> Self {
         let running = processes
             .iter()
             .filter_map(|(name, process)| match process {
@@ -85,6 +91,7 @@ impl Subject {
             });
         Self {
             attempt,
+            container_restarts,
             incarnations: running.collect(),
         }
     }

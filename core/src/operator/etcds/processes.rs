@@ -35,6 +35,12 @@ pub fn incarnation(pod: &Pod) -> u64 {
     first.fold(0, |number, byte| number << 8 | u64::from(*byte)) ^ u64::from(Patched::of(pod).count)
 }
 
+/// Returns how often kubelet has restarted the etcd container.
+pub fn etcd_restarts(pod: &Pod) -> Option<i32> {
+    let containers = pod.status.as_ref()?.container_statuses.as_ref()?;
+    Some(containers.iter().find(|it| it.name == ETCD)?.restart_count)
+}
+
 /// Returns the pod's IP address, once it has one.
 pub fn endpoint(pod: &Pod) -> Option<&str> {
     pod.status.as_ref()?.pod_ip.as_deref()

@@ -10,7 +10,9 @@ use druid_core::etcd::cluster::{
 use druid_core::etcd::member::MemberName;
 use druid_core::etcd::member_files::MemberFiles;
 use druid_core::etcd::version::Version;
-use druid_core::operator::etcds::{snapshot_task, snapshot_timeout, snapshot_work, task_name};
+use druid_core::operator::etcds::{
+    etcd_restarts, snapshot_task, snapshot_timeout, snapshot_work, task_name,
+};
 use druid_core::operator::ops_task::Cluster;
 use druid_core::operator::status::operation::Component;
 use druid_core::upgrade::{Act, Decision, Needs, Record, SnapshotTask, member_files, summarize};
@@ -172,7 +174,13 @@ impl Reconcile<'_> {
             routes: HashRoutes::new(&self.context.apis.client, sidecar, &self.desired.spec),
         };
         let attempt = self.current_record().map_or(0, |it| it.attempt);
-        let subject = Subject::new(attempt, &self.processes());
+        let restarts = self
+            .observed
+            .objects
+            .pods
+            .values()
+            .filter_map(etcd_restarts);
+        let subject = Subject::new(attempt, restarts.sum(), &self.processes());
         self.cache.checks.read(needs, subject, &reads).await
     }
 

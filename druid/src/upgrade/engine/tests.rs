@@ -44,7 +44,7 @@ impl Platform for LabPlatform {
             survey: &survey,
             deadline: DEADLINE,
         };
-        let subject = Subject::new(0, &self.lab.processes());
+        let subject = Subject::new(0, 0, &self.lab.processes());
         let deep_reads = self.checks.read(needs, subject, &reads).await;
         Ok(Observation {
             preparing: None,

@@ -3,16 +3,19 @@
 use std::sync::{Arc, Mutex};
 
 use druid_core::etcd::call::Call;
+use druid_core::etcd::cluster::Hashes;
 use druid_core::upgrade::WaitReason;
 use test_support::etcd::alter_database;
 
 use super::*;
 use crate::etcd::transport::{Reply, Transport};
-use crate::etcd::{Endpoint, Error};
+use crate::etcd::{Endpoint, Error, compare};
 
 #[derive(Clone, Default)]
 pub(super) struct SlowHashes {
     delay: Duration,
+    /// Simulates a compaction before the last hash of every complete round.
+    is_compacting: bool,
     /// Each running hash holds a reference.
     running: Arc<Mutex<Arc<()>>>,
     /// The hashed members, and whether another hash was running at the time.
@@ -52,7 +55,11 @@ impl Transport for SlowMember {
             let late = |_| client.error("HashKV", Kind::DeadlineExceeded(deadline));
             timeout(deadline, sleep(hashes.delay)).await.map_err(late)?;
         }
-        client.execute(call, deadline).await
+        let mut reply = client.execute(call, deadline).await?;
+        if let (Reply::Hash(hash), true) = (&mut reply, hashes.is_compacting) {
+            hash.compact_revision = (hashes.log.lock().unwrap().len() / 3).try_into().unwrap();
+        }
+        Ok(reply)
     }
 }
 
@@ -122,6 +129,15 @@ async fn member_that_diverges_after_the_preflight_halts_the_update() {
         matches!(&step, Step::Halt(Halt::HashMismatch { hashes, .. }) if names_all(hashes)),
         "{step}"
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn comparison_ends_although_a_compaction_interrupts_every_round() {
+    let mut here = LabPlatform::start(spec(Size::Three, V34)).await;
+    here.hashes.is_compacting = true;
+    let seen = observe::etcd(&here.clients, DEADLINE).await;
+    let hashes = compare::hashes(&here.hashes.wrap(&here.clients), &seen, None, &drop).await;
+    assert!(matches!(hashes, Hashes::Equal { .. }), "{hashes:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
