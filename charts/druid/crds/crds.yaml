@@ -3813,15 +3813,15 @@ spec:
                       etcdReadyTimeout:
                         default: 300s
                         description: |-
-                          Timeout for all other members to rejoin after the seed member has started serving. The operator adds one
-                          minute per GiB of database and member.
+                          Timeout for all other members to rejoin after the seed member has started serving. The operator adds two
+                          minutes per GiB of database and member.
                         pattern: ^([0-9]+(\.[0-9]+)?(ns|us|µs|ms|s|m|h))+$
                         type: string
                       podReadyTimeout:
                         default: 180s
-                        description: >-
-                          Timeout for a pod to start. The seed member has twice this time to serve, and
-                          30 minutes more in a restore task.
+                        description: |-
+                          Timeout for a pod to start. The seed member has twice this time to serve, and 30 minutes more unless it reports
+                          a failure.
                         pattern: ^([0-9]+(\.[0-9]+)?(ns|us|µs|ms|s|m|h))+$
                         type: string
                       removeVolumes:
@@ -3848,7 +3848,9 @@ spec:
                         type: string
                       timeoutSeconds:
                         default: 900
-                        description: Timeout of the entire replacement, in seconds.
+                        description: >-
+                          Timeout of the entire replacement, in seconds. The operator adds two minutes
+                          per GiB of database and member.
                         format: int32
                         minimum: 10.0
                         type: integer
@@ -3863,15 +3865,15 @@ spec:
                       etcdReadyTimeout:
                         default: 300s
                         description: |-
-                          Timeout for all other members to rejoin after the seed member has started serving. The operator adds one
-                          minute per GiB of database and member.
+                          Timeout for all other members to rejoin after the seed member has started serving. The operator adds two
+                          minutes per GiB of database and member.
                         pattern: ^([0-9]+(\.[0-9]+)?(ns|us|µs|ms|s|m|h))+$
                         type: string
                       podReadyTimeout:
                         default: 180s
-                        description: >-
-                          Timeout for a pod to start. The seed member has twice this time to serve, and
-                          30 minutes more in a restore task.
+                        description: |-
+                          Timeout for a pod to start. The seed member has twice this time to serve, and 30 minutes more unless it reports
+                          a failure.
                         pattern: ^([0-9]+(\.[0-9]+)?(ns|us|µs|ms|s|m|h))+$
                         type: string
                       revision:

@@ -202,12 +202,13 @@ pub struct RecoveryTimeouts {
     #[serde(rename = "scaleDownTimeout", default = "minute")]
     #[schemars(extend("pattern" = DURATION))]
     pub scale_down: String,
-    /// Timeout for a pod to start. The seed member has twice this time to serve, and 30 minutes more in a restore task.
+    /// Timeout for a pod to start. The seed member has twice this time to serve, and 30 minutes more unless it reports
+    /// a failure.
     #[serde(rename = "podReadyTimeout", default = "three_minutes")]
     #[schemars(extend("pattern" = DURATION))]
     pub pod_ready: String,
-    /// Timeout for all other members to rejoin after the seed member has started serving. The operator adds one
-    /// minute per GiB of database and member.
+    /// Timeout for all other members to rejoin after the seed member has started serving. The operator adds two
+    /// minutes per GiB of database and member.
     #[serde(rename = "etcdReadyTimeout", default = "five_minutes")]
     #[schemars(extend("pattern" = DURATION))]
     pub etcd_ready: String,

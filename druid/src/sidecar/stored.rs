@@ -6,6 +6,7 @@ use std::time::Duration;
 use druid_core::backup::retention::Policy;
 use druid_core::backup::rpo;
 use druid_core::backup::snapshotter::Schedule as _;
+use druid_core::etcd::size::{ASSUMED_BYTES, read_allowance};
 use jiff::SignedDuration;
 use thiserror::Error;
 use tokio::task::JoinSet;
@@ -152,10 +153,10 @@ pub(super) fn services(
     })
 }
 
-/// Returns the timeout of an on-demand full snapshot.
+/// Returns the timeout of an on-demand full snapshot, which outlasts the timeout of its upload.
 pub(crate) fn full_deadline(args: &Args) -> Duration {
     let snapshot = args.snapshots.etcd_snapshot_timeout.0;
-    snapshot.max(args.etcd_connection_timeout.0)
+    snapshot.max(args.etcd_connection_timeout.0) + read_allowance(ASSUMED_BYTES)
 }
 
 fn rpo_limit(options: &Options) -> SignedDuration {

@@ -7,6 +7,9 @@ use super::cluster::ClusterState;
 /// The size to assume if no member reports one: the default quota, which is also etcd's recommended maximum.
 pub const ASSUMED_BYTES: u64 = 8 << 30;
 
+/// Extends an outer timeout that is set before the size is known. The work inside has its own, exact timeout.
+pub const MAX_ALLOWANCE: Duration = Duration::from_hours(3);
+
 /// Returns the time to allow for reading or transferring this much data: one minute per GiB, in whole seconds. A
 /// throttled volume that also serves a WAL still reaches that rate.
 pub fn read_allowance(bytes: u64) -> Duration {

@@ -13,7 +13,7 @@ pub struct ReplaceMember {
     /// Name of the member's pod, such as `main-1`. The member name is accepted too.
     #[schemars(length(min = 1, max = 253))]
     pub member: String,
-    /// Timeout of the entire replacement, in seconds.
+    /// Timeout of the entire replacement, in seconds. The operator adds two minutes per GiB of database and member.
     #[serde(default = "quarter_of_an_hour")]
     #[schemars(range(min = 10))]
     pub timeout_seconds: Int32,

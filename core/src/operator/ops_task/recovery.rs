@@ -45,7 +45,7 @@ use crate::api::{RecoverFromQuorumLoss, RecoveryTimeouts, TaskResult};
 use crate::duration::GoDuration;
 use crate::etcd::cluster::{Answer, Answered, ClusterState, Hashes};
 use crate::etcd::member::MemberName;
-use crate::etcd::size::read_allowance;
+use crate::etcd::size::{MAX_ALLOWANCE, read_allowance};
 use crate::sidecar::recovery::{Instruction, Order, OrderProgress};
 use member_resources::uid;
 use outcome::seed_result;
@@ -195,11 +195,11 @@ impl Recovery {
 
     /// Returns the timeout of the entire task. The margin lets a phase time out first, with a more specific error.
     pub(super) fn limit(&self) -> SignedDuration {
-        let margin = SignedDuration::from_mins(1);
+        let margin = MAX_ALLOWANCE.try_into().unwrap_or(SignedDuration::MAX);
         let parts = [
             saturating_add(TEST_RESTORE_TIMEOUT, self.pod_timeout),
             self.report_timeout(),
-            self.seed_timeout(),
+            self.seed_timeout(false),
             self.join_timeout,
             margin,
         ];
@@ -386,9 +386,10 @@ impl Recovery {
         if !joins.is_empty() {
             return Ok(RecoveryStep::Instruct(joins));
         }
-        // Each member receives the database in turn, which requires a seed that responds.
+        // Each member receives and then hashes the database in turn, which requires a seed that responds.
         let size = inputs.cluster.etcd.database_bytes().unwrap_or_default();
-        let transfers = read_allowance(size.saturating_mul(inputs.cluster.resources.len() as u64));
+        let transfers =
+            2 * read_allowance(size.saturating_mul(inputs.cluster.resources.len() as u64));
         let timeout = saturating_add(
             self.join_timeout,
             transfers.try_into().unwrap_or(SignedDuration::MAX),
@@ -436,7 +437,9 @@ impl Recovery {
         seed: &MemberName,
         resources: &MemberResources,
     ) -> Result<RecoveryStep, RecoveryBlocker> {
-        let awaited = match resources.progress(inputs.cluster.task) {
+        let progress = resources.progress(inputs.cluster.task);
+        let timeout = self.seed_timeout(matches!(progress, Some(OrderProgress::Failed { .. })));
+        let awaited = match progress {
             // The cluster may have been healthy, so a restore that keeps failing must end the outage soon.
             Some(OrderProgress::Failed { why })
                 if self.restore.is_some() && !inputs.within(self.stop_timeout) =>
@@ -452,7 +455,7 @@ impl Recovery {
             }
         };
         let on_timeout = RecoveryBlocker::SeedTimeout(awaited.clone());
-        inputs.wait(self.seed_timeout(), awaited, || on_timeout)
+        inputs.wait(timeout, awaited, || on_timeout)
     }
 
     /// Returns the timeout for all members to stop, restart and report their data.
@@ -460,12 +463,13 @@ impl Recovery {
         saturating_add(self.stop_timeout, self.pod_timeout)
     }
 
-    /// Returns the timeout for the seed to serve, which includes time to restore a backup.
-    fn seed_timeout(&self) -> SignedDuration {
+    /// Returns the timeout for the seed to serve. Unless it reports a failure, it gets time to rewrite the database.
+    fn seed_timeout(&self, is_failing: bool) -> SignedDuration {
         let timeout = saturating_add(self.pod_timeout, self.pod_timeout);
-        match self.restore {
-            Some(_) => saturating_add(timeout, TEST_RESTORE_TIMEOUT),
-            None => timeout,
+        if is_failing && self.restore.is_none() {
+            timeout
+        } else {
+            saturating_add(timeout, TEST_RESTORE_TIMEOUT)
         }
     }
 

@@ -13,6 +13,7 @@ use crate::api::{
     EtcdOpsTask, EtcdOpsTaskConfig, EtcdOpsTaskStatus, Int32, OnDemandSnapshot, RotateCa,
     TaskResult, Time, VerifyBackup, names,
 };
+use crate::etcd::size::MAX_ALLOWANCE;
 
 const DEFAULT_TTL_SECONDS: i64 = 3600;
 
@@ -416,7 +417,8 @@ fn parse_operation(
     let replacement = replace_member.as_ref().map(|config| {
         Ok(Operation {
             kind: Kind::Replacement(config.member.clone()),
-            limit: seconds(config.timeout_seconds, 900),
+            limit: seconds(config.timeout_seconds, 900)
+                + MAX_ALLOWANCE.try_into().unwrap_or_default(),
         })
     });
     let all = [

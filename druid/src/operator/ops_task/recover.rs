@@ -195,7 +195,13 @@ impl Work<'_> {
                 members.retain(|(name, _)| {
                     cluster.resources.contains_key(name) && !cluster.cannot_join(name)
                 });
-                self.hashes = Some(compare::hashes(&members, cluster.etcd, None, &drop).await);
+                let progress = |it| {
+                    self.reporter.progress(Progress {
+                        step: format!("{}: {it}", RecoveryStep::Compare),
+                        result: cluster.result.clone(),
+                    });
+                };
+                self.hashes = Some(compare::hashes(&members, cluster.etcd, None, &progress).await);
             }
             // The reconcile loop writes the reported result to the status, where a later step reads it.
             RecoveryStep::Record(_) | RecoveryStep::Wait(_) => sleep(POLL_INTERVAL).await,

@@ -5,15 +5,16 @@ use std::time::Duration;
 
 use druid_core::api::TaskResult;
 use druid_core::etcd::call::Call;
-use druid_core::etcd::cluster::AlarmKind;
+use druid_core::etcd::cluster::{AlarmKind, ClusterState};
 use druid_core::etcd::hashkv::reuse_period;
 use druid_core::etcd::member::MemberName;
+use druid_core::etcd::size::{MAX_ALLOWANCE, read_allowance};
 use druid_core::operator::ops_task::replacement::{
     Comparison, ReplacementBlocker, ReplacementInputs, Step, decide,
 };
 use druid_core::operator::ops_task::{Attempt, ClaimRemoval, Progress, TaskFailure, TaskOutput};
 use kube::api::DeleteParams;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
 use super::api::Apis;
 use super::running_tasks::ProgressReporter;
@@ -29,8 +30,6 @@ const COMPARISON_TTL: Duration = Duration::from_mins(1);
 const ADMISSION_GRACE: Duration = Duration::from_secs(15);
 /// How long a blocker or an error may last afterwards. It outlasts a pod restart, but a recovery may be queued.
 const EXECUTION_GRACE: Duration = Duration::from_mins(1);
-/// The attempt ends this long before its deadline, so that its error can name what it was waiting for.
-const DEADLINE_MARGIN: Duration = Duration::from_secs(1);
 
 /// Runs one attempt, resuming from the task's status.
 pub(super) async fn attempt(
@@ -49,15 +48,10 @@ pub(super) async fn attempt(
         result: attempt.result.clone(),
         comparison: None,
         awaited: "the members to respond".to_owned(),
+        task_deadline: Instant::now() + remaining,
+        allowance: Duration::ZERO,
     };
-    let ended = timeout(
-        remaining.saturating_sub(DEADLINE_MARGIN),
-        Box::pin(work.run()),
-    )
-    .await;
-    ended.unwrap_or_else(|_| {
-        Err(work.failure(ReplacementBlocker::TimedOut(work.awaited.clone())))
-    })?;
+    Box::pin(work.run()).await?;
     Ok(TaskOutput::Replaced(Box::new(work.result)))
 }
 
@@ -72,12 +66,16 @@ struct Work<'a> {
     /// The last comparison, and when it expires.
     comparison: Option<(Instant, Comparison)>,
     awaited: String,
+    /// It includes [`MAX_ALLOWANCE`], of which only `allowance` may be used.
+    task_deadline: Instant,
+    allowance: Duration,
 }
 
 impl Work<'_> {
     async fn run(&mut self) -> Result<(), TaskFailure> {
         let mut unblocked_at = Instant::now();
         loop {
+            let started = Instant::now();
             let step = Box::pin(self.advance()).await;
             let blocked_for = unblocked_at.elapsed();
             match step {
@@ -86,7 +84,11 @@ impl Work<'_> {
                     self.result.replacement = Some(Box::new(result));
                     return Ok(());
                 }
-                Ok(Step::Compare(_)) => continue,
+                // The time of a comparison does not count as blocked.
+                Ok(Step::Compare(_)) => {
+                    unblocked_at += started.elapsed();
+                    continue;
+                }
                 Ok(_) => unblocked_at = Instant::now(),
                 Err(failure) if blocked_for < grace(&failure) => {
                     self.report(format!("Retrying: {failure}"));
@@ -96,6 +98,19 @@ impl Work<'_> {
             }
             sleep(POLL_INTERVAL).await;
         }
+    }
+
+    /// The members are hashed before and after the replacement, and the new member receives the database.
+    fn check_deadline(&mut self, etcd: &ClusterState) -> Result<(), TaskFailure> {
+        let bytes = etcd
+            .database_bytes()
+            .unwrap_or_default()
+            .saturating_mul(etcd.members.len() as u64);
+        self.allowance = self.allowance.max(2 * read_allowance(bytes));
+        if Instant::now() + MAX_ALLOWANCE > self.task_deadline + self.allowance {
+            return Err(self.failure(ReplacementBlocker::TimedOut(self.awaited.clone())));
+        }
+        Ok(())
     }
 
     /// Observes once, and returns the last step that it has executed.
@@ -108,6 +123,7 @@ impl Work<'_> {
         )
         .await?;
         let mut survey = survey.map_err(|it| self.failure(it))?;
+        self.check_deadline(&survey.etcd)?;
         self.comparison
             .take_if(|(until, _)| Instant::now() > *until);
         loop {

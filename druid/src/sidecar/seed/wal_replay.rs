@@ -12,6 +12,7 @@ use std::time::Duration;
 use std::{fs, io};
 
 use druid_core::etcd::Revision;
+use druid_core::etcd::size::read_allowance;
 use druid_core::sidecar::initialize::{Data, Probe};
 use druid_core::sidecar::yaml;
 use serde_json::Value;
@@ -20,14 +21,14 @@ use tokio::time::{Instant, sleep};
 
 use super::Fallible;
 use crate::etcd::Endpoint;
-use crate::etcd::data_dir::DataDir;
 use crate::etcd::data_dir::inspect::Inspection;
+use crate::etcd::data_dir::{DataDir, database_of};
 use crate::sidecar::clients::Clients;
 use crate::sidecar::restorer::create_dir;
 
 /// The directory of the copy, next to the data directory.
 const COPY: &str = "wal-replay";
-/// Shorter than the operator's default timeout for the seed.
+/// With the allowance for the size of the database, it is still shorter than the operator's timeout for the seed.
 const REPLAY_TIMEOUT: Duration = Duration::from_mins(4);
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -122,7 +123,10 @@ impl WalReplay {
                 .filter(|it| it.served.is_none());
             let read = async {
                 let run = run?;
-                let served = Some(await_read(clients, run.port).await);
+                let size = fs::metadata(database_of(&self.copy)).map_or(0, |it| it.len());
+                let served = Some(
+                    await_read(clients, run.port, REPLAY_TIMEOUT + read_allowance(size)).await,
+                );
                 Some(Run { served, ..run })
             };
             let run = tokio::select! {
@@ -211,7 +215,7 @@ pub(crate) fn files(dir: &DataDir, part: &str) -> io::Result<Vec<PathBuf>> {
     Ok(files)
 }
 
-async fn await_read(clients: &Clients, port: u16) -> Result<i64, String> {
+async fn await_read(clients: &Clients, port: u16, timeout: Duration) -> Result<i64, String> {
     // The server certificate is valid for the host of the local endpoint.
     let local = clients.local_endpoint().as_str();
     let host = local.rsplit_once(':').map_or(local, |(host, _)| host);
@@ -221,7 +225,7 @@ async fn await_read(clients: &Clients, port: u16) -> Result<i64, String> {
     let began = Instant::now();
     loop {
         match client.revision(READ_TIMEOUT).await {
-            Err(_) if began.elapsed() < REPLAY_TIMEOUT => sleep(POLL_INTERVAL).await,
+            Err(_) if began.elapsed() < timeout => sleep(POLL_INTERVAL).await,
             read => {
                 return read
                     .map_err(|it| format!("etcd did not apply the WAL ({it}); check its log"));

@@ -872,6 +872,9 @@ fn seed_is_recorded_once_it_serves_alone() {
     let mut model = fresh();
     model.cluster.clear();
     assert!(!is_recorded(&model));
+    model.seconds = 30 * 60;
+    assert!(!is_recorded(&model), "a slow seed has not failed");
+    model.seconds = 0;
     let why = OrderProgress::Failed {
         why: "no space".to_owned(),
     };
@@ -1204,7 +1207,7 @@ fn invalid_timeout_names_its_field() {
     };
     assert_eq!(Recovery::of(&asked("60s")).unwrap(), wanted(false, false));
     // The sum of the test restore with its retry, the three later phases, and the margin.
-    let limit = 30 * 60 + 180 + 240 + 360 + 300 + 60;
+    let limit = 30 * 60 + 180 + 240 + (360 + 30 * 60) + 300 + 3 * 3600;
     assert_eq!(
         wanted(false, false).limit(),
         SignedDuration::from_secs(limit)
