@@ -224,7 +224,7 @@ pub(super) async fn sync_one(
                 rendered = applied;
                 let what: Vec<_> = drift.iter().take(5).map(|it| it.path.as_str()).collect();
                 let (kind, fields) = (&kind.kind, what.join(" "));
-                tracing::info!(namespace, name, kind, fields, "correcting drift");
+                tracing::info!(namespace, name, kind, fields, "updating the object");
             }
             Err(error) => return failed(error.to_string()),
         }
