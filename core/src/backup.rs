@@ -4,7 +4,7 @@
 //!
 //! Reading order: [`codec`] and [`names`] (a single object), [`listing`] (snapshot chains), [`timeline`] (the histories
 //! in a store), [`restorable`] (fallback from corrupt objects), [`point`] (point-in-time targets), [`delta`] (the delta
-//! format), [`history`] and [`agreement`] (comparing content), [`replay`] and [`compaction`] (building a database),
+//! format), [`history`] and [`agreement`] (comparing content), [`replay`] and [`origin`] (building a database),
 //! [`inventory`], [`copying`] and [`copied`] (whole stores), [`retention`] (garbage collection), [`snapshotter`] (when
 //! to take snapshots).
 
@@ -12,6 +12,7 @@ pub mod access;
 pub mod agreement;
 pub mod auth;
 pub mod changes;
+mod clock_skew;
 pub mod codec;
 pub mod compaction;
 pub mod copied;
@@ -25,6 +26,7 @@ pub mod inventory;
 pub mod leftovers;
 pub mod listing;
 pub mod names;
+pub mod origin;
 pub mod point;
 pub mod replay;
 pub mod restorable;

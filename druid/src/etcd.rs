@@ -423,7 +423,7 @@ impl Client {
         start_revision: i64,
         deadline: Duration,
     ) -> Result<Watch, Error> {
-        Watch::open(self, prefix, start_revision, deadline).await
+        Watch::open(self, prefix, start_revision, false, deadline).await
     }
 
     /// Returns the member's status.
@@ -831,7 +831,6 @@ impl Client {
 
     fn watcher(&self) -> pb::watch_client::WatchClient<AuthChannel> {
         pb::watch_client::WatchClient::with_interceptor(self.channel.clone(), self.token.clone())
-            .max_decoding_message_size(usize::MAX)
     }
 
     fn cluster(&self) -> pb::cluster_client::ClusterClient<AuthChannel> {

@@ -353,3 +353,46 @@ fn rehearsal_starts_from_an_encrypted_store() {
     assert_eq!(run.code, 0, "{}", run.text);
     assert_eq!(run.report().source.unwrap().revision, revision);
 }
+
+#[test]
+fn single_commands_keep_the_recipients_and_verify_continues_past_a_lost_key() {
+    let Some(it) = Fixture::new() else { return };
+    let (key, recovery) = ("--encryption-key key.txt", it.public("recovery.txt"));
+    it.back_up("full", "--encryption-key wrong.txt");
+    it.back_up("full", &format!("{key} --encryption-recipient {recovery}"));
+    let (delta, revision) = it.back_up("delta", key);
+    succeed(&mut it.druid(&format!("compact store {key}")));
+    let restored = it.report("restore store --encryption-key recovery.txt --allow-unauthenticated");
+    assert_eq!([&restored["revision"], &restored["deltas"]], [revision, 0]);
+
+    let verify = || {
+        it.druid(&format!("verify store {key}"))
+            .output()
+            .unwrap()
+            .status
+            .code()
+    };
+    assert_eq!(verify(), Some(1));
+    it.shell(&format!("truncate -s -5 {delta}"));
+    assert_eq!(verify(), Some(2));
+}
+
+#[test]
+fn full_snapshots_authenticate_their_timeline_record() {
+    let Some(it) = Fixture::new() else { return };
+    let key = "--encryption-key key.txt";
+    it.back_up("full", key);
+    it.shell("cp store/timelines/1.from-1.json store/timelines/2.from-1.json");
+    it.assert_not_restored(
+        key,
+        "claims a snapshot that was written for another timeline",
+    );
+
+    it.back_up("full", key);
+    it.shell("sed -i s/Initial/Unrelated/ store/timelines/2.from-1.json");
+    let warnings = it.report(&format!("inspect store {key}"))["warnings"].to_string();
+    assert!(
+        warnings.contains("record of timeline 2 is corrupt"),
+        "{warnings}"
+    );
+}

@@ -80,6 +80,7 @@ fn put_delta(workdir: &Workdir, first: i64, keys: &[&[u8]]) -> String {
                     revision,
                     change,
                     time,
+                    is_late: false,
                 },
                 &mut bytes,
             )

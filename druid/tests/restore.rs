@@ -48,7 +48,13 @@ fn intact_store_is_verified_inspected_and_restored() {
     assert_eq!(restored.status.code(), Some(0), "{restored:?}");
     assert_eq!(json(&restored)["revision"], 102);
     assert_eq!(json(&restored)["deltas"], 1);
-    assert_eq!(stderr(&restored), "");
+    // etcd-backup-restore records no TTLs in its deltas.
+    let warning = json(&restored)["warnings"][0].as_str().unwrap().to_owned();
+    assert!(warning.contains("TTL of 1 lease"), "{warning}");
+    assert_eq!(
+        stderr(&restored),
+        format!("druid restore: warning: {warning}\n")
+    );
     let again = workdir.restore(&[]);
     let text = stdout(&again);
     assert!(
@@ -477,14 +483,16 @@ fn a_full_disk_replaces_nothing() {
     let script = "mkdir -p \"$VOLUME\"/data/member/wal && echo old > \"$VOLUME\"/data/member/x && \
                   \"$0\" restore \"$1\" --data-dir \"$VOLUME\"/data; echo $?; ls \"$VOLUME\"; \
                   cat \"$VOLUME\"/data/member/x";
-    // The disk is too small for the base, then for the database, then for the WAL.
-    for size in ["1m", "4m", "9m"] {
+    // The disk is too small for the base, or for the database.
+    for size in ["1m", "4m", "5m"] {
         let output = isolated(size, script).unwrap();
         assert_eq!(stdout(&output), "1\ndata\nold\n", "{size}: {output:?}");
         let text = stderr(&output);
         assert!(text.contains("free disk space"), "{size}: {text}");
         assert_eq!(text.trim_end().lines().count(), 1, "{text}");
     }
+    // The base of 4 MB is freed before the database reaches its 6 MB.
+    assert!(stdout(&isolated("9m", script).unwrap()).starts_with("Restored revision 4500"));
 }
 
 #[test]

@@ -197,6 +197,7 @@ pub fn large(workdir: &Workdir, base: i64) {
                 lease_ttl: None,
             },
             time: Timestamp::UNIX_EPOCH,
+            is_late: false,
         };
         encoder.push(&event, &mut delta).unwrap();
     }

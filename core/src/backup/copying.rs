@@ -28,7 +28,7 @@ use super::timeline::{Timeline, TimelineId};
 pub struct Limits {
     /// `--max-backups-to-copy`: the number of newest streams to copy.
     pub streams: Option<usize>,
-    /// `--max-backup-age`: older objects are skipped.
+    /// `--max-backup-age`: a stream is skipped if all its objects are older, because its deltas need their base.
     pub age: Option<SignedDuration>,
 }
 
@@ -54,7 +54,7 @@ pub struct Stores<'a> {
 pub struct Plan {
     /// The timelines whose records the destination needs before any snapshot.
     pub records: Vec<Timeline>,
-    /// The timelines whose records are corrupt at the destination only. No snapshot depends on their repair.
+    /// The timelines whose records are corrupt or outdated at the destination. No snapshot depends on their repair.
     pub repairs: Vec<Timeline>,
     /// The streams of the current timeline, newest first.
     pub streams: Vec<Vec<Copy>>,
@@ -67,6 +67,8 @@ pub struct Plan {
     /// Objects at the destination that the source never had, oldest first.
     pub own: Vec<Key>,
     pub own_timelines: Vec<OwnTimeline>,
+    /// The snapshots that a restore would mix with the copies. Accepting their loss deletes them.
+    pub conflicting: Vec<Key>,
     pub stale: Option<StaleSnapshots>,
     /// Objects at the destination that match a source object in name but not in size, and are not in the manifest. Each
     /// is an incomplete copy or, if intact, the destination's own backup.
@@ -96,6 +98,7 @@ pub fn plan(stores: &Stores<'_>, to: &Prefix, limits: Limits, now: Timestamp) ->
     let mut plan = Plan {
         own,
         own_timelines,
+        conflicting: in_use::conflicting(stores),
         ..Plan::default()
     };
     let mut manifest = Manifest::default();
@@ -110,23 +113,27 @@ pub fn plan(stores: &Stores<'_>, to: &Prefix, limits: Limits, now: Timestamp) ->
         let copy = stores.destination.timelines().get(timeline.id);
         match copy.filter(|it| it.is_recorded && !in_use::differs(it, timeline)) {
             None => plan.records.push(timeline.clone()),
-            Some(copy) if copy.record.is_none() && timeline.record.is_some() => {
+            Some(copy) if copy.record != timeline.record && timeline.record.is_some() => {
                 plan.repairs.push(timeline.clone());
             }
             Some(_) => {}
         }
     }
     for (number, stream) in streams(stores.source).into_iter().enumerate() {
+        let age = stream
+            .objects
+            .iter()
+            .map(|it| now.duration_since(stores.source.date(it)))
+            .min();
+        let is_beyond_limits = limits.age.is_some_and(|limit| age > Some(limit))
+            || limits.streams.is_some_and(|limit| number >= limit);
+        if is_beyond_limits && !stream.is_required {
+            plan.left_out += stream.objects.len();
+            continue;
+        }
         let mut copies = Vec::new();
         for from in stream.objects {
             let to = copy_key(&from.key, to);
-            let age = now.duration_since(to.name.created().time());
-            let is_beyond_limits = limits.age.is_some_and(|limit| age > limit)
-                || limits.streams.is_some_and(|limit| number >= limit);
-            if is_beyond_limits && !stream.is_required {
-                plan.left_out += 1;
-                continue;
-            }
             manifest.snapshots.insert(to.name.clone());
             if let Some(&found) = existing.get(&to) {
                 if found.bytes == from.bytes {
@@ -411,6 +418,29 @@ mod tests {
         assert_eq!(names, [NEW.0, B.0, later.0]);
         let again = plan_for(&[NEW, B], &[NEW, B], &manifest, Limits::default());
         assert_eq!(again.manifest, None);
+    }
+
+    #[test]
+    fn earlier_copies_conflict_with_a_source_that_was_set_back() {
+        let manifest = format!("{}\n{}\n{}\n", NEW.0, A.0, B.0);
+        let other = ("Incr-00000111-00000115-125000.gz", 1);
+        let plan = plan_for(&[NEW, A, other], &[NEW, A, B], &manifest, Limits::default());
+        assert_eq!(
+            plan.conflicting
+                .iter()
+                .map(ToString::to_string)
+                .collect::<Vec<_>>(),
+            [to(B)]
+        );
+    }
+
+    #[test]
+    fn age_limit_keeps_the_base_of_a_recent_delta() {
+        let limits = Limits {
+            streams: None,
+            age: Some(SignedDuration::from_secs(128_500)),
+        };
+        assert_eq!(planned(&[], limits).0[1], [to(OLD), to(OLD_DELTA)]);
     }
 
     #[test]

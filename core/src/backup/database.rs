@@ -9,7 +9,7 @@ use thiserror::Error;
 use super::delta::{Change, Event};
 use crate::etcd::Revision;
 use crate::etcd::bolt::{BoltDamage, ReadAt, Reader, Row, Sink, WalkError};
-use crate::etcd::mvcc::{KeyValue, RowKey, WireError, bucket, compaction_mark};
+use crate::etcd::mvcc::{KeyValue, RowKey, WireError, bucket, compaction_mark, meta};
 use crate::etcd::snapshot_file::hex;
 use crate::etcd::version::Minor;
 
@@ -107,6 +107,7 @@ pub(crate) fn event<'a>(row: RowKey, record: &KeyValue<'a>, lease_ttl: Option<i6
         revision: row.main(),
         change,
         time: Timestamp::UNIX_EPOCH,
+        is_late: true,
     }
 }
 
@@ -146,14 +147,17 @@ pub fn compaction_revision<S: ReadAt>(
     Ok(meta(&mut open(source)?)?.1)
 }
 
-pub(super) fn write<R, K: Sink>(
-    name: &[u8],
-    rows: &Rows,
-    sink: &mut K,
-) -> Result<(), CopyError<R, K::Error>> {
-    sink.bucket(name).map_err(CopyError::Write)?;
-    for (key, value) in rows {
-        sink.row(key, value).map_err(CopyError::Write)?;
-    }
-    Ok(())
+/// Returns the index of the last raft entry that changed a database.
+pub fn consistent_index<S: ReadAt>(source: S) -> Result<u64, CopyError<S::Error, Infallible>> {
+    let (rows, _) = meta(&mut open(source)?)?;
+    let index = rows
+        .get(meta::CONSISTENT_INDEX)
+        .and_then(|it| it.first_chunk());
+    Ok(index.map_or(0, |it| u64::from_be_bytes(*it)))
+}
+
+pub(super) fn write<K: Sink>(name: &[u8], rows: &Rows, sink: &mut K) -> Result<(), K::Error> {
+    sink.bucket(name)?;
+    rows.iter()
+        .try_for_each(|(key, value)| sink.row(key, value))
 }

@@ -7,7 +7,8 @@
 //! unverified until [`Decoder::finish`] succeeds.
 //!
 //! druid adds `"leaseTTL":<seconds>` next to `time` if a put has a lease with a known TTL. Otherwise a lease granted
-//! after the full snapshot would be restored with an arbitrary TTL. Go ignores unknown fields.
+//! after the full snapshot would be restored with an arbitrary TTL. It also adds `"late":true` for
+//! [`Event::is_late`]. Go ignores unknown fields.
 //!
 //! Deltas do not contain users, roles, alarms, members or compactions.
 
@@ -34,6 +35,8 @@ pub struct Event<'a> {
     pub change: Change<'a>,
     /// When the watch received the event.
     pub time: Timestamp,
+    /// Whether the watch was catching up, so that the change may be much older than `time`.
+    pub is_late: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -136,6 +136,7 @@ mod tests {
                 lease_ttl: None,
             },
             time: Timestamp::UNIX_EPOCH,
+            is_late: false,
         }
     }
 

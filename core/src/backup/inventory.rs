@@ -218,6 +218,17 @@ pub fn of(listing: &Listing, known: &ReadSoFar, read: Read) -> Inventory {
             .snapshots
             .extend(one.snapshots().iter().map(described));
         inventory.warnings.extend(warnings(&one));
+        let skipped: Vec<_> = one
+            .snapshots()
+            .iter()
+            .filter_map(|it| known.skipped.get_key_value(&it.key))
+            .collect();
+        for run in skipped.chunk_by(|a, b| a.1 == b.1) {
+            let warning = run.first().map(|(key, why)| {
+                format!("not verified ({}, starting with {key}): {why}", run.len())
+            });
+            inventory.warnings.extend(warning);
+        }
         inventory
             .timelines
             .push(TimelineSummary::of(&one, listing.timelines(), known));
@@ -255,8 +266,8 @@ fn snapshot(
         is_final: name.is_final(),
         state: match (&damage, read) {
             (Some(_), _) => State::Damaged,
-            (None, Read::Everything) => State::Whole,
-            (None, Read::Nothing) => State::Unread,
+            (None, Read::Everything) if !known.skipped.contains_key(&object.key) => State::Whole,
+            (None, Read::Everything | Read::Nothing) => State::Unread,
         },
         damage,
         holds: known.holds.get(&object.key).map(|it| it.get()),

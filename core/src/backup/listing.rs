@@ -5,14 +5,15 @@
 //! from two writers, and full snapshots that contain more than their names indicate. If data is missing, the error
 //! names the object after the gap and carries the restorable part of the chain.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use jiff::SignedDuration;
+use jiff::{SignedDuration, Timestamp};
 use thiserror::Error;
 
+use super::clock_skew::{ClockSkew, Upload};
 use super::codec::Codec;
 use super::copied;
-use super::names::{Key, Kind, Name, NameError, Prefix, Suffix};
+use super::names::{Key, Kind, Name, NameError, Prefix, Suffix, UnixSeconds};
 use super::timeline::{SelectError, Timeline, TimelineId, TimelineSelector, Timelines};
 use crate::etcd::Revision;
 
@@ -85,6 +86,7 @@ pub struct Listing {
     parts: Vec<Object>,
     foreign: Vec<NameError>,
     copied: Option<copied::Number>,
+    skew: ClockSkew,
 }
 
 impl Listing {
@@ -120,8 +122,11 @@ impl Listing {
             let order = |it: &Object| (it.last(), it.key.name.created());
             order(a).cmp(&order(b)).then_with(|| a.cmp(b))
         });
-        self.timelines
-            .measure(self.snapshots.iter().map(|it| &it.key));
+        self.timelines.measure(
+            self.snapshots
+                .iter()
+                .map(|it| (&it.key, self.skew.date(&it.key.name))),
+        );
         let selected = self.timeline().id;
         let is_other = |it: &mut Object| self.timelines.owner(&it.key) != selected;
         self.others = self.snapshots.extract_if(.., is_other).collect();
@@ -135,6 +140,37 @@ impl Listing {
             self.timelines.insert(timeline);
         }
         self.partitioned()
+    }
+
+    /// Adds the times at which the store received the objects, which reveal a writer with a wrong clock.
+    #[must_use]
+    pub fn with_upload_times(mut self, times: &BTreeMap<&str, Timestamp>) -> Self {
+        let mut keys: Vec<&Key> = self.all_snapshots().map(|it| &it.key).collect();
+        keys.sort_by_key(|it| self.timelines.owner(it));
+        let uploads = keys.iter().filter_map(|it| {
+            Some(Upload {
+                timeline: self.timelines.owner(it),
+                name: &it.name,
+                time: *times.get(it.to_string().as_str())?,
+            })
+        });
+        self.skew = ClockSkew::detect(&uploads.collect::<Vec<_>>());
+        self.partitioned()
+    }
+
+    /// Returns when a snapshot was taken: the time in its name, or its upload time if the writer's clock was wrong.
+    pub fn date(&self, snapshot: &Object) -> Timestamp {
+        self.skew.date(&snapshot.key.name)
+    }
+
+    /// Returns the upload time of a snapshot whose writer's clock differed from the store's.
+    pub fn skewed_upload_time(&self, snapshot: &Name) -> Option<Timestamp> {
+        self.skew.uploads.get(snapshot).copied()
+    }
+
+    /// Returns the store's time of the latest upload.
+    pub fn latest_upload(&self) -> Option<Timestamp> {
+        self.skew.latest_upload
     }
 
     /// Adds a snapshot that was stored after the listing.
@@ -159,6 +195,16 @@ impl Listing {
         });
         self.foreign.extend(excluded);
         self.partitioned()
+    }
+
+    /// Returns the snapshots that [`Self::excluding`] has removed.
+    pub fn excluded(&self) -> impl Iterator<Item = Name> {
+        self.foreign.iter().filter_map(|it| {
+            let NameError::Excluded { key } = it else {
+                return None;
+            };
+            Name::parse(key.rsplit('/').next()?).ok()
+        })
     }
 
     pub fn timelines(&self) -> &Timelines {
@@ -256,6 +302,24 @@ impl Listing {
         (full, self.snapshots.get(covered..).unwrap_or_default())
     }
 
+    /// Returns whether garbage collection has run since an `earlier` listing: snapshots are gone, but the selected timeline
+    /// of that listing has lost no revision at its end.
+    pub fn supersedes(&self, earlier: &Self) -> bool {
+        let present: BTreeSet<&Key> = self.all_snapshots().map(|it| &it.key).collect();
+        let timeline = earlier.timeline();
+        self.timelines.get(timeline.id).and_then(Timeline::last) >= timeline.last()
+            && earlier.all_snapshots().any(|it| !present.contains(&it.key))
+    }
+
+    /// Returns whether deltas after the newest full snapshot overlap. etcd-backup-restore cannot restore such a chain.
+    pub fn tail_overlaps(&self) -> bool {
+        let deltas = self.tail().1;
+        deltas
+            .iter()
+            .zip(deltas.iter().skip(1))
+            .any(|(earlier, later)| start(later) <= earlier.last())
+    }
+
     /// Returns a copy without the matching snapshots. The same timeline stays selected.
     #[must_use]
     pub fn without(&self, remove: impl Fn(&Key) -> bool) -> Self {
@@ -268,6 +332,7 @@ impl Listing {
             parts: self.parts.clone(),
             foreign: self.foreign.clone(),
             copied: self.copied,
+            skew: self.skew.clone(),
         }
     }
 
@@ -334,7 +399,8 @@ impl Listing {
             });
         }
         let above = |it: &&Object| it.last() > holds && it.key.name.kind() != Kind::Full;
-        let deltas: Vec<&Object> = self.snapshots.iter().filter(above).collect();
+        let mut deltas: Vec<&Object> = self.snapshots.iter().filter(above).collect();
+        deltas.sort_by_key(|it| start(it));
         let mut chain = Chain {
             base: base.clone(),
             deltas: Vec::new(),
@@ -342,25 +408,39 @@ impl Listing {
             from: holds,
             to: holds,
         };
-        while let Some(next) =
-            furthest_connecting_delta(&deltas, chain.to, |it| it.defect().is_none())
-        {
+        // The delta that extends furthest covers all others that connect, so each is considered only once.
+        let mut remaining = deltas.as_slice();
+        loop {
+            let connecting;
+            (connecting, remaining) =
+                remaining.split_at(remaining.partition_point(|it| start(it) <= chain.to.next()));
+            let Some(next) = furthest_connecting_delta(connecting, chain.to, Object::readable)
+            else {
+                break;
+            };
             chain.deltas.push(Delta {
                 object: next.clone(),
                 after: chain.to,
             });
             chain.to = next.last();
         }
-        let used = |it: &&Object| chain.deltas.iter().any(|delta| delta.object == **it);
-        let reached = |it: &&Object| it.last() <= chain.to;
-        let superfluous = deltas
+        let used: BTreeSet<&Object> = chain.deltas.iter().map(|it| &it.object).collect();
+        let superfluous = self
+            .snapshots
             .iter()
-            .copied()
-            .filter(reached)
-            .filter(|it| !used(it));
+            .filter(above)
+            .filter(|it| it.last() <= chain.to && !used.contains(it));
         chain.superfluous = superfluous.cloned().collect();
         require_complete(&deltas, chain)
     }
+}
+
+/// Returns the time for the name of a new full snapshot. At the same revision, it must be later than that of the `newest`
+/// one, whatever the clocks: the new snapshot may have other users, roles or encryption keys.
+pub fn time_of_next_full(newest: Option<&Name>, last: Revision, now: UnixSeconds) -> UnixSeconds {
+    newest
+        .filter(|it| it.last() == last)
+        .map_or(now, |it| now.max(it.created().next()))
 }
 
 /// Returns the directory, with a trailing slash, of a snapshot that is outside the expected layout.

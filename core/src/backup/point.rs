@@ -4,6 +4,7 @@
 //! event, and only deltas contain it.
 
 mod cut;
+mod doubt;
 pub mod fork;
 mod ranges;
 pub(super) mod read_so_far;
@@ -17,8 +18,9 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
 pub use cut::Cut;
+pub use doubt::Doubt;
 pub use ranges::{Range, ranges};
-pub use time::{ParseTimeError, parse_time};
+pub use time::{ParseTimeError, lacks_zone, parse_time};
 pub use unreachable::{Cause, Landmark, Nearest, Unreachable};
 
 use super::timeline::TimelineId;

@@ -4,24 +4,28 @@
 //! and the events appended in one streaming pass. The old cluster's members, version, alarms and raft position are
 //! dropped. Users, roles, leases and compaction markers are kept.
 //!
-//! Events reference leases by ID. A lease granted after the base needs a new record, or its keys would never expire.
-//! etcd removes leases without keys by itself.
-//!
 //! A replay can end at a chosen revision. If the base is newer than that, its later rows are omitted, and the leases
 //! that were revoked since then need new records too.
 
-use std::collections::BTreeMap;
+mod leases;
+mod selection;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::num::{NonZeroU32, NonZeroU64};
 
 use jiff::Timestamp;
 use thiserror::Error;
 
-use super::database::{self, CopyError};
+pub use selection::{Retained, RowCensus, RowSelection, SelectingSink};
+
+use self::leases::Leases;
+use super::database::{self, CopyError, Rows};
 use super::delta::{Change, Event};
+use super::origin::{self, Origin};
 use crate::etcd::Revision;
 use crate::etcd::bolt::{ReadAt, Reader, Row, Sink};
-use crate::etcd::mvcc::{Alarm, AlarmKind, KeyValue, Lease, RowKey, bucket, meta};
+use crate::etcd::mvcc::{Alarm, AlarmKind, KeyValue, RowKey, bucket, meta};
 use crate::etcd::version::MINORS;
 
 /// Settings of the restored cluster.
@@ -34,6 +38,10 @@ pub struct Plan {
     /// TTL in seconds for leases whose TTL the deltas do not record.
     pub unknown_ttl: NonZeroU32,
     pub bump: Option<Bump>,
+    /// The caller applies this with a [`SelectingSink`].
+    pub retained: Retained,
+    /// Replaces the origin of the base.
+    pub origin: Option<Origin>,
 }
 
 /// Increases the revision and marks all earlier revisions as compacted, so that no client resumes from a lost revision.
@@ -41,6 +49,16 @@ pub struct Plan {
 pub enum Bump {
     By(NonZeroU64),
     To(Revision),
+}
+
+impl Bump {
+    /// Returns the bumped revision, or `None` if it overflows or is not higher.
+    pub fn applied_to(self, revision: Revision) -> Option<Revision> {
+        match self {
+            Self::By(by) => Revision::new(revision.get().checked_add_unsigned(by.get())?),
+            Self::To(to) => (to > revision).then_some(to),
+        }
+    }
 }
 
 impl fmt::Display for Bump {
@@ -60,6 +78,18 @@ impl Plan {
             consistent_index: 1,
             unknown_ttl: Self::UNKNOWN_TTL,
             bump: None,
+            retained: Retained::Everything,
+            origin: None,
+        }
+    }
+
+    /// Omits the key history, and optionally bumps the revision.
+    #[must_use]
+    pub fn compacted(self, bump: Option<Bump>) -> Self {
+        Self {
+            bump,
+            retained: Retained::LiveKeys,
+            ..self
         }
     }
 
@@ -73,7 +103,7 @@ pub struct Report {
     pub base: Revision,
     /// The revision of the new database.
     pub revision: Revision,
-    /// Number of rows in bucket `key`.
+    /// Number of rows in bucket `key`, including those that a [`SelectingSink`] omits.
     pub rows: u64,
     /// Number of replayed events.
     pub events: u64,
@@ -81,16 +111,17 @@ pub struct Report {
     pub skipped: u64,
     /// Number of lease records created.
     pub leases_added: u64,
+    /// Number of those records that have [`Plan::unknown_ttl`].
+    pub leases_guessed: u64,
     /// Alarms dropped from the base. NoSpace alarms are not reported, because the rewritten database has space.
     pub alarms: Vec<Alarm>,
 }
 
-/// `R` is the error type of the base's source, `W` the error type of the sink.
+/// `W` is the error type of the sink.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-pub enum ReplayError<R, W> {
-    /// A row of the base could not be read or written.
-    #[error(transparent)]
-    Copy(#[from] CopyError<R, W>),
+pub enum ReplayError<W> {
+    #[error("{0}")]
+    Write(W),
     /// There is a gap between two deltas, or between the base and the first delta.
     #[error("revision {found} comes after {after}: the events between them are missing")]
     Hole { after: Revision, found: Revision },
@@ -104,17 +135,15 @@ pub enum ReplayError<R, W> {
 
 /// A replay in progress. Nothing else may write to the sink between [`Self::begin`] and [`Self::finish`].
 #[derive(Debug)]
-pub struct Replay<S> {
-    base: Reader<S>,
+pub struct Replay {
     plan: Plan,
     /// The last revision to restore.
     until: Option<Revision>,
     /// The timestamps of that revision and of the next.
     times: [Option<Timestamp>; 2],
-    /// IDs of the base's leases, ascending.
-    base_leases: Vec<u64>,
-    /// IDs and known TTLs of the leases that have no record in the base.
-    new_leases: BTreeMap<u64, Option<i64>>,
+    /// The base's rows of bucket `meta`.
+    meta: Rows,
+    leases: Leases,
     /// Events of the current delta up to this revision are skipped.
     skip_through: Revision,
     /// Number of changes in the current revision, which is the next sub-revision.
@@ -123,25 +152,17 @@ pub struct Replay<S> {
     record: Vec<u8>,
 }
 
-impl<S: ReadAt> Replay<S> {
-    /// Copies the key history from `base`, a database without the snapshot checksum.
-    pub fn begin<K: Sink>(
-        base: S,
-        plan: Plan,
-        sink: &mut K,
-    ) -> Result<Self, CopyError<S::Error, K::Error>> {
-        Self::begin_until(base, plan, None, sink)
-    }
-
-    /// Like [`Self::begin`], but omits all rows and events after revision `until`.
-    pub fn begin_until<K: Sink>(
+impl Replay {
+    /// Copies `base`, a database without the snapshot checksum, and omits all rows and events after revision `until`.
+    /// Bucket `key` is read last, and each of its pages only once, so the caller may free the pages that were read.
+    pub fn begin<S: ReadAt, K: Sink>(
         base: S,
         plan: Plan,
         until: Option<Revision>,
         sink: &mut K,
     ) -> Result<Self, CopyError<S::Error, K::Error>> {
         let mut base = database::open(base)?;
-        let base_leases = leases(&mut base)?;
+        let mut leases = Leases::of(&mut base)?;
         let alarms = alarms(&mut base)?;
         let (marks, mut revision) = database::meta(&mut base)?;
         // The known minor versions can read each other's rows, so the storage version is dropped. etcd can then no
@@ -152,28 +173,29 @@ impl<S: ReadAt> Replay<S> {
         if let Some(minor) = layout.filter(|it| !MINORS.contains(it)) {
             return Err(CopyError::UnknownMinorVersion(minor));
         }
-        let (mut rows, mut revoked, mut is_rewound) = (0, BTreeMap::new(), false);
+        write_fixed_buckets(&mut base, &plan, sink)?;
+        let (mut rows, mut is_rewound) = (0, false);
         sink.bucket(bucket::KEY).map_err(CopyError::Write)?;
         database::history(&mut base, |key, record, row| {
             if until.is_some_and(|until| key.main() > until) {
                 is_rewound = true;
                 return Ok(());
             }
-            let lease = record.lease.cast_unsigned();
-            if lease != 0 && base_leases.binary_search(&lease).is_err() {
-                revoked.insert(lease, None);
-            }
+            leases.attach(record.key, record.lease, None);
             revision = revision.max(key.main());
             rows += 1;
             sink.row(row.key, row.value).map_err(CopyError::Write)
         })?;
+        if !is_rewound {
+            // A key whose lease was missing in the cluster did not expire there either.
+            leases.forget_attachments();
+        }
         Ok(Self {
-            base,
             plan,
             until,
             times: [None; 2],
-            base_leases,
-            new_leases: if is_rewound { revoked } else { BTreeMap::new() },
+            meta: marks,
+            leases,
             skip_through: revision,
             changes: 0,
             report: Report {
@@ -183,6 +205,7 @@ impl<S: ReadAt> Replay<S> {
                 events: 0,
                 skipped: 0,
                 leases_added: 0,
+                leases_guessed: 0,
                 alarms,
             },
             record: Vec::new(),
@@ -210,7 +233,7 @@ impl<S: ReadAt> Replay<S> {
         &mut self,
         event: &Event<'_>,
         sink: &mut K,
-    ) -> Result<(), ReplayError<S::Error, K::Error>> {
+    ) -> Result<(), ReplayError<K::Error>> {
         if let Some(until) = self.until.filter(|it| event.revision >= *it) {
             let [last, omitted] = &mut self.times;
             if event.revision > until {
@@ -239,7 +262,7 @@ impl<S: ReadAt> Replay<S> {
                 lease,
                 lease_ttl,
             } => {
-                self.lease(lease, lease_ttl);
+                self.leases.attach(event.key, lease, lease_ttl);
                 let record = KeyValue {
                     key: event.key,
                     create_revision: created.get(),
@@ -251,6 +274,7 @@ impl<S: ReadAt> Replay<S> {
                 (record, false)
             }
             Change::Delete => {
+                self.leases.attach(event.key, 0, None);
                 let record = KeyValue {
                     key: event.key,
                     ..KeyValue::default()
@@ -266,35 +290,23 @@ impl<S: ReadAt> Replay<S> {
     }
 
     /// Writes all remaining buckets.
-    pub fn finish<K: Sink>(
-        mut self,
-        sink: &mut K,
-    ) -> Result<Report, ReplayError<S::Error, K::Error>> {
+    pub fn finish<K: Sink>(mut self, sink: &mut K) -> Result<Report, ReplayError<K::Error>> {
         let reached = self.report.revision;
         if let Some(target) = self.until.filter(|it| *it != reached) {
             return Err(ReplayError::Missed { reached, target });
         }
         if let Some(bump) = self.plan.bump {
-            self.bump(bump, sink)?;
+            let revision = reached;
+            let bumped = bump.applied_to(revision);
+            self.report.revision = bumped.ok_or(ReplayError::Bump { revision, bump })?;
+            self.changes = 0;
+            self.record.clear();
+            self.append(false, sink)?;
         }
-        self.write_leases(sink)?;
-        self.write_meta(sink)?;
-        database::write(bucket::MEMBERS, &self.plan.members, sink)?;
-        let empty = [bucket::MEMBERS_REMOVED, bucket::CLUSTER, bucket::ALARM];
-        for name in empty {
-            sink.bucket(name).map_err(CopyError::Write)?;
-        }
-        let written = [bucket::KEY, bucket::LEASE, bucket::META, bucket::MEMBERS];
-        let mut others = self.base.names();
-        let is_other = |it: &[u8]| !written.contains(&it) && !empty.contains(&it);
-        others.retain(|it| is_other(it));
-        for name in &others {
-            database::copy(&mut self.base, name, sink)?;
-        }
-        let is_missing = |it: &&[u8]| is_other(it) && !self.base.has(it);
-        for name in bucket::ALL.into_iter().filter(is_missing) {
-            sink.bucket(name).map_err(CopyError::Write)?;
-        }
+        self.write_meta(sink).map_err(ReplayError::Write)?;
+        let added = self.leases.write(self.plan.unknown_ttl.get().into(), sink);
+        (self.report.leases_added, self.report.leases_guessed) =
+            added.map_err(ReplayError::Write)?;
         Ok(self.report)
     }
 
@@ -303,102 +315,58 @@ impl<S: ReadAt> Replay<S> {
         &mut self,
         tombstone: bool,
         sink: &mut K,
-    ) -> Result<(), CopyError<S::Error, K::Error>> {
+    ) -> Result<(), ReplayError<K::Error>> {
         let key = RowKey::new(self.report.revision, self.changes, tombstone);
         let row = sink.row(key.bytes().as_ref(), &self.record);
-        row.map_err(CopyError::Write)?;
+        row.map_err(ReplayError::Write)?;
         // No request is large enough to overflow the counter.
         self.changes = self.changes.saturating_add(1);
         self.report.rows += 1;
         Ok(())
     }
 
-    fn lease(&mut self, id: i64, ttl: Option<i64>) {
-        let bits = id.cast_unsigned();
-        if id != 0 && self.base_leases.binary_search(&bits).is_err() {
-            let new_leases = self.new_leases.entry(bits).or_default();
-            *new_leases = ttl.or(*new_leases);
-        }
-    }
-
-    fn bump<K: Sink>(
-        &mut self,
-        bump: Bump,
-        sink: &mut K,
-    ) -> Result<(), ReplayError<S::Error, K::Error>> {
-        let revision = self.report.revision;
-        let raised = match bump {
-            Bump::By(by) => revision
-                .get()
-                .checked_add_unsigned(by.get())
-                .and_then(Revision::new),
-            Bump::To(to) => (to > revision).then_some(to),
-        };
-        self.report.revision = raised.ok_or(ReplayError::Bump { revision, bump })?;
-        self.changes = 0;
-        self.record.clear();
-        Ok(self.append(false, sink)?)
-    }
-
-    fn write_leases<K: Sink>(&mut self, sink: &mut K) -> Result<(), CopyError<S::Error, K::Error>> {
-        sink.bucket(bucket::LEASE).map_err(CopyError::Write)?;
-        let mut new_leases = std::mem::take(&mut self.new_leases);
-        self.report.leases_added = new_leases.len() as u64;
-        let unknown_ttl = i64::from(self.plan.unknown_ttl.get());
-        let mut record = Vec::new();
-        let mut write = |id: u64, ttl: Option<i64>, sink: &mut K| {
-            record.clear();
-            let lease = Lease {
-                id: id.cast_signed(),
-                ttl: ttl.unwrap_or(unknown_ttl),
-                remaining_ttl: 0,
-            };
-            lease.encode(&mut record);
-            let row = sink.row(&id.to_be_bytes(), &record);
-            row.map_err(CopyError::Write)
-        };
-        self.base.rows(bucket::LEASE, |row: Row<'_>| {
-            while let Some(first) = new_leases.first_entry()
-                && first.key().to_be_bytes().as_slice() < row.key
-            {
-                let (id, ttl) = first.remove_entry();
-                write(id, ttl, sink)?;
-            }
-            sink.row(row.key, row.value).map_err(CopyError::Write)
-        })?;
-        new_leases
-            .into_iter()
-            .try_for_each(|(id, ttl)| write(id, ttl, sink))
-    }
-
-    fn write_meta<K: Sink>(&mut self, sink: &mut K) -> Result<(), CopyError<S::Error, K::Error>> {
-        let (mut rows, _) = database::meta(&mut self.base)?;
+    fn write_meta<K: Sink>(&mut self, sink: &mut K) -> Result<(), K::Error> {
         for stale_key in [meta::CONF_STATE, meta::STORAGE_VERSION] {
-            rows.remove(stale_key);
+            self.meta.remove(stale_key);
         }
-        let mut set = |key: &[u8], value: &[u8]| rows.insert(key.to_vec(), value.to_vec());
+        let mut set = |key: &[u8], value: &[u8]| self.meta.insert(key.to_vec(), value.to_vec());
         let index = self.plan.consistent_index.to_be_bytes();
         set(meta::CONSISTENT_INDEX, &index);
         set(meta::TERM, &1_u64.to_be_bytes());
-        if self.plan.bump.is_some() {
-            // etcd resumes the compaction when it starts.
+        if self.plan.retained == Retained::LiveKeys {
             let mark = RowKey::new(self.report.revision, 0, false).bytes();
             set(meta::SCHEDULED_COMPACTION, mark.as_ref());
+            set(meta::FINISHED_COMPACTION, mark.as_ref());
         }
-        database::write(bucket::META, &rows, sink)
+        database::write(bucket::META, &self.meta, sink)
     }
 }
 
-/// Returns the lease IDs in ascending order.
-fn leases<S: ReadAt, W>(base: &mut Reader<S>) -> Result<Vec<u64>, CopyError<S::Error, W>> {
-    let mut ids = Vec::new();
-    base.rows(bucket::LEASE, |row: Row<'_>| {
-        let lease = Lease::decode(row.value).map_err(|why| CopyError::record(&row, why))?;
-        ids.push(lease.id.cast_unsigned());
-        Ok(())
-    })?;
-    ids.sort_unstable();
-    Ok(ids)
+/// Writes the buckets that no event changes.
+fn write_fixed_buckets<S: ReadAt, K: Sink>(
+    base: &mut Reader<S>,
+    plan: &Plan,
+    sink: &mut K,
+) -> Result<(), CopyError<S::Error, K::Error>> {
+    let mut replaced = BTreeMap::from([(bucket::MEMBERS, plan.members.clone())]);
+    replaced.extend(
+        [bucket::MEMBERS_REMOVED, bucket::CLUSTER, bucket::ALARM].map(|it| (it, Rows::new())),
+    );
+    replaced.extend(plan.origin.map(|it| (origin::BUCKET, it.rows())));
+    let mut names = BTreeSet::from(bucket::ALL.map(<[u8]>::to_vec));
+    names.extend(base.names());
+    for (name, rows) in &replaced {
+        database::write(name, rows, sink).map_err(CopyError::Write)?;
+    }
+    for name in replaced
+        .into_keys()
+        .chain([bucket::KEY, bucket::LEASE, bucket::META])
+    {
+        names.remove(name);
+    }
+    names
+        .iter()
+        .try_for_each(|name| database::copy(base, name, sink))
 }
 
 fn alarms<S: ReadAt, W>(base: &mut Reader<S>) -> Result<Vec<Alarm>, CopyError<S::Error, W>> {

@@ -19,7 +19,7 @@ pub use refusal::Refusal;
 use super::agreement::Comparison;
 use super::listing::{Chain, Listing, Object};
 use super::names::Kind;
-use super::point::{Cause, Target};
+use super::point::{Cause, Doubt, Target};
 use super::timeline::TimelineId;
 use crate::etcd::Revision;
 
@@ -133,6 +133,8 @@ impl Request {
             target,
             loss,
         };
+        // The host's clock may be slow.
+        let now = now.max(listing.latest_upload().unwrap_or(now));
         if matches!(target, Target::Time(time) if time > now) {
             return Err(targeted::unreachable(
                 &request,
@@ -165,6 +167,14 @@ impl Request {
             Ok(route) => Ok(Step::Replay(route)),
             Err(Stop::Read(read)) => Ok(Step::Read(*read)),
             Err(Stop::Refused(refusal)) => Err(refusal),
+        }
+    }
+
+    /// Returns why a restore to a time that ended at `revision` may have missed that time.
+    pub fn doubt(&self, known: &ReadSoFar, revision: Revision) -> Option<Doubt> {
+        match self.target {
+            Target::Time(time) => Doubt::find(&self.listing, known, time, revision),
+            Target::Latest | Target::Revision(_) => None,
         }
     }
 

@@ -15,9 +15,10 @@
 //!
 //! Under both policies:
 //!
-//! - Nothing is deleted unless the store has a readable full snapshot.
-//! - Snapshots at or above the revision of the newest readable full snapshot are kept.
-//! - Snapshots with a future timestamp are kept, because a clock has moved backward and their age is unknown.
+//! - Nothing is deleted until the caller has verified the full snapshot that supersedes it: see [`successor`].
+//! - The newest readable full snapshot and all later snapshots are kept.
+//! - A snapshot must have expired by the writers' clocks and also by the store's, so one wrong clock deletes nothing.
+//! - Snapshots with a future timestamp are kept, unless the store's clock shows their age.
 //! - Earlier deltas are kept for `--delta-snapshot-retention-period`.
 //! - Within `--restore-window`, all snapshots are kept, together with the full snapshot that precedes the window.
 //!
@@ -62,6 +63,26 @@ pub enum FullSnapshotPolicy {
     LimitBased(NonZeroUsize),
 }
 
+/// The present time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Clocks {
+    pub host: Timestamp,
+    /// A lower bound for the store's time, or the host's time if the store reports none.
+    pub store: Timestamp,
+}
+
+impl From<Timestamp> for Clocks {
+    fn from(now: Timestamp) -> Self {
+        Self {
+            host: now,
+            store: now,
+        }
+    }
+}
+
+/// A snapshot and the time at which it was taken.
+type Dated<'a> = (&'a Object, Timestamp);
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Deletion {
     pub key: Key,
@@ -75,7 +96,7 @@ pub enum ExpiryReason {
     BeyondLimit { limit: NonZeroUsize },
     /// The full snapshot is not the newest of any retained hour, day or week.
     Superseded,
-    /// The timeline was abandoned before the retention period.
+    /// The timeline was abandoned before the retention period, or its restore failed.
     Abandoned,
     /// The delta precedes the newest full snapshot and is older than the retention period.
     DeltaExpired {
@@ -86,7 +107,7 @@ pub enum ExpiryReason {
 
 /// Returns the snapshots to delete, in an order that is safe to interrupt: deltas before the full snapshots that they
 /// depend on, and newer deltas first, so that the remaining part of a chain stays connected to its base.
-pub fn decide(listing: &Listing, policy: &Policy, now: Timestamp) -> Vec<Deletion> {
+pub fn decide(listing: &Listing, policy: &Policy, now: Clocks) -> Vec<Deletion> {
     if !listing.bases().any(Object::readable) {
         return Vec::new();
     }
@@ -94,20 +115,73 @@ pub fn decide(listing: &Listing, policy: &Policy, now: Timestamp) -> Vec<Deletio
     let is_inherited = |it: &&Object| inherited.contains(&timelines.owner(&it.key));
     let (own, others): (Vec<&Object>, Vec<&Object>) =
         listing.all_snapshots().partition(is_inherited);
-    let expired = timelines
-        .populated()
-        .filter(|it| has_expired(listing, it, policy, now));
+    let expired = timelines.populated().filter(|it| {
+        is_redundant(listing, it) || has_expired(listing, it, policy, now.host.min(now.store))
+    });
     let expired: Vec<TimelineId> = expired.map(|it| it.id).collect();
     let abandoned = others
         .iter()
         .rev()
         .filter(|it| expired.contains(&timelines.owner(&it.key)));
-    let mut deletions = expired_snapshots(&own, policy, now);
+    let date = |it: &Object| match it.key.name.created().time() {
+        named if named > now.host => listing.date(it),
+        named => named,
+    };
+    let by_name: Vec<Dated<'_>> = own.iter().map(|it| (*it, date(it))).collect();
+    let confirmed = expired_snapshots(
+        &dated_by_store(listing, &by_name, now.store),
+        policy,
+        now.store,
+    );
+    let confirmed: BTreeSet<&Key> = confirmed.iter().map(|it| &it.key).collect();
+    let mut deletions = expired_snapshots(&by_name, policy, now.host);
+    deletions.retain(|it| confirmed.contains(&it.key));
     deletions.extend(abandoned.map(|it| Deletion {
         key: it.key.clone(),
         reason: ExpiryReason::Abandoned,
     }));
     deletions
+}
+
+/// Replaces the times that the store's clock or the revision order contradicts.
+fn dated_by_store<'a>(listing: &Listing, by_name: &[Dated<'a>], now: Timestamp) -> Vec<Dated<'a>> {
+    let mut earliest = Timestamp::MIN;
+    let corrected = by_name.iter().map(|&(object, named)| {
+        let taken = listing
+            .skewed_upload_time(&object.key.name)
+            .unwrap_or(named)
+            .max(earliest);
+        if taken <= now {
+            earliest = taken;
+        }
+        (object, taken)
+    });
+    corrected.collect()
+}
+
+/// Returns the full snapshot that a restore depends on once `deleted` are gone: the first that has all their revisions.
+pub fn successor<'a>(listing: &'a Listing, deleted: &[Key]) -> Option<&'a Object> {
+    let inherited = inherited_timelines(listing);
+    let is_own = |key: &Key| inherited.contains(&listing.timelines().owner(key));
+    let deleted: BTreeSet<&Key> = deleted.iter().filter(|it| is_own(it)).collect();
+    let mut kept = listing.all_snapshots().filter(|it| {
+        it.key.name.kind() == Kind::Full
+            && it.readable()
+            && is_own(&it.key)
+            && !deleted.contains(&it.key)
+    });
+    match deleted.iter().map(|it| it.name.last()).max() {
+        Some(highest) => kept.find(|it| it.key.name.last() >= highest),
+        None => kept.next_back(),
+    }
+}
+
+/// Returns whether a timeline only repeats a state of its parent, because its restore failed and the selected timeline
+/// continued. etcd-backup-restore would prefer its snapshot for the higher revision.
+pub fn is_redundant(listing: &Listing, timeline: &Timeline) -> bool {
+    timeline.id != listing.timeline().id
+        && timeline.fork_revision().is_some()
+        && listing.timelines().is_failed_restore(timeline)
 }
 
 /// Returns the timelines whose records are no longer needed, because only newer timelines have snapshots.
@@ -132,9 +206,10 @@ fn inherited_timelines(listing: &Listing) -> Vec<TimelineId> {
         child
             .fork_revision()
             .is_some_and(|fork| parent.last() <= Some(fork))
-            && child
-                .reason()
-                .is_some_and(|it| it.is_bumped() || it == Reason::Resumed)
+            && (child.starting_restore().is_some()
+                || child
+                    .reason()
+                    .is_some_and(|it| it.is_bumped() || it == Reason::Resumed))
             && !parent.has_other_writer(own.writer())
             && !active.contains(parent)
     });
@@ -150,93 +225,110 @@ fn has_expired(listing: &Listing, abandoned: &Timeline, policy: &Policy, now: Ti
         .timelines()
         .populated()
         .filter(|it| it.id > abandoned.id);
-    let replaced = newer
-        .next()
-        .map(|it| it.record.as_ref().map_or(now, |it| it.created));
-    let since = abandoned.extent.as_ref().map(|it| it.written).max(replaced);
+    let replaced = newer.next().map(|it| {
+        it.created()
+            .max(listing.timelines().started(it))
+            .unwrap_or(now)
+    });
+    let written = abandoned
+        .extent
+        .as_ref()
+        .map(|it| it.written.max(it.newest.created().time()));
+    let uploaded = abandoned
+        .extent
+        .as_ref()
+        .and_then(|it| listing.skewed_upload_time(&it.newest));
+    let since = written.max(uploaded).max(replaced);
     let retention = ABANDONED_RETENTION.max(policy.window).max(policy.deltas);
     !abandoned.has_other_writer(listing.timeline().writer())
         && since.is_some_and(|it| now.duration_since(it) > retention)
 }
 
 /// Applies the policy to the snapshots of one history, which are ordered by revision.
-fn expired_snapshots(snapshots: &[&Object], policy: &Policy, now: Timestamp) -> Vec<Deletion> {
-    let newest_first = || snapshots.iter().rev().copied();
-    let bases = || newest_first().filter(|it| it.key.name.kind() == Kind::Full);
-    let fulls: Vec<&Object> = bases().filter(|it| it.readable()).collect();
-    let precedes_window = |it: &&&Object| {
-        policy.window.is_zero() || now.duration_since(created_at(it)) >= policy.window
-    };
-    let Some(oldest_required) = fulls.iter().find(precedes_window).or(fulls.last()) else {
+fn expired_snapshots(snapshots: &[Dated<'_>], policy: &Policy, now: Timestamp) -> Vec<Deletion> {
+    let (bases, deltas): (Vec<Dated<'_>>, Vec<Dated<'_>>) = snapshots
+        .iter()
+        .rev()
+        .partition(|it| it.0.key.name.kind() == Kind::Full);
+    let fulls: Vec<Dated<'_>> = bases.iter().copied().filter(|it| it.0.readable()).collect();
+    let precedes_window =
+        |it: &&Dated<'_>| policy.window.is_zero() || now.duration_since(it.1) >= policy.window;
+    let Some(&(oldest_required, _)) = fulls.iter().find(precedes_window).or(fulls.last()) else {
         return Vec::new();
     };
-    let is_deletable = |it: &&Object| {
-        it.key.name.last() < oldest_required.key.name.last() && created_at(it) <= now
+    let limit = oldest_required.key.name.last();
+    let (kept, reason) = match policy.fulls {
+        FullSnapshotPolicy::LimitBased(limit) => (
+            fulls.iter().take(limit.get()).map(|it| &it.0.key).collect(),
+            ExpiryReason::BeyondLimit { limit },
+        ),
+        FullSnapshotPolicy::Exponential => (
+            kept_by_exponential_policy(&fulls, now),
+            ExpiryReason::Superseded,
+        ),
     };
-    let kept = match policy.fulls {
-        FullSnapshotPolicy::LimitBased(limit) => {
-            fulls.iter().take(limit.get()).map(|it| &it.key).collect()
-        }
-        FullSnapshotPolicy::Exponential => kept_by_exponential_policy(&fulls, now),
+    // Unreadable full snapshots are never in `kept`, so they are deleted too. A migration waits for the final snapshot.
+    let is_awaited = |key: &Key| key.name.is_final() && key.name.last() == limit;
+    let older = bases
+        .iter()
+        .skip_while(|it| it.0 != oldest_required)
+        .skip(1);
+    let expired_fulls: Vec<Deletion> = older
+        .filter(|(it, taken)| *taken <= now && !kept.contains(&it.key) && !is_awaited(&it.key))
+        .map(|(it, _)| Deletion {
+            key: it.key.clone(),
+            reason,
+        })
+        .collect();
+    // The delta that ends at a full snapshot saves a new leader that download, so it stays until the first one expires.
+    let is_idle = expired_fulls.iter().any(|it| it.key.name.last() == limit);
+    let is_covered =
+        |it: &Object| it.key.name.last() < limit || (is_idle && it.key.name.last() == limit);
+    let reason = ExpiryReason::DeltaExpired {
+        kept: policy.deltas,
     };
-    let deltas = newest_first().filter(is_deletable);
-    let deltas = deltas.filter(|it| it.key.name.kind() != Kind::Full);
-    let is_expired = |it: &&Object| now.duration_since(created_at(it)) > policy.deltas;
-    let expired_deltas = deltas.filter(is_expired).map(|it| Deletion {
-        key: it.key.clone(),
-        reason: ExpiryReason::DeltaExpired {
-            kept: policy.deltas,
-        },
-    });
-    // Unreadable full snapshots are never in `kept`, so they are deleted too.
-    let expired_fulls = bases()
-        .filter(is_deletable)
-        .filter(|it| !kept.contains(&it.key));
-    let expired_fulls = expired_fulls.map(|it| Deletion {
-        key: it.key.clone(),
-        reason: match policy.fulls {
-            FullSnapshotPolicy::LimitBased(limit) => ExpiryReason::BeyondLimit { limit },
-            FullSnapshotPolicy::Exponential => ExpiryReason::Superseded,
-        },
-    });
+    let expired_deltas = deltas
+        .iter()
+        .filter(|(it, taken)| is_covered(it) && now.duration_since(*taken) > policy.deltas)
+        .map(|(it, _)| Deletion {
+            key: it.key.clone(),
+            reason,
+        });
     expired_deltas.chain(expired_fulls).collect()
 }
 
-/// Returns the snapshots that may be deleted although a restore ignores the `excluded` keys: those that have expired if
-/// excluded snapshots do not count, and the excluded snapshots before the newest full snapshot that a restore can use.
+/// Returns the snapshots that may be deleted although a restore can use only `usable`, because the others are excluded or
+/// corrupt: those that have expired if the others do not count, and the others before the newest usable full snapshot.
 pub fn deletable_despite_exclusions(
     listing: &Listing,
-    excluded: &BTreeSet<&str>,
+    usable: &Listing,
     policy: &Policy,
-    now: Timestamp,
+    now: Clocks,
 ) -> BTreeSet<Key> {
-    let is_excluded = |key: &Key| excluded.contains(key.to_string().as_str());
-    let usable = listing.without(is_excluded);
     let Some(base) = usable.bases().find(|it| it.readable()) else {
         return BTreeSet::new();
     };
+    let position = |it: &Key| (it.name.last(), it.name.created());
+    let is_usable: BTreeSet<&Key> = usable.all_snapshots().map(|it| &it.key).collect();
     let keys = listing.all_snapshots().map(|it| &it.key);
-    let superseded = keys.filter(|it| is_excluded(it) && it.name.last() < base.key.name.last());
-    let expired = decide(&usable, policy, now).into_iter();
+    let superseded =
+        keys.filter(|it| !is_usable.contains(it) && position(it) < position(&base.key));
+    let expired = decide(usable, policy, now).into_iter();
     expired
         .map(|it| it.key)
         .chain(superseded.cloned())
         .collect()
 }
 
-fn created_at(object: &Object) -> Timestamp {
-    object.key.name.created().time()
-}
-
 /// Returns the full snapshots that the `Exponential` policy keeps.
-fn kept_by_exponential_policy<'a>(fulls: &[&'a Object], now: Timestamp) -> BTreeSet<&'a Key> {
+fn kept_by_exponential_policy<'a>(fulls: &[Dated<'a>], now: Timestamp) -> BTreeSet<&'a Key> {
     let now = CalendarPeriods::of(now);
-    let mut newest_first: Vec<&Object> = fulls.to_vec();
-    newest_first.sort_by_key(|it| std::cmp::Reverse((created_at(it), it.key.name.last())));
+    let mut newest_first = fulls.to_vec();
+    newest_first.sort_by_key(|(it, taken)| std::cmp::Reverse((*taken, it.key.name.last())));
     let mut represented_periods = BTreeSet::new();
     let mut kept = BTreeSet::new();
-    for full in newest_first {
-        let taken = CalendarPeriods::of(created_at(full));
+    for (full, taken) in newest_first {
+        let taken = CalendarPeriods::of(taken);
         let periods = [
             (
                 Period::Hour,

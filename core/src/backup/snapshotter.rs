@@ -25,7 +25,7 @@
 //! # Delta snapshots
 //!
 //! - A flush runs every period, on request and before shutdown, so the delta contains every write acknowledged until
-//!   then. Flushes also detect a stalled watch and a revision regression.
+//!   then. Flushes also detect a revision regression, and a stalled watch, which a full snapshot then overtakes.
 //! - The spool is sealed without a flush when it reaches the size limit or the watch fails.
 //! - A delta is named after the time it was sealed, not uploaded. A delta that a full snapshot covers is dated before
 //!   that snapshot, because a restore treats a newer object with a lower revision as another history.
@@ -202,6 +202,8 @@ pub enum WatchEnd {
     },
     /// etcd now reports different events for the last observed revision.
     OtherHistory,
+    /// The result of [`Action::EndWatch`].
+    Stalled,
     Failed(String),
 }
 
@@ -226,6 +228,8 @@ pub enum Action {
     OpenWatch { from: Revision },
     /// Close the watch and drop the spool.
     CloseWatch,
+    /// End a watch that makes no progress, and keep the spool.
+    EndWatch,
     /// Stop reading the watch, to apply backpressure.
     PauseWatch,
     /// Resume reading after [`Action::PauseWatch`].
@@ -338,6 +342,8 @@ pub enum FullSnapshotReason {
     KeysChanged,
     /// Another cluster has started a newer timeline.
     Superseded,
+    /// Two leaders stored the same revisions.
+    Overlap,
     Scheduled,
     /// A client requested the snapshot.
     Requested,
@@ -362,6 +368,7 @@ impl fmt::Display for FullSnapshotReason {
             Self::AuthChanged => "users or roles have changed",
             Self::KeysChanged => "the encryption keys have changed",
             Self::Superseded => "another cluster has started a newer timeline",
+            Self::Overlap => "delta snapshots overlap, which etcd-backup-restore cannot restore",
             Self::Scheduled => "scheduled",
             Self::Requested => "requested",
         })

@@ -29,7 +29,10 @@ pub use set::{REVISION_BUMP, SelectError, Timelines};
 pub use standing::{Conflict, Standing};
 
 use super::names::{Layout, Name, Prefix};
+use super::origin::Origin;
 use crate::etcd::Revision;
+use crate::etcd::snapshot_file::hex;
+use crate::sha256::Sha256;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Timeline {
@@ -59,7 +62,9 @@ pub struct Extent {
     pub oldest: Revision,
     /// The snapshot with the highest revision.
     pub newest: Name,
-    /// The latest timestamp of any snapshot.
+    /// When the oldest snapshot was taken.
+    pub began: Timestamp,
+    /// When the latest snapshot was taken.
     pub written: Timestamp,
 }
 
@@ -80,6 +85,9 @@ pub struct Record {
     /// The newest snapshot of every other timeline at creation. A later snapshot there reveals a second writer.
     #[serde(default)]
     pub others: BTreeMap<TimelineId, String>,
+    /// The restore that created the cluster's database.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub origin: Option<Origin>,
 }
 
 /// Why a timeline was started.
@@ -150,6 +158,8 @@ pub struct Author {
     pub cluster: String,
     /// See [`Record::writer`].
     pub writer: Option<String>,
+    /// See [`Record::origin`].
+    pub origin: Option<Origin>,
     pub now: Timestamp,
     /// A random number that distinguishes timelines started at the same time.
     pub salt: u32,
@@ -157,7 +167,7 @@ pub struct Author {
 
 impl Timeline {
     /// The timeline of a store without records.
-    pub(super) const INITIAL: Self = Self {
+    pub const INITIAL: Self = Self {
         id: TimelineId::INITIAL,
         placement: Placement::Shared {
             first: Revision::FIRST,
@@ -227,11 +237,54 @@ impl Timeline {
         self.record.as_ref()?.cluster.as_deref()
     }
 
+    pub fn created(&self) -> Option<Timestamp> {
+        self.record.as_ref().map(|it| it.created)
+    }
+
+    pub fn origin(&self) -> Option<Origin> {
+        self.record.as_ref()?.origin
+    }
+
+    /// Returns the origin if this is the first timeline after that restore.
+    pub(super) fn starting_restore(&self) -> Option<Origin> {
+        self.origin().filter(|it| {
+            self.parent() == Some(it.timeline) && self.fork_revision() == Some(it.revision)
+        })
+    }
+
+    /// Returns whether the timeline has only the snapshot that its restore stored, which is dated like the record. No
+    /// cluster is known to have run on it.
+    pub(super) fn is_unclaimed(&self) -> bool {
+        let named = self.extent.as_ref().map(|it| it.newest.created().time());
+        self.reason().is_some_and(Reason::is_bumped)
+            && self.last() == self.bumped_to()
+            && named.map(Timestamp::as_second) == self.created().map(Timestamp::as_second)
+    }
+
+    /// Returns the key and a digest of the record. Encrypted full snapshots carry both, and thereby authenticate the record.
+    /// The digest's input is a stored format.
+    pub fn record_digest(&self) -> [String; 2] {
+        let fields = self.record.as_ref().map(|it| {
+            (
+                it.reason,
+                it.parent,
+                it.fork_revision,
+                it.created,
+                &it.cluster,
+                &it.writer,
+                Vec::from_iter(&it.others),
+                self.bumped_to(),
+            )
+        });
+        let digest = Sha256::digest(serde_json::json!(fields).to_string());
+        [self.record_key(&Prefix::default()), hex(&digest)]
+    }
+
     /// Returns the revision that the bump at the start of this timeline produced. That revision has no events.
     pub fn bumped_to(&self) -> Option<Revision> {
         match self.placement {
             Placement::Shared { first } if self.reason()?.is_bumped() => Some(first),
-            Placement::Shared { .. } | Placement::Separate => None,
+            Placement::Shared { .. } | Placement::Separate => self.starting_restore()?.bumped_to,
         }
     }
 

@@ -41,19 +41,33 @@ pub(crate) fn live_rows<S: ReadAt, V>(
     reader: &mut Reader<S>,
     revision: Revision,
 ) -> Result<Vec<u64>, WalkError<S::Error, V>> {
-    // Digests of the keys bound the memory regardless of their length.
-    let mut latest = BTreeMap::new();
+    let mut live = LiveRows::default();
     rows_up_to(reader, revision, |position, change, row| {
-        let key = short_digest(KeyValue::decode(row.value).map_or(row.key, |it| it.key));
-        if change.is_some_and(RowKey::is_tombstone) {
-            latest.remove(&key);
-        } else {
-            latest.insert(key, position);
-        }
+        let key = KeyValue::decode(row.value).map_or(row.key, |it| it.key);
+        live.push(position, key, change.is_some_and(RowKey::is_tombstone));
     })?;
-    let mut positions: Vec<u64> = latest.into_values().collect();
-    positions.sort_unstable();
-    Ok(positions)
+    Ok(live.positions())
+}
+
+/// The position of the latest row of each existing key. Digests of the keys bound the memory regardless of their length.
+#[derive(Debug, Default)]
+pub(crate) struct LiveRows(BTreeMap<[u8; 16], u64>);
+
+impl LiveRows {
+    pub(crate) fn push(&mut self, position: u64, key: &[u8], is_deletion: bool) {
+        if is_deletion {
+            self.0.remove(&short_digest(key));
+        } else {
+            self.0.insert(short_digest(key), position);
+        }
+    }
+
+    /// Returns the positions in ascending order.
+    pub(crate) fn positions(self) -> Vec<u64> {
+        let mut positions: Vec<u64> = self.0.into_values().collect();
+        positions.sort_unstable();
+        positions
+    }
 }
 
 /// Returns the hash for the compaction revision `mark`. `live` is the result of [`live_rows`].

@@ -10,15 +10,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use druid_core::backup::history::{Fingerprint, History};
+use druid_core::backup::origin::Origin;
 use druid_core::backup::snapshotter::{Spool as Spooled, WatchEnd};
 use druid_core::etcd::Revision;
 use jiff::Timestamp;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
+use tokio::time::Instant;
 
 use super::codec::Packing;
 use crate::etcd::{Client, Event as Change, Kind, Watch};
-use history::{fingerprint, of_etcd};
+use history::{fingerprint, of_etcd, origin_of};
 use leases::Leases;
 pub(crate) use spool::SealedFile;
 use spool::{Spool, SpoolError};
@@ -28,6 +30,8 @@ pub(crate) struct Options {
     /// `--snapstore-temp-directory`.
     pub(crate) directory: PathBuf,
     pub(crate) packing: Packing,
+    /// The origin of the database when the cluster was located.
+    pub(crate) origin: Option<Origin>,
 }
 
 #[derive(Debug)]
@@ -47,6 +51,8 @@ pub(crate) enum CaptureEvent {
 pub(crate) enum Command {
     /// Watch from this revision, if etcd's previous revision matches the observed or given fingerprint.
     Open(Revision, Option<Fingerprint>),
+    /// End a watch that makes no progress.
+    End,
     /// Stop reading the watch until [`Command::Resume`].
     Pause,
     Resume,
@@ -83,7 +89,7 @@ impl Capture {
             event_sender,
             watch: None,
             paused: false,
-            held: false,
+            held_since: None,
             next: Revision::FIRST,
             split: None,
             before: None,
@@ -119,7 +125,7 @@ struct CaptureTask {
     event_sender: mpsc::Sender<(u64, CaptureEvent)>,
     watch: Option<Watch>,
     paused: bool,
-    held: bool,
+    held_since: Option<Instant>,
     /// The next expected revision.
     next: Revision,
     split: Option<Revision>,
@@ -133,10 +139,14 @@ struct CaptureTask {
 struct SpoolState {
     spool: Option<Spool>,
     leases: Leases,
-    /// The events of the last revision.
-    last: Vec<Change>,
+    /// The fingerprint of the last revision.
+    last: Option<Fingerprint>,
+    /// etcd's revision when the watch was last opened or resumed.
+    backlog_end: i64,
 }
 
+/// A longer hold makes the timestamps of the waiting events unreliable.
+const SHORT_HOLD: Duration = Duration::from_secs(1);
 const WATCH_OPEN_TIMEOUT: Duration = Duration::from_secs(10);
 /// The wait for a watch response restarts after this time. Keep-alives detect a dead connection, and the snapshotter
 /// detects a stalled watch.
@@ -145,7 +155,7 @@ const WATCH_POLL_TIMEOUT: Duration = Duration::from_mins(1);
 impl CaptureTask {
     async fn run(mut self, mut commands: mpsc::UnboundedReceiver<Command>) {
         loop {
-            let reads = !self.paused && !self.held;
+            let reads = !self.paused && self.held_since.is_none();
             let batch = async {
                 match self.watch.as_mut().filter(|_| reads) {
                     Some(watch) => watch.next(WATCH_POLL_TIMEOUT).await,
@@ -173,18 +183,27 @@ impl CaptureTask {
         match command {
             Command::Open(from, before) => self.open(from, before).await,
             Command::Pause => self.paused = true,
-            Command::Resume => self.paused = false,
+            Command::Resume => {
+                self.paused = false;
+                self.note_backlog().await;
+            }
+            Command::End => {
+                if self.watch.take().is_some() {
+                    self.send_event(CaptureEvent::Ended(WatchEnd::Stalled))
+                        .await;
+                }
+            }
             Command::Hold(held) => {
-                self.held = true;
+                self.held_since = Some(Instant::now());
                 // If the requester is gone, a release follows.
                 let _ = held.send(());
             }
             Command::SplitAfter(revision) => {
                 self.split = Some(revision);
-                self.held = false;
+                self.release().await;
                 self.split().await;
             }
-            Command::Release => self.held = false,
+            Command::Release => self.release().await,
             Command::Seal(start) => {
                 if self.state.spool.as_ref().map(|it| it.has.start) != start {
                     self.send_event(CaptureEvent::Sealed(None)).await;
@@ -192,6 +211,23 @@ impl CaptureTask {
                     self.send_event(CaptureEvent::Sealed(sealed)).await;
                 }
             }
+        }
+    }
+
+    async fn release(&mut self) {
+        if self
+            .held_since
+            .take()
+            .is_some_and(|it| it.elapsed() > SHORT_HOLD)
+        {
+            self.note_backlog().await;
+        }
+    }
+
+    /// If etcd does not respond, the watch fails too, and is opened again.
+    async fn note_backlog(&mut self) {
+        if let Ok(revision) = (self.etcd)().local_revision(WATCH_OPEN_TIMEOUT).await {
+            self.state.backlog_end = revision;
         }
     }
 
@@ -210,13 +246,16 @@ impl CaptureTask {
             return self.send_event(CaptureEvent::Ended(end)).await;
         }
         match client.watch(b"", from.get(), WATCH_OPEN_TIMEOUT).await {
-            Ok(watch) => self.watch = Some(watch),
+            Ok(watch) => {
+                self.state.backlog_end = watch.opened_at;
+                self.watch = Some(watch);
+            }
             Err(error) => self.ended(&error).await,
         }
     }
 
-    /// Compares etcd's revision before `from` with the observed or given fingerprint. If there is none, etcd's
-    /// fingerprint is accepted and recorded.
+    /// Compares etcd's revision before `from` with the observed or given fingerprint. If there is none, as after a
+    /// revision bump, the origins are compared, and etcd's fingerprint is recorded.
     async fn compare_history(
         &mut self,
         client: &Client,
@@ -228,9 +267,18 @@ impl CaptureTask {
             return Ok(History::Same);
         };
         let etcd = of_etcd(client, before).await?;
-        let known = [fingerprint(&self.state.last), self.before, given];
+        let known = [self.state.last, self.before, given];
         let known = known.iter().flatten().find(|it| it.revision == before);
-        let history = known.map_or(History::Same, |it| it.compare(etcd));
+        let history = match known {
+            Some(known) => known.compare(etcd),
+            None if origin_of(client)
+                .await?
+                .is_some_and(|it| Some(it) != self.options.origin) =>
+            {
+                History::Other
+            }
+            None => History::Same,
+        };
         self.before = etcd;
         Ok(history)
     }
@@ -345,7 +393,7 @@ impl CaptureTask {
         let Some(spool) = self.state.spool.take() else {
             return Some(None);
         };
-        let end = fingerprint(&self.state.last);
+        let end = self.state.last;
         match tokio::task::spawn_blocking(move || spool.seal(end)).await {
             Ok(Ok(sealed)) => Some(Some(sealed)),
             Ok(Err(error)) => {
@@ -390,14 +438,14 @@ impl SpoolState {
                 }
             };
             spool
-                .push(event, now, &self.leases)
+                .push(event, now, self.backlog_end, &self.leases)
                 .map_err(AppendError::Spool)?;
             next = found.next();
         }
-        let last = events.last().map(Change::mod_revision);
-        self.last.retain(|it| Some(it.mod_revision()) == last);
-        let of_last = events.iter().filter(|it| Some(it.mod_revision()) == last);
-        self.last.extend(of_last.cloned());
+        let last = events
+            .chunk_by(|a, b| a.mod_revision() == b.mod_revision())
+            .next_back();
+        self.last = last.and_then(fingerprint);
         Ok(next)
     }
 }

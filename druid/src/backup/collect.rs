@@ -4,12 +4,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use druid_core::backup::leftovers::{self, Parts};
-use druid_core::backup::listing::Listing;
+use druid_core::backup::listing::{Listing, Object};
 use druid_core::backup::names::{Key, Kind};
-use druid_core::backup::retention::{self, Policy};
-use druid_core::backup::timeline::TimelineId;
+use druid_core::backup::retention::{self, Clocks, Policy};
 use jiff::Timestamp;
+use tokio::runtime::Handle;
+use tokio::time::Instant;
 
+use crate::backup::restore::carry::is_whole;
+use crate::backup::restore::read::ReadError;
 use crate::backup::store::encrypted::{check_header, lacks_key};
 use crate::backup::store::location::{Location, read_listing};
 use crate::backup::store::{ErrorKind, Listed, Store, StoreError};
@@ -30,6 +33,8 @@ pub(crate) struct Round {
     pub(crate) failed: BTreeMap<CollectedKind, u64>,
     /// Number of objects skipped because they are still immutable.
     pub(crate) immutable: u64,
+    /// The newest full snapshot, if it is corrupt.
+    pub(crate) corrupt_base: Option<Key>,
     /// The last error.
     pub(crate) error: Option<StoreError>,
 }
@@ -37,59 +42,146 @@ pub(crate) struct Round {
 /// A run stops after this many errors. The next run handles the remaining objects.
 const MAX_ERRORS: u64 = 5;
 
-/// Runs garbage collection once, for the timeline `own` or else the current one. Nothing is deleted if the listing or
-/// [`Store::marked`] fails.
-pub(crate) async fn collect(
-    location: &Location,
-    policy: &Policy,
+/// The garbage collector of one store.
+#[derive(Debug)]
+pub(crate) struct Collector {
+    policy: Policy,
     parts: Parts,
-    own: Option<TimelineId>,
-    now: Timestamp,
-) -> Result<Round, StoreError> {
-    let listed = location.store.list(&location.prefix.to_list()).await?;
-    let listing = read_listing(location, &listed).await?;
-    let listing = listing.on(own.unwrap_or(listing.timeline().id));
-    collect_listed(location, &listing, listed, policy, parts, now).await
+    /// Whether each full snapshot that was read is intact. One whose size changes is read again.
+    verified: BTreeMap<Object, bool>,
+    /// The store's time of its latest upload, and when that upload was first listed.
+    store_time: Option<(Timestamp, Instant)>,
 }
 
-/// Runs garbage collection on a listing that includes the excluded snapshots.
-pub(super) async fn collect_listed(
-    location: &Location,
-    listing: &Listing,
-    mut listed: Vec<Listed>,
-    policy: &Policy,
-    parts: Parts,
-    now: Timestamp,
-) -> Result<Round, StoreError> {
-    let Location { store, prefix, .. } = location;
-    let snapshots = retention::decide(listing, policy, now);
-    let mut snapshots: Vec<Key> = snapshots.into_iter().map(|it| it.key).collect();
-    // Marks only prevent deletions, so a run that can delete no snapshot does not request them.
-    if snapshots
-        .iter()
-        .any(|it| !is_immutable(&listed, &it.to_string(), now))
-    {
-        listed = store.marked(&prefix.to_list(), listed).await?;
-        let excluded = listed.iter().filter(|it| it.excluded);
-        let excluded: BTreeSet<&str> = excluded.map(|it| it.key.as_str()).collect();
-        let deletable = retention::deletable_despite_exclusions(listing, &excluded, policy, now);
-        snapshots.retain(|it| deletable.contains(it));
+impl Collector {
+    pub(crate) fn new(policy: Policy, parts: Parts) -> Self {
+        Self {
+            policy,
+            parts,
+            verified: BTreeMap::new(),
+            store_time: None,
+        }
     }
-    // This listing includes excluded snapshots, whose parts would otherwise look orphaned.
-    let parts = leftovers::decide(listing, parts, now);
-    snapshots = deletable_with_keys(store.as_ref(), listing, &listed, snapshots, now).await?;
+
+    /// Runs once, for the current timeline. Nothing is deleted if the listing or [`Store::marked`] fails.
+    pub(crate) async fn run(
+        &mut self,
+        location: &Location,
+        now: Timestamp,
+    ) -> Result<Round, StoreError> {
+        let listed = location.store.list(&location.prefix.to_list()).await?;
+        let listing = read_listing(location, &listed).await?;
+        self.run_listed(location, &listing, listed, now).await
+    }
+
+    /// Runs on a listing that includes the excluded snapshots, whose parts would otherwise look orphaned.
+    pub(super) async fn run_listed(
+        &mut self,
+        location: &Location,
+        listing: &Listing,
+        listed: Vec<Listed>,
+        now: Timestamp,
+    ) -> Result<Round, StoreError> {
+        let (Location { store, prefix, .. }, clocks) = (location, self.clocks(listing, now));
+        let fulls: BTreeSet<&Object> = listing
+            .all_snapshots()
+            .filter(|it| it.key.name.kind() == Kind::Full)
+            .collect();
+        self.verified.retain(|it, _| fulls.contains(it));
+        let locked = listed.iter().filter(|it| it.immutable_until > Some(now));
+        let locked: BTreeSet<String> = locked.map(|it| it.key.clone()).collect();
+        let is_locked = |it: &Key| locked.contains(&it.to_string());
+        let expired = retention::decide(listing, &self.policy, clocks).into_iter();
+        let (mut skipped, mut expired): (Vec<Key>, Vec<Key>) =
+            expired.map(|it| it.key).partition(is_locked);
+        if !expired.is_empty() {
+            let marked = store.marked(&prefix.to_list(), listed).await?;
+            let excluded: BTreeSet<String> = marked
+                .into_iter()
+                .filter(|it| it.excluded)
+                .map(|it| it.key)
+                .collect();
+            let mut usable = listing.without(|key| excluded.contains(&key.to_string()));
+            expired = deletable_with_keys(store.as_ref(), listing, expired).await?;
+            loop {
+                let deletable =
+                    retention::deletable_despite_exclusions(listing, &usable, &self.policy, clocks);
+                expired.retain(|it| deletable.contains(it));
+                match retention::successor(&usable, &expired).filter(|_| !expired.is_empty()) {
+                    Some(full) if self.is_intact(location, full).await? => break,
+                    Some(full) => usable = usable.without(|key| *key == full.key),
+                    None => break expired.clear(),
+                }
+            }
+        }
+        expired.extend(leftovers::decide(
+            listing,
+            self.parts,
+            clocks.host.min(clocks.store),
+        ));
+        skipped.extend(expired.extract_if(.., |it| is_locked(it)));
+        let mut round = delete(store.as_ref(), expired).await;
+        round.immutable += skipped.len() as u64;
+        let base = listing
+            .tail()
+            .0
+            .filter(|it| self.verified.get(it) == Some(&false));
+        round.corrupt_base = base.map(|it| it.key.clone());
+        for timeline in retention::obsolete_records(listing) {
+            if let Err(error) = store.delete(&timeline.record_key(prefix)).await {
+                tracing::debug!(%error, "garbage collection failed to delete a timeline record");
+            }
+        }
+        Ok(round)
+    }
+
+    fn clocks(&mut self, listing: &Listing, host: Timestamp) -> Clocks {
+        if listing.latest_upload() != self.store_time.map(|it| it.0) {
+            self.store_time = listing.latest_upload().map(|it| (it, Instant::now()));
+        }
+        let store = self
+            .store_time
+            .and_then(|(upload, listed)| upload.checked_add(listed.elapsed()).ok());
+        Clocks {
+            host,
+            store: store.unwrap_or(host),
+        }
+    }
+
+    /// Downloads a full snapshot once, and verifies its checksum.
+    async fn is_intact(&mut self, location: &Location, full: &Object) -> Result<bool, StoreError> {
+        if let Some(known) = self.verified.get(full) {
+            return Ok(*known);
+        }
+        let (runtime, location, object) = (
+            Handle::current(),
+            location.allowing_unauthenticated(),
+            full.clone(),
+        );
+        let read = tokio::task::spawn_blocking(move || is_whole(&runtime, &location, &object));
+        match read.await {
+            Ok(Ok(is_intact)) => {
+                if !is_intact {
+                    tracing::error!(object = %full.key, "full snapshot is corrupt; garbage collection keeps the earlier chain");
+                }
+                self.verified.insert(full.clone(), is_intact);
+                Ok(is_intact)
+            }
+            Ok(Err(ReadError::Store(error))) if error.key_error().is_none() => Err(error),
+            Ok(Err(_)) | Err(_) => Ok(false),
+        }
+    }
+}
+
+async fn delete(store: &dyn Store, keys: Vec<Key>) -> Round {
     let mut round = Round::default();
-    for key in snapshots.into_iter().chain(parts) {
+    for key in keys {
         let counted = match (key.part, key.name.kind()) {
             (Some(_), _) => CollectedKind::Part,
             (None, Kind::Full) => CollectedKind::Full,
             (None, Kind::Delta { .. }) => CollectedKind::Delta,
         };
         let key = key.to_string();
-        if is_immutable(&listed, &key, now) {
-            round.immutable += 1;
-            continue;
-        }
         match store.delete(&key).await {
             Ok(()) => {
                 tracing::info!(%key, "garbage collection deleted an object");
@@ -106,12 +198,7 @@ pub(super) async fn collect_listed(
             }
         }
     }
-    for timeline in retention::obsolete_records(listing) {
-        if let Err(error) = store.delete(&timeline.record_key(prefix)).await {
-            tracing::debug!(%error, "garbage collection failed to delete a timeline record");
-        }
-    }
-    Ok(round)
+    round
 }
 
 /// Removes the snapshots whose key is missing, because the configured key may be the wrong one. Fails unless a restore
@@ -119,12 +206,10 @@ pub(super) async fn collect_listed(
 async fn deletable_with_keys(
     store: &dyn Store,
     listing: &Listing,
-    listed: &[Listed],
     expired: Vec<Key>,
-    now: Timestamp,
 ) -> Result<Vec<Key>, StoreError> {
     let base = listing.bases().find(|it| it.readable());
-    if let Some(base) = base.filter(|_| !expired.is_empty()) {
+    if let Some(base) = base {
         let checked = check_header(store, &base.key).await?;
         checked.map_err(|failure| StoreError {
             verb: "read",
@@ -133,15 +218,13 @@ async fn deletable_with_keys(
         })?;
     }
     let (mut deletable, mut kept) = (Vec::new(), 0_usize);
+    let empty: BTreeSet<&Key> = listing
+        .all_snapshots()
+        .filter(|it| !it.readable())
+        .map(|it| &it.key)
+        .collect();
     for key in expired {
-        let text = key.to_string();
-        let is_empty = || {
-            listed
-                .iter()
-                .any(|it| it.key == text && it.bytes == Some(0))
-        };
-        let has_header = key.name.is_encrypted() && !is_empty();
-        if has_header && !is_immutable(listed, &text, now) && lacks_key(store, &key).await? {
+        if !empty.contains(&key) && lacks_key(store, &key).await? {
             kept += 1;
         } else {
             deletable.push(key);
@@ -154,10 +237,4 @@ async fn deletable_with_keys(
         );
     }
     Ok(deletable)
-}
-
-fn is_immutable(listed: &[Listed], key: &str, now: Timestamp) -> bool {
-    let of_key = listed.iter().find(|it| it.key == key);
-    let until = of_key.and_then(|it| it.immutable_until);
-    until.is_some_and(|it| it > now)
 }

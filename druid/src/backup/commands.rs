@@ -5,6 +5,7 @@ pub(crate) mod get;
 pub(crate) mod history;
 pub(crate) mod inspect;
 pub(crate) mod output;
+pub(crate) mod recipients;
 pub(crate) mod restore;
 pub(crate) mod snapshot;
 mod table;

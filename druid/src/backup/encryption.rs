@@ -49,6 +49,11 @@ pub(crate) enum KeyError {
         alternatives(writers)
     )]
     OtherWriter { writers: Vec<String> },
+    #[error(
+        "SnapshotUnauthenticated: the timeline record claims a snapshot that was written for another timeline; delete \
+         the record or, {ALLOW}"
+    )]
+    ForgedRecord,
 }
 
 const ALLOW: &str = "if you trust the store, set --allow-unauthenticated (in an Etcd: encryption.allowUnauthenticated)";

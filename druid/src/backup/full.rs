@@ -6,9 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use druid_core::backup::listing::Object;
-use druid_core::backup::names::{Key, Layout, Name, Prefix, UnixSeconds};
+use druid_core::backup::listing::{Object, time_of_next_full};
+use druid_core::backup::names::{Key, Name, Prefix, UnixSeconds};
 use druid_core::backup::snapshotter::Event;
+use druid_core::backup::timeline::Timeline;
 use druid_core::etcd::Revision;
 use druid_core::etcd::size::read_allowance;
 use druid_core::etcd::snapshot_file::{SnapshotDamage, Trailer};
@@ -27,7 +28,9 @@ use crate::etcd::{Client, Error as EtcdError, Snapshot};
 #[derive(Clone, Debug)]
 pub(crate) struct Request {
     pub(crate) prefix: Prefix,
-    pub(crate) layout: Layout,
+    pub(crate) timeline: Timeline,
+    /// The timeline's newest full snapshot.
+    pub(crate) previous: Option<Name>,
     /// Without quorum, the snapshot is named after the revision that the member has applied.
     pub(crate) has_quorum: bool,
     pub(crate) packing: Packing,
@@ -126,7 +129,7 @@ pub(crate) async fn take(
         return Ok(None);
     };
     let name = upload_name(store.as_ref(), name(request, named)?);
-    let key = Key::new(&request.prefix, name).in_layout(request.layout);
+    let key = Key::new(&request.prefix, name).in_layout(request.timeline.layout());
     let first = first.unwrap_or_default();
     let bytes = stream_to_store(request, stream, first, store, &key, until, cancel).await?;
     Ok(Some(Object {
@@ -138,6 +141,7 @@ pub(crate) async fn take(
 fn name(request: &Request, named: Revision) -> Result<Name, FullError> {
     let now = crate::clock::now();
     let created = UnixSeconds::of(now).ok_or_else(|| FullError::Unnameable(now.to_string()))?;
+    let created = time_of_next_full(request.previous.as_ref(), named, created);
     let codec = request.packing.codec();
     Ok(Name::full(named, created, codec, request.is_final))
 }
@@ -172,7 +176,8 @@ async fn stream_to_store(
     let (until, timeout) = (until + allowance, request.timeout + allowance);
     // Incompressible blocks grow by a few bytes.
     let at_most = total + total / 1000 + 4096;
-    let (sink, body) = Sink::new(Some(at_most));
+    let (sink, mut body) = Sink::new(Some(at_most));
+    body.timeline = Some(request.timeline.record_digest());
     let (chunks, received) = mpsc::channel(BUFFERED_CHUNKS);
     let packing = (request.packing, request.threads);
     let work = tokio::task::spawn_blocking(move || pack(received, packing, sink, endpoint));

@@ -8,6 +8,7 @@
 pub(crate) mod agreement;
 pub(crate) mod carry;
 pub(crate) mod compact;
+mod consumed;
 pub(crate) mod data_dir;
 pub(crate) mod database;
 mod evidence;

@@ -11,7 +11,7 @@ use std::time::Duration;
 use druid_core::backup::access::Access;
 use druid_core::backup::leftovers::Parts;
 use druid_core::backup::listing::{Listing, Object};
-use druid_core::backup::names::{Layout, Prefix};
+use druid_core::backup::names::Prefix;
 use druid_core::backup::retention::Policy;
 use druid_core::backup::snapshotter::{Answer, Config, Denial, RequestedSnapshot, State};
 use druid_core::backup::timeline::Standing;
@@ -32,7 +32,7 @@ use crate::backup::store::{Listed, Store, StoreError};
 use driver::Driver;
 pub(crate) use once::{OnceError, full_once};
 
-/// Overall timeout for a delta upload, a listing or a garbage collection run. This is a backstop: the store already
+/// Overall timeout for a delta upload or a listing. This is a backstop: the store already
 /// applies a timeout to each request.
 const STORE_TIMEOUT: Duration = Duration::from_mins(10);
 
@@ -62,10 +62,11 @@ pub(crate) struct Options {
 }
 
 impl Options {
-    fn full_request(&self, layout: Layout) -> Request {
+    fn full_request(&self, listing: &Listing) -> Request {
         Request {
             prefix: self.prefix.clone(),
-            layout,
+            timeline: listing.timeline().clone(),
+            previous: listing.tail().0.map(|it| it.key.name.clone()),
             has_quorum: true,
             packing: self.packing,
             threads: self.threads,

@@ -87,6 +87,8 @@ pub(crate) struct Listed {
     pub(crate) key: String,
     /// `None` if the store does not report the size.
     pub(crate) bytes: Option<u64>,
+    /// The store's time of the upload, if it reports one.
+    pub(crate) uploaded: Option<Timestamp>,
     /// The end of the immutability period, if the store reports it.
     pub(crate) immutable_until: Option<Timestamp>,
     /// Whether the object is excluded from restores. See [`Store::marked`].
@@ -100,6 +102,18 @@ pub(crate) struct Body {
     pub(crate) pieces: mpsc::Receiver<Piece>,
     /// An upper bound for the size, if known. It determines the part size, because providers limit the part count.
     pub(crate) at_most: Option<u64>,
+    /// For a full snapshot, `Timeline::record_digest`, which encryption adds to the header.
+    pub(crate) timeline: Option<[String; 2]>,
+}
+
+impl Body {
+    pub(crate) fn new(pieces: mpsc::Receiver<Piece>, at_most: Option<u64>) -> Self {
+        Self {
+            pieces,
+            at_most,
+            timeline: None,
+        }
+    }
 }
 
 /// A piece of a body. The explicit end distinguishes a finished writer from a crashed writer.

@@ -456,3 +456,27 @@ async fn chain_is_extended_only_by_the_same_history() {
     assert_eq!(chain.to.get(), last);
     assert!(chain.base.key.name.last().get() >= last - 1, "{chain:?}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn mass_deletion_is_stored_as_a_delta() {
+    let it = Fixture::new(Release::V3_4_34, |_| {}).await;
+    it.based().await;
+    for batch in 0..800_u32 {
+        let keys = (0..125).map(|key| (format!("/jobs/{batch}/{key}").into_bytes(), Vec::new()));
+        it.etcd
+            .txn_put(&keys.collect::<Vec<_>>(), TIMEOUT)
+            .await
+            .unwrap();
+    }
+    it.etcd
+        .delete(Keys::Prefix(b"/jobs/"), TIMEOUT)
+        .await
+        .unwrap();
+    let last = put(&it.etcd, "after", "1").await;
+    it.handle.delta(Duration::from_mins(1)).await;
+    let (_, _root, listing) = it.stop().await;
+    assert_eq!(
+        (listing.bases().count(), listing.newest().unwrap().to.get()),
+        (1, last)
+    );
+}

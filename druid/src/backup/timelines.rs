@@ -2,6 +2,7 @@
 
 use std::hash::{BuildHasher as _, RandomState};
 
+use druid_core::backup::origin::Origin;
 use druid_core::backup::timeline::{Author, Timeline};
 use druid_core::etcd::data_dir::ClusterId;
 
@@ -9,11 +10,12 @@ use super::store::StoreError;
 use super::store::location::Location;
 use super::upload::put_bytes;
 
-pub(crate) fn author(cluster: ClusterId, writer: Option<String>) -> Author {
+pub(crate) fn author(cluster: ClusterId, writer: Option<String>, origin: Option<Origin>) -> Author {
     let random = RandomState::new().hash_one(cluster) >> u32::BITS;
     Author {
         cluster: cluster.to_string(),
         writer,
+        origin,
         now: crate::clock::now(),
         salt: u32::try_from(random).unwrap_or(u32::MAX),
     }

@@ -24,10 +24,7 @@ pub(crate) async fn upload(
     let (sender, pieces) = mpsc::channel(PIECES);
     let file = Arc::clone(file);
     let reader = tokio::task::spawn_blocking(move || read(&file, bytes, &sender));
-    let body = Body {
-        pieces,
-        at_most: Some(bytes),
-    };
+    let body = Body::new(pieces, Some(bytes));
     let written = store.put(key, body).await;
     let read = match reader.await {
         Ok(read) => read,
@@ -55,7 +52,7 @@ pub(crate) async fn put_bytes(
         // This cannot fail: the channel has capacity for both pieces, and the receiver is alive.
         let _ = sender.try_send(piece);
     }
-    store.put(key, Body { pieces, at_most }).await.map(drop)
+    store.put(key, Body::new(pieces, at_most)).await.map(drop)
 }
 
 fn read(file: &File, bytes: u64, pieces: &mpsc::Sender<Piece>) -> io::Result<()> {

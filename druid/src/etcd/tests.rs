@@ -127,7 +127,7 @@ async fn a_backlog_comes_in_parts_each_with_whole_revisions(etcd: &Client) {
     let pairs = [b"big/a", b"big/b", b"big/c"].map(|key| (key.to_vec(), value.clone()));
     let start = etcd.txn_put(&pairs, D).await.unwrap();
     let mut last = start;
-    for _ in 0..9 {
+    for _ in 0..15 {
         last = etcd.txn_put(&pairs, D).await.unwrap();
     }
     let mut watch = etcd.watch(b"big/", start, D).await.unwrap();
@@ -141,6 +141,8 @@ async fn a_backlog_comes_in_parts_each_with_whole_revisions(etcd: &Client) {
         }
     }
     assert!(largest < 15, "{largest} values at once");
+    let later = etcd.put(b"big/a", b"", None, D).await.unwrap();
+    assert_eq!(watch.next(D).await.unwrap().events[0].mod_revision(), later);
 }
 
 async fn revisions_that_are_not_there_are_told_apart(etcd: &Client) {

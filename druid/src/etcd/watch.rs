@@ -1,14 +1,20 @@
 //! A watch on one member: an ordered stream of batches.
+//!
+//! etcd can split a large response into fragments of about 2 MB, but needs quadratic time in the number of events to do
+//! so: minutes for one deletion of 200,000 keys. Without fragments, a backlog of 1,000 revisions can be a message of a
+//! gigabyte. A watch therefore requests fragments only after a message was too large, and until it has caught up.
 
 use std::time::Duration;
 
 use tokio::sync::mpsc;
 use tonic::codegen::tokio_stream::wrappers::ReceiverStream;
 use tonic::metadata::MetadataValue;
-use tonic::{Request, Response, Streaming};
+use tonic::{Code, Request, Response, Streaming};
 
 use super::error::{Error, Kind};
 use super::{Client, Keys, Kv, pb};
+
+const MAX_MESSAGE_BYTES: usize = 16 << 20;
 
 /// An open watch, which is closed on drop.
 #[derive(Debug)]
@@ -18,6 +24,13 @@ pub(crate) struct Watch {
     answers: Streaming<pb::WatchResponse>,
     /// The events of a revision that may continue in the next message.
     begun: Vec<Event>,
+    prefix: Vec<u8>,
+    /// The first revision that was not returned.
+    next_revision: i64,
+    has_fragments: bool,
+    needs_fragments: bool,
+    /// The member's revision when the watch was opened.
+    pub(crate) opened_at: i64,
 }
 
 /// The events of one response. A batch without events is a progress notification: all events up to its revision have
@@ -60,22 +73,24 @@ impl Watch {
         client: &Client,
         prefix: &[u8],
         start_revision: i64,
+        fragment: bool,
         deadline: Duration,
     ) -> Result<Self, Error> {
-        let error = match Self::create(client, prefix, start_revision, deadline).await {
+        let error = match Self::create(client, prefix, start_revision, fragment, deadline).await {
             Err(error) if is_auth_error(&error) => error,
             opened => return opened,
         };
         if !client.log_in(deadline).await? {
             return Err(error);
         }
-        Self::create(client, prefix, start_revision, deadline).await
+        Self::create(client, prefix, start_revision, fragment, deadline).await
     }
 
     async fn create(
         client: &Client,
         prefix: &[u8],
         start_revision: i64,
+        fragment: bool,
         deadline: Duration,
     ) -> Result<Self, Error> {
         let (requests, stream) = mpsc::channel(16);
@@ -85,8 +100,7 @@ impl Watch {
             range_end,
             start_revision,
             progress_notify: true,
-            // Deliver a backlog in messages of about 2 MB, instead of 1000 revisions in one message.
-            fragment: true,
+            fragment,
         };
         // etcd sends its headers with the first response, so the first request must already be queued.
         let create = pb::watch_request::RequestUnion::CreateRequest(create);
@@ -101,18 +115,32 @@ impl Watch {
         request
             .metadata_mut()
             .insert("hasleader", MetadataValue::from_static("true"));
-        let mut stub = client.watcher();
+        let mut stub = client.watcher().max_decoding_message_size(if fragment {
+            usize::MAX
+        } else {
+            MAX_MESSAGE_BYTES
+        });
         let opening = async {
             let mut answers = stub.watch(request).await?.into_inner();
             let first = answers.message().await?;
             Ok(Response::new((answers, first)))
         };
         let (answers, first) = client.call("Watch", deadline, opening).await?;
+        let opened_at = super::revision(first.as_ref().and_then(|it| it.header));
         let watch = Self {
             client: client.clone(),
             requests,
             answers,
             begun: Vec::new(),
+            prefix: prefix.to_vec(),
+            next_revision: if start_revision > 0 {
+                start_revision
+            } else {
+                opened_at + 1
+            },
+            has_fragments: fragment,
+            needs_fragments: fragment,
+            opened_at,
         };
         match first {
             Some(first) if first.created && !first.canceled => Ok(watch),
@@ -127,7 +155,30 @@ impl Watch {
     /// A batch always ends on a revision boundary, so callers never see part of a transaction.
     pub(crate) async fn next(&mut self, deadline: Duration) -> Result<Batch, Error> {
         loop {
-            let answer = self.message(deadline).await?;
+            if self.needs_fragments != self.has_fragments {
+                *self = Self::open(
+                    &self.client,
+                    &self.prefix,
+                    self.next_revision,
+                    self.needs_fragments,
+                    deadline,
+                )
+                .await?;
+            }
+            let answer = match self.message(deadline).await {
+                Err(Error {
+                    kind:
+                        Kind::Other {
+                            code: Code::OutOfRange,
+                            ..
+                        },
+                    ..
+                }) if !self.has_fragments => {
+                    self.needs_fragments = true;
+                    continue;
+                }
+                answer => answer?,
+            };
             let mut events = std::mem::take(&mut self.begun);
             events.extend(answer.events.into_iter().filter_map(event));
             if answer.fragment {
@@ -138,10 +189,12 @@ impl Watch {
                     continue;
                 }
             }
-            return Ok(Batch {
-                revision: super::revision(answer.header),
-                events,
-            });
+            let revision = super::revision(answer.header);
+            if let Some(last) = events.last().map(Event::mod_revision) {
+                self.next_revision = last + 1;
+                self.needs_fragments &= last < revision;
+            }
+            return Ok(Batch { revision, events });
         }
     }
 

@@ -26,6 +26,10 @@ impl<F: Borrow<File>> FileAt<F> {
         let size = file.borrow().metadata()?.len();
         Ok(Self { file, size })
     }
+
+    pub(crate) fn file(&self) -> &File {
+        self.file.borrow()
+    }
 }
 
 impl<F: Borrow<File>> ReadAt for FileAt<F> {

@@ -4,7 +4,6 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{ArgGroup, Subcommand, ValueEnum};
-use druid_core::backup::point::parse_time;
 use druid_core::backup::timeline::TimelineSelector;
 use druid_core::duration::{DurationError, GoDuration};
 use druid_core::kubectl::{Filter, Name, TargetArgs};
@@ -669,7 +668,7 @@ pub(super) struct RestoreArgs {
 }
 
 fn time(text: &str) -> Result<Timestamp, String> {
-    parse_time(text, crate::clock::now()).map_err(|it| it.to_string())
+    crate::backup::commands::restore::target::time(text).map_err(|it| it.to_string())
 }
 
 /// Defragment the members' databases to release free space to the file system.

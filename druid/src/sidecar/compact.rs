@@ -14,6 +14,7 @@ use tokio::runtime::Handle;
 use tokio::time::Instant;
 
 use crate::backup::commands::output::{self, Format, RestoreProgress};
+use crate::backup::commands::recipients::keep_recipients;
 use crate::backup::restore::compact::{CompactError, Compacted, compact};
 use crate::backup::restore::source::Source;
 use crate::backup::store::StoreError;
@@ -38,7 +39,7 @@ Example:
 pub(crate) struct Args {
     #[command(flatten)]
     at: StoreAt,
-    /// Temporary directory with space for twice the uncompressed database. Default: the system's temporary directory.
+    /// Temporary directory with space for the uncompressed database. Default: the system's temporary directory.
     #[arg(long, alias = "restoration-temp-snapshots-dir", value_name = "DIR")]
     temp_dir: Option<PathBuf>,
     /// Timeline to compact, if more than one cluster writes to the backup store. Default: the current timeline.
@@ -159,7 +160,7 @@ async fn compact_latest(args: Args) -> Result<(Compacted, Leases), Error> {
     } else {
         Leases::new(None)
     };
-    let location = args.at.open()?;
+    let location = keep_recipients("compact", args.at.open()?).await?;
     let namespace = std::env::var("POD_NAMESPACE").ok();
     let writer = namespace.and_then(|it| writer(&it, &args.full_snapshot_lease_name));
     let listing = location
@@ -198,21 +199,16 @@ fn writer(namespace: &str, lease: &str) -> Option<String> {
 }
 
 fn report(compacted: &Compacted, milliseconds: u64, lease_renewed: bool) -> Report {
-    let Compacted {
-        replayed,
-        report,
-        object,
-        unpacked,
-    } = compacted;
+    let Compacted { replayed, object } = compacted;
     Report {
         object: object.key.to_string(),
-        revision: report.revision.get(),
+        revision: replayed.report.revision.get(),
         bytes: object.bytes,
-        unpacked: *unpacked,
+        unpacked: replayed.bytes,
         base: replayed.chain.base.key.to_string(),
         deltas: replayed.chain.deltas.len(),
-        rows_before: report.rows_before,
-        rows: report.rows,
+        rows_before: replayed.report.rows,
+        rows: replayed.rows,
         milliseconds,
         lease_renewed,
     }

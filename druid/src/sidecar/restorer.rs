@@ -85,6 +85,9 @@ impl Restorer {
             bytes = replayed.bytes,
             "restored from the backup store"
         );
+        if let Some(doubt) = &replayed.doubt {
+            tracing::warn!(%doubt, "the restored revision may not match the target time");
+        }
         if let Some(aside) = &forked.restored.aside {
             tracing::warn!(at = %aside.display(), "the old data was moved aside");
         }
@@ -108,7 +111,7 @@ impl Observer for RestoreLog {
         match progress {
             Progress::Base(key) => tracing::info!(%key, "decompressing full snapshot"),
             Progress::Delta(key, number, of) => {
-                tracing::info!(%key, number, of, "applying delta snapshot");
+                tracing::info!(%key, number, of, "reading delta snapshot");
             }
             Progress::Damaged(key, why) => {
                 tracing::warn!(%key, why, "snapshot is corrupt; other snapshots may cover its revisions");

@@ -8,7 +8,7 @@ use druid_core::backup::retention::Policy;
 use tokio::sync::watch;
 
 use super::leadership::Leadership;
-use crate::backup::collect::collect;
+use crate::backup::collect::Collector;
 use crate::backup::commands::copy;
 use crate::backup::meter::Channel;
 use crate::backup::store::location::Location;
@@ -70,7 +70,9 @@ impl Secondary {
         let Some(retention) = &self.retention else {
             return;
         };
-        let collected = collect(&self.to, retention, self.parts, None, clock::now()).await;
+        let collected = Collector::new(*retention, self.parts)
+            .run(&self.to, clock::now())
+            .await;
         if let Err(error) = collected {
             tracing::warn!(%error, "garbage collection in the secondary store failed");
         }

@@ -142,6 +142,8 @@ impl Verifier {
                 "deltas": chain.deltas.len(),
                 "writtenAt": newest.key.name.created().time().to_string(),
                 "bytes": replayed.bytes,
+                "baseBytes": replayed.base.bytes,
+                "warning": replayed.doubt.as_ref().map(ToString::to_string),
             }))
         })
         .await
@@ -209,7 +211,14 @@ impl Verifier {
             spool: &self.spool,
         };
         let (into, meter) = (into.file(), Meter::new(Channel::Log));
-        let replay = || database::replay(&source, &Plan::nobody(), into, &BesideEtcd(&meter));
+        let replay = || {
+            database::replay(
+                &source,
+                &Plan::nobody().compacted(None),
+                into,
+                &BesideEtcd(&meter),
+            )
+        };
         let replayed = writeback::during(into, replay, RestoreError::output);
         let replayed = replayed.map_err(|error| match error {
             RestoreError::Refused(_) => NoSnapshot::Damaged(error.to_string()),

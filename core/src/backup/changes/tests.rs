@@ -71,6 +71,7 @@ fn only_gaps_that_no_full_snapshot_explains_are_holes() {
 fn ancestors_are_read_up_to_the_fork_and_a_bump_is_no_gap() {
     let listing = listing(&[(0, 1), (2, 5), (6, 9), (0, 100), (101, 102)]);
     let author = Author {
+        origin: None,
         cluster: "c".to_owned(),
         writer: None,
         now: time(9000),
@@ -106,6 +107,7 @@ fn deletions(mut filter: Filter, events: &[(i64, i64, &str)]) -> Vec<Entry> {
             revision: revision(*number),
             change: Change::Delete,
             time: time(*second),
+            is_late: false,
         };
         filter.apply(&slice, &event)
     };
@@ -153,6 +155,30 @@ fn pause_ends_a_burst_and_the_largest_bursts_are_kept() {
         (3, revision(2))
     );
     assert_eq!(found[0].prefix.to_string(), "/ns/");
+}
+
+#[test]
+fn surge_above_steady_deletions_is_its_own_burst() {
+    let mut events = Vec::new();
+    for second in 0..600 {
+        let count = match second {
+            301 => 3,
+            302 => 300,
+            _ => 1,
+        };
+        for _ in 0..count {
+            events.push((i64::try_from(events.len()).unwrap() + 2, second, "/a"));
+        }
+    }
+    let mut found = Bursts::new(5);
+    for entry in deletions(Filter::new(Vec::new(), None, None), &events) {
+        found.push(&entry);
+    }
+    let surge = &found.finish().0[1];
+    assert_eq!(
+        (surge.started.as_second(), surge.ended.as_second()),
+        (300, 303)
+    );
 }
 
 #[test]

@@ -219,6 +219,15 @@ impl Walk {
         self.notes.push(Note::Damaged { object, why });
     }
 
+    /// Reports that the latest slice was deleted after the listing.
+    pub fn collected(&mut self, slice: &Slice) {
+        let (first, end) = (slice.revisions.start().get(), slice.revisions.end().get());
+        match self.notes.last_mut() {
+            Some(Note::Collected { last, .. }) if *last + 1 == first => *last = end,
+            Some(_) | None => self.notes.push(Note::Collected { first, last: end }),
+        }
+    }
+
     /// Returns the notes in revision order. Forks after the end of the walk are included, because the abandoned
     /// timelines may have changes in the listed period.
     pub fn finish(mut self) -> Vec<Note> {

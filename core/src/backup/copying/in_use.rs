@@ -3,7 +3,8 @@
 use thiserror::Error;
 
 use super::{Stores, not_final};
-use crate::backup::names::Key;
+use crate::backup::listing::Listing;
+use crate::backup::names::{Key, Name};
 use crate::backup::timeline::{Timeline, TimelineId};
 
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -72,18 +73,79 @@ pub(super) fn find(stores: &Stores<'_>) -> (Vec<Key>, Vec<OwnTimeline>) {
     let is_own = |it: &&Key| {
         !is_superseded(timelines.owner(it)) && !copies.iter().any(|copy| precedes(it, copy))
     };
+    // A copy from a former source would stay the current timeline.
+    let current = stores.source.timeline().id;
+    let hides_source =
+        |it: &Timeline| it.id > current && timelines.populated().all(|it| it.id != current);
     let own_timeline = |it: &Timeline| match stores.source.timelines().get(it.id) {
-        Some(original) if original.is_recorded => {
-            differs(original, it).then_some(OwnTimeline::Different(it.id))
-        }
-        Some(_) | None => (!source_had(stores, it.id) && !is_superseded(it.id))
-            .then_some(OwnTimeline::Unknown(it.id)),
+        Some(original) if original.is_recorded => (differs(original, it)
+            || is_replaced(stores, original))
+        .then_some(OwnTimeline::Different(it.id)),
+        Some(_) | None => (hides_source(it)
+            || (!source_had(stores, it.id) && !is_superseded(it.id)))
+        .then_some(OwnTimeline::Unknown(it.id)),
     };
     let recorded = timelines.all().iter().filter(|it| it.is_recorded);
     (
         unknown.into_iter().filter(is_own).cloned().collect(),
         recorded.filter_map(own_timeline).collect(),
     )
+}
+
+/// Returns the destination's snapshots that a restore would take for the source's, although they belong to another history.
+/// They may well be earlier copies, if the source has since been replaced or set back.
+pub(super) fn conflicting(stores: &Stores<'_>) -> Vec<Key> {
+    let on_timeline = |source: &Listing, destination: &Listing| -> Vec<Key> {
+        let excluded: Vec<Name> = source.excluded().collect();
+        let at_source = not_final(
+            source
+                .snapshots()
+                .iter()
+                .map(|it| &it.key.name)
+                .chain(&excluded),
+        );
+        let first = if is_replaced(stores, source.timeline()) {
+            source.snapshots().first().map(|it| it.key.name.last())
+        } else {
+            // Garbage collection deletes nothing after the newest full snapshot of an active timeline.
+            let base = source
+                .bases()
+                .next()
+                .filter(|_| source.timelines().active().contains(&source.timeline()));
+            base.map(|it| it.key.name.last().next())
+        };
+        let conflicts = |it: &&Key| {
+            first.is_some_and(|first| it.name.last() >= first)
+                && !at_source.contains(&it.name.not_final())
+        };
+        destination
+            .snapshots()
+            .iter()
+            .map(|it| &it.key)
+            .filter(conflicts)
+            .cloned()
+            .collect()
+    };
+    let common = stores.source.timelines().populated().map(|it| it.id);
+    let common = common.filter(|id| stores.destination.timelines().get(*id).is_some());
+    common
+        .flat_map(|id| on_timeline(&stores.source.on(id), &stores.destination.on(id)))
+        .collect()
+}
+
+/// Returns whether each store has started its own timeline with this ID. Two members of one cluster can also both record
+/// the initial timeline, but the stores then have a snapshot in common.
+fn is_replaced(stores: &Stores<'_>, original: &Timeline) -> bool {
+    let copy = stores.destination.timelines().get(original.id);
+    let created = original.created().zip(copy.and_then(Timeline::created));
+    created.is_some_and(|(one, other)| one != other) && {
+        let names = stores.source.all_snapshots().map(|it| &it.key.name);
+        let known = not_final(names.chain(&stores.source_manifest.snapshots));
+        !stores
+            .destination
+            .all_snapshots()
+            .any(|it| known.contains(&it.key.name.not_final()))
+    }
 }
 
 /// Returns whether the source once had a timeline of which it has no record.
@@ -101,8 +163,7 @@ fn source_had(stores: &Stores<'_>, id: TimelineId) -> bool {
             .any(|it| it.parent() == Some(id))
 }
 
-/// Returns whether two records with the same ID describe different histories. The creation time does not count, because
-/// two members of one cluster can both record the initial timeline.
+/// Returns whether two records with the same ID describe different histories. See also [`is_replaced`].
 pub(super) fn differs(one: &Timeline, other: &Timeline) -> bool {
     let [a, b] = [one, other].map(|it| {
         (

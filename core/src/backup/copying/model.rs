@@ -76,6 +76,7 @@ impl Store {
     fn fork(&mut self, reason: Reason, placement: Placement, now: Timestamp) -> Timeline {
         let listing = self.listing();
         let author = Author {
+            origin: None,
             cluster: "c".to_owned(),
             writer: None,
             now,
@@ -289,4 +290,14 @@ fn new_timeline_never_claims_abandoned_snapshots_at_the_destination() {
     assert!(state.stores[0].plan(&state.stores[1]).stale.is_some());
     let [source, destination] = state.after(1, Event::Collect, None).unwrap().stores;
     assert_eq!(source.plan(&destination).stale, None);
+}
+
+#[test]
+fn deltas_that_the_source_collected_after_a_restore_are_no_conflict() {
+    let [mut source, destination] = ModelState::copied()
+        .after(0, Event::Restore, None)
+        .unwrap()
+        .stores;
+    source.keys.retain(|it| !it.contains("Incr"));
+    assert_eq!(source.plan(&destination).conflicting, []);
 }

@@ -79,6 +79,7 @@ impl Decoder {
                 revision: header.revision,
                 change: header.body.change(&self.value),
                 time: header.time,
+                is_late: header.is_late,
             })),
             Ok(None) => Ok(None),
             Err(damage) => {

@@ -22,6 +22,7 @@ pub(super) struct RawEventHeader {
     lease: i64,
     lease_ttl: Option<i64>,
     time: Timestamp,
+    is_late: bool,
 }
 
 /// An event without its key and value.
@@ -29,6 +30,7 @@ pub(super) struct EventHeader {
     pub(super) revision: Revision,
     pub(super) body: Body,
     pub(super) time: Timestamp,
+    pub(super) is_late: bool,
 }
 
 /// A change without its value.
@@ -70,7 +72,7 @@ impl RawEventHeader {
         }
         let revision = Revision::new(self.mod_revision);
         let revision = revision.ok_or_else(|| "mod_revision is missing".to_owned())?;
-        let time = self.time;
+        let (time, is_late) = (self.time, self.is_late);
         let body = match self.kind {
             0 => self.put(revision)?,
             1 => Body::Delete,
@@ -80,6 +82,7 @@ impl RawEventHeader {
             revision,
             body,
             time,
+            is_late,
         })
     }
 
@@ -130,6 +133,7 @@ pub(super) fn plain(
     } else {
         None
     };
+    let is_late = rest.literal(br#","late":true"#).is_some();
     rest.literal(b"}")?;
     let header = RawEventHeader {
         kind,
@@ -139,6 +143,7 @@ pub(super) fn plain(
         lease,
         lease_ttl,
         time,
+        is_late,
     };
     Some((header, json.len() - rest.0.len()))
 }
@@ -209,6 +214,7 @@ pub(super) fn any(
         lease: kv.lease,
         lease_ttl: element.lease_ttl,
         time: element.time,
+        is_late: element.late,
     })
 }
 
@@ -217,6 +223,8 @@ struct Element<'a> {
     #[serde(borrow, rename = "etcdEvent")]
     event: JsonEvent<'a>,
     time: Timestamp,
+    #[serde(default)]
+    late: bool,
     #[serde(default, rename = "leaseTTL")]
     lease_ttl: Option<i64>,
 }

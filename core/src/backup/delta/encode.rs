@@ -81,6 +81,9 @@ fn element(event: &Event<'_>, text: &mut String) {
     {
         number(text, "leaseTTL", ttl);
     }
+    if event.is_late {
+        text.push_str(r#","late":true"#);
+    }
     text.push('}');
 }
 

@@ -65,6 +65,7 @@ impl Owned {
             revision,
             change,
             time: self.time,
+            is_late: false,
         }
     }
 }

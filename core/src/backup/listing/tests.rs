@@ -310,3 +310,37 @@ fn tail_ignores_gaps() {
     assert_eq!(names(&listing(&[A])), (None, vec![A.to_owned()]));
     assert_eq!(names(&listing(&[])), (None, Vec::new()));
 }
+
+#[test]
+fn overlap_counts_until_a_full_snapshot_follows() {
+    let keys = [
+        "v2/Full-00000000-00000001-1",
+        "v2/Incr-00000002-00000005-2",
+        "v2/Incr-00000006-00000009-3",
+        "v2/Incr-00000002-00000007-3",
+        "v2/Full-00000000-00000009-4",
+    ];
+    let overlaps = |count: usize| {
+        Listing::read(
+            &Prefix::default(),
+            keys[..count].iter().map(|it| (*it, None)),
+        )
+        .tail_overlaps()
+    };
+    assert_eq!([3, 4, 5].map(overlaps), [false, true, false]);
+}
+
+#[test]
+fn new_full_snapshot_sorts_last_at_its_revision() {
+    let newest = Name::parse("Full-00000000-00000007-1005.gz").unwrap();
+    let time = |(last, now)| {
+        let now = UnixSeconds::of(Timestamp::from_second(now).unwrap()).unwrap();
+        time_of_next_full(Some(&newest), Revision::new(last).unwrap(), now)
+            .time()
+            .as_second()
+    };
+    assert_eq!(
+        [(7, 900), (7, 1005), (7, 1500), (8, 900)].map(time),
+        [1006, 1006, 1500, 900]
+    );
+}

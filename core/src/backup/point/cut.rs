@@ -12,6 +12,8 @@ pub struct Cut {
     /// The last revision before the cut.
     pub(super) through: Option<Revision>,
     is_found: bool,
+    /// The timestamp of the first event after the cut, if that event was received late.
+    pub(super) caught_up_at: Option<Timestamp>,
 }
 
 impl Cut {
@@ -20,14 +22,20 @@ impl Cut {
             time,
             through: None,
             is_found: false,
+            caught_up_at: None,
         }
     }
 
     /// Adds the next event. Only the first event of a transaction counts, because etcd-backup-restore reads the clock
     /// for each event.
     pub fn push(&mut self, event: &Event<'_>) {
-        self.is_found |= self.through != Some(event.revision) && event.time > self.time;
-        if !self.is_found {
+        if self.is_found || self.through == Some(event.revision) {
+            return;
+        }
+        if event.time > self.time {
+            self.is_found = true;
+            self.caught_up_at = event.is_late.then_some(event.time);
+        } else {
             self.through = Some(event.revision);
         }
     }

@@ -1,17 +1,18 @@
 //! Finds the revision for a time, reading only the deltas around it.
 //!
 //! Timestamps can step back when another member starts to take the snapshots. The search therefore advances in revision
-//! order, and stops before the first revision whose timestamp is after the target.
+//! order, and stops before the first revision whose timestamp is after the target. The date of a full snapshot counts only
+//! where no delta contradicts it.
+
+use std::collections::BTreeSet;
 
 use jiff::{SignedDuration, Timestamp};
 
 use super::read_so_far::ReadSoFar;
+use crate::backup::clock_skew::NAME_PRECISION;
 use crate::backup::listing::{LEADER_CHANGE_TOLERANCE, Listing, Object};
 use crate::backup::names::Kind;
 use crate::etcd::Revision;
-
-/// Names are truncated to seconds, and a delta that precedes a full snapshot is dated shortly before that snapshot.
-const NAME_PRECISION: SignedDuration = SignedDuration::from_secs(5);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::backup) enum Found {
@@ -32,7 +33,7 @@ pub(in crate::backup) fn search<'a>(
     known: &ReadSoFar,
     time: Timestamp,
 ) -> Result<Found, &'a Object> {
-    let age = |it: &Object| time.duration_since(it.key.name.created().time());
+    let age = |it: &Object| time.duration_since(listing.date(it));
     let fulls = |minimum| {
         listing
             .bases()
@@ -43,32 +44,40 @@ pub(in crate::backup) fn search<'a>(
         Kind::Delta { start } => Some((start, it)),
         Kind::Full => None,
     };
-    let deltas: Vec<(Revision, &Object)> = known.usable(listing).filter_map(with_start).collect();
+    let mut deltas: Vec<(Revision, &Object)> =
+        known.usable(listing).filter_map(with_start).collect();
+    deltas.sort_by_key(|it| it.0);
+    let is_old = |it: &Object| age(it) >= NAME_PRECISION;
+    let old_starts: BTreeSet<Revision> = deltas
+        .iter()
+        .filter(|it| is_old(it.1))
+        .map(|it| it.0)
+        .collect();
     // A backdated delta can contain later events, so its name counts only if its successor is also old enough.
-    let cut = |delta: &'a Object, later: &[(Revision, &Object)]| {
+    let cut = |delta: &'a Object| {
         let last = delta.key.name.last();
-        let is_old = |it: &Object| age(it) >= NAME_PRECISION;
-        if is_old(delta)
-            && later
-                .iter()
-                .any(|(start, it)| *start == last.next() && is_old(it))
-        {
+        if is_old(delta) && old_starts.contains(&last.next()) {
             return Ok(Some(last));
         }
         known.cuts.get(&delta.key).map(|it| it.through).ok_or(delta)
     };
-    let mut reached = fulls(LEADER_CHANGE_TOLERANCE).max();
+    let first_recent = deltas.iter().find(|it| !is_old(it.1)).map(|it| it.0);
+    let mut reached =
+        fulls(LEADER_CHANGE_TOLERANCE).find(|it| first_recent.is_none_or(|first| *it < first));
+    let mut later = deltas.as_slice();
     loop {
-        let passed = deltas.partition_point(|(_, it)| Some(it.key.name.last()) <= reached);
-        let later = deltas.get(passed..).unwrap_or_default();
-        let (next, lowest) = (
-            reached.map(Revision::next),
-            later.iter().map(|it| it.0).min(),
-        );
+        let is_passed = move |it: &Object| Some(it.key.name.last()) <= reached;
+        while let [(_, first), rest @ ..] = later
+            && is_passed(first)
+        {
+            later = rest;
+        }
+        let (next, lowest) = (reached.map(Revision::next), later.first().map(|it| it.0));
         // Of overlapping deltas, the one with the earlier timestamps is closer to the commits.
         let mut furthest = reached;
-        for (_, delta) in later.iter().filter(|it| Some(it.0) <= next.max(lowest)) {
-            furthest = furthest.max(cut(delta, later)?);
+        let connecting = later.iter().take_while(|it| Some(it.0) <= next.max(lowest));
+        for (_, delta) in connecting.filter(|it| !is_passed(it.1)) {
+            furthest = furthest.max(cut(delta)?);
         }
         if furthest > reached {
             reached = furthest;
@@ -88,7 +97,11 @@ pub(in crate::backup) fn search<'a>(
 /// Judges a time after a revision that no delta continues.
 fn at_end_of_chain(listing: &Listing, reached: Revision, time: Timestamp) -> Found {
     let names = || listing.snapshots().iter().map(|it| &it.key.name);
-    let was_current = names().any(|it| it.last() == reached && it.created().next().time() > time);
+    let is_later = |it: &Object| listing.date(it).as_second() >= time.as_second();
+    let was_current = listing
+        .snapshots()
+        .iter()
+        .any(|it| it.key.name.last() == reached && is_later(it));
     if was_current {
         Found::Revision(reached)
     } else if names().any(|it| it.last() > reached) {

@@ -22,6 +22,11 @@ pub fn parse_time(text: &str, now: Timestamp) -> Result<Timestamp, ParseTimeErro
     parsed.ok_or_else(|| ParseTimeError(text.to_owned()))
 }
 
+/// Returns whether [`parse_time`] assumes UTC for this text.
+pub fn lacks_zone(text: &str) -> bool {
+    text.trim().parse::<Timestamp>().is_err() && absolute(text.trim()).is_some()
+}
+
 fn relative(duration: &str, now: Timestamp) -> Option<Timestamp> {
     let span = duration
         .parse::<Span>()
@@ -66,6 +71,18 @@ mod tests {
         ] {
             assert_eq!(parse(text).as_deref(), Ok(expected), "{text}");
         }
+    }
+
+    #[test]
+    fn missing_zone_is_recognized() {
+        let texts = [
+            "2026-03-01 10:00",
+            "2026-03-01",
+            "2026-03-01 10:00 UTC",
+            "2026-03-01T10:00:00+02:00",
+            "5m ago",
+        ];
+        assert_eq!(texts.map(lacks_zone), [true, true, false, false, false]);
     }
 
     #[test]

@@ -10,14 +10,26 @@ use super::{Target, ranges};
 use crate::backup::listing::Listing;
 use crate::backup::names::Key;
 use crate::backup::timeline::TimelineId;
+use crate::backup::timeline_id::list;
 use crate::etcd::Revision;
 
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[error("cannot restore to {target}: {cause}; {nearest}")]
+#[error(
+    "cannot restore to {target}: {cause}; {nearest}{}",
+    alternatives(other_timelines)
+)]
 pub struct Unreachable {
     pub target: Target,
     pub cause: Cause,
     pub nearest: Nearest,
+    pub other_timelines: Vec<TimelineId>,
+}
+
+fn alternatives(timelines: &[TimelineId]) -> String {
+    match timelines {
+        [] => String::new(),
+        _ => format!("; --timeline selects another history ({})", list(timelines)),
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Error)]

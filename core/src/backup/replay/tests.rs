@@ -7,10 +7,10 @@ use jiff::Timestamp;
 use proptest::prelude::*;
 
 use super::*;
-use crate::etcd::bolt::{BoltDamage, PageSize, PastEnd, WriteError, Writer, walk};
+use crate::etcd::bolt::{BoltDamage, PageSize, Writer, walk};
+use crate::etcd::mvcc::Lease;
 
 type Buckets = BTreeMap<Vec<u8>, BTreeMap<Vec<u8>, Vec<u8>>>;
-type Error = ReplayError<PastEnd, WriteError>;
 
 fn revision(number: i64) -> Revision {
     Revision::new(number).unwrap()
@@ -82,6 +82,7 @@ fn put(key: &[u8], at: i64, lease: i64, lease_ttl: Option<i64>) -> Event<'_> {
             lease_ttl,
         },
         time: Timestamp::UNIX_EPOCH,
+        is_late: false,
     }
 }
 
@@ -96,8 +97,7 @@ fn plan() -> Plan {
     Plan {
         members: [(b"8e9e05c52164694d".to_vec(), b"{}".to_vec())].into(),
         consistent_index: 3,
-        unknown_ttl: Plan::UNKNOWN_TTL,
-        bump: None,
+        ..Plan::nobody()
     }
 }
 
@@ -146,17 +146,39 @@ fn base() -> Buckets {
     buckets
 }
 
-fn replay(base: &Buckets, plan: Plan, deltas: &[&[Event<'_>]]) -> Result<(Buckets, Report), Error> {
-    let base = file(base);
-    let mut writer = Writer::new(PageSize::DEFAULT);
-    let mut replay = Replay::begin(base.as_slice(), plan, &mut writer)?;
+fn pass(
+    base: &[u8],
+    plan: Plan,
+    deltas: &[&[Event<'_>]],
+    sink: &mut impl Sink<Error: fmt::Display>,
+) -> Result<Report, String> {
+    let mut replay = Replay::begin(base, plan, None, sink).map_err(|it| it.to_string())?;
     for delta in deltas {
         replay.delta();
         for event in *delta {
-            replay.event(event, &mut writer)?;
+            replay.event(event, sink).map_err(|it| it.to_string())?;
         }
     }
-    let report = replay.finish(&mut writer)?;
+    replay.finish(sink).map_err(|it| it.to_string())
+}
+
+fn replay(
+    base: &Buckets,
+    plan: Plan,
+    deltas: &[&[Event<'_>]],
+) -> Result<(Buckets, Report), String> {
+    let (base, mut selection) = (file(base), RowSelection::default());
+    if let Some(mut census) = RowCensus::new(plan.retained) {
+        let report = pass(&base, plan.clone(), deltas, &mut census)?;
+        selection = census.finish(report.revision);
+    }
+    let mut writer = Writer::new(PageSize::DEFAULT);
+    let report = pass(
+        &base,
+        plan,
+        deltas,
+        &mut SelectingSink::new(&mut writer, selection),
+    )?;
     Ok((read(&finish(writer)), report))
 }
 
@@ -186,6 +208,7 @@ fn only_the_old_cluster_identity_is_dropped() {
         events: 0,
         skipped: 0,
         leases_added: 0,
+        leases_guessed: 0,
         alarms: vec![corrupt],
     };
     assert_eq!(report, expected);
@@ -239,10 +262,11 @@ fn events_become_rows_in_revision_order() {
 #[test]
 fn gap_between_deltas_is_reported() {
     let hole = |after, found| {
-        Err(ReplayError::Hole {
+        Err(ReplayError::<Infallible>::Hole {
             after: revision(after),
             found: revision(found),
-        })
+        }
+        .to_string())
     };
     let late = [put(b"a", 7, 0, None)];
     assert_eq!(replay(&base(), plan(), &[&late]), hole(5, 7));
@@ -257,7 +281,7 @@ fn gap_between_deltas_is_reported() {
 }
 
 #[test]
-fn lease_granted_after_the_base_gets_a_record() {
+fn lease_granted_after_the_base_gets_a_record_while_it_has_keys() {
     let events = [
         put(b"a", 6, 7, Some(9)),
         put(b"b", 7, -9, None),
@@ -266,7 +290,11 @@ fn lease_granted_after_the_base_gets_a_record() {
         put(b"d", 10, -1, None),
         put(b"e", 11, -1, Some(10)),
         put(b"f", 12, 8, None),
-        put(b"g", 13, 0, None),
+        put(b"g", 13, 20, None),
+        put(b"g", 14, 0, None),
+        put(b"h", 15, 21, None),
+        put(b"h", 16, 22, None),
+        delete(b"h", 17),
     ];
     let (new, report) = replay(&base(), plan(), &[&events]).unwrap();
     let expected = [
@@ -278,19 +306,20 @@ fn lease_granted_after_the_base_gets_a_record() {
         lease(-1, 10),
     ];
     assert_eq!(new[&b"lease"[..]], expected.into());
-    assert_eq!(report.leases_added, 4);
+    assert_eq!((report.leases_added, report.leases_guessed), (4, 2));
 }
 
 #[test]
 fn revision_bump_marks_earlier_revisions_compacted() {
     let bump = 1000.try_into().ok().map(Bump::By);
     let events = [put(b"a", 6, 0, None), put(b"b", 6, 0, None)];
-    let (new, report) = replay(&base(), Plan { bump, ..plan() }, &[&events]).unwrap();
+    let (new, report) = replay(&base(), plan().compacted(bump), &[&events]).unwrap();
     let last = new[&b"key"[..]].last_key_value().unwrap();
     assert_eq!(last, (&row_key(1006, 0, false), &Vec::new()));
     let meta = &new[&b"meta"[..]];
     assert_eq!(meta[&b"scheduledCompactRev"[..]], row_key(1006, 0, false));
-    assert_eq!(meta[&b"finishedCompactRev"[..]], row_key(4, 0, false));
+    assert_eq!(meta[&b"finishedCompactRev"[..]], row_key(1006, 0, false));
+    assert_eq!(new[&b"key"[..]].len(), 3, "the old version of a is omitted");
     assert_eq!((report.revision.get(), report.rows), (1006, 4));
     let mut last = base();
     let meta = last.get_mut(&b"meta"[..]).unwrap();
@@ -298,9 +327,9 @@ fn revision_bump_marks_earlier_revisions_compacted() {
         b"scheduledCompactRev".to_vec(),
         row_key(i64::MAX - 999, 0, false),
     );
-    let error = replay(&last, Plan { bump, ..plan() }, &[]).unwrap_err();
+    let error = replay(&last, plan().compacted(bump), &[]).unwrap_err();
     let text = "revision 9223372036854774808 cannot be increased by 1000";
-    assert_eq!(error.to_string(), text);
+    assert_eq!(error, text);
 }
 
 #[test]
@@ -312,7 +341,7 @@ fn absolute_bump_must_increase_the_revision() {
     let (_, report) = replay(&base(), to(1 << 40), &[]).unwrap();
     assert_eq!(report.revision.get(), 1 << 40);
     let error = replay(&base(), to(5), &[]).unwrap_err();
-    assert_eq!(error.to_string(), "revision 5 cannot be increased to 5");
+    assert_eq!(error, "revision 5 cannot be increased to 5");
 }
 
 #[test]
@@ -321,7 +350,7 @@ fn base_unusable_by_etcd_is_rejected() {
         let mut bad = base();
         let rows = bad.get_mut(bucket.as_bytes()).unwrap();
         rows.insert(key.to_vec(), value.to_vec());
-        replay(&bad, plan(), &[]).unwrap_err().to_string()
+        replay(&bad, plan(), &[]).unwrap_err()
     };
     assert_eq!(
         error("key", b"x", b""),
@@ -343,9 +372,9 @@ fn base_unusable_by_etcd_is_rejected() {
     let mut other = base();
     other.remove(&b"key"[..]);
     let other = replay(&other, plan(), &[]);
-    assert_eq!(other, Err(ReplayError::Copy(CopyError::NotEtcd)));
+    assert!(other.unwrap_err().starts_with("not an etcd database"));
     let mut writer = Writer::new(PageSize::DEFAULT);
-    let damaged = Replay::begin([0_u8; 9000].as_slice(), plan(), &mut writer);
+    let damaged = Replay::begin([0_u8; 9000].as_slice(), plan(), None, &mut writer);
     assert_eq!(damaged.err(), Some(CopyError::Damage(BoltDamage::NoMeta)));
 }
 
@@ -365,6 +394,26 @@ fn any_history() -> impl Strategy<Value = Vec<usize>> {
 }
 
 proptest! {
+    #[test]
+    fn compaction_keeps_the_live_keys_and_the_last_deletion(
+        changes in prop::collection::vec((any::<bool>(), b'a'..b'k'), 1..100),
+        of_base in any::<prop::sample::Index>(),
+    ) {
+        let mut last = BTreeMap::from([(b'a', (5, false))]);
+        let events: Vec<Event<'_>> = (6..).zip(&changes).map(|(at, (deletes, key))| {
+            last.insert(*key, (at, *deletes));
+            let key = std::slice::from_ref(key);
+            if *deletes { delete(key, at) } else { put(key, at, 0, None) }
+        }).collect();
+        let (earlier, later) = events.split_at(of_base.index(events.len() + 1));
+        let (older, _) = replay(&base(), plan(), &[earlier]).unwrap();
+        let (new, report) = replay(&older, plan().compacted(None), &[later]).unwrap();
+        let kept = last.into_values().filter(|(at, deletes)| !deletes || *at == report.revision.get());
+        let expected: BTreeSet<_> = kept.map(|(at, deletes)| row_key(at, 0, deletes)).collect();
+        prop_assert_eq!(new[&b"key"[..]].keys().cloned().collect::<BTreeSet<_>>(), expected);
+        prop_assert_eq!(replay(&new, plan().compacted(None), &[]).unwrap().0, new);
+    }
+
     /// Every split of a history into a base and possibly overlapping deltas yields the same database.
     #[test]
     fn result_is_independent_of_snapshot_boundaries(
@@ -408,6 +457,6 @@ fn unknown_storage_version_is_refused() {
     base.get_mut(&b"meta"[..])
         .unwrap()
         .insert(b"storageVersion".to_vec(), b"3.8.0".to_vec());
-    let why = replay(&base, plan(), &[]).unwrap_err().to_string();
+    let why = replay(&base, plan(), &[]).unwrap_err();
     assert!(why.starts_with("the backup is from etcd 3.8"), "{why}");
 }

@@ -87,6 +87,7 @@ fn check_suspects(
         let later = || {
             cleared
                 .iter()
+                .rev()
                 .filter(|it| it.key.name.created() >= suspect.key.name.created())
         };
         // A wrong clock nominates a long run of deltas, and each comparison with the base scans the database.

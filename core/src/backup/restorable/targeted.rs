@@ -25,7 +25,17 @@ pub(super) fn to_time(
     time: Timestamp,
 ) -> Result<Route, Stop> {
     let found = search(&request.listing, known, time);
-    match found.map_err(|delta| Read::Cut(delta.clone(), time))? {
+    // The events of a delta have the times of its writer's clock.
+    let cut = |delta: &Object| {
+        let skew = delta
+            .key
+            .name
+            .created()
+            .time()
+            .duration_since(request.listing.date(delta));
+        Read::Cut(delta.clone(), time.saturating_add(skew).unwrap_or(time))
+    };
+    match found.map_err(cut)? {
         Found::Latest => latest::route(request, intact, newest, known),
         Found::Revision(revision) => to_revision(request, intact, known, revision),
         Found::GapAfter(revision) => {
@@ -130,9 +140,15 @@ pub(super) fn unreachable(
     cause: Cause,
     pivot: Option<Revision>,
 ) -> Refusal {
+    let (timelines, own) = (request.listing.timelines(), request.listing.timeline().id);
     Refusal::Unreachable(Box::new(Unreachable {
         target: request.target,
         cause,
         nearest: Nearest::around(&request.listing, request.origin, known, pivot),
+        other_timelines: timelines
+            .populated()
+            .map(|it| it.id)
+            .filter(|it| *it != own)
+            .collect(),
     }))
 }

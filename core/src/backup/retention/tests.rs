@@ -37,7 +37,7 @@ fn limit(count: usize) -> FullSnapshotPolicy {
 }
 
 fn gone(names: &[String], policy: &Policy, now: i64) -> Vec<String> {
-    let deletions = decide(&listing(names), policy, at(now));
+    let deletions = decide(&listing(names), policy, at(now).into());
     deletions.iter().map(|it| it.key.name.to_string()).collect()
 }
 
@@ -136,12 +136,51 @@ fn nothing_is_deleted_without_a_readable_full_snapshot() {
     }
 }
 
+#[test]
+fn limit_applies_to_an_idle_cluster() {
+    let mut names = vec![format!("Incr-00000002-00000009-{MONDAY}.gz")];
+    names.extend((1..=4).map(|it| full(9, MONDAY + it)));
+    assert_eq!(
+        gone(&names, &policy(limit(2), 0), MONDAY + DAY),
+        [0, 2, 1].map(|it| names[it].clone())
+    );
+}
+
+#[test]
+fn one_wrong_clock_does_not_shorten_the_restore_window() {
+    let policy = Policy {
+        window: SignedDuration::from_hours(24),
+        ..policy(limit(1), 0)
+    };
+    let deleted = |newest, host, store| {
+        let listing = listing(&[full(10, MONDAY), full(20, MONDAY + newest)]);
+        decide(
+            &listing,
+            &policy,
+            Clocks {
+                host: at(MONDAY + host),
+                store: at(MONDAY + store),
+            },
+        )
+        .len()
+    };
+    assert_eq!(deleted(HOUR, 2 * DAY, 2 * DAY), 1);
+    assert_eq!(deleted(-2 * DAY, HOUR, HOUR), 0, "slow writer");
+    assert_eq!(deleted(HOUR, 2 * DAY, HOUR), 0, "fast collector");
+    assert_eq!(deleted(HOUR, HOUR, 2 * DAY), 0, "fast store");
+}
+
 fn any_store() -> impl Strategy<Value = Vec<String>> {
     let object = (any::<bool>(), 1_i64..500, 0_i64..20, -40 * DAY..DAY);
-    prop::collection::vec(object, 0..40).prop_map(|all| {
+    (prop::collection::vec(object, 0..40), any::<bool>()).prop_map(|(all, is_ordered)| {
         let name = |(is_full, revision, more, age): (bool, i64, i64, i64)| {
-            let created = MONDAY + age;
             let last = revision + more;
+            let created = MONDAY
+                + if is_ordered {
+                    (last - 500) * 2 * HOUR
+                } else {
+                    age
+                };
             if is_full {
                 full(last, created)
             } else {
@@ -161,12 +200,14 @@ proptest! {
     ) {
         let policy = policy(fulls, deltas);
         let before = listing(&names);
-        let deletions = decide(&before, &policy, at(MONDAY));
+        let deletions = decide(&before, &policy, at(MONDAY).into());
         let left: Vec<String> = names.iter().filter(|name| {
             !deletions.iter().any(|it| it.key.name.to_string() == **name)
         }).cloned().collect();
-        // A second run deletes nothing.
-        prop_assert_eq!(decide(&listing(&left), &policy, at(MONDAY)), Vec::new());
+        // A second run deletes nothing, unless a deleted snapshot had contradicted the date of another.
+        if before.snapshots().is_sorted_by_key(|it| it.key.name.created()) {
+            prop_assert_eq!(decide(&listing(&left), &policy, at(MONDAY).into()), Vec::new());
+        }
         // The newest full snapshot and the restorable revision are unchanged.
         let after = listing(&left);
         prop_assert_eq!(after.bases().next(), before.bases().next());
@@ -175,7 +216,7 @@ proptest! {
             let created = it.key.name.created().time();
             prop_assert!(created <= at(MONDAY));
             match it.reason {
-ExpiryReason::Abandoned => prop_assert!(false, "the store has one timeline"),
+                ExpiryReason::Abandoned => prop_assert!(false, "the store has one timeline"),
                 ExpiryReason::DeltaExpired { kept } => {
                     prop_assert_ne!(it.key.name.kind(), Kind::Full);
                     prop_assert!(at(MONDAY).duration_since(created) > kept);

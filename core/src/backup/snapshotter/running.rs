@@ -17,7 +17,7 @@ use crate::etcd::Revision;
 
 /// When this many deltas are queued and the spool is full, the watch is paused. etcd retains the unread events.
 const MAX_QUEUED_DELTAS: usize = 4;
-/// Time allowed for the watch to reach a revision that etcd has reported.
+/// Time allowed for a watch that is behind etcd to deliver any revision.
 const WATCH_STALL_TIMEOUT: SignedDuration = SignedDuration::from_secs(30);
 /// Replaces [`WATCH_STALL_TIMEOUT`] during shutdown.
 const SHUTDOWN_STALL_TIMEOUT: SignedDuration = SignedDuration::from_secs(5);
@@ -124,6 +124,8 @@ enum Flush {
         at: Timestamp,
         sequence: u64,
         goal: Revision,
+        /// The last delivered revision when the wait began.
+        watched: Option<Revision>,
     },
 }
 
@@ -431,6 +433,7 @@ impl Running {
             at,
             sequence,
             goal: etcd,
+            watched: self.watched_through(),
         };
         Ok(())
     }
@@ -442,15 +445,24 @@ impl Running {
         shared.record_failure(Op::Revision, why, moment);
         self.flush = match self.watched_through() {
             // etcd is unavailable during shutdown, so flush the events that were already received.
-            Some(goal) if shared.stop_deadline.is_some() => {
-                Flush::AwaitingWatch { at, sequence, goal }
-            }
+            Some(goal) if shared.stop_deadline.is_some() => Flush::AwaitingWatch {
+                at,
+                sequence,
+                goal,
+                watched: Some(goal),
+            },
             Some(_) | None => Flush::None,
         };
     }
 
     fn advance_flush(&mut self, shared: &mut Shared, moment: Moment) {
-        let Flush::AwaitingWatch { at, sequence, goal } = self.flush else {
+        let Flush::AwaitingWatch {
+            at,
+            sequence,
+            goal,
+            watched,
+        } = self.flush
+        else {
             return;
         };
         // Shutdown cannot wait for a stalled watch.
@@ -469,12 +481,11 @@ impl Running {
         if awaits_reopen || self.watched_through().max(self.covered) < Some(goal) {
             if later(at, WATCH_STALL_TIMEOUT) <= moment.now {
                 self.flush = Flush::None;
-                if !self.paused && self.watch == WatchState::Open {
-                    shared.emit(Action::CloseWatch);
-                    self.spool = None;
-                    self.sealing = false;
-                    let why = format!("the watch stalled before revision {goal}");
-                    self.on_watch_failed(why, shared, moment);
+                let is_held = self.paused || self.full.is_some_and(|it| it.named.is_none());
+                if self.watched_through() > watched {
+                    self.try_seal(shared);
+                } else if !is_held && self.watch == WatchState::Open {
+                    shared.emit(Action::EndWatch);
                 }
             }
             return;
@@ -632,6 +643,14 @@ impl Running {
             WatchEnd::OtherHistory => return Err(RevisionRegressed),
             WatchEnd::Compacted => {
                 "etcd compacted revisions before the watch received them".to_owned()
+            }
+            WatchEnd::Stalled => {
+                self.try_seal(shared);
+                if !self.sealing && self.spool.take().is_some() {
+                    // The events cannot be sealed short of a barrier, and the next full snapshot has them.
+                    shared.emit(Action::CloseWatch);
+                }
+                "the watch made no progress".to_owned()
             }
             WatchEnd::Gap { after, found } => {
                 format!("the watch jumped from revision {after} to {found}")

@@ -1,14 +1,17 @@
 //! The timelines of one store, and the choice of the timeline to restore.
 //!
 //! The newest timeline is the *current* one. An older timeline that still receives snapshots is *active* too: the store
-//! then has two writers, and a restore that cannot tell which timeline is its own is refused.
+//! then has two writers, and a restore that cannot tell which timeline is its own is refused. The exception is
+//! a *failed restore*: it stored its first snapshot, but the cluster continued on the older timeline.
 
 use jiff::{SignedDuration, Timestamp};
 use thiserror::Error;
 
 use super::{Author, Extent, Placement, Reason, Record, Timeline, TimelineId, TimelineSelector};
 use crate::backup::names::{Key, Kind, Layout, Name};
+use crate::backup::origin::Origin;
 use crate::backup::timeline_id::list;
+use crate::duration::later;
 use crate::etcd::Revision;
 
 /// The distance between the highest known revision and the revision after a restore. It covers a week of 1,500 writes
@@ -65,10 +68,13 @@ impl Timelines {
         self.all.sort_by_key(|it| it.id);
     }
 
-    /// Recomputes the extents from all snapshots, which must be in listing order.
-    pub(in crate::backup) fn measure<'a>(&mut self, snapshots: impl Iterator<Item = &'a Key>) {
+    /// Recomputes the extents from all snapshots and their dates, which must be in listing order.
+    pub(in crate::backup) fn measure<'a>(
+        &mut self,
+        snapshots: impl Iterator<Item = (&'a Key, Timestamp)>,
+    ) {
         self.all.iter_mut().for_each(|it| it.extent = None);
-        for key in snapshots {
+        for (key, created) in snapshots {
             let (id, name) = (self.owner(key), &key.name);
             self.highest = self.highest.max(name.last());
             if self.get(id).is_none() {
@@ -80,10 +86,11 @@ impl Timelines {
                 });
             }
             if let Some(timeline) = self.all.iter_mut().find(|it| it.id == id) {
-                let (before, created) = (timeline.extent.as_ref(), name.created().time());
+                let before = timeline.extent.as_ref();
                 timeline.extent = Some(Extent {
                     oldest: before.map_or(name.last(), |it| it.oldest),
                     newest: name.clone(),
+                    began: before.map_or(created, |it| it.began),
                     written: before.map_or(created, |it| it.written.max(created)),
                 });
             }
@@ -137,17 +144,91 @@ impl Timelines {
         std::iter::successors(self.get(id), parent)
     }
 
+    /// Returns whether a restore started the timeline, and its Etcd then continued an older one instead. If the restored
+    /// cluster runs after all, its next audit claims the timeline with another snapshot.
+    pub fn is_failed_restore(&self, timeline: &Timeline) -> bool {
+        let is_continued = |it: &Timeline| {
+            it.id < timeline.id
+                && !it.has_other_writer(timeline.writer())
+                && self.was_written_after(it, timeline)
+        };
+        timeline.is_unclaimed() && self.populated().any(is_continued)
+    }
+
+    /// Returns the timelines that have snapshots of a cluster, oldest first.
+    fn effective(&self) -> impl DoubleEndedIterator<Item = &Timeline> {
+        self.populated().filter(|it| !self.is_failed_restore(it))
+    }
+
+    /// Returns when a timeline started. The snapshots before and after its record limit the effect of a wrong clock.
+    pub fn started(&self, timeline: &Timeline) -> Option<Timestamp> {
+        let record = timeline.record.as_ref()?;
+        let earlier = record.others.iter().filter_map(|(id, newest)| {
+            let extent = self.get(*id)?.extent.as_ref()?;
+            (extent.newest.to_string() == *newest).then_some(extent.written)
+        });
+        // Names are truncated to seconds.
+        let first = timeline
+            .extent
+            .as_ref()
+            .map(|it| later(it.began, SignedDuration::from_millis(999)));
+        Some(
+            earlier
+                .fold(record.created, Timestamp::max)
+                .min(first.unwrap_or(Timestamp::MAX)),
+        )
+    }
+
+    /// Returns whether `older` received a snapshot after `newer` had started. A delta that was sealed earlier and only
+    /// uploaded later does not count.
+    fn was_written_after(&self, older: &Timeline, newer: &Timeline) -> bool {
+        let (Some(extent), Some(record)) = (&older.extent, &newer.record) else {
+            return false;
+        };
+        let position = |it: &Name| (it.last(), it.created());
+        let before = record
+            .others
+            .get(&older.id)
+            .and_then(|it| Name::parse(it).ok());
+        Some(position(&extent.newest)) > before.as_ref().map(position)
+            && Some(extent.written.as_second()) >= self.started(newer).map(Timestamp::as_second)
+    }
+
+    /// Returns whether another cluster probably writes to the timeline's parent.
+    fn has_foreign_parent(&self, timeline: &Timeline) -> bool {
+        let parent = timeline.parent().and_then(|it| self.get(it));
+        parent.is_some_and(|it| is_left_to_second_writer(it, timeline))
+    }
+
+    /// Describes a restore of `timeline` that ends at `revision`.
+    pub fn origin(
+        &self,
+        timeline: &Timeline,
+        revision: Revision,
+        bumped_to: Option<Revision>,
+    ) -> Origin {
+        let newest = self.all.last().unwrap_or(&INITIAL);
+        Origin {
+            timeline: timeline.id,
+            timeline_created: timeline.created(),
+            revision,
+            bumped_to,
+            store_end: (newest.id, newest.last()),
+            restored_at: None,
+        }
+    }
+
     /// Returns the timelines that a cluster may still write to, oldest first.
     pub fn active(&self) -> Vec<&Timeline> {
-        let Some(newest) = self.populated().next_back() else {
+        let Some(newest) = self.effective().next_back() else {
             return Vec::new();
         };
         let is_active = |it: &&Timeline| {
             it.id == newest.id
-                || was_written_after(it, newest)
+                || self.was_written_after(it, newest)
                 || is_left_to_second_writer(it, newest)
         };
-        let mut active: Vec<&Timeline> = self.populated().filter(is_active).collect();
+        let mut active: Vec<&Timeline> = self.effective().filter(is_active).collect();
         let written = |it: &Timeline| it.extent.as_ref().map_or(Timestamp::MIN, |it| it.written);
         let latest = active.iter().map(|it| written(it)).max();
         active.retain(|it| {
@@ -192,12 +273,12 @@ impl Timelines {
     /// Returns the writer's newest timeline if only other Etcds are active and their history does not continue it. The
     /// writer may not have taken a snapshot since another Etcd last started a timeline.
     fn displaced(&self, writer: &str, active: &[&Timeline]) -> Option<TimelineId> {
-        let own = self.populated().rfind(|it| it.writer() == Some(writer))?;
+        let own = self.effective().rfind(|it| it.writer() == Some(writer))?;
         let child = self
             .lineage(self.current().id)
             .find(|it| it.parent() == Some(own.id));
         let is_continued = child.is_some_and(|it| {
-            it.reason().is_some_and(Reason::is_bumped) && !was_written_after(own, it)
+            it.reason().is_some_and(Reason::is_bumped) && !self.was_written_after(own, it)
         });
         let is_displaced =
             !is_continued && active.iter().all(|it| it.has_other_writer(Some(writer)));
@@ -221,8 +302,19 @@ impl Timelines {
             if timeline.bumped_to().is_some_and(|first| revision < first) {
                 let owner = self.get(self.shared_owner(revision));
                 let is_own = |it: &&Timeline| !it.has_other_writer(timeline.writer());
-                match owner.filter(is_own).filter(|it| it.bumped_to().is_some()) {
-                    Some(owner) if Some(owner.id) >= timeline.parent() => return owner.id,
+                let has_revision =
+                    |it: &&Timeline| it.bumped_to().is_some_and(|first| first <= revision);
+                let is_abandoned = timeline.fork_revision() < Some(revision);
+                match owner
+                    .filter(is_own)
+                    .filter(has_revision)
+                    .filter(|_| is_abandoned)
+                {
+                    Some(owner)
+                        if Some(owner.id) >= timeline.parent() && owner.id < timeline.id =>
+                    {
+                        return owner.id;
+                    }
                     Some(_) | None => continue,
                 }
             }
@@ -230,7 +322,13 @@ impl Timelines {
                 .extent
                 .as_ref()
                 .is_some_and(|it| it.oldest <= revision);
-            if is_stored || timeline.fork_revision() < Some(revision) {
+            // Without a fork revision, a revision below the timeline's range in `v2/` can only be an ancestor's.
+            let is_inherited = match (timeline.fork_revision(), timeline.placement) {
+                (Some(fork), _) => revision <= fork,
+                (None, Placement::Shared { first }) => revision < first,
+                (None, Placement::Separate) => false,
+            };
+            if is_stored || !is_inherited {
                 return timeline.id;
             }
         }
@@ -245,11 +343,21 @@ impl Timelines {
             .take_while(|it| it.fork_revision().is_some());
         let ancestors: Vec<TimelineId> = inherited.filter_map(Timeline::parent).collect();
         let is_own = |it: &&Timeline| {
-            let same_writer = writer.is_some() && it.writer() == writer;
+            // `druid snapshot` records no writer, so its timelines are one cluster's unless a record contradicts that.
+            let mut between = self
+                .all
+                .iter()
+                .filter(|other| (it.id..=from).contains(&other.id));
+            let same_writer = it.writer() == writer
+                && (writer.is_some() || !between.any(|it| self.has_foreign_parent(it)));
             it.id == from || ancestors.contains(&it.id) || (it.id < from && same_writer)
         };
-        let had_started = |it: &&Timeline| it.record.as_ref().is_none_or(|it| it.created <= time);
-        let own = || self.populated().filter(is_own);
+        let had_started = |it: &&Timeline| self.started(it) <= Some(time);
+        let own = || {
+            self.populated()
+                .filter(is_own)
+                .filter(|it| it.id == from || !self.is_failed_restore(it))
+        };
         let found = own().rfind(had_started).or_else(|| own().next());
         found.map_or(from, |it| it.id)
     }
@@ -287,27 +395,19 @@ impl Timelines {
                 cluster: Some(author.cluster.clone()),
                 writer: author.writer.clone(),
                 others: self.all.iter().filter_map(newest).collect(),
+                origin: author.origin,
             }),
             extent: None,
         }
     }
 }
 
-/// Returns whether `older` received a snapshot after `newer` had started. A delta that was sealed earlier and only
-/// uploaded later does not count.
-fn was_written_after(older: &Timeline, newer: &Timeline) -> bool {
-    let (Some(extent), Some(record)) = (&older.extent, &newer.record) else {
-        return false;
-    };
-    let position = |it: &Name| (it.last(), it.created());
-    let before = record
-        .others
-        .get(&older.id)
-        .and_then(|it| Name::parse(it).ok());
-    Some(position(&extent.newest)) > before.as_ref().map(position)
-        && extent.written.as_second() >= record.created.as_second()
-}
-
+/// An unrelated history with the same identity is usually that cluster after a restore and a compaction. It counts as a
+/// second writer only when the parent receives another snapshot.
 fn is_left_to_second_writer(parent: &Timeline, child: &Timeline) -> bool {
-    child.parent() == Some(parent.id) && child.reason().is_some_and(Reason::suggests_second_writer)
+    let is_same_cluster = child.reason() == Some(Reason::Unrelated)
+        && (child.cluster(), child.writer()) == (parent.cluster(), parent.writer());
+    child.parent() == Some(parent.id)
+        && child.reason().is_some_and(Reason::suggests_second_writer)
+        && !is_same_cluster
 }

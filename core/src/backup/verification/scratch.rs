@@ -7,12 +7,14 @@ use crate::quantity::format_bytes;
 /// etcd preallocates two WAL segments of 64 MB.
 const WAL_BYTES: u64 = 128_000_000;
 
-/// The space that must stay free: two WAL segments and one more database, which etcd needs to defragment or to receive a
-/// snapshot.
+/// The test needs space for one database, and yields as soon as etcd, for example by defragmenting, leaves less than two
+/// WAL segments free.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ScratchBudget {
     /// The size of the member's database, or 0 if no member uses the volume.
-    database: u64,
+    pub database: u64,
+    /// The space that must stay free.
+    pub reserve: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
@@ -24,21 +26,20 @@ pub struct ScratchFull {
 
 impl ScratchBudget {
     pub fn new(database: u64) -> Self {
-        Self { database }
+        Self {
+            database,
+            reserve: WAL_BYTES,
+        }
     }
 
     /// Checks, before anything is written, that a copy of the database fits beside the reserve.
     pub fn admit(self, free: u64) -> Result<(), ScratchFull> {
-        require(self.reserve().saturating_add(self.database), free)
+        require(self.reserve.saturating_add(self.database), free)
     }
 
     /// Checks, during the restore, that the reserve is still free.
     pub fn check(self, free: u64) -> Result<(), ScratchFull> {
-        require(self.reserve(), free)
-    }
-
-    fn reserve(self) -> u64 {
-        self.database.saturating_add(WAL_BYTES)
+        require(self.reserve, free)
     }
 }
 

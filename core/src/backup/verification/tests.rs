@@ -21,11 +21,11 @@ fn verdicts_survive_the_result_and_unknown_ones_are_inconclusive() {
 }
 
 #[test]
-fn scratch_space_leaves_room_for_the_wal_and_another_database() {
+fn scratch_space_leaves_room_for_the_wal() {
     let (wal, database) = (128_000_000, 1_000_000_000);
     let budget = ScratchBudget::new(database);
-    assert_eq!(budget.admit(wal + 2 * database), Ok(()));
-    assert!(budget.admit(wal + 2 * database - 1).is_err());
-    assert_eq!(budget.check(wal + database), Ok(()));
-    assert!(budget.check(wal + database - 1).is_err());
+    assert_eq!(budget.admit(wal + database), Ok(()));
+    assert!(budget.admit(wal + database - 1).is_err());
+    assert_eq!(budget.check(wal), Ok(()));
+    assert!(budget.check(wal - 1).is_err());
 }

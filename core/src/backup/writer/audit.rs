@@ -3,7 +3,7 @@
 //!
 //! A former leader and the compaction Job also write to the timeline, so an unexpected snapshot is compared with etcd.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::{SignedDuration, Timestamp};
 
@@ -11,6 +11,7 @@ use super::locate::{Cluster, Evidence, Probe, may_resume};
 use crate::backup::history::History;
 use crate::backup::listing::Listing;
 use crate::backup::names::{Kind, Name};
+use crate::backup::origin::Origin;
 use crate::etcd::Revision;
 
 const MIN_PERIOD: SignedDuration = SignedDuration::from_secs(3);
@@ -18,6 +19,9 @@ const MAX_PERIOD: SignedDuration = SignedDuration::from_mins(5);
 
 /// Bounds the downloads of one audit. Histories do not converge, so the newest snapshots are the best evidence.
 const MAX_COMPARISONS: usize = 4;
+
+/// Two snapshotters of one cluster overlap all the time, and their full snapshots must not evict the older ones.
+const MAX_OVERLAPS_PER_HOUR: usize = 2;
 
 /// Returns the interval between audits, each of which lists the store.
 pub fn period(delta_period: Option<SignedDuration>) -> SignedDuration {
@@ -30,11 +34,16 @@ pub fn period(delta_period: Option<SignedDuration>) -> SignedDuration {
 #[derive(Clone, Debug, Default)]
 pub struct Audit {
     cluster: String,
+    origin: Option<Origin>,
+    /// The cluster's revision when it was located.
+    located_at: Option<Revision>,
     known: BTreeSet<Name>,
     /// The revisions at which this cluster or the compaction Job may store a full snapshot.
     boundaries: BTreeSet<Revision>,
     had_snapshots: bool,
     claimed_at: Option<Timestamp>,
+    /// The full snapshots after which deltas have recently overlapped, and when that was found.
+    overlaps: BTreeMap<Option<Name>, Timestamp>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,6 +53,8 @@ pub enum Verdict {
     Claim,
     /// Snapshots of the newest chain were deleted, so a full snapshot is required.
     Broken,
+    /// A former leader stored the same revisions. etcd-backup-restore needs a full snapshot after them.
+    Overlapping,
     /// The cluster must locate its timeline again.
     Relocate,
     /// Another cluster writes to this timeline, so this cluster must leave it.
@@ -55,6 +66,8 @@ impl Audit {
     pub fn new(listing: &Listing, cluster: &Cluster) -> Self {
         let mut audit = Self {
             cluster: cluster.author.cluster.clone(),
+            origin: cluster.author.origin,
+            located_at: Some(cluster.revision),
             ..Self::default()
         };
         audit.accept(listing);
@@ -84,6 +97,13 @@ impl Audit {
     ) -> Result<Verdict, Probe> {
         let (timelines, own) = (listing.timelines(), listing.timeline());
         if cluster.author.cluster != self.cluster
+            || cluster
+                .author
+                .origin
+                .is_some_and(|it| self.origin != Some(it))
+            || self
+                .located_at
+                .is_some_and(|it| !cluster.log_reaches_back_to(it))
             || !timelines.admits(own, cluster.revision)
             || may_resume(timelines, own, cluster)
         {
@@ -107,6 +127,9 @@ impl Audit {
         if self.had_snapshots && listing.newest().is_err() {
             return Ok(Verdict::Broken);
         }
+        if listing.tail_overlaps() && self.may_supersede_overlap(listing, cluster.author.now) {
+            return Ok(Verdict::Overlapping);
+        }
         let now = cluster.author.now;
         let is_superseded =
             own.extent.is_some() && timelines.active().iter().all(|it| it.id != own.id);
@@ -120,6 +143,16 @@ impl Audit {
             return Ok(Verdict::Claim);
         }
         Ok(Verdict::Continue)
+    }
+
+    fn may_supersede_overlap(&mut self, listing: &Listing, now: Timestamp) -> bool {
+        let base = listing.tail().0.map(|it| it.key.name.clone());
+        self.overlaps
+            .retain(|_, found| now.duration_since(*found).abs() < SignedDuration::from_hours(1));
+        if self.overlaps.len() < MAX_OVERLAPS_PER_HOUR {
+            self.overlaps.insert(base.clone(), now);
+        }
+        self.overlaps.contains_key(&base)
     }
 
     fn is_expected(&self, name: &Name) -> bool {

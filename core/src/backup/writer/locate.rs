@@ -1,8 +1,9 @@
 //! Decides on which timeline a running cluster is backed up.
 //!
-//! A cluster continues a timeline if etcd has the same events as the timeline's last snapshot or, after those events
-//! were compacted, the recorded cluster ID. Any other cluster starts a new timeline. It is therefore always backed up,
-//! and never extends or supersedes the snapshots of another history.
+//! A cluster continues a timeline if etcd has the same events as the timeline's last snapshot. After those events were
+//! compacted, it needs the recorded cluster ID and [origin](crate::backup::origin), and a raft log that explains its
+//! revision. Any other cluster starts a new timeline. It is therefore always backed up, and never extends or supersedes
+//! the snapshots of another history.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -10,14 +11,8 @@ use std::collections::BTreeMap;
 use crate::backup::history::{History, object_covering};
 use crate::backup::listing::{Listing, Object};
 use crate::backup::names::Kind;
-use crate::backup::timeline::{
-    Author, Placement, REVISION_BUMP, Reason, Timeline, TimelineId, Timelines,
-};
+use crate::backup::timeline::{Author, Placement, Reason, Timeline, TimelineId, Timelines};
 use crate::etcd::Revision;
-
-/// A cluster that is further ahead of a timeline was probably restored manually with a revision bump, which may keep
-/// the cluster ID.
-const MAX_PLAUSIBLE_LEAD: i64 = REVISION_BUMP / 10;
 
 /// Bounds the downloads of a new leader. The newest overlaps are compared first.
 const MAX_OVERLAP_COMPARISONS: usize = 16;
@@ -26,6 +21,8 @@ const MAX_OVERLAP_COMPARISONS: usize = 16;
 #[derive(Clone, Debug)]
 pub struct Cluster {
     pub revision: Revision,
+    /// The committed raft index, read after the revision.
+    pub raft_index: u64,
     /// Whether the revision was read with quorum. Otherwise the member may lag behind its own backups.
     pub has_quorum: bool,
     pub author: Author,
@@ -33,6 +30,33 @@ pub struct Cluster {
     pub takes_deltas: bool,
     /// A timeline in which an audit has found the snapshots of another cluster.
     pub disputed: Option<TimelineId>,
+}
+
+impl Cluster {
+    /// Returns whether the cluster can have had the revision `earlier` since it was bootstrapped. A raft entry adds at most
+    /// one revision, and a restore by any tool restarts the raft log.
+    pub(super) fn log_reaches_back_to(&self, earlier: Revision) -> bool {
+        self.revision.get().saturating_sub_unsigned(self.raft_index) <= earlier.get()
+    }
+
+    /// Returns whether druid has restored the cluster since the timeline started.
+    fn is_restored_since(&self, timeline: &Timeline) -> bool {
+        self.author
+            .origin
+            .is_some_and(|it| timeline.origin() != Some(it))
+    }
+
+    /// Returns the timeline and the revision that the cluster was restored from, unless a record already names that restore.
+    fn unrecorded_restore<'a>(&self, timelines: &'a Timelines) -> Option<(&'a Timeline, Revision)> {
+        let origin = self.author.origin?;
+        let parent = timelines
+            .get(origin.timeline)
+            .filter(|it| it.created() == origin.timeline_created)?;
+        let is_new = timelines.all().iter().all(|it| self.is_restored_since(it));
+        // A snapshot file, or any other store without records, has the same timeline ID.
+        let is_source = parent.is_recorded || parent.last() == origin.store_end.1;
+        (is_new && is_source).then_some((parent, origin.revision))
+    }
 }
 
 /// A comparison between a snapshot and etcd, which the caller must add to the [`Evidence`].
@@ -115,6 +139,14 @@ pub fn locate(listing: &Listing, cluster: &Cluster, evidence: &Evidence) -> Resu
             Relation::Unknown | Relation::Differs => {}
         }
     }
+    if let Some((parent, restored)) = cluster
+        .unrecorded_restore(timelines)
+        .filter(|_| cluster.has_quorum)
+    {
+        // A restore of the latest revision may have continued the parent for some time.
+        let fork = fork_revision(&listing.on(parent.id), cluster, evidence)?.max(Some(restored));
+        return Ok(start(timelines, Reason::Diverged, parent, fork, cluster));
+    }
     match unverified.filter(|it| !it.has_other_writer(writer)) {
         Some(parent) => Ok(start(timelines, Reason::Unverified, parent, None, cluster)),
         None => fork(listing, cluster, evidence),
@@ -125,6 +157,7 @@ pub fn locate(listing: &Listing, cluster: &Cluster, evidence: &Evidence) -> Resu
 fn unused_timeline(timelines: &Timelines, cluster: &Cluster) -> Option<Located> {
     let newest = timelines.all().last().filter(|it| it.extent.is_none())?;
     let is_own = newest.cluster() == Some(&cluster.author.cluster)
+        && !cluster.is_restored_since(newest)
         && !newest.has_other_writer(cluster.author.writer.as_deref());
     let is_intact = newest.fork_revision() <= Some(cluster.revision)
         && timelines.admits(newest, cluster.revision);
@@ -153,11 +186,25 @@ fn relation(listing: &Listing, cluster: &Cluster, evidence: &Evidence) -> Result
     let Some(last) = timeline.last().filter(|it| *it <= cluster.revision) else {
         return Ok(Relation::Differs);
     };
+    let is_restored = cluster.is_restored_since(timeline);
+    // Snapshots on a timeline that another had replaced before the restore would look like those of a second writer.
+    let was_replaced = cluster
+        .author
+        .origin
+        .is_some_and(|it| it.store_end.0 > timeline.id)
+        && !timelines.active().contains(&timeline);
+    if is_restored && was_replaced {
+        return Ok(Relation::Differs);
+    }
     let is_identified = is_identified(timelines, timeline, cluster);
+    let is_at_end = last == cluster.revision
+        && (!is_restored
+            || cluster.author.origin.is_some_and(|it| {
+                it.timeline == timeline.id && it.bumped_to.is_none() && it.revision == last
+            }));
     if last == Revision::FIRST || Some(last) == timeline.bumped_to() {
         // The revision has no events to compare, and an empty first timeline precedes every history.
-        let is_own =
-            is_identified || last == cluster.revision || timeline.id == TimelineId::INITIAL;
+        let is_own = is_identified || is_at_end || timeline.id == TimelineId::INITIAL;
         return Ok(if is_own {
             Relation::Continues(History::Same)
         } else {
@@ -184,9 +231,7 @@ fn relation(listing: &Listing, cluster: &Cluster, evidence: &Evidence) -> Result
         History::Same if timelines.is_disputed(timeline.id) => Relation::Shares,
         History::Same if has_foreign_snapshot(listing, cluster, evidence)? => Relation::Shares,
         History::Same => Relation::Continues(history),
-        History::Unknown if is_identified || last == cluster.revision => {
-            Relation::Continues(history)
-        }
+        History::Unknown if is_identified || is_at_end => Relation::Continues(history),
         History::Unknown => Relation::Unknown,
         History::Other => Relation::Differs,
     })
@@ -202,8 +247,12 @@ fn is_identified(timelines: &Timelines, timeline: &Timeline, cluster: &Cluster) 
     } = &cluster.author;
     let recorded = timelines.populated().filter(|it| it.cluster() == Some(id));
     let latest = recorded.max_by_key(|it| (it.writer() == writer.as_deref(), it.id));
-    let lead = cluster.revision.get() - timeline.last().map_or(0, Revision::get);
-    latest.is_some_and(|it| it.id == timeline.id) && lead < MAX_PLAUSIBLE_LEAD
+    latest.is_some_and(|it| it.id == timeline.id)
+        && !cluster.is_restored_since(timeline)
+        && timeline
+            .extent
+            .as_ref()
+            .is_some_and(|it| cluster.log_reaches_back_to(it.oldest))
 }
 
 /// Returns whether another history wrote one of two overlapping snapshots, or the base of a timeline that another
@@ -288,7 +337,11 @@ fn shared_placement(
     let first = highest
         .and_then(Timeline::last)
         .map_or(Revision::FIRST, Revision::next);
-    let is_alone = timelines.active().iter().map(|it| it.id).eq([parent.id])
+    // A restore replaces the current timeline, even if it continues an older one.
+    let replaced = cluster
+        .unrecorded_restore(timelines)
+        .map_or(parent, |_| timelines.current());
+    let is_alone = timelines.active().iter().map(|it| it.id).eq([replaced.id])
         && !highest.is_some_and(|it| it.has_other_writer(cluster.author.writer.as_deref()));
     (is_alone && first <= cluster.revision).then_some(Placement::Shared { first })
 }

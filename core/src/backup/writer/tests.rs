@@ -379,3 +379,55 @@ fn disabling_any_guard_violates_an_invariant() {
         );
     }
 }
+
+#[test]
+fn manual_restores_record_their_lineage_whatever_the_bump() {
+    let to = Revision::new(3).unwrap();
+    for bumped_to in [0, 4, 6, 9, 1_000_000_003].map(Revision::new) {
+        let mut world = World::new();
+        world.write(0, 5);
+        world.back_up(0);
+        // The second restore repeats the first.
+        for _ in 0..2 {
+            let (stored, replaced) = (world.stored(), world.standing(0).timeline);
+            world.restore_manually(0, to, bumped_to);
+            world.write(0, 8);
+            world.clusters[0].compacted = *world.clusters[0].writes.keys().last().unwrap();
+            world.write(0, 1);
+            world.full(0);
+            world.collect(0);
+            let standing = world.standing(0);
+            assert!(standing.timeline > replaced, "{bumped_to:?}");
+            assert_eq!(
+                (standing.parent, standing.fork_revision),
+                (Some(FIRST), Some(to))
+            );
+            assert_eq!(
+                world.listing().timelines().default_for(None),
+                Ok(standing.timeline)
+            );
+            assert!(world.stored().is_superset(&stored));
+        }
+    }
+}
+
+#[test]
+fn failed_restores_do_not_compete_with_the_cluster_that_continued() {
+    for later_writes in [0, 1] {
+        let mut world = World::new();
+        world.write(0, 5);
+        world.back_up(0);
+        let continued = world.clusters[0].clone();
+        world.restore(0, FIRST, 2);
+        world.restore(0, FIRST, 2);
+        world.clusters[0] = continued;
+        world.restart(0);
+        world.write(0, later_writes);
+        world.back_up(0);
+        world.audit(0);
+        assert_eq!(world.listing().timelines().default_for(None), Ok(FIRST));
+        world.collect(0);
+        assert_eq!(world.standing(0).conflict, None);
+        assert_eq!(world.restored_by_upstream(), world.clusters[0].writes);
+    }
+}

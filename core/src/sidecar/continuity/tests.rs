@@ -24,6 +24,7 @@ pub(crate) fn fingerprint(writes: &Writes, revision: Revision) -> Option<Fingerp
         revision,
         change: Change::Delete,
         time: Timestamp::UNIX_EPOCH,
+        is_late: false,
     });
     last.fingerprint()
 }
@@ -76,6 +77,7 @@ impl Bucket {
     /// The clock advances by one second with each object.
     pub(crate) fn author(&self, disk: &Disk, writer: &str) -> Author {
         Author {
+            origin: None,
             cluster: disk.cluster.to_string(),
             writer: Some(writer.to_owned()),
             now: Timestamp::from_second(self.objects.len().try_into().unwrap()).unwrap(),

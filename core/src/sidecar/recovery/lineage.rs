@@ -101,6 +101,7 @@ mod tests {
             revision: revision(5),
             change: Change::Delete,
             time,
+            is_late: false,
         });
         events.fingerprint()
     }
@@ -112,6 +113,7 @@ mod tests {
             [("v2/Full-00000000-00000009-10.gz", Some(4096))],
         );
         let author = Author {
+            origin: None,
             cluster: ClusterId(cluster).to_string(),
             writer: None,
             now: Timestamp::UNIX_EPOCH,

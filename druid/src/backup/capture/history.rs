@@ -1,8 +1,9 @@
-//! Reads the fingerprint of a revision from etcd, for comparison with the backups.
+//! Reads the fingerprint of a revision and the origin of the database from etcd, for comparison with the backups.
 
 use std::time::Duration;
 
 use druid_core::backup::history::{Fingerprint, LastRevision};
+use druid_core::backup::origin::{Origin, PAGE_BYTES, SEARCH_BYTES};
 use druid_core::etcd::Revision;
 use jiff::Timestamp;
 
@@ -12,6 +13,28 @@ use crate::etcd::{Client, Error, Event, Kind};
 
 /// The timeout is short because etcd sends past events immediately.
 const ETCD_CALL_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A defragmentation delays the start of a snapshot stream.
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Returns the restore that created the member's database, from the start of a snapshot stream.
+pub(crate) async fn origin_of(client: &Client) -> Result<Option<Origin>, Error> {
+    let mut stream = client.snapshot(SNAPSHOT_TIMEOUT).await?;
+    let (mut pending, mut number) = (Vec::new(), 0);
+    while number < SEARCH_BYTES / PAGE_BYTES
+        && let Some(chunk) = stream.next(SNAPSHOT_TIMEOUT).await?
+    {
+        pending.extend_from_slice(&chunk);
+        for page in pending.chunks_exact(PAGE_BYTES) {
+            if let Some(origin) = Origin::in_page(number as u64, page) {
+                return Ok(Some(origin));
+            }
+            number += 1;
+        }
+        pending.drain(..pending.len() / PAGE_BYTES * PAGE_BYTES);
+    }
+    Ok(None)
+}
 
 /// Returns the fingerprint of a past revision, or `None` if etcd no longer has its events.
 pub(crate) async fn of_etcd(
@@ -43,7 +66,7 @@ pub(crate) async fn of_etcd(
 pub(super) fn fingerprint(events: &[Event]) -> Option<Fingerprint> {
     let (mut last, leases) = (LastRevision::default(), Leases::default());
     for event in events {
-        last.push(&spool::event(event, Timestamp::UNIX_EPOCH, &leases).ok()?);
+        last.push(&spool::event(event, Timestamp::UNIX_EPOCH, 0, &leases).ok()?);
     }
     last.fingerprint()
 }

@@ -82,9 +82,10 @@ impl Spool {
         &mut self,
         seen: &Seen,
         time: Timestamp,
+        backlog_end: i64,
         leases: &Leases,
     ) -> Result<(), SpoolError> {
-        let event = event(seen, time, leases)?;
+        let event = event(seen, time, backlog_end, leases)?;
         let before = self.text.len();
         self.encoder.push(&event, &mut self.text)?;
         self.has.to = event.revision;
@@ -111,13 +112,15 @@ impl Spool {
     }
 }
 
-/// Converts a watch event into a delta event.
+/// Converts a watch event into a delta event. Revisions up to `backlog_end` were written while the watch was not read.
 pub(super) fn event<'a>(
     seen: &'a Seen,
     time: Timestamp,
+    backlog_end: i64,
     leases: &Leases,
 ) -> Result<Event<'a>, SpoolError> {
     let revision = |it: i64| Revision::new(it).ok_or(SpoolError::Revision(it));
+    let is_late = seen.mod_revision() <= backlog_end;
     Ok(match seen {
         Seen::Put(kv) => Event {
             key: &kv.key,
@@ -130,12 +133,14 @@ pub(super) fn event<'a>(
                 lease_ttl: leases.granted(kv.lease),
             },
             time,
+            is_late,
         },
         Seen::Delete { key, mod_revision } => Event {
             key,
             revision: revision(*mod_revision)?,
             change: Change::Delete,
             time,
+            is_late,
         },
     })
 }

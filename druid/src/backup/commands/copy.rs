@@ -73,7 +73,7 @@ pub(crate) struct Args {
     /// Timeout for --wait-for-final-snapshot; 0 waits indefinitely
     #[arg(long, value_name = "DURATION", default_value = "0s")]
     wait_for_final_snapshot_timeout: GoDuration,
-    /// Copy even if the destination has backups that the source never had; those backups may be lost
+    /// Copy even if the destination has backups that the source never had; those that conflict with the copy are deleted
     #[arg(long)]
     accept_loss: bool,
     /// Output format

@@ -53,7 +53,7 @@ pub(crate) struct Args {
     key: OsString,
     #[command(flatten)]
     target: TargetArgs,
-    /// Directory with space for two uncompressed databases. Default: the system's temporary directory.
+    /// Directory with space for the uncompressed database and its deltas. Default: the system's temporary directory.
     #[arg(long, value_name = "DIR")]
     temp_dir: Option<PathBuf>,
     /// Output format.
@@ -193,6 +193,9 @@ fn restore_and_look_up(
     let file = tempfile::tempfile_in(source.spool).map_err(unusable)?;
     let replayed = replay(source, &Plan::nobody(), &file, &RestoreProgress::start());
     let replayed = replayed.map_err(|it| Error::Restore(naming.apply(&it.to_string())))?;
+    if let Some(doubt) = &replayed.doubt {
+        output::warn("get", &format!("warning: {doubt}"));
+    }
     Ok((
         replayed.point,
         lookup(FileAt::new(file).map_err(unusable)?, key)?,

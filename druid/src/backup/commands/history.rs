@@ -9,13 +9,13 @@ use std::num::NonZeroU64;
 use std::process::ExitCode;
 
 use druid_core::backup::listing::Refusal;
-use druid_core::backup::point::{ParseTimeError, parse_time};
 use druid_core::backup::timeline::{SelectError, TimelineSelector};
 use jiff::Timestamp;
 use thiserror::Error;
 use tokio::runtime::Handle;
 
 use super::output::{self, Format};
+use super::restore::target::time;
 use crate::backup::restore::read::ReadError;
 use crate::backup::restore::survey::SurveyError;
 use crate::backup::store::at::{StoreAt, StoreAtError};
@@ -58,10 +58,6 @@ pub(crate) struct Args {
     /// Output format.
     #[arg(long, short, value_enum, default_value_t)]
     output: Format,
-}
-
-fn time(text: &str) -> Result<Timestamp, ParseTimeError> {
-    parse_time(text, clock::now())
 }
 
 #[derive(Debug, Error)]

@@ -75,6 +75,9 @@ pub(crate) async fn run(args: Args) -> ExitCode {
                 Format::Json => output::json(&report),
                 Format::Text => output::say(report.text()),
             }
+            for warning in &report.warnings {
+                output::warn("restore", &format!("warning: {warning}"));
+            }
             ExitCode::SUCCESS
         }
     }

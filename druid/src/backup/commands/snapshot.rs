@@ -100,6 +100,8 @@ enum Error {
     #[error(transparent)]
     Key(#[from] crate::backup::encryption::KeyError),
     #[error(transparent)]
+    Store(#[from] crate::backup::store::StoreError),
+    #[error(transparent)]
     Tls(#[from] TlsError),
     #[error(transparent)]
     Etcd(#[from] crate::etcd::Error),

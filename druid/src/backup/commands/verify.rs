@@ -2,11 +2,12 @@
 
 mod compare;
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use druid_core::api::VerificationResult;
-use druid_core::backup::inventory::{self, Inventory, Read};
+use druid_core::backup::inventory::{self, Inventory, Read, State};
 use druid_core::backup::listing::Listing;
 use druid_core::backup::restorable::ReadSoFar;
 use druid_core::backup::timeline::{SelectError, TimelineSelector};
@@ -23,7 +24,7 @@ use crate::backup::restore::survey::{SurveyError, survey};
 use crate::backup::store::at::{StoreAt, StoreAtError};
 use crate::backup::store::input::{Input, Naming};
 use crate::backup::store::location::Location;
-use crate::clock;
+use crate::{clock, units};
 use compare::{ClusterArgs, ConnectError};
 
 /// Verify the integrity of a backup store and report the latest restorable revision.
@@ -76,6 +77,8 @@ enum VerifyError {
     Survey(#[from] Box<SurveyError>),
     #[error(transparent)]
     Connect(#[from] ConnectError),
+    #[error("cannot read {0}: {1}")]
+    Unreadable(String, String),
     #[error("the verification task terminated unexpectedly: {0}")]
     Died(#[from] tokio::task::JoinError),
 }
@@ -97,10 +100,21 @@ pub(crate) async fn run(args: Args) -> ExitCode {
                 Format::Json => output::json(&found),
                 Format::Text => output::say(table::text(&found, &naming, clock::now())),
             }
-            if found.is_whole() {
-                ExitCode::SUCCESS
-            } else {
+            let unread = found
+                .snapshots
+                .iter()
+                .filter(|it| it.state == State::Unread)
+                .count() as u64;
+            if !found.is_whole() {
                 EXIT_NOT_INTACT.into()
+            } else if unread > 0 {
+                let count = units::counted(unread, "older snapshot");
+                output::fail(
+                    "verify",
+                    &format!("{count} could not be verified; see the warnings, or use --newest"),
+                )
+            } else {
+                ExitCode::SUCCESS
             }
         }
     }
@@ -134,14 +148,45 @@ async fn verify(args: &Args) -> Result<(Inventory, Naming), VerifyError> {
         naming,
         ..
     } = args.at.read(&directory).await?;
-    let mut listing = inventory::only_timeline(listing, args.timeline)?;
-    if args.newest {
-        listing = inventory::only_newest(&listing);
-    }
-    let runtime = Handle::current();
+    let (runtime, timeline, newest) = (Handle::current(), args.timeline, args.newest);
+    let scope = move |listing| {
+        let listing = inventory::only_timeline(listing, timeline)?;
+        Ok::<_, SelectError>(if newest {
+            inventory::only_newest(&listing)
+        } else {
+            listing
+        })
+    };
     let reading = tokio::task::spawn_blocking(move || {
-        let known = read_all(&runtime, &location, &listing, &directory)?;
-        Ok((inventory::of(&listing, &known, Read::Everything), naming))
+        let mut listing = scope(listing)?;
+        loop {
+            let known = read_all(&runtime, &location, &listing, &directory)?;
+            let needed = inventory::only_newest(&listing);
+            let skipped = needed
+                .snapshots()
+                .iter()
+                .find_map(|it| known.skipped.get_key_value(&it.key));
+            let later = (!known.skipped.is_empty())
+                .then(|| runtime.block_on(location.listing_after_deletions(&listing)));
+            match (skipped, later.flatten()) {
+                // Garbage collection has deleted the chain, so its successor must be verified.
+                (Some(_), Some(later)) => listing = scope(later)?,
+                (Some((key, why)), None) => {
+                    return Err(VerifyError::Unreadable(key.to_string(), why.clone()));
+                }
+                (None, later) => {
+                    let present: BTreeSet<_> = later
+                        .as_ref()
+                        .unwrap_or(&listing)
+                        .all_snapshots()
+                        .map(|it| &it.key)
+                        .collect();
+                    let listing = listing
+                        .without(|key| known.skipped.contains_key(key) && !present.contains(key));
+                    return Ok((inventory::of(&listing, &known, Read::Everything), naming));
+                }
+            }
+        }
     });
     reading.await?
 }
@@ -161,10 +206,12 @@ fn read_all(
     let mut all = ReadSoFar::default();
     for timeline in inventory::each_timeline(listing) {
         let mut known = survey(runtime, location, &timeline, directory, &meter)?;
-        compare_overlaps(runtime, location, &timeline, &mut known, directory)?;
+        let read = timeline.without(|key| known.skipped.contains_key(key));
+        compare_overlaps(runtime, location, &read, &mut known, directory)?;
         all.holds.extend(known.holds);
         all.compacted.extend(known.compacted);
         all.damaged.extend(known.damaged);
+        all.skipped.extend(known.skipped);
         all.compared.extend(known.compared);
     }
     Ok(all)

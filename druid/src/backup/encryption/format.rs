@@ -5,6 +5,7 @@
 //! ```text
 //! -> druid-v1 <name> <recipient>...
 //! -> druid-v1-writer <recipient>        one per identity; the body is HMAC-SHA-256(writer key, file key || name)
+//! -> druid-v1-timeline <key> <digest>   in a full snapshot: the record of its timeline
 //! ```
 //!
 //! The writer key is derived from the private key. age binds the header and each chunk of the payload to the file key,
@@ -30,6 +31,7 @@ pub(crate) const MAGIC: &[u8] = b"age-encryption.org/v1\n";
 pub(crate) const MAX_HEADER_BYTES: u64 = 16 << 10;
 
 const OBJECT_TAG: &str = "druid-v1";
+const TIMELINE_TAG: &str = "druid-v1-timeline";
 const WRITER_TAG: &str = "druid-v1-writer";
 
 #[derive(Debug, Error)]
@@ -52,9 +54,14 @@ pub(crate) fn encrypted_size(bytes: u64) -> u64 {
 pub(crate) fn encrypt<W: Write>(
     keyring: &Keyring,
     name: &str,
+    timeline: Option<&[String; 2]>,
     output: W,
 ) -> io::Result<StreamWriter<W>> {
-    let writer = Writer { keyring, name };
+    let writer = Writer {
+        keyring,
+        name,
+        timeline,
+    };
     let encryptor = Encryptor::with_recipients(once(&writer as &dyn age::Recipient));
     encryptor.map_err(io::Error::other)?.wrap_output(output)
 }
@@ -62,6 +69,7 @@ pub(crate) fn encrypt<W: Write>(
 struct Writer<'a> {
     keyring: &'a Keyring,
     name: &'a str,
+    timeline: Option<&'a [String; 2]>,
 }
 
 impl age::Recipient for Writer<'_> {
@@ -79,6 +87,11 @@ impl age::Recipient for Writer<'_> {
             args: once(self.name.to_owned()).chain(names).collect(),
             body: Vec::new(),
         });
+        stanzas.extend(self.timeline.map(|it| Stanza {
+            tag: TIMELINE_TAG.to_owned(),
+            args: it.to_vec(),
+            body: Vec::new(),
+        }));
         let message = message(file_key, self.name);
         let identities = self.keyring.identities.iter().filter(|it| it.encrypts);
         stanzas.extend(identities.map(|it| Stanza {
@@ -97,10 +110,11 @@ fn message(file_key: &FileKey, name: &str) -> Zeroizing<Vec<u8>> {
 
 /// What druid's stanzas claim. None of it is verified.
 #[derive(Default)]
-struct Claims {
+pub(crate) struct Claims {
     name: String,
-    recipients: Vec<String>,
-    writers: Vec<String>,
+    pub(crate) recipients: Vec<String>,
+    pub(crate) writers: Vec<String>,
+    pub(crate) timeline: Option<[String; 2]>,
 }
 
 /// Unwraps the file key, and records what the header shows.
@@ -125,6 +139,7 @@ impl age::Identity for HeaderReader<'_> {
             claims.recipients = public_keys(recipients.iter());
         }
         claims.writers = public_keys(tagged(WRITER_TAG).flat_map(|it| &it.args));
+        claims.timeline = tagged(TIMELINE_TAG).find_map(|it| it.args.clone().try_into().ok());
 
         let mut identities: Vec<_> = self.keyring?.identities.iter().collect();
         identities.sort_by_key(|it| !claims.recipients.contains(&it.recipient));
@@ -147,12 +162,16 @@ fn public_keys<'a>(words: impl Iterator<Item = &'a String>) -> Vec<String> {
 
 /// Returns the recipients that the first [`MAX_HEADER_BYTES`] of an object list, unverified. Needs no key.
 pub(crate) fn recipients(head: &[u8]) -> Result<Vec<String>, DecryptFailure> {
+    Ok(claims(head)?.recipients)
+}
+
+pub(crate) fn claims(head: &[u8]) -> Result<Claims, DecryptFailure> {
     require_header(head)?;
     let reader = HeaderReader::default();
     let decryptor = Decryptor::new_buffered(head).map_err(|_| corrupt_header())?;
     // Without a keyring, this only shows the stanzas to the reader.
     drop(decryptor.decrypt(once(&reader as &dyn age::Identity)));
-    Ok(reader.found.into_inner().0.recipients)
+    Ok(reader.found.into_inner().0)
 }
 
 /// Authenticates the header and returns the content. `is_expected` receives the name that the object was written as.
@@ -199,7 +218,8 @@ pub(crate) fn decrypt<R: Read>(
         ))
     } else if claims.writers.is_empty() || has_any(&claims.writers) {
         DecryptFailure::Damaged(
-            "the object was not written with the private key, and may be forged".to_owned(),
+            "the object was not written with the private key, and may be forged; if you encrypted it with age yourself, set \
+             --allow-unauthenticated".to_owned(),
         )
     } else {
         let writers = claims.writers;

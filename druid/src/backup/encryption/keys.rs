@@ -65,8 +65,8 @@ impl EncryptionArgs {
 #[derive(Clone)]
 pub(crate) struct Keys {
     path: PathBuf,
-    recipients: Vec<String>,
-    pub(super) allows_unauthenticated: bool,
+    pub(crate) recipients: Vec<String>,
+    pub(crate) allows_unauthenticated: bool,
     loaded: Arc<Mutex<Option<Loaded>>>,
 }
 
@@ -77,7 +77,7 @@ struct Loaded {
     is_pipe: bool,
 }
 
-#[derive(PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 struct KeyFile {
     path: PathBuf,
     bytes: Vec<u8>,
@@ -128,6 +128,23 @@ impl Keys {
         } else {
             Err(KeyError::Plaintext)
         }
+    }
+
+    /// Returns the same identities with other recipients.
+    pub(crate) fn with_recipients(&self, recipients: Vec<String>) -> Result<Self, KeyError> {
+        let loaded = self.loaded.lock().unwrap_or_else(PoisonError::into_inner);
+        let reparse = |it: &Loaded| {
+            Ok::<_, KeyError>(Loaded {
+                keyring: Arc::new(Keyring::parse(&it.files, &recipients)?),
+                files: it.files.clone(),
+                is_pipe: it.is_pipe,
+            })
+        };
+        Ok(Self {
+            loaded: Arc::new(Mutex::new(loaded.as_ref().map(reparse).transpose()?)),
+            recipients,
+            ..self.clone()
+        })
     }
 
     #[must_use]

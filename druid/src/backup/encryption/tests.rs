@@ -57,7 +57,7 @@ impl Generated {
 }
 
 fn encrypted(keys: &Keys, name: &str, content: &[u8]) -> Vec<u8> {
-    let mut writer = format::encrypt(&keys.current().unwrap(), name, Vec::new()).unwrap();
+    let mut writer = format::encrypt(&keys.current().unwrap(), name, None, Vec::new()).unwrap();
     writer.write_all(content).unwrap();
     writer.finish().unwrap()
 }
@@ -157,7 +157,7 @@ fn public_key_does_not_suffice_to_write_a_snapshot() {
     let shared = other.keys(&[&key]).current().unwrap();
     let mut keyring = Arc::into_inner(shared).unwrap();
     keyring.identities[0].recipient.clone_from(&key.public);
-    let impersonated = format::encrypt(&keyring, NAME, Vec::new()).unwrap();
+    let impersonated = format::encrypt(&keyring, NAME, None, Vec::new()).unwrap();
     assert!(is_corrupt(&keys, &impersonated.finish().unwrap()));
 
     let allowed = decrypted(&keys.allowing_unauthenticated(), &without_stanzas);

@@ -19,7 +19,7 @@ use crate::backup::meter::Meter;
 use crate::backup::store::StoreError;
 use crate::backup::store::location::Location;
 use crate::backup::store::read::store_error;
-use crate::backup::store::upload::Upload;
+use crate::backup::store::upload::{Sink, Upload};
 
 /// A failed copy leaves nothing at the destination.
 #[derive(Debug, Error)]
@@ -49,7 +49,7 @@ pub(crate) fn carry(
         from.store.keys(),
     );
     let store = Arc::clone(&to.store);
-    let mut upload = Upload::start(runtime, store, key.to_string(), object.bytes);
+    let mut upload = Upload::start(runtime, store, key.to_string(), Sink::new(object.bytes));
     let (pieces, received) = sync_channel(BUFFERED_PIECES);
     let passed = std::thread::scope(|scope| {
         let checker = scope.spawn(move || check_in_transit(object, Pieces::new(received), keys));

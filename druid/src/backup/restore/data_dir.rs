@@ -7,7 +7,8 @@ use std::path::PathBuf;
 
 use druid_core::backup::replay::{Bump, Plan};
 use druid_core::backup::restorable::coverage_by_name;
-use druid_core::etcd::bolt::{self, WalkError};
+use druid_core::etcd::Revision;
+use druid_core::etcd::bolt::{self, ReadAt as _, WalkError};
 use druid_core::etcd::data_dir::Identity;
 use druid_core::etcd::data_dir::database::{RowDamage, Rows};
 use druid_core::etcd::data_dir::members;
@@ -67,11 +68,13 @@ pub(crate) fn restore(
     progress: &dyn Observer,
 ) -> Result<Restored, RestoreDirError> {
     let building = into.begin()?;
-    let plan = Plan {
+    let mut plan = Plan {
         unknown_ttl: options.unknown_ttl,
-        bump: options.bump.map(Bump::By),
         ..plan(identity)
     };
+    if let Some(amount) = options.bump {
+        plan = plan.compacted(Some(Bump::By(amount)));
+    }
     let replayed = replay_verified(source, &plan, building.database(), progress)?;
     // Record the revisions that were deliberately omitted, or the sidecar would restore them at startup. It reads the
     // current timeline, which need not be the restored one.
@@ -112,7 +115,8 @@ pub(super) fn replay_verified(
 ) -> Result<Replayed, RestoreDirError> {
     let replay_and_verify = || {
         let replayed = database::replay(source, plan, into, progress)?;
-        read_back(&reader(into)?, &replayed, progress)?;
+        verify_database(&reader(into)?, replayed.report.revision, progress)
+            .map_err(RestoreDirError::ReadBack)?;
         Ok(replayed)
     };
     writeback::during(into, replay_and_verify, |error| {
@@ -125,28 +129,22 @@ pub(super) fn reader(database: &File) -> Result<FileAt, RestoreDirError> {
     file.map_err(|it| RestoreDirError::ReadBack(it.to_string()))
 }
 
-/// Verifies every page and row of the restored database.
-fn read_back(
+/// Verifies every page and row of a database, and its revision.
+pub(crate) fn verify_database(
     file: &FileAt,
-    replayed: &Replayed,
+    expected: Revision,
     progress: &dyn Observer,
-) -> Result<(), RestoreDirError> {
-    let wrong = |why: String| RestoreDirError::ReadBack(why);
+) -> Result<(), String> {
     let mut rows = Rows::default();
     progress
-        .start_stage("verifying the database", Some(replayed.bytes))
-        .map_err(RestoreError::output)?;
+        .start_stage("verifying the database", Some(file.size()))
+        .map_err(|error| error.to_string())?;
     let walked = bolt::walk(ObservedFile(file, progress), |row| {
         rows.row(row.bucket, row.key, row.value)
     });
-    walked.map_err(|error: WalkError<io::Error, RowDamage>| wrong(error.to_string()))?;
-    let found = rows.done();
-    let expected = replayed.report.revision;
-    if found.revision == expected {
-        return Ok(());
+    walked.map_err(|error: WalkError<io::Error, RowDamage>| error.to_string())?;
+    match rows.done().revision {
+        found if found == expected => Ok(()),
+        found => Err(format!("found revision {found}, expected {expected}")),
     }
-    Err(wrong(format!(
-        "found revision {}, expected {expected}",
-        found.revision
-    )))
 }

@@ -4,20 +4,22 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
 
+use druid_core::backup::auth::AuthState;
 use druid_core::backup::listing::Chain;
 use druid_core::backup::names::Key;
-use druid_core::backup::point::Point;
+use druid_core::backup::origin::Origin;
+use druid_core::backup::point::{Doubt, Point};
 use druid_core::backup::replay::{Plan, Report};
 use druid_core::backup::restorable::{ReadSoFar, Refusal, Request, Route, Step};
-use druid_core::etcd::snapshot_file::SnapshotSummary;
+use druid_core::etcd::snapshot_file::{Database, SnapshotSummary};
 use thiserror::Error;
 
 use super::evidence::Evidence;
 use super::progress::{Observer, Progress};
 use super::read::ReadError;
-use super::replay::{self, Failure};
+use super::replay::{Failure, Pass};
 use super::source::Source;
-use crate::backup::store::StoreError;
+use crate::backup::store::{ErrorKind, StoreError};
 use crate::clock;
 
 /// A database that is written but not yet synced to disk.
@@ -29,9 +31,17 @@ pub(crate) struct Replayed {
     pub(crate) lost: Option<Box<Refusal>>,
     /// The corrupt snapshots that the replay skipped, with the reasons.
     pub(crate) corrupt: BTreeMap<Key, String>,
+    /// Why the point may not match the target time.
+    pub(crate) doubt: Option<Doubt>,
+    /// The lineage in the database of a new cluster.
+    pub(crate) origin: Option<Origin>,
     pub(crate) report: Report,
+    /// Number of rows that were written to bucket `key`.
+    pub(crate) rows: u64,
     /// The summary of the full snapshot, before replay.
     pub(crate) base: SnapshotSummary,
+    /// The users and roles, which are those of the full snapshot.
+    pub(crate) auth: Option<AuthState>,
     /// Size of the new database.
     pub(crate) bytes: u64,
 }
@@ -61,8 +71,34 @@ impl RestoreError {
 }
 
 /// Replays the chain to the target into a file, which is truncated first. Every object is verified. If an object is
-/// corrupt, the replay restarts without it.
+/// corrupt, the replay restarts without it. If garbage collection deletes one, it restarts from a new listing.
 pub(crate) fn replay(
+    source: &Source<'_>,
+    plan: &Plan,
+    into: &File,
+    progress: &dyn Observer,
+) -> Result<Replayed, RestoreError> {
+    let replayed = replay_listed(source, plan, into, progress);
+    if matches!(&replayed, Err(RestoreError::Store(error)) if error.kind == ErrorKind::NotFound)
+        && let Some(listing) = source
+            .runtime
+            .block_on(source.location.listing_after_deletions(source.listing))
+    {
+        let listing = &listing.on(source.listing.timeline().id);
+        return replay(
+            &Source {
+                listing,
+                ..source.clone()
+            },
+            plan,
+            into,
+            progress,
+        );
+    }
+    replayed
+}
+
+fn replay_listed(
     source: &Source<'_>,
     plan: &Plan,
     into: &File,
@@ -82,6 +118,8 @@ pub(crate) fn replay(
     let mut known = ReadSoFar::default();
     let mut evidence = Evidence::new(source.runtime, source.location, source.spool, &mut known);
     loop {
+        // The volume may not have room for an abandoned attempt beside the next download.
+        into.set_len(0).map_err(RestoreError::output)?;
         let done = match request.next(evidence.known)? {
             Step::Read(read) => evidence
                 .read(read, progress)
@@ -92,7 +130,10 @@ pub(crate) fn replay(
             }
         };
         match done {
-            Ok(Some(replayed)) => return Ok(replayed),
+            Ok(Some(replayed)) => {
+                let doubt = request.doubt(evidence.known, replayed.point.revision);
+                return Ok(Replayed { doubt, ..replayed });
+            }
             Ok(None) => {}
             Err(Failure::Object(key, error)) => {
                 damaged(evidence.known, *key, error, source, progress)?;
@@ -111,9 +152,33 @@ fn follow(
     into: &File,
     progress: &dyn Observer,
 ) -> Result<Replayed, Failure> {
-    let base = evidence.base(&chain.base, progress)?;
-    let written = replay::chain(source, base, &chain, plan, into, progress)?;
-    let (base, [before, after]) = (base.summary.clone(), written.times);
+    let (listing, bumped_to) = (
+        source.listing,
+        plan.bump.and_then(|it| it.applied_to(chain.to)),
+    );
+    // A database without members is a snapshot of the same cluster.
+    let origin = (!plan.members.is_empty()).then(|| Origin {
+        restored_at: (plan.members.len() == 1).then(clock::now),
+        ..listing
+            .timelines()
+            .origin(listing.timeline(), chain.to, bumped_to)
+    });
+    let plan = &Plan {
+        origin,
+        ..plan.clone()
+    };
+    let pass = Pass {
+        source,
+        chain: &chain,
+        plan,
+        progress,
+    };
+    let selection = pass.select_rows(evidence.base(&chain.base, progress)?)?;
+    let downloaded = evidence.take_base(&chain.base, progress)?;
+    let base = downloaded.summary.clone();
+    let auth = AuthState::of_database(Database::of(&downloaded.file)).ok();
+    let written = pass.write(downloaded, selection, into)?;
+    let [before, after] = written.times;
     let point = Point {
         timeline: source.listing.timeline().id,
         revision: chain.to,
@@ -125,8 +190,12 @@ fn follow(
         point,
         lost,
         corrupt: evidence.known.damaged.clone(),
+        doubt: None,
+        origin,
         report: written.report,
+        rows: written.rows,
         base,
+        auth,
         bytes: written.bytes,
     })
 }

@@ -74,9 +74,19 @@ impl<'a> Evidence<'a> {
         object: &Object,
         progress: &dyn Observer,
     ) -> Result<&Base, Unreadable> {
+        let base = self.take_base(object, progress)?;
+        Ok(&self.spooled.insert((object.key.clone(), base)).1)
+    }
+
+    /// Like [`Self::base`], but empties the spool.
+    pub(super) fn take_base(
+        &mut self,
+        object: &Object,
+        progress: &dyn Observer,
+    ) -> Result<Base, Unreadable> {
         let kept = self.spooled.take().filter(|(key, _)| *key == object.key);
-        if let Some(kept) = kept {
-            return Ok(&self.spooled.insert(kept).1);
+        if let Some((_, base)) = kept {
+            return Ok(base);
         }
         let base = read::base(self.runtime, self.location, object, self.spool, progress);
         let base = base.map_err(|error| (object.key.clone(), error))?;
@@ -84,7 +94,7 @@ impl<'a> Evidence<'a> {
             compaction_revision(Database::of(&base.file)).map_err(|it| of_database(object, it))?;
         self.known.holds.insert(object.key.clone(), base.holds);
         self.known.compacted.insert(object.key.clone(), compacted);
-        Ok(&self.spooled.insert((object.key.clone(), base)).1)
+        Ok(base)
     }
 
     /// Returns the timestamp of a revision. It is only reported, so an unreadable delta does not fail the restore.

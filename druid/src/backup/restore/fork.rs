@@ -4,17 +4,15 @@
 //! see a state that the store lacks. After a crash at any step, the restore can be repeated; it then bumps further.
 
 use druid_core::backup::codec::Codec;
-use druid_core::backup::listing::Object;
-use druid_core::backup::names::{Key, Name, UnixSeconds};
+use druid_core::backup::names::{Name, UnixSeconds};
 use druid_core::backup::point::fork::{self, ForkRefusal};
-use druid_core::backup::replay::{Bump, Plan};
+use druid_core::backup::replay::Bump;
 use druid_core::backup::timeline::{Placement, Reason, TimelineId};
 use druid_core::etcd::Revision;
 use druid_core::etcd::data_dir::Identity;
 use jiff::Timestamp;
 use thiserror::Error;
 
-use super::carry;
 use super::data_dir::{self, RestoreDirError, Restored};
 use super::progress::Observer;
 use super::source::Source;
@@ -84,10 +82,7 @@ pub(crate) fn restore(
     };
     let before = fork.destination.map(list).transpose()?.unwrap_or_default();
     let revision = fork::bumped_revision(source.listing, &before, fork.seen);
-    let plan = Plan {
-        bump: Some(Bump::To(revision)),
-        ..data_dir::plan(identity)
-    };
+    let plan = data_dir::plan(identity).compacted(Some(Bump::To(revision)));
     let building = into.begin().map_err(RestoreDirError::from)?;
     let replayed = data_dir::replay_verified(source, &plan, building.database(), progress)?;
     if fork.max_bytes.is_some_and(|it| it < replayed.bytes) {
@@ -103,20 +98,27 @@ pub(crate) fn restore(
         // The record lists the newest snapshots. One that arrived during the replay would suggest a second writer.
         let listing = list(location)?;
         fork::require_headroom(&listing, revision)?;
-        let (parent, shared) = fork::parent(fork.reason, &before, &replayed.chain, writer);
-        let author = author(identity.cluster().id(), fork.writer.clone());
+        // Garbage collection may have made the replay start again from a later full snapshot, or deleted its base since.
+        let has_base = listing.all_snapshots().any(|it| *it == replayed.chain.base);
+        let (parent, shared) = fork::parent(
+            fork.reason,
+            if has_base { &listing } else { &before },
+            &replayed.chain,
+            writer,
+        );
+        let author = author(
+            identity.cluster().id(),
+            fork.writer.clone(),
+            replayed.origin,
+        );
         let created = UnixSeconds::of(author.now).ok_or(ForkError::Unnameable(author.now))?;
         let placement = Placement::Shared { first: revision };
         let timeline = listing
             .timelines()
             .start(fork.reason, parent, shared, placement, &author);
         runtime.block_on(write_record(location, &timeline))?;
-        let key = Key::new(
-            &location.prefix,
-            Name::full(revision, created, Codec::Gzip, false),
-        );
-        let verify = |object: &Object| carry::verify(runtime, location, object, progress);
-        upload::store(runtime, location, key, &database, verify, progress)?;
+        let name = Name::full(revision, created, Codec::Gzip, false);
+        upload::store(runtime, location, &timeline, name, &database, progress)?;
         Ok(timeline.id)
     };
     let timeline = fork.destination.map(start_timeline).transpose()?;

@@ -1,5 +1,6 @@
 //! Replays one chain into a file. Decompression is half of the work, so it runs on a separate thread.
 
+use std::convert::Infallible;
 use std::fs::File;
 use std::io::{self, Read};
 use std::ops::ControlFlow;
@@ -9,11 +10,14 @@ use druid_core::backup::codec::Codec;
 use druid_core::backup::database::CopyError;
 use druid_core::backup::listing::{Chain, Delta, Object};
 use druid_core::backup::names::Key;
-use druid_core::backup::replay::{Bump, Plan, Replay, ReplayError, Report};
-use druid_core::etcd::bolt::{DrainError, Sink};
+use druid_core::backup::replay::{
+    Bump, Plan, Replay, ReplayError, Report, RowCensus, RowSelection, SelectingSink,
+};
+use druid_core::etcd::bolt::{DrainError, ReadAt, Sink};
 use druid_core::etcd::snapshot_file::Database;
 use jiff::Timestamp;
 
+use super::consumed::ConsumedFile;
 use super::evidence::Unreadable;
 use super::output::{close, into_file};
 use super::prefetch;
@@ -51,6 +55,7 @@ impl From<Unreadable> for Failure {
 
 pub(super) struct Written {
     pub(super) report: Report,
+    pub(super) rows: u64,
     /// The size of the database.
     pub(super) bytes: u64,
     /// See [`Replay::times`].
@@ -64,64 +69,95 @@ enum Piece {
     Failed(ReadError),
 }
 
-/// Replays a base and its deltas. The last delta is read to its checksum even if the chain ends inside it.
-pub(super) fn chain(
-    source: &Source<'_>,
-    base: &Base,
-    chain: &Chain,
-    plan: &Plan,
-    into: &File,
-    progress: &dyn Observer,
-) -> Result<Written, Failure> {
-    into.set_len(0)?;
-    let mut sink = into_file(into);
-    let of_base = |error| of_copy(&chain.base.key, error);
-    let database = Database::of(ObservedFile(&base.file, progress));
-    progress.start_stage("writing the database", Some(base.summary.bytes_in_use))?;
-    let mut replay =
-        Replay::begin_until(database, plan.clone(), Some(chain.to), &mut sink).map_err(of_base)?;
-    deltas(source, chain, &mut replay, &mut sink, progress)?;
-    let times = replay.times();
-    let report = replay.finish(&mut sink);
-    let report = report.map_err(|error| of_replay(&chain.base.key, error))?;
-    let bytes = close(sink, into)?;
-    Ok(Written {
-        report,
-        bytes,
-        times,
-    })
+/// One pass over a chain. The last delta is read to its checksum even if the chain ends inside it.
+pub(super) struct Pass<'a> {
+    pub(super) source: &'a Source<'a>,
+    pub(super) chain: &'a Chain,
+    pub(super) plan: &'a Plan,
+    pub(super) progress: &'a dyn Observer,
 }
 
-/// Replays the deltas on this thread while another thread decompresses them.
-fn deltas<K: Sink<Error = DrainError<io::Error>>>(
-    source: &Source<'_>,
-    chain: &Chain,
-    replay: &mut Replay<Database<ObservedFile<'_>>>,
-    sink: &mut K,
-    progress: &dyn Observer,
-) -> Result<(), Failure> {
-    let stored = chain.deltas.iter().map(|it| it.object.bytes).sum();
-    progress.start_stage("applying delta snapshots", stored)?;
-    let (pieces, received) = sync_channel(BUFFERED_PIECES);
-    std::thread::scope(|scope| {
-        scope.spawn(move || unpack_all(source, &chain.deltas, &pieces));
-        for (number, delta) in (1..).zip(&chain.deltas) {
-            let key = &delta.object.key;
-            progress.observe(Progress::Delta(key, number, chain.deltas.len()))?;
-            replay.delta();
-            replay_delta(&delta.object, &received, replay, sink, progress)?;
-            progress.advance(delta.object.bytes.unwrap_or(0))?;
-        }
-        // Moving the receiver into the scope unblocks the decompression thread on every exit path.
-        drop(received);
-        Ok(())
-    })
+impl Pass<'_> {
+    /// Finds the rows that the plan retains. Reads nothing if it retains all.
+    pub(super) fn select_rows(&self, base: &Base) -> Result<RowSelection, Failure> {
+        let Some(mut census) = RowCensus::new(self.plan.retained) else {
+            return Ok(RowSelection::default());
+        };
+        self.progress.start_stage(
+            "scanning the full snapshot",
+            Some(base.summary.bytes_in_use),
+        )?;
+        let mut replay = self.begin(&base.file, &mut census)?;
+        self.deltas("scanning delta snapshots", &mut replay, &mut census)?;
+        let report = replay
+            .finish(&mut census)
+            .map_err(|error| of_replay(&self.chain.base.key, error))?;
+        Ok(census.finish(report.revision))
+    }
+
+    /// Writes the database into an empty file. The base is freed while it is copied.
+    pub(super) fn write(
+        &self,
+        base: Base,
+        selection: RowSelection,
+        into: &File,
+    ) -> Result<Written, Failure> {
+        let mut file = into_file(into);
+        let mut sink = SelectingSink::new(&mut file, selection);
+        self.progress
+            .start_stage("writing the database", Some(base.summary.bytes_in_use))?;
+        let mut replay = self.begin(&ConsumedFile::new(base.file)?, &mut sink)?;
+        self.deltas("applying delta snapshots", &mut replay, &mut sink)?;
+        let times = replay.times();
+        Ok(Written {
+            report: replay
+                .finish(&mut sink)
+                .map_err(|error| of_replay(&self.chain.base.key, error))?,
+            rows: sink.kept(),
+            bytes: close(file, into)?,
+            times,
+        })
+    }
+
+    fn begin(
+        &self,
+        base: &dyn ReadAt<Error = io::Error>,
+        sink: &mut impl Sink<Error: SinkError>,
+    ) -> Result<Replay, Failure> {
+        let database = Database::of(ObservedFile(base, self.progress));
+        let replay = Replay::begin(database, self.plan.clone(), Some(self.chain.to), sink);
+        replay.map_err(|error| of_copy(&self.chain.base.key, error))
+    }
+
+    /// Replays the deltas on this thread while another thread decompresses them.
+    fn deltas(
+        &self,
+        stage: &'static str,
+        replay: &mut Replay,
+        sink: &mut impl Sink<Error: SinkError>,
+    ) -> Result<(), Failure> {
+        let (source, deltas, progress) = (self.source, &self.chain.deltas, self.progress);
+        progress.start_stage(stage, deltas.iter().map(|it| it.object.bytes).sum())?;
+        let (pieces, received) = sync_channel(BUFFERED_PIECES);
+        std::thread::scope(|scope| {
+            scope.spawn(move || unpack_all(source, deltas, &pieces));
+            for (number, delta) in (1..).zip(deltas) {
+                progress.observe(Progress::Delta(&delta.object.key, number, deltas.len()))?;
+                replay.delta();
+                replay_delta(&delta.object, &received, replay, sink, progress)?;
+                progress.advance(delta.object.bytes.unwrap_or(0))?;
+            }
+            // Moving the receiver into the scope unblocks the decompression thread on every exit path.
+            drop(received);
+            Ok(())
+        })
+    }
 }
 
-fn replay_delta<K: Sink<Error = DrainError<io::Error>>>(
+fn replay_delta<K: Sink<Error: SinkError>>(
     object: &Object,
     received: &Receiver<Piece>,
-    replay: &mut Replay<Database<ObservedFile<'_>>>,
+    replay: &mut Replay,
     sink: &mut K,
     progress: &dyn Observer,
 ) -> Result<(), Failure> {
@@ -192,9 +228,31 @@ fn unpack_one(
     }
 }
 
-fn of_replay(key: &Key, error: ReplayError<io::Error, DrainError<io::Error>>) -> Failure {
+trait SinkError: std::fmt::Display {
+    /// `key` is the snapshot whose row was being written.
+    fn failure(self, key: &Key) -> Failure;
+}
+
+impl SinkError for Infallible {
+    fn failure(self, _: &Key) -> Failure {
+        match self {}
+    }
+}
+
+impl SinkError for DrainError<io::Error> {
+    fn failure(self, key: &Key) -> Failure {
+        match self {
+            Self::Drain(error) => Failure::Output(error),
+            Self::Row(error) => {
+                Failure::Object(Box::new(key.clone()), ReadError::Damaged(error.to_string()))
+            }
+        }
+    }
+}
+
+fn of_replay(key: &Key, error: ReplayError<impl SinkError>) -> Failure {
     match error {
-        ReplayError::Copy(error) => of_copy(key, error),
+        ReplayError::Write(error) => error.failure(key),
         ReplayError::Hole { .. } | ReplayError::Missed { .. } => {
             Failure::Object(Box::new(key.clone()), ReadError::Damaged(error.to_string()))
         }
@@ -207,14 +265,11 @@ fn of_replay(key: &Key, error: ReplayError<io::Error, DrainError<io::Error>>) ->
     }
 }
 
-fn of_copy(key: &Key, error: CopyError<io::Error, DrainError<io::Error>>) -> Failure {
+fn of_copy(key: &Key, error: CopyError<io::Error, impl SinkError>) -> Failure {
     let of_object = |error| Failure::Object(Box::new(key.clone()), error);
     match error {
         CopyError::Read(error) => of_object(ReadError::Spool(error)),
-        CopyError::Write(DrainError::Drain(error)) => Failure::Output(error),
-        CopyError::Write(DrainError::Row(error)) => {
-            of_object(ReadError::Damaged(error.to_string()))
-        }
+        CopyError::Write(error) => error.failure(key),
         CopyError::UnknownMinorVersion(_) => Failure::Plan(error.to_string()),
         CopyError::Damage(_)
         | CopyError::NotEtcd

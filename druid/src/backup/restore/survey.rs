@@ -13,6 +13,7 @@ use super::agreement;
 use super::progress::{Observer, Unobserved};
 use super::read::{self, ReadError};
 pub(crate) use super::survey_error::SurveyError;
+use crate::backup::store::ErrorKind;
 use crate::backup::store::location::Location;
 
 /// Each object occupies one CPU core while it is decompressed.
@@ -51,7 +52,8 @@ pub(crate) fn survey(
         }
     });
     let mut known = known.into_inner().unwrap_or_else(PoisonError::into_inner)?;
-    agreement::verify(runtime, location, listing, &mut known, directory)?;
+    let read = listing.without(|key| known.skipped.contains_key(key));
+    agreement::verify(runtime, location, &read, &mut known, directory)?;
     Ok(known)
 }
 
@@ -68,6 +70,11 @@ fn note(
         }
         (Ok(known), Ok(ObjectCheck::Damaged(why))) => {
             known.damaged.insert(key, why);
+        }
+        (Ok(known), Err(ReadError::Store(error)))
+            if matches!(error.kind, ErrorKind::NotFound | ErrorKind::Key(_)) =>
+        {
+            known.skipped.insert(key, error.kind.to_string());
         }
         (Ok(_), Err(ReadError::Spool(source))) => {
             let path = directory.to_owned();

@@ -152,12 +152,7 @@ impl Fixture {
         reason = "the error is what is tested, not the disk"
     )]
     fn replay(&self, source: &Source<'_>) -> Result<RestoredDatabase, RestoreError> {
-        let plan = Plan {
-            members: BTreeMap::new(),
-            consistent_index: 1,
-            unknown_ttl: Plan::UNKNOWN_TTL,
-            bump: None,
-        };
+        let plan = Plan::nobody();
         let file = tempfile::tempfile_in(self.root.path()).unwrap();
         let replayed = database::replay(source, &plan, &file, &Unobserved)?;
         Ok(RestoredDatabase { replayed, file })
@@ -281,6 +276,7 @@ impl History {
                         revision: revision(at),
                         change,
                         time: Timestamp::UNIX_EPOCH,
+                        is_late: false,
                     };
                     each(sub, &event);
                 }
@@ -400,6 +396,7 @@ impl History {
                 .push(
                     &Event {
                         time,
+                        is_late: false,
                         ..event.clone()
                     },
                     &mut out,

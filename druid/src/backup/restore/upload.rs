@@ -4,12 +4,14 @@ use std::io::{self, Write as _};
 use std::sync::Arc;
 
 use druid_core::backup::listing::Object;
-use druid_core::backup::names::Key;
+use druid_core::backup::names::{Key, Name};
+use druid_core::backup::timeline::Timeline;
 use druid_core::etcd::bolt::ReadAt as _;
 use druid_core::sha256::Sha256;
 use thiserror::Error;
 use tokio::runtime::Handle;
 
+use super::carry;
 use super::progress::Observer;
 use super::read::{PIECE, ReadError};
 use crate::backup::codec::{Packer, Packing};
@@ -17,7 +19,7 @@ use crate::backup::store::StoreError;
 use crate::backup::store::encrypted::upload_name;
 use crate::backup::store::location::Location;
 use crate::backup::store::read::store_error;
-use crate::backup::store::upload::Upload;
+use crate::backup::store::upload::{Sink, Upload};
 use crate::files::read_at::FileAt;
 
 /// Number of compression threads.
@@ -34,24 +36,26 @@ pub(crate) enum UploadError {
 }
 
 /// Uploads the database and its checksum with gzip. The snapshot becomes the base for restores, so it is deleted unless
-/// `verify` can read it back.
+/// it can be read back.
 pub(crate) fn store(
     runtime: &Handle,
     location: &Location,
-    mut key: Key,
+    timeline: &Timeline,
+    name: Name,
     database: &FileAt,
-    verify: impl FnOnce(&Object) -> Result<(), ReadError>,
     progress: &dyn Observer,
 ) -> Result<Object, UploadError> {
-    key.name = upload_name(location.store.as_ref(), key.name);
+    let name = upload_name(location.store.as_ref(), name);
+    let key = Key::new(&location.prefix, name).in_layout(timeline.layout());
     let bytes = database.size();
     // Incompressible data grows slightly.
-    let at_most = Some(bytes + bytes / 100 + (1 << 20));
+    let (sink, mut body) = Sink::new(Some(bytes + bytes / 100 + (1 << 20)));
+    body.timeline = Some(timeline.record_digest());
     let mut upload = Upload::start(
         runtime,
         Arc::clone(&location.store),
         key.to_string(),
-        at_most,
+        (sink, body),
     );
     if let Err(error) = pack(database, bytes, &mut upload, progress) {
         upload.abandon();
@@ -67,7 +71,7 @@ pub(crate) fn store(
     let started = progress.start_stage("verifying the upload", Some(bytes));
     match started
         .map_err(ReadError::Spool)
-        .and_then(|()| verify(&object))
+        .and_then(|()| carry::verify(runtime, location, &object, progress))
     {
         Ok(()) => Ok(object),
         Err(ReadError::Store(error)) => Err(error.into()),

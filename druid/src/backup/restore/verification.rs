@@ -11,7 +11,7 @@ use druid_core::api::VerificationResult;
 use druid_core::backup::CopyError;
 use druid_core::backup::listing::Listing;
 use druid_core::backup::point::Target;
-use druid_core::backup::replay::Plan;
+use druid_core::backup::replay::{Plan, Retained};
 use druid_core::backup::restorable::{BaseChoice, Loss, coverage_by_name};
 use druid_core::backup::verification::{
     Cause, HashComparison, KeyDigest, ScratchBudget, ScratchFull, Verdict, compare_hash,
@@ -22,7 +22,7 @@ use druid_core::etcd::mvcc::KeyValue;
 use tokio::runtime::Handle;
 
 use super::database::{self, Replayed, RestoreError};
-use super::progress::{BesideEtcd, Observer, Progress};
+use super::progress::{BesideEtcd, ObservedFile, Observer, Progress};
 use super::source::Source;
 use crate::backup::meter::{Channel, Meter};
 use crate::backup::store::location::Location;
@@ -31,6 +31,7 @@ use crate::etcd::{Client, Error, Keys, Kind, RangeOptions};
 use crate::files::read_at::FileAt;
 use crate::files::scratch::{Scratch, Volume};
 use crate::files::writeback;
+use crate::units;
 
 const REVISION_TIMEOUT: Duration = Duration::from_secs(10);
 const READ_TIMEOUT: Duration = Duration::from_mins(5);
@@ -119,22 +120,32 @@ impl Run<'_> {
         let admitted = self.test.budget.admit(self.free_bytes()?);
         admitted.map_err(|it| self.no_space(it))?;
         // etcd may compact the revision while the restore runs.
-        let hash = self
+        let (hash, present) = self
             .runtime
             .block_on(member_hash(&self.test.etcd, revision))?;
-        let database = self.restore()?;
+        // The test writes what a restore would, and in addition the history that the member has hashed.
+        let retained = hash.map_or(Retained::LiveKeys, |it| Retained::Hashed {
+            revision,
+            compacted: Revision::new(it.compact_revision).unwrap_or(Revision::FIRST),
+        });
+        let database = self.restore(retained)?;
         let hash = hash.ok_or_else(|| Stop::compacted(revision))?;
-        let comparison = compare_hash(&database, revision, hash).map_err(|error| {
-            if matches!(error, CopyError::Read(_)) {
-                Stop::unavailable(error)
-            } else {
-                Stop(
-                    Verdict::NotRestorable,
-                    format!("the restored database is invalid: {error}"),
-                )
-            }
-        })?;
-        drop(database);
+        let watchdog = Watchdog::new(self);
+        watchdog.meter.start("hashing the database", None);
+        let comparison =
+            compare_hash(ObservedFile(&database, &watchdog), revision, hash).map_err(|error| {
+                if let Some(stop) = watchdog.stop.take() {
+                    stop
+                } else if matches!(error, CopyError::Read(_)) {
+                    Stop::unavailable(error)
+                } else {
+                    Stop(
+                        Verdict::NotRestorable,
+                        format!("the restored database is invalid: {error}"),
+                    )
+                }
+            })?;
+        drop((database, watchdog));
         let (method, is_equal) = match comparison {
             HashComparison::Equal => ("HashKV", true),
             HashComparison::Different => ("HashKV", false),
@@ -150,8 +161,21 @@ impl Run<'_> {
             return Err(Stop(Verdict::Mismatch, why));
         }
         Ok(format!(
-            "the restored backup equals the cluster at revision {revision}"
+            "the restored backup equals the cluster at revision {revision}{}",
+            self.lag(present - revision.get())
         ))
+    }
+
+    fn lag(&self, revisions: i64) -> String {
+        let listing = &self.test.listing;
+        let Some(newest) = listing.snapshots().last().filter(|_| revisions > 0) else {
+            return String::new();
+        };
+        format!(
+            "; it is {} behind the cluster, and its last snapshot is from {:.0}",
+            units::counted(revisions.unsigned_abs(), "revision"),
+            listing.date(newest)
+        )
     }
 
     fn newest_revision(&self) -> Result<Revision, Stop> {
@@ -166,14 +190,14 @@ impl Run<'_> {
         Err(Stop(Verdict::NotRestorable, why))
     }
 
-    fn restore(&mut self) -> Result<FileAt<Scratch>, Stop> {
+    fn restore(&mut self, retained: Retained) -> Result<FileAt<Scratch>, Stop> {
         let scratch = &self.test.scratch;
         let of_disk = |error| Stop::unavailable(format!("{}: {error}", scratch.display()));
         let file = Scratch::new(scratch, Volume::SharedWithEtcd).map_err(of_disk)?;
-        let replayed = writeback::during(file.file(), || self.replay(file.file()), of_disk)?;
+        let replayed =
+            writeback::during(file.file(), || self.replay(retained, file.file()), of_disk)?;
         self.details.full_snapshot = Some(replayed.chain.base.key.name.to_string());
         self.details.delta_snapshots = replayed.chain.deltas.len().try_into().ok();
-        // Garbage collection will delete the older snapshots that stood in for a corrupt one.
         if let Some((key, why)) = replayed.corrupt.first_key_value() {
             return Err(Stop(
                 Verdict::NotRestorable,
@@ -183,7 +207,7 @@ impl Run<'_> {
         FileAt::new(file).map_err(of_disk)
     }
 
-    fn replay(&self, into: &File) -> Result<Replayed, Stop> {
+    fn replay(&self, retained: Retained, into: &File) -> Result<Replayed, Stop> {
         let test = self.test;
         let source = Source {
             runtime: &self.runtime,
@@ -194,13 +218,14 @@ impl Run<'_> {
             loss: Loss::Refused,
             spool: &test.scratch,
         };
-        let watchdog = Watchdog {
-            run: self,
-            meter: Meter::new(Channel::Log),
-            next_check: Cell::new(Instant::now()),
-            stop: Cell::new(None),
-        };
-        let replayed = database::replay(&source, &Plan::nobody(), into, &BesideEtcd(&watchdog));
+        let (plan, watchdog) = (
+            Plan {
+                retained,
+                ..Plan::nobody()
+            },
+            Watchdog::new(self),
+        );
+        let replayed = database::replay(&source, &plan, into, &BesideEtcd(&watchdog));
         replayed.map_err(|error| match (watchdog.stop.take(), error) {
             (Some(stop), _) => stop,
             (None, RestoreError::Refused(refusal)) => {
@@ -290,6 +315,17 @@ struct Watchdog<'a> {
     stop: Cell<Option<Stop>>,
 }
 
+impl<'a> Watchdog<'a> {
+    fn new(run: &'a Run<'a>) -> Self {
+        Self {
+            run,
+            meter: Meter::new(Channel::Log),
+            next_check: Cell::new(Instant::now()),
+            stop: Cell::new(None),
+        }
+    }
+}
+
 impl Observer for Watchdog<'_> {
     fn observe(&self, progress: Progress<'_>) -> io::Result<()> {
         let (run, now) = (self.run, Instant::now());
@@ -304,8 +340,8 @@ impl Observer for Watchdog<'_> {
     }
 }
 
-/// Returns the member's HashKV at `revision`, or `None` if it has compacted that revision.
-async fn member_hash(etcd: &Client, revision: Revision) -> Result<Option<Hash>, Stop> {
+/// Returns the member's HashKV at `revision`, or `None` if it has compacted that revision, and its present revision.
+async fn member_hash(etcd: &Client, revision: Revision) -> Result<(Option<Hash>, i64), Stop> {
     let present = etcd
         .revision(REVISION_TIMEOUT)
         .await
@@ -322,8 +358,10 @@ async fn member_hash(etcd: &Client, revision: Revision) -> Result<Option<Hash>, 
         .map_err(Stop::unavailable)?;
     let timeout = hash_timeout(status.db_size);
     match hash_at(etcd, revision.get(), present == revision.get(), timeout).await {
-        Err(error) if is_compacted(&error) => Ok(None),
-        hash => hash.map(Some).map_err(Stop::unavailable),
+        Err(error) if is_compacted(&error) => Ok((None, present)),
+        hash => hash
+            .map(|it| (Some(it), present))
+            .map_err(Stop::unavailable),
     }
 }
 
@@ -347,7 +385,7 @@ mod tests {
             address: String::new(),
         };
         let (scratch, caller) = (tempfile::tempdir().unwrap(), Arc::new(()));
-        for (database, caller, expected) in [
+        for (reserve, caller, expected) in [
             (0, Arc::downgrade(&caller), None),
             (0, Weak::new(), Some(Cause::Unavailable)),
             (u64::MAX, Arc::downgrade(&caller), Some(Cause::NoSpace)),
@@ -356,7 +394,10 @@ mod tests {
                 listing: location.listing().await.unwrap(),
                 location: location.clone(),
                 scratch: scratch.path().to_owned(),
-                budget: ScratchBudget::new(database),
+                budget: ScratchBudget {
+                    database: 0,
+                    reserve,
+                },
                 etcd: Client::new("http://127.0.0.1:1".parse().unwrap(), None).unwrap(),
                 uploaded: None,
             };
@@ -366,7 +407,7 @@ mod tests {
                 caller,
                 details: VerificationResult::default(),
             };
-            let stop = tokio::task::block_in_place(|| run.restore().err());
+            let stop = tokio::task::block_in_place(|| run.restore(Retained::LiveKeys).err());
             assert_eq!(stop.map(|it| it.0), expected.map(Verdict::Inconclusive));
         }
     }

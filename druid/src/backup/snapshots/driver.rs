@@ -12,7 +12,7 @@ use druid_core::backup::history::Fingerprint;
 use druid_core::backup::listing::Object;
 use druid_core::backup::names::{Key, Name, UnixSeconds};
 use druid_core::backup::snapshotter::{
-    Action, Answer, Event, Lease, RequestedSnapshot, Sealed, Snapshotter, State,
+    Action, Answer, Event, FullSnapshotReason, Lease, RequestedSnapshot, Sealed, Snapshotter, State,
 };
 use druid_core::backup::timeline::{Standing, TimelineId};
 use druid_core::etcd::Revision;
@@ -20,14 +20,14 @@ use druid_core::sidecar::metrics::Failure;
 use jiff::{SignedDuration, Timestamp};
 use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
-use tokio::sync::{broadcast, mpsc, oneshot, watch};
+use tokio::sync::{Mutex, broadcast, mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use super::survey::{ETCD_CALL_TIMEOUT, OwnTimeline, SurveyError};
 use super::{Etcd, Leadership, Leases, Notice, Options, Order, STORE_TIMEOUT, timeout_message};
 use crate::backup::capture::{self, Capture, CaptureEvent, Command, SealedFile};
-use crate::backup::collect::Round;
+use crate::backup::collect::{Collector, Round};
 use crate::backup::full::{self, FullError};
 use crate::backup::schedule::CronSchedule;
 use crate::backup::store::encrypted::{check_header, upload_name};
@@ -70,12 +70,14 @@ pub(super) struct Driver {
     /// A timeline that the next survey must leave to another writer.
     disputed: Option<TimelineId>,
     next_audit: Instant,
+    handover_end: Instant,
     /// The users and roles of the newest full snapshot.
     stored_auth: Option<AuthState>,
     /// The snapshot that did not match the encryption keys in the last audit.
     outdated: Option<Key>,
     /// An outdated snapshot for which a full snapshot was taken. With a wrong clock, it can remain in the newest chain.
     replaced: Option<Key>,
+    collector: Arc<Mutex<Collector>>,
     finished: bool,
     chance: SmallRng,
 }
@@ -115,7 +117,7 @@ enum Completion {
         Duration,
     ),
     Delta(u64, Result<Object, String>, Duration),
-    Collected(Option<AuditReport>, Result<Round, StoreError>),
+    Collected(Result<Round, StoreError>),
 }
 
 impl Driver {
@@ -132,6 +134,7 @@ impl Driver {
         let (event_sender, capture_events) = mpsc::channel(4);
         let compares_history = options.config.delta_period.is_some();
         Self {
+            collector: Arc::new(Mutex::new(Collector::new(options.retention, options.parts))),
             machine,
             options,
             etcd,
@@ -155,6 +158,7 @@ impl Driver {
             standing: watch::Sender::new(None),
             disputed: None,
             next_audit: Instant::now(),
+            handover_end: Instant::now(),
             stored_auth: None,
             outdated: None,
             replaced: None,
@@ -242,6 +246,7 @@ impl Driver {
             Action::QueryRevision => self.query_revision(),
             Action::OpenWatch { from } => self.open(from),
             Action::CloseWatch => self.capture = None,
+            Action::EndWatch => self.command(Command::End),
             Action::PauseWatch => self.command(Command::Pause),
             Action::ResumeWatch => self.command(Command::Resume),
             Action::SplitAfter(revision) => self.command(Command::SplitAfter(revision)),
@@ -315,7 +320,10 @@ impl Driver {
         self.tasks
             .get(&task)
             .filter(|running| running.number == number)?;
-        self.tasks.remove(&task);
+        // Garbage collection reports its audit first, because it can run for much longer.
+        if task != Task::Collect || !matches!(done, Completion::Audited(_)) {
+            self.tasks.remove(&task);
+        }
         Some(match done {
             Completion::Event(Event::RevisionFailed(why)) => {
                 tracing::warn!(%why, "reading the revision failed; will retry");
@@ -354,10 +362,15 @@ impl Driver {
                     }
                 }
             }
-            Completion::Collected(report, round) => {
-                if let Some(report) = report {
-                    let event = self.on_audited(report);
-                    self.feed(event);
+            Completion::Collected(round) => {
+                if let Ok(Round {
+                    corrupt_base: Some(key),
+                    ..
+                }) = &round
+                {
+                    self.feed(Event::FullRequired(FullSnapshotReason::Broken(format!(
+                        "{key} is corrupt"
+                    ))));
                 }
                 self.notice(Notice::Collected(round));
                 Event::Collected
@@ -452,6 +465,7 @@ impl Driver {
             let options = capture::Options {
                 directory: self.options.temporary.clone(),
                 packing: self.options.packing,
+                origin: self.own.as_ref().and_then(|it| it.origin),
             };
             let number = self.number();
             let event_sender = self.event_sender.clone();
@@ -487,12 +501,7 @@ impl Driver {
 
     fn take_full(&mut self, is_final: bool, skip_at_revision: Option<Revision>) {
         let Some(own) = self.own.clone() else { return };
-        let request = full::Request {
-            is_final,
-            skip_at_revision,
-            ..self.options.full_request(own.timeline.layout())
-        };
-        let surveyor = self.surveyor();
+        let (surveyor, options) = (self.surveyor(), self.options.clone());
         let held = self.capture.as_ref().map(|(_, capture)| capture.hold());
         let (client, store) = ((self.etcd)(), Arc::clone(&self.location.store));
         let (cancel, cancelled) = oneshot::channel();
@@ -507,10 +516,17 @@ impl Driver {
                 let _ = tokio::time::timeout(HOLD_TIMEOUT, held).await;
             }
             // The audit also renews an expired auth token, which the stream cannot do.
-            let auth = match AuditReport::take(&surveyor, &own).await {
-                Ok((report, _)) if report.permits_writes() => report.auth,
+            let (auth, request) = match AuditReport::take(&surveyor, &own, true).await {
+                Ok((report, audited)) if report.permits_writes() => {
+                    (report.auth, options.full_request(&audited.listing))
+                }
                 Ok((report, _)) => return Completion::Audited(Ok(report)),
                 Err(error) => return Completion::Full(Err(error.into()), None, began.elapsed()),
+            };
+            let request = full::Request {
+                is_final,
+                skip_at_revision,
+                ..request
             };
             let pass_on = async {
                 while let Some(event) = message.recv().await {

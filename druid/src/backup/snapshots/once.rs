@@ -43,7 +43,7 @@ pub(crate) async fn full_once(
         is_final,
         has_quorum: cluster.has_quorum,
         progress: Channel::Stderr,
-        ..options.full_request(listing.timeline().layout())
+        ..options.full_request(&listing)
     };
     // Dropping the sender would cancel the snapshot.
     let (_running, cancel) = oneshot::channel();

@@ -9,6 +9,8 @@ use druid_core::backup::auth::AuthState;
 use druid_core::backup::history::{Fingerprint, History};
 use druid_core::backup::listing::{Listing, Object};
 use druid_core::backup::names::Key;
+use druid_core::backup::origin::Origin;
+use druid_core::backup::retention::is_redundant;
 use druid_core::backup::timeline::Timeline;
 use druid_core::backup::writer::audit::{Audit, Verdict};
 use druid_core::backup::writer::locate::{Cluster, Evidence, Located, Probe, locate};
@@ -21,12 +23,12 @@ use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 use super::{Options, STORE_TIMEOUT, timeout_message};
-use crate::backup::capture::history::of_etcd;
-use crate::backup::encryption::{KeyError, Keys};
+use crate::backup::capture::history::{of_etcd, origin_of};
+use crate::backup::encryption::KeyError;
 use crate::backup::full::FullError;
 use crate::backup::restore::progress::{BesideEtcd, Unobserved};
 use crate::backup::restore::read::{self, ReadError};
-use crate::backup::store::encrypted::{outdated_snapshot, require_keys};
+use crate::backup::store::encrypted::{authenticate_records, outdated_snapshot, require_keys};
 use crate::backup::store::location::{Location, read_listing};
 use crate::backup::store::{ErrorKind, Listed, StoreError};
 use crate::backup::timelines::{author, write_record};
@@ -72,6 +74,7 @@ pub(super) struct Survey {
 #[derive(Debug)]
 pub(super) struct OwnTimeline {
     pub(super) timeline: Timeline,
+    pub(super) origin: Option<Origin>,
     audit: Mutex<Audit>,
 }
 
@@ -79,6 +82,7 @@ impl OwnTimeline {
     pub(super) fn new(listing: &Listing, cluster: &Cluster) -> Self {
         Self {
             timeline: listing.timeline().clone(),
+            origin: cluster.author.origin,
             audit: Mutex::new(Audit::new(listing, cluster)),
         }
     }
@@ -131,16 +135,26 @@ impl Surveyor {
     }
 
     pub(super) async fn cluster(&self, has_quorum: bool) -> Result<Cluster, crate::etcd::Error> {
+        let mut cluster = self.cluster_without_origin(has_quorum).await?;
+        cluster.author.origin = origin_of(&self.client).await?;
+        Ok(cluster)
+    }
+
+    async fn cluster_without_origin(
+        &self,
+        has_quorum: bool,
+    ) -> Result<Cluster, crate::etcd::Error> {
         let revision = if has_quorum {
             self.client.revision(ETCD_CALL_TIMEOUT).await?
         } else {
             self.client.local_revision(ETCD_CALL_TIMEOUT).await?
         };
-        let id = ClusterId(self.client.status(ETCD_CALL_TIMEOUT).await?.cluster);
+        let status = self.client.status(ETCD_CALL_TIMEOUT).await?;
         Ok(Cluster {
             revision: Revision::new(revision).unwrap_or(Revision::FIRST),
+            raft_index: status.raft_index,
             has_quorum,
-            author: author(id, self.writer.clone()),
+            author: author(ClusterId(status.cluster), self.writer.clone(), None),
             takes_deltas: false,
             disputed: None,
         })
@@ -152,6 +166,8 @@ impl Surveyor {
         listing: Listing,
         cluster: &Cluster,
     ) -> Result<Survey, SurveyError> {
+        // New full snapshots must not authenticate a modified record.
+        let (listing, _) = authenticate_records(self.location.store.as_ref(), listing).await?;
         let (mut evidence, mut matches) = (Evidence::default(), Vec::new());
         let located = loop {
             match locate(&listing, cluster, &evidence) {
@@ -187,18 +203,32 @@ impl Surveyor {
         })
     }
 
-    pub(super) async fn audit(&self, own: &OwnTimeline) -> Result<Audited, SurveyError> {
+    /// Reading the origin is expensive, and only a full snapshot can carry a restored history into the timeline.
+    pub(super) async fn audit(
+        &self,
+        own: &OwnTimeline,
+        before_full: bool,
+    ) -> Result<Audited, SurveyError> {
         let (listing, listed) = self.list().await?;
         // A store with eventual consistency may not list the record yet.
         let listing = listing
             .with_timelines([own.timeline.clone()])
             .on(own.timeline.id);
-        let cluster = self.cluster(true).await?;
+        let cluster = if before_full {
+            self.cluster(true).await?
+        } else {
+            self.cluster_without_origin(true).await?
+        };
         let mut evidence = Evidence::default();
         loop {
             let checked = own.audit().check(&listing, &cluster, &evidence);
             match checked {
                 Ok(verdict) => {
+                    let listing = if verdict == Verdict::Continue {
+                        self.delete_failed_restores(listing).await
+                    } else {
+                        listing
+                    };
                     return Ok(Audited {
                         verdict,
                         listing,
@@ -210,23 +240,35 @@ impl Surveyor {
         }
     }
 
+    /// Deletes the snapshots of failed restores, without waiting for garbage collection.
+    async fn delete_failed_restores(&self, listing: Listing) -> Listing {
+        let mut deleted = Vec::new();
+        for timeline in listing.timelines().all() {
+            if !is_redundant(&listing, timeline) {
+                continue;
+            }
+            for snapshot in listing.on(timeline.id).snapshots() {
+                let key = snapshot.key.to_string();
+                match self.location.store.delete(&key).await {
+                    Ok(()) => {
+                        tracing::info!(key, "deleted the snapshot of a failed restore");
+                        deleted.push(key);
+                    }
+                    Err(error) => {
+                        tracing::debug!(%error, "deleting the snapshot of a failed restore failed");
+                    }
+                }
+            }
+        }
+        listing.excluding(deleted.iter().map(String::as_str))
+    }
+
     /// See [`outdated_snapshot`].
     pub(super) async fn outdated_snapshot(
         &self,
         listing: &Listing,
     ) -> Result<Option<Key>, StoreError> {
         outdated_snapshot(self.location.store.as_ref(), listing).await
-    }
-
-    /// Returns the store for comparisons with etcd. They restore nothing, and must also recognize the cluster's history
-    /// from before encryption was enabled.
-    fn for_comparison(&self) -> Location {
-        let keys = self
-            .location
-            .store
-            .keys()
-            .map(Keys::allowing_unauthenticated);
-        self.location.clone().with_keys(keys.as_ref())
     }
 
     /// Adds a comparison to the evidence, and returns the fingerprint if it matches.
@@ -236,7 +278,7 @@ impl Surveyor {
         evidence: &mut Evidence,
     ) -> Result<Option<Fingerprint>, SurveyError> {
         let (store, directory, at) = (
-            self.for_comparison().store,
+            self.location.allowing_unauthenticated().store,
             self.temporary.clone(),
             probe.at,
         );
@@ -262,7 +304,10 @@ impl Surveyor {
 
     /// Returns the auth state in a full snapshot, which it downloads.
     pub(super) async fn stored_auth(&self, base: &Object) -> Result<Option<AuthState>, StoreError> {
-        let (location, directory) = (self.for_comparison(), self.temporary.clone());
+        let (location, directory) = (
+            self.location.allowing_unauthenticated(),
+            self.temporary.clone(),
+        );
         let read = read_object(base, move |runtime, object| {
             let base = read::base(
                 runtime,
@@ -279,7 +324,7 @@ impl Surveyor {
 }
 
 /// Runs a blocking read. Only a failure of the store is an error: a snapshot that cannot be read otherwise must not
-/// block the new snapshots that replace it. That includes a snapshot whose key was lost.
+/// block the new snapshots that replace it. That includes a snapshot whose key was lost, or that was deleted.
 async fn read_object<T: Send + 'static>(
     object: &Object,
     read: impl FnOnce(&Handle, &Object) -> Result<T, ReadError> + Send + 'static,
@@ -297,7 +342,8 @@ async fn read_object<T: Send + 'static>(
     {
         Ok(Ok(Ok(found))) => Ok(Some(found)),
         Ok(Ok(Err(ReadError::Store(error))))
-            if !matches!(error.key_error(), Some(KeyError::Missing { .. })) =>
+            if error.kind != ErrorKind::NotFound
+                && !matches!(error.key_error(), Some(KeyError::Missing { .. })) =>
         {
             Err(error)
         }

@@ -67,8 +67,7 @@ impl Store for Digests {
 
     fn put<'a>(&'a self, key: &'a str, body: Body) -> Answer<'a, u64> {
         let (to, pieces) = mpsc::channel(PIECES);
-        let at_most = body.at_most;
-        let passed = self.inner.put(key, Body { pieces, at_most });
+        let passed = self.inner.put(key, Body { pieces, ..body });
         Box::pin(async move {
             let (digest, written) = tokio::join!(pass(body.pieces, to), passed);
             let written = written?;
@@ -129,10 +128,7 @@ mod tests {
             sender.send(piece).await.unwrap();
         }
         drop(sender);
-        let body = Body {
-            pieces: received,
-            at_most: None,
-        };
+        let body = Body::new(received, None);
         store.put(key, body).await.map_err(|error| error.kind)
     }
 

@@ -9,11 +9,12 @@ use druid_core::backup::access::Access;
 use druid_core::backup::encryption::{
     authenticated_name, is_written_as, newest_encrypted, plaintext_in_newest_chain,
 };
-use druid_core::backup::listing::Listing;
+use druid_core::backup::listing::{Listing, Object};
 use druid_core::backup::names::{Key, Name, Prefix, Suffix};
+use druid_core::backup::timeline::{Timeline, TimelineId};
 use tokio::sync::mpsc::Receiver;
 
-use crate::backup::encryption::format::{self, DecryptFailure, MAGIC, MAX_HEADER_BYTES};
+use crate::backup::encryption::format::{self, Claims, DecryptFailure, MAGIC, MAX_HEADER_BYTES};
 use crate::backup::encryption::{KeyError, Keyring, Keys};
 use crate::backup::store::upload::Sink;
 use crate::backup::store::{Answer, Body, ErrorKind, Listed, Piece, Store, StoreError};
@@ -77,7 +78,7 @@ impl Store for Encrypting {
             let (sink, encrypted) = Sink::new(body.at_most.map(format::encrypted_size));
             // The thread fails only if either end has stopped. The sink is then dropped, which aborts the upload.
             tokio::task::spawn_blocking(move || {
-                encrypt_body(body.pieces, &keyring, &authenticated_name(&parsed), sink)
+                encrypt_body(body, &keyring, &authenticated_name(&parsed), sink)
             });
             self.inner.put(key, encrypted).await
         })
@@ -98,7 +99,11 @@ impl Store for Encrypting {
 
 /// A body that is already an age file, as in a copy, passes unchanged. No snapshot format starts like one.
 fn encrypt_body(
-    mut pieces: Receiver<Piece>,
+    Body {
+        mut pieces,
+        timeline,
+        ..
+    }: Body,
     keyring: &Keyring,
     name: &str,
     mut sink: Sink,
@@ -107,7 +112,7 @@ fn encrypt_body(
     if matches!(&first, Some(Piece::Bytes(bytes)) if bytes.starts_with(MAGIC)) {
         write_pieces(first, &mut pieces, &mut sink)?;
     } else {
-        let mut writer = format::encrypt(keyring, name, &mut sink)?;
+        let mut writer = format::encrypt(keyring, name, timeline.as_ref(), &mut sink)?;
         write_pieces(first, &mut pieces, &mut writer)?;
         writer.finish()?;
     }
@@ -140,18 +145,64 @@ pub(crate) async fn recipients(store: &dyn Store, key: &Key) -> Result<Vec<Strin
     Ok(format::recipients(&head(store, key).await?).unwrap_or_default())
 }
 
-/// Returns the recipients of a snapshot whose header a restore would accept. The outer error is a failed request.
+/// Returns the header of a snapshot if a restore would accept it. The outer error is a failed request.
 pub(crate) async fn check_header(
     store: &dyn Store,
     key: &Key,
-) -> Result<Result<Vec<String>, DecryptFailure>, StoreError> {
+) -> Result<Result<Claims, DecryptFailure>, StoreError> {
     if !key.name.is_encrypted() {
         let accepted = store.keys().map_or(Ok(()), Keys::accept_plaintext);
-        return Ok(accepted.map(|()| Vec::new()).map_err(Into::into));
+        return Ok(accepted.map(|()| Claims::default()).map_err(Into::into));
     }
     let head = head(store, key).await?;
     let content = format::decrypt(&head[..], store.keys(), &|it| is_name_of(key, it));
-    Ok(content.and_then(|_| format::recipients(&head)))
+    Ok(content.and_then(|_| format::claims(&head)))
+}
+
+/// Compares each record with the digest in the newest authentic full snapshot of its timeline, and treats a modified
+/// record as corrupt. Also returns the key of the current timeline's record if it claims the snapshot of another timeline.
+///
+/// The initial record is exempt: it decides nothing about other timelines, and may be written after its snapshots.
+pub(crate) async fn authenticate_records(
+    store: &dyn Store,
+    listing: Listing,
+) -> Result<(Listing, Option<String>), StoreError> {
+    if store.keys().is_none_or(|it| it.allows_unauthenticated) {
+        return Ok((listing, None));
+    }
+    let (mut modified, mut forged) = (Vec::new(), None);
+    for timeline in listing.timelines().all() {
+        if timeline.is_recorded
+            && timeline.id != TimelineId::INITIAL
+            && let Some(written) = written_record(store, &listing.on(timeline.id)).await?
+            && written != timeline.record_digest()
+        {
+            let [key, _] = timeline.record_digest();
+            if written[0] != key && timeline.id >= listing.timeline().id {
+                forged = Some(key);
+            }
+            modified.push(Timeline {
+                record: None,
+                ..timeline.clone()
+            });
+        }
+    }
+    Ok((listing.with_timelines(modified), forged))
+}
+
+async fn written_record(
+    store: &dyn Store,
+    listing: &Listing,
+) -> Result<Option<[String; 2]>, StoreError> {
+    let bases: Vec<&Object> = listing.bases().filter(|it| it.readable()).collect();
+    for base in bases {
+        match check_header(store, &base.key).await {
+            Ok(Ok(header)) => return Ok(header.timeline),
+            Err(error) if error.kind != ErrorKind::NotFound => return Err(error),
+            Ok(Err(_)) | Err(_) => {}
+        }
+    }
+    Ok(None)
 }
 
 /// Fails if the keys are invalid, or if there are none although the store has encrypted snapshots.
@@ -186,7 +237,22 @@ pub(crate) async fn outdated_snapshot(
         return Ok(Some(base.key.clone()));
     }
     let is_current = match check_header(store, &base.key).await {
-        Ok(Ok(found)) => found.len() == wanted.len() && wanted.iter().all(|it| found.contains(it)),
+        Ok(Ok(Claims {
+            recipients,
+            writers,
+            ..
+        })) => {
+            for recipient in recipients
+                .iter()
+                .filter(|it| !wanted.contains(it) && !writers.contains(it))
+            {
+                tracing::warn!(
+                    recipient,
+                    "new snapshots are no longer encrypted to this recipient"
+                );
+            }
+            recipients.len() == wanted.len() && wanted.iter().all(|it| recipients.contains(it))
+        }
         Err(error) if error.kind != ErrorKind::NotFound => return Err(error),
         Ok(Err(_)) | Err(_) => false,
     };

@@ -112,7 +112,7 @@ impl Store for Local {
             let path = self.path("read", key)?;
             let found = self.run("read", key, move || fs::metadata(path)).await;
             match found {
-                Ok(file) if file.is_file() => Ok(Some(listed(key.to_owned(), file.len()))),
+                Ok(file) if file.is_file() => Ok(Some(listed(key.to_owned(), Some(&file)))),
                 Ok(_) => Ok(None),
                 Err(error) if error.kind == ErrorKind::NotFound => Ok(None),
                 Err(error) => Err(error),
@@ -168,10 +168,11 @@ impl Drop for CancelOnDrop {
     }
 }
 
-fn listed(key: String, bytes: u64) -> Listed {
+fn listed(key: String, file: Option<&fs::Metadata>) -> Listed {
     Listed {
         key,
-        bytes: Some(bytes),
+        bytes: Some(file.map_or(0, fs::Metadata::len)),
+        uploaded: file.and_then(|it| it.modified().ok()?.try_into().ok()),
         immutable_until: None,
         excluded: false,
     }
@@ -302,6 +303,8 @@ fn is_upload(name: &str) -> bool {
 
 /// Removes temporary files left by crashed processes.
 fn remove_dead_uploads(directory: &Path, now: SystemTime) -> io::Result<()> {
+    // The host's clock may be ahead of a file server's.
+    let now = now.min(fs::metadata(directory)?.modified()?);
     for entry in fs::read_dir(directory)? {
         let entry = entry?;
         if !entry.file_name().to_str().is_some_and(is_upload) {

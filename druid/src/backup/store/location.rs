@@ -95,6 +95,13 @@ impl Location {
         }
     }
 
+    /// Returns the store for checks that restore nothing. They must also read snapshots from before encryption was enabled.
+    #[must_use]
+    pub(crate) fn allowing_unauthenticated(&self) -> Self {
+        let keys = self.store.keys().map(Keys::allowing_unauthenticated);
+        self.clone().with_keys(keys.as_ref())
+    }
+
     /// Lists this cluster's objects, omitting snapshots that are excluded from restores.
     pub(crate) async fn listing(&self) -> Result<Listing, StoreError> {
         let below = self.prefix.to_list();
@@ -104,7 +111,18 @@ impl Location {
         let excluded = excluded.map(|it| it.key.as_str());
         let listing = read_listing(self, &listed).await?.excluding(excluded);
         self.require_prefix_above_v2(&listing, &listed)?;
-        Ok(listing)
+        let (listing, forged) =
+            encrypted::authenticate_records(self.store.as_ref(), listing).await?;
+        match forged {
+            Some(key) => Err(StoreError::key("read", key, KeyError::ForgedRecord)),
+            None => Ok(listing),
+        }
+    }
+
+    /// Returns a new listing if snapshots of an `earlier` one have been deleted, which lets a failed reader continue.
+    pub(crate) async fn listing_after_deletions(&self, earlier: &Listing) -> Option<Listing> {
+        let listing = self.listing().await.ok()?;
+        listing.supersedes(earlier).then_some(listing)
     }
 
     /// Fails if the prefix includes the `v2/` of an existing store.
@@ -149,7 +167,12 @@ pub(crate) async fn read_listing(
             Err(error) => return Err(error),
         }
     }
-    Ok(listing.with_timelines(timelines))
+    let uploads = listed
+        .iter()
+        .filter_map(|it| Some((it.key.as_str(), it.uploaded?)));
+    Ok(listing
+        .with_timelines(timelines)
+        .with_upload_times(&uploads.collect()))
 }
 
 /// A store configuration with its credentials loaded. Equal values access the same objects with the same credentials.

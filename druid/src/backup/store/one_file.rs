@@ -150,6 +150,7 @@ impl OneFile {
         Listed {
             key: self.key().to_string(),
             bytes: Some(self.bytes + self.digest.len() as u64),
+            uploaded: None,
             immutable_until: None,
             excluded: false,
         }

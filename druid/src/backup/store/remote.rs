@@ -159,6 +159,10 @@ impl Remote {
                 Listed {
                     key: it.path().to_owned(),
                     bytes: (!unknown).then_some(bytes),
+                    uploaded: it
+                        .metadata()
+                        .last_modified()
+                        .map(opendal::raw::Timestamp::into_inner),
                     immutable_until: None,
                     excluded: noted.excluded.contains(it.path()),
                 }
@@ -215,6 +219,7 @@ impl Store for Remote {
                 Ok(found) => Ok(Some(Listed {
                     key: key.to_owned(),
                     bytes: Some(found.content_length()),
+                    uploaded: None,
                     immutable_until: noted.until,
                     excluded: false,
                 })),
@@ -325,6 +330,7 @@ impl Remote {
         let listed = oldest.into_values().map(|it| Listed {
             key: it.key,
             bytes: Some(it.bytes),
+            uploaded: Some(it.written),
             immutable_until: None,
             excluded: false,
         });

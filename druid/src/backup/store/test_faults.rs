@@ -434,7 +434,7 @@ async fn dropped_upload_is_aborted() {
     let (sender, pieces) = mpsc::channel(1);
     let at_most = Some(LARGE as u64);
     tokio::select! {
-        ended = location.store.put("p/a", Body { pieces, at_most }) => panic!("{ended:?}"),
+        ended = location.store.put("p/a", Body::new(pieces, at_most)) => panic!("{ended:?}"),
         () = async {
             // The second part is buffered until a third starts, so no request is in flight when the upload is dropped.
             sender.send(Piece::Bytes(noise(10 << 20, 4))).await.unwrap();

@@ -9,7 +9,7 @@ use jiff::{SignedDuration, Timestamp, Unit};
 
 use super::tests::{body, noise, s3};
 use super::{ErrorKind, Store};
-use crate::backup::collect::collect;
+use crate::backup::collect::Collector;
 use crate::clock;
 use test_support::stores::S3Server;
 
@@ -64,7 +64,11 @@ async fn garbage_collection_waits_for_the_lock_to_expire() {
     let server = S3Server::start_locked();
     let store = s3(&server, "p").store;
     put(&*store, OLD, 1).await;
-    put(&*store, NEW, 2).await;
+    let intact =
+        include_bytes!("../../../tests/data/store/v2/Full-00000000-00000101-1795355041.gz");
+    crate::backup::upload::put_bytes(&*store, NEW, intact[..].into())
+        .await
+        .unwrap();
     let policy = Policy {
         fulls: FullSnapshotPolicy::LimitBased(NonZeroUsize::MIN),
         deltas: SignedDuration::ZERO,
@@ -72,7 +76,8 @@ async fn garbage_collection_waits_for_the_lock_to_expire() {
     };
     let round = async || {
         let now = clock::now();
-        collect(&s3(&server, "p"), &policy, Parts::Copied, None, now)
+        Collector::new(policy, Parts::Copied)
+            .run(&s3(&server, "p"), now)
             .await
             .unwrap()
     };

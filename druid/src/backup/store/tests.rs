@@ -57,7 +57,7 @@ pub(super) fn body(content: &Bytes, ends: bool) -> Body {
             let _ = sender.send(Piece::End).await;
         }
     });
-    Body { pieces, at_most }
+    Body::new(pieces, at_most)
 }
 
 async fn put(store: &dyn Store, key: &str, content: &Bytes) {
@@ -249,7 +249,7 @@ async fn abandoned(store: &dyn Store) {
     // The caller drops the upload while data is still arriving.
     let (sender, pieces) = mpsc::channel(1);
     let at_most = Some(12 << 20);
-    let waiting = store.put("a/v2/a", Body { pieces, at_most });
+    let waiting = store.put("a/v2/a", Body::new(pieces, at_most));
     let feeding = async {
         for _ in 0..12 {
             sender.send(Piece::Bytes(noise(MIB, 5))).await.unwrap();
@@ -270,7 +270,12 @@ async fn blocking(store: &Arc<dyn Store>) {
     let work = tokio::task::spawn_blocking(move || {
         let content = noise(11 * MIB + 7, 6);
         let key = || "b/v2/a".to_owned();
-        let mut upload = Upload::start(&runtime, Arc::clone(&store), key(), None);
+        let mut upload = Upload::start(
+            &runtime,
+            Arc::clone(&store),
+            key(),
+            super::upload::Sink::new(None),
+        );
         for piece in content.chunks(100_003) {
             upload.write_all(piece).unwrap();
         }
@@ -299,7 +304,12 @@ async fn blocking(store: &Arc<dyn Store>) {
             key(),
             None,
         ));
-        let mut upload = Upload::start(&runtime, Arc::clone(&store), "b/v2/b".to_owned(), None);
+        let mut upload = Upload::start(
+            &runtime,
+            Arc::clone(&store),
+            "b/v2/b".to_owned(),
+            super::upload::Sink::new(None),
+        );
         upload.write_all(&content).unwrap();
         drop(upload);
         let missing = ObjectReader::open(&runtime, Arc::clone(&store), "b/v2/c".to_owned(), None)

@@ -30,7 +30,7 @@ impl Sink {
             pieces: sender,
             piece: BytesMut::with_capacity(PIECE),
         };
-        (sink, Body { pieces, at_most })
+        (sink, Body::new(pieces, at_most))
     }
 
     /// Marks the body as complete.
@@ -86,14 +86,13 @@ struct Answered {
 }
 
 impl Upload {
-    /// Starts an upload. `at_most` is an upper bound for the size, if known.
+    /// Starts an upload from the result of [`Sink::new`].
     pub(crate) fn start(
         runtime: &Handle,
         store: Arc<dyn Store>,
         key: String,
-        at_most: Option<u64>,
+        (sink, body): (Sink, Body),
     ) -> Self {
-        let (sink, body) = Sink::new(at_most);
         let (answer, end) = oneshot::channel();
         let name = key.clone();
         runtime.spawn(async move {

@@ -5,10 +5,12 @@ use std::num::NonZeroUsize;
 use jiff::Timestamp;
 
 use super::*;
-use crate::backup::collect::{CollectedKind, Round, collect};
+use crate::backup::collect::{CollectedKind, Collector, Round};
 use crate::backup::store::StoreError;
 use crate::backup::store::location::Location;
 
+const FULL: &[u8] =
+    include_bytes!("../../../tests/data/store/v2/Full-00000000-00000101-1795355041.gz");
 const DAY: i64 = 86_400;
 
 fn now() -> Timestamp {
@@ -24,7 +26,7 @@ fn store() -> (TempDir, Failing) {
         let time = now().as_second() - (8 - day) * DAY;
         let (last, next) = (day * 10, day * 10 + 1);
         let full = format!("Full-00000000-{last:08}-{time}.gz");
-        std::fs::write(directory.join(full), b"x").unwrap();
+        std::fs::write(directory.join(full), FULL).unwrap();
         let delta = format!("Incr-{next:08}-{:08}-{}.gz", next + 1, time + 60);
         std::fs::write(directory.join(delta), b"x").unwrap();
     }
@@ -48,7 +50,9 @@ async fn try_round(store: &Failing) -> Result<Round, StoreError> {
         prefix,
         address: String::new(),
     };
-    collect(&location, &policy, Parts::Copied, None, now()).await
+    Collector::new(policy, Parts::Copied)
+        .run(&location, now())
+        .await
 }
 
 async fn left(store: &Failing) -> usize {
@@ -122,4 +126,17 @@ async fn marks_are_not_requested_if_nothing_has_expired() {
     round(&store).await;
     store.excluded = None;
     assert_eq!(round(&store).await, Round::default());
+}
+
+#[tokio::test]
+async fn chain_is_kept_until_an_intact_full_snapshot_supersedes_it() {
+    let (root, store) = store();
+    let newest = format!("p/v2/Full-00000000-00000080-{}.gz", now().as_second());
+    std::fs::write(root.path().join(&newest), &FULL[..300]).unwrap();
+    assert_eq!(
+        round(&store).await.corrupt_base.unwrap().to_string(),
+        newest
+    );
+    // Two intact full snapshots and the corrupt one remain, with the deltas after the last intact one.
+    assert_eq!(left(&store).await, 5);
 }

@@ -6,9 +6,8 @@ use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use druid_core::backup::compaction::compact;
 use druid_core::backup::delta::{Change, Decoder, Encoder, Event};
-use druid_core::backup::replay::{Plan, Replay};
+use druid_core::backup::replay::{Plan, Replay, RowCensus, SelectingSink};
 use druid_core::etcd::Revision;
 use druid_core::etcd::bolt::{PageSize, Writer, length, walk};
 use druid_core::etcd::mvcc::{KeyValue, RowKey};
@@ -114,9 +113,8 @@ async fn compaction_without_etcd(release: Release, ends_with_a_deletion: bool) {
     }
     let before = one.stop("before");
     let mut writer = Writer::new(PageSize::DEFAULT);
-    let report = compact(&before, &mut writer).unwrap();
+    let report = compact(&before, &mut writer);
     assert_eq!(report.revision.get(), revision);
-    assert!(report.rows < report.rows_before);
 
     one.restart();
     one.client().compact(revision, true, D).await.unwrap();
@@ -129,6 +127,7 @@ async fn compaction_without_etcd(release: Release, ends_with_a_deletion: bool) {
     one.restart_with(writer);
     assert_eq!(one.hash(revision).await, hash, "{release:?}");
     let of_ours = rows(&FileAt::open(&one.path()).unwrap(), "key");
+    assert!((of_ours.len() as u64) < report.rows);
     let at_the_end = |row: &[u8]| {
         let row = RowKey::parse(row).unwrap();
         row.is_tombstone() && row.main().get() == revision
@@ -174,6 +173,7 @@ fn delta(history: &Rows, after: i64) -> Vec<u8> {
             revision: row.main(),
             change,
             time: Timestamp::UNIX_EPOCH,
+            is_late: false,
         };
         encoder.push(&event, &mut out).unwrap();
     }
@@ -194,13 +194,12 @@ async fn replay_without_etcd(release: Release) {
     let mut plan = Plan {
         members: rows(&live, "members"),
         consistent_index: 0,
-        unknown_ttl: Plan::UNKNOWN_TTL,
-        bump: None,
+        ..Plan::nobody()
     };
     let index = &rows(&live, "meta")[&b"consistent_index"[..]];
     plan.consistent_index = u64::from_be_bytes(index.as_slice().try_into().unwrap());
     let mut writer = Writer::new(PageSize::DEFAULT);
-    let mut replay = Replay::begin(&base, plan, &mut writer).unwrap();
+    let mut replay = Replay::begin(&base, plan, None, &mut writer).unwrap();
     assert_eq!(replay.revision().get(), base_revision);
     // The delta also contains older events.
     let mut decoder = Decoder::new(Decoder::LIMIT);
@@ -219,7 +218,7 @@ async fn replay_without_etcd(release: Release) {
     assert_eq!(one.hash(revision).await, hash, "{release:?}");
     let restored = one.stop("restored");
     assert_eq!(rows(&restored, "key"), history);
-    // The lease of the second load matches etcd's record. The revoked lease is also present.
+    // The lease of the second load matches etcd's record.
     let leases = rows(&restored, "lease");
     for (id, lease) in rows(&live, "lease") {
         assert_eq!(leases.get(&id), Some(&lease));
@@ -248,7 +247,7 @@ async fn rewritten_database_is_no_larger_than_a_defragmented_one() {
         one.client().defragment(D).await.unwrap();
         let original = one.stop("original");
         let mut writer = Writer::new(PageSize::DEFAULT);
-        compact(&original, &mut writer).unwrap();
+        compact(&original, &mut writer);
         let of_etcd = length(&fs::read(one.path()).unwrap()).unwrap();
         let rewritten = writer.out().len() as u64;
         assert!(rewritten <= of_etcd, "{release:?}: {rewritten} > {of_etcd}");
@@ -265,4 +264,22 @@ async fn rewritten_database_is_no_larger_than_a_defragmented_one() {
         assert_eq!(deleted.0, 91);
         assert_eq!(rows(&one.stop("compacted"), "key").len(), 300 - 91 + 1);
     }
+}
+
+/// Writes a compacted database for the same member.
+fn compact(database: &FileAt, writer: &mut Writer) -> druid_core::backup::replay::Report {
+    let plan = Plan {
+        members: rows(database, "members"),
+        consistent_index: druid_core::backup::database::consistent_index(database).unwrap(),
+        ..Plan::nobody().compacted(None)
+    };
+    let mut census = RowCensus::new(plan.retained).unwrap();
+    let revision = Replay::begin(database, plan.clone(), None, &mut census)
+        .unwrap()
+        .revision();
+    let mut sink = SelectingSink::new(writer, census.finish(revision));
+    Replay::begin(database, plan, None, &mut sink)
+        .unwrap()
+        .finish(&mut sink)
+        .unwrap()
 }

@@ -14,7 +14,8 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use druid_core::backup::listing::Object;
-use druid_core::backup::names::{Layout, Prefix};
+use druid_core::backup::names::Prefix;
+use druid_core::backup::timeline::Timeline;
 use druid_core::etcd::cluster::SnapshotWork;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
@@ -160,7 +161,8 @@ impl Snapshots {
         let client = of.await?;
         let request = full::Request {
             prefix: prefix(name)?,
-            layout: Layout::V2,
+            timeline: Timeline::INITIAL,
+            previous: None,
             has_quorum: true,
             packing: Packing::Gzip,
             // Leave the remaining CPUs to the members.

@@ -5,10 +5,13 @@
 
 use std::io::Write as _;
 
+use druid_core::backup::auth::AuthState;
 use druid_core::backup::codec::Codec;
+use druid_core::backup::database::consistent_index;
 use druid_core::backup::history::{History, of_database};
-use druid_core::backup::listing::{Listing, Object};
+use druid_core::backup::listing::{Listing, time_of_next_full};
 use druid_core::backup::names::{Key, Name, UnixSeconds};
+use druid_core::backup::origin::Origin;
 use druid_core::backup::point::{Point, Target};
 use druid_core::backup::timeline::Reason;
 use druid_core::backup::writer::locate::{Cluster, Evidence, Located, locate};
@@ -19,13 +22,13 @@ use super::wal_replay::Applied;
 use super::{Fallible, Seed, stored_fingerprint};
 use crate::backup::codec::{Packer, Packing};
 use crate::backup::meter::{Channel, Meter};
-use crate::backup::restore::{read, upload};
+use crate::backup::restore::data_dir::verify_database;
+use crate::backup::restore::upload;
 use crate::backup::store::encrypted::{require_keys, upload_name};
 use crate::backup::timelines::{author, write_record};
 use crate::backup::upload::put_bytes;
 use crate::files::read_at::FileAt;
 use crate::sidecar::parts::NoSnapshot;
-use crate::sidecar::restorer::create_dir;
 use crate::sidecar::verifier::Verifier;
 
 /// Returns the point that restores the data. Returns `None` for outdated data that the store has continued but can no
@@ -37,11 +40,13 @@ pub(crate) fn store(seed: &Seed, runtime: &Handle, applied: &Applied) -> Fallibl
     let author = author(
         seed.cluster()?.ok_or("the WAL has no cluster ID")?,
         store.writer.clone(),
+        Origin::of_database(&database)?,
     );
     let now = author.now;
     let created = UnixSeconds::of(now).ok_or("the system clock is before 1970")?;
     let cluster = Cluster {
         revision,
+        raft_index: consistent_index(&database)?,
         has_quorum: true,
         author,
         takes_deltas: true,
@@ -72,7 +77,14 @@ pub(crate) fn store(seed: &Seed, runtime: &Handle, applied: &Applied) -> Fallibl
     }
     if stored >= Some(revision) {
         let listing = runtime.block_on(location.listing())?.on(timeline.id);
+        let auth = AuthState::of_database(&database)?;
         match store.replay(runtime, &listing, Target::Revision(revision)) {
+            Ok(replayed)
+                if stored == Some(revision)
+                    && replayed.auth.is_none_or(|it| it.differs_from(auth)) =>
+            {
+                tracing::info!("users or roles have changed; storing a full snapshot");
+            }
             Ok(replayed) => return Ok(Some(replayed.point)),
             Err(NoSnapshot::Damaged(_)) if stored > Some(revision) => return Ok(None),
             Err(error) if stored > Some(revision) => return Err(error.into()),
@@ -81,18 +93,11 @@ pub(crate) fn store(seed: &Seed, runtime: &Handle, applied: &Applied) -> Fallibl
             }
         }
     }
-    create_dir(&store.spool)?;
     let meter = Meter::new(Channel::Log);
-    let verify =
-        |object: &Object| read::base(runtime, location, object, &store.spool, &meter).map(drop);
-    upload::store(
-        runtime,
-        location,
-        key(Name::full(revision, created, Codec::Gzip, false)),
-        &database,
-        verify,
-        &meter,
-    )?;
+    verify_database(&database, revision, &meter)?;
+    let created = time_of_next_full(listing.tail().0.map(|it| &it.key.name), revision, created);
+    let name = Name::full(revision, created, Codec::Gzip, false);
+    upload::store(runtime, location, timeline, name, &database, &meter)?;
     Ok(Some(Point {
         timeline: timeline.id,
         revision,

@@ -200,6 +200,11 @@ impl ModelState {
             Action::QueryRevision => self.job(Job::Revision, 0),
             Action::OpenWatch { from } => self.open(from.get()),
             Action::CloseWatch => self.capture = Capture::default(),
+            Action::EndWatch => {
+                if std::mem::take(&mut self.capture.open) {
+                    self.send(Event::WatchEnded(WatchEnd::Stalled));
+                }
+            }
             Action::PauseWatch => self.capture.paused = true,
             Action::ResumeWatch => self.capture.paused = false,
             Action::SplitAfter(revision) => {

@@ -402,16 +402,44 @@ fn stale_seal_result_keeps_the_next_spool() {
 }
 
 #[test]
-fn stalled_watch_is_reopened() {
-    let mut it = watching();
-    it.on(spooled(11, 12, 10), at(1), 0);
-    it.on(Event::Tick, at(20), 0);
-    it.on(Event::RevisionReceived(r(14)), at(20), 0);
-    assert_eq!(it.on(Event::Tick, at(49), 0), []);
-    let closed = it.on(Event::Tick, at(50), 0);
-    assert_eq!(closed, [Action::CloseWatch, Action::QueryRevision]);
-    let again = it.on(Event::Tick, at(52), 0);
-    assert_eq!(again[0], Action::OpenWatch { from: r(11) });
+fn slow_watch_continues_and_a_stalled_watch_is_overtaken() {
+    let awaiting = || {
+        let mut it = watching();
+        it.on(spooled(11, 12, 10), at(1), 0);
+        it.on(Event::Tick, at(20), 0);
+        it.on(Event::RevisionReceived(r(14)), at(20), 0);
+        assert_eq!(it.on(Event::Tick, at(49), 0), []);
+        it
+    };
+    let mut slow = awaiting();
+    slow.on(spooled(11, 13, 10), at(49), 0);
+    assert_eq!(
+        slow.on(Event::Tick, at(50), 0),
+        [Action::Seal, Action::QueryRevision]
+    );
+
+    let mut it = awaiting();
+    assert_eq!(
+        it.on(Event::Tick, at(50), 0),
+        [Action::EndWatch, Action::QueryRevision]
+    );
+    assert_eq!(
+        it.on(Event::WatchEnded(WatchEnd::Stalled), at(50), 0),
+        [Action::Seal]
+    );
+    let sealed = Sealed {
+        id: 1,
+        start: r(11),
+        last: r(12),
+    };
+    let actions = it.on(Event::Sealed(Some(sealed)), at(50), 0);
+    assert!(
+        matches!(
+            actions[..],
+            [Action::Upload { id: 1, .. }, Action::TakeFull { .. }]
+        ),
+        "{actions:?}"
+    );
 }
 
 #[test]

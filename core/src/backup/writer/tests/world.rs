@@ -10,6 +10,7 @@ use crate::backup::codec::Codec;
 use crate::backup::history::History;
 use crate::backup::listing::Listing;
 use crate::backup::names::{Key, Kind, Layout, Name, Prefix, UnixSeconds};
+use crate::backup::origin::Origin;
 use crate::backup::retention::{self, FullSnapshotPolicy, Policy};
 use crate::backup::timeline::{Author, Placement, Reason, Standing, Timeline, TimelineId};
 use crate::backup::writer::audit::{Audit, Verdict};
@@ -31,6 +32,7 @@ pub(super) struct Etcd {
     pub(super) writes: Writes,
     pub(super) compacted: Revision,
     pub(super) has_quorum: bool,
+    origin: Option<Origin>,
     snapshotter: Option<Snapshotter>,
 }
 
@@ -89,6 +91,7 @@ impl World {
             writes,
             compacted: Revision::FIRST,
             has_quorum: true,
+            origin: None,
             snapshotter: None,
         });
         self.clusters.len() - 1
@@ -186,7 +189,28 @@ impl World {
         self.records.push(timeline);
         self.clusters[who].writes.insert(first, None);
         self.clusters[who].compacted = first;
+        // The snapshot of a restore is dated like its record.
+        self.now -= SignedDuration::from_secs(1);
         self.store(who, Layout::V2, None);
+    }
+
+    /// Restores like `druid restore`, which keeps the cluster ID, writes nothing to the store and stops no snapshotter.
+    pub(super) fn restore_manually(
+        &mut self,
+        who: usize,
+        to: Revision,
+        bumped_to: Option<Revision>,
+    ) {
+        let (listing, etcd) = (self.listing(), &mut self.clusters[who]);
+        etcd.writes.retain(|it, _| *it <= to);
+        etcd.writes.extend(bumped_to.map(|it| (it, None)));
+        etcd.compacted = bumped_to.unwrap_or(Revision::FIRST);
+        let timeline = listing.timelines().at_revision(listing.timeline().id, to);
+        etcd.origin = Some(listing.timelines().origin(
+            listing.on(timeline).timeline(),
+            to,
+            bumped_to,
+        ));
     }
 
     fn cluster(&mut self, who: usize) -> Cluster {
@@ -194,10 +218,12 @@ impl World {
         let (salt, etcd) = (self.unique(), &self.clusters[who]);
         Cluster {
             revision: last(&etcd.writes),
+            raft_index: etcd.writes.len() as u64,
             has_quorum: etcd.has_quorum,
             author: Author {
                 cluster: etcd.id.to_string(),
                 writer: Some(who.to_string()),
+                origin: etcd.origin,
                 now: self.now,
                 salt,
             },
@@ -312,7 +338,9 @@ impl World {
         self.clusters[who].snapshotter = Some(own);
         match verdict {
             Verdict::Continue => {}
-            Verdict::Claim | Verdict::Broken => self.store(who, layout, None),
+            Verdict::Claim | Verdict::Broken | Verdict::Overlapping => {
+                self.store(who, layout, None);
+            }
             Verdict::Relocate => self.survey(who, None),
             Verdict::Disputed => self.survey(who, Some(id)),
         }
@@ -328,7 +356,7 @@ impl World {
     pub(super) fn collect(&mut self, who: usize) {
         self.audit(who);
         let listing = self.listing().on(self.standing(who).timeline);
-        for deletion in retention::decide(&listing, &self.policy, self.now) {
+        for deletion in retention::decide(&listing, &self.policy, self.now.into()) {
             self.objects.remove(&deletion.key);
         }
     }

@@ -101,6 +101,7 @@ fn has_foreign_write(disk: &Disk) -> bool {
 fn back_up(bucket: &mut Rc<Bucket>, disk: &Disk, writer: &str) {
     let cluster = locate::Cluster {
         revision: disk.revision,
+        raft_index: u64::MAX,
         has_quorum: true,
         author: bucket.author(disk, writer),
         takes_deltas: true,

@@ -23,8 +23,41 @@ use crate::clock;
 /// Maximum size of a copy manifest or a timeline record.
 const MAX_METADATA_BYTES: u64 = 64 << 20;
 
-/// Copies the objects that the destination lacks, with up to `parallelism` streams in parallel.
+/// Copies the objects that the destination lacks, with up to `parallelism` streams in parallel. If garbage collection
+/// deletes one of them meanwhile, the copy continues with the snapshots that superseded it.
 pub(crate) async fn between(
+    (from, source): (Location, &Listing),
+    to: Location,
+    limits: Limits,
+    parallelism: usize,
+    accept_loss: bool,
+    progress: Channel,
+) -> Result<Report, Error> {
+    let (mut source, mut earlier) = (source.clone(), Report::default());
+    loop {
+        let mut report = copy_listed(
+            (from.clone(), &source),
+            to.clone(),
+            limits,
+            parallelism,
+            accept_loss,
+            progress,
+        )
+        .await?;
+        report.copied.append(&mut earlier.copied);
+        report.records.append(&mut earlier.records);
+        report.bytes += earlier.bytes;
+        if report.failed.is_empty() {
+            return Ok(report);
+        }
+        let Some(listing) = from.listing_after_deletions(&source).await else {
+            return Ok(report);
+        };
+        (source, earlier) = (listing, report);
+    }
+}
+
+async fn copy_listed(
     (from, source): (Location, &Listing),
     to: Location,
     limits: Limits,
@@ -136,7 +169,10 @@ async fn require_unused(
     to: &Arc<Location>,
     accept_loss: bool,
 ) -> Result<(), Error> {
-    let own = own_backups(plan, to).await?;
+    let mut own = own_backups(plan, to).await?;
+    own.extend(plan.conflicting.iter().cloned());
+    own.sort_by_key(|it| (it.name.last(), it.clone()));
+    own.dedup();
     if !accept_loss && let Some(refusal) = DestinationInUse::find(&own) {
         return Err(refusal.into());
     }
@@ -167,7 +203,7 @@ async fn own_backups(plan: &Plan, to: &Arc<Location>) -> Result<Vec<Key>, Error>
     Ok(own)
 }
 
-/// Writes the objects that must precede the snapshots.
+/// Writes the objects that must precede the snapshots, and deletes those whose loss was accepted.
 async fn prepare(
     plan: &Plan,
     from: &Location,
@@ -177,6 +213,9 @@ async fn prepare(
 ) -> Result<(), StoreError> {
     if let Some(manifest) = &plan.manifest {
         write_manifest(manifest, to, newest_manifest).await?;
+    }
+    for key in plan.conflicting.iter().rev() {
+        to.store.delete(&key.to_string()).await?;
     }
     for timeline in &plan.records {
         report.records.push(copy_record(timeline, from, to).await?);

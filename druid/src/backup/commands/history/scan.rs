@@ -15,6 +15,7 @@ use super::print::Printer;
 use super::{Args, Error};
 use crate::backup::restore::agreement::compare_overlaps;
 use crate::backup::restore::read::{self, ReadError};
+use crate::backup::store::ErrorKind;
 use crate::backup::store::location::Location;
 
 /// The memory for changes that wait for the checksum at the end of their delta. A delta with more is read twice.
@@ -63,6 +64,9 @@ pub(super) fn scan(
             Err(Error::Read(ReadError::Damaged(why))) => {
                 known.damaged.insert(slice.object.key.clone(), why.clone());
                 walk.damaged(&slice, why);
+            }
+            Err(Error::Read(ReadError::Store(error))) if error.kind == ErrorKind::NotFound => {
+                walk.collected(&slice);
             }
             Err(Error::Output(_)) => break,
             read => read?,

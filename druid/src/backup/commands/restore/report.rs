@@ -9,6 +9,7 @@ use serde::Serialize;
 
 use super::Args;
 use crate::backup::restore::data_dir::Restored;
+use crate::backup::restore::database::Replayed;
 use crate::backup::store::input::Input;
 use crate::units;
 
@@ -44,6 +45,31 @@ pub(super) struct Report {
     wal_moved_aside: Option<PathBuf>,
     lost: Option<String>,
     alarms: Vec<String>,
+    pub(super) warnings: Vec<String>,
+}
+
+/// Deltas that add less than this, or less than a tenth of the full snapshot, cause no warning.
+const LARGE_HISTORY_BYTES: u64 = 8 << 20;
+
+fn warnings(replayed: &Replayed) -> Vec<String> {
+    let mut warnings = Vec::from_iter(replayed.doubt.as_ref().map(ToString::to_string));
+    let (report, base) = (&replayed.report, replayed.base.bytes_in_use);
+    let added = replayed.bytes.saturating_sub(base);
+    if report.revision == replayed.point.revision && added > LARGE_HISTORY_BYTES.max(base / 10) {
+        warnings.push(format!(
+            "the delta snapshots added {} of history, so the database of {} may exceed etcd's quota; --bump-revision \
+             with --mark-compacted restores only the latest version of each key",
+            units::bytes(added),
+            units::bytes(replayed.bytes)
+        ));
+    }
+    if report.leases_guessed > 0 {
+        warnings.push(format!(
+            "the snapshots do not record the TTL of {}, so --lease-ttl applies (default: one hour)",
+            units::counted(report.leases_guessed, "lease")
+        ));
+    }
+    warnings
 }
 
 impl Report {
@@ -74,7 +100,7 @@ impl Report {
             file: input.naming.file().map(str::to_owned),
             base: replayed.chain.base.key.to_string(),
             deltas: replayed.chain.deltas.len(),
-            rows: report.rows,
+            rows: replayed.rows,
             events: report.events,
             skipped_events: report.skipped,
             leases_added: report.leases_added,
@@ -86,6 +112,7 @@ impl Report {
             wal_moved_aside,
             lost: replayed.lost.as_ref().map(ToString::to_string),
             alarms: report.alarms.iter().map(|it| format!("{it:?}")).collect(),
+            warnings: warnings(replayed),
         }
     }
 
@@ -117,7 +144,7 @@ impl Report {
         if self.leases_added > 0 {
             let leases = units::counted(self.leases_added, "lease");
             text.add(format_args!(
-                "Recreated {leases} granted after the full snapshot, so the attached keys will expire."
+                "Recreated {leases} that the full snapshot lacks, so the attached keys will expire."
             ));
         }
         text.add(format_args!(

@@ -13,6 +13,7 @@ use tokio::sync::broadcast;
 use super::endpoints::{PROBE_TIMEOUT, first_with_quorum, newest_survivor};
 use super::{Args, Error, stop};
 use crate::backup::commands::output::{self, Format};
+use crate::backup::commands::recipients::keep_recipients;
 use crate::backup::snapshots::{self, Handle, Leadership, Notice};
 use crate::etcd::Client;
 
@@ -41,6 +42,7 @@ fn report(object: Option<&Object>, quorum: bool, format: Format) {
 
 pub(super) async fn full(args: &Args, mut clients: Vec<Client>) -> Result<(), Error> {
     let (location, options) = args.open()?;
+    let location = keep_recipients("snapshot", location).await?;
     loop {
         let (client, quorum) = match first_with_quorum(&clients).await {
             Ok(client) => (client, true),
@@ -69,6 +71,7 @@ pub(super) async fn full(args: &Args, mut clients: Vec<Client>) -> Result<(), Er
 
 pub(super) async fn delta(args: &Args, clients: &[Client]) -> Result<(), Error> {
     let (location, mut options) = args.open()?;
+    let location = keep_recipients("snapshot", location).await?;
     options.config.collection_period = None;
     let within = options.snapshot_timeout;
     let client = first_with_quorum(clients).await?;

@@ -67,7 +67,9 @@ fn copy(
     out: File,
 ) -> Result<(), PipeError> {
     let out = match keyring {
-        Some(keyring) => pack(stream, packing, format::encrypt(keyring, "-", out)?)?.finish()?,
+        Some(keyring) => {
+            pack(stream, packing, format::encrypt(keyring, "-", None, out)?)?.finish()?
+        }
         None => pack(stream, packing, out)?,
     };
     if out.metadata()?.is_file() {

@@ -226,6 +226,7 @@ fn names_support_revisions_of_more_than_eight_digits() {
         revision: revision(at + 1),
         change: Change::Delete,
         time: Timestamp::UNIX_EPOCH,
+        is_late: false,
     };
     encoder.push(&event, &mut delta).unwrap();
     encoder.finish(&mut delta).unwrap();

@@ -37,11 +37,16 @@ impl Stages {
     }
 }
 
-const REPLAY: [&str; 4] = [
+const STAGES: [&str; 9] = [
     "downloading the full snapshot",
     "verifying the full snapshot",
+    "scanning the full snapshot",
+    "scanning delta snapshots",
     "writing the database",
     "applying delta snapshots",
+    "verifying the database",
+    "uploading the full snapshot",
+    "verifying the upload",
 ];
 
 fn large_backup() -> Fixture {
@@ -65,12 +70,7 @@ fn every_stage_of_a_restore_reaches_its_total() {
         let fork = to(source.location, Reason::Recovery);
         fork::restore(&source, &identity(), &fork, &fixture.data_dir(), &stages).unwrap();
     });
-    let rest = [
-        "verifying the database",
-        "uploading the full snapshot",
-        "verifying the upload",
-    ];
-    assert_eq!(stages.completed(), [&REPLAY[..], &rest].concat());
+    assert_eq!(stages.completed(), STAGES);
 }
 
 #[test]
@@ -79,11 +79,7 @@ fn every_stage_of_a_compaction_reaches_its_total() {
     fixture.source(&fixture.listing(), Target::Latest, |source| {
         compact(&source, None, crate::clock::now(), &stages).unwrap();
     });
-    let rest = ["compacting the database", "uploading the full snapshot"];
-    assert_eq!(
-        stages.completed(),
-        [&REPLAY[..], &rest, &REPLAY[..2]].concat()
-    );
+    assert_eq!(stages.completed(), STAGES);
 }
 
 /// Fails once, after this many events.
@@ -109,7 +105,7 @@ fn abort_at_any_event_fails_the_restore_and_blames_no_snapshot() {
                 loss: Loss::Accepted,
                 ..source
             };
-            database::replay(&source, &Plan::nobody(), &file, &observer)
+            database::replay(&source, &Plan::nobody().compacted(None), &file, &observer)
         });
         if observer.0.get() == 0 {
             assert_eq!(result.unwrap().report.revision, revision(20));

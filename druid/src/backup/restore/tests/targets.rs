@@ -1,6 +1,6 @@
 //! Restores to a revision or a time. Unless a test sets its own timestamps, revision N was written at second 10 N.
 
-use druid_core::backup::point::{Cause, Landmark};
+use druid_core::backup::point::{Cause, Doubt, Landmark};
 use druid_core::backup::restorable::Refusal;
 
 use super::*;
@@ -189,4 +189,46 @@ fn only_damage_up_to_the_delta_with_the_target_is_refused() {
             (20, true)
         );
     }
+}
+
+#[test]
+fn full_snapshot_with_a_wrong_date_does_not_move_the_target() {
+    for date in [1, 9000] {
+        let (fixture, history) = chain();
+        fixture.full(&history, 30, date);
+        for (time, expected) in [(255, 25), (355, 35)] {
+            let replayed = fixture.restore_to(at_time(time)).unwrap().replayed;
+            assert_eq!(
+                (replayed.point.revision.get(), replayed.doubt),
+                (expected, None)
+            );
+        }
+    }
+}
+
+#[test]
+fn time_after_the_last_backup_reports_the_lag() {
+    let doubt = chain().0.restore_to(at_time(900)).unwrap().replayed.doubt;
+    assert_eq!(
+        doubt,
+        Some(Doubt::Lag {
+            end: second(400),
+            target: second(900)
+        })
+    );
+}
+
+#[test]
+fn restore_continues_after_garbage_collection_but_not_after_a_loss() {
+    let (fixture, history) = chain();
+    let listing = fixture.listing();
+    let restore = || {
+        fixture
+            .source(&listing, Target::Latest, |it| fixture.replay(&it))
+            .map(|it| it.revision())
+    };
+    fs::remove_file(fixture.path("Incr-00000031-00000040-400")).unwrap();
+    restore().unwrap_err();
+    fixture.full(&history, 40, 401);
+    assert_eq!(restore().unwrap(), 40);
 }

@@ -10,6 +10,7 @@ use crate::clock;
 fn start(fixture: &Fixture, reason: Reason, writer: &str, history: &History) -> TimelineId {
     let (listing, now) = (fixture.listing(), clock::now());
     let author = Author {
+        origin: None,
         cluster: "1".to_owned(),
         writer: Some(writer.to_owned()),
         now,

@@ -10,14 +10,15 @@ use druid_core::backup::snapshotter::{Event, FullSnapshotReason, StoreView};
 use druid_core::backup::timeline::{Standing, TimelineId};
 use druid_core::backup::writer::audit::{self, Verdict};
 use druid_core::backup::writer::locate::Cluster;
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
+use super::super::Notice;
 use super::super::survey::{Audited, OwnTimeline, Survey, SurveyError, Surveyor};
-use super::super::{Notice, STORE_TIMEOUT, timeout_message};
 use super::{Completion, Driver, Task};
-use crate::backup::collect::{Round, collect_listed};
 use crate::clock::now;
 
+/// A former leader may upload deltas until it notices the change, so the new leader audits again after this time.
+const HANDOVER_PERIOD: Duration = Duration::from_secs(10);
 const AUDIT_DELAY: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]
@@ -42,8 +43,9 @@ impl AuditReport {
     pub(super) async fn take(
         surveyor: &Surveyor,
         own: &OwnTimeline,
+        before_full: bool,
     ) -> Result<(Self, Audited), SurveyError> {
-        let audited = surveyor.audit(own).await?;
+        let audited = surveyor.audit(own, before_full).await?;
         let report = Self {
             verdict: audited.verdict,
             standing: Standing::of(audited.listing.timelines(), own.timeline.id),
@@ -56,7 +58,7 @@ impl AuditReport {
     pub(super) fn permits_writes(&self) -> bool {
         matches!(
             self.verdict,
-            Verdict::Continue | Verdict::Claim | Verdict::Broken
+            Verdict::Continue | Verdict::Claim | Verdict::Broken | Verdict::Overlapping
         )
     }
 }
@@ -119,6 +121,7 @@ impl Driver {
             self.leases
                 .send_modify(|it| it.full = Some((name.last(), name.created().time())));
         }
+        (self.next_audit, self.handover_end) = (Instant::now(), Instant::now() + HANDOVER_PERIOD);
         self.own = Some(Arc::new(OwnTimeline::new(&listing, &surveyed.cluster)));
         (self.end, self.disputed, self.stored_auth) = (end, None, surveyed.stored_auth);
         // An encrypted delta must not depend on plaintext, which a restore refuses.
@@ -134,7 +137,11 @@ impl Driver {
             history,
         });
         self.on_audited(AuditReport {
-            verdict: Verdict::Continue,
+            verdict: if listing.tail_overlaps() {
+                Verdict::Overlapping
+            } else {
+                Verdict::Continue
+            },
             standing: Standing::of(listing.timelines(), id),
             auth: surveyed.auth,
             outdated: surveyed.outdated,
@@ -147,7 +154,7 @@ impl Driver {
         self.postpone_audit();
         self.spawn(Task::Audit, None, async move {
             Completion::Audited(
-                AuditReport::take(&surveyor, &own)
+                AuditReport::take(&surveyor, &own, false)
                     .await
                     .map(|(report, _)| report),
             )
@@ -166,6 +173,9 @@ impl Driver {
     fn postpone_audit(&mut self) {
         self.next_audit =
             Instant::now() + audit::period(self.options.config.delta_period).unsigned_abs();
+        if self.handover_end > Instant::now() {
+            self.next_audit = self.next_audit.min(self.handover_end);
+        }
     }
 
     pub(super) fn on_audited(&mut self, report: AuditReport) -> Event {
@@ -182,6 +192,7 @@ impl Driver {
                 let why = "snapshots are missing from the store".to_owned();
                 self.feed(Event::FullRequired(FullSnapshotReason::Broken(why)));
             }
+            Verdict::Overlapping => self.feed(Event::FullRequired(FullSnapshotReason::Overlap)),
             Verdict::Relocate => return Event::TimelineLost,
             Verdict::Disputed => {
                 tracing::warn!(timeline = %standing.timeline, "another cluster writes to this timeline");
@@ -212,7 +223,9 @@ impl Driver {
     pub(super) fn collect(&mut self) {
         let Some(own) = self.own.clone() else { return };
         let (surveyor, location) = (self.surveyor(), self.location.clone());
-        let (policy, parts) = (self.options.retention, self.options.parts);
+        let (collector, work) = (Arc::clone(&self.collector), self.work.clone());
+        // The number of the task that is spawned next.
+        let number = (Task::Collect, self.numbers + 1);
         self.postpone_audit();
         self.spawn(Task::Collect, None, async move {
             let (
@@ -220,23 +233,26 @@ impl Driver {
                 Audited {
                     listing, listed, ..
                 },
-            ) = match AuditReport::take(&surveyor, &own).await {
+            ) = match AuditReport::take(&surveyor, &own, false).await {
                 Ok((report, audited)) if report.permits_writes() => (report, audited),
                 Ok((report, _)) => return Completion::Audited(Ok(report)),
                 Err(error) => {
                     tracing::warn!(%error, "garbage collection skipped");
                     return match error {
-                        SurveyError::Store(error) => Completion::Collected(None, Err(error)),
+                        SurveyError::Store(error) => Completion::Collected(Err(error)),
                         SurveyError::Etcd(_) => Completion::Event(Event::Collected),
                     };
                 }
             };
-            let round = collect_listed(&location, &listing, listed, &policy, parts, now());
-            let round = timeout(STORE_TIMEOUT, round).await.unwrap_or_else(|_| {
-                tracing::warn!("{}", timeout_message("garbage collection"));
-                Ok(Round::default())
-            });
-            Completion::Collected(Some(report), round)
+            // The receiver is gone only if the driver has been dropped.
+            let _ = work.send((number, Completion::Audited(Ok(report)))).await;
+            Completion::Collected(
+                collector
+                    .lock()
+                    .await
+                    .run_listed(&location, &listing, listed, now())
+                    .await,
+            )
         });
     }
 }

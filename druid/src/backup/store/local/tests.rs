@@ -16,10 +16,7 @@ fn body(pieces: &[Piece]) -> Body {
     for piece in pieces {
         sender.try_send(piece.clone()).unwrap();
     }
-    Body {
-        pieces: receiver,
-        at_most: None,
-    }
+    Body::new(receiver, None)
 }
 
 fn bytes(text: &'static str) -> Piece {
@@ -109,7 +106,7 @@ async fn upload_in_progress_is_not_listed() {
     let store = Local::new(dir.path().to_owned());
     let (sender, pieces) = mpsc::channel(1);
     let at_most = None;
-    let put = store.put("a", Body { pieces, at_most });
+    let put = store.put("a", Body::new(pieces, at_most));
     let looking = async {
         sender.send(bytes("half")).await.unwrap();
         loop {

@@ -53,7 +53,7 @@ pub(super) fn walk(root: &Path, prefix: &str) -> io::Result<Vec<Listed>> {
                 continue;
             }
             match fs::metadata(&path) {
-                Ok(file) if file.is_file() => found.push(listed(key, file.len())),
+                Ok(file) if file.is_file() => found.push(listed(key, Some(&file))),
                 Ok(file) if file.is_dir() && !is_cycle => {
                     links += usize::from(path.is_symlink());
                     to_do.push(Pending {
@@ -67,7 +67,7 @@ pub(super) fn walk(root: &Path, prefix: &str) -> io::Result<Vec<Listed>> {
                         return Err(broken_link(&path, &error));
                     }
                     // A stale link such as `latest` appears as a foreign object, and does not stop backups.
-                    found.push(listed(key, 0));
+                    found.push(listed(key, None));
                 }
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 Err(error) => return Err(error),
