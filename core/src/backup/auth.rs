@@ -33,8 +33,9 @@ impl AuthState {
         Ok(state)
     }
 
+    /// Compares the current state with the stored one. An unknown stored switch counts as changed.
     pub fn differs_from(self, other: Self) -> bool {
-        let toggled = self.enabled.zip(other.enabled).is_some_and(|(a, b)| a != b);
+        let toggled = self.enabled.is_some() && self.enabled != other.enabled;
         toggled || self.revision.max(1) != other.revision.max(1)
     }
 }

@@ -40,7 +40,7 @@ pub(super) enum Hasher {
 }
 
 impl Client {
-    /// Computes hashes from the member's database file.
+    /// Computes hashes, and reads the auth state, from the member's database file.
     pub(crate) fn with_database(mut self, path: PathBuf) -> Self {
         self.hasher = Some(Arc::new(Hasher::File(path)));
         self

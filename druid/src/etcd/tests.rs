@@ -479,7 +479,10 @@ impl Ca {
     fn issue(&self, dir: &Path, name: &str) -> Tls {
         let key = KeyPair::generate().unwrap();
         let names = vec!["127.0.0.1".to_owned()];
-        let params = CertificateParams::new(names).unwrap();
+        let mut params = CertificateParams::new(names).unwrap();
+        params
+            .distinguished_name
+            .push(rcgen::DnType::CommonName, "root");
         let cert = params.signed_by(&key, &self.issuer).unwrap().pem();
         let write = |suffix: &str, text: &str| {
             let path = dir.join(format!("{name}-{suffix}.pem"));
@@ -526,7 +529,7 @@ async fn mutual_tls_works(release: Release) {
     };
     assert_eq!(good.http().version(D).await.unwrap().server.minor, expected);
 
-    assert_eq!(good.auth_state(D).await.unwrap().unwrap().enabled, None);
+    assert_eq!(good.auth_state(D).await, Ok(Some(AuthState::UNUSED)));
 
     let wrong_ca = with(&Tls {
         ca: theirs.ca.clone(),
@@ -558,6 +561,30 @@ async fn mutual_tls_works(release: Release) {
     assert!(error.to_string().contains("--cacert"), "{error}");
     let plain = client(&url.replace("https", "http"));
     assert!(plain.status(D).await.is_err());
+
+    // The common name of the certificate is the user root, so reads still succeed.
+    good.auth_enable("secret", D).await.unwrap();
+    let database = data_dir::database_of(&cluster.nodes[0].data);
+    for etcd in [good.clone(), good.with_database(database)] {
+        assert_eq!(
+            etcd.auth_state(D).await.unwrap().unwrap().enabled,
+            Some(true)
+        );
+    }
+}
+
+#[tokio::test]
+async fn auth_state_is_read_from_the_database_without_metrics() {
+    let cluster = Cluster::start(&[Release::V3_5_27]);
+    let node = &cluster.nodes[0];
+    let mut etcd = client(&node.client_url);
+    etcd.auth_enable("secret", D).await.unwrap();
+    let expected = etcd.auth_state(D).await;
+    // The peer URL serves no metrics.
+    etcd.http = client(&node.peer_url).http;
+    assert_eq!(etcd.auth_state(D).await, Ok(None));
+    let etcd = etcd.with_database(data_dir::database_of(&node.data));
+    assert_eq!(etcd.auth_state(D).await, expected);
 }
 
 #[tokio::test]
