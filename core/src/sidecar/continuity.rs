@@ -1,7 +1,10 @@
 //! Decides whether a restore would continue the history of a member's data. Only then may it replace intact data.
 //!
 //! The restored timeline must descend from the data without leaving out any of its writes, and every snapshot that a
-//! restore could read must have the data's last revision with the same content.
+//! restore could read must have the data's last revision with the same content. That applies to the database, and
+//! to the writes that are only in the WAL.
+
+pub mod pending;
 
 use crate::backup::history::{Fingerprint, History, object_covering};
 use crate::backup::listing::{Listing, Object};
@@ -19,6 +22,8 @@ pub struct LocalHistory {
     pub fingerprint: Option<Fingerprint>,
     /// The last revision, including the WAL.
     pub reached: Revision,
+    /// The events of the last revision that is only in the WAL.
+    pub pending: Option<Fingerprint>,
     pub cluster: Option<ClusterId>,
 }
 
@@ -60,7 +65,34 @@ pub fn compare<E>(
             History::Unknown => {}
         }
     }
+    // A different WAL does not prove another history: a later leader may have overwritten its last entries.
+    if found == History::Same && compare_wal(listing, local, &mut read)? != History::Same {
+        return Ok(History::Unknown);
+    }
     Ok(found)
+}
+
+/// Compares the writes that are only in the WAL with the selected timeline, or the nearest ancestor that has them.
+pub(super) fn compare_wal<E>(
+    listing: &Listing,
+    local: &LocalHistory,
+    read: &mut impl FnMut(&Object, Revision) -> Result<Option<Fingerprint>, E>,
+) -> Result<History, E> {
+    let Some(pending) = local.pending else {
+        return Ok(History::Same);
+    };
+    let applied = LocalHistory {
+        database: pending.revision,
+        fingerprint: Some(pending),
+        ..*local
+    };
+    for timeline in listing.timelines().lineage(listing.timeline().id) {
+        let found = compare_on_timeline(&listing.on(timeline.id), &applied, read)?;
+        if found != History::Unknown {
+            return Ok(found);
+        }
+    }
+    Ok(History::Unknown)
 }
 
 /// Returns the selected timeline and its ancestors, back to the timeline that has the data's revision. Fails with the
@@ -82,7 +114,7 @@ fn path_to_data<'a>(
             return Err(History::Other);
         }
         if has_data {
-            // Writes that are only in the WAL cannot be compared, so the timeline must be this cluster's.
+            // The effect of the WAL is only predicted, so the timeline must be this cluster's.
             return match compare_cluster_ids(timeline, local) {
                 History::Other => Err(History::Unknown),
                 History::Same | History::Unknown => Ok(path),

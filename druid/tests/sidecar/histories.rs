@@ -241,6 +241,90 @@ fn single_member_older_than_the_store_restores_it_also_across_a_restore() {
     assert_eq!(keys(&pods.members[0]), 13);
 }
 
+/// Sends every kind of write, each depending on the earlier ones. The keys `a` to `d` and the values are in Base64.
+fn write_dependent_requests(member: &Pod, last_value: &str) {
+    let [a, b, c, d] = ["YQ==", "Yg==", "Yw==", "ZA=="];
+    let put = |key| json!({"request_put": {"key": key, "value": key}});
+    let when = |compare| json!({"compare": [compare], "success": [put(d)]});
+    let nested = json!({"request_txn": when(json!({"key": c, "target": "VERSION", "version": 0}))});
+    for (route, request) in [
+        ("lease/grant", json!({"ID": 7, "TTL": 600})),
+        (
+            "kv/put",
+            json!({"key": a, "lease": 7, "ignore_value": true}),
+        ),
+        (
+            "kv/txn",
+            when(json!({"key": a, "target": "VALUE", "value": a})),
+        ),
+        (
+            "kv/txn",
+            when(json!({"key": a, "target": "LEASE", "lease": 7})),
+        ),
+        (
+            "kv/txn",
+            when(
+                json!({"key": a, "range_end": c, "target": "MOD", "result": "GREATER", "mod_revision": 3}),
+            ),
+        ),
+        (
+            "kv/txn",
+            json!({"compare": [{"key": b, "target": "CREATE"}], "failure": [put(c), nested]}),
+        ),
+        ("lease/revoke", json!({"ID": 7})),
+        ("kv/deleterange", json!({"key": a})),
+        ("kv/deleterange", json!({"key": a, "range_end": d})),
+        ("kv/put", json!({"key": d, "value": last_value})),
+        (
+            "kv/txn",
+            when(json!({"key": b, "target": "VERSION", "result": "NOT_EQUAL"})),
+        ),
+    ] {
+        call(member, &format!("/v3/{route}"), &request);
+    }
+}
+
+#[test]
+fn backup_replaces_writes_in_the_wal_only_if_it_has_them() {
+    let (mut pods, _leases) = stored(1, None);
+    start(&mut pods.members);
+    put(&pods.members[0], "a", "a");
+    put(&pods.members[0], "b", "b");
+    back_up(&pods.members);
+    let member = &mut pods.members[0];
+    stop(member);
+    snapshot_volume(member);
+    // Two copies of the volume diverge in their WALs, and only the second is backed up.
+    let volumes = ["eA==", "eQ=="].map(|value| {
+        set_back(member);
+        start(std::slice::from_mut(member));
+        back_up(std::slice::from_ref(member));
+        write_dependent_requests(member, value);
+        let volume = member.home.join(value);
+        copy(&member.data_dir(), &volume);
+        let database = "member/snap/db";
+        copy(
+            &member.home.join("snapshot").join(database),
+            &volume.join(database),
+        );
+        volume
+    });
+    fill(member, "later", 10);
+    back_up(std::slice::from_ref(member));
+    for (volume, expected) in volumes.iter().zip([("Failed", 0), ("Successful", 1)]) {
+        lose_volume(member);
+        copy(volume, &member.data_dir());
+        member.start_server();
+        let result = member.initialise("full");
+        assert_eq!(
+            (result.as_str(), aside(member).len()),
+            expected,
+            "{}",
+            member.log("server")
+        );
+    }
+}
+
 #[test]
 fn members_older_than_the_store_wait_until_the_user_keeps_the_volumes() {
     let (mut pods, leases) = older_than_the_store(3);

@@ -11,7 +11,7 @@ use super::identity::{ClusterId, InitialCluster, NewMember};
 use super::proto::Message;
 use super::snap_file::{Position, snap};
 use super::wal::{ALIGN, Records, conf_state, kind, segment_name};
-use super::wal_read::{HardState, Record, frame, record, whose};
+use super::wal_read::{HardState, Record, bytes_of, frame, record, whose};
 use crate::etcd::Revision;
 use crate::etcd::member::MemberId;
 
@@ -147,6 +147,12 @@ impl Salvage {
             self.entries.truncate(place);
             self.entries.push(entry);
         }
+    }
+
+    /// Returns the requests that the database has not applied, and that may create a revision.
+    pub fn writes(&self) -> Vec<&[u8]> {
+        let writes = self.entries.iter().filter(|it| it.may_add);
+        writes.filter_map(|it| bytes_of(&it.data, 4)).collect()
     }
 
     /// Builds the new files after the last segment. `members` lists the members in the database.

@@ -21,7 +21,7 @@ mod content;
 mod error;
 mod records;
 
-pub(super) use content::{Members, Record, V2Origin, record, whose};
+pub(super) use content::{Members, Record, V2Origin, bytes_of, record, whose};
 pub use error::{BadRecord, WalDamage, WalError};
 pub(super) use records::frame;
 use records::{Next, Segment};

@@ -10,6 +10,7 @@ use crate::backup::delta::{Change, Event};
 use crate::backup::history::LastRevision;
 use crate::backup::names::{Key, Name, Prefix};
 use crate::backup::timeline::{Author, Placement};
+use crate::sidecar::recovery::{Lineage, lineage};
 
 pub(crate) const OWN: &str = "ns/own";
 pub(crate) const SECOND: &str = "ns/second";
@@ -62,6 +63,7 @@ impl Disk {
             database,
             fingerprint: fingerprint(&self.writes, database),
             reached: self.revision,
+            pending: fingerprint(&self.writes, self.revision).filter(|_| pending),
             cluster: Some(self.cluster),
         }
     }
@@ -245,4 +247,23 @@ fn nothing_is_continued_across_or_beside_another_writer() {
     beside.fork(OWN);
     beside.put_shared(&disk(b"abx"), Revision::new(3));
     assert_eq!(beside.continues(&disk(b"a")), History::Other);
+}
+
+#[test]
+fn backup_of_the_same_cluster_id_must_have_the_writes_in_the_wal() {
+    let mut bucket = bucket(b"a");
+    let restored = bucket.fork(OWN);
+    bucket.put_shared(&restored.with(b"bcd"), Some(restored.revision));
+    for (writes, expected) in [(b"bc", History::Same), (b"bx", History::Unknown)] {
+        let local = restored.with(writes).local(true);
+        assert_eq!(bucket.compare(&bucket.listing, &local), expected);
+        let read = |it: &Object, at| {
+            Ok::<_, Infallible>(fingerprint(&bucket.objects[&it.key.to_string()], at))
+        };
+        let found = lineage::compare(&bucket.listing, Some(OWN), &local, read).unwrap();
+        assert_eq!(
+            matches!(found, Lineage::Unknown { .. }),
+            expected == History::Unknown
+        );
+    }
 }

@@ -55,8 +55,18 @@ pub fn compare<E>(
             None => History::Unknown,
         }
     } else {
-        continuity::compare(&listing, writer, local, read)?
+        continuity::compare(&listing, writer, local, &mut read)?
     };
+    let has_compared_wal = history == History::Same && timelines.active().len() <= 1;
+    if history != History::Other
+        && !has_compared_wal
+        && continuity::compare_wal(&listing, local, &mut read)? == History::Other
+    {
+        return unknown(format!(
+            "the WAL has writes after revision {} that timeline {} lacks",
+            local.database, timeline.id
+        ));
+    }
     let replaced_data =
         |it: &&Timeline| it.bumped_to() > Some(local.reached) && !it.has_other_writer(writer);
     match (history, timelines.lineage(timeline.id).find(replaced_data)) {
@@ -129,6 +139,7 @@ mod tests {
             database: revision(5),
             fingerprint: deletion("own"),
             reached: revision(5),
+            pending: None,
             cluster: Some(ClusterId(7)),
         };
         compare(&listing.with_timelines([timeline]), None, &local, |_, _| {

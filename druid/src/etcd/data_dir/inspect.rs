@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
-use druid_core::backup::history::of_database;
+use druid_core::backup::history::{Fingerprint, of_database};
 use druid_core::etcd::Revision;
 use druid_core::etcd::bolt::{Reader, WalkError};
 use druid_core::etcd::data_dir::ClusterId;
@@ -18,7 +18,7 @@ use druid_core::etcd::data_dir::wal_read::{
 };
 use druid_core::etcd::member::MemberId;
 use druid_core::etcd::mvcc::bucket;
-use druid_core::sidecar::continuity::LocalHistory;
+use druid_core::sidecar::continuity::{LocalHistory, pending};
 use druid_core::sidecar::initialize::{Data, OnDemand, Probe};
 use nix::fcntl::FlockArg;
 use thiserror::Error;
@@ -203,9 +203,35 @@ impl DataDir {
                 database,
                 fingerprint: file.and_then(|it| of_database(it, database).unwrap_or_default()),
                 reached,
+                pending: if reached > database {
+                    self.pending_revision()?
+                } else {
+                    None
+                },
                 cluster: self.owner()?.map(|(_, cluster)| cluster),
             })
         })
+    }
+
+    /// Returns the last revision that is only in the WAL.
+    fn pending_revision(&self) -> Result<Option<Fingerprint>, Stop> {
+        let read = |path: &Path| {
+            read_database(path, Depth::LastRow).map(|it| it.unwrap_or_else(Database::none))
+        };
+        let mut path = self.database();
+        // etcd replaces the database with a later snapshot from the leader.
+        let own = format!("{:016x}.snap.db", read(&path)?.applied);
+        let snaps = names(&snap_dir(&self.path))?.into_iter().flatten();
+        if let Some(received) = snaps
+            .filter(|it| it.ends_with(".snap.db") && *it > own)
+            .max()
+        {
+            path.set_file_name(received);
+        }
+        let database = read(&path)?;
+        let entries = self.entries_after(database.applied)?;
+        pending::last_revision(open_database(&path)?, database.revision, &entries.writes())
+            .map_err(|error| Stop::Broken(error.to_string()))
     }
 
     /// Returns whether the database or the WAL reaches a revision, or `None` without usable data. Safe while etcd runs.

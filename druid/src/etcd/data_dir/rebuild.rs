@@ -77,17 +77,24 @@ impl DataDir {
         let database = read_database(&path, Depth::Whole)?;
         let database = database.ok_or(NotRebuilt::NothingApplied)?;
         let members = read_members(&path, member)?;
+        Ok(self
+            .entries_after(database.applied)?
+            .done(&database, &members)?)
+    }
+
+    /// Collects the readable entries of an intact or corrupt WAL.
+    pub(super) fn entries_after(&self, applied: u64) -> Result<Salvage, DataDirError> {
         let segments = names(&wal_dir(&self.path))?.unwrap_or_default();
         let mut segments: Vec<_> = segments
             .iter()
             .filter_map(|name| SegmentName::parse(name))
             .collect();
         segments.sort_unstable();
-        let mut salvage = Salvage::after(database.applied);
+        let mut salvage = Salvage::after(applied);
         for name in segments {
             let path = wal_dir(&self.path).join(name.to_string());
             salvage.segment(&fs::read(&path).map_err(DataDirError::io(&path))?);
         }
-        Ok(salvage.done(&database, &members)?)
+        Ok(salvage)
     }
 }

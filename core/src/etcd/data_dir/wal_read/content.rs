@@ -169,7 +169,7 @@ fn v2_origin(request: &[u8]) -> Option<V2Origin> {
     })
 }
 
-fn bytes_of(message: &[u8], number: u64) -> Option<&[u8]> {
+pub(in crate::etcd::data_dir) fn bytes_of(message: &[u8], number: u64) -> Option<&[u8]> {
     let mut fields = Fields::of(message);
     let mut all = std::iter::from_fn(|| fields.next().ok()?);
     all.find(|it| it.number == number)?.bytes().ok()

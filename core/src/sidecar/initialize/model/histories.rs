@@ -26,6 +26,8 @@ enum Without {
     Writer,
     /// Only the database is compared with a fork revision.
     Wal,
+    /// The writes in the WAL are counted, but not compared.
+    WalContent,
     /// The data is compared with the first snapshot that has its revision.
     Chain,
     /// A member with peers ignores the store.
@@ -181,6 +183,9 @@ impl State {
     fn compare(&self, listing: &Listing, mut local: LocalHistory) -> History {
         if self.without == Without::Wal {
             local.reached = local.database;
+        }
+        if matches!(self.without, Without::Wal | Without::WalContent) {
+            local.pending = None;
         }
         if self.without != Without::Chain {
             return self.bucket.compare(listing, &local);
@@ -417,10 +422,7 @@ impl State {
             for down in 0..life.members.len() {
                 next.push(self.clone().start(at, down, false)?);
             }
-            // A write that is only in the WAL is protected by the timeline records, which a legacy writer lacks.
-            if !is_legacy {
-                next.push(self.clone().start(at, at, true)?);
-            }
+            next.push(self.clone().start(at, at, true)?);
         }
         if is_three && is_stopped && !life.was_set_back {
             self.require_resumable()?;
@@ -472,6 +474,11 @@ fn disabling_a_guard_causes_a_violation() {
             Without::SnapshotLeases,
             Scenario::Single,
             "backed-up writes are dropped",
+        ),
+        (
+            Without::WalContent,
+            Scenario::LegacyWriter,
+            "intact data loses a write",
         ),
         (Without::Wal, Scenario::Single, "intact data loses a write"),
         (
