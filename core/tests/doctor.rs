@@ -1109,6 +1109,18 @@ fn false_conditions_are_findings() {
             "DatabaseFull",
             "spec.etcd.quota",
         ),
+        (
+            "RestoreSpaceAvailable",
+            "small",
+            "VolumeTooSmall",
+            "spec.storageCapacity",
+        ),
+        (
+            "SecondaryBackupReady",
+            "denied",
+            "SecondaryBackupFailing",
+            "spec.backup.secondaryStore",
+        ),
     ] {
         let mut etcd = etcd();
         etcd["status"]["conditions"]

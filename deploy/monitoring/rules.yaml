@@ -263,6 +263,21 @@ spec:
           Run `kubectl druid doctor {{ $labels.etcd }} -n {{ $labels.etcd_namespace }}`, which names the timelines. Do
           not delete any snapshot. Stop a second writer, or give it its own prefix. Then decide which timeline to keep.
 
+    - alert: EtcdSecondaryBackupFailing
+      expr: >-
+        max by (etcd_namespace, etcd) (druid_etcd_condition{type="SecondaryBackupReady",status="False"}) == 1
+      for: 30m
+      labels:
+        severity: warning
+      annotations:
+        summary: >-
+          The backups of Etcd {{ $labels.etcd_namespace }}/{{ $labels.etcd }} are not copied to the secondary store
+        description: >-
+          Copies have failed or been refused for 30 minutes. If the primary store is lost, the latest backups are lost too.
+        runbook: >-
+          Run `kubectl druid doctor {{ $labels.etcd }} -n {{ $labels.etcd_namespace }}`, which reports the cause and the
+          remedy.
+
     - alert: EtcdSnapshotCompactionFailing
       expr: >-
         max by (etcd_namespace, etcd) (druid_etcd_condition{type="LastSnapshotCompactionSucceeded",status="False"}) == 1

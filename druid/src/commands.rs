@@ -19,7 +19,7 @@ use crate::rehearse;
 use crate::rehearse::bulk;
 use crate::rehearse::load;
 use crate::sidecar::start_etcd;
-use crate::sidecar::{self, compact};
+use crate::sidecar::{self, compact, old_data};
 use crate::upgrade::preflight;
 
 // As in etcdbrctl, the last occurrence of a repeated flag wins, so users can append overrides to a command line.
@@ -56,6 +56,7 @@ enum Command {
     Restore(Box<commands::restore::Args>),
     Compact(Box<compact::Args>),
     Copy(Box<commands::copy::Args>),
+    OldData(old_data::Args),
     Crds(crds::Args),
     Kubectl(Box<kubectl::Args>),
     /// Print a shell completion script for `druid`.
@@ -127,6 +128,7 @@ fn dispatch(command: Command, ignored: Vec<String>) -> ExitCode {
         Command::Restore(args) => on(commands::restore::run(*args)),
         Command::Compact(args) => on(compact::run(*args)),
         Command::Copy(args) => on(commands::copy::run(*args)),
+        Command::OldData(args) => old_data::run(&args),
         Command::Crds(args) => crds::run(&args),
         Command::Operator(args) => on(operator::run(*args)),
         Command::Kubectl(args) => on(kubectl::run(*args)),

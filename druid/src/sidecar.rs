@@ -23,6 +23,7 @@ mod maintenance;
 mod members;
 mod metrics;
 mod mounted;
+pub(crate) mod old_data;
 mod parts;
 mod peer_urls;
 mod recovery;
@@ -238,7 +239,7 @@ pub(crate) async fn serve(args: &Args) -> Result<ExitCode, ServerError> {
     let (instruction, instructions) = watch::channel(LeaseInstruction::Nothing);
     tasks.spawn(fence::run(Arc::clone(&initialization), instructions));
     let reports = heartbeat::Reports {
-        maintenance: Arc::default(),
+        maintenance: Arc::clone(&shared.monitor),
         instruction,
         data: Arc::clone(&initialization.parts().data),
         snapshots: snapshots.clone(),
@@ -249,6 +250,7 @@ pub(crate) async fn serve(args: &Args) -> Result<ExitCode, ServerError> {
     let api = Arc::new(api);
     tasks.spawn(recovery::supervise_replay(Arc::clone(&api)));
     if args.enable_member_lease_renewal {
+        tasks.spawn(Arc::clone(&shared.monitor).observe_volume(Arc::clone(&api)));
         tasks.spawn(relay::serve(Arc::clone(&shared.leases), Arc::clone(&api)));
     }
     tracing::info!(port = args.server_port, "serving");
@@ -294,6 +296,7 @@ impl Prepared {
             source,
             leases: Arc::new(Leases::new(environment.api_server()?)),
             metrics: SharedMetrics::new([clients.local_endpoint().as_str()]),
+            monitor: Arc::default(),
             clients,
             leadership,
         };
@@ -347,6 +350,7 @@ struct Shared {
     clients: Arc<Clients>,
     leases: Arc<Leases>,
     metrics: SharedMetrics,
+    monitor: Arc<maintenance::Monitor>,
     leadership: watch::Receiver<Leadership>,
 }
 

@@ -229,6 +229,21 @@ fn damaged_data_is_moved_aside_and_restored() {
     assert_eq!(aside.len(), 1);
     let kept = fs::read(aside[0].join("member/snap/db")).unwrap();
     assert!(kept == damaged, "what was there is kept as it was");
+
+    let old_data = |flags: &[&str]| {
+        let mut druid = std::process::Command::new(env!("CARGO_BIN_EXE_druid"));
+        druid
+            .args(["old-data", "--data-dir"])
+            .arg(member.data_dir());
+        druid.args(flags).output().unwrap()
+    };
+    let listed = String::from_utf8(old_data(&[]).stdout).unwrap();
+    let name = listed.split(' ').next().unwrap();
+    let live = name.split_once(".before-").unwrap().0;
+    assert!(!old_data(&["--delete", name, live]).status.success());
+    assert_eq!(moved_aside(member), aside);
+    assert!(old_data(&["--delete", name]).status.success());
+    assert!(moved_aside(member).is_empty() && database.exists());
 }
 
 #[test]

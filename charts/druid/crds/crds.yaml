@@ -4159,6 +4159,9 @@ spec:
                           Command that undoes the restore. Absent if the members had no usable data, or
                           data older than all backups.
                         type: string
+                      warning:
+                        description: "Why the restored state may not be the requested one: the backups do not cover the time, or clocks disagree."
+                        type: string
                     required:
                     - etcd
                     - revision

@@ -23,8 +23,10 @@ pub enum Kind {
     LastSnapshotCompactionSucceeded,
     MemberDataConsistent,
     Ready,
+    RestoreSpaceAvailable,
     Restored,
     ScaleOperationComplete,
+    SecondaryBackupReady,
     TlsHandshakeSucceeded,
     UpgradeComplete,
 }
@@ -40,7 +42,7 @@ pub(crate) const BY_STATUS: [Kind; 6] = [
 ];
 
 impl Kind {
-    pub const ALL: [Self; 18] = [
+    pub const ALL: [Self; 20] = [
         Self::AllMembersReady,
         Self::AllMembersUpdated,
         Self::BackupHistoryConsistent,
@@ -55,8 +57,10 @@ impl Kind {
         Self::LastSnapshotCompactionSucceeded,
         Self::MemberDataConsistent,
         Self::Ready,
+        Self::RestoreSpaceAvailable,
         Self::Restored,
         Self::ScaleOperationComplete,
+        Self::SecondaryBackupReady,
         Self::TlsHandshakeSucceeded,
         Self::UpgradeComplete,
     ];
@@ -78,8 +82,10 @@ impl Kind {
             Self::LastSnapshotCompactionSucceeded => "LastSnapshotCompactionSucceeded",
             Self::MemberDataConsistent => "MemberDataConsistent",
             Self::Ready => "Ready",
+            Self::RestoreSpaceAvailable => "RestoreSpaceAvailable",
             Self::Restored => "Restored",
             Self::ScaleOperationComplete => "ScaleOperationComplete",
+            Self::SecondaryBackupReady => "SecondaryBackupReady",
             Self::TlsHandshakeSucceeded => "TLSHandshakeSucceeded",
             Self::UpgradeComplete => "UpgradeComplete",
         }
@@ -118,8 +124,12 @@ impl Kind {
                 "the last hash comparison found no difference between members; absent until the first mismatch"
             }
             Self::Ready => "a majority of the members is ready, so the cluster has quorum",
+            Self::RestoreSpaceAvailable => {
+                "the volumes are large enough for a restore, a recovery and a restore test; absent until it is first false"
+            }
             Self::Restored => "the cluster was restored; the message describes the last restore",
             Self::ScaleOperationComplete => "the cluster has the desired number of members",
+            Self::SecondaryBackupReady => "the last copy to the secondary store succeeded",
             Self::TlsHandshakeSucceeded => {
                 "the operator can connect to a member; absent until a certificate is first rejected"
             }

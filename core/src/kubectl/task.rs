@@ -108,7 +108,8 @@ fn restored(restore: &RestoreResult, result: &TaskResult) -> Lines {
     let line = |(name, it): (_, Option<String>)| {
         Line::new(format_args!("{name:<22}{}", it.as_deref().unwrap_or("-")))
     };
-    all.into_iter().map(line).collect()
+    let warning = restore.warning.clone().map(|it| ("warning", Some(it)));
+    all.into_iter().chain(warning).map(line).collect()
 }
 
 fn defragmented(members: &[TaskMember]) -> Lines {

@@ -1,7 +1,8 @@
 //! What sidecars observe for automatic maintenance, and the Lease annotations that they exchange with the operator.
 //!
 //! Reports are part of the heartbeat, so they need no request of their own and no route from the operator to etcd. They
-//! contain no sizes, because every change of an annotation causes a reconcile. An older sidecar reports nothing.
+//! contain no size that changes with each write, because every change of an annotation causes a reconcile. An older
+//! sidecar reports nothing.
 
 pub mod comparison;
 pub mod prefixes;
@@ -11,6 +12,9 @@ use std::collections::BTreeMap;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+
+use super::recovery::test_restore::{Capacity, RestoreSize};
+use crate::etcd::data_dir::wal::SEGMENT_BYTES;
 
 /// If less than this share of the quota is in use, a defragmentation alone restores the headroom.
 const RECLAIMABLE_PERCENT: u8 = 70;
@@ -126,6 +130,52 @@ impl SpaceReport {
     }
 }
 
+/// The report of a member whose volume is too small to restore its database.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct VolumeReport {
+    /// The volume size that suffices, including 10% for the file system.
+    pub needed_gib: u64,
+    /// The bytes of the data that was moved aside.
+    pub old_data: u64,
+}
+
+impl LeaseAnnotation for VolumeReport {
+    const NAME: &'static str = "druid.gardener.cloud/volume";
+}
+
+impl VolumeReport {
+    /// Returns `None` if the volume suffices. The free space is ignored, because it drops during every restore test and
+    /// defragmentation.
+    pub fn of(capacity: &Capacity) -> Option<Self> {
+        let used = capacity.database + capacity.wal + SEGMENT_BYTES + capacity.old_data;
+        let needed = used + capacity.needed(RestoreSize::default());
+        (needed > capacity.total).then_some(Self {
+            needed_gib: (needed + needed / 10).div_ceil(1 << 30),
+            old_data: capacity.old_data,
+        })
+    }
+}
+
+/// The result of the leader's last copy to the secondary store.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum CopyReport {
+    Copied,
+    Failed(String),
+    /// The content of the secondary store does not allow the copy.
+    Refused(String),
+}
+
+impl CopyReport {
+    /// The maximum length of a cause.
+    pub const MAX_CHARS: usize = 1000;
+}
+
+impl LeaseAnnotation for CopyReport {
+    const NAME: &'static str = "druid.gardener.cloud/secondary-store";
+}
+
 fn reaches(part: u64, percent: u8, whole: u64) -> bool {
     u128::from(part) * 100 >= u128::from(whole) * u128::from(percent)
 }
@@ -138,6 +188,30 @@ pub fn has_headroom(size: u64, quota: u64) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn small_volume_is_reported_with_a_size_that_suffices() {
+        for (database, old_data, replays_in_place, expected) in [
+            (7_u64, 0_u64, true, None),
+            (8, 0, true, Some(19)),
+            (4, 8, true, Some(19)),
+            (5, 0, false, None),
+            (8, 0, false, Some(28)),
+        ] {
+            let needed = |gib: u64| {
+                let capacity = Capacity {
+                    total: gib << 30,
+                    database: database << 30,
+                    old_data: old_data << 30,
+                    wal: 5 * SEGMENT_BYTES,
+                    replays_in_place,
+                    ..Capacity::default()
+                };
+                VolumeReport::of(&capacity).map(|it| it.needed_gib)
+            };
+            assert_eq!((needed(16), expected.and_then(needed)), (expected, None));
+        }
+    }
 
     #[test]
     fn pressure_follows_the_default_thresholds() {

@@ -1,10 +1,10 @@
 //! A member's data directory on disk. A new directory is built next to the old one and swapped in atomically. The old
-//! data is moved aside and never deleted.
+//! data is moved aside.
 //!
 //! ```text
 //! <parent>/<name>                                 the data directory
 //! <parent>/<name>.part-<16 digits>                being built; removed if its builder has exited
-//! <parent>/<name>.before-<UTC time>-<n>           moved aside; may be deleted manually
+//! <parent>/<name>.before-<UTC time>-<n>           moved aside; see `druid old-data`
 //! <data directory>/member/left_in_store           the last backup revision that a restore deliberately skipped
 //! <parent>/safe_guard                             the namespace that owns the volume
 //! <parent>/recovered                              the last recovery order on this volume
@@ -24,6 +24,7 @@ pub(crate) mod build;
 pub(crate) mod destination;
 pub(crate) mod inspect;
 mod member_files;
+pub(crate) mod old_data;
 mod rebuild;
 pub(crate) mod recovered;
 mod removal_marks;
@@ -68,8 +69,8 @@ pub(crate) enum DataDirError {
     #[error("{}: {source}", path.display())]
     Io { path: PathBuf, source: io::Error },
     #[error(
-        "{}: the disk is full; free some space, or delete unneeded directories named *.before-TIME-N next to the \
-         data directory",
+        "{}: the disk is full; free some space, or list and delete old data (*.before-TIME-N) with `druid old-data`, \
+         in Kubernetes with `kubectl exec POD -c backup-restore -- druid old-data`",
         path.display()
     )]
     Full { path: PathBuf },

@@ -335,14 +335,14 @@ pub(super) struct DoctorArgs {
 
 /// Show what a restore from the current backup would recover. Changes nothing.
 ///
-/// The leader's sidecar lists the backup store. It is queried through the API server, which requires the RBAC
-/// permission to get `pods/proxy`. Without a leader, as after quorum loss, another sidecar runs a test restore of the
-/// latest backup, which can take minutes. If no sidecar can be queried, the snapshot Leases provide only the last
+/// The leader's sidecar lists the backup store, and a sidecar runs a test restore, which can take minutes. The result
+/// is compared with the quota and the free space of each member. The sidecars are queried through the API server, which
+/// requires the RBAC permission to get `pods/proxy`. If none responds, the snapshot Leases provide only the last
 /// revision that was backed up. The number of lost revisions is shown if a member responds.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_long_help = "\
-Exit codes: 0 restorable up to the latest snapshot; 3 the backup is missing or only partly usable; 1
-the backup store could not be checked.
+Exit codes: 0 restorable up to the latest snapshot; 3 the backup is missing, only partly usable, or
+too large for the quota or a volume; 1 the backup store could not be checked.
 
 Examples:
   kubectl druid restore-plan main -n shoot

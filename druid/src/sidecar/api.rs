@@ -7,7 +7,9 @@ use druid_core::etcd::Revision;
 use druid_core::sidecar::caller::{Caller, allowed};
 use druid_core::sidecar::initialize::Mode;
 use druid_core::sidecar::metrics::Gauge;
-use druid_core::sidecar::recovery::test_restore::{CAPACITY_ROUTE, POINT_ROUTE, RestoreTarget};
+use druid_core::sidecar::recovery::test_restore::{
+    CAPACITY_ROUTE, Capacity, POINT_ROUTE, RestoreTarget,
+};
 use druid_core::sidecar::relay::RESTORE_TEST_ROUTE;
 use http::header::RETRY_AFTER;
 use http::{HeaderValue, Request, StatusCode};
@@ -119,7 +121,12 @@ impl Api {
                 None => serve::text(StatusCode::BAD_REQUEST, INVALID_TARGET),
             },
             RESTORE_TEST_ROUTE => self.restore_test().await,
-            CAPACITY_ROUTE => to_response(self.capacity().await.map_err(NoSnapshot::Failed)),
+            CAPACITY_ROUTE => to_response(
+                self.capacity()
+                    .await
+                    .map(|it| json!(it))
+                    .map_err(NoSnapshot::Failed),
+            ),
             "/backup/access" => self.access().await,
             "/snapshot/latest" => self.latest(request).await,
             _ => serve::text(StatusCode::NOT_FOUND, "404 page not found\n"),
@@ -191,10 +198,9 @@ impl Api {
         }
         let test = async {
             let uploaded = snapshots.uploaded().await?;
-            let member = self
-                .seed()
-                .blocking(|it, _| Ok((it.cluster()?, it.capacity(0)?.database)));
-            let (cluster, database_bytes) = member.await.map_err(NoSnapshot::Failed)?;
+            let cluster = self.seed().blocking(|it, _| it.cluster()).await;
+            let cluster = cluster.map_err(NoSnapshot::Failed)?;
+            let database_bytes = self.capacity().await.map_err(NoSnapshot::Failed)?.database;
             verifier
                 .compare(self.clients.local(), cluster, database_bytes, uploaded)
                 .await
@@ -202,14 +208,11 @@ impl Api {
         to_response(Box::pin(test).await)
     }
 
-    async fn capacity(&self) -> Result<Value, String> {
-        let config = self.source.read().map_err(|it| it.to_string())?;
-        let quota = config.quota().unwrap_or(u64::MAX);
-        Ok(json!(
-            self.seed()
-                .blocking(move |it, _| it.capacity(quota))
-                .await?
-        ))
+    pub(super) async fn capacity(&self) -> Result<Capacity, String> {
+        let config = self.source.member_config().map_err(|it| it.to_string())?;
+        self.seed()
+            .blocking(move |it, _| it.capacity(&config))
+            .await
     }
 
     pub(super) fn seed(&self) -> &Arc<Seed> {

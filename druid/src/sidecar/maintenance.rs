@@ -14,12 +14,14 @@ use druid_core::sidecar::lease::annotate;
 use druid_core::sidecar::maintenance::comparison::{Comparison, slot};
 use druid_core::sidecar::maintenance::prefixes::LargestPrefixes;
 use druid_core::sidecar::maintenance::{
-    Database, LeaseAnnotation as _, MonitorSettings, SpaceReport,
+    CopyReport, Database, LeaseAnnotation as _, MonitorSettings, SpaceReport, VolumeReport,
 };
+use druid_core::sidecar::recovery::test_restore::Capacity;
 use serde_json::Value;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
+use super::api::Api;
 use super::clients::Clients;
 use super::delegate::Delegate;
 use crate::clock::now;
@@ -45,11 +47,19 @@ pub(crate) struct Monitor {
     quota: watch::Sender<Option<u64>>,
     comparison: watch::Sender<Option<Comparison>>,
     prefixes: watch::Sender<Option<LargestPrefixes>>,
+    capacity: watch::Sender<Option<Capacity>>,
+    pub(super) copy: watch::Sender<Option<CopyReport>>,
 }
 
 impl Monitor {
     /// Adds the reports to a heartbeat. Whatever this process does not know yet stays as it is in the Lease.
     pub(super) fn report(&self, status: &MemberStatus, heartbeat: &mut Value) {
+        let copy = self
+            .copy
+            .borrow()
+            .clone()
+            .filter(|_| status.leader == status.id);
+        annotate(heartbeat, &CopyReport::patch(copy.as_ref()));
         let Some(Beat { settings, .. }) = *self.beat.borrow() else {
             return;
         };
@@ -65,6 +75,12 @@ impl Monitor {
             annotate(
                 heartbeat,
                 &SpaceReport::patch(SpaceReport::of(&database, &settings).as_ref()),
+            );
+        }
+        if let Some(capacity) = &*self.capacity.borrow() {
+            annotate(
+                heartbeat,
+                &VolumeReport::patch(VolumeReport::of(capacity).as_ref()),
             );
         }
         if let Some(comparison) = &*self.comparison.borrow() {
@@ -93,6 +109,12 @@ impl Monitor {
             self.observe_space(&sidecars.clients),
             self.compare_on_schedule(&sidecars)
         );
+    }
+
+    pub(super) async fn observe_volume(self: Arc<Self>, api: Arc<Api>) {
+        while self.next_beat().await.is_some() {
+            self.capacity.send_replace(api.capacity().await.ok());
+        }
     }
 
     async fn next_beat(&self) -> Option<Beat> {

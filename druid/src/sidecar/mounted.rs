@@ -37,7 +37,7 @@ pub(crate) struct Source {
 }
 
 /// The configuration, resolved for this member.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct MemberConfig {
     /// The file that all members share.
     pub(crate) file: MountedConfig,

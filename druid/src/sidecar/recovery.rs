@@ -18,6 +18,7 @@ use super::initialization::{InitError, Parts};
 use super::mounted::MemberConfig;
 use super::parts::{self, RestoreRequest};
 use super::peer_urls::{stop_etcd, wrapper_port};
+use super::seed::wal_replay::ReplayOn;
 use super::seed::{Journal, Seed, final_backup};
 
 /// A store that does not respond must not delay the data report beyond the operator's default timeout.
@@ -160,11 +161,20 @@ impl Parts {
     ) -> Result<Executed, InitError> {
         let mut journal = self.journal(instruction).await?;
         let data = self.data.member_data().await.map_err(InitError::Data)?;
+        let mut earlier_old_data = None;
         // After a crash, the restored data may already be in place. It must not be taken for the previous state.
         if self.is_unchanged(&journal).await? {
             self.remember(journal.earlier.clone()).await?;
             if let MemberData::Data { .. } = data {
-                let applied = self.seed.blocking(|it, _| it.replay.applied(&it.dir)).await;
+                let on = if config.file.several() {
+                    ReplayOn::Copy
+                } else {
+                    ReplayOn::SingleMember
+                };
+                let applied = self
+                    .seed
+                    .blocking(move |it, _| it.replay.applied(&it.dir, on))
+                    .await;
                 let Some(applied) = applied.map_err(InitError::Restore)? else {
                     return Ok(Executed::UntilReplay);
                 };
@@ -175,6 +185,11 @@ impl Parts {
                     |why| InitError::Restore(format!("cannot back up the current data: {why}"));
                 journal.previous = stored.await.map_err(failed)?;
                 self.seed.replay.discard();
+                earlier_old_data = self
+                    .seed
+                    .blocking(|it, _| Ok(it.dir.moved_aside()?))
+                    .await
+                    .ok();
             }
         }
         self.write_journal(journal.clone()).await?;
@@ -183,7 +198,18 @@ impl Parts {
             .restore(config, request(instruction, Reason::PointInTime))
             .await
         {
-            Ok(report) => self.record_outcome(journal, &report).await,
+            Ok(report) => {
+                if let Some(kept) = earlier_old_data.filter(|_| journal.previous.is_some()) {
+                    let config = config.clone();
+                    let freed = self
+                        .seed
+                        .blocking(move |it, _| it.free_space_for_undo(&config, &kept));
+                    if let Err(error) = freed.await {
+                        tracing::warn!(error, "deleting the old data failed");
+                    }
+                }
+                self.record_outcome(journal, &report).await
+            }
             Err(error) => {
                 if self.is_unchanged(&journal).await? {
                     self.remember(journal.earlier).await?;
@@ -210,7 +236,7 @@ impl Parts {
             Err("the task has ended".to_owned())
         } else {
             let bumped = self.seed.blocking(move |it, runtime| {
-                let applied = it.replay.applied(&it.dir)?;
+                let applied = it.replay.applied(&it.dir, ReplayOn::Survivor)?;
                 applied
                     .map(|applied| it.bump(runtime, &applied, &member, seen))
                     .transpose()

@@ -5,17 +5,21 @@ use std::time::Duration;
 use druid_core::backup::copying::Limits;
 use druid_core::backup::leftovers::Parts;
 use druid_core::backup::retention::Policy;
+use druid_core::lines::excerpt;
+use druid_core::sidecar::maintenance::CopyReport;
 use tokio::sync::watch;
 
 use super::leadership::Leadership;
 use crate::backup::collect::Collector;
 use crate::backup::commands::copy;
 use crate::backup::meter::Channel;
-use crate::backup::store::location::Location;
+use crate::backup::store::location::{Location, OpenError};
 use crate::clock;
 
 /// The number of chains (a full snapshot and its delta snapshots) that are copied concurrently.
 const MAX_CONCURRENT_CHAINS: usize = 10;
+/// A failed copy is retried after this delay at the latest, so that a short outage raises no alert.
+const RETRY_DELAY: Duration = Duration::from_mins(10);
 
 /// Copies snapshots to the secondary store and runs garbage collection there.
 #[derive(Debug)]
@@ -28,33 +32,64 @@ pub(super) struct Secondary {
     pub(super) parts: Parts,
 }
 
-impl Secondary {
-    /// Copies once per period while this member is the leader.
-    pub(super) async fn run(self, mut leadership: watch::Receiver<Leadership>) {
-        loop {
-            if *leadership.borrow_and_update() == Leadership::Leads {
-                self.copy().await;
-                tokio::select! {
-                    () = tokio::time::sleep(self.period) => {}
-                    changed = leadership.changed() => if changed.is_err() { return },
-                }
-            } else if leadership.changed().await.is_err() {
-                return;
-            }
+/// Copies once per period while this member is the leader, and reports each result. A store that could not be opened is
+/// only reported, because it must not keep the member from starting.
+pub(super) async fn run(
+    secondary: Result<Secondary, OpenError>,
+    mut leadership: watch::Receiver<Leadership>,
+    report: watch::Sender<Option<CopyReport>>,
+) {
+    let secondary = match secondary {
+        Ok(secondary) => secondary,
+        Err(error) => {
+            tracing::error!(%error, "opening the secondary store failed; copying is disabled");
+            let why =
+                format!("the store cannot be opened, so restart the pods after the fix: {error}");
+            report.send_replace(Some(CopyReport::Failed(cause(&why))));
+            return;
+        }
+    };
+    loop {
+        let mut delay = secondary.period;
+        let leads = *leadership.borrow_and_update() == Leadership::Leads;
+        let result = if leads {
+            Some(secondary.copy().await)
+        } else {
+            None
+        };
+        if result != Some(CopyReport::Copied) {
+            delay = delay.min(RETRY_DELAY);
+        }
+        report.send_replace(result);
+        tokio::select! {
+            () = tokio::time::sleep(delay), if leads => {}
+            changed = leadership.changed() => if changed.is_err() { return },
         }
     }
+}
 
-    async fn copy(&self) {
+fn cause(error: &impl ToString) -> String {
+    excerpt(&error.to_string(), CopyReport::MAX_CHARS)
+}
+
+impl Secondary {
+    async fn copy(&self) -> CopyReport {
         let store = &self.to.address;
-        match self.copy_missing().await {
-            Err(error) => {
-                tracing::error!(%error, store, "copying to the secondary store failed");
-                // The store may hold another cluster's backups, which garbage collection must not delete. Stale
-                // snapshots are earlier copies, and collecting them unblocks the copy.
-                if !matches!(error, copy::Error::Stale(_)) {
-                    return;
-                }
-            }
+        let copied = self.copy_missing().await;
+        // After an error, the store may hold another cluster's backups, which garbage collection must not delete. Stale
+        // snapshots are earlier copies, and collecting them unblocks the copy.
+        if matches!(copied, Ok(_) | Err(copy::Error::Stale(_))) {
+            self.collect().await;
+        }
+        match copied.inspect_err(
+            |error| tracing::error!(%error, store, "copying to the secondary store failed"),
+        ) {
+            Err(
+                error @ (copy::Error::Stale(_)
+                | copy::Error::InUse(_)
+                | copy::Error::OwnTimeline(_)),
+            ) => CopyReport::Refused(cause(&error)),
+            Err(error) => CopyReport::Failed(cause(&error)),
             Ok(report) => {
                 for why in &report.failed {
                     tracing::error!(
@@ -65,8 +100,15 @@ impl Secondary {
                 }
                 let objects = report.copied.len();
                 tracing::info!(objects, store, "copied to the secondary store");
+                report
+                    .failed
+                    .first()
+                    .map_or(CopyReport::Copied, |why| CopyReport::Failed(cause(why)))
             }
         }
+    }
+
+    async fn collect(&self) {
         let Some(retention) = &self.retention else {
             return;
         };
@@ -129,7 +171,8 @@ mod tests {
             retention: None,
             parts: Parts::Copied,
         };
-        let running = tokio::spawn(secondary.run(leadership));
+        let (report, mut reported) = watch::channel(None);
+        let running = tokio::spawn(run(Ok(secondary), leadership, report));
         let names = |directory: &Path| {
             let names = fs::read_dir(directory).into_iter().flatten();
             let mut names: Vec<_> = names.map(|it| it.unwrap().file_name()).collect();
@@ -148,6 +191,20 @@ mod tests {
         }
         originals.sort();
         assert_eq!(names(&to), originals);
+        reported
+            .wait_for(|it| *it == Some(CopyReport::Copied))
+            .await
+            .unwrap();
+        // A link to itself makes the store fail. A concurrent copy can create the directory again.
+        while std::os::unix::fs::symlink(&to, &to).is_err() {
+            let _ = fs::remove_dir_all(&to);
+        }
+        reported
+            .wait_for(|it| matches!(it, Some(CopyReport::Failed(_))))
+            .await
+            .unwrap();
+        lead.send_replace(Leadership::Follows);
+        reported.wait_for(Option::is_none).await.unwrap();
         running.abort();
     }
 
@@ -171,7 +228,7 @@ mod tests {
             }),
             parts: Parts::Copied,
         };
-        secondary.copy().await;
+        assert!(matches!(secondary.copy().await, CopyReport::Refused(_)));
         assert_eq!(fs::read_dir(snapshots).unwrap().count(), 2);
     }
 }

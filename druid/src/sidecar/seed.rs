@@ -1,11 +1,12 @@
 //! The blocking operations of a member that may become the seed of a recovery or a restore task.
 
 pub(super) mod final_backup;
-mod wal_replay;
+pub(super) mod wal_replay;
 
 use std::error::Error;
 use std::fs::{self, File};
 use std::io::{self, Write as _};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use druid_core::backup::history::Fingerprint;
@@ -23,6 +24,7 @@ use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
 use tokio::sync::Mutex;
 
+use super::mounted::MemberConfig;
 use super::parts;
 use super::restorer::{create_dir, identity};
 use super::verifier::Verifier;
@@ -34,7 +36,8 @@ use crate::backup::restore::source::Source;
 use crate::backup::store::location::Location;
 use crate::backup::store::one_file::OneFile;
 use crate::clock;
-use crate::etcd::data_dir::DataDir;
+use crate::etcd::data_dir::old_data::{self, disk_usage};
+use crate::etcd::data_dir::{DataDir, database_of};
 use wal_replay::{Applied, WalReplay, files};
 
 /// The file next to the data directory that contains the [`Journal`].
@@ -91,17 +94,50 @@ impl Seed {
         Ok(self.dir.owner()?.map(|(_, cluster)| cluster))
     }
 
-    pub(crate) fn capacity(&self, quota: u64) -> Fallible<Capacity> {
+    pub(crate) fn capacity(&self, config: &MemberConfig) -> Fallible<Capacity> {
         let volume = nix::sys::statvfs::statvfs(self.dir.same_volume())?;
+        let bytes = |blocks: u64| blocks.saturating_mul(volume.fragment_size());
+        let used = volume.blocks().saturating_sub(volume.blocks_free());
         let size = |path| fs::metadata(path).map_or(0, |it| it.len());
         Ok(Capacity {
-            free: volume
-                .blocks_available()
-                .saturating_mul(volume.fragment_size()),
+            free: bytes(volume.blocks_available()),
+            total: bytes(used.saturating_add(volume.blocks_available())),
             database: size(self.dir.database()),
             wal: files(&self.dir, "wal")?.into_iter().map(size).sum(),
-            quota,
+            quota: config.file.quota().unwrap_or(u64::MAX),
+            old_data: self
+                .dir
+                .moved_aside()?
+                .iter()
+                .map(|it| disk_usage(it))
+                .sum(),
+            // Without a store, there is no restore task.
+            replays_in_place: !config.file.several() || self.store.is_none(),
         })
+    }
+
+    /// Deletes the data that a restore task has just backed up, tested and replaced, if it leaves no space for the undo.
+    /// `kept` was moved aside earlier, and may have writes that the store lacks.
+    pub(crate) fn free_space_for_undo(
+        &self,
+        config: &MemberConfig,
+        kept: &[PathBuf],
+    ) -> Fallible<()> {
+        for path in self
+            .dir
+            .moved_aside()?
+            .iter()
+            .filter(|it| !kept.contains(it))
+        {
+            if !self
+                .capacity(config)?
+                .fits_undo(fs::metadata(database_of(path))?.len())
+            {
+                old_data::delete(path)?;
+                tracing::warn!(path = %path.display(), "deleted the old data to free space; the backup store has it");
+            }
+        }
+        Ok(())
     }
 
     /// Returns the stored journal of a task, or else a new one.
@@ -245,5 +281,32 @@ pub(crate) fn stored_fingerprint(
         // The first encrypted full snapshot can have the same revision.
         Err(ReadError::Store(error)) if error.key_error() == Some(&KeyError::Plaintext) => Ok(None),
         read => Ok(read?),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::sidecar::mounted;
+
+    #[test]
+    fn only_the_data_just_replaced_is_deleted_and_only_for_lack_of_space() {
+        let volume = tempfile::tempdir().unwrap();
+        let seed = Seed::new(DataDir::new(&volume.path().join("data")).unwrap(), None);
+        let keys = serde_json::json!({
+            "name": "a", "initial-cluster": "a=http://localhost:2380", "initial-advertise-peer-urls": "http://localhost:2380",
+        });
+        let source = mounted::Source::new(None, None, None).or("a", keys);
+        let config = source.unwrap().member_config().unwrap();
+        // The files are sparse.
+        let [earlier, small, _large] = [1 << 43, 1, 1 << 43].map(|bytes| {
+            create_dir(&seed.dir.file("member/snap")).unwrap();
+            let database = File::create(seed.dir.database()).unwrap();
+            database.set_len(bytes).unwrap();
+            seed.dir.move_aside(clock::now()).unwrap().unwrap()
+        });
+        seed.free_space_for_undo(&config, std::slice::from_ref(&earlier))
+            .unwrap();
+        assert_eq!(seed.dir.moved_aside().unwrap(), [earlier, small]);
     }
 }

@@ -17,7 +17,7 @@ use super::backups::StoreBackups;
 use super::bootstrap::Bootstrap;
 use super::parts::{Backups, Snapshots};
 use super::restorer::{Restorer, create_dir};
-use super::secondary::Secondary;
+use super::secondary::{self, Secondary};
 use super::snapshot_metrics;
 use super::snapshots::{self, Deadlines, MemberSnapshots};
 use super::verifier::Verifier;
@@ -117,15 +117,12 @@ pub(super) fn services(
         rpo,
     };
     if args.secondary_backup_sync_enabled {
-        // A misconfigured secondary store must not keep the member from starting.
-        match secondary(args, &location, retention) {
-            Ok(secondary) => {
-                tasks.spawn(secondary.run(shared.leadership.clone()));
-            }
-            Err(error) => {
-                tracing::error!(%error, "opening the secondary store failed; copying is disabled");
-            }
-        }
+        let (leadership, report) = (shared.leadership.clone(), shared.monitor.copy.clone());
+        tasks.spawn(secondary::run(
+            secondary(args, &location, retention),
+            leadership,
+            report,
+        ));
     }
     let root = (provider == Provider::Local).then(|| location.address.clone());
     let prefix = location.prefix.clone();

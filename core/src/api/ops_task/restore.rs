@@ -46,6 +46,9 @@ pub struct RestoreResult {
     /// Time of the first write that is rolled back, if the backups record it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub next_write: Option<String>,
+    /// Why the restored state may not be the requested one: the backups do not cover the time, or clocks disagree.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub warning: Option<String>,
     /// Timeline that has the state from before the restore.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub previous_timeline: Option<String>,

@@ -151,6 +151,12 @@ pub enum Finding {
     /// The cluster has diverged from its backup store, or a second cluster writes to the store. Snapshots continue.
     #[error("the backup store holds conflicting histories: {0}")]
     BackupHistoryConflict(String),
+    /// The last copy to the secondary store failed or was refused.
+    #[error("{0}")]
+    SecondaryBackupFailing(String),
+    /// A volume is too small for a restore of the current database.
+    #[error("{0}")]
+    VolumeTooSmall(String),
     /// A member is not serving.
     #[error("member {name} is not serving: {why}; {}", failure_tolerance(*spare))]
     MemberDown {
@@ -346,6 +352,8 @@ impl Finding {
             Self::NoCertificate { .. } => "NoCertificate",
             Self::BackupOld { .. } => "BackupOld",
             Self::BackupHistoryConflict(_) => "BackupHistoryConflict",
+            Self::SecondaryBackupFailing(_) => "SecondaryBackupFailing",
+            Self::VolumeTooSmall(_) => "VolumeTooSmall",
             Self::MemberDown { .. } => "MemberDown",
             Self::JoinBlocked { .. } => "JoinBlocked",
             Self::LocalStoreOnSeveralNodes => "LocalStoreOnSeveralNodes",
@@ -424,6 +432,8 @@ impl Finding {
             | Self::RestoreTestInconclusive(_)
             | Self::LocalStoreOnSeveralNodes
             | Self::BackupHistoryConflict(_)
+            | Self::SecondaryBackupFailing(_)
+            | Self::VolumeTooSmall(_)
             | Self::UnknownAlarm
             | Self::NoCertificate { .. }
             | Self::UpgradeHalted { .. }

@@ -211,6 +211,12 @@ impl Judge {
         if let Some((says, how)) = failed(Kind::BackupVerified) {
             self.add(Finding::RestoreTestFailed(says), how);
         }
+        if let Some((says, how)) = failed(Kind::SecondaryBackupReady) {
+            self.add(Finding::SecondaryBackupFailing(says), how);
+        }
+        if let Some((says, how)) = failed(Kind::RestoreSpaceAvailable) {
+            self.add(Finding::VolumeTooSmall(says), how);
+        }
         let verified = conditions::find(status, Kind::BackupVerified);
         if let Some(condition) = verified.filter(|it| it.status == "Unknown") {
             let how = EvidenceSource::condition(Kind::BackupVerified, condition);

@@ -131,6 +131,16 @@ impl Target<'_> {
         pods.iter().map(|pod| self.replace(say, pod)).collect()
     }
 
+    fn split_cluster(self) -> Vec<Act> {
+        vec![
+            only("do not delete any PVC: one of them holds the data"),
+            run(
+                "find the member that belongs to another cluster",
+                self.members(),
+            ),
+        ]
+    }
+
     fn halted(self) -> Vec<Act> {
         vec![
             run(
@@ -310,10 +320,7 @@ impl Finding {
             Self::DataDiverged { pods, .. } => of.diverged(pods),
             Self::DatabaseFull(_) => vec![of.quota(), of.compact("or delete keys, then compact and defragment")],
             Self::UnknownAlarm => vec![only(alarm(AlarmKind::Unknown))],
-            Self::ClusterIdMismatch(_) => vec![
-                only("do not delete any PVC: one of them holds the data"),
-                run("find the member that belongs to another cluster", of.members()),
-            ],
+            Self::ClusterIdMismatch(_) => of.split_cluster(),
             Self::NoSpace => vec![
                 of.compact("compact, then defragment one member at a time; the alarm is cleared if enough space is freed"),
                 of.quota(),
@@ -328,6 +335,8 @@ impl Finding {
             Self::RestoreTestFailed(_) => vec![run("take a full snapshot and test it", of.druid("verify", "--full --wait"))],
             Self::RestoreTestInconclusive(_) => vec![run("fix the cause, then repeat the test", of.druid("verify", "--wait"))],
             Self::BackupHistoryConflict(_) => vec![only(HISTORY_CONFLICT_REMEDY)],
+            Self::SecondaryBackupFailing(_) => vec![run("fix the cause; the sidecar retries the copy", of.edit("spec.backup.secondaryStore", "edit"))],
+            Self::VolumeTooSmall(_) => vec![run("expand the volumes", of.edit("spec.storageCapacity", "edit"))],
             Self::MemberDown { pod, is_replaceable, .. } => of.member_down(pod, *is_replaceable),
             Self::JoinBlocked { blocker, .. } => vec![of.replace("start that pod, or replace its member", blocker)],
             Self::LocalStoreOnSeveralNodes => vec![run(local_store::REMEDY, of.edit("spec.backup.store", "edit"))],

@@ -1,5 +1,5 @@
-//! The conditions `DatabaseSpaceAvailable` and `MemberDataConsistent`. Each is absent until it is first false, so a
-//! healthy Etcd has no status change. Neither affects `status.ready`, which Gardener's health check reads.
+//! The conditions that follow from the sidecars' reports. Except for `SecondaryBackupReady`, each is absent until it is
+//! first false, so a healthy Etcd has no status change. None affects `status.ready`, which Gardener's health check reads.
 
 use jiff::{SignedDuration, Timestamp};
 
@@ -8,8 +8,10 @@ use super::reports::Reports;
 use crate::api::conditions::{Finding, Kind, Truth, find, merge};
 use crate::api::{EtcdStatus, Time};
 use crate::duration::later;
+use crate::lines::excerpt;
 use crate::quantity::format_bytes;
-use crate::sidecar::maintenance::Pressure;
+use crate::sidecar::maintenance::{CopyReport, Pressure};
+use crate::sidecar::recovery::test_restore::old_data_remedy;
 
 /// A blocker is read from the previous status, and no watch reports a change of the status.
 const URGENT_RECHECK: SignedDuration = SignedDuration::from_secs(15);
@@ -20,6 +22,8 @@ const MINORITY: &str = "Members whose data differs from the majority: ";
 #[derive(Clone, Debug, Default)]
 pub struct Assessment {
     findings: Vec<Finding>,
+    /// What replaces the condition `SecondaryBackupReady`. `None` keeps it, as during an election.
+    secondary: Option<Vec<Finding>>,
     /// When the step has to run again although no report has changed.
     pub recheck_at: Option<Timestamp>,
 }
@@ -56,7 +60,9 @@ impl Assessment {
             findings: vec![
                 space(etcd, history, reports, plan),
                 consistency(etcd, reports),
+                restore_space(reports),
             ],
+            secondary: secondary(reports),
             recheck_at,
         }
     }
@@ -67,6 +73,9 @@ impl Assessment {
     }
 
     pub fn apply(&self, status: &mut EtcdStatus, now: Timestamp) {
+        if let Some(found) = &self.secondary {
+            merge(status, &[Kind::SecondaryBackupReady], found.clone(), now);
+        }
         for finding in &self.findings {
             if finding.status == Truth::False.word() || find(status, finding.kind).is_some() {
                 merge(status, &[finding.kind], vec![finding.clone()], now);
@@ -141,6 +150,53 @@ fn live_data(etcd: &str, full: &Full, reports: &Reports) -> String {
             largest.join(", ")
         },
     )
+}
+
+fn restore_space(reports: &Reports) -> Finding {
+    let kind = Kind::RestoreSpaceAvailable;
+    let Some((pod, report)) = reports.volumes.iter().max_by_key(|(_, it)| it.needed_gib) else {
+        let message = "No member reports a volume that is too small for a restore";
+        return Finding::new(kind, Truth::True, "VolumesLargeEnough", message);
+    };
+    let message = format!(
+        "The volume of {pod} is too small for a restore of the current database, and recoveries and restore tests can \
+         fail too; raise spec.storageCapacity to at least {}Gi{}",
+        report.needed_gib,
+        old_data_remedy(&reports.namespace, pod, report.old_data)
+    );
+    Finding::new(kind, Truth::False, "VolumeTooSmall", message)
+}
+
+fn secondary(reports: &Reports) -> Option<Vec<Finding>> {
+    if reports.lacks_secondary_store {
+        return Some(Vec::new());
+    }
+    let kind = Kind::SecondaryBackupReady;
+    let failed = |reason, why: &str, remedy: &str| {
+        let why = excerpt(why, CopyReport::MAX_CHARS);
+        let message = format!("Copying to the secondary store failed: {why}. {remedy}");
+        Finding::new(kind, Truth::False, reason, message)
+    };
+    Some(vec![
+        match &reports.copies.iter().max_by_key(|it| it.0)?.1 {
+            CopyReport::Copied => Finding::new(
+                kind,
+                Truth::True,
+                "Copied",
+                "The last copy to the secondary store succeeded",
+            ),
+            CopyReport::Failed(why) => failed(
+                "CopyFailed",
+                why,
+                "Check the bucket and the Secret of spec.backup.secondaryStore",
+            ),
+            CopyReport::Refused(why) => failed(
+                "CopyRefused",
+                why,
+                "To start a new copy, set an unused spec.backup.secondaryStore.prefix",
+            ),
+        },
+    ])
 }
 
 fn consistency(etcd: &str, reports: &Reports) -> Finding {

@@ -9,20 +9,32 @@ use crate::etcd::member::MemberId;
 use crate::operator::render::Spec;
 use crate::sidecar::maintenance::comparison::Comparison;
 use crate::sidecar::maintenance::prefixes::LargestPrefixes;
-use crate::sidecar::maintenance::{LeaseAnnotation as _, Pressure, SpaceReport};
+use crate::sidecar::maintenance::{
+    CopyReport, LeaseAnnotation as _, Pressure, SpaceReport, VolumeReport,
+};
 
 #[derive(Clone, Debug, Default)]
 pub struct Reports {
     pub(super) space: Vec<SpaceReport>,
     pub(super) comparisons: Vec<Comparison>,
     pub(super) prefixes: Vec<LargestPrefixes>,
+    pub(super) namespace: String,
+    /// The pods whose volumes are too small.
+    pub(super) volumes: Vec<(String, VolumeReport)>,
+    /// Each report with the renewal time of its Lease. A former leader that is down cannot withdraw its report.
+    pub(super) copies: Vec<(Option<Timestamp>, CopyReport)>,
+    pub(super) lacks_secondary_store: bool,
     /// The pod of each current member.
     pub(super) pods: BTreeMap<MemberId, String>,
 }
 
 impl Reports {
     pub fn of(spec: &Spec, leases: &[Lease]) -> Self {
-        let mut reports = Self::default();
+        let mut reports = Self {
+            namespace: spec.identity.namespace.clone(),
+            lacks_secondary_store: spec.pods.as_ref().is_ok_and(|it| it.secondary.is_none()),
+            ..Self::default()
+        };
         for ordinal in 0..spec.replicas {
             let name = Some(spec.member(ordinal));
             let Some(lease) = leases.iter().find(|it| it.metadata.name == name) else {
@@ -35,6 +47,15 @@ impl Reports {
                 reports.space.extend(SpaceReport::read(annotations));
                 reports.comparisons.extend(Comparison::read(annotations));
                 reports.prefixes.extend(LargestPrefixes::read(annotations));
+                let volume = VolumeReport::read(annotations);
+                reports
+                    .volumes
+                    .extend(volume.map(|it| (spec.pod(ordinal), it)));
+                let renewed = lease.spec.as_ref().and_then(|it| it.renew_time.as_ref());
+                let copy = CopyReport::read(annotations);
+                reports
+                    .copies
+                    .extend(copy.map(|it| (renewed.map(|at| at.0), it)));
             }
         }
         reports

@@ -11,7 +11,10 @@ use crate::etcd::member::MemberId;
 use crate::operator::etcds::state::State;
 use crate::operator::etcds::template_hash;
 use crate::operator::ops_task::Task;
-use crate::sidecar::maintenance::{Database, SpaceReport};
+use crate::operator::render::Spec;
+use crate::sidecar::maintenance::{
+    CopyReport, Database, LeaseAnnotation as _, SpaceReport, VolumeReport,
+};
 
 const MIB: u64 = 1 << 20;
 const DAY: i64 = 24 * 60;
@@ -257,5 +260,59 @@ fn the_newest_comparison_names_the_minority_until_it_is_replaced() {
         (json!([[1], [2], [3]]), [1, 2, 3], Some("NoMajority ")),
     ] {
         assert_eq!(assess(groups, ids).as_deref(), expected);
+    }
+}
+
+/// Applies the Lease patches of members 0, 1 and so on, whose heartbeats are in that order.
+fn assess_leases(status: &mut EtcdStatus, patches: &[Value], has_secondary_store: bool) {
+    let mut etcd = etcd(3, "{}");
+    (etcd.metadata.namespace, etcd.metadata.uid) = (Some("ns".to_owned()), Some("u".to_owned()));
+    let leases = patches.iter().cloned().enumerate().map(|(at, mut lease)| {
+        lease["metadata"]["name"] = json!(format!("main-{at}"));
+        lease["spec"] = json!({ "renewTime": format!("2026-01-01T00:00:0{at}.000000Z") });
+        serde_json::from_value(lease).unwrap()
+    });
+    let mut reports = Reports::of(&Spec::parse(&etcd).unwrap(), &leases.collect::<Vec<_>>());
+    reports.lacks_secondary_store &= !has_secondary_store;
+    let now = Timestamp::UNIX_EPOCH;
+    Assessment::new("main", &History::default(), &reports, Plan::Nothing, now).apply(status, now);
+}
+
+#[test]
+fn small_volumes_are_reported_with_the_largest_size_needed() {
+    let mut status = EtcdStatus::default();
+    let reports = [28, 19].map(|needed_gib| {
+        VolumeReport::patch(Some(&VolumeReport {
+            needed_gib,
+            old_data: MIB,
+        }))
+    });
+    assess_leases(&mut status, &reports, false);
+    let message = &find(&status, Kind::RestoreSpaceAvailable).unwrap().message;
+    assert!(
+        message.contains("at least 28Gi") && message.contains("kubectl exec main-0 -n ns"),
+        "{message}"
+    );
+    assess_leases(&mut status, &[], false);
+    assert_eq!(
+        find(&status, Kind::RestoreSpaceAvailable).unwrap().status,
+        "True"
+    );
+}
+
+#[test]
+fn secondary_store_condition_follows_the_latest_report_until_the_store_is_removed() {
+    let mut status = EtcdStatus::default();
+    let refused = || CopyReport::patch(Some(&CopyReport::Refused("in use".to_owned())));
+    let copied = CopyReport::patch(Some(&CopyReport::Copied));
+    for (patches, has_store, expected) in [
+        (vec![refused()], true, Some("CopyRefused")),
+        (vec![], true, Some("CopyRefused")),
+        (vec![refused(), copied], true, Some("Copied")),
+        (vec![refused()], false, None),
+    ] {
+        assess_leases(&mut status, &patches, has_store);
+        let found = find(&status, Kind::SecondaryBackupReady);
+        assert_eq!(found.map(|it| it.reason.as_str()), expected);
     }
 }

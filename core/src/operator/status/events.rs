@@ -31,8 +31,13 @@ pub fn backup_events(before: Option<&EtcdStatus>, after: &EtcdStatus) -> Vec<(St
             event(it, LOSSY.contains(&it.reason.as_str())),
         ));
     }
-    if let Some(it) = with_new_reason(Kind::BackupHistoryConsistent) {
-        events.push(("Backup".to_owned(), event(it, is_false(it))));
+    for kind in [
+        Kind::BackupHistoryConsistent,
+        Kind::RestoreSpaceAvailable,
+        Kind::SecondaryBackupReady,
+    ] {
+        events
+            .extend(with_new_reason(kind).map(|it| ("Backup".to_owned(), event(it, is_false(it)))));
     }
     if let Some(it) = with_new_reason(Kind::BackupVerified) {
         events.push((

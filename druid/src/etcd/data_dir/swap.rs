@@ -119,7 +119,7 @@ impl DataDir {
         Ok(Some(aside))
     }
 
-    /// Returns the directories that were moved aside, oldest first. druid never deletes them.
+    /// Returns the directories that were moved aside, oldest first.
     pub(crate) fn moved_aside(&self) -> Result<Vec<PathBuf>, DataDirError> {
         let siblings = self.siblings()?.into_iter();
         let aside = siblings.filter_map(|(path, ending)| Some((order(&ending)?, path)));

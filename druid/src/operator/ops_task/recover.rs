@@ -230,7 +230,7 @@ impl Work<'_> {
             serves,
         };
         self.backup = match Box::pin(admission.test(wanted.target)).await {
-            Ok(point) => Backup::Tested(point),
+            Ok(tested) => Backup::Tested(tested.point, tested.warning),
             Err(NotRestorable::Busy(why)) => self.backup.deferred(why),
             Err(NotRestorable::Corrupt(why)) => Backup::Corrupt(why),
             Err(NotRestorable::Unknown(why)) => Backup::Unverified(why),

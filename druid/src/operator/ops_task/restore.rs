@@ -2,11 +2,10 @@
 
 use std::time::Duration;
 
-use druid_core::backup::point::Point;
 use druid_core::operator::ops_task::{
     NotRestorable, Sidecar, SnapshotRequest, TEST_RESTORE_TIMEOUT, TaskFailure, restore_check,
 };
-use druid_core::sidecar::recovery::test_restore::{Capacity, RestoreTarget, Tested};
+use druid_core::sidecar::recovery::test_restore::{Capacity, RestoreSize, RestoreTarget, Tested};
 use druid_core::sidecar::relay::SidecarRequest;
 use serde::de::DeserializeOwned;
 
@@ -26,12 +25,20 @@ pub(super) struct Admission<'a> {
 
 impl Admission<'_> {
     /// Backs up the present, runs a test restore, and checks that every member could be the seed.
-    pub(super) async fn test(&self, target: RestoreTarget) -> Result<Point, NotRestorable> {
+    pub(super) async fn test(&self, target: RestoreTarget) -> Result<Tested, NotRestorable> {
         let members = self.members().await?;
         let Some((first, sidecar, _)) = members.first() else {
             let why = "all PVCs have lost their volumes; delete the PVCs and their pods";
             return Err(NotRestorable::Unknown(why.to_owned()));
         };
+        let require_space = |size| {
+            members.iter().try_for_each(|(pod, _, capacity)| {
+                let fits = capacity.require_space(size);
+                fits.map_err(|it| NotRestorable::Unknown(it.of_pod(&self.sidecar.namespace, pod)))
+            })
+        };
+        // The test restore must not fill the volume of a running member.
+        require_space(RestoreSize::default())?;
         if self.serves {
             let failed =
                 |it| NotRestorable::Busy(format!("cannot back up the current state: {it}"));
@@ -45,11 +52,8 @@ impl Admission<'_> {
             timeout,
         )
         .await?;
-        for (pod, _, capacity) in &members {
-            let fits = capacity.require_space(tested.bytes);
-            fits.map_err(|why| NotRestorable::Unknown(format!("{pod}: {why}")))?;
-        }
-        Ok(tested.point)
+        require_space(tested.size)?;
+        Ok(tested)
     }
 
     /// Queries the sidecar of every member that has a volume. A sidecar that responds also supports the restore order.

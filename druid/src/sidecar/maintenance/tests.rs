@@ -101,10 +101,14 @@ async fn reports_the_alarm_and_the_prefixes(release: Release) {
         local.status(D).await.unwrap(),
     );
     monitor.quota.send_replace(local.quota(D).await.unwrap());
+    monitor.capacity.send_replace(Some(Capacity::default()));
+    monitor.copy.send_replace(Some(CopyReport::Copied));
     monitor.renewed(&status, &json!({}));
     monitor.report(&status, &mut heartbeat);
     assert!(
-        heartbeat.to_string().contains("noSpace"),
+        ["noSpace", "neededGib", "copied"]
+            .iter()
+            .all(|it| heartbeat.to_string().contains(it)),
         "{release:?}: {heartbeat}"
     );
 }

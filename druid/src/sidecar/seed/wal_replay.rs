@@ -2,8 +2,8 @@
 //!
 //! The WAL can have acknowledged writes that the database lacks. Only etcd can apply them, and it must do so before a
 //! revision bump, because transactions compare revisions. The sidecar has no etcd binary, so it lets the etcd container
-//! start once on a copy of the data directory, as a single member on private loopback ports, and then stops it. No
-//! client, peer or readiness probe reaches that etcd, and the data directory itself stays unchanged.
+//! start once, as a single member on private loopback ports, and then stops it. No client, peer or readiness probe
+//! reaches that etcd.
 
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::PathBuf;
@@ -21,8 +21,8 @@ use tokio::time::{Instant, sleep};
 
 use super::Fallible;
 use crate::etcd::Endpoint;
+use crate::etcd::data_dir::DataDir;
 use crate::etcd::data_dir::inspect::Inspection;
-use crate::etcd::data_dir::{DataDir, database_of};
 use crate::sidecar::clients::Clients;
 use crate::sidecar::restorer::create_dir;
 
@@ -33,18 +33,30 @@ const REPLAY_TIMEOUT: Duration = Duration::from_mins(4);
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
+/// The data on which etcd runs. It commits its WAL only as the sole member, and removing the others is irreversible.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ReplayOn {
+    /// The data directory of a member that has no peers.
+    SingleMember,
+    /// The data directory, after the other members are removed from it.
+    Survivor,
+    /// A copy, so that the member can still return to its cluster.
+    Copy,
+}
+
 #[derive(Debug)]
 pub(crate) struct WalReplay {
     copy: PathBuf,
     run: watch::Sender<Option<Run>>,
-    /// Whether the last initialization has prepared the copy instead of the data directory.
+    /// Whether the last initialization has prepared a replay instead of a normal start.
     is_isolated: AtomicBool,
 }
 
 #[derive(Clone, Debug)]
 struct Run {
-    /// The data that was copied.
-    of: Inspection,
+    dir: DataDir,
+    /// The original data, if `dir` is a copy.
+    copy_of: Option<Inspection>,
     port: u16,
     /// The revision that etcd has served, once it is being stopped.
     served: Option<Result<i64, String>>,
@@ -67,8 +79,8 @@ impl WalReplay {
         this
     }
 
-    /// Returns `None` if etcd must run on the copy first. Blocks.
-    pub(crate) fn applied(&self, dir: &DataDir) -> Fallible<Option<Applied>> {
+    /// Returns `None` if etcd must run first. Blocks.
+    pub(crate) fn applied(&self, dir: &DataDir, on: ReplayOn) -> Fallible<Option<Applied>> {
         let found = dir.inspect(&[Probe::Log])?;
         // etcd may still have to replace the database with a snapshot from the leader.
         let has_received = files(dir, "snap")?
@@ -77,20 +89,18 @@ impl WalReplay {
         if !has_received && found.log.as_ref().is_some_and(|it| it.pending.entries == 0) {
             return Applied::of(dir, 0).map(Some);
         }
-        let run = self.run.borrow().clone().filter(|it| it.of == found);
-        match run.map(|it| it.served) {
-            Some(Some(served)) => {
-                return Applied::of(&DataDir::new(&self.copy)?, served?).map(Some);
-            }
-            Some(None) => {}
-            None => self.start(dir, found)?,
+        let copy_of = (on == ReplayOn::Copy).then_some(found);
+        let run = self.run.borrow().clone().filter(|it| it.copy_of == copy_of);
+        match run.map(|it| (it.dir, it.served)) {
+            Some((dir, Some(served))) => return Applied::of(&dir, served?).map(Some),
+            Some((_, None)) => {}
+            None => self.start(dir, on, copy_of)?,
         }
         self.is_isolated.store(true, Ordering::SeqCst);
         Ok(None)
     }
 
-    fn start(&self, dir: &DataDir, of: Inspection) -> Fallible<()> {
-        self.discard();
+    fn copy(&self, dir: &DataDir) -> Fallible<DataDir> {
         for part in ["snap", "wal"] {
             let into = self.copy.join("member").join(part);
             create_dir(&into)?;
@@ -99,20 +109,32 @@ impl WalReplay {
                 copied.map_err(|error| format!("cannot copy {}: {error}", file.display()))?;
             }
         }
-        DataDir::new(&self.copy)?.make_alone()?;
+        Ok(DataDir::new(&self.copy)?)
+    }
+
+    fn start(&self, dir: &DataDir, on: ReplayOn, copy_of: Option<Inspection>) -> Fallible<()> {
+        self.discard();
+        let dir = match on {
+            ReplayOn::Copy => self.copy(dir)?,
+            ReplayOn::SingleMember | ReplayOn::Survivor => dir.clone(),
+        };
+        if on != ReplayOn::SingleMember {
+            dir.make_alone()?;
+        }
         let port = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?
             .local_addr()?
             .port();
-        tracing::info!(port, "starting etcd on a copy of the data to apply the WAL");
+        tracing::info!(port, ?on, "starting an isolated etcd to apply the WAL");
         self.run.send_replace(Some(Run {
-            of,
+            dir,
+            copy_of,
             port,
             served: None,
         }));
         Ok(())
     }
 
-    /// Waits until an etcd on a copy must be stopped: it has timed out, or has served a linearizable read, which follows
+    /// Waits until an isolated etcd must be stopped: it has timed out, or has served a linearizable read, which follows
     /// all entries of the WAL.
     pub(crate) async fn finished(&self, clients: &Clients) {
         let mut runs = self.run.subscribe();
@@ -123,7 +145,7 @@ impl WalReplay {
                 .filter(|it| it.served.is_none());
             let read = async {
                 let run = run?;
-                let size = fs::metadata(database_of(&self.copy)).map_or(0, |it| it.len());
+                let size = fs::metadata(run.dir.database()).map_or(0, |it| it.len());
                 let served = Some(
                     await_read(clients, run.port, REPLAY_TIMEOUT + read_allowance(size)).await,
                 );
@@ -154,10 +176,15 @@ impl WalReplay {
         self.is_isolated.store(false, Ordering::SeqCst);
     }
 
-    /// Points etcd's configuration at the copy, if the last initialization has prepared one.
+    /// Isolates etcd in its configuration, if the last initialization has prepared a replay.
     pub(crate) fn isolate(&self, config: String, local: &Endpoint) -> Result<String, String> {
-        let port = self.run.borrow().as_ref().map(|it| it.port);
-        let Some(port) = port.filter(|_| self.is_isolated.load(Ordering::SeqCst)) else {
+        let run = self.run.borrow().clone();
+        let Some(Run { port, copy_of, .. }) =
+            run.filter(|_| self.is_isolated.load(Ordering::SeqCst))
+        else {
+            // This etcd will accept writes that an earlier replay has not applied.
+            self.run
+                .send_if_modified(|run| run.take_if(|it| it.copy_of.is_none()).is_some());
             return Ok(config);
         };
         let Value::Object(mut keys) = crate::text::yaml(&config)? else {
@@ -167,7 +194,9 @@ impl WalReplay {
             .as_str()
             .split_once("://")
             .map_or("http", |(scheme, _)| scheme);
-        keys.insert("data-dir".to_owned(), self.copy.to_string_lossy().into());
+        if copy_of.is_some() {
+            keys.insert("data-dir".to_owned(), self.copy.to_string_lossy().into());
+        }
         keys.insert(
             "listen-client-urls".to_owned(),
             format!("{scheme}://127.0.0.1:{port}").into(),

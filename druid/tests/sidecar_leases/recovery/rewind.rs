@@ -111,6 +111,7 @@ fn undo_of_a_restore_has_the_writes_that_no_snapshotter_stored() {
     let outcome = it.execute(&order, "done")["outcome"].clone();
     assert_eq!(everything(it.member()), before);
     assert_eq!(outcome["previous"]["revision"], last);
+    assert_eq!(aside(it.member()), 1, "the volume has enough space");
     assert!(put(it.member(), "c", "3") > BUMP);
     let superseding = format!("Full-00000000-{last:08}-");
     assert!(
@@ -150,7 +151,21 @@ fn failed_restore_can_be_revoked_and_leaves_the_data_unchanged() {
         "{less}"
     );
     let mut order = rewind("restore", &json!({"timeline": "1", "revision": 99}));
+    // A member with peers applies its WAL on a copy.
+    let single = it.pods.mounted["initial-cluster"].take();
+    it.pods.mounted["initial-cluster"] = json!(format!(
+        "{},a-1=http://127.0.0.1:1",
+        single.as_str().unwrap()
+    ));
+    it.pods.write_mounted();
     it.execute(&order, "failed");
+    let log = it.member().log("server");
+    assert!(
+        log.contains("Copy") && log.contains("stored the latest writes"),
+        "{log}"
+    );
+    it.pods.mounted["initial-cluster"] = single;
+    it.pods.write_mounted();
     (order["order"], order["revokes"]) = (json!("Hold"), json!("Rewind"));
     it.restart_with(&order);
     until("the member holds", || {
@@ -202,10 +217,20 @@ fn fork_applies_the_wal_before_the_bump(name: &'static str, release: Release) {
 fn seed_keeps_every_write_if_the_bump_fails() {
     let mut it = Single::start("fork-fails", V3_5_27);
     let (last, present) = (put(it.member(), "a", "1"), everything(it.member()));
-    // The copy of the data cannot be created, as on a full volume.
-    fs::write(it.member().data_dir().with_file_name("wal-replay"), "").unwrap();
+    // The task ends after etcd has applied the WAL in the data directory.
+    it.restart_with(&json!({"task": "t", "order": "Fork", "plan": {"seen": 500}}));
+    until("the isolated etcd stops", || {
+        it.pods.members[0]
+            .etcd
+            .as_mut()
+            .unwrap()
+            .try_wait()
+            .unwrap()
+            .is_some()
+    });
+    assert!(!it.member().data_dir().with_file_name("wal-replay").exists());
     let report = it.execute(
-        &json!({"task": "t", "order": "Fork", "plan": {"seen": 500}}),
+        &json!({"task": "t", "order": "Hold", "revokes": "Fork"}),
         "done",
     );
     assert!(it.member().log("server").contains("revision bump failed"));

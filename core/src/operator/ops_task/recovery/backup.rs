@@ -32,8 +32,8 @@ pub enum Backup {
     Corrupt(String),
     /// The backup is damaged after `revision`.
     Partial { revision: i64, why: String },
-    /// The target of a restore task resolved to this point, and passed all checks.
-    Tested(Point),
+    /// The target of a restore task resolved to this point, and passed all checks, possibly with a warning.
+    Tested(Point, Option<String>),
     /// A test restore reached `revision`.
     Restorable {
         revision: i64,
@@ -115,7 +115,7 @@ impl Backup {
             Self::Empty(_) => (2, 0),
             Self::Corrupt(_) => (3, 0),
             Self::Partial { revision, .. } => (4, *revision),
-            Self::Tested(_) | Self::Restorable { .. } => (5, 0),
+            Self::Tested(..) | Self::Restorable { .. } => (5, 0),
         })
     }
 
@@ -152,7 +152,7 @@ impl Backup {
             Self::NotChecked
             | Self::None
             | Self::Empty(_)
-            | Self::Tested(_)
+            | Self::Tested(..)
             | Self::Restorable { .. } => None,
         }
     }
@@ -213,7 +213,7 @@ impl Recovery {
             | Backup::Empty(_)
             | Backup::Corrupt(_)
             | Backup::Partial { .. }
-            | Backup::Tested(_)
+            | Backup::Tested(..)
             | Backup::Restorable { .. } => false,
         }
     }

@@ -14,8 +14,11 @@ use crate::api::{RestoreConfig, RestoreResult, TaskResult};
 use crate::backup::point::{Point, Target};
 use crate::etcd::Revision;
 use crate::etcd::cluster::Answer;
+use crate::lines::excerpt;
 use crate::sidecar::recovery::test_restore::RestoreTarget;
 use crate::sidecar::recovery::{Instruction, Order, SeedOutcome, SeedPlan};
+
+const MAX_WARNING_CHARS: usize = 1000;
 
 /// What a restore task adds to a recovery.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -26,13 +29,14 @@ pub struct Restore {
 }
 
 impl Restore {
-    fn result(&self, point: &Point) -> RestoreResult {
+    fn result(&self, point: &Point, warning: Option<&str>) -> RestoreResult {
         RestoreResult {
             etcd: self.etcd.clone(),
             timeline: point.timeline.to_string(),
             revision: point.revision.get(),
             last_write: point.before.map(|it| it.to_string()),
             next_write: point.after.map(|it| it.to_string()),
+            warning: warning.map(|it| excerpt(it, MAX_WARNING_CHARS)),
             ..RestoreResult::default()
         }
     }
@@ -112,8 +116,8 @@ impl Recovery {
                 ))
             });
         }
-        let point = match inputs.backup {
-            Backup::Tested(point) => point,
+        let result = match inputs.backup {
+            Backup::Tested(point, warning) => restore.result(point, warning.as_deref()),
             Backup::NotChecked | Backup::Restorable { .. } => {
                 return Ok(RecoveryStep::VerifyBackup);
             }
@@ -132,10 +136,15 @@ impl Recovery {
             Backup::None => return Err(RecoveryBlocker::NoBackup),
         };
         let pinned = TaskResult {
-            restore: Some(Box::new(restore.result(point))),
+            restore: Some(Box::new(result)),
             ..TaskResult::default()
         };
-        if *inputs.cluster.result == pinned {
+        // An older CRD prunes the warning.
+        let mut pruned = pinned.clone();
+        if let Some(restore) = &mut pruned.restore {
+            restore.warning = None;
+        }
+        if [&pinned, &pruned].contains(&inputs.cluster.result) {
             Ok(RecoveryStep::Instruct(self.hold_instructions(inputs)))
         } else {
             Ok(RecoveryStep::Record(Box::new(pinned)))
@@ -224,6 +233,9 @@ impl fmt::Display for RestoreResult {
         }
         if let Some(time) = &self.next_write {
             write!(f, ", before the write at {time}")?;
+        }
+        if let Some(warning) = &self.warning {
+            write!(f, " (warning: {warning})")?;
         }
         Ok(())
     }

@@ -71,7 +71,7 @@ fn member_that_was_evicted_during_the_test_restore_is_not_skipped() {
 
 #[test]
 fn member_that_runs_on_a_lost_claim_is_not_stopped() {
-    let mut model = ModelState::of(&[data(1, 9, 9)], Backup::Tested(point(5)));
+    let mut model = ModelState::of(&[data(1, 9, 9)], Backup::Tested(point(5), None));
     (model.resources_of(0).lost, model.cluster) = (Some("lost".to_owned()), vec![member(0)]);
     let next = model.next(&restore(json!({"revision": 5})).unwrap(), true);
     assert_eq!(next, Err(RecoveryBlocker::RunsOnLostClaim(member(0))));

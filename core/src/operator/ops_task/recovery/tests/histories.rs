@@ -12,7 +12,11 @@ fn current(holds: &[MemberData], backup: Backup, lineage: Lineage) -> ModelState
 }
 
 fn serving(holds: &[MemberData]) -> ModelState {
-    let mut model = current(holds, Backup::Tested(point(50)), Lineage::Current);
+    let mut model = current(
+        holds,
+        Backup::Tested(point(50), Some("clocks disagree".to_owned())),
+        Lineage::Current,
+    );
     model.cluster = model.resources.keys().cloned().collect();
     model
 }
@@ -59,7 +63,8 @@ fn restore_of_any_size_survives_operator_restarts_and_names_its_undo() {
         assert_eq!(model.cluster.len(), size);
         assert_eq!(
             model.result.recovery_summary(),
-            "Restored revision 50 of timeline 1, written at 1970-01-01T00:00:00Z; the revision was bumped to \
+            "Restored revision 50 of timeline 1, written at 1970-01-01T00:00:00Z (warning: clocks disagree); \
+             the revision was bumped to \
              1000000092; to undo: kubectl druid restore ns/m --timeline 1 --to-revision 92 --confirm --wait"
         );
     }

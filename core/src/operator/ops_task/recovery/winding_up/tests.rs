@@ -173,7 +173,7 @@ impl ModelState {
         let (wanted, backup) = if self.restores {
             (
                 restore(serde_json::json!({"revision": self.backup})).unwrap(),
-                Backup::Tested(point(self.backup)),
+                Backup::Tested(point(self.backup), None),
             )
         } else {
             (wanted(false, false), restorable_to(self.backup))
