@@ -7,9 +7,9 @@ use druid_core::etcd::cluster::{Answer, Answered, ClusterState, Status};
 use druid_core::etcd::member::MemberId;
 use druid_core::kubectl::EtcdObject;
 use druid_core::kubectl::restore_plan::{
-    Plan, Restorability, RestorePlanInputs, Source, StoreReport, plan,
+    Plan, Restorability, RestoreCheck, RestorePlanInputs, Source, StoreReport, plan,
 };
-use druid_core::operator::ops_task::{Covered, Latest, chain};
+use druid_core::operator::ops_task::{Covered, Latest, chain, restore_check};
 use druid_core::operator::status::Lookup;
 use jiff::Timestamp;
 use serde_json::{Value, json};
@@ -104,6 +104,7 @@ fn seen(sidecar: StoreReport) -> RestorePlanInputs {
     RestorePlanInputs {
         etcd: etcd(3),
         leases: leases(),
+        check: RestoreCheck::default(),
         sidecar,
         live: None,
     }
@@ -310,5 +311,41 @@ fn invalid_sidecar_responses_are_rejected() {
         (200, r#"{"fullSnapshot":{"snapName":"Full"}}"#),
     ] {
         assert!(chain(status, body.as_bytes()).is_err(), "{status} {body}");
+    }
+}
+
+#[test]
+fn test_restore_quota_and_volume_override_a_complete_listing() {
+    let tested =
+        json!({"point": {"timeline": "1", "revision": 7}, "bytes": 2_u64 << 30, "warning": "W"});
+    for (status, quota, free, verdict, text) in [
+        (
+            200,
+            8_u64,
+            5_u64,
+            Restorability::Restorable,
+            "timeline 1, database of 2.0 GiB",
+        ),
+        (
+            200,
+            8,
+            3,
+            Restorability::Restorable,
+            "a restore task does not",
+        ),
+        (200, 8, 2, Restorability::Action, "spec.storageCapacity"),
+        (200, 1, 5, Restorability::Action, "spec.etcd.quota"),
+        (422, 8, 5, Restorability::Action, "cannot be restored"),
+        (503, 8, 5, Restorability::Unknown, "did not finish"),
+    ] {
+        let capacity = json!({"free": free << 30, "quota": quota << 30, "database": 1, "wal": 1});
+        let mut seen = seen(StoreReport::Listed(read(&reported(&DELTAS, SIZE))));
+        seen.check = RestoreCheck {
+            tested: Some(restore_check(status, tested.to_string().as_bytes())),
+            capacities: serde_json::from_value(json!({"main-0": capacity})).unwrap(),
+        };
+        let created = plan(&seen, now());
+        let page = created.text(now()).to_string();
+        assert!(created.verdict == verdict && page.contains(text), "{page}");
     }
 }

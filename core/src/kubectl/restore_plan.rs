@@ -1,11 +1,13 @@
 //! `kubectl druid restore-plan`: shows what a restore from the current backup would recover.
 //!
-//! The leader's sidecar lists the backup store. Without a leader, as after quorum loss, another sidecar runs a test
-//! restore of the latest backup. If no sidecar can be queried, the snapshot Leases provide only the last revision that
-//! was backed up.
+//! The leader's sidecar lists the backup store, and any sidecar runs a test restore, whose result is compared with the
+//! quota and the volumes. If no sidecar can be queried, the snapshot Leases provide only the last revision that was
+//! backed up.
 
 mod estimate;
 mod page;
+
+use std::collections::BTreeMap;
 
 use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::Lease;
@@ -18,9 +20,10 @@ use crate::kubectl::EtcdObject;
 use crate::kubectl::doctor::Act;
 use crate::kubectl::doctor::backups::{covered_revision, identity, lease, store};
 use crate::kubectl::doctor::remedy::{only, run};
-use crate::operator::ops_task::{Covered, Latest, Link};
+use crate::operator::ops_task::{Covered, Latest, Link, NotRestorable};
 use crate::operator::render::{Cloud, Provider, Spec};
 use crate::operator::status::Lookup;
+use crate::sidecar::recovery::test_restore::{Capacity, RestoreSize, Tested};
 
 pub use estimate::Estimate;
 
@@ -29,8 +32,38 @@ pub struct RestorePlanInputs {
     pub etcd: EtcdObject,
     pub leases: Lookup<Vec<Lease>>,
     pub sidecar: StoreReport,
+    pub check: RestoreCheck,
     /// The responses of the members that could be queried.
     pub live: Option<ClusterState>,
+}
+
+/// The checks with which a task would admit the restore.
+#[derive(Clone, Debug, Default)]
+pub struct RestoreCheck {
+    /// `None` if no test restore ran, or the sidecar reports no details.
+    pub tested: Option<Result<Tested, NotRestorable>>,
+    /// The limits of each pod that reports them.
+    pub capacities: BTreeMap<String, Capacity>,
+}
+
+impl RestoreCheck {
+    /// Returns whether a test restore leaves space for the pod's etcd, as far as that is known.
+    pub fn may_test_on(&self, pod: &str) -> bool {
+        let capacity = self.capacities.get(pod);
+        capacity.is_none_or(|it| {
+            for_recovery(it)
+                .require_space(RestoreSize::default())
+                .is_ok()
+        })
+    }
+}
+
+/// Unlike a restore task, a recovery never copies the data.
+fn for_recovery(capacity: &Capacity) -> Capacity {
+    Capacity {
+        replays_in_place: true,
+        ..*capacity
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -64,7 +97,7 @@ pub enum Source {
 pub enum Restorability {
     /// The backup is restorable up to its latest snapshot.
     Restorable,
-    /// The backup is missing or only partly usable.
+    /// The backup is missing or only partly usable, or does not fit.
     Action,
     /// The store could not be checked.
     Unknown,
@@ -117,6 +150,13 @@ pub struct Plan {
     pub estimate: Answered<Estimate>,
     pub present_revision: Answered<i64>,
     pub revisions_lost: Answered<i64>,
+    /// The timeline that the test restore read.
+    pub timeline: Option<String>,
+    /// The size of the database that the test restore wrote.
+    pub restored_size: Option<u64>,
+    /// Why the restore would fail, with the remedies.
+    pub blockers: Vec<String>,
+    pub warnings: Vec<String>,
     pub commands: Vec<Act>,
 }
 
@@ -144,6 +184,7 @@ pub fn plan(observed: &RestorePlanInputs, now: Timestamp) -> Plan {
         }
         StoreReport::Silent(why) => plan.by_leases(etcd, &observed.leases, why),
     }
+    plan.by_check(&observed.check);
     plan.revisions_lost = lost(&plan.revision, &plan.present_revision);
     plan.commands = commands(etcd);
     plan
@@ -168,6 +209,10 @@ fn empty_plan(found: &EtcdObject, now: Timestamp) -> Plan {
         estimate: unknown(),
         present_revision: unknown(),
         revisions_lost: unknown(),
+        timeline: None,
+        restored_size: None,
+        blockers: Vec::new(),
+        warnings: Vec::new(),
         commands: Vec::new(),
     }
 }
@@ -266,9 +311,44 @@ impl Plan {
         self.size = Answered::Unknown(not_listed());
         self.estimate = Answered::Unknown(not_listed());
     }
-}
 
-impl Plan {
+    /// Uses the test restore and the members' limits, which override the listing.
+    fn by_check(&mut self, check: &RestoreCheck) {
+        let mut size = RestoreSize::default();
+        match &check.tested {
+            Some(Ok(tested)) => {
+                size = tested.size;
+                (self.verdict, self.hole) = (Restorability::Restorable, None);
+                self.revision = Answered::Known(Some(tested.point.revision.get()));
+                self.timeline = Some(tested.point.timeline.to_string());
+                self.restored_size = Some(size.bytes);
+                self.warnings.extend(tested.warning.clone());
+            }
+            Some(Err(NotRestorable::Corrupt(why))) => self.blockers.push(why.clone()),
+            Some(Err(why)) => {
+                if self.verdict == Restorability::Restorable {
+                    self.verdict = Restorability::Unknown;
+                }
+                self.warnings
+                    .push(format!("the test restore did not finish: {why}"));
+            }
+            None => {}
+        }
+        for (pod, capacity) in &check.capacities {
+            if let Err(small) = for_recovery(capacity).require_space(size) {
+                self.blockers.push(small.of_pod(&self.namespace, pod));
+            } else if let Err(small) = capacity.require_space(size) {
+                let why = small.of_pod(&self.namespace, pod);
+                self.warnings.push(format!(
+                    "a recovery fits, but a restore task does not: {why}"
+                ));
+            }
+        }
+        if !self.blockers.is_empty() {
+            self.verdict = Restorability::Action;
+        }
+    }
+
     /// Uses the result of a test restore, which overrides the Leases.
     fn by_trial(&mut self, pod: &str, covered: Covered) {
         self.source = Source::Trial;

@@ -2,7 +2,9 @@
 
 use std::process::ExitCode;
 
-use druid_core::kubectl::restore_plan::{Restorability, RestorePlanInputs, StoreReport, plan};
+use druid_core::kubectl::restore_plan::{
+    Restorability, RestoreCheck, RestorePlanInputs, StoreReport, plan,
+};
 use druid_core::operator::render::Spec;
 
 use super::args::RestorePlanArgs;
@@ -24,10 +26,10 @@ pub(super) async fn run(
         let etcd = etcd.etcd.as_ref().map_err(Clone::clone);
         match etcd.and_then(|it| Spec::parse(it).map_err(|it| it.to_string())) {
             Ok(spec) => cluster.store_report(&spec).await,
-            Err(why) => StoreReport::Silent(why),
+            Err(why) => (StoreReport::Silent(why), RestoreCheck::default()),
         }
     };
-    let (leases, sidecar, asked) = tokio::join!(
+    let (leases, (sidecar, check), asked) = tokio::join!(
         cluster.leases(&name),
         sidecar,
         cluster.asked(members, args.reach.timeout, &etcd),
@@ -37,6 +39,7 @@ pub(super) async fn run(
         etcd,
         leases,
         sidecar,
+        check,
         live: asked.live,
     };
     let plan = plan(&observed, now);

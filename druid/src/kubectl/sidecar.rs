@@ -9,9 +9,10 @@ use druid_core::backup::access::Access;
 use druid_core::etcd::cluster::ClusterState;
 use druid_core::etcd::member::MemberName;
 use druid_core::kubectl::EtcdObject;
-use druid_core::kubectl::restore_plan::StoreReport;
+use druid_core::kubectl::restore_plan::{RestoreCheck, StoreReport};
 use druid_core::operator::ops_task::{
-    Latest, SidecarRole, TaskFailure, answering, chain, leading, restorable,
+    Latest, NotRestorable, SidecarRole, TaskFailure, answering, chain, leading, restorable,
+    restore_check,
 };
 use druid_core::operator::render::Spec;
 use druid_core::sidecar::member::{merge, parse_answer};
@@ -116,11 +117,12 @@ impl Cluster {
         Access::default()
     }
 
-    /// Returns the store listing of the leader's sidecar, or otherwise the first successful test restore.
-    pub(super) async fn store_report(&self, spec: &Spec) -> StoreReport {
+    /// Returns the store listing of the leader's sidecar, and the first successful test restore.
+    pub(super) async fn store_report(&self, spec: &Spec) -> (StoreReport, RestoreCheck) {
+        let mut check = RestoreCheck::default();
         let client = match self.direct().await {
             Ok(client) => client,
-            Err(error) => return StoreReport::Silent(error.to_string()),
+            Err(error) => return (StoreReport::Silent(error.to_string()), check),
         };
         let pods = (0..spec.replicas).map(|at| spec.pod(at));
         let asked = pods.map(async |pod| {
@@ -134,14 +136,22 @@ impl Cluster {
             (pod, says)
         });
         let answers: BTreeMap<_, _> = join_all(asked).await.into_iter().collect();
-        let why = match self.listed_by(&client, spec, leading(&answers)).await {
-            Ok(latest) => return StoreReport::Listed(latest),
-            Err(problem) => problem.to_string(),
-        };
-        let mut all = why.clone();
         for pod in answering(&answers) {
+            let answer = self.ask(&client, spec, pod, "member/capacity", HEALTH_TIMEOUT);
+            if let Ok((status, body)) = answer.await
+                && let Ok(capacity) = restore_check(status, &body)
+            {
+                check.capacities.insert(pod.to_owned(), capacity);
+            }
+        }
+        let listed = self.listed_by(&client, spec, leading(&answers)).await;
+        let mut tried = None;
+        for pod in answering(&answers) {
+            if !check.may_test_on(pod) {
+                continue;
+            }
             eprint_line(format_args!(
-                "no store listing from the leader's sidecar; running a test restore of the latest backup on {pod}"
+                "running a test restore of the latest backup on {pod}"
             ));
             let answer = self.ask(
                 &client,
@@ -150,18 +160,27 @@ impl Cluster {
                 "backup/restorable",
                 TEST_RESTORE_TIMEOUT,
             );
-            match answer
-                .await
-                .and_then(|(status, body)| restorable(status, &body).map_err(|it| it.to_string()))
-            {
-                Ok(covered) => {
-                    let pod = pod.to_owned();
-                    return StoreReport::Tried { pod, covered, why };
+            check.tested = match answer.await {
+                // etcd-backup-restore has no such route.
+                Ok((404, _)) => continue,
+                Ok((status, body)) => {
+                    tried = restorable(status, &body)
+                        .ok()
+                        .map(|it| (pod.to_owned(), it));
+                    Some(restore_check(status, &body)).filter(|it| it.is_ok() || tried.is_none())
                 }
-                Err(error) => all = format!("{all}; test restore on {pod} failed: {error}"),
+                Err(why) => Some(Err(NotRestorable::Unknown(format!("{pod}: {why}")))),
+            };
+            if tried.is_some() || matches!(check.tested, Some(Err(NotRestorable::Corrupt(_)))) {
+                break;
             }
         }
-        StoreReport::Silent(all)
+        let report = match (listed.map_err(|it| it.to_string()), tried) {
+            (Ok(latest), _) => StoreReport::Listed(latest),
+            (Err(why), Some((pod, covered))) => StoreReport::Tried { pod, covered, why },
+            (Err(why), None) => StoreReport::Silent(why),
+        };
+        (report, check)
     }
 
     async fn listed_by(

@@ -133,6 +133,7 @@ fn is_restorable(ns: &Namespace, covered: i64) {
             .then(|| serde_json::from_slice::<Value>(&output.stdout).unwrap())
     });
     assert_eq!(plan["source"], "sidecar", "{plan:#}");
+    assert!(plan["restoredSize"].is_u64(), "{plan:#}");
     assert!(
         text(&plan["full"]["known"]["name"]).starts_with("Full-"),
         "{plan:#}"

@@ -46,6 +46,13 @@ impl Plan {
             &describe(&self.present_revision, |it| format!("revision {it}")),
         );
         fact("data loss", &self.lost(now));
+        let tested = self.timeline.as_ref().zip(self.restored_size);
+        let tested = tested.map(|(timeline, bytes)| {
+            format!("timeline {timeline}, database of {}", format_bytes(bytes))
+        });
+        fact("test restore", tested.as_deref().unwrap_or("no result"));
+        self.blockers.iter().for_each(|it| fact("blocker", it));
+        self.warnings.iter().for_each(|it| fact("warning", it));
         for act in &self.commands {
             line("");
             match &act.command {
@@ -67,6 +74,9 @@ impl Plan {
                 format!(
                     "{namespace}/{name} can be restored up to revision {revision}, from {ago} ago"
                 )
+            }
+            (Restorability::Action, _) if self.hole.is_none() && !self.blockers.is_empty() => {
+                format!("{namespace}/{name} cannot be restored until the blockers below are fixed")
             }
             (Restorability::Action, Answered::Known(Some(revision))) => format!(
                 "{namespace}/{name} can be restored only up to revision {revision}, from {ago} ago: snapshots are \
