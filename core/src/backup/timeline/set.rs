@@ -155,6 +155,22 @@ impl Timelines {
         timeline.is_unclaimed() && self.populated().any(is_continued)
     }
 
+    /// Returns a newer timeline that another process has started for the same history: after the same restore, or to return
+    /// to `v2/`. The writer of `timeline` moves there with its next audit.
+    pub fn continuation(&self, timeline: &Timeline) -> Option<&Timeline> {
+        let continues = |it: &&Timeline| {
+            let has_same_start = it
+                .starting_restore()
+                .is_some_and(|it| timeline.starting_restore() == Some(it));
+            let is_resumed =
+                it.reason() == Some(Reason::Resumed) && it.parent() == Some(timeline.id);
+            it.id > timeline.id
+                && (it.cluster(), it.writer()) == (timeline.cluster(), timeline.writer())
+                && (has_same_start || is_resumed)
+        };
+        self.populated().rfind(continues)
+    }
+
     /// Returns the timelines that have snapshots of a cluster, oldest first.
     fn effective(&self) -> impl DoubleEndedIterator<Item = &Timeline> {
         self.populated().filter(|it| !self.is_failed_restore(it))
@@ -225,7 +241,8 @@ impl Timelines {
         };
         let is_active = |it: &&Timeline| {
             it.id == newest.id
-                || self.was_written_after(it, newest)
+                || (self.was_written_after(it, newest)
+                    && self.continuation(it).and_then(Timeline::last) < it.last())
                 || is_left_to_second_writer(it, newest)
         };
         let mut active: Vec<&Timeline> = self.effective().filter(is_active).collect();

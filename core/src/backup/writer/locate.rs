@@ -114,7 +114,9 @@ pub fn locate(listing: &Listing, cluster: &Cluster, evidence: &Evidence) -> Resu
     // A timeline that forked and stayed idle matches its parent's cluster too, so the longest match must win.
     let mut candidates: Vec<&Timeline> = timelines.populated().collect();
     candidates.retain(|it| {
-        timelines.admits(it, cluster.revision) && !(has_own && it.has_other_writer(writer))
+        timelines.admits(it, cluster.revision)
+            && timelines.continuation(it).is_none()
+            && !(has_own && it.has_other_writer(writer))
     });
     candidates.sort_by_key(|it| Reverse((it.last(), it.id)));
     let mut unverified = None;

@@ -431,3 +431,26 @@ fn failed_restores_do_not_compete_with_the_cluster_that_continued() {
         assert_eq!(world.restored_by_upstream(), world.clusters[0].writes);
     }
 }
+
+#[test]
+fn snapshotter_follows_another_process_of_its_cluster_back_to_v2() {
+    let mut world = World::new();
+    world.write(0, 5);
+    world.back_up(0);
+    world.set_back(0, 3);
+    world.write(0, 1);
+    world.back_up(0);
+    world.write(0, 5);
+    let running = world.clusters[0].clone();
+    world.restart(0);
+    world.back_up(0);
+    let resumed = world.standing(0);
+    assert_eq!(resumed.reason, Reason::Resumed);
+
+    world.clusters[0] = running;
+    world.write(0, 1);
+    world.back_up(0);
+    world.full(0);
+    assert_eq!(world.standing(0), resumed);
+    assert_eq!(world.restored(resumed.timeline), world.clusters[0].writes);
+}
