@@ -276,6 +276,7 @@ impl Write<'_> {
                 revision,
                 change,
                 time,
+                is_late: true,
             });
         };
         match *self {
