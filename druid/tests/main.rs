@@ -6,6 +6,7 @@
     reason = "a test that cannot go on fails"
 )]
 
+mod backup_history;
 mod custom_resources;
 mod encryption;
 mod history;
@@ -23,6 +24,7 @@ mod preflight;
 mod providers;
 mod reference;
 mod rehearse;
+mod released_stores;
 mod rendering;
 mod restore;
 mod sidecar;

@@ -1,0 +1,57 @@
+//! Stores that an earlier version wrote restore to the data that etcd had. `data/released/generate.sh` created them.
+//!
+//! Git does not preserve modification times, so the stores also look as if another tool had copied them.
+
+use std::fs;
+
+use serde_json::{Value, json};
+use test_support::etcd::Release;
+use test_support::etcd_gateway as gateway;
+use test_support::snapshotter::restored_by;
+use test_support::workdir::{druid, succeed};
+
+const DATA: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data");
+
+#[test]
+fn forked_store_restores_every_timeline() {
+    check("9cd7a8a/forked", &[]);
+}
+
+#[test]
+fn encrypted_store_restores_across_a_key_rotation() {
+    check(
+        "9cd7a8a/encrypted",
+        &[&format!("--encryption-key={DATA}/keys")],
+    );
+}
+
+#[test]
+fn encrypted_store_restores_with_the_recovery_key() {
+    let key = format!("--encryption-key={DATA}/keys/recovery.txt");
+    check("9cd7a8a/encrypted", &[&key, "--allow-unauthenticated"]);
+}
+
+fn check(name: &str, encryption: &[&str]) {
+    let store = format!("{DATA}/released/{name}");
+    succeed(druid(&["verify", &store]).args(encryption));
+    for line in fs::read_to_string(format!("{store}.jsonl"))
+        .unwrap()
+        .lines()
+    {
+        let point: Value = serde_json::from_str(line).unwrap();
+        let flags = point["flags"].as_str().unwrap();
+        let mut restore = druid(&["restore", &store]);
+        restore.args(encryption).args(flags.split_whitespace());
+        let etcd = restored_by(restore, Release::V3_5_27);
+        let all_keys = json!({"key": "AA==", "range_end": "AA=="});
+        let found = gateway::call(&etcd.nodes[0].client_url, "/v3/kv/range", &all_keys);
+        assert_eq!(content(&found), content(&point["etcd"]), "{name} {flags}");
+    }
+}
+
+/// Returns the revision and the keys. The gateway quotes numbers and etcdctl does not, so the quotes are removed.
+fn content(response: &Value) -> String {
+    let mut content = json!([response["header"]["revision"], response["kvs"]]);
+    content.sort_all_objects();
+    content.to_string().replace('"', "")
+}
