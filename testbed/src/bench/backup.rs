@@ -1,8 +1,11 @@
 //! `cargo xtask bench backup`: measures the speed and memory usage of backup and restore.
 //!
 //! [`peers`] compares snapshots and restores with etcdctl, and [`sidecar`] measures the sidecar's other work.
+//! [`churn`] and [`long_chain`] measure stores with a long history.
 
+mod churn;
 pub(super) mod etcd;
+mod long_chain;
 mod measure;
 mod peers;
 mod sidecar;
@@ -33,6 +36,9 @@ pub(crate) struct Backup {
     /// Run only the comparison with etcdctl
     #[arg(long)]
     peers_only: bool,
+    /// Run only the day of churn and the long chains of deltas
+    #[arg(long, conflicts_with = "peers_only")]
+    history_only: bool,
     /// Divide the data sizes by N for a quicker run
     #[arg(long, default_value_t = 1, value_name = "N")]
     divide: u64,
@@ -71,11 +77,17 @@ pub(crate) fn run(options: &Backup) -> Result<ExitCode> {
             runs: options.runs.max(1),
         })
     };
-    for mib in &options.mib {
-        in_new_directory(&|bench| peers::run(bench, (mib << 20) / bench.divide))?;
+    if !options.history_only {
+        for mib in &options.mib {
+            in_new_directory(&|bench| peers::run(bench, (mib << 20) / bench.divide))?;
+        }
+    }
+    if !options.peers_only && !options.history_only {
+        in_new_directory(&sidecar::run)?;
     }
     if !options.peers_only {
-        in_new_directory(&sidecar::run)?;
+        in_new_directory(&churn::run)?;
+        in_new_directory(&long_chain::run)?;
     }
     Ok(ExitCode::SUCCESS)
 }

@@ -19,7 +19,7 @@ use crate::s3::{self, BUCKET};
 /// The share of the database that the chain with deltas has in its full snapshot, in percent.
 const BASE_PERCENT: u64 = 80;
 /// An upper bound for the average growth of the database per object.
-const BYTES_PER_OBJECT: u64 = 6000;
+pub(super) const BYTES_PER_OBJECT: u64 = 6000;
 
 /// A backup store of druid.
 #[derive(Clone)]

@@ -151,7 +151,7 @@ fn write(bench: &Bench, etcd: &Etcd, puts: u64, rate: u64) -> Result<String> {
 }
 
 /// Checks that the backup store restores to exactly `revision`.
-fn require_revision(bench: &Bench, store: &Path, revision: u64) -> Result<()> {
+pub(super) fn require_revision(bench: &Bench, store: &Path, revision: u64) -> Result<()> {
     let mut verify = bench.druid("verify");
     let text = command::output(verify.args(["--output", "json"]).arg(store))?;
     let json: serde_json::Value = serde_json::from_str(&text)?;

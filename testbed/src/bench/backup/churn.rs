@@ -1,0 +1,102 @@
+//! Restores a day of churn: a full snapshot, and deltas that rewrite every object five times.
+//!
+//! The size of the live data is the size of the cluster's own database after compaction and defragmentation.
+#![expect(clippy::print_stdout, reason = "output of a developer command")]
+
+use std::fs;
+use std::path::Path;
+use std::time::Duration;
+
+use super::etcd::{Etcd, Status};
+use super::measure::{Cost, seconds, terminate, wait_until};
+use super::peers::BYTES_PER_OBJECT;
+use super::{Bench, Result, mb, size, snapshots};
+
+const LIVE_BYTES: u64 = 1 << 30;
+const REWRITES: u64 = 5;
+const BUMP: u64 = 1_000_000_000;
+
+pub(super) fn run(bench: &Bench) -> Result<()> {
+    xtask::debian::need("etcdctl version", "etcd-client")?;
+    let store = bench.dir.join("store");
+    let live = back_up(bench, &store)?;
+    let (mut costs, mut restored) = (Vec::new(), 0);
+    for _ in 0..bench.runs {
+        let scratch = tempfile::tempdir_in(&bench.dir)?;
+        let data = scratch.path().join("data");
+        let mut restore = bench.druid("restore");
+        restore.arg(&store).arg("--data-dir").arg(&data);
+        restore.arg(format!("--bump-revision={BUMP}"));
+        rustix::fs::sync();
+        costs.push(Cost::of(restore.arg("--mark-compacted"))?);
+        restored = fs::metadata(data.join("member/snap/db"))?.len();
+        let found = Etcd::start(&bench.etcd, &data)?.status()?.revision;
+        let expected = live.revision + BUMP;
+        if found != expected {
+            return Err(format!("restored revision {found}, expected {expected}").into());
+        }
+    }
+    let cost = Cost::summarize(&costs);
+    println!("\n| Day of churn | Live data | Restored file | Time | Memory |");
+    println!("|---|--:|--:|--:|--:|");
+    println!(
+        "| {} deltas, {} compressed | {} | {} ({}%) | {} | {} |",
+        snapshots(&store).len() - 1,
+        mb(size(&store)?),
+        mb(live.bytes),
+        mb(restored),
+        restored * 100 / live.bytes,
+        seconds(cost.took),
+        cost.memory(),
+    );
+    Ok(())
+}
+
+/// Fills the store, and returns the status of the defragmented member.
+fn back_up(bench: &Bench, store: &Path) -> Result<Status> {
+    let data = tempfile::tempdir_in(&bench.dir)?;
+    let etcd = Etcd::start(&bench.etcd, &data.path().join("etcd"))?;
+    let etcdctl = |args: &[&str]| Cost::of(etcd.etcdctl().arg("--command-timeout=10m").args(args));
+    let write = |first: u64, count: u64, seed: u64| {
+        let flags = [
+            format!("--objects-from={first}"),
+            format!("--puts={count}"),
+            format!("--seed={seed}"),
+        ];
+        bench.bulk(&etcd, &flags)
+    };
+    let (target, mut objects) = (LIVE_BYTES / bench.divide, 0);
+    loop {
+        let missing = target.saturating_sub(etcd.status()?.bytes);
+        if missing <= target / 200 {
+            break;
+        }
+        let count = missing.div_ceil(BYTES_PER_OBJECT);
+        write(objects, count, 0)?;
+        objects += count;
+    }
+    Cost::of(bench.snapshot("full", &etcd).arg(store))?;
+    let mut capture = bench.capture(store, &etcd, "1s")?;
+    for round in 1..=REWRITES {
+        eprintln!("rewriting {objects} objects, round {round} of {REWRITES}");
+        write(0, objects, round)?;
+        let revision = etcd.status()?.revision;
+        // An earlier compaction would cancel the watch, and a full snapshot would replace the deltas.
+        let is_stored = || Ok(count_names(store, &format!("-{revision:08}-")) > 0);
+        wait_until("the writes are stored", Duration::from_mins(10), is_stored)?;
+        etcdctl(&["compact", "--physical", &revision.to_string()])?;
+    }
+    terminate(&mut capture)?;
+    if count_names(store, "Full-") != 1 {
+        return Err("a second full snapshot superseded the deltas of the churn".into());
+    }
+    etcdctl(&["defrag"])?;
+    etcd.status()
+}
+
+fn count_names(store: &Path, part: &str) -> usize {
+    let names = snapshots(store).into_iter().map(|it| it.file_name());
+    names
+        .filter(|it| it.to_string_lossy().contains(part))
+        .count()
+}
