@@ -423,7 +423,14 @@ impl Client {
         start_revision: i64,
         deadline: Duration,
     ) -> Result<Watch, Error> {
-        Watch::open(self, prefix, start_revision, false, deadline).await
+        Watch::open(
+            self,
+            prefix,
+            start_revision,
+            watch::Delivery::Whole,
+            deadline,
+        )
+        .await
     }
 
     /// Returns the member's status.

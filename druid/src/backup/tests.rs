@@ -459,10 +459,12 @@ async fn chain_is_extended_only_by_the_same_history() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn mass_deletion_is_stored_as_a_delta() {
+    // The deletion exceeds the usual message size.
     let it = Fixture::new(Release::V3_4_34, |_| {}).await;
     it.based().await;
     for batch in 0..800_u32 {
-        let keys = (0..125).map(|key| (format!("/jobs/{batch}/{key}").into_bytes(), Vec::new()));
+        let keys =
+            (0..125).map(|key| (format!("/jobs/{batch}/{key:0170}").into_bytes(), Vec::new()));
         it.etcd
             .txn_put(&keys.collect::<Vec<_>>(), TIMEOUT)
             .await

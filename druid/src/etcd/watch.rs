@@ -2,7 +2,7 @@
 //!
 //! etcd can split a large response into fragments of about 2 MB, but needs quadratic time in the number of events to do
 //! so: minutes for one deletion of 200,000 keys. Without fragments, a backlog of 1,000 revisions can be a message of a
-//! gigabyte. A watch therefore requests fragments only after a message was too large, and until it has caught up.
+//! gigabyte. A watch therefore changes its [`Delivery`] after a message was too large, until it has caught up.
 
 use std::time::Duration;
 
@@ -14,7 +14,38 @@ use tonic::{Code, Request, Response, Streaming};
 use super::error::{Error, Kind};
 use super::{Client, Keys, Kv, pb};
 
-const MAX_MESSAGE_BYTES: usize = 16 << 20;
+/// etcd needs about 0.1 s for a fragment with this many events.
+const MAX_FRAGMENT_EVENTS: usize = 4000;
+
+/// How etcd sends a response, in the order in which a watch tries them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Delivery {
+    Whole,
+    /// For a backlog of large values.
+    Fragments,
+    /// For a mass deletion.
+    LargeWhole,
+    SlowFragments,
+}
+
+impl Delivery {
+    /// Returns `None` for fragments.
+    fn max_message_bytes(self) -> Option<usize> {
+        match self {
+            Self::Whole => Some(16 << 20),
+            Self::LargeWhole => Some(64 << 20),
+            Self::Fragments | Self::SlowFragments => None,
+        }
+    }
+
+    fn next(self) -> Self {
+        match self {
+            Self::Whole => Self::Fragments,
+            Self::Fragments => Self::LargeWhole,
+            Self::LargeWhole | Self::SlowFragments => Self::SlowFragments,
+        }
+    }
+}
 
 /// An open watch, which is closed on drop.
 #[derive(Debug)]
@@ -27,8 +58,8 @@ pub(crate) struct Watch {
     prefix: Vec<u8>,
     /// The first revision that was not returned.
     next_revision: i64,
-    has_fragments: bool,
-    needs_fragments: bool,
+    delivery: Delivery,
+    needed: Delivery,
     /// The member's revision when the watch was opened.
     pub(crate) opened_at: i64,
 }
@@ -73,24 +104,24 @@ impl Watch {
         client: &Client,
         prefix: &[u8],
         start_revision: i64,
-        fragment: bool,
+        delivery: Delivery,
         deadline: Duration,
     ) -> Result<Self, Error> {
-        let error = match Self::create(client, prefix, start_revision, fragment, deadline).await {
+        let error = match Self::create(client, prefix, start_revision, delivery, deadline).await {
             Err(error) if is_auth_error(&error) => error,
             opened => return opened,
         };
         if !client.log_in(deadline).await? {
             return Err(error);
         }
-        Self::create(client, prefix, start_revision, fragment, deadline).await
+        Self::create(client, prefix, start_revision, delivery, deadline).await
     }
 
     async fn create(
         client: &Client,
         prefix: &[u8],
         start_revision: i64,
-        fragment: bool,
+        delivery: Delivery,
         deadline: Duration,
     ) -> Result<Self, Error> {
         let (requests, stream) = mpsc::channel(16);
@@ -100,7 +131,7 @@ impl Watch {
             range_end,
             start_revision,
             progress_notify: true,
-            fragment,
+            fragment: delivery.max_message_bytes().is_none(),
         };
         // etcd sends its headers with the first response, so the first request must already be queued.
         let create = pb::watch_request::RequestUnion::CreateRequest(create);
@@ -115,11 +146,9 @@ impl Watch {
         request
             .metadata_mut()
             .insert("hasleader", MetadataValue::from_static("true"));
-        let mut stub = client.watcher().max_decoding_message_size(if fragment {
-            usize::MAX
-        } else {
-            MAX_MESSAGE_BYTES
-        });
+        let mut stub = client
+            .watcher()
+            .max_decoding_message_size(delivery.max_message_bytes().unwrap_or(usize::MAX));
         let opening = async {
             let mut answers = stub.watch(request).await?.into_inner();
             let first = answers.message().await?;
@@ -138,8 +167,8 @@ impl Watch {
             } else {
                 opened_at + 1
             },
-            has_fragments: fragment,
-            needs_fragments: fragment,
+            delivery,
+            needed: delivery,
             opened_at,
         };
         match first {
@@ -155,30 +184,30 @@ impl Watch {
     /// A batch always ends on a revision boundary, so callers never see part of a transaction.
     pub(crate) async fn next(&mut self, deadline: Duration) -> Result<Batch, Error> {
         loop {
-            if self.needs_fragments != self.has_fragments {
+            if self.needed != self.delivery {
                 *self = Self::open(
                     &self.client,
                     &self.prefix,
                     self.next_revision,
-                    self.needs_fragments,
+                    self.needed,
                     deadline,
                 )
                 .await?;
             }
-            let answer = match self.message(deadline).await {
-                Err(Error {
-                    kind:
-                        Kind::Other {
-                            code: Code::OutOfRange,
-                            ..
-                        },
-                    ..
-                }) if !self.has_fragments => {
-                    self.needs_fragments = true;
-                    continue;
+            let answer = self.message(deadline).await;
+            let is_unsuitable = match &answer {
+                Ok(it) => {
+                    self.delivery == Delivery::Fragments
+                        && it.fragment
+                        && it.events.len() > MAX_FRAGMENT_EVENTS
                 }
-                answer => answer?,
+                Err(it) => matches!(it.kind, Kind::Other { code, .. } if code == Code::OutOfRange),
             };
+            if is_unsuitable && self.delivery.next() != self.delivery {
+                self.needed = self.delivery.next();
+                continue;
+            }
+            let answer = answer?;
             let mut events = std::mem::take(&mut self.begun);
             events.extend(answer.events.into_iter().filter_map(event));
             if answer.fragment {
@@ -192,7 +221,9 @@ impl Watch {
             let revision = super::revision(answer.header);
             if let Some(last) = events.last().map(Event::mod_revision) {
                 self.next_revision = last + 1;
-                self.needs_fragments &= last < revision;
+                if last >= revision {
+                    self.needed = Delivery::Whole;
+                }
             }
             return Ok(Batch { revision, events });
         }
