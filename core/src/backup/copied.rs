@@ -47,6 +47,13 @@ pub struct Manifest {
 }
 
 impl Manifest {
+    /// Returns the newest snapshot of an unfinished copy, if the store has nothing as recent.
+    pub fn missing_end<'a>(&self, present: impl Iterator<Item = &'a Name>) -> Option<&Name> {
+        let position = |it: &Name| (it.created(), it.last());
+        let newest = self.snapshots.iter().max_by_key(|it| position(it))?;
+        (present.map(position).max() < Some(position(newest))).then_some(newest)
+    }
+
     /// Parses a manifest, ignoring invalid lines.
     pub fn parse(text: &str) -> Self {
         Self {
@@ -88,5 +95,10 @@ mod tests {
             "Full-00000000-00000050-1000.gz\nIncr-00000051-00000100-2000.gz.final\n2-9f3c01ab\n";
         let names = Manifest::parse(&format!("{text}what?\n"));
         assert_eq!(names.to_string(), text);
+        assert_eq!(names.missing_end(names.snapshots.iter()), None);
+        assert_eq!(
+            names.missing_end(names.snapshots.iter().take(1)),
+            names.snapshots.last()
+        );
     }
 }

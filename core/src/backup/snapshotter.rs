@@ -352,7 +352,7 @@ pub enum FullSnapshotReason {
 impl fmt::Display for FullSnapshotReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::NoBase => "the store has no full snapshot",
+            Self::NoBase => "the timeline has no full snapshot",
             Self::FinalBase => "the newest full snapshot is final",
             Self::BaseTooOld => "the newest full snapshot is older than the schedule allows",
             Self::ScheduleMissed => "a scheduled full snapshot was missed",

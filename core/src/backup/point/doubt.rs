@@ -15,7 +15,7 @@ use crate::etcd::Revision;
 pub enum Doubt {
     #[error(
         "the last change of this timeline was backed up at {end:.0}, {:#} before the target; any later writes are missing",
-        jiff::SignedDuration::from_secs(target.duration_since(*end).as_secs())
+        jiff::SignedDuration::from_secs(target.duration_since(*end).as_secs().max(1))
     )]
     Lag { end: Timestamp, target: Timestamp },
     #[error(
@@ -33,6 +33,10 @@ pub enum Doubt {
          revision instead"
     )]
     NoTimestamps { last: Revision },
+    #[error(
+        "the full snapshot was taken in the same second as the target, and may contain later writes"
+    )]
+    SameSecond,
 }
 
 impl Doubt {
@@ -69,6 +73,14 @@ impl Doubt {
             return Some(Self::Clock { object });
         }
 
+        let oldest = listing
+            .bases()
+            .filter(|it| last(it) == last(before))
+            .map(|it| listing.date(it))
+            .min();
+        if !is_delta(&before) && oldest.map(Timestamp::as_second) == Some(target.as_second()) {
+            return Some(Self::SameSecond);
+        }
         if let Some(after) = after {
             let at = known.cuts.get(&after.key)?.caught_up_at?;
             return Some(Self::Outage {

@@ -84,7 +84,7 @@ pub(in crate::backup) fn search<'a>(
         } else if let Some(reached) = reached.filter(|_| lowest.is_some() && lowest <= next) {
             return Ok(Found::Revision(reached));
         } else if let Some(full) = fulls(SignedDuration::ZERO)
-            .filter(|it| Some(*it) > reached)
+            .filter(|it| Some(*it) > reached && lowest.is_none_or(|later| *it < later))
             .min()
         {
             reached = Some(full);

@@ -16,19 +16,24 @@ use crate::etcd::Revision;
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error(
     "cannot restore to {target}: {cause}; {nearest}{}",
-    alternatives(other_timelines)
+    alternatives(*timeline, other_timelines)
 )]
 pub struct Unreachable {
     pub target: Target,
     pub cause: Cause,
     pub nearest: Nearest,
+    /// The timeline that was searched.
+    pub timeline: TimelineId,
     pub other_timelines: Vec<TimelineId>,
 }
 
-fn alternatives(timelines: &[TimelineId]) -> String {
+fn alternatives(searched: TimelineId, timelines: &[TimelineId]) -> String {
     match timelines {
         [] => String::new(),
-        _ => format!("; --timeline selects another history ({})", list(timelines)),
+        _ => format!(
+            "; timeline {searched} was searched, and --timeline selects another ({})",
+            list(timelines)
+        ),
     }
 }
 

@@ -145,6 +145,7 @@ pub(super) fn unreachable(
         target: request.target,
         cause,
         nearest: Nearest::around(&request.listing, request.origin, known, pivot),
+        timeline: own,
         other_timelines: timelines
             .populated()
             .map(|it| it.id)

@@ -155,20 +155,24 @@ impl Timelines {
         timeline.is_unclaimed() && self.populated().any(is_continued)
     }
 
-    /// Returns a newer timeline that another process has started for the same history: after the same restore, or to return
-    /// to `v2/`. The writer of `timeline` moves there with its next audit.
-    pub fn continuation(&self, timeline: &Timeline) -> Option<&Timeline> {
-        let continues = |it: &&Timeline| {
-            let has_same_start = it
-                .starting_restore()
-                .is_some_and(|it| timeline.starting_restore() == Some(it));
-            let is_resumed =
-                it.reason() == Some(Reason::Resumed) && it.parent() == Some(timeline.id);
-            it.id > timeline.id
-                && (it.cluster(), it.writer()) == (timeline.cluster(), timeline.writer())
-                && (has_same_start || is_resumed)
-        };
-        self.populated().rfind(continues)
+    /// Returns whether two timelines hold the same history of one cluster. That happens if two processes each start a
+    /// timeline after the same restore, or if one returns to `v2/` before the other.
+    pub(super) fn is_same_history(&self, one: &Timeline, other: &Timeline) -> bool {
+        let [a, b] = [one, other].map(|it| {
+            self.lineage(it.id)
+                .find(|it| it.reason() != Some(Reason::Resumed))
+                .unwrap_or(it)
+        });
+        (one.cluster(), one.writer()) == (other.cluster(), other.writer())
+            && (a.id == b.id
+                || a.starting_restore()
+                    .is_some_and(|it| b.starting_restore() == Some(it)))
+    }
+
+    /// Returns whether the writer of a timeline must move to a newer one with the same history.
+    pub fn is_continued_elsewhere(&self, timeline: &Timeline) -> bool {
+        self.populated()
+            .any(|it| it.id > timeline.id && self.is_same_history(it, timeline))
     }
 
     /// Returns the timelines that have snapshots of a cluster, oldest first.
@@ -241,11 +245,16 @@ impl Timelines {
         };
         let is_active = |it: &&Timeline| {
             it.id == newest.id
-                || (self.was_written_after(it, newest)
-                    && self.continuation(it).and_then(Timeline::last) < it.last())
+                || self.was_written_after(it, newest)
                 || is_left_to_second_writer(it, newest)
         };
-        let mut active: Vec<&Timeline> = self.effective().filter(is_active).collect();
+        let candidates: Vec<&Timeline> = self.effective().filter(is_active).collect();
+        let mut active = candidates.clone();
+        active.retain(|it| {
+            !candidates.iter().any(|other| {
+                (other.last(), other.id) > (it.last(), it.id) && self.is_same_history(it, other)
+            })
+        });
         let written = |it: &Timeline| it.extent.as_ref().map_or(Timestamp::MIN, |it| it.written);
         let latest = active.iter().map(|it| written(it)).max();
         active.retain(|it| {
@@ -370,11 +379,13 @@ impl Timelines {
             it.id == from || ancestors.contains(&it.id) || (it.id < from && same_writer)
         };
         let had_started = |it: &&Timeline| self.started(it) <= Some(time);
-        let own = || {
-            self.populated()
-                .filter(is_own)
-                .filter(|it| it.id == from || !self.is_failed_restore(it))
+        // An ancestor counts even if garbage collection has emptied it, or its parent would stand in for it.
+        let was_used = |it: &&Timeline| {
+            it.id == from
+                || ancestors.contains(&it.id)
+                || (it.extent.is_some() && !self.is_failed_restore(it))
         };
+        let own = || self.all.iter().filter(is_own).filter(was_used);
         let found = own().rfind(had_started).or_else(|| own().next());
         found.map_or(from, |it| it.id)
     }

@@ -62,9 +62,12 @@ impl Standing {
 
 fn conflict(timelines: &Timelines, own: TimelineId) -> Option<Conflict> {
     // A timeline takes effect with its first snapshot.
-    timelines.get(own)?.extent.as_ref()?;
-    let active = timelines.active().into_iter().map(|it| it.id);
-    let others: Vec<TimelineId> = active.filter(|it| *it != own).collect();
+    let timeline = timelines.get(own).filter(|it| it.extent.is_some())?;
+    let active = timelines.active().into_iter();
+    let others: Vec<TimelineId> = active
+        .filter(|it| !timelines.is_same_history(it, timeline))
+        .map(|it| it.id)
+        .collect();
     if !others.is_empty() {
         return Some(Conflict::TwoWriters { own, others });
     }

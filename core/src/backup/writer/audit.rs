@@ -105,7 +105,7 @@ impl Audit {
                 .located_at
                 .is_some_and(|it| !cluster.log_reaches_back_to(it))
             || !timelines.admits(own, cluster.revision)
-            || timelines.continuation(own).is_some()
+            || timelines.is_continued_elsewhere(own)
             || may_resume(timelines, own, cluster)
         {
             return Ok(Verdict::Relocate);

@@ -115,7 +115,7 @@ pub fn locate(listing: &Listing, cluster: &Cluster, evidence: &Evidence) -> Resu
     let mut candidates: Vec<&Timeline> = timelines.populated().collect();
     candidates.retain(|it| {
         timelines.admits(it, cluster.revision)
-            && timelines.continuation(it).is_none()
+            && !timelines.is_continued_elsewhere(it)
             && !(has_own && it.has_other_writer(writer))
     });
     candidates.sort_by_key(|it| Reverse((it.last(), it.id)));

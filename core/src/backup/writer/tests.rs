@@ -450,6 +450,8 @@ fn snapshotter_follows_another_process_of_its_cluster_back_to_v2() {
     world.clusters[0] = running;
     world.write(0, 1);
     world.back_up(0);
+    let latest = world.listing().timelines().default_for(None).unwrap();
+    assert_eq!(world.restored(latest), world.clusters[0].writes);
     world.full(0);
     assert_eq!(world.standing(0), resumed);
     assert_eq!(world.restored(resumed.timeline), world.clusters[0].writes);

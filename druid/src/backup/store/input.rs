@@ -107,8 +107,16 @@ impl StoreAt {
                 .list(name, location.store.keys().cloned(), temporary, preparation)
                 .await;
         }
+        let listing = listing?;
+        // The manifest is only advice, so an unreadable one does not prevent a restore.
+        let manifest = location.copy_manifest(&listing).await.unwrap_or_default();
+        if let Some(name) = manifest.missing_end(listing.all_snapshots().map(|it| &it.key.name)) {
+            crate::output::eprint_line(format_args!(
+                "druid: warning: a copy to this store has not finished, and {name} is missing; repeat the copy"
+            ));
+        }
         Ok(Input {
-            listing: listing?,
+            listing,
             location,
             naming: Naming::default(),
             damage: None,

@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use druid_core::backup::copied::Manifest;
 use druid_core::backup::listing::Listing;
 use druid_core::backup::names::{Name, NameError, Prefix};
 use thiserror::Error;
@@ -119,6 +120,18 @@ impl Location {
         }
     }
 
+    /// Reads the names of the objects that were copied into this store.
+    pub(crate) async fn copy_manifest(&self, listing: &Listing) -> Result<Manifest, StoreError> {
+        let Some(number) = listing.copied() else {
+            return Ok(Manifest::default());
+        };
+        let text = self
+            .store
+            .get(&number.key(&self.prefix), 0..MAX_MANIFEST_BYTES)
+            .await?;
+        Ok(Manifest::parse(&String::from_utf8_lossy(&text)))
+    }
+
     /// Returns a new listing if snapshots of an `earlier` one have been deleted, which lets a failed reader continue.
     pub(crate) async fn listing_after_deletions(&self, earlier: &Listing) -> Option<Listing> {
         let listing = self.listing().await.ok()?;
@@ -147,7 +160,8 @@ impl Location {
     }
 }
 
-const MAX_RECORD_BYTES: u64 = 1 << 20;
+const MAX_MANIFEST_BYTES: u64 = 64 << 20;
+pub(crate) const MAX_RECORD_BYTES: u64 = 1 << 20;
 
 /// Parses listed keys and reads the records among them. A corrupt record does not block a restore, because its key
 /// alone assigns the snapshots.

@@ -90,8 +90,11 @@ fn full_snapshot_is_due_at_startup_without_a_usable_base() {
     let missed = [full(5, at(-3600), false)];
     let old = [full(5, at(-25 * 3600), false)];
     for (objects, due) in [
-        (&[][..], "the store has no full snapshot"),
-        (&[delta(6, 10, at(-30))], "the store has no full snapshot"),
+        (&[][..], "the timeline has no full snapshot"),
+        (
+            &[delta(6, 10, at(-30))],
+            "the timeline has no full snapshot",
+        ),
         (
             &[full(5, at(-60), true)],
             "the newest full snapshot is final",

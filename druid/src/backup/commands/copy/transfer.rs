@@ -16,12 +16,9 @@ use super::{Error, Report};
 use crate::backup::meter::{Channel, Meter};
 use crate::backup::restore::carry::{carry, is_whole};
 use crate::backup::store::StoreError;
-use crate::backup::store::location::Location;
+use crate::backup::store::location::{Location, MAX_RECORD_BYTES};
 use crate::backup::upload::put_bytes;
-use crate::clock;
-
-/// Maximum size of a copy manifest or a timeline record.
-const MAX_METADATA_BYTES: u64 = 64 << 20;
+use crate::{clock, units};
 
 /// Copies the objects that the destination lacks, with up to `parallelism` streams in parallel. If garbage collection
 /// deletes one of them meanwhile, the copy continues with the snapshots that superseded it.
@@ -68,9 +65,9 @@ async fn copy_listed(
     let destination = to.listing().await?;
     let stores = Stores {
         source,
-        source_manifest: &read_manifest(&from, source).await?,
+        source_manifest: &from.copy_manifest(source).await?,
         destination: &destination,
-        destination_manifest: &read_manifest(&to, &destination).await?,
+        destination_manifest: &to.copy_manifest(&destination).await?,
     };
     let mut plan = copying::plan(&stores, &to.prefix, limits, clock::now());
     let (from, to) = (Arc::new(from), Arc::new(to));
@@ -184,6 +181,9 @@ async fn require_unused(
     }
     if let Some(manifest) = &mut plan.manifest {
         manifest.snapshots.extend(own.into_iter().map(|it| it.name));
+        for deleted in &plan.conflicting {
+            manifest.snapshots.remove(&deleted.name);
+        }
         manifest
             .timelines
             .extend(plan.own_timelines.iter().map(|it| it.id()));
@@ -217,6 +217,10 @@ async fn prepare(
     for key in plan.conflicting.iter().rev() {
         to.store.delete(&key.to_string()).await?;
     }
+    if !plan.conflicting.is_empty() {
+        let count = units::counted(plan.conflicting.len() as u64, "conflicting snapshot");
+        report.warn(&format!("deleted {count} at the destination"));
+    }
     for timeline in &plan.records {
         report.records.push(copy_record(timeline, from, to).await?);
     }
@@ -238,20 +242,10 @@ async fn copy_record(
     to: &Location,
 ) -> Result<String, StoreError> {
     let original = timeline.record_key(&from.prefix);
-    let bytes = from.store.get(&original, 0..MAX_METADATA_BYTES).await?;
+    let bytes = from.store.get(&original, 0..MAX_RECORD_BYTES).await?;
     let key = timeline.record_key(&to.prefix);
     put_bytes(to.store.as_ref(), &key, bytes).await?;
     Ok(key)
-}
-
-/// Reads the names of the objects that were previously copied into a store.
-async fn read_manifest(location: &Location, listing: &Listing) -> Result<Manifest, StoreError> {
-    let Some(number) = listing.copied() else {
-        return Ok(Manifest::default());
-    };
-    let key = number.key(&location.prefix);
-    let text = location.store.get(&key, 0..MAX_METADATA_BYTES).await?;
-    Ok(Manifest::parse(&String::from_utf8_lossy(&text)))
 }
 
 /// Writes a new copy manifest. It supersedes the previous manifest, so a failure to delete that is harmless.

@@ -232,3 +232,17 @@ fn restore_continues_after_garbage_collection_but_not_after_a_loss() {
     fixture.full(&history, 40, 401);
     assert_eq!(restore().unwrap(), 40);
 }
+
+#[test]
+fn oldest_full_snapshot_is_no_proof_for_its_own_second() {
+    let (fixture, history) = chain();
+    assert_eq!(
+        fixture.restore_to(at_time(100)).unwrap().replayed.doubt,
+        Some(Doubt::SameSecond)
+    );
+    fixture.put(
+        "Incr-00000010-00000010-99",
+        &history.stamped(10, 10, |_, _| 101),
+    );
+    assert_eq!(unreachable(&fixture, at_time(100)).0, Cause::TooEarly);
+}
