@@ -105,9 +105,11 @@ impl World {
 
     /// The retention policy also applies to full snapshots of the same revision.
     pub(super) fn check_idle_retention(&mut self) {
-        let keys = [0, 1, 1].map(|seconds| {
+        // After a restore, the first snapshot can start a timeline that the snapshotter's own replaces.
+        self.snapshot("full", Correct);
+        let keys = [(); 3].map(|()| {
             // Snapshot names have a resolution of one second.
-            std::thread::sleep(Duration::from_secs(seconds));
+            std::thread::sleep(Duration::from_secs(1));
             self.snapshot("full", Correct)
         });
         self.start_snapshotter(Correct);

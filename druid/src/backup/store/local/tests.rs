@@ -148,6 +148,11 @@ fn only_stale_upload_files_are_removed() {
         .unwrap()
         .modified()
         .unwrap();
+    // A fast clock does not make a file stale.
+    let later = now + DEAD_UPLOAD * 2;
+    remove_dead_uploads(dir.path(), later).unwrap();
+    assert!(dir.path().join(gone).exists());
+    File::open(dir.path()).unwrap().set_modified(later).unwrap();
     remove_dead_uploads(dir.path(), now + DEAD_UPLOAD).unwrap();
     assert!(dir.path().join(gone).exists());
     // A modification time in the future does not make a file stale.
