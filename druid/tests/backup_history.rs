@@ -102,6 +102,16 @@ fn copy_never_merges_histories() {
     ]);
 }
 
+#[test]
+fn compaction_does_not_revive_a_failed_restore() {
+    check_script(&[
+        Action::FailedRestore(plan::KillAt(99)),
+        Action::CompactStore(Correct),
+        Action::Churn(1),
+        Action::Snapshot("delta", Correct),
+    ]);
+}
+
 /// Runs a sequence that random plans rarely contain.
 fn check_script(actions: &[Action]) {
     let mut world = World::new(SCRIPT_SETTINGS);

@@ -254,7 +254,7 @@ impl Timeline {
 
     /// Returns whether the timeline has only the snapshot that its restore stored, which is dated like the record. No
     /// cluster is known to have run on it.
-    pub(super) fn is_unclaimed(&self) -> bool {
+    pub fn is_unclaimed(&self) -> bool {
         let named = self.extent.as_ref().map(|it| it.newest.created().time());
         self.reason().is_some_and(Reason::is_bumped)
             && self.last() == self.bumped_to()

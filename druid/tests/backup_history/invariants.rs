@@ -49,7 +49,7 @@ impl World {
         }
         let exit = self.host.run("verify store", Correct);
         assert!(exit.succeeded(), "verify rejects an intact store: {exit:?}");
-        if self.record.store_follows_member() {
+        if self.record.store_follows_member() && !self.has_unreported_failure {
             let line = format!("verify store --endpoints={}", self.member.url());
             let exit = self.host.run(&line, Correct);
             assert!(

@@ -82,6 +82,7 @@ impl World {
         self.detach_volume();
         self.initialize(Clock::Correct, Some(kill));
         self.reattach_volume();
+        self.has_unreported_failure = true;
     }
 
     fn initialize(&self, clock: Clock, kill: Option<KillAt>) -> Exit {

@@ -28,6 +28,8 @@ pub(super) struct World {
     pub(super) watched_moment: Option<usize>,
     /// Whether the destination of copies holds backups from a replaced store.
     pub(super) copy_is_foreign: bool,
+    /// Whether the store has yet to learn, from the next backup, that the member continued after a failed restore.
+    pub(super) has_unreported_failure: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -49,6 +51,7 @@ impl World {
             damage: Damage::None,
             watched_moment: None,
             copy_is_foreign: false,
+            has_unreported_failure: false,
         };
         world.member.start();
         world.write();
@@ -138,6 +141,7 @@ impl World {
 
     fn record_backup(&mut self) {
         let state = self.record.current();
+        self.has_unreported_failure &= self.record.last_stored == state;
         self.record.last_stored = state;
         if self.damage != Damage::Blocking {
             let exit = self.host.run("inspect store -o json", Correct);

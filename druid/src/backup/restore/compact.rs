@@ -60,6 +60,11 @@ pub(crate) fn compact(
     };
     let file = tempfile::tempfile_in(source.spool).map_err(disk)?;
     let replayed = database::replay(source, &Plan::nobody().compacted(None), &file, progress)?;
+    if timeline.is_unclaimed() {
+        // The snapshot of a restore is compacted already, and another would pass for that of a running cluster.
+        let object = replayed.chain.base.clone();
+        return Ok(Compacted { replayed, object });
+    }
     let (file, revision) = (FileAt::new(file).map_err(disk)?, replayed.report.revision);
     verify_database(&file, revision, progress).map_err(CompactError::ReadBack)?;
     // A restore may have replaced the timeline during the replay.
