@@ -165,6 +165,14 @@ impl World {
         let is_stored = || self.snapshots().iter().any(has_write);
         eventually(|| is_stored() || !snapshotter.is_running());
         assert!(is_stored(), "backups stopped: {}", snapshotter.stderr());
+        if self
+            .snapshots()
+            .iter()
+            .any(|it| has_write(it) && it.kind == "Full")
+        {
+            // A change is dated when the watch receives it, which a full snapshot can overtake.
+            sleep(ONE_PERIOD);
+        }
         self.record_backup();
         if let Some(previous) = self.watched_moment.replace(self.record.add_moment()) {
             self.record.moments[previous].covered = self.damage == Damage::None;
