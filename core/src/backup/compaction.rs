@@ -43,7 +43,10 @@ pub fn admit(
     }
     let is_starting = |it: &&Timeline| {
         let age = it.record.as_ref().map(|it| now.duration_since(it.created));
-        it.id > timeline && it.extent.is_none() && age.is_some_and(|it| it < FIRST_SNAPSHOT_TIMEOUT)
+        it.id > timeline
+            && it.extent.is_none()
+            && !timelines.is_failed_restore(it)
+            && age.is_some_and(|it| it < FIRST_SNAPSHOT_TIMEOUT)
     };
     let active = timelines.active();
     let successor = active

@@ -68,8 +68,12 @@ impl World {
     /// Snapshot compaction keeps the data and the recipients.
     pub(super) fn check_compaction(&self, clock: Clock) {
         let exit = self.host.run("compact store", clock);
+        // A record without a snapshot may belong to a restore that is still running.
+        let is_pending = self.has_unreported_failure || !self.record.store_follows_member();
         assert!(
-            exit.succeeded() || self.damage != Damage::None,
+            exit.succeeded()
+                || self.damage != Damage::None
+                || (is_pending && exit.mentions("was replaced")),
             "compact fails: {exit:?}"
         );
         self.check_latest();

@@ -86,7 +86,7 @@ pub(super) fn warnings(timelines: &Timelines) -> Vec<String> {
                 "the record of timeline {id} is {defect}: its parent and its writer are unknown"
             ));
         }
-        if id > current && timeline.extent.is_none() {
+        if id > current && timeline.extent.is_none() && !timelines.is_failed_restore(timeline) {
             warnings.push(format!(
                 "timeline {id} has no snapshots: a restore or a copy has not finished"
             ));

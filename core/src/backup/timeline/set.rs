@@ -152,7 +152,7 @@ impl Timelines {
                 && !it.has_other_writer(timeline.writer())
                 && self.was_written_after(it, timeline)
         };
-        timeline.is_unclaimed() && self.populated().any(is_continued)
+        (timeline.extent.is_none() || timeline.is_unclaimed()) && self.populated().any(is_continued)
     }
 
     /// Returns whether two timelines hold the same history of one cluster. That happens if two processes each start a

@@ -428,6 +428,8 @@ fn failed_restores_do_not_compete_with_the_cluster_that_continued() {
         assert_eq!(world.listing().timelines().default_for(None), Ok(FIRST));
         world.collect(0);
         assert_eq!(world.standing(0).conflict, None);
+        crate::backup::compaction::admit(world.listing().timelines(), FIRST, None, world.now)
+            .unwrap();
         assert_eq!(world.restored_by_upstream(), world.clusters[0].writes);
     }
 }
