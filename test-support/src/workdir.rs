@@ -219,7 +219,7 @@ pub fn files(root: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 }
 
 /// Returns the length and hash of every file under `root`, which may be missing. The hash covers the whole database,
-/// and the first MiB of other files.
+/// except for the time of its restore, and the first MiB of other files.
 pub fn tree(root: &Path) -> BTreeMap<PathBuf, (u64, Vec<u8>)> {
     let mut files = BTreeMap::new();
     for path in paths(root) {
@@ -232,6 +232,7 @@ pub fn tree(root: &Path) -> BTreeMap<PathBuf, (u64, Vec<u8>)> {
         };
         let mut bytes = Vec::new();
         file.take(much).read_to_end(&mut bytes).unwrap();
+        erase_restore_time(&mut bytes);
         files.insert(path, (length, Sha256::digest(&bytes).to_vec()));
     }
     files
@@ -250,4 +251,17 @@ fn paths(root: &Path) -> Vec<PathBuf> {
         }
     }
     found
+}
+
+/// The lineage of a restored database is padded JSON on its third page.
+fn erase_restore_time(database: &mut [u8]) {
+    let start = 2 * 4096 + 32 + "restoredFrom".len();
+    if let Some(text) = database.get_mut(start..start + 2048)
+        && let Ok(serde_json::Value::Object(mut origin)) = serde_json::from_slice(text)
+    {
+        origin.remove("restoredAt");
+        text.copy_from_slice(
+            format!("{:2048}", serde_json::to_string(&origin).unwrap()).as_bytes(),
+        );
+    }
 }
