@@ -2,7 +2,7 @@
 //!
 //! A name has the time of its writer, and the store records its own time for each upload. A name that is later than the
 //! upload proves that the clocks differ. A name that is earlier does not, because an upload can be slow, delayed or a copy.
-//! It counts as skew only if it also contradicts the revision order, or if consecutive deltas lag by the same duration.
+//! It counts as skew only if it also contradicts the revision order, or if consecutive snapshots lag by the same duration.
 //!
 //! Either clock can be the wrong one. A date is corrected only if another writer agrees with the store, and the revision
 //! order speaks for the store.
@@ -16,6 +16,7 @@ use super::timeline_id::TimelineId;
 
 /// A smaller steady lag can be the duration of the uploads.
 const MAX_STEADY_UPLOAD_TIME: SignedDuration = SignedDuration::from_mins(1);
+const MAX_STEADY_FULL_UPLOAD_TIME: SignedDuration = SignedDuration::from_hours(1);
 
 /// Names are truncated to seconds, and a delta that precedes a full snapshot is dated shortly before that snapshot.
 pub(super) const NAME_PRECISION: SignedDuration = SignedDuration::from_secs(5);
@@ -67,6 +68,7 @@ impl ClockSkew {
         let is_store_confirmed = uploads.iter().any(Upload::is_punctual);
         let (mut rest, mut last_punctual): (_, Option<&Upload<'_>>) = (uploads, None);
         while let Some(first) = rest.first() {
+            let is_leading = rest.len() == uploads.len();
             let run;
             (run, rest) = rest.split_at(rest.iter().take_while(|it| it.has_lag_of(first)).count());
             if first.is_punctual() {
@@ -84,10 +86,11 @@ impl ClockSkew {
             } else {
                 passed(first.name.created().time()).is_some()
             };
-            if is_ahead
-                || is_misdated
-                || (first.lag() > MAX_STEADY_UPLOAD_TIME && has_steady_deltas(run))
-            {
+            let is_whole_history =
+                is_leading && run.len() > 1 && rest.first().is_none_or(Upload::is_punctual);
+            let is_steady =
+                first.lag() > MAX_STEADY_UPLOAD_TIME && (is_whole_history || is_spread_out(run));
+            if is_ahead || is_misdated || is_steady {
                 skew.uploads
                     .extend(run.iter().map(|it| (it.name.clone(), it.time)));
             }
@@ -108,11 +111,11 @@ impl ClockSkew {
     }
 }
 
-/// Returns whether deltas with the same lag were uploaded over a period. Those of a copy or a backlog arrive at once.
-fn has_steady_deltas(run: &[Upload<'_>]) -> bool {
+/// Returns whether snapshots with the same lag were uploaded over a period. Those of a copy or a backlog arrive at once.
+fn is_spread_out(run: &[Upload<'_>]) -> bool {
     let times = || {
         run.iter()
-            .filter(|it| it.name.kind() != Kind::Full)
+            .filter(|it| it.name.kind() != Kind::Full || it.lag() > MAX_STEADY_FULL_UPLOAD_TIME)
             .map(|it| it.time)
     };
     let period = times().max().zip(times().min());

@@ -168,6 +168,15 @@ fn one_wrong_clock_does_not_shorten_the_restore_window() {
     assert_eq!(deleted(-2 * DAY, HOUR, HOUR), 0, "slow writer");
     assert_eq!(deleted(HOUR, 2 * DAY, HOUR), 0, "fast collector");
     assert_eq!(deleted(HOUR, HOUR, 2 * DAY), 0, "fast store");
+
+    let names = [full(10, MONDAY), full(20, MONDAY + 1)];
+    let (keys, now) = (
+        names.each_ref().map(|it| format!("v2/{it}")),
+        MONDAY + 40 * DAY,
+    );
+    let uploads = keys.iter().map(String::as_str).zip([at(now - 1), at(now)]);
+    let slow_from_the_start = listing(&names).with_upload_times(&uploads.collect());
+    assert_eq!(decide(&slow_from_the_start, &policy, at(now).into()), []);
 }
 
 fn any_store() -> impl Strategy<Value = Vec<String>> {
