@@ -86,7 +86,9 @@ fn backup_is_restored_after_the_volume_is_lost() {
         let next = put(member, "more", "z");
         assert_eq!(next, last + REVISION_BUMP + 1);
         until("it leads", || member.leads());
-        let delta = ask(member, "/snapshot/delta");
+        // A new leader may have stored the delta before the request.
+        ask(member, "/snapshot/delta");
+        let delta = &ask(member, "/snapshot/latest")["deltaSnapshots"][0];
         assert_eq!(
             (&delta["startRevision"], &delta["lastRevision"]),
             (&json!(next), &json!(next))
