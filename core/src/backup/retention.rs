@@ -124,7 +124,7 @@ pub fn decide(listing: &Listing, policy: &Policy, now: Clocks) -> Vec<Deletion> 
         .rev()
         .filter(|it| expired.contains(&timelines.owner(&it.key)));
     let date = |it: &Object| match it.key.name.created().time() {
-        named if named > now.host => listing.date(it),
+        named if named > now.host => listing.skewed_upload_time(&it.key.name).unwrap_or(named),
         named => named,
     };
     let by_name: Vec<Dated<'_>> = own.iter().map(|it| (*it, date(it))).collect();

@@ -179,6 +179,21 @@ fn one_wrong_clock_does_not_shorten_the_restore_window() {
     assert_eq!(decide(&slow_from_the_start, &policy, at(now).into()), []);
 }
 
+#[test]
+fn limit_applies_to_dates_that_the_host_and_the_store_contradict() {
+    let names = [full(9, MONDAY + DAY), full(9, MONDAY + DAY + 1)];
+    let keys = names.each_ref().map(|it| format!("v2/{it}"));
+    let uploads = keys
+        .iter()
+        .map(String::as_str)
+        .zip([at(MONDAY - 1), at(MONDAY)]);
+    let listing = listing(&names).with_upload_times(&uploads.collect());
+    assert_eq!(
+        decide(&listing, &policy(limit(1), 0), at(MONDAY).into()).len(),
+        1
+    );
+}
+
 fn any_store() -> impl Strategy<Value = Vec<String>> {
     let object = (any::<bool>(), 1_i64..500, 0_i64..20, -40 * DAY..DAY);
     (prop::collection::vec(object, 0..40), any::<bool>()).prop_map(|(all, is_ordered)| {
