@@ -49,6 +49,7 @@ use wire::Kind;
 use crate::clock;
 use crate::etcd::shim::Shim;
 use crate::etcd::{Client, Endpoint};
+use crate::files::volume::VolumeSpace;
 use crate::rehearse::lab::binaries::Binaries;
 use crate::rehearse::lab::cluster::{Lab, Spec};
 use crate::rehearse::lab::config::Tuning;
@@ -189,9 +190,7 @@ async fn hold(args: Args, ui: Arc<Ui>) -> Result<Report, RehearseError> {
 }
 
 fn disk_is_full(dir: &Path) -> bool {
-    let free = nix::sys::statvfs::statvfs(dir)
-        .map(|disk| disk.blocks_available().saturating_mul(disk.fragment_size()));
-    free.is_ok_and(|free| free < DISK_RESERVE)
+    VolumeSpace::at(dir).is_ok_and(|it| it.free < DISK_RESERVE)
 }
 
 /// Runs the rehearsal on a started lab.

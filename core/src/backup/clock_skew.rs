@@ -33,12 +33,12 @@ impl Upload<'_> {
         self.time.duration_since(self.name.created().time())
     }
 
-    fn is_punctual(&self) -> bool {
+    fn matches_store_clock(&self) -> bool {
         self.lag().abs() <= NAME_PRECISION
     }
 
     fn has_lag_of(&self, other: &Self) -> bool {
-        self.is_punctual() == other.is_punctual()
+        self.matches_store_clock() == other.matches_store_clock()
             && (self.lag() - other.lag()).abs() <= NAME_PRECISION
     }
 }
@@ -65,18 +65,18 @@ impl ClockSkew {
             latest_upload: times().max(),
             ..Self::default()
         };
-        let is_store_confirmed = uploads.iter().any(Upload::is_punctual);
-        let (mut rest, mut last_punctual): (_, Option<&Upload<'_>>) = (uploads, None);
+        let is_store_confirmed = uploads.iter().any(Upload::matches_store_clock);
+        let (mut rest, mut last_matching): (_, Option<&Upload<'_>>) = (uploads, None);
         while let Some(first) = rest.first() {
             let is_leading = rest.len() == uploads.len();
             let run;
             (run, rest) = rest.split_at(rest.iter().take_while(|it| it.has_lag_of(first)).count());
-            if first.is_punctual() {
-                last_punctual = run.last();
+            if first.matches_store_clock() {
+                last_matching = run.last();
                 continue;
             }
             let passed = |time| {
-                last_punctual
+                last_matching
                     .filter(|it| it.name.created().time().duration_since(time) > NAME_PRECISION)
             };
             let is_ahead = first.lag().is_negative();
@@ -87,7 +87,7 @@ impl ClockSkew {
                 passed(first.name.created().time()).is_some()
             };
             let is_whole_history =
-                is_leading && run.len() > 1 && rest.first().is_none_or(Upload::is_punctual);
+                is_leading && run.len() > 1 && rest.first().is_none_or(Upload::matches_store_clock);
             let is_steady =
                 first.lag() > MAX_STEADY_UPLOAD_TIME && (is_whole_history || is_spread_out(run));
             if is_ahead || is_misdated || is_steady {

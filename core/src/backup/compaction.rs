@@ -42,7 +42,7 @@ pub fn admit(
         });
     }
     let is_starting = |it: &&Timeline| {
-        let age = it.record.as_ref().map(|it| now.duration_since(it.created));
+        let age = it.created().map(|it| now.duration_since(it));
         it.id > timeline
             && it.extent.is_none()
             && !timelines.is_failed_restore(it)

@@ -4,13 +4,13 @@
 //! event, and only deltas contain it.
 
 mod cut;
-mod doubt;
 pub mod fork;
 mod ranges;
 pub(super) mod read_so_far;
 pub(super) mod search;
 mod time;
 mod unreachable;
+mod warning;
 
 use std::fmt;
 
@@ -18,10 +18,10 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
 pub use cut::Cut;
-pub use doubt::Doubt;
 pub use ranges::{Range, ranges};
 pub use time::{ParseTimeError, lacks_zone, parse_time};
 pub use unreachable::{Cause, Landmark, Nearest, Unreachable};
+pub use warning::TimeWarning;
 
 use super::timeline::TimelineId;
 use crate::etcd::Revision;

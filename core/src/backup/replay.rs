@@ -17,7 +17,7 @@ use std::num::{NonZeroU32, NonZeroU64};
 use jiff::Timestamp;
 use thiserror::Error;
 
-pub use selection::{Retained, RowCensus, RowSelection, SelectingSink};
+pub use selection::{LiveRowScan, Retained, RowSelection, SelectingSink};
 
 use self::leases::Leases;
 use super::database::{self, CopyError, Rows};
@@ -154,7 +154,7 @@ pub struct Replay {
 
 impl Replay {
     /// Copies `base`, a database without the snapshot checksum, and omits all rows and events after revision `until`.
-    /// Bucket `key` is read last, and each of its pages only once, so the caller may free the pages that were read.
+    /// Each bucket is read only once, so the caller may free the pages that were read.
     pub fn begin<S: ReadAt, K: Sink>(
         base: S,
         plan: Plan,

@@ -19,7 +19,7 @@ pub use refusal::Refusal;
 use super::agreement::Comparison;
 use super::listing::{Chain, Listing, Object};
 use super::names::Kind;
-use super::point::{Cause, Doubt, Target};
+use super::point::{Cause, Target, TimeWarning};
 use super::timeline::TimelineId;
 use crate::etcd::Revision;
 
@@ -171,9 +171,9 @@ impl Request {
     }
 
     /// Returns why a restore to a time that ended at `revision` may have missed that time.
-    pub fn doubt(&self, known: &ReadSoFar, revision: Revision) -> Option<Doubt> {
+    pub fn time_warning(&self, known: &ReadSoFar, revision: Revision) -> Option<TimeWarning> {
         match self.target {
-            Target::Time(time) => Doubt::find(&self.listing, known, time, revision),
+            Target::Time(time) => TimeWarning::find(&self.listing, known, time, revision),
             Target::Latest | Target::Revision(_) => None,
         }
     }

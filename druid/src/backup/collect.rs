@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use crate::backup::restore::carry::is_whole;
 use crate::backup::restore::read::ReadError;
 use crate::backup::store::encrypted::{check_header, lacks_key};
-use crate::backup::store::location::{Location, read_listing};
+use crate::backup::store::location::Location;
 use crate::backup::store::{ErrorKind, Listed, Store, StoreError};
 
 /// The `kind` label of `etcdbr_snapshot_gc_total`.
@@ -69,8 +69,7 @@ impl Collector {
         location: &Location,
         now: Timestamp,
     ) -> Result<Round, StoreError> {
-        let listed = location.store.list(&location.prefix.to_list()).await?;
-        let listing = read_listing(location, &listed).await?;
+        let (listing, listed) = location.complete_listing().await?;
         self.run_listed(location, &listing, listed, now).await
     }
 
@@ -103,14 +102,14 @@ impl Collector {
                 .collect();
             let mut usable = listing.without(|key| excluded.contains(&key.to_string()));
             expired = deletable_with_keys(store.as_ref(), listing, expired).await?;
-            loop {
+            while !expired.is_empty() {
                 let deletable =
                     retention::deletable_despite_exclusions(listing, &usable, &self.policy, clocks);
                 expired.retain(|it| deletable.contains(it));
                 match retention::successor(&usable, &expired).filter(|_| !expired.is_empty()) {
                     Some(full) if self.is_intact(location, full).await? => break,
                     Some(full) => usable = usable.without(|key| *key == full.key),
-                    None => break expired.clear(),
+                    None => expired.clear(),
                 }
             }
         }
@@ -208,8 +207,7 @@ async fn deletable_with_keys(
     listing: &Listing,
     expired: Vec<Key>,
 ) -> Result<Vec<Key>, StoreError> {
-    let base = listing.bases().find(|it| it.readable());
-    if let Some(base) = base {
+    if let Some(base) = listing.bases().find(|it| it.readable()) {
         let checked = check_header(store, &base.key).await?;
         checked.map_err(|failure| StoreError {
             verb: "read",

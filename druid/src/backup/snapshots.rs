@@ -26,7 +26,7 @@ use super::codec::Packing;
 use super::collect::Round;
 use super::full::Request;
 use super::schedule::CronSchedule;
-use super::store::location::{Location, read_listing};
+use super::store::location::Location;
 use crate::backup::meter::Channel;
 use crate::backup::store::{Listed, Store, StoreError};
 use driver::Driver;
@@ -201,12 +201,7 @@ impl Handle {
 
     /// Lists the store, and selects the cluster's timeline if it is known.
     pub(crate) async fn latest(&self) -> Result<(Listing, Vec<Listed>), StoreError> {
-        let listed = self
-            .location
-            .store
-            .list(&self.location.prefix.to_list())
-            .await?;
-        let listing = read_listing(&self.location, &listed).await?;
+        let (listing, listed) = self.location.complete_listing().await?;
         let own = self.standing.borrow().as_ref().map(|it| it.timeline);
         Ok((listing.on(own.unwrap_or(listing.timeline().id)), listed))
     }

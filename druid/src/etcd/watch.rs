@@ -14,7 +14,7 @@ use tonic::{Code, Request, Response, Streaming};
 use super::error::{Error, Kind};
 use super::{Client, Keys, Kv, pb};
 
-/// etcd needs about 0.1 s for a fragment with this many events.
+/// The time that etcd needs to build a fragment is quadratic in its number of events.
 const MAX_FRAGMENT_EVENTS: usize = 4000;
 
 /// How etcd sends a response, in the order in which a watch tries them.

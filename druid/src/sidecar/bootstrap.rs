@@ -9,7 +9,6 @@ use druid_core::backup::timeline::{Reason, SelectError, TimelineSelector};
 use druid_core::etcd::Revision;
 use druid_core::sidecar::backup_report::RestoreReport;
 use jiff::Timestamp;
-use nix::sys::statvfs::statvfs;
 use thiserror::Error;
 use tokio::runtime::Handle;
 
@@ -20,6 +19,7 @@ use crate::backup::restore::fork::ForkError;
 use crate::backup::store::credentials::Env;
 use crate::backup::store::flags::{SourceStoreArgs, StoreFlags};
 use crate::backup::store::location::{Location, OpenError};
+use crate::files::volume::VolumeSpace;
 
 /// etcd preallocates two WAL segments of 64 MB.
 const WAL_BYTES: u64 = 128_000_000;
@@ -187,10 +187,7 @@ fn address(location: &Location) -> PathBuf {
 }
 
 fn free_bytes(directory: &Path) -> Option<u64> {
-    let volume = directory.ancestors().find_map(|it| statvfs(it).ok())?;
-    Some(
-        volume
-            .blocks_available()
-            .saturating_mul(volume.fragment_size()),
-    )
+    directory
+        .ancestors()
+        .find_map(|it| Some(VolumeSpace::at(it).ok()?.free))
 }

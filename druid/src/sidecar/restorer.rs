@@ -85,8 +85,8 @@ impl Restorer {
             bytes = replayed.bytes,
             "restored from the backup store"
         );
-        if let Some(doubt) = &replayed.doubt {
-            tracing::warn!(%doubt, "the restored revision may not match the target time");
+        if let Some(time_warning) = &replayed.time_warning {
+            tracing::warn!(%time_warning, "the restored revision may not match the target time");
         }
         if let Some(aside) = &forked.restored.aside {
             tracing::warn!(at = %aside.display(), "the old data was moved aside");

@@ -38,6 +38,7 @@ use crate::backup::store::one_file::OneFile;
 use crate::clock;
 use crate::etcd::data_dir::old_data::{self, disk_usage};
 use crate::etcd::data_dir::{DataDir, database_of};
+use crate::files::volume::VolumeSpace;
 use wal_replay::{Applied, WalReplay, files};
 
 /// The file next to the data directory that contains the [`Journal`].
@@ -95,13 +96,11 @@ impl Seed {
     }
 
     pub(crate) fn capacity(&self, config: &MemberConfig) -> Fallible<Capacity> {
-        let volume = nix::sys::statvfs::statvfs(self.dir.same_volume())?;
-        let bytes = |blocks: u64| blocks.saturating_mul(volume.fragment_size());
-        let used = volume.blocks().saturating_sub(volume.blocks_free());
+        let VolumeSpace { free, total } = VolumeSpace::at(self.dir.same_volume())?;
         let size = |path| fs::metadata(path).map_or(0, |it| it.len());
         Ok(Capacity {
-            free: bytes(volume.blocks_available()),
-            total: bytes(used.saturating_add(volume.blocks_available())),
+            free,
+            total,
             database: size(self.dir.database()),
             wal: files(&self.dir, "wal")?.into_iter().map(size).sum(),
             quota: config.file.quota().unwrap_or(u64::MAX),

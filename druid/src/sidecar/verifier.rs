@@ -143,7 +143,7 @@ impl Verifier {
                 "writtenAt": newest.key.name.created().time().to_string(),
                 "bytes": replayed.bytes,
                 "baseBytes": replayed.base.bytes,
-                "warning": replayed.doubt.as_ref().map(ToString::to_string),
+                "warning": replayed.time_warning.as_ref().map(ToString::to_string),
             }))
         })
         .await

@@ -62,7 +62,7 @@ impl TimelineSummary {
             parent: timeline.parent(),
             fork_revision: timeline.fork_revision(),
             reason: timeline.reason(),
-            created: timeline.record.as_ref().map(|it| it.created),
+            created: timeline.created(),
             writer: timeline.writer().map(str::to_owned),
             cluster: timeline.cluster().map(str::to_owned),
             ranges: ranges(listing, known),

@@ -1,6 +1,6 @@
 //! Omits the rows that a compaction would delete, so that a restored database never holds them.
 //!
-//! Whether a row is still needed depends on later rows. The chain is therefore replayed twice: into a [`RowCensus`], which
+//! Whether a row is still needed depends on later rows. The chain is therefore replayed twice: into a [`LiveRowScan`], which
 //! writes nothing, and then into a [`SelectingSink`]. The result has the same rows as etcd keeps, so their hashes match.
 
 use std::convert::Infallible;
@@ -27,14 +27,14 @@ pub enum Retained {
 
 /// Finds the rows to keep, in about 40 bytes of memory per key.
 #[derive(Debug)]
-pub struct RowCensus {
+pub struct LiveRowScan {
     retained: Retained,
     live: LiveRows,
     position: u64,
     in_history: bool,
 }
 
-impl RowCensus {
+impl LiveRowScan {
     /// Returns `None` if all rows are kept.
     pub fn new(retained: Retained) -> Option<Self> {
         (retained != Retained::Everything).then(|| Self {
@@ -59,7 +59,7 @@ impl RowCensus {
     }
 }
 
-impl Sink for RowCensus {
+impl Sink for LiveRowScan {
     type Error = Infallible;
 
     fn bucket(&mut self, name: &[u8]) -> Result<(), Infallible> {

@@ -168,9 +168,9 @@ fn replay(
     deltas: &[&[Event<'_>]],
 ) -> Result<(Buckets, Report), String> {
     let (base, mut selection) = (file(base), RowSelection::default());
-    if let Some(mut census) = RowCensus::new(plan.retained) {
-        let report = pass(&base, plan.clone(), deltas, &mut census)?;
-        selection = census.finish(report.revision);
+    if let Some(mut scan) = LiveRowScan::new(plan.retained) {
+        let report = pass(&base, plan.clone(), deltas, &mut scan)?;
+        selection = scan.finish(report.revision);
     }
     let mut writer = Writer::new(PageSize::DEFAULT);
     let report = pass(

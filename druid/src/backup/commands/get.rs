@@ -193,8 +193,8 @@ fn restore_and_look_up(
     let file = tempfile::tempfile_in(source.spool).map_err(unusable)?;
     let replayed = replay(source, &Plan::nobody(), &file, &RestoreProgress::start());
     let replayed = replayed.map_err(|it| Error::Restore(naming.apply(&it.to_string())))?;
-    if let Some(doubt) = &replayed.doubt {
-        output::warn("get", &format!("warning: {doubt}"));
+    if let Some(time_warning) = &replayed.time_warning {
+        output::warn("get", &format!("warning: {time_warning}"));
     }
     Ok((
         replayed.point,

@@ -3,7 +3,7 @@
 use super::output;
 use crate::backup::store::StoreError;
 use crate::backup::store::encrypted::{check_header, recipients};
-use crate::backup::store::location::{Location, read_listing};
+use crate::backup::store::location::Location;
 
 /// Returns a store that also encrypts to the recipients of the newest snapshot, unless the user has listed the recipients.
 /// Only an authentic snapshot counts, or anyone who can write to the store could add a key.
@@ -15,7 +15,7 @@ pub(crate) async fn keep_recipients(
     let Some(keys) = store.keys().filter(|it| it.recipients.is_empty()) else {
         return Ok(location);
     };
-    let listing = read_listing(&location, &store.list(&location.prefix.to_list()).await?).await?;
+    let (listing, _) = location.complete_listing().await?;
     let encrypted = listing
         .snapshots()
         .iter()

@@ -10,6 +10,7 @@ use nix::fcntl::{FallocateFlags, fallocate};
 
 use crate::files::read_at::FileAt;
 use crate::files::scratch::Scratch;
+use crate::files::volume::VolumeSpace;
 
 /// Pages are freed in batches of this size, in which neighbors need only one system call.
 const BATCH_BYTES: usize = 8 << 20;
@@ -28,10 +29,7 @@ pub(super) struct ConsumedFile {
 
 impl ConsumedFile {
     pub(super) fn new(file: FileAt<Scratch>) -> io::Result<Self> {
-        let volume = nix::sys::statvfs::fstatvfs(file.file())?;
-        let free = volume
-            .blocks_available()
-            .saturating_mul(volume.fragment_size());
+        let free = VolumeSpace::of_file(file.file())?.free;
         let is_tight = free < file.size() + AMPLE_BYTES;
         Self::freeing_if(is_tight, file)
     }

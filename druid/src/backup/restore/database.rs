@@ -8,7 +8,7 @@ use druid_core::backup::auth::AuthState;
 use druid_core::backup::listing::Chain;
 use druid_core::backup::names::Key;
 use druid_core::backup::origin::Origin;
-use druid_core::backup::point::{Doubt, Point};
+use druid_core::backup::point::{Point, TimeWarning};
 use druid_core::backup::replay::{Plan, Report};
 use druid_core::backup::restorable::{ReadSoFar, Refusal, Request, Route, Step};
 use druid_core::etcd::snapshot_file::{Database, SnapshotSummary};
@@ -32,7 +32,7 @@ pub(crate) struct Replayed {
     /// The corrupt snapshots that the replay skipped, with the reasons.
     pub(crate) corrupt: BTreeMap<Key, String>,
     /// Why the point may not match the target time.
-    pub(crate) doubt: Option<Doubt>,
+    pub(crate) time_warning: Option<TimeWarning>,
     /// The lineage in the database of a new cluster.
     pub(crate) origin: Option<Origin>,
     pub(crate) report: Report,
@@ -131,8 +131,11 @@ fn replay_listed(
         };
         match done {
             Ok(Some(replayed)) => {
-                let doubt = request.doubt(evidence.known, replayed.point.revision);
-                return Ok(Replayed { doubt, ..replayed });
+                let time_warning = request.time_warning(evidence.known, replayed.point.revision);
+                return Ok(Replayed {
+                    time_warning,
+                    ..replayed
+                });
             }
             Ok(None) => {}
             Err(Failure::Object(key, error)) => {
@@ -190,7 +193,7 @@ fn follow(
         point,
         lost,
         corrupt: evidence.known.damaged.clone(),
-        doubt: None,
+        time_warning: None,
         origin,
         report: written.report,
         rows: written.rows,

@@ -317,16 +317,6 @@ impl Events {
     }
 }
 
-/// Verifies a delta and discards its events.
-pub(crate) fn delta(
-    runtime: &Handle,
-    location: &Location,
-    object: &Object,
-) -> Result<Summary, ReadError> {
-    let (codec, packed) = open(runtime, &location.store, object)?;
-    drain(&mut unpack(codec, packed, LIMIT), object)
-}
-
 /// Passes each event of a delta to `each`. The checksum comes last, so the events are unverified until this succeeds.
 pub(crate) fn events<E: From<ReadError>>(
     runtime: &Handle,

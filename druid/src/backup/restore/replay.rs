@@ -11,7 +11,7 @@ use druid_core::backup::database::CopyError;
 use druid_core::backup::listing::{Chain, Delta, Object};
 use druid_core::backup::names::Key;
 use druid_core::backup::replay::{
-    Bump, Plan, Replay, ReplayError, Report, RowCensus, RowSelection, SelectingSink,
+    Bump, LiveRowScan, Plan, Replay, ReplayError, Report, RowSelection, SelectingSink,
 };
 use druid_core::etcd::bolt::{DrainError, ReadAt, Sink};
 use druid_core::etcd::snapshot_file::Database;
@@ -80,19 +80,19 @@ pub(super) struct Pass<'a> {
 impl Pass<'_> {
     /// Finds the rows that the plan retains. Reads nothing if it retains all.
     pub(super) fn select_rows(&self, base: &Base) -> Result<RowSelection, Failure> {
-        let Some(mut census) = RowCensus::new(self.plan.retained) else {
+        let Some(mut scan) = LiveRowScan::new(self.plan.retained) else {
             return Ok(RowSelection::default());
         };
         self.progress.start_stage(
             "scanning the full snapshot",
             Some(base.summary.bytes_in_use),
         )?;
-        let mut replay = self.begin(&base.file, &mut census)?;
-        self.deltas("scanning delta snapshots", &mut replay, &mut census)?;
+        let mut replay = self.begin(&base.file, &mut scan)?;
+        self.deltas("scanning delta snapshots", &mut replay, &mut scan)?;
         let report = replay
-            .finish(&mut census)
+            .finish(&mut scan)
             .map_err(|error| of_replay(&self.chain.base.key, error))?;
-        Ok(census.finish(report.revision))
+        Ok(scan.finish(report.revision))
     }
 
     /// Writes the database into an empty file. The base is freed while it is copied.

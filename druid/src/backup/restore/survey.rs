@@ -102,7 +102,7 @@ fn read_one(
             progress
                 .advance(object.bytes.unwrap_or(0))
                 .map_err(ReadError::Spool)?;
-            read::delta(runtime, location, object).map(|_| ObjectCheck::Whole(None))
+            read::events(runtime, location, object, |_| Ok(())).map(|_| ObjectCheck::Whole(None))
         }
     };
     match read {

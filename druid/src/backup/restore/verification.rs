@@ -30,6 +30,7 @@ use crate::etcd::compare::{hash_at, hash_timeout};
 use crate::etcd::{Client, Error, Keys, Kind, RangeOptions};
 use crate::files::read_at::FileAt;
 use crate::files::scratch::{Scratch, Volume};
+use crate::files::volume::VolumeSpace;
 use crate::files::writeback;
 use crate::units;
 
@@ -293,12 +294,9 @@ impl Run<'_> {
 
     fn free_bytes(&self) -> Result<u64, Stop> {
         let scratch = &self.test.scratch;
-        let volume = nix::sys::statvfs::statvfs(scratch).map_err(|error| {
-            Stop::unavailable(format!("{}: {}", scratch.display(), error.desc()))
-        })?;
-        Ok(volume
-            .blocks_available()
-            .saturating_mul(volume.fragment_size()))
+        let volume = VolumeSpace::at(scratch)
+            .map_err(|error| Stop::unavailable(format!("{}: {error}", scratch.display())))?;
+        Ok(volume.free)
     }
 
     fn no_space(&self, full: ScratchFull) -> Stop {

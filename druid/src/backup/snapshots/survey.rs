@@ -29,7 +29,7 @@ use crate::backup::full::FullError;
 use crate::backup::restore::progress::{BesideEtcd, Unobserved};
 use crate::backup::restore::read::{self, ReadError};
 use crate::backup::store::encrypted::{authenticate_records, outdated_snapshot, require_keys};
-use crate::backup::store::location::{Location, read_listing};
+use crate::backup::store::location::Location;
 use crate::backup::store::{ErrorKind, Listed, StoreError};
 use crate::backup::timelines::{author, write_record};
 use crate::etcd::Client;
@@ -113,12 +113,7 @@ impl Surveyor {
     /// taken.
     pub(super) async fn list(&self) -> Result<(Listing, Vec<Listed>), SurveyError> {
         let list = async {
-            let listed = self
-                .location
-                .store
-                .list(&self.location.prefix.to_list())
-                .await?;
-            let listing = read_listing(&self.location, &listed).await?;
+            let (listing, listed) = self.location.complete_listing().await?;
             require_keys(self.location.store.as_ref(), &listing).await?;
             Ok((listing, listed))
         };

@@ -105,12 +105,11 @@ impl Location {
 
     /// Lists this cluster's objects, omitting snapshots that are excluded from restores.
     pub(crate) async fn listing(&self) -> Result<Listing, StoreError> {
-        let below = self.prefix.to_list();
-        let listed = self.store.list(&below).await?;
-        let listed = self.store.marked(&below, listed).await?;
+        let (listing, listed) = self.complete_listing().await?;
+        let listed = self.store.marked(&self.prefix.to_list(), listed).await?;
         let excluded = listed.iter().filter(|it| it.excluded);
         let excluded = excluded.map(|it| it.key.as_str());
-        let listing = read_listing(self, &listed).await?.excluding(excluded);
+        let listing = listing.excluding(excluded);
         self.require_prefix_above_v2(&listing, &listed)?;
         let (listing, forged) =
             encrypted::authenticate_records(self.store.as_ref(), listing).await?;
@@ -118,6 +117,12 @@ impl Location {
             Some(key) => Err(StoreError::key("read", key, KeyError::ForgedRecord)),
             None => Ok(listing),
         }
+    }
+
+    /// Lists this cluster's objects, including the excluded snapshots. The timeline records are not authenticated.
+    pub(crate) async fn complete_listing(&self) -> Result<(Listing, Vec<Listed>), StoreError> {
+        let listed = self.store.list(&self.prefix.to_list()).await?;
+        Ok((read_listing(self, &listed).await?, listed))
     }
 
     /// Reads the names of the objects that were copied into this store.
@@ -165,10 +170,7 @@ pub(crate) const MAX_RECORD_BYTES: u64 = 1 << 20;
 
 /// Parses listed keys and reads the records among them. A corrupt record does not block a restore, because its key
 /// alone assigns the snapshots.
-pub(crate) async fn read_listing(
-    location: &Location,
-    listed: &[Listed],
-) -> Result<Listing, StoreError> {
+async fn read_listing(location: &Location, listed: &[Listed]) -> Result<Listing, StoreError> {
     let objects = listed.iter().map(|it| (it.key.as_str(), it.bytes));
     let listing = Listing::read(&location.prefix, objects);
     let mut timelines = listing.timelines().all().to_vec();

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use druid_core::backup::delta::{Change, Decoder, Encoder, Event};
-use druid_core::backup::replay::{Plan, Replay, RowCensus, SelectingSink};
+use druid_core::backup::replay::{LiveRowScan, Plan, Replay, SelectingSink};
 use druid_core::etcd::Revision;
 use druid_core::etcd::bolt::{PageSize, Writer, length, walk};
 use druid_core::etcd::mvcc::{KeyValue, RowKey};
@@ -273,11 +273,11 @@ fn compact(database: &FileAt, writer: &mut Writer) -> druid_core::backup::replay
         consistent_index: druid_core::backup::database::consistent_index(database).unwrap(),
         ..Plan::nobody().compacted(None)
     };
-    let mut census = RowCensus::new(plan.retained).unwrap();
-    let revision = Replay::begin(database, plan.clone(), None, &mut census)
+    let mut scan = LiveRowScan::new(plan.retained).unwrap();
+    let revision = Replay::begin(database, plan.clone(), None, &mut scan)
         .unwrap()
         .revision();
-    let mut sink = SelectingSink::new(writer, census.finish(revision));
+    let mut sink = SelectingSink::new(writer, scan.finish(revision));
     Replay::begin(database, plan, None, &mut sink)
         .unwrap()
         .finish(&mut sink)

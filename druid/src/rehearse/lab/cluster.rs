@@ -30,6 +30,7 @@ use super::supervisor::{Image, MemberError, Plan, Shared, Supervisor};
 use super::workdir::WorkDir;
 use super::{lock, probe};
 use crate::etcd::shim::Shim;
+use crate::files::volume::VolumeSpace;
 
 /// The number of members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -590,13 +591,8 @@ fn directory(spec: &Spec) -> Result<WorkDir, LabError> {
     let need = spec.members.count() as u64 * DISK_PER_MEMBER;
     // Skip the check if free space is unknown or the file system reports no blocks. A full disk is then detected on
     // write.
-    if let Ok(disk) = nix::sys::statvfs::statvfs(&parent)
-        && disk.blocks() > 0
-    {
-        let free = disk.blocks_available().saturating_mul(disk.fragment_size());
-        if free < need {
-            return Err(LabError::DiskFull { path: parent, need });
-        }
+    if VolumeSpace::at(&parent).is_ok_and(|it| it.total > 0 && it.free < need) {
+        return Err(LabError::DiskFull { path: parent, need });
     }
     WorkDir::new(&parent).map_err(|error| unwritable(&parent, error))
 }

@@ -52,7 +52,7 @@ pub(super) struct Report {
 const LARGE_HISTORY_BYTES: u64 = 8 << 20;
 
 fn warnings(replayed: &Replayed) -> Vec<String> {
-    let mut warnings = Vec::from_iter(replayed.doubt.as_ref().map(ToString::to_string));
+    let mut warnings = Vec::from_iter(replayed.time_warning.as_ref().map(ToString::to_string));
     let (report, base) = (&replayed.report, replayed.base.bytes_in_use);
     let added = replayed.bytes.saturating_sub(base);
     if report.revision == replayed.point.revision && added > LARGE_HISTORY_BYTES.max(base / 10) {

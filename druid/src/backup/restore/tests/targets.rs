@@ -1,6 +1,6 @@
 //! Restores to a revision or a time. Unless a test sets its own timestamps, revision N was written at second 10 N.
 
-use druid_core::backup::point::{Cause, Doubt, Landmark};
+use druid_core::backup::point::{Cause, Landmark, TimeWarning};
 use druid_core::backup::restorable::Refusal;
 
 use super::*;
@@ -199,7 +199,7 @@ fn full_snapshot_with_a_wrong_date_does_not_move_the_target() {
         for (time, expected) in [(255, 25), (355, 35)] {
             let replayed = fixture.restore_to(at_time(time)).unwrap().replayed;
             assert_eq!(
-                (replayed.point.revision.get(), replayed.doubt),
+                (replayed.point.revision.get(), replayed.time_warning),
                 (expected, None)
             );
         }
@@ -208,10 +208,15 @@ fn full_snapshot_with_a_wrong_date_does_not_move_the_target() {
 
 #[test]
 fn time_after_the_last_backup_reports_the_lag() {
-    let doubt = chain().0.restore_to(at_time(900)).unwrap().replayed.doubt;
+    let time_warning = chain()
+        .0
+        .restore_to(at_time(900))
+        .unwrap()
+        .replayed
+        .time_warning;
     assert_eq!(
-        doubt,
-        Some(Doubt::Lag {
+        time_warning,
+        Some(TimeWarning::Lag {
             end: second(400),
             target: second(900)
         })
@@ -237,8 +242,12 @@ fn restore_continues_after_garbage_collection_but_not_after_a_loss() {
 fn oldest_full_snapshot_is_no_proof_for_its_own_second() {
     let (fixture, history) = chain();
     assert_eq!(
-        fixture.restore_to(at_time(100)).unwrap().replayed.doubt,
-        Some(Doubt::SameSecond)
+        fixture
+            .restore_to(at_time(100))
+            .unwrap()
+            .replayed
+            .time_warning,
+        Some(TimeWarning::SameSecond)
     );
     fixture.put(
         "Incr-00000010-00000010-99",

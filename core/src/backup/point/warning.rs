@@ -12,7 +12,7 @@ use crate::etcd::Revision;
 
 /// Why a restore to a time may have returned the data of another time.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-pub enum Doubt {
+pub enum TimeWarning {
     #[error(
         "the last change of this timeline was backed up at {end:.0}, {:#} before the target; any later writes are missing",
         jiff::SignedDuration::from_secs(target.duration_since(*end).as_secs().max(1))
@@ -39,7 +39,7 @@ pub enum Doubt {
     SameSecond,
 }
 
-impl Doubt {
+impl TimeWarning {
     /// Checks the revision that the search has found for `target` in the selected timeline.
     pub(in crate::backup) fn find(
         listing: &Listing,
