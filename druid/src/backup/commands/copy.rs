@@ -99,6 +99,11 @@ pub(crate) enum Error {
     OwnTimeline(#[from] OwnTimeline),
     #[error(transparent)]
     Stale(#[from] StaleSnapshots),
+    #[error(
+        "the source cannot replace the backups at the destination: {0}; take a full snapshot in the source, or copy to \
+         another --store-prefix"
+    )]
+    UnrestorableSource(String),
     #[error(transparent)]
     Read(#[from] ReadError),
     #[error("the copy task terminated unexpectedly: {0}")]
@@ -122,6 +127,9 @@ pub(crate) struct Report {
 
 impl Report {
     fn warn(&mut self, warning: &str) {
+        if self.warning.as_ref().is_some_and(|it| it.contains(warning)) {
+            return;
+        }
         let earlier = self.warning.take().map(|it| it + "; ");
         self.warning = Some(earlier.unwrap_or_default() + warning);
     }

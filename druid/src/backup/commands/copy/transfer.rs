@@ -6,7 +6,7 @@ use std::sync::Arc;
 use druid_core::backup::copied::{Manifest, Number};
 use druid_core::backup::copying::{self, Copy, DestinationInUse, Limits, Plan, Stores};
 use druid_core::backup::encryption::plaintext_in_newest_chain;
-use druid_core::backup::listing::Listing;
+use druid_core::backup::listing::{Listing, Object};
 use druid_core::backup::names::Key;
 use druid_core::backup::timeline::Timeline;
 use tokio::runtime::Handle;
@@ -14,7 +14,7 @@ use tokio::task::{JoinSet, spawn_blocking};
 
 use super::{Error, Report};
 use crate::backup::meter::{Channel, Meter};
-use crate::backup::restore::carry::{carry, is_whole};
+use crate::backup::restore::carry::{self, carry};
 use crate::backup::store::StoreError;
 use crate::backup::store::location::{Location, MAX_RECORD_BYTES};
 use crate::backup::upload::put_bytes;
@@ -44,6 +44,9 @@ pub(crate) async fn between(
         report.copied.append(&mut earlier.copied);
         report.records.append(&mut earlier.records);
         report.bytes += earlier.bytes;
+        for warning in earlier.warning.iter().flat_map(|it| it.split("; ")) {
+            report.warn(warning);
+        }
         if report.failed.is_empty() {
             return Ok(report);
         }
@@ -85,6 +88,9 @@ async fn copy_listed(
         return Ok(report);
     }
     require_unused(&mut plan, &to, accept_loss).await?;
+    if !plan.conflicting.is_empty() {
+        require_restorable(&from, source).await?;
+    }
     if let Err(error) = prepare(&plan, &from, &to, destination.copied(), &mut report).await {
         fail_remaining(&plan, &from, &error, &mut report);
         return Ok(report);
@@ -194,13 +200,39 @@ async fn require_unused(
 async fn own_backups(plan: &Plan, to: &Arc<Location>) -> Result<Vec<Key>, Error> {
     let mut own = plan.own.clone();
     for object in &plan.size_mismatches {
-        let (to, looked_at, runtime) = (Arc::clone(to), object.clone(), Handle::current());
-        let whole = spawn_blocking(move || is_whole(&runtime, &to, &looked_at));
-        if whole.await?? {
+        if is_whole(to, object).await? {
             own.push(object.key.clone());
         }
     }
     Ok(own)
+}
+
+/// Conflicting snapshots are deleted before the copy, or an interruption would mix two histories. Their replacement is
+/// therefore verified at the source.
+async fn require_restorable(from: &Location, source: &Listing) -> Result<(), Error> {
+    let chain = source
+        .newest()
+        .map_err(|it| Error::UnrestorableSource(it.to_string()))?;
+    for object in chain
+        .deltas
+        .iter()
+        .map(|it| &it.object)
+        .chain([&chain.base])
+    {
+        let is_readable = from.store.keys().is_some() || !object.key.name.is_encrypted();
+        if is_readable && !is_whole(from, object).await? {
+            return Err(Error::UnrestorableSource(format!(
+                "{} is corrupt",
+                object.key
+            )));
+        }
+    }
+    Ok(())
+}
+
+async fn is_whole(location: &Location, object: &Object) -> Result<bool, Error> {
+    let (runtime, location, object) = (Handle::current(), location.clone(), object.clone());
+    Ok(spawn_blocking(move || carry::is_whole(&runtime, &location, &object)).await??)
 }
 
 /// Writes the objects that must precede the snapshots, and deletes those whose loss was accepted.
