@@ -395,4 +395,16 @@ fn full_snapshots_authenticate_their_timeline_record() {
         warnings.contains("record of timeline 2 is corrupt"),
         "{warnings}"
     );
+
+    it.shell("rm store/timelines/2.from-1.json");
+    let (_, revision) = it.back_up("delta", key);
+    let report = it.report(&format!("inspect store {key}"));
+    assert_eq!(report["restore"]["timeline"], "2");
+    assert!(
+        report["warnings"]
+            .to_string()
+            .contains("record of timeline 2 is missing"),
+        "{report}"
+    );
+    it.assert_restores(&format!("store {key}"), revision);
 }

@@ -38,7 +38,7 @@ use crate::sha256::Sha256;
 pub struct Timeline {
     pub id: TimelineId,
     pub placement: Placement,
-    /// Whether the store lists a record. Only the initial timeline exists without one.
+    /// Whether the store lists a record. Only the initial timeline is created without one.
     pub is_recorded: bool,
     /// `None` if the record is missing, corrupt or not yet read.
     pub record: Option<Record>,
@@ -178,7 +178,7 @@ impl Timeline {
     };
 
     /// Returns `None` if the key does not name a record.
-    pub(super) fn of_record_key(prefix: &Prefix, key: &str) -> Option<Self> {
+    pub fn of_record_key(prefix: &Prefix, key: &str) -> Option<Self> {
         let name = key.rsplit('/').next()?.strip_suffix(".json")?;
         let (id, placement) = match name.split_once(".from-") {
             Some((id, first)) => {

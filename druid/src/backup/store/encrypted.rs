@@ -190,6 +190,27 @@ pub(crate) async fn authenticate_records(
     Ok((listing.with_timelines(modified), forged))
 }
 
+/// Adds the timelines whose records were deleted. Their snapshots would otherwise pass for those of an older timeline, but
+/// each full snapshot names its record. A snapshot that cannot be read must not block the store, and is skipped.
+pub(super) async fn recover_timelines(store: &dyn Store, mut listing: Listing) -> Listing {
+    if store.keys().is_none() {
+        return listing;
+    }
+    let listed: Vec<TimelineId> = listing.timelines().populated().map(|it| it.id).collect();
+    for id in listed {
+        while let Ok(Some([key, _])) = written_record(store, &listing.on(id)).await
+            && let Some(lost) = Timeline::of_record_key(&Prefix::default(), &key)
+            && listing.timelines().get(lost.id).is_none()
+        {
+            listing = listing.with_timelines([Timeline {
+                is_recorded: false,
+                ..lost
+            }]);
+        }
+    }
+    listing
+}
+
 async fn written_record(
     store: &dyn Store,
     listing: &Listing,

@@ -186,9 +186,12 @@ async fn read_listing(location: &Location, listed: &[Listed]) -> Result<Listing,
     let uploads = listed
         .iter()
         .filter_map(|it| Some((it.key.as_str(), it.uploaded?)));
-    Ok(listing
-        .with_timelines(timelines)
-        .with_upload_times(&uploads.collect()))
+    let listing = listing.with_timelines(timelines);
+    Ok(
+        encrypted::recover_timelines(location.store.as_ref(), listing)
+            .await
+            .with_upload_times(&uploads.collect()),
+    )
 }
 
 /// A store configuration with its credentials loaded. Equal values access the same objects with the same credentials.
