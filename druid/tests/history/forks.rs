@@ -256,3 +256,38 @@ fn copy_refuses_to_assign_old_snapshots_to_a_new_timeline() {
     fs::remove_file(destination.path(&old)).unwrap();
     succeed(&mut copy(&source, &destination));
 }
+
+#[test]
+fn copy_deletes_conflicting_snapshots_only_for_an_intact_source() {
+    let (source, destination) = (with_base(), original());
+    let before = files(&destination.path("store"));
+    fs::write(put_delta(&source, 102, &[b"other"]), "[").unwrap();
+    refused(
+        copy(&source, &destination).arg("--accept-loss"),
+        "cannot replace the backups",
+    );
+    assert!(files(&destination.path("store")) == before);
+    put_delta(&source, 102, &[b"other"]);
+    succeed(copy(&source, &destination).arg("--accept-loss"));
+    exits(&mut on(&destination, "get", &["kept"]), 3);
+    exits(&mut on(&destination, "get", &["other"]), 0);
+}
+
+#[test]
+fn nearest_revision_of_an_abandoned_history_names_its_timeline() {
+    let workdir = original();
+    let full = snapshot(&workdir, &["--to-revision=102"]);
+    write(
+        &workdir,
+        &format!("store/timelines/{CHILD}.json"),
+        &record("Diverged"),
+    );
+    let name = format!("Full-00000000-00000102-{}", EPOCH + 1102);
+    write(&workdir, &format!("store/timelines/{CHILD}/{name}"), &full);
+    put_delta(&workdir, 110, &[b"after a gap"]);
+    let time = Timestamp::from_second(EPOCH + 106).unwrap();
+    refused(
+        &mut workdir.restore_command(&[&format!("--to-time={time}")]),
+        "103 (2023-11-14T22:15:03Z) with --timeline 1",
+    );
+}

@@ -65,6 +65,8 @@ pub struct Landmark {
     pub revision: Revision,
     /// When the snapshot that ends at this revision was taken.
     pub time: Option<Timestamp>,
+    /// Set if the revision alone would select another history.
+    pub timeline: Option<TimelineId>,
 }
 
 impl Nearest {
@@ -77,26 +79,24 @@ impl Nearest {
         pivot: Option<Revision>,
     ) -> Self {
         let (timelines, selected) = (listing.timelines(), listing.timeline().id);
+        let landmark = |id, revision, time| Landmark {
+            revision,
+            time,
+            timeline: (timelines.at_revision(origin, revision) != id).then_some(id),
+        };
         let mut all = Vec::new();
         for id in timelines.populated().map(|it| it.id) {
             let ranges = ranges(&listing.on(id), known).into_iter();
             let ends = ranges.flat_map(|it| [(it.first, it.from), (it.last, it.until)]);
-            let ends =
-                ends.filter(|it| id == selected || timelines.at_revision(origin, it.0) == id);
-            all.extend(ends.map(|(revision, time)| Landmark {
-                revision,
-                time: Some(time),
-            }));
+            let ends = ends.map(|(revision, time)| landmark(id, revision, Some(time)));
+            all.extend(ends.filter(|it| id == selected || it.timeline.is_none()));
         }
         let is_earlier = |it: &Landmark| pivot.is_none_or(|pivot| it.revision < pivot);
         let earlier = all.iter().copied().filter(is_earlier).max();
         let marks = known
             .usable(listing)
             .filter_map(|it| known.compacted.get(&it.key));
-        all.extend(marks.map(|&revision| Landmark {
-            revision,
-            time: None,
-        }));
+        all.extend(marks.map(|it| landmark(selected, *it, None)));
         let later = all
             .into_iter()
             .filter(|it| !is_earlier(it))
@@ -123,6 +123,8 @@ impl fmt::Display for Nearest {
 impl fmt::Display for Landmark {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.revision)?;
-        self.time.map_or(Ok(()), |time| write!(f, " ({time})"))
+        self.time.map_or(Ok(()), |time| write!(f, " ({time})"))?;
+        self.timeline
+            .map_or(Ok(()), |id| write!(f, " with --timeline {id}"))
     }
 }
