@@ -3,8 +3,6 @@
 use std::time::Duration;
 
 use druid_core::backup::copying::Limits;
-use druid_core::backup::leftovers::Parts;
-use druid_core::backup::retention::Policy;
 use druid_core::lines::excerpt;
 use druid_core::sidecar::maintenance::CopyReport;
 use tokio::sync::watch;
@@ -27,9 +25,8 @@ pub(super) struct Secondary {
     pub(super) from: Location,
     pub(super) to: Location,
     pub(super) period: Duration,
-    /// The retention policy for the secondary store. `None` disables garbage collection.
-    pub(super) retention: Option<Policy>,
-    pub(super) parts: Parts,
+    /// `None` disables garbage collection.
+    pub(super) collector: Option<Collector>,
 }
 
 /// Copies once per period while this member is the leader, and reports each result. A store that could not be opened is
@@ -39,7 +36,7 @@ pub(super) async fn run(
     mut leadership: watch::Receiver<Leadership>,
     report: watch::Sender<Option<CopyReport>>,
 ) {
-    let secondary = match secondary {
+    let mut secondary = match secondary {
         Ok(secondary) => secondary,
         Err(error) => {
             tracing::error!(%error, "opening the secondary store failed; copying is disabled");
@@ -73,14 +70,14 @@ fn cause(error: &impl ToString) -> String {
 }
 
 impl Secondary {
-    async fn copy(&self) -> CopyReport {
-        let store = &self.to.address;
+    async fn copy(&mut self) -> CopyReport {
         let copied = self.copy_missing().await;
         // After an error, the store may hold another cluster's backups, which garbage collection must not delete. Stale
         // snapshots are earlier copies, and collecting them unblocks the copy.
         if matches!(copied, Ok(_) | Err(copy::Error::Stale(_))) {
             self.collect().await;
         }
+        let store = &self.to.address;
         match copied.inspect_err(
             |error| tracing::error!(%error, store, "copying to the secondary store failed"),
         ) {
@@ -108,14 +105,10 @@ impl Secondary {
         }
     }
 
-    async fn collect(&self) {
-        let Some(retention) = &self.retention else {
-            return;
-        };
-        let collected = Collector::new(*retention, self.parts)
-            .run(&self.to, clock::now())
-            .await;
-        if let Err(error) = collected {
+    async fn collect(&mut self) {
+        if let Some(collector) = &mut self.collector
+            && let Err(error) = collector.run(&self.to, clock::now()).await
+        {
             tracing::warn!(%error, "garbage collection in the secondary store failed");
         }
     }
@@ -142,8 +135,9 @@ mod tests {
     use std::path::Path;
     use std::sync::Arc;
 
+    use druid_core::backup::leftovers::Parts;
     use druid_core::backup::names::Prefix;
-    use druid_core::backup::retention::FullSnapshotPolicy;
+    use druid_core::backup::retention::{FullSnapshotPolicy, Policy};
     use jiff::SignedDuration;
 
     use super::*;
@@ -168,8 +162,7 @@ mod tests {
             from: at(places[0].path()),
             to: at(places[1].path()),
             period: Duration::from_millis(20),
-            retention: None,
-            parts: Parts::Copied,
+            collector: None,
         };
         let (report, mut reported) = watch::channel(None);
         let running = tokio::spawn(run(Ok(secondary), leadership, report));
@@ -217,16 +210,18 @@ mod tests {
         for name in ["Full-00000000-00000002-10", "Full-00000000-00000003-20"] {
             fs::write(snapshots.join(name), "x").unwrap();
         }
-        let secondary = Secondary {
+        let mut secondary = Secondary {
             from: at(source),
             to: at(destination.path()),
             period: Duration::ZERO,
-            retention: Some(Policy {
-                fulls: FullSnapshotPolicy::LimitBased(NonZeroUsize::MIN),
-                deltas: SignedDuration::ZERO,
-                window: SignedDuration::ZERO,
-            }),
-            parts: Parts::Copied,
+            collector: Some(Collector::new(
+                Policy {
+                    fulls: FullSnapshotPolicy::LimitBased(NonZeroUsize::MIN),
+                    deltas: SignedDuration::ZERO,
+                    window: SignedDuration::ZERO,
+                },
+                Parts::Copied,
+            )),
         };
         assert!(matches!(secondary.copy().await, CopyReport::Refused(_)));
         assert_eq!(fs::read_dir(snapshots).unwrap().count(), 2);

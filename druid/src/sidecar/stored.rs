@@ -21,6 +21,7 @@ use super::secondary::{self, Secondary};
 use super::snapshot_metrics;
 use super::snapshots::{self, Deadlines, MemberSnapshots};
 use super::verifier::Verifier;
+use crate::backup::collect::Collector;
 use crate::backup::encryption::Keys;
 use crate::backup::snapshot_args::{SnapshotArgsError, parts_of};
 use crate::backup::snapshots::{Options, start};
@@ -188,7 +189,6 @@ fn secondary(
         from: from.clone(),
         to: renewing::open(flags, Env::of_process())?,
         period: args.secondary_backup_sync_period.0.max(MIN_SYNC_PERIOD),
-        retention,
-        parts: parts_of(provider),
+        collector: retention.map(|it| Collector::new(it, parts_of(provider))),
     })
 }
