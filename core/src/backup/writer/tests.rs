@@ -435,6 +435,22 @@ fn failed_restores_do_not_compete_with_the_cluster_that_continued() {
 }
 
 #[test]
+fn restored_cluster_replaces_a_snapshot_that_the_old_cluster_deleted() {
+    let mut world = backed_up();
+    world.clusters.push(world.clusters[0].clone());
+    world.restore(1, FIRST, 2);
+    world.write(0, 1);
+    world.back_up(0);
+    world.collect(0);
+    world.write(1, 1);
+    world.back_up(1);
+    world.audit(1);
+    let standing = world.standing(1);
+    assert_eq!(world.restored(standing.timeline), world.clusters[1].writes);
+    assert_eq!(world.restored(FIRST), world.clusters[0].writes);
+}
+
+#[test]
 fn snapshotter_follows_another_process_of_its_cluster_back_to_v2() {
     let mut world = World::new();
     world.write(0, 5);

@@ -35,9 +35,10 @@ pub(crate) async fn full_once(
     let cluster = match surveyor.cluster(true).await {
         Ok(cluster) => cluster,
         // A migration continues from the final snapshot, which must therefore have every write.
-        Err(error) if is_final => return Err(SurveyError::from(error).into()),
-        Err(_) => surveyor.cluster(false).await.map_err(SurveyError::from)?,
+        Err(error) if is_final => return Err(error.into()),
+        Err(_) => surveyor.cluster(false).await?,
     };
+    let cluster = surveyor.with_origin(cluster).await?;
     let listing = surveyor.locate(listing, &cluster).await?.listing;
     let request = Request {
         is_final,

@@ -129,16 +129,13 @@ impl Surveyor {
         })
     }
 
-    pub(super) async fn cluster(&self, has_quorum: bool) -> Result<Cluster, crate::etcd::Error> {
-        let mut cluster = self.cluster_without_origin(has_quorum).await?;
+    /// Adds the origin, which is expensive to read.
+    pub(super) async fn with_origin(&self, mut cluster: Cluster) -> Result<Cluster, SurveyError> {
         cluster.author.origin = origin_of(&self.client).await?;
         Ok(cluster)
     }
 
-    async fn cluster_without_origin(
-        &self,
-        has_quorum: bool,
-    ) -> Result<Cluster, crate::etcd::Error> {
+    pub(super) async fn cluster(&self, has_quorum: bool) -> Result<Cluster, SurveyError> {
         let revision = if has_quorum {
             self.client.revision(ETCD_CALL_TIMEOUT).await?
         } else {
@@ -198,7 +195,7 @@ impl Surveyor {
         })
     }
 
-    /// Reading the origin is expensive, and only a full snapshot can carry a restored history into the timeline.
+    /// The origin is compared only before a full snapshot, because nothing else can carry a restored history into the timeline.
     pub(super) async fn audit(
         &self,
         own: &OwnTimeline,
@@ -209,11 +206,10 @@ impl Surveyor {
         let listing = listing
             .with_timelines([own.timeline.clone()])
             .on(own.timeline.id);
-        let cluster = if before_full {
-            self.cluster(true).await?
-        } else {
-            self.cluster_without_origin(true).await?
-        };
+        let mut cluster = self.cluster(true).await?;
+        if before_full {
+            cluster = self.with_origin(cluster).await?;
+        }
         let mut evidence = Evidence::default();
         loop {
             let checked = own.audit().check(&listing, &cluster, &evidence);
@@ -235,7 +231,8 @@ impl Surveyor {
         }
     }
 
-    /// Deletes the snapshots of failed restores, without waiting for garbage collection.
+    /// Deletes the snapshots of failed restores, without waiting for garbage collection. Each restore has
+    /// verified the chain from which it built its snapshot, and that chain stays.
     async fn delete_failed_restores(&self, listing: Listing) -> Listing {
         let mut deleted = Vec::new();
         for timeline in listing.timelines().all() {

@@ -76,7 +76,7 @@ impl Driver {
             let cluster = Cluster {
                 takes_deltas,
                 disputed,
-                ..surveyor.cluster(true).await?
+                ..surveyor.with_origin(surveyor.cluster(true).await?).await?
             };
             let survey = surveyor.locate(listing, &cluster).await?;
             let (auth, base) = (surveyor.auth().await, survey.listing.tail().0);
