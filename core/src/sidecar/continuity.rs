@@ -72,6 +72,14 @@ pub fn compare<E>(
     Ok(found)
 }
 
+/// Returns whether a task that failed can explain why the selected timeline is ahead of data that had every backed-up write
+/// when the task stopped it. The seed stores the uncommitted end of its WAL and the restored snapshot before it replaces
+/// any data. No client has seen either, so the members must restart without them.
+pub fn is_left_by_failed_task(listing: &Listing, local: &LocalHistory) -> bool {
+    let timeline = listing.timeline();
+    timeline.is_unclaimed() || compare_cluster_ids(timeline, local) == History::Same
+}
+
 /// Compares the writes that are only in the WAL with the selected timeline, or the nearest ancestor that has them.
 pub(super) fn compare_wal<E>(
     listing: &Listing,

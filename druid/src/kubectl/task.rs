@@ -68,7 +68,8 @@ async fn follow(
             Ok(None) => {
                 return Err(KubectlError::Task {
                     task: task.to_owned(),
-                    message: "the task was deleted before it finished; run the command again"
+                    message: "the task was deleted before it finished, but may have taken effect; check the Etcd before \
+                              you run the command again"
                         .to_owned(),
                 });
             }

@@ -47,6 +47,12 @@ impl parts::Backups for StoreBackups {
             let Ok(listing) = self.own_timeline(&list(&self.location).await?) else {
                 return Ok(History::Other);
             };
+            let task = self.restorer.dir.held_while_current();
+            if task.map_err(|it| it.to_string())?.is_some()
+                && continuity::is_left_by_failed_task(&listing, &local)
+            {
+                return Ok(History::Other);
+            }
             let (this, runtime) = (self.clone(), Handle::current());
             blocking(move || this.compare(&runtime, &listing, &local)).await
         })

@@ -192,6 +192,7 @@ impl Parts {
                             "cannot check the Lease for a recovery order; starting anyway"
                         );
                     }
+                    self.seed.replay.discard();
                     self.act(action, &config).await?;
                     return self.data.hold(false).await.map_err(InitError::Data);
                 }

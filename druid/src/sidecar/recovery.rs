@@ -312,6 +312,16 @@ impl Parts {
         let compared = compared
             .unwrap_or_else(|_| Err("the comparison with the backup store timed out".to_owned()));
         let lineage = compared.unwrap_or_else(|why| Lineage::Unknown { why });
+        let (name, is_current) = (task.to_owned(), lineage == Lineage::Current);
+        let recorded = self
+            .seed
+            .blocking(move |it, _| Ok(it.dir.remember_held_while(&name, is_current)?));
+        if let Err(error) = recorded.await {
+            tracing::warn!(
+                error,
+                "recording the comparison with the backup store failed"
+            );
+        }
         *known = Some((task.to_owned(), lineage.clone()));
         lineage
     }

@@ -188,7 +188,7 @@ fn secondary(reports: &Reports) -> Option<Vec<Finding>> {
             CopyReport::Failed(why) => failed(
                 "CopyFailed",
                 why,
-                "Check the bucket and the Secret of spec.backup.secondaryStore",
+                "Check the bucket and the Secret of spec.backup.secondaryStore, and the primary store with druid verify",
             ),
             CopyReport::Refused(why) => failed(
                 "CopyRefused",

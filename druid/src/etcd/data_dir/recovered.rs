@@ -11,7 +11,7 @@ use super::{DataDir, DataDirError, step, sync_dir};
 
 /// The file that contains the last recovery order.
 const RECOVERED: &str = "recovered";
-/// The file that exists while the member is on hold.
+/// The file that exists while the member is on hold. It is empty, or names the task that found the data current.
 const HELD: &str = "held";
 /// The file that exists while the cluster has members of another Etcd.
 const SHARED: &str = "shared";
@@ -45,6 +45,23 @@ impl DataDir {
             return self.write(HELD, "");
         }
         self.remove_record(HELD)
+    }
+
+    /// Returns the task of the hold, if the data had every backed-up write when that task stopped the member.
+    pub(crate) fn held_while_current(&self) -> Result<Option<String>, DataDirError> {
+        Ok(self.read_record(HELD)?.filter(|it| !it.is_empty()))
+    }
+
+    /// Adds a comparison with the store to the hold. Data stays current for its task, whose seed extends the store.
+    pub(crate) fn remember_held_while(
+        &self,
+        task: &str,
+        is_current: bool,
+    ) -> Result<(), DataDirError> {
+        if self.held_while_current()?.as_deref() == Some(task) {
+            return Ok(());
+        }
+        self.write(HELD, if is_current { task } else { "" })
     }
 
     /// Returns the record of a move. An invalid file still means that the cluster is shared.

@@ -1,11 +1,14 @@
 //! Seed orders and their failures, on a member whose last acknowledged writes are only in its WAL.
 
+use std::fs;
+use std::process::Command;
 use std::time::Duration;
 
 use druid_core::sidecar::recovery::test_restore::PARTIAL;
 use test_support::etcd::Release;
 use test_support::sidecar::Pods;
 use test_support::sidecar::backed::{delete, everything, kill_all, names};
+use test_support::workdir::succeed;
 
 use super::*;
 
@@ -178,6 +181,30 @@ fn failed_restore_can_be_revoked_and_leaves_the_data_unchanged() {
         (put(it.member(), "b", "2"), aside(it.member())),
         (last + 1, 0)
     );
+}
+
+#[test]
+fn member_restarts_after_a_restore_that_failed_with_its_snapshot_stored() {
+    let mut it = Single::start("rewind-late", V3_5_27);
+    let revision = put(it.member(), "a", "1");
+    let last = put(it.member(), "b", "2");
+    let order = rewind("restore", &tested(it.member(), revision));
+    let hold = json!({"task": "restore", "order": "Hold"});
+    it.execute(&hold, "holds");
+
+    // The store keeps what the restore wrote, and the volume is as if the swap had failed.
+    let volume = it.member().data_dir().parent().unwrap().to_owned();
+    let held = it.pods.dir.path().join("held-volume");
+    succeed(Command::new("cp").arg("-a").args([&volume, &held]));
+    it.execute(&order, "done");
+    kill_all(&mut it.pods.members[0]);
+    fs::remove_dir_all(&volume).unwrap();
+    fs::rename(held, volume).unwrap();
+
+    assert_eq!(it.execute(&hold, "holds")["lineage"]["is"], "unknown");
+    it.restart_with(&Value::Null);
+    it.member().await_ready();
+    assert_eq!(put(it.member(), "c", "3"), last + 1);
 }
 
 fn fork_applies_the_wal_before_the_bump(name: &'static str, release: Release) {
