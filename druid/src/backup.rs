@@ -10,7 +10,6 @@ pub(crate) mod encryption;
 pub(crate) mod full;
 pub(crate) mod meter;
 pub(crate) mod restore;
-pub(crate) mod schedule;
 #[cfg(feature = "full")]
 pub(crate) mod snapshot_args;
 pub(crate) mod snapshots;

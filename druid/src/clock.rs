@@ -4,14 +4,9 @@ use jiff::Timestamp;
 
 #[expect(clippy::disallowed_methods, reason = "the only permitted clock read")]
 pub(crate) fn now() -> Timestamp {
-    #[cfg(test)]
-    if let Some(simulated) = SIMULATED.get() {
-        return simulated;
-    }
-    Timestamp::now()
+    SIMULATED.get().unwrap_or_else(Timestamp::now)
 }
 
-#[cfg(test)]
 thread_local! {
     /// Overrides the current time on this thread in simulations.
     pub(crate) static SIMULATED: std::cell::Cell<Option<Timestamp>> = const { std::cell::Cell::new(None) };

@@ -34,6 +34,8 @@ mod clock;
 #[cfg_attr(not(feature = "full"), path = "rehearse/commands.rs")]
 mod commands;
 mod exit;
+#[cfg(feature = "full")]
+mod expiry;
 mod files;
 #[cfg(feature = "full")]
 mod kubeconfig;
@@ -41,7 +43,9 @@ mod kubeconfig;
 mod logging;
 #[cfg(feature = "full")]
 mod memory;
+mod nonce;
 mod output;
+mod schedule;
 mod terminal;
 mod text;
 mod units;

@@ -11,7 +11,6 @@ mod definitions;
 pub(crate) mod election;
 mod etcds;
 mod events;
-pub(crate) mod expiry;
 mod health;
 mod identity;
 mod jobs;

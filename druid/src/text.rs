@@ -4,9 +4,24 @@
 use std::io;
 use std::path::Path;
 
+use druid_core::backup::point::{ParseTimeError, lacks_zone, parse_time};
 use druid_core::text::{self, decode};
+use jiff::Timestamp;
 use serde::de::DeserializeOwned;
 use serde_saphyr::{Error, Options};
+
+use crate::{clock, output};
+
+/// Parses the value of a flag, and points out an assumed time zone.
+pub(crate) fn time(text: &str) -> Result<Timestamp, ParseTimeError> {
+    let time = parse_time(text, clock::now())?;
+    if lacks_zone(text) {
+        output::eprint_line(format_args!(
+            "druid: {text:?} has no time zone, and is read as UTC: {time}"
+        ));
+    }
+    Ok(time)
+}
 
 /// Reads a text file in UTF-8, or in UTF-16 with a byte order mark.
 pub(crate) fn read(path: &Path) -> io::Result<String> {

@@ -264,7 +264,7 @@ fn contents<S: ReadAt>(database: S) -> Result<Contents, VerifyError<S::Error>> {
     })
 }
 
-pub(crate) fn hex(bytes: &[u8]) -> String {
+pub fn hex(bytes: &[u8]) -> String {
     use std::fmt::Write as _;
     bytes.iter().fold(String::new(), |mut text, byte| {
         // Writing to a String cannot fail.

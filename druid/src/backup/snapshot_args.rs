@@ -18,9 +18,9 @@ use jiff::{SignedDuration, Timestamp};
 use thiserror::Error;
 
 use crate::backup::codec::Packing;
-use crate::backup::schedule::{CronSchedule, ScheduleError};
 use crate::backup::snapshots::Options;
 use crate::backup::store::flags::Provider;
+use crate::schedule::{CronSchedule, ScheduleError};
 
 /// Snapshot and retention settings.
 #[derive(Clone, Debug, clap::Args)]

@@ -25,10 +25,10 @@ use super::capture::Etcd;
 use super::codec::Packing;
 use super::collect::Round;
 use super::full::Request;
-use super::schedule::CronSchedule;
 use super::store::location::Location;
 use crate::backup::meter::Channel;
 use crate::backup::store::{Listed, Store, StoreError};
+use crate::schedule::CronSchedule;
 use driver::Driver;
 pub(crate) use once::{OnceError, full_once};
 

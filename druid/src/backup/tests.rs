@@ -28,11 +28,11 @@ use tokio::task::JoinHandle;
 
 use super::capture::Etcd;
 use super::codec::{Limit, Packing, unpack};
-use super::schedule::CronSchedule;
 use super::snapshots::{Handle, Leadership, Options, start};
 use crate::backup::store::Store;
 use crate::backup::store::local::Local;
 use crate::etcd::{Client, Keys, Login};
+use crate::schedule::CronSchedule;
 use store::Failing;
 use test_support::etcd::{Cluster, Release};
 

@@ -43,6 +43,3 @@ impl<F: Borrow<File>> ReadAt for FileAt<F> {
         self.file.borrow().read_exact_at(into, offset)
     }
 }
-
-#[cfg(test)]
-mod tests;

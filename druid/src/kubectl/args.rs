@@ -668,7 +668,7 @@ pub(super) struct RestoreArgs {
 }
 
 fn time(text: &str) -> Result<Timestamp, String> {
-    crate::backup::commands::restore::target::time(text).map_err(|it| it.to_string())
+    crate::text::time(text).map_err(|it| it.to_string())
 }
 
 /// Defragment the members' databases to release free space to the file system.

@@ -17,7 +17,7 @@ use super::error::KubectlError;
 use super::output::{colours, show};
 use crate::clock;
 use crate::etcd::members::Members;
-use crate::operator::expiry::expiry;
+use crate::expiry::expiry;
 
 /// The exit code when action is needed. `druid preflight` uses the same code for blockers.
 pub(super) const ACTION: u8 = 3;

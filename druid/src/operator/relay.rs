@@ -26,7 +26,7 @@ use tracing::Instrument as _;
 use super::request::{ApiError, with_timeout};
 use crate::etcd::transport::{Reply, Transport};
 use crate::etcd::{self, Client, Endpoint, Kind};
-use crate::sidecar::relay::nonce;
+use crate::nonce::nonce;
 use crate::web::Answer;
 
 /// The first pause before the Lease is read for a response. Each pause is half as long again.

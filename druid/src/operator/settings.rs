@@ -10,8 +10,8 @@ use serde_json::Value;
 use thiserror::Error;
 
 use super::args::Args;
-use crate::backup::schedule::CronSchedule;
 use crate::clock;
+use crate::schedule::CronSchedule;
 
 /// The environment variable with the path of an image vector file.
 const IMAGES: &str = "IMAGEVECTOR_OVERWRITE";

@@ -16,10 +16,10 @@ use tokio::sync::watch;
 use super::clients::Clients;
 use super::leadership::Leadership;
 use super::metrics::SharedMetrics;
-use crate::backup::schedule::Cron;
 use crate::clock;
 use crate::etcd::Client;
 use crate::etcd::observe;
+use crate::schedule::Cron;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// The poll interval while the members learn of a new leader.

@@ -1,7 +1,6 @@
 //! Answers the operator's calls through the member's Lease. [`Responder`] decides what is executed.
 
 use std::collections::BTreeMap;
-use std::hash::{BuildHasher as _, RandomState};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,6 +18,7 @@ use super::api::Api;
 use super::api_server::{ApiError, ApiServer};
 use super::leases::Leases;
 use crate::etcd::transport::Transport as _;
+use crate::nonce::nonce;
 
 /// The deadline for one request to the API server.
 const API_DEADLINE: Duration = Duration::from_secs(10);
@@ -30,12 +30,6 @@ const EXPIRY_INTERVAL: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// The watch is retried after this many reads.
 const POLLS_PER_WATCH: u32 = 15;
-
-/// A new nonce. `RandomState` is seeded by the operating system.
-pub(crate) fn nonce() -> Nonce {
-    let half = || u128::from(RandomState::new().hash_one(()));
-    Nonce::new(half() << 64 | half())
-}
 
 /// Serves relayed requests until the future is dropped.
 pub(super) async fn serve(leases: Arc<Leases>, api: Arc<Api>) {

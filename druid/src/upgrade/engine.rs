@@ -78,6 +78,3 @@ async fn observe_and_decide<P: Platform>(
     platform.report(&decision, &seen).await?;
     Ok((decision, seen))
 }
-
-#[cfg(test)]
-mod tests;

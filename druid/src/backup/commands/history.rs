@@ -15,12 +15,12 @@ use thiserror::Error;
 use tokio::runtime::Handle;
 
 use super::output::{self, Format};
-use super::restore::target::time;
 use crate::backup::restore::read::ReadError;
 use crate::backup::restore::survey::SurveyError;
 use crate::backup::store::at::{StoreAt, StoreAtError};
 use crate::clock;
 use crate::output::Stdout;
+use crate::text::time;
 use print::Printer;
 
 /// List the key changes in a backup store, to find the revision to restore to.

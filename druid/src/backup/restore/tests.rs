@@ -7,6 +7,7 @@ mod etcd;
 mod flips;
 mod forks;
 mod member;
+mod offline;
 mod progress;
 mod random;
 mod targets;

@@ -29,13 +29,13 @@ use super::{Etcd, Leadership, Leases, Notice, Options, Order, STORE_TIMEOUT, tim
 use crate::backup::capture::{self, Capture, CaptureEvent, Command, SealedFile};
 use crate::backup::collect::{Collector, Round};
 use crate::backup::full::{self, FullError};
-use crate::backup::schedule::CronSchedule;
 use crate::backup::store::encrypted::{check_header, upload_name};
 use crate::backup::store::location::Location;
 use crate::backup::store::{ErrorKind, Store, StoreError};
 use crate::backup::upload::upload;
 use crate::clock::now;
 use crate::etcd::Client;
+use crate::schedule::CronSchedule;
 use timeline::{AuditReport, Surveyed};
 
 /// Timeout for the capture to acknowledge a hold.

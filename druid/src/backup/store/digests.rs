@@ -2,12 +2,12 @@
 //! without downloading the object.
 
 use std::collections::VecDeque;
-use std::fmt::Write as _;
 use std::ops::Range;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
 use druid_core::backup::access::Access;
+use druid_core::etcd::snapshot_file::hex;
 use druid_core::sha256::Sha256;
 use tokio::sync::mpsc;
 
@@ -104,15 +104,6 @@ async fn pass(mut from: mpsc::Receiver<Piece>, to: mpsc::Sender<Piece>) -> Optio
         }
     }
     None
-}
-
-pub(crate) fn hex(bytes: &[u8]) -> String {
-    let mut text = String::with_capacity(2 * bytes.len());
-    for byte in bytes {
-        // Writing to a string does not fail.
-        let _ = write!(text, "{byte:02x}");
-    }
-    text
 }
 
 #[cfg(test)]

@@ -30,8 +30,8 @@ use super::invalid_spec::{failures, forbidden, run_id};
 use super::progress::{Progress, WaitingFor};
 use super::reconcile::{Reconcile, ReconcileError};
 use super::scale_in::is_leaving;
-use crate::backup::schedule::CronSchedule;
 use crate::clock::now;
+use crate::schedule::CronSchedule;
 
 /// The default of the sidecar's `--etcd-snapshot-timeout`.
 const DEFAULT_SNAPSHOT_TIMEOUT: SignedDuration = SignedDuration::from_mins(15);

@@ -25,7 +25,7 @@ use super::disruption_budget::with_min_available;
 use super::progress::Progress;
 use super::reconcile::{Reconcile, ReconcileError};
 use crate::clock::now;
-use crate::operator::expiry::expiry;
+use crate::expiry::expiry;
 use crate::operator::workqueue::Next;
 
 /// Which objects were applied.

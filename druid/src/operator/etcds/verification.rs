@@ -10,9 +10,9 @@ use kube::ResourceExt as _;
 
 use super::progress::Progress;
 use super::reconcile::Reconcile;
-use crate::backup::schedule::CronSchedule;
 use crate::clock::now;
 use crate::operator::request::ApiError;
+use crate::schedule::CronSchedule;
 
 /// No watch reports the end of a blocker, or of a failure of the API server.
 const BLOCKED_RECHECK: SignedDuration = SignedDuration::from_secs(30);

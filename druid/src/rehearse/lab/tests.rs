@@ -1,5 +1,7 @@
 //! Tests the lab on real etcd processes. The test binary is also the shim: an ignored test, run by name, executes etcd.
 
+mod engine;
+
 use std::collections::BTreeMap;
 use std::env;
 use std::ffi::OsString;

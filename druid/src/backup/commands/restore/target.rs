@@ -1,11 +1,11 @@
 //! The flags that select a point in the history of a backup store.
 
-use druid_core::backup::point::{ParseTimeError, Target, lacks_zone, parse_time};
+use druid_core::backup::point::Target;
 use druid_core::backup::timeline::TimelineSelector;
 use druid_core::etcd::Revision;
 use jiff::Timestamp;
 
-use crate::{clock, output};
+use crate::text::time;
 
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct TargetArgs {
@@ -35,15 +35,4 @@ fn revision(text: &str) -> Result<Revision, &'static str> {
     number
         .and_then(Revision::new)
         .ok_or("expected a revision of 1 or higher")
-}
-
-/// Parses the value of a flag, and points out an assumed time zone.
-pub(crate) fn time(text: &str) -> Result<Timestamp, ParseTimeError> {
-    let time = parse_time(text, clock::now())?;
-    if lacks_zone(text) {
-        output::eprint_line(format_args!(
-            "druid: {text:?} has no time zone, and is read as UTC: {time}"
-        ));
-    }
-    Ok(time)
 }

@@ -7,19 +7,24 @@ use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use druid_core::etcd::cluster::{Alarm, AlarmKind, Answer, ImageCheck};
+use druid_core::etcd::cluster::{
+    Alarm, AlarmKind, Answer, Answered, ClusterState, ImageCheck, Observation,
+};
 use druid_core::etcd::member::{MemberId, MemberName};
 use druid_core::etcd::member_template::{MemberTemplate, TemplateHash};
-use druid_core::upgrade::{Halt, Limits, Policy};
+use druid_core::upgrade::{
+    Act, Decision, DesiredState, Halt, Limits, Needs, Policy, Record, Step, decide,
+};
 use tokio::time::{sleep, timeout};
 
-use super::*;
+use crate::clock;
 use crate::etcd::observe;
 use crate::etcd::{Client, Kind};
 use crate::rehearse::lab::cluster::{Lab, Size, Spec};
 use crate::rehearse::lab::config::Tuning;
 use crate::rehearse::lab::tests::{V34, spec};
 use crate::upgrade::checks::{Checks, MemberReads, Subject};
+use crate::upgrade::engine::*;
 
 const DEADLINE: Duration = Duration::from_secs(2);
 const MIB: u64 = 1 << 20;

@@ -13,8 +13,8 @@ use druid_core::etcd::bolt::{PageSize, Writer, length, walk};
 use druid_core::etcd::mvcc::{KeyValue, RowKey};
 use jiff::Timestamp;
 
-use super::FileAt;
 use crate::etcd::{Client, Keys};
+use crate::files::read_at::FileAt;
 use test_support::etcd::{Cluster, Release};
 
 const D: Duration = Duration::from_secs(10);
