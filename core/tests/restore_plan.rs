@@ -347,5 +347,9 @@ fn test_restore_quota_and_volume_override_a_complete_listing() {
         let created = plan(&seen, now());
         let page = created.text(now()).to_string();
         assert!(created.verdict == verdict && page.contains(text), "{page}");
+        assert_eq!(
+            matches!(created.revision, Answered::Unknown(_)),
+            status == 422
+        );
     }
 }

@@ -186,7 +186,7 @@ pub fn plan(observed: &RestorePlanInputs, now: Timestamp) -> Plan {
     }
     plan.by_check(&observed.check);
     plan.revisions_lost = lost(&plan.revision, &plan.present_revision);
-    plan.commands = commands(etcd);
+    plan.commands = commands(etcd, plan.verdict);
     plan
 }
 
@@ -324,7 +324,11 @@ impl Plan {
                 self.restored_size = Some(size.bytes);
                 self.warnings.extend(tested.warning.clone());
             }
-            Some(Err(NotRestorable::Corrupt(why))) => self.blockers.push(why.clone()),
+            Some(Err(NotRestorable::Corrupt(why))) => {
+                self.revision = Answered::Unknown("the test restore failed".to_owned());
+                self.backed_up_at = None;
+                self.blockers.push(why.clone());
+            }
             Some(Err(why)) => {
                 if self.verdict == Restorability::Restorable {
                     self.verdict = Restorability::Unknown;
@@ -359,7 +363,7 @@ impl Plan {
     }
 }
 
-fn commands(etcd: &Etcd) -> Vec<Act> {
+fn commands(etcd: &Etcd, verdict: Restorability) -> Vec<Act> {
     let metadata = &etcd.metadata;
     let name = metadata.name.as_deref().unwrap_or_default();
     let namespace = metadata.namespace.as_deref().unwrap_or_default();
@@ -369,7 +373,7 @@ fn commands(etcd: &Etcd) -> Vec<Act> {
             "after permanent quorum loss, recover from the most up-to-date member, or from this backup if it is newer",
             format!("kubectl druid recover {name} -n {namespace} --confirm --wait"),
         ));
-    } else {
+    } else if verdict != Restorability::Action {
         acts.push(only(
             "no command needed: a single member restores this backup automatically when it starts without usable data",
         ));

@@ -12,7 +12,7 @@ use crate::backup::Hole;
 use crate::lines::excerpt;
 
 /// The maximum length of a response excerpt in an error.
-const MAX_EXCERPT_CHARS: usize = 200;
+const MAX_EXCERPT_CHARS: usize = 400;
 /// The refusal of a restore target ends with the reachable targets, which must not be cut off.
 const MAX_REFUSAL_CHARS: usize = 1000;
 
