@@ -11,7 +11,7 @@ use std::time::Duration;
 use druid_core::backup::access::Access;
 use druid_core::backup::leftovers::Parts;
 use druid_core::backup::listing::{Listing, Object};
-use druid_core::backup::names::Prefix;
+use druid_core::backup::names::{Key, Prefix};
 use druid_core::backup::retention::Policy;
 use druid_core::backup::snapshotter::{Answer, Config, Denial, RequestedSnapshot, State};
 use druid_core::backup::timeline::Standing;
@@ -141,6 +141,7 @@ pub(crate) struct Handle {
 #[derive(Debug)]
 enum Order {
     Lead(Leadership),
+    Corrupt(Box<Key>),
     Ask {
         wanted: RequestedSnapshot,
         within: Duration,
@@ -187,6 +188,11 @@ impl Handle {
     /// Reports the current leadership.
     pub(crate) async fn lead(&self, leadership: Leadership) {
         self.order(Order::Lead(leadership)).await;
+    }
+
+    /// Reports a corrupt snapshot in the newest chain, which a full snapshot then supersedes.
+    pub(crate) async fn report_corrupt(self, key: Key) {
+        self.order(Order::Corrupt(Box::new(key))).await;
     }
 
     /// Requests a full snapshot with a timeout.

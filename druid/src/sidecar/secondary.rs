@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use druid_core::backup::copying::Limits;
+use druid_core::backup::names::Key;
 use druid_core::lines::excerpt;
 use druid_core::sidecar::maintenance::CopyReport;
 use tokio::sync::watch;
@@ -30,11 +31,13 @@ pub(super) struct Secondary {
 }
 
 /// Copies once per period while this member is the leader, and reports each result. A store that could not be opened is
-/// only reported, because it must not keep the member from starting.
-pub(super) async fn run(
+/// only reported, because it must not keep the member from starting. `on_corrupt` receives each corrupt snapshot of the
+/// primary store's newest chain.
+pub(super) async fn run<F: Future>(
     secondary: Result<Secondary, OpenError>,
     mut leadership: watch::Receiver<Leadership>,
     report: watch::Sender<Option<CopyReport>>,
+    on_corrupt: impl Fn(Key) -> F,
 ) {
     let mut secondary = match secondary {
         Ok(secondary) => secondary,
@@ -50,7 +53,7 @@ pub(super) async fn run(
         let mut delay = secondary.period;
         let leads = *leadership.borrow_and_update() == Leadership::Leads;
         let result = if leads {
-            Some(secondary.copy().await)
+            Some(secondary.copy(&on_corrupt).await)
         } else {
             None
         };
@@ -70,7 +73,7 @@ fn cause(error: &impl ToString) -> String {
 }
 
 impl Secondary {
-    async fn copy(&mut self) -> CopyReport {
+    async fn copy<F: Future>(&mut self, on_corrupt: impl Fn(Key) -> F) -> CopyReport {
         let copied = self.copy_missing().await;
         // After an error, the store may hold another cluster's backups, which garbage collection must not delete. Stale
         // snapshots are earlier copies, and collecting them unblocks the copy.
@@ -88,6 +91,9 @@ impl Secondary {
             ) => CopyReport::Refused(cause(&error)),
             Err(error) => CopyReport::Failed(cause(&error)),
             Ok(report) => {
+                for key in report.corrupt {
+                    on_corrupt(key).await;
+                }
                 for why in &report.failed {
                     tracing::error!(
                         why,
@@ -113,10 +119,11 @@ impl Secondary {
         }
     }
 
+    /// A corrupt snapshot is no failure once a full snapshot supersedes it, because no retry can copy it.
     async fn copy_missing(&self) -> Result<copy::Report, copy::Error> {
         let source = self.from.listing().await?;
         let (from, to) = (self.from.clone(), self.to.clone());
-        copy::between(
+        let mut report = copy::between(
             (from, &source),
             to,
             Limits::default(),
@@ -124,13 +131,23 @@ impl Secondary {
             false,
             Channel::Log,
         )
-        .await
+        .await?;
+        let (base, deltas) = source.tail();
+        let is_superseded = |key: &mut Key| deltas.iter().chain(base).all(|it| it.key != *key);
+        for key in report.corrupt.extract_if(.., is_superseded) {
+            tracing::warn!(%key, "skipped a superseded snapshot that is corrupt in the primary store");
+            report
+                .failed
+                .retain(|it| !it.starts_with(&format!("{key}: ")));
+        }
+        Ok(report)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use std::fs;
+    use std::future::ready;
     use std::num::NonZeroUsize;
     use std::path::Path;
     use std::sync::Arc;
@@ -165,7 +182,7 @@ mod tests {
             collector: None,
         };
         let (report, mut reported) = watch::channel(None);
-        let running = tokio::spawn(run(Ok(secondary), leadership, report));
+        let running = tokio::spawn(run(Ok(secondary), leadership, report, ready));
         let names = |directory: &Path| {
             let names = fs::read_dir(directory).into_iter().flatten();
             let mut names: Vec<_> = names.map(|it| it.unwrap().file_name()).collect();
@@ -202,6 +219,31 @@ mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread")]
+    async fn corrupt_snapshot_is_reported_until_it_is_superseded() {
+        const FULL: &str = "v2/Full-00000000-00000101-1795355041.gz";
+        const CORRUPT: &str = "v2/Full-00000000-00000050-1795350000.gz";
+        let [from, to] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        fs::create_dir(from.path().join("v2")).unwrap();
+        fs::write(from.path().join(CORRUPT), "x").unwrap();
+        let mut secondary = Secondary {
+            from: at(from.path()),
+            to: at(to.path()),
+            period: Duration::ZERO,
+            collector: None,
+        };
+        let (corrupt, reported) = std::sync::mpsc::channel();
+        let on_corrupt = |key: Key| ready(corrupt.send(key.to_string()));
+        assert!(matches!(
+            secondary.copy(on_corrupt).await,
+            CopyReport::Failed(_)
+        ));
+        let genuine = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/store"));
+        fs::copy(genuine.join(FULL), from.path().join(FULL)).unwrap();
+        assert_eq!(secondary.copy(on_corrupt).await, CopyReport::Copied);
+        assert_eq!(Vec::from_iter(reported.try_iter()), [CORRUPT]);
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
     async fn backups_of_another_cluster_are_not_collected() {
         let source = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/store"));
         let destination = tempfile::tempdir().unwrap();
@@ -223,7 +265,10 @@ mod tests {
                 Parts::Copied,
             )),
         };
-        assert!(matches!(secondary.copy().await, CopyReport::Refused(_)));
+        assert!(matches!(
+            secondary.copy(ready).await,
+            CopyReport::Refused(_)
+        ));
         assert_eq!(fs::read_dir(snapshots).unwrap().count(), 2);
     }
 }

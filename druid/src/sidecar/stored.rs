@@ -119,10 +119,12 @@ pub(super) fn services(
     };
     if args.secondary_backup_sync_enabled {
         let (leadership, report) = (shared.leadership.clone(), shared.monitor.copy.clone());
+        let snapshotter = handle.clone();
         tasks.spawn(secondary::run(
             secondary(args, &location, retention),
             leadership,
             report,
+            move |key| snapshotter.clone().report_corrupt(key),
         ));
     }
     let root = (provider == Provider::Local).then(|| location.address.clone());

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use druid_core::backup::copying::{self, DestinationInUse, Limits, OwnTimeline, StaleSnapshots};
 use druid_core::backup::listing::Listing;
+use druid_core::backup::names::Key;
 use druid_core::duration::GoDuration;
 use druid_core::lines::Lines;
 use jiff::SignedDuration;
@@ -120,7 +121,11 @@ pub(crate) struct Report {
     bytes: u64,
     present: usize,
     left_out: usize,
+    /// Each message starts with the key of the object.
     pub(crate) failed: Vec<String>,
+    /// The failed snapshots that are corrupt at the source.
+    #[serde(skip)]
+    pub(crate) corrupt: Vec<Key>,
     #[serde(skip_serializing_if = "Option::is_none")]
     warning: Option<String>,
 }

@@ -214,6 +214,7 @@ impl Driver {
             Order::Lead(Leadership::Led) => Event::BecameLeader,
             Order::Lead(Leadership::Deposed) => Event::BecameFollower,
             Order::Lead(Leadership::Unknown) => Event::LeaderUnknown,
+            Order::Corrupt(key) => corrupt(&key),
             Order::Ask {
                 wanted,
                 within,
@@ -368,9 +369,7 @@ impl Driver {
                     ..
                 }) = &round
                 {
-                    self.feed(Event::FullRequired(FullSnapshotReason::Broken(format!(
-                        "{key} is corrupt"
-                    ))));
+                    self.feed(corrupt(key));
                 }
                 self.notice(Notice::Collected(round));
                 Event::Collected
@@ -570,6 +569,10 @@ impl Drop for Driver {
     fn drop(&mut self) {
         self.abandon();
     }
+}
+
+fn corrupt(key: &Key) -> Event {
+    Event::FullRequired(FullSnapshotReason::Broken(format!("{key} is corrupt")))
 }
 
 async fn revision(client: &Client) -> Result<Revision, String> {

@@ -14,7 +14,8 @@ use tokio::task::{JoinSet, spawn_blocking};
 
 use super::{Error, Report};
 use crate::backup::meter::{Channel, Meter};
-use crate::backup::restore::carry::{self, carry};
+use crate::backup::restore::carry::{self, CarryError, carry};
+use crate::backup::restore::read::ReadError;
 use crate::backup::store::StoreError;
 use crate::backup::store::location::{Location, MAX_RECORD_BYTES};
 use crate::backup::upload::put_bytes;
@@ -319,6 +320,7 @@ async fn copy_streams(
         report.copied.extend(done.copied);
         report.bytes += done.bytes;
         report.failed.extend(done.failed);
+        report.corrupt.extend(done.corrupt);
     }
 }
 
@@ -338,7 +340,12 @@ fn copy_stream(
                 report.bytes += bytes;
                 report.copied.push(copy.to.to_string());
             }
-            Err(error) => report.failed.push(format!("{}: {error}", copy.from.key)),
+            Err(error) => {
+                report.failed.push(format!("{}: {error}", copy.from.key));
+                if let CarryError::Read(ReadError::Damaged(_)) = error {
+                    report.corrupt.push(copy.from.key);
+                }
+            }
         }
     }
     report
