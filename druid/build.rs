@@ -1,4 +1,4 @@
-//! Generates the etcd gRPC client without `protoc`, and the list of etcd binaries that `druid-etcd` embeds.
+//! Generates the list of etcd binaries that `druid-etcd` embeds.
 
 use std::env;
 use std::error::Error;
@@ -8,12 +8,7 @@ use std::path::{Path, PathBuf};
 fn main() -> Result<(), Box<dyn Error>> {
     let generated = PathBuf::from(env::var("OUT_DIR")?);
     fs::write(generated.join("etcd.rs"), releases())?;
-    println!("cargo:rerun-if-changed=proto/etcd.proto");
-    let files = protox::compile(["etcd.proto"], ["proto"])?;
-    tonic_prost_build::configure()
-        .build_server(false)
-        .bytes(".etcdserverpb.SnapshotResponse")
-        .compile_fds(files)?;
+    println!("cargo:rerun-if-changed=build.rs");
     Ok(())
 }
 

@@ -1,5 +1,5 @@
-//! Tests the module structure of this crate and `druid`: a layer uses only the layers before it, shared modules use no
-//! layer, and no directory has an import cycle.
+//! Tests the module structure. In this crate, a layer uses only the layers before it, and shared modules use no layer. In
+//! all product crates, no directory has an import cycle.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -9,7 +9,7 @@ const LAYERS: [&str; 8] = [
 ];
 
 /// Entry points, examples and this test may refer to every layer.
-const ABOVE: [&str; 6] = ["bin", "commands", "examples", "lib", "main", "layers"];
+const ABOVE: [&str; 3] = ["examples", "lib", "layers"];
 
 /// Returns how many layers a module may use: its own and those before it.
 fn floor(name: &str) -> usize {
@@ -53,26 +53,24 @@ fn sources(at: &Path, all: &mut Vec<PathBuf>) {
 fn no_layer_uses_one_above_it() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let (mut upwards, mut read) = (Vec::new(), 0);
-    for sources_of in ["src", "../druid/src"] {
-        for entry in std::fs::read_dir(root.join(sources_of)).unwrap() {
-            let path = entry.unwrap().path();
-            let name = path.file_stem().unwrap().to_string_lossy().into_owned();
-            if ABOVE.contains(&name.as_str()) {
-                continue;
-            }
-            let mut files = Vec::new();
-            sources(&path, &mut files);
-            read += files.len();
-            for file in files {
-                let text = std::fs::read_to_string(&file).unwrap();
-                let wrong = used(&text)
-                    .into_iter()
-                    .filter(|it| floor(it) > floor(&name));
-                upwards.extend(wrong.map(|it| format!("{}: crate::{it}", file.display())));
-            }
+    for entry in std::fs::read_dir(root.join("src")).unwrap() {
+        let path = entry.unwrap().path();
+        let name = path.file_stem().unwrap().to_string_lossy().into_owned();
+        if ABOVE.contains(&name.as_str()) {
+            continue;
+        }
+        let mut files = Vec::new();
+        sources(&path, &mut files);
+        read += files.len();
+        for file in files {
+            let text = std::fs::read_to_string(&file).unwrap();
+            let wrong = used(&text)
+                .into_iter()
+                .filter(|it| floor(it) > floor(&name));
+            upwards.extend(wrong.map(|it| format!("{}: crate::{it}", file.display())));
         }
     }
-    assert!(read > 400, "{read}");
+    assert!(read > 300, "{read}");
     assert_eq!(upwards, Vec::<String>::new());
 }
 
@@ -112,8 +110,13 @@ fn imports<'a>(module: &[&'a str], text: &'a str) -> Vec<Vec<&'a str>> {
 
 #[test]
 fn no_directory_has_an_import_cycle() {
-    for sources_of in ["src", "../upgrade/src", "../druid/src"] {
-        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join(sources_of);
+    let workspace = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    let libraries = std::fs::read_dir(workspace.join("crates"))
+        .unwrap()
+        .map(|it| it.unwrap().path());
+    let mut modules = 0;
+    for package in libraries.chain(["core", "upgrade"].map(|it| workspace.join(it))) {
+        let root = package.join("src");
         let (mut files, mut uses) = (Vec::new(), BTreeMap::<_, BTreeSet<_>>::new());
         sources(&root, &mut files);
         for file in files
@@ -140,7 +143,7 @@ fn no_directory_has_an_import_cycle() {
                 }
             }
         }
-        assert!(uses.len() > 10, "{uses:?}");
+        modules += uses.len();
         // Repeatedly remove modules that import no remaining module. Any remainder contains a cycle.
         while let Some((leaf, _)) = uses
             .iter()
@@ -148,6 +151,7 @@ fn no_directory_has_an_import_cycle() {
         {
             uses.remove(&leaf.clone());
         }
-        assert!(uses.is_empty(), "{sources_of}: {uses:#?}");
+        assert!(uses.is_empty(), "{}: {uses:#?}", root.display());
     }
+    assert!(modules > 400, "{modules}");
 }

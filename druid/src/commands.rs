@@ -4,23 +4,23 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 
 use clap::{Args as _, CommandFactory as _, Parser, Subcommand};
+use druid_backup::commands;
+use druid_common::exit::USAGE;
+use druid_common::exit::fail;
+use druid_common::exit::misread;
+use druid_common::exit::on;
 use druid_core::sidecar::argv::{Ignored, remove_ignored};
+use druid_kubectl as kubectl;
+use druid_operator as operator;
+use druid_operator::crds;
+use druid_rehearse as rehearse;
+use druid_rehearse::bulk;
+use druid_rehearse::load;
+use druid_sidecar::start_etcd;
+use druid_sidecar::{self as sidecar, compact, old_data};
+use druid_upgrade_engine::preflight;
 
-use crate::backup::commands;
-use crate::exit::USAGE;
-use crate::exit::fail;
-use crate::exit::misread;
-use crate::exit::on;
-use crate::kubectl;
 use crate::memory;
-use crate::operator;
-use crate::operator::crds;
-use crate::rehearse;
-use crate::rehearse::bulk;
-use crate::rehearse::load;
-use crate::sidecar::start_etcd;
-use crate::sidecar::{self, compact, old_data};
-use crate::upgrade::preflight;
 
 // As in etcdbrctl, the last occurrence of a repeated flag wins, so users can append overrides to a command line.
 /// Run, back up and upgrade etcd clusters, safely.
@@ -141,7 +141,7 @@ fn dispatch(command: Command, ignored: Vec<String>) -> ExitCode {
             // The generator panics if a write fails.
             let mut script = Vec::new();
             clap_complete::generate(shell, &mut Cli::command(), "druid", &mut script);
-            let _ = crate::output::document(&String::from_utf8_lossy(&script));
+            let _ = druid_common::output::document(&String::from_utf8_lossy(&script));
             ExitCode::SUCCESS
         }
     }

@@ -10,7 +10,19 @@ use xtask::command::cargo;
 use xtask::root;
 
 /// The packages of the binary, in dependency order.
-const PACKAGES: [&str; 3] = ["druid-upgrade", "druid-etcd-core", "druid"];
+const PACKAGES: [&str; 11] = [
+    "druid-upgrade",
+    "druid-etcd-core",
+    "druid-common",
+    "druid-etcd",
+    "druid-backup",
+    "druid-sidecar",
+    "druid-upgrade-engine",
+    "druid-operator",
+    "druid-kubectl",
+    "druid-rehearse",
+    "druid",
+];
 
 /// Runs a command that must succeed. Returns its stderr, followed by its stdout.
 fn run(command: &mut Command) -> String {

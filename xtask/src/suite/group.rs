@@ -207,7 +207,7 @@ fn scope(binary: &TestBinary, test: &str) -> String {
         // These tests restart or break the operator, so they get a node of their own.
         ("integration", ["operator_node", "alone", ..]) => "operator_node alone",
         ("integration", [module, _, ..]) => module,
-        ("bin", _) if has_module(test, "simulation") => "simulation",
+        ("lib", _) if has_module(test, "simulation") => "simulation",
         (target, _) => target,
     };
     let package = binary.directory.file_name().unwrap_or_default();

@@ -13,14 +13,16 @@ use super::group::{Group, SLOTS};
 use super::outcome::{FAILURES, Outcome};
 
 /// The prefixes of the groups that start first, so that no long group runs alone at the end.
-const START_FIRST: [&str; 8] = [
+const START_FIRST: [&str; 10] = [
     "druid stores_installed",
     "druid operator_node",
-    "druid bin",
+    "operator lib",
+    "backup lib",
+    "rehearse lib",
     "upgrade exhaustive",
     "druid rehearse",
     "testbed demo",
-    "druid simulation",
+    "operator simulation",
     "druid providers",
 ];
 

@@ -1,4 +1,4 @@
-//! The comparison is tested against real etcd in `druid/src/backup/restore/tests/verification.rs`.
+//! The comparison is tested against real etcd in `crates/backup/src/restore/tests/verification.rs`.
 
 use super::*;
 

@@ -318,7 +318,7 @@ mod tests {
     fn every_setting_is_used() {
         let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR"));
         let mut used = String::new();
-        for directory in ["src", "../druid/src"] {
+        for directory in ["src", "../crates"] {
             sources(&root.join(directory), &mut used);
         }
         let fields = include_str!("../config.rs").lines();

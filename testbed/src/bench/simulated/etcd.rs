@@ -1,5 +1,5 @@
 //! Simulates the part of etcd's API that an upgrade uses. Messages contain only the fields that the operator reads,
-//! numbered as in `druid/proto/etcd.proto`.
+//! numbered as in `crates/etcd/proto/etcd.proto`.
 
 use bytes::Bytes;
 use http::header::CONTENT_TYPE;

@@ -1,0 +1,72 @@
+//! Reads the fingerprint of a revision and the origin of the database from etcd, for comparison with the backups.
+
+use std::time::Duration;
+
+use druid_core::backup::history::{Fingerprint, LastRevision};
+use druid_core::backup::origin::{Origin, PAGE_BYTES, SEARCH_BYTES};
+use druid_core::etcd::Revision;
+use druid_etcd::{Client, Error, Event, Kind};
+use jiff::Timestamp;
+
+use super::leases::Leases;
+use super::spool;
+
+/// The timeout is short because etcd sends past events immediately.
+const ETCD_CALL_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A defragmentation delays the start of a snapshot stream.
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Returns the restore that created the member's database, from the start of a snapshot stream.
+pub(crate) async fn origin_of(client: &Client) -> Result<Option<Origin>, Error> {
+    let mut stream = client.snapshot(SNAPSHOT_TIMEOUT).await?;
+    let (mut pending, mut number) = (Vec::new(), 0);
+    while number < SEARCH_BYTES / PAGE_BYTES
+        && let Some(chunk) = stream.next(SNAPSHOT_TIMEOUT).await?
+    {
+        pending.extend_from_slice(&chunk);
+        for page in pending.chunks_exact(PAGE_BYTES) {
+            if let Some(origin) = Origin::in_page(number as u64, page) {
+                return Ok(Some(origin));
+            }
+            number += 1;
+        }
+        pending.drain(..pending.len() / PAGE_BYTES * PAGE_BYTES);
+    }
+    Ok(None)
+}
+
+/// Returns the fingerprint of a past revision, or `None` if etcd no longer has its events.
+pub(crate) async fn of_etcd(
+    client: &Client,
+    revision: Revision,
+) -> Result<Option<Fingerprint>, Error> {
+    let mut watch = match client.watch(b"", revision.get(), ETCD_CALL_TIMEOUT).await {
+        Err(error) if matches!(error.kind, Kind::Compacted(_)) => return Ok(None),
+        watch => watch?,
+    };
+    loop {
+        let batch = match watch.next(ETCD_CALL_TIMEOUT).await {
+            // Older etcd versions never deliver a deletion at the compaction revision.
+            Err(error) if matches!(error.kind, Kind::Compacted(_) | Kind::DeadlineExceeded(_)) => {
+                return Ok(None);
+            }
+            batch => batch?,
+        };
+        let mut events = batch.events;
+        if events.is_empty() {
+            continue;
+        }
+        events.retain(|it| it.mod_revision() == revision.get());
+        return Ok(fingerprint(&events));
+    }
+}
+
+/// Returns the fingerprint of the last revision in `events`.
+pub(super) fn fingerprint(events: &[Event]) -> Option<Fingerprint> {
+    let (mut last, leases) = (LastRevision::default(), Leases::default());
+    for event in events {
+        last.push(&spool::event(event, Timestamp::UNIX_EPOCH, 0, &leases).ok()?);
+    }
+    last.fingerprint()
+}

@@ -1,0 +1,234 @@
+//! Garbage collection: deletes the objects that [`druid_core::backup::retention`] and [`druid_core::backup::leftovers`]
+//! select.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use druid_core::backup::leftovers::{self, Parts};
+use druid_core::backup::listing::{Listing, Object};
+use druid_core::backup::names::{Key, Kind};
+use druid_core::backup::retention::{self, Clocks, Policy};
+use jiff::Timestamp;
+use tokio::runtime::Handle;
+use tokio::time::Instant;
+
+use crate::restore::carry::is_whole;
+use crate::restore::read::ReadError;
+use crate::store::encrypted::{check_header, lacks_key};
+use crate::store::location::Location;
+use crate::store::{ErrorKind, Listed, Store, StoreError};
+
+/// The `kind` label of `etcdbr_snapshot_gc_total`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum CollectedKind {
+    Full,
+    Delta,
+    /// A part of an upload.
+    Part,
+}
+
+/// The result of a garbage collection run.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Round {
+    pub deleted: BTreeMap<CollectedKind, u64>,
+    pub failed: BTreeMap<CollectedKind, u64>,
+    /// Number of objects skipped because they are still immutable.
+    pub immutable: u64,
+    /// The newest full snapshot, if it is corrupt.
+    pub corrupt_base: Option<Key>,
+    /// The last error.
+    pub error: Option<StoreError>,
+}
+
+/// A run stops after this many errors. The next run handles the remaining objects.
+const MAX_ERRORS: u64 = 5;
+
+/// The garbage collector of one store.
+#[derive(Debug)]
+pub struct Collector {
+    policy: Policy,
+    parts: Parts,
+    /// Whether each full snapshot that was read is intact. One whose size changes is read again.
+    verified: BTreeMap<Object, bool>,
+    /// The store's time of its latest upload, and when that upload was first listed.
+    store_time: Option<(Timestamp, Instant)>,
+}
+
+impl Collector {
+    pub fn new(policy: Policy, parts: Parts) -> Self {
+        Self {
+            policy,
+            parts,
+            verified: BTreeMap::new(),
+            store_time: None,
+        }
+    }
+
+    /// Runs once, for the current timeline. Nothing is deleted if the listing or [`Store::marked`] fails.
+    pub async fn run(&mut self, location: &Location, now: Timestamp) -> Result<Round, StoreError> {
+        let (listing, listed) = location.complete_listing().await?;
+        self.run_listed(location, &listing, listed, now).await
+    }
+
+    /// Runs on a listing that includes the excluded snapshots, whose parts would otherwise look orphaned.
+    pub(super) async fn run_listed(
+        &mut self,
+        location: &Location,
+        listing: &Listing,
+        listed: Vec<Listed>,
+        now: Timestamp,
+    ) -> Result<Round, StoreError> {
+        let (Location { store, prefix, .. }, clocks) = (location, self.clocks(listing, now));
+        let fulls: BTreeSet<&Object> = listing
+            .all_snapshots()
+            .filter(|it| it.key.name.kind() == Kind::Full)
+            .collect();
+        self.verified.retain(|it, _| fulls.contains(it));
+        let locked = listed.iter().filter(|it| it.immutable_until > Some(now));
+        let locked: BTreeSet<String> = locked.map(|it| it.key.clone()).collect();
+        let is_locked = |it: &Key| locked.contains(&it.to_string());
+        let expired = retention::decide(listing, &self.policy, clocks).into_iter();
+        let (mut skipped, mut expired): (Vec<Key>, Vec<Key>) =
+            expired.map(|it| it.key).partition(is_locked);
+        if !expired.is_empty() {
+            let marked = store.marked(&prefix.to_list(), listed).await?;
+            let excluded: BTreeSet<String> = marked
+                .into_iter()
+                .filter(|it| it.excluded)
+                .map(|it| it.key)
+                .collect();
+            let mut usable = listing.without(|key| excluded.contains(&key.to_string()));
+            expired = deletable_with_keys(store.as_ref(), listing, expired).await?;
+            while !expired.is_empty() {
+                let deletable =
+                    retention::deletable_despite_exclusions(listing, &usable, &self.policy, clocks);
+                expired.retain(|it| deletable.contains(it));
+                match retention::successor(&usable, &expired).filter(|_| !expired.is_empty()) {
+                    Some(full) if self.is_intact(location, full).await? => break,
+                    Some(full) => usable = usable.without(|key| *key == full.key),
+                    None => expired.clear(),
+                }
+            }
+        }
+        expired.extend(leftovers::decide(
+            listing,
+            self.parts,
+            clocks.host.min(clocks.store),
+        ));
+        skipped.extend(expired.extract_if(.., |it| is_locked(it)));
+        let mut round = delete(store.as_ref(), expired).await;
+        round.immutable += skipped.len() as u64;
+        let base = listing
+            .tail()
+            .0
+            .filter(|it| self.verified.get(it) == Some(&false));
+        round.corrupt_base = base.map(|it| it.key.clone());
+        for timeline in retention::obsolete_records(listing) {
+            if let Err(error) = store.delete(&timeline.record_key(prefix)).await {
+                tracing::debug!(%error, "garbage collection failed to delete a timeline record");
+            }
+        }
+        Ok(round)
+    }
+
+    fn clocks(&mut self, listing: &Listing, host: Timestamp) -> Clocks {
+        if listing.latest_upload() != self.store_time.map(|it| it.0) {
+            self.store_time = listing.latest_upload().map(|it| (it, Instant::now()));
+        }
+        let store = self
+            .store_time
+            .and_then(|(upload, listed)| upload.checked_add(listed.elapsed()).ok());
+        Clocks {
+            host,
+            store: store.unwrap_or(host),
+        }
+    }
+
+    /// Downloads a full snapshot once, and verifies its checksum.
+    async fn is_intact(&mut self, location: &Location, full: &Object) -> Result<bool, StoreError> {
+        if let Some(known) = self.verified.get(full) {
+            return Ok(*known);
+        }
+        let (runtime, location, object) = (
+            Handle::current(),
+            location.allowing_unauthenticated(),
+            full.clone(),
+        );
+        let read = tokio::task::spawn_blocking(move || is_whole(&runtime, &location, &object));
+        match read.await {
+            Ok(Ok(is_intact)) => {
+                if !is_intact {
+                    tracing::error!(object = %full.key, "full snapshot is corrupt; garbage collection keeps the earlier chain");
+                }
+                self.verified.insert(full.clone(), is_intact);
+                Ok(is_intact)
+            }
+            Ok(Err(ReadError::Store(error))) if error.key_error().is_none() => Err(error),
+            Ok(Err(_)) | Err(_) => Ok(false),
+        }
+    }
+}
+
+async fn delete(store: &dyn Store, keys: Vec<Key>) -> Round {
+    let mut round = Round::default();
+    for key in keys {
+        let counted = match (key.part, key.name.kind()) {
+            (Some(_), _) => CollectedKind::Part,
+            (None, Kind::Full) => CollectedKind::Full,
+            (None, Kind::Delta { .. }) => CollectedKind::Delta,
+        };
+        let key = key.to_string();
+        match store.delete(&key).await {
+            Ok(()) => {
+                tracing::info!(%key, "garbage collection deleted an object");
+                *round.deleted.entry(counted).or_default() += 1;
+            }
+            Err(error) if matches!(error.kind, ErrorKind::Immutable(_)) => round.immutable += 1,
+            Err(error) => {
+                tracing::warn!(%error, "garbage collection failed to delete an object");
+                *round.failed.entry(counted).or_default() += 1;
+                round.error = Some(error);
+                if round.failed.values().sum::<u64>() >= MAX_ERRORS {
+                    break;
+                }
+            }
+        }
+    }
+    round
+}
+
+/// Removes the snapshots whose key is missing, because the configured key may be the wrong one. Fails unless a restore
+/// would accept the full snapshot that supersedes the others.
+async fn deletable_with_keys(
+    store: &dyn Store,
+    listing: &Listing,
+    expired: Vec<Key>,
+) -> Result<Vec<Key>, StoreError> {
+    if let Some(base) = listing.bases().find(|it| it.readable()) {
+        let checked = check_header(store, &base.key).await?;
+        checked.map_err(|failure| StoreError {
+            verb: "read",
+            object: base.key.to_string(),
+            kind: ErrorKind::Other(failure.to_string()),
+        })?;
+    }
+    let (mut deletable, mut kept) = (Vec::new(), 0_usize);
+    let empty: BTreeSet<&Key> = listing
+        .all_snapshots()
+        .filter(|it| !it.readable())
+        .map(|it| &it.key)
+        .collect();
+    for key in expired {
+        if !empty.contains(&key) && lacks_key(store, &key).await? {
+            kept += 1;
+        } else {
+            deletable.push(key);
+        }
+    }
+    if kept > 0 {
+        tracing::warn!(
+            snapshots = kept,
+            "garbage collection keeps expired snapshots whose encryption key is missing; `druid inspect` lists the keys"
+        );
+    }
+    Ok(deletable)
+}

@@ -1,0 +1,245 @@
+//! `druid copy`: copies snapshots between backup stores and verifies each object in transit.
+
+mod transfer;
+
+use std::process::ExitCode;
+use std::time::Duration;
+
+use druid_common::units;
+use druid_core::backup::copying::{self, DestinationInUse, Limits, OwnTimeline, StaleSnapshots};
+use druid_core::backup::listing::Listing;
+use druid_core::backup::names::Key;
+use druid_core::duration::GoDuration;
+use druid_core::lines::Lines;
+use jiff::SignedDuration;
+use serde::Serialize;
+use thiserror::Error;
+use tokio::time::Instant;
+
+pub use transfer::between;
+
+use super::output::{self, Format};
+use crate::encryption::EncryptionArgs;
+use crate::meter::Channel;
+use crate::restore::carry::CarryError;
+use crate::restore::read::ReadError;
+use crate::store::StoreError;
+use crate::store::at::{self, StoreAtError};
+use crate::store::credentials::Env;
+use crate::store::flags::{SourceStoreArgs, StoreArgs};
+use crate::store::location::{Location, OpenError};
+
+/// Copy snapshots from one backup store to another.
+///
+/// Objects are copied unchanged, and their checksums are verified in transit. Corrupt objects are not copied. The
+/// newest full snapshot and its delta snapshots are copied first. Objects that already exist at the destination are
+/// skipped, so an interrupted copy can be resumed.
+///
+/// All timelines are copied with their records, the current timeline first. The limits never exclude the snapshots
+/// that a restore of the latest revision needs.
+///
+/// Encrypted snapshots stay encrypted to the same keys. They are verified only with --encryption-key, and unencrypted
+/// snapshots are then not copied.
+///
+/// Nothing is copied to a destination that holds a cluster's own backups, because that cluster could then restore the
+/// source's data. Copied objects are recorded in `copied/` under the prefix.
+#[derive(Clone, Debug, clap::Args)]
+#[command(after_long_help = "\
+Exit codes: 0 success, 1 the copy failed or is incomplete (copied objects are intact).
+
+Example:
+  druid copy --source-storage-provider=S3 --source-store-container=old \\
+    --source-store-prefix=etcd-main \\
+    --storage-provider=Local --store-container=/backups --store-prefix=etcd-main")]
+pub struct Args {
+    #[command(flatten)]
+    from: SourceStoreArgs,
+    #[command(flatten)]
+    to: StoreArgs,
+    #[command(flatten)]
+    encryption: EncryptionArgs,
+    /// Copy only the newest N full snapshots and their delta snapshots; a negative value copies all
+    #[arg(long, value_name = "N", default_value_t = -1, allow_negative_numbers = true)]
+    max_backups_to_copy: i64,
+    /// Skip snapshots older than this number of days; a negative value disables the limit
+    #[arg(long, value_name = "DAYS", default_value_t = -1, allow_negative_numbers = true)]
+    max_backup_age: i64,
+    /// Number of full snapshots, each with its delta snapshots, to copy in parallel
+    #[arg(long, value_name = "N", default_value_t = 10)]
+    max_parallel_copy_operations: usize,
+    /// Wait until the source has a final full snapshot
+    #[arg(long, num_args = 0..=1, require_equals = true, default_value_t = false,
+        default_missing_value = "true", action = clap::ArgAction::Set, value_parser = druid_common::text::boolean, value_name = "BOOL")]
+    wait_for_final_snapshot: bool,
+    /// Timeout for --wait-for-final-snapshot; 0 waits indefinitely
+    #[arg(long, value_name = "DURATION", default_value = "0s")]
+    wait_for_final_snapshot_timeout: GoDuration,
+    /// Copy even if the destination has backups that the source never had; those that conflict with the copy are deleted
+    #[arg(long)]
+    accept_loss: bool,
+    /// Output format
+    #[arg(long, short, value_enum, default_value_t)]
+    output: Format,
+}
+
+#[derive(Debug, Error)]
+pub enum Error {
+    #[error("--max-parallel-copy-operations must be at least 1")]
+    ZeroParallelism,
+    #[error("source: {0}")]
+    OpenSource(StoreAtError),
+    #[error("destination: {0}")]
+    OpenDestination(OpenError),
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    #[error(transparent)]
+    Carry(#[from] CarryError),
+    #[error("{code}: {0}; {remedy}", code = DestinationInUse::CODE, remedy = DestinationInUse::REMEDY)]
+    InUse(#[from] DestinationInUse),
+    #[error("{code}: {0}; {remedy}", code = DestinationInUse::CODE, remedy = DestinationInUse::REMEDY)]
+    OwnTimeline(#[from] OwnTimeline),
+    #[error(transparent)]
+    Stale(#[from] StaleSnapshots),
+    #[error(
+        "the source cannot replace the backups at the destination: {0}; take a full snapshot in the source, or copy to \
+         another --store-prefix"
+    )]
+    UnrestorableSource(String),
+    #[error(transparent)]
+    Read(#[from] ReadError),
+    #[error("the copy task terminated unexpectedly: {0}")]
+    Died(#[from] tokio::task::JoinError),
+}
+
+/// The JSON output.
+#[derive(Debug, Default, Serialize)]
+pub struct Report {
+    pub copied: Vec<String>,
+    /// The copied timeline records. The counts cover only snapshots.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    records: Vec<String>,
+    bytes: u64,
+    present: usize,
+    left_out: usize,
+    /// Each message starts with the key of the object.
+    pub failed: Vec<String>,
+    /// The failed snapshots that are corrupt at the source.
+    #[serde(skip)]
+    pub corrupt: Vec<Key>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    warning: Option<String>,
+}
+
+impl Report {
+    fn warn(&mut self, warning: &str) {
+        if self.warning.as_ref().is_some_and(|it| it.contains(warning)) {
+            return;
+        }
+        let earlier = self.warning.take().map(|it| it + "; ");
+        self.warning = Some(earlier.unwrap_or_default() + warning);
+    }
+}
+
+/// Interval between checks for a final snapshot.
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
+
+pub async fn run(args: Args) -> ExitCode {
+    match copied(&args).await {
+        Err(error) => output::fail("copy", &error),
+        Ok(report) => {
+            match args.output {
+                Format::Json => output::json(&report),
+                Format::Text => output::say(render_text(&report)),
+            }
+            if report.failed.is_empty() {
+                ExitCode::SUCCESS
+            } else {
+                ExitCode::FAILURE
+            }
+        }
+    }
+}
+
+async fn copied(args: &Args) -> Result<Report, Error> {
+    if args.max_parallel_copy_operations == 0 {
+        return Err(Error::ZeroParallelism);
+    }
+    let to_flags = args.to.flags().with_keys(args.encryption.keys());
+    let from_flags = args.from.flags_beside(&to_flags);
+    let from = at::to_read(&from_flags.with_keys(to_flags.keys.clone()));
+    let from = from.map_err(Error::OpenSource)?;
+    let to = to_flags.open(&Env::of_process());
+    let to = to.map_err(Error::OpenDestination)?;
+    let (source, complete) = listing(&from, args).await?;
+    let limits = Limits {
+        streams: usize::try_from(args.max_backups_to_copy).ok(),
+        age: u32::try_from(args.max_backup_age)
+            .ok()
+            .map(|days| SignedDuration::from_hours(24 * i64::from(days))),
+    };
+    let parallelism = args.max_parallel_copy_operations;
+    let mut report = between(
+        (from, &source),
+        to,
+        limits,
+        parallelism,
+        args.accept_loss,
+        Channel::Stderr,
+    )
+    .await?;
+    if source.snapshots().is_empty() {
+        report.warning = Some(EMPTY_SOURCE_WARNING.to_owned());
+    } else if !complete {
+        let waited = args.wait_for_final_snapshot_timeout;
+        report.warn(&format!(
+            "no final full snapshot appeared within {waited}; copied the existing snapshots; repeat the copy when the \
+             final snapshot exists"
+        ));
+    }
+    Ok(report)
+}
+
+/// An empty source deserves a warning, because a misspelled source looks the same.
+const EMPTY_SOURCE_WARNING: &str =
+    "the source has no snapshots: check --source-store-container and --source-store-prefix";
+
+/// Lists the source, after waiting for a final snapshot if requested. The flag is `false` if the wait timed out.
+async fn listing(from: &Location, args: &Args) -> Result<(Listing, bool), Error> {
+    let began = Instant::now();
+    let limit = args.wait_for_final_snapshot_timeout.0;
+    loop {
+        let listing = from.listing().await?;
+        if !args.wait_for_final_snapshot || copying::has_final(&listing) {
+            return Ok((listing, true));
+        }
+        let left = limit.saturating_sub(began.elapsed());
+        let wait = match (limit.is_zero(), left.is_zero()) {
+            (true, _) => POLL_INTERVAL,
+            (false, true) => return Ok((listing, false)),
+            (false, false) => POLL_INTERVAL.min(left),
+        };
+        tokio::time::sleep(wait).await;
+    }
+}
+
+fn render_text(report: &Report) -> Lines {
+    let mut text = Lines::default();
+    text.add(format_args!(
+        "Copied {}, {}; {} already present, {} skipped.",
+        units::counted(report.copied.len() as u64, "object"),
+        units::bytes(report.bytes),
+        report.present,
+        report.left_out,
+    ));
+    if !report.records.is_empty() {
+        let records = units::counted(report.records.len() as u64, "timeline record");
+        text.add(format_args!("Copied {records}."));
+    }
+    if let Some(warning) = &report.warning {
+        text.add(format_args!("warning: {warning}"));
+    }
+    for failed in &report.failed {
+        text.add(format_args!("NOT COPIED: {failed}"));
+    }
+    text
+}

@@ -1,0 +1,162 @@
+//! `druid restore`: restores a backup into a member's data directory, and never writes to the backup store.
+
+mod args;
+mod report;
+pub(crate) mod target;
+
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use druid_common::{clock, exit};
+use druid_core::backup::point::Target;
+use druid_core::backup::restorable::{BaseChoice, Loss};
+use druid_core::backup::timeline::SelectError;
+use druid_core::etcd::data_dir::{IdentityError, InitialCluster};
+use druid_core::etcd::member::MemberName;
+use druid_etcd::data_dir::destination::DestinationError;
+use druid_etcd::data_dir::{DataDir, DataDirError};
+use thiserror::Error;
+use tokio::runtime::Handle;
+use tokio::time::Instant;
+
+pub use self::args::{Args, Embedded};
+use self::report::Report;
+use super::output::{self, Format, RestoreProgress};
+use crate::meter::{Channel, Meter};
+use crate::restore::data_dir::{Options, restore};
+use crate::restore::progress::Observer;
+use crate::restore::source::Source;
+use crate::store::at::StoreAtError;
+use crate::store::input::{Input, Preparation};
+
+#[derive(Debug, Error)]
+enum Error {
+    #[error(transparent)]
+    At(#[from] StoreAtError),
+    #[error(transparent)]
+    Identity(#[from] IdentityError),
+    #[error(transparent)]
+    Destination(#[from] DestinationError),
+    #[error(transparent)]
+    DataDir(#[from] DataDirError),
+    #[error(transparent)]
+    Timeline(#[from] SelectError),
+    #[error(
+        "--to-time needs a backup store: {0} is a single snapshot, which records no times; use --to-revision"
+    )]
+    NoTimes(String),
+    /// The message names a single snapshot as the user did.
+    #[error("{0}")]
+    Restore(String),
+    #[error("{}: {source}; specify another --restoration-temp-snapshots-dir", path.display())]
+    Temporary {
+        path: PathBuf,
+        source: std::io::Error,
+    },
+    #[error("the restore task terminated unexpectedly: {0}")]
+    Died(#[from] tokio::task::JoinError),
+}
+
+pub async fn run(args: Args) -> ExitCode {
+    let began = Instant::now();
+    let options = match args.options() {
+        Ok(options) => options,
+        Err(why) => {
+            output::fail("restore", &why);
+            return exit::USAGE.into();
+        }
+    };
+    let output = args.output;
+    match restored(args, options).await {
+        Err(error) => output::fail("restore", &error),
+        Ok(mut report) => {
+            report.milliseconds = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
+            match output {
+                Format::Json => output::json(&report),
+                Format::Text => output::say(report.text()),
+            }
+            for warning in &report.warnings {
+                output::warn("restore", &format!("warning: {warning}"));
+            }
+            ExitCode::SUCCESS
+        }
+    }
+}
+
+async fn restored(args: Args, options: Options) -> Result<Report, Error> {
+    let cluster = InitialCluster::parse(&args.initial_cluster, &args.initial_cluster_token)?;
+    let name = MemberName(args.name.clone());
+    let identity = cluster.member(&name, &args.initial_advertise_peer_urls.join(","))?;
+    let dir = DataDir::for_restore(&args.data_dir, args.wal_dir())?;
+    let spool = spool(&args, &dir)?;
+    let input = input(&args, &spool).await?;
+    let runtime = Handle::current();
+    let work = tokio::task::spawn_blocking(move || {
+        let source = Source {
+            runtime: &runtime,
+            location: &input.location,
+            listing: &input.listing,
+            begin: args.base.clone().map_or(BaseChoice::Newest, BaseChoice::At),
+            loss: if args.accept_loss {
+                Loss::Accepted
+            } else {
+                Loss::Refused
+            },
+            target: args.target.target(),
+            spool: &spool,
+        };
+        let progress: &dyn Observer = match input.naming.file() {
+            // A corrupt single snapshot is not skipped. It fails the restore.
+            Some(_) => &Meter::new(Channel::Stderr),
+            None => &RestoreProgress::start(),
+        };
+        let earlier = dir.wals_moved_aside()?;
+        let restored = restore(&source, &identity, options, &dir, clock::now(), progress);
+        let restored =
+            restored.map_err(|error| Error::Restore(input.naming.apply(&error.to_string())))?;
+        // The restore has succeeded, even if the previous WAL cannot be named.
+        let mut wals = dir.wals_moved_aside().unwrap_or_default().into_iter();
+        Ok(Report::new(
+            &args,
+            &input,
+            &restored,
+            wals.find(|it| !earlier.contains(it)),
+        ))
+    });
+    work.await?
+}
+
+/// Opens the backup, and checks the flags against its kind.
+async fn input(args: &Args, spool: &Path) -> Result<Input, Error> {
+    let target = args.target.target();
+    let preparation = match target {
+        _ if args.skip_hash_check => Preparation::AddChecksum,
+        Target::Revision(_) => Preparation::FindRevision,
+        Target::Latest | Target::Time(_) => Preparation::None,
+    };
+    let mut input = args.at.read_with(spool, preparation).await?;
+    if let Some(damage) = input.damage.take() {
+        return Err(damage.into());
+    }
+    if let (Some(file), Target::Time(_)) = (input.naming.file(), target) {
+        return Err(Error::NoTimes(file.to_owned()));
+    }
+    for warning in args.unused(input.naming.file().is_some()) {
+        output::warn("restore", &warning);
+    }
+    if args.target.timeline.is_some() {
+        input.listing = input.listing.select(args.target.timeline, None)?;
+    }
+    Ok(input)
+}
+
+/// Returns the directory for temporary files, creating it if necessary.
+fn spool(args: &Args, dir: &DataDir) -> Result<PathBuf, Error> {
+    let Some(path) = args.restoration_temp_snapshots_dir.clone() else {
+        return Ok(dir.existing_on_volume().to_owned());
+    };
+    match std::fs::create_dir_all(&path) {
+        Ok(()) => Ok(path),
+        Err(source) => Err(Error::Temporary { path, source }),
+    }
+}

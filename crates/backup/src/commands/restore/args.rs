@@ -1,0 +1,197 @@
+//! The flags of `druid restore`, which include those of etcdutl and etcdbrctl.
+
+use std::ffi::OsString;
+use std::num::{NonZeroU32, NonZeroU64};
+use std::path::{Path, PathBuf};
+
+use clap::ArgAction::Set;
+
+use super::target::TargetArgs;
+use crate::commands::output::Format;
+use crate::restore::data_dir::Options;
+use crate::store::at::StoreAt;
+
+/// Restore a backup into the data directory of an etcd member.
+///
+/// Verifies the newest full snapshot and the delta snapshots after it, and writes the database and WAL that etcd starts
+/// from. No etcd binary is required. Restore each member of a cluster separately, with the same --initial-cluster and
+/// --initial-cluster-token. An existing data directory is moved aside, but only after the new one is complete.
+///
+/// To undo a mistake, stop earlier with --to-revision or --to-time. The backup store is never changed.
+#[derive(Clone, Debug, clap::Args)]
+#[command(after_long_help = "\
+Exit codes: 0 success, 1 failure (the data directory is unchanged, unless the error states otherwise).
+
+Examples:
+  druid restore /backups/etcd-main --data-dir /var/lib/etcd
+  druid restore /backups/etcd-main --data-dir old.etcd --to-time '15m ago'
+  zstd -dc snapshot.db.zst | druid restore - --data-dir /var/lib/etcd
+  druid restore s3://bucket/etcd-main --data-dir m0.etcd --name m0 \\
+      --initial-cluster m0=https://10.0.0.1:2380,m1=https://10.0.0.2:2380,m2=https://10.0.0.3:2380 \\
+      --initial-advertise-peer-urls https://10.0.0.1:2380 --initial-cluster-token restore-1")]
+pub struct Args {
+    /// Data directory to restore into: a new or empty directory, or the data directory of a stopped etcd.
+    #[arg(short, long, value_name = "DIR", default_value = "default.etcd")]
+    pub(super) data_dir: PathBuf,
+    /// WAL directory, if etcd runs with --wal-dir. Default: member/wal in the data directory.
+    #[arg(long, value_name = "DIR")]
+    wal_dir: Option<OsString>,
+    #[command(flatten)]
+    pub(super) target: TargetArgs,
+    /// Name of the member.
+    #[arg(long, value_name = "NAME", default_value = "default")]
+    pub(super) name: String,
+    /// All members of the new cluster, as comma-separated `NAME=PEER_URL` pairs.
+    #[arg(
+        long,
+        value_name = "LIST",
+        default_value = "default=http://localhost:2380"
+    )]
+    pub(super) initial_cluster: String,
+    /// Token that distinguishes this cluster from others; use a new token for each restore.
+    #[arg(long, value_name = "TOKEN", default_value = "etcd-cluster")]
+    pub(super) initial_cluster_token: String,
+    /// Peer URLs of this member, as listed in --initial-cluster.
+    #[arg(long, value_name = "LIST", default_value = "http://localhost:2380")]
+    pub(super) initial_advertise_peer_urls: Vec<String>,
+    /// Temporary directory with space for one uncompressed full snapshot. Default: on the data directory's volume.
+    #[arg(long, alias = "temp-dir", value_name = "DIR")]
+    pub(super) restoration_temp_snapshots_dir: Option<PathBuf>,
+    /// Increase the revision by N, so that no client resumes from a lost revision.
+    #[arg(long, value_name = "N", default_value_t = 0,
+        value_parser = clap::value_parser!(u64).range(..=i64::MAX.unsigned_abs()))]
+    bump_revision: u64,
+    /// Mark all earlier revisions as compacted; required with --bump-revision.
+    #[arg(long, num_args = 0..=1, require_equals = true, default_value_t = false,
+        default_missing_value = "true", action = Set, value_parser = druid_common::text::boolean, value_name = "BOOL")]
+    mark_compacted: bool,
+    /// TTL in seconds for leases whose TTL is not recorded in the backup.
+    #[arg(long, value_name = "SECONDS", default_value_t = Options::default().unknown_ttl)]
+    pub(super) lease_ttl: NonZeroU32,
+    /// Restore as much as possible if newer snapshots are corrupt or missing.
+    #[arg(long)]
+    pub(super) accept_loss: bool,
+    /// Restore from this full snapshot instead of the newest.
+    #[arg(long, value_name = "NAME")]
+    pub(super) base: Option<String>,
+    /// Output format.
+    #[arg(long, short, value_enum, default_value_t)]
+    pub(super) output: Format,
+    /// Accept a file without a checksum, such as member/snap/db copied from a stopped etcd.
+    ///
+    /// If the file has a checksum, it is always verified.
+    #[arg(long, num_args = 0..=1, require_equals = true, default_value_t = false,
+        default_missing_value = "true", action = Set, value_parser = druid_common::text::boolean, value_name = "BOOL")]
+    pub(super) skip_hash_check: bool,
+    /// A flag of etcdutl, accepted and ignored.
+    #[arg(long, hide = true)]
+    initial_memory_map_size: Option<String>,
+    /// A flag of etcdutl, accepted and ignored.
+    #[arg(long, short, hide = true)]
+    write_out: Option<String>,
+    #[command(flatten)]
+    embedded: Embedded,
+    #[command(flatten)]
+    pub(super) at: StoreAt,
+}
+
+/// Flags that tune the embedded etcd of etcdbrctl. Accepted for compatibility and ignored.
+#[derive(Clone, Debug, clap::Args)]
+#[expect(clippy::struct_field_names, reason = "flags of another program")]
+pub struct Embedded {
+    #[arg(long, hide = true)]
+    max_fetchers: Option<String>,
+    #[arg(long, hide = true)]
+    max_call_send_message_size: Option<String>,
+    #[arg(long, hide = true)]
+    max_request_bytes: Option<String>,
+    #[arg(long, hide = true)]
+    max_txn_ops: Option<String>,
+    #[arg(long, hide = true)]
+    embedded_etcd_quota_bytes: Option<String>,
+    #[arg(long, hide = true)]
+    auto_compaction_mode: Option<String>,
+    #[arg(long, hide = true)]
+    auto_compaction_retention: Option<String>,
+}
+
+impl Args {
+    /// etcdutl treats an empty value as the default.
+    pub(super) fn wal_dir(&self) -> Option<&Path> {
+        self.wal_dir
+            .as_ref()
+            .filter(|it| !it.is_empty())
+            .map(Path::new)
+    }
+
+    /// Fails with a usage error unless the two flags of a revision bump agree.
+    pub(super) fn options(&self) -> Result<Options, &'static str> {
+        let bump = NonZeroU64::new(self.bump_revision);
+        match (bump, self.mark_compacted) {
+            (Some(_), false) => Err("--bump-revision requires --mark-compacted"),
+            (None, true) => Err("--mark-compacted requires a --bump-revision above 0"),
+            (Some(_), true) | (None, false) => Ok(Options {
+                unknown_ttl: self.lease_ttl,
+                bump,
+            }),
+        }
+    }
+
+    /// Returns a warning for each specified flag that has no effect on a single snapshot or on a backup store.
+    pub(super) fn unused(&self, is_single: bool) -> Vec<String> {
+        const NO_ETCD: &str = "the restore runs no etcd";
+        const NO_DELTAS: &str = "a single snapshot has no deltas";
+        let etcd = &self.embedded;
+        let has_ttl = self.lease_ttl != Options::default().unknown_ttl;
+        let flags = [
+            (
+                "max-fetchers",
+                etcd.max_fetchers.is_some(),
+                "deltas are streamed in order",
+            ),
+            (
+                "max-call-send-message-size",
+                etcd.max_call_send_message_size.is_some(),
+                NO_ETCD,
+            ),
+            (
+                "max-request-bytes",
+                etcd.max_request_bytes.is_some(),
+                NO_ETCD,
+            ),
+            ("max-txn-ops", etcd.max_txn_ops.is_some(), NO_ETCD),
+            (
+                "embedded-etcd-quota-bytes",
+                etcd.embedded_etcd_quota_bytes.is_some(),
+                NO_ETCD,
+            ),
+            (
+                "auto-compaction-mode",
+                etcd.auto_compaction_mode.is_some(),
+                NO_ETCD,
+            ),
+            (
+                "auto-compaction-retention",
+                etcd.auto_compaction_retention.is_some(),
+                NO_ETCD,
+            ),
+            (
+                "initial-memory-map-size",
+                self.initial_memory_map_size.is_some(),
+                NO_ETCD,
+            ),
+            ("write-out", self.write_out.is_some(), "use --output"),
+            ("accept-loss", is_single && self.accept_loss, NO_DELTAS),
+            ("lease-ttl", is_single && has_ttl, NO_DELTAS),
+            (
+                "skip-hash-check",
+                !is_single && self.skip_hash_check,
+                "a backup store is always verified",
+            ),
+        ];
+        let unused = flags.into_iter().filter(|(_, is_unused, _)| *is_unused);
+        unused
+            .map(|(flag, _, why)| format!("--{flag} has no effect: {why}"))
+            .collect()
+    }
+}

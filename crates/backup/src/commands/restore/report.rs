@@ -1,0 +1,199 @@
+//! The result of `druid restore`, as text and as JSON.
+
+use std::path::{Path, PathBuf};
+
+use druid_common::units;
+use druid_core::backup::timeline::{REVISION_BUMP, TimelineId};
+use druid_core::lines::Lines;
+use jiff::Timestamp;
+use serde::Serialize;
+
+use super::Args;
+use crate::restore::data_dir::Restored;
+use crate::restore::database::Replayed;
+use crate::store::input::Input;
+
+/// The JSON output.
+#[derive(Serialize)]
+pub(super) struct Report {
+    /// The revision at which etcd starts, after any bump.
+    revision: i64,
+    /// The last revision that was taken from the backup.
+    restored_revision: i64,
+    timeline: Option<TimelineId>,
+    /// When the restored revision was backed up.
+    before: Option<Timestamp>,
+    /// When the next revision was backed up.
+    after: Option<Timestamp>,
+    /// The `--bump-revision` to use. Absent if a bump has already cleared the store.
+    advised_bump: Option<i64>,
+    /// The revision of the full snapshot, from which users and roles come.
+    users_and_roles_revision: i64,
+    /// The single snapshot, as the user specified it.
+    file: Option<String>,
+    base: String,
+    deltas: usize,
+    rows: u64,
+    events: u64,
+    skipped_events: u64,
+    leases_added: u64,
+    bytes: u64,
+    pub(super) milliseconds: u64,
+    data_dir: PathBuf,
+    moved_aside: Option<PathBuf>,
+    wal_dir: Option<PathBuf>,
+    wal_moved_aside: Option<PathBuf>,
+    lost: Option<String>,
+    alarms: Vec<String>,
+    pub(super) warnings: Vec<String>,
+}
+
+/// Deltas that add less than this, or less than a tenth of the full snapshot, cause no warning.
+const LARGE_HISTORY_BYTES: u64 = 8 << 20;
+
+fn warnings(replayed: &Replayed) -> Vec<String> {
+    let mut warnings = Vec::from_iter(replayed.time_warning.as_ref().map(ToString::to_string));
+    let (report, base) = (&replayed.report, replayed.base.bytes_in_use);
+    let added = replayed.bytes.saturating_sub(base);
+    if report.revision == replayed.point.revision && added > LARGE_HISTORY_BYTES.max(base / 10) {
+        warnings.push(format!(
+            "the delta snapshots added {} of history, so the database of {} may exceed etcd's quota; --bump-revision \
+             with --mark-compacted restores only the latest version of each key",
+            units::bytes(added),
+            units::bytes(replayed.bytes)
+        ));
+    }
+    if report.leases_guessed > 0 {
+        warnings.push(format!(
+            "the snapshots do not record the TTL of {}, so --lease-ttl applies (default: one hour)",
+            units::counted(report.leases_guessed, "lease")
+        ));
+    }
+    warnings
+}
+
+impl Report {
+    pub(super) fn new(
+        args: &Args,
+        input: &Input,
+        restored: &Restored,
+        wal_moved_aside: Option<PathBuf>,
+    ) -> Self {
+        let replayed = &restored.replayed;
+        let (point, report) = (&replayed.point, &replayed.report);
+        let safe = input
+            .listing
+            .timelines()
+            .bumped_revision(point.revision)
+            .get();
+        let clears_store = report.revision.get() > safe - REVISION_BUMP;
+        // A single snapshot has no timeline, and only the modification time of its file.
+        let is_store = input.naming.file().is_none();
+        Self {
+            revision: report.revision.get(),
+            restored_revision: point.revision.get(),
+            timeline: is_store.then_some(point.timeline),
+            before: point.before.filter(|_| is_store),
+            after: point.after.filter(|_| is_store),
+            advised_bump: (!clears_store).then_some(safe - point.revision.get()),
+            users_and_roles_revision: replayed.base.revision,
+            file: input.naming.file().map(str::to_owned),
+            base: replayed.chain.base.key.to_string(),
+            deltas: replayed.chain.deltas.len(),
+            rows: replayed.rows,
+            events: report.events,
+            skipped_events: report.skipped,
+            leases_added: report.leases_added,
+            bytes: replayed.bytes,
+            milliseconds: 0,
+            data_dir: args.data_dir.clone(),
+            moved_aside: restored.aside.clone(),
+            wal_dir: args.wal_dir().map(Path::to_owned),
+            wal_moved_aside,
+            lost: replayed.lost.as_ref().map(ToString::to_string),
+            alarms: report.alarms.iter().map(|it| format!("{it:?}")).collect(),
+            warnings: warnings(replayed),
+        }
+    }
+
+    pub(super) fn text(&self) -> Lines {
+        let mut text = Lines::default();
+        let base = self.base.rsplit('/').next().unwrap_or(&self.base);
+        text.add(format_args!(
+            "Restored revision {} into {}: {} and {}, {}, {}, {}.",
+            self.restored_revision,
+            self.data_dir.display(),
+            self.file.as_deref().unwrap_or(base),
+            units::counted(self.deltas as u64, "delta"),
+            units::counted(self.events, "event"),
+            units::bytes(self.bytes),
+            units::duration(self.milliseconds),
+        ));
+        self.describe_point(&mut text);
+        for (what, aside) in [
+            ("data directory", &self.moved_aside),
+            ("WAL", &self.wal_moved_aside),
+        ] {
+            if let Some(aside) = aside {
+                text.add(format_args!(
+                    "Moved the previous {what} to {}.",
+                    aside.display()
+                ));
+            }
+        }
+        if self.leases_added > 0 {
+            let leases = units::counted(self.leases_added, "lease");
+            text.add(format_args!(
+                "Recreated {leases} that the full snapshot lacks, so the attached keys will expire."
+            ));
+        }
+        text.add(format_args!(
+            "Users and roles are those of the full snapshot (revision {}); deltas do not record them.",
+            self.users_and_roles_revision
+        ));
+        self.describe_bump(&mut text);
+        for alarm in &self.alarms {
+            text.add(format_args!(
+                "warning: the backup was taken while an alarm was active: {alarm}"
+            ));
+        }
+        if let Some(lost) = &self.lost {
+            text.add(format_args!("DATA LOSS (accepted): {lost}"));
+        }
+        text
+    }
+
+    fn describe_point(&self, text: &mut Lines) {
+        if let Some(timeline) = self.timeline {
+            text.add(format_args!("  Timeline:              {timeline}"));
+        }
+        if let Some(before) = self.before {
+            text.add(format_args!(
+                "  Last restored change:  backed up at {before}"
+            ));
+        }
+        if let Some(after) = self.after {
+            text.add(format_args!(
+                "  First omitted change:  backed up at {after}"
+            ));
+        }
+    }
+
+    fn describe_bump(&self, text: &mut Lines) {
+        if self.revision > self.restored_revision {
+            text.add(format_args!(
+                "Bumped the revision to {} and marked it compacted.",
+                self.revision
+            ));
+        }
+        if let Some(amount) = self.advised_bump {
+            text.add(format_args!(
+                "etcd will reuse the revisions after {}, so existing watchers such as kube-apiserver can miss changes.",
+                self.revision
+            ));
+            text.add(format_args!(
+                "To prevent that, restore every member with --bump-revision {amount} --mark-compacted."
+            ));
+        }
+    }
+}

@@ -1,0 +1,37 @@
+//! The flags that select a point in the history of a backup store.
+
+use druid_common::text::time;
+use druid_core::backup::point::Target;
+use druid_core::backup::timeline::TimelineSelector;
+use druid_core::etcd::Revision;
+use jiff::Timestamp;
+
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct TargetArgs {
+    /// Use the state at this revision, including its changes. Default: the latest revision.
+    #[arg(long, value_name = "N", value_parser = revision, conflicts_with = "to_time")]
+    to_revision: Option<Revision>,
+    /// Use the state at this time: RFC 3339, or relative such as `15m ago`.
+    #[arg(long, value_name = "TIME", value_parser = time)]
+    to_time: Option<Timestamp>,
+    /// Timeline to read, as `druid inspect` lists it. Default: the current timeline.
+    #[arg(long, value_name = "ID")]
+    pub(crate) timeline: Option<TimelineSelector>,
+}
+
+impl TargetArgs {
+    pub(crate) fn target(&self) -> Target {
+        match (self.to_revision, self.to_time) {
+            (Some(revision), _) => Target::Revision(revision),
+            (None, Some(time)) => Target::Time(time),
+            (None, None) => Target::Latest,
+        }
+    }
+}
+
+fn revision(text: &str) -> Result<Revision, &'static str> {
+    let number = text.trim().parse().ok();
+    number
+        .and_then(Revision::new)
+        .ok_or("expected a revision of 1 or higher")
+}

@@ -1,0 +1,98 @@
+//! Streams a full snapshot to standard output.
+
+use std::fs::File;
+use std::io::{self, Write};
+use std::os::fd::AsFd as _;
+use std::time::Duration;
+
+use druid_core::etcd::snapshot_file::{SnapshotDamage, Trailer};
+use druid_etcd::{Client, Snapshot};
+use tokio::runtime::Handle;
+use tokio::task::spawn_blocking;
+use tokio::time::timeout;
+
+use super::endpoints::{first_with_quorum, newest_survivor};
+use super::{Args, Error};
+use crate::codec::{Packer, Packing};
+use crate::encryption::{Keyring, Keys, format};
+use crate::meter::{Channel, Meter};
+
+const CHUNK_TIMEOUT: Duration = Duration::from_secs(30);
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum PipeError {
+    #[error(transparent)]
+    Etcd(#[from] druid_etcd::Error),
+    /// Includes a closed pipe, because the reader then has no backup.
+    #[error(transparent)]
+    Write(#[from] io::Error),
+    #[error(transparent)]
+    Damaged(#[from] SnapshotDamage),
+}
+
+pub(super) async fn run(args: &Args, clients: &[Client]) -> Result<(), Error> {
+    // etcdctl and etcdutl read only uncompressed snapshots, and a pipe has no file name that shows the format.
+    let flags = ["compress-snapshots", "compression-policy"];
+    let packing = if flags.iter().any(|it| args.specified.contains(it)) {
+        args.snapshots.packing()
+    } else {
+        Packing::Plain
+    };
+    let keyring = args.at.keys().as_ref().map(Keys::current).transpose()?;
+    let client = match first_with_quorum(clients).await {
+        Ok(client) => client,
+        Err(failures) => newest_survivor(clients, failures).await?,
+    };
+    let stream = client.snapshot(CHUNK_TIMEOUT).await?;
+    // `io::stdout` is line-buffered, and a write that blocks on it would also block the exit after a timeout.
+    let out = io::stdout()
+        .as_fd()
+        .try_clone_to_owned()
+        .map_err(PipeError::from)?;
+    let copying = spawn_blocking(move || copy(stream, packing, keyring.as_deref(), out.into()));
+    let within = args.snapshots.etcd_snapshot_timeout.0;
+    match timeout(within, copying).await {
+        Ok(copied) => Ok(copied??),
+        Err(_) => Err(Error::TimedOut {
+            within,
+            last_failure: String::new(),
+        }),
+    }
+}
+
+fn copy(
+    stream: Snapshot,
+    packing: Packing,
+    keyring: Option<&Keyring>,
+    out: File,
+) -> Result<(), PipeError> {
+    let out = match keyring {
+        Some(keyring) => {
+            pack(stream, packing, format::encrypt(keyring, "-", None, out)?)?.finish()?
+        }
+        None => pack(stream, packing, out)?,
+    };
+    if out.metadata()?.is_file() {
+        out.sync_all()?;
+    }
+    Ok(())
+}
+
+fn pack<W: Write>(mut stream: Snapshot, packing: Packing, out: W) -> Result<W, PipeError> {
+    let mut packer = Packer::new(packing, 1, out)?;
+    let mut trailer = Trailer::new();
+    let meter = Meter::new(Channel::Stderr);
+    let mut is_first = true;
+    while let Some(chunk) = Handle::current().block_on(stream.next(CHUNK_TIMEOUT))? {
+        let bytes = chunk.len() as u64;
+        // etcd reports the size with the first chunk.
+        if std::mem::take(&mut is_first) {
+            meter.start("taking a full snapshot", Some(bytes + stream.remaining()));
+        }
+        trailer.feed(&chunk);
+        packer.write_all(&chunk)?;
+        meter.add(bytes);
+    }
+    trailer.finish()?;
+    Ok(packer.finish()?)
+}

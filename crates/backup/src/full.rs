@@ -1,0 +1,259 @@
+//! Streams a full snapshot from etcd to the backup store, verifying and compressing it in transit. Uses no disk space
+//! and little memory.
+
+use std::io::{self, Write as _};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use druid_core::backup::listing::{Object, time_of_next_full};
+use druid_core::backup::names::{Key, Name, Prefix, UnixSeconds};
+use druid_core::backup::snapshotter::Event;
+use druid_core::backup::timeline::Timeline;
+use druid_core::etcd::Revision;
+use druid_core::etcd::size::read_allowance;
+use druid_core::etcd::snapshot_file::{SnapshotDamage, Trailer};
+use druid_core::sidecar::metrics::Failure;
+use druid_etcd::{Client, Error as EtcdError, Snapshot};
+use thiserror::Error;
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::{Instant, timeout_at};
+
+use super::codec::{Packer, Packing};
+use super::meter::{Channel, Meter};
+use crate::store::encrypted::upload_name;
+use crate::store::upload::Sink;
+use crate::store::{Store, StoreError};
+
+#[derive(Clone, Debug)]
+pub struct Request {
+    pub prefix: Prefix,
+    pub timeline: Timeline,
+    /// The timeline's newest full snapshot.
+    pub previous: Option<Name>,
+    /// Without quorum, the snapshot is named after the revision that the member has applied.
+    pub has_quorum: bool,
+    pub packing: Packing,
+    /// Number of compression threads.
+    pub threads: usize,
+    /// Whether the name gets the `.final` suffix.
+    pub is_final: bool,
+    /// The snapshot is skipped if etcd is still at this revision.
+    pub skip_at_revision: Option<Revision>,
+    /// `--etcd-snapshot-timeout`. The size of the database extends it.
+    pub timeout: Duration,
+    pub progress: Channel,
+}
+
+#[derive(Debug, Error)]
+pub enum FullError {
+    #[error(transparent)]
+    Etcd(#[from] EtcdError),
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    #[error("checksum mismatch in the snapshot from {endpoint}; nothing was uploaded")]
+    Digest { endpoint: String },
+    #[error("the snapshot from {endpoint} is truncated after {bytes} bytes; nothing was uploaded")]
+    Short { endpoint: String, bytes: u64 },
+    #[error("cannot compress the snapshot: {0}")]
+    Pack(io::Error),
+    #[error(
+        "the full snapshot timed out after {0:?}; increase --etcd-snapshot-timeout, or check why etcd or the backup \
+         store is slow"
+    )]
+    TimedOut(Duration),
+    /// The clock is before 1970, or etcd reports a revision below 1.
+    #[error("{0} is not valid in a snapshot name")]
+    Unnameable(String),
+    #[error("the full snapshot was canceled")]
+    Cancelled,
+}
+
+impl FullError {
+    /// Returns the failure class for metrics.
+    pub(crate) fn class(&self) -> Failure {
+        match self {
+            Self::Etcd(_) | Self::Digest { .. } | Self::Short { .. } | Self::TimedOut(_) => {
+                Failure::Etcd
+            }
+            Self::Store(_) => Failure::Store,
+            Self::Pack(_) => Failure::Disk,
+            Self::Unnameable(_) => Failure::History,
+            Self::Cancelled => Failure::Cancelled,
+        }
+    }
+}
+
+/// Timeout for an etcd call or for the next chunk of the stream.
+const ETCD_CALL_TIMEOUT: Duration = Duration::from_secs(30);
+/// Extra time for the store to abort an upload.
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(10);
+/// Number of 32 KiB chunks buffered between the stream and the compressor. The compressor has the long queue, because
+/// glibc returns its large blocks to the kernel, but can retain the heap that small chunks have used.
+const BUFFERED_CHUNKS: usize = 8;
+
+/// Input for the compressor. A channel that closes without `End` cancels the snapshot.
+enum Chunk {
+    Bytes(Bytes),
+    End,
+}
+
+/// Takes a full snapshot and sends [`Event::FullNamed`] and [`Event::FullStreamStarted`] as it progresses. Returns
+/// `None` if the snapshot was skipped. The future must run to completion; to stop it, signal `cancel` or drop its
+/// sender.
+pub async fn take(
+    request: &Request,
+    client: &Client,
+    store: &Arc<dyn Store>,
+    events: &mpsc::Sender<Event>,
+    cancel: oneshot::Receiver<()>,
+) -> Result<Option<Object>, FullError> {
+    let until = Instant::now() + request.timeout;
+    let begin = async {
+        let named = revision(request, client).await?;
+        if request.skip_at_revision == Some(named) {
+            return Ok(None);
+        }
+        send_event(events, Event::FullNamed { named }).await;
+        let mut stream = client.snapshot(ETCD_CALL_TIMEOUT).await?;
+        let first = stream.next(ETCD_CALL_TIMEOUT).await?;
+        // The content is fixed before the first bytes are sent, so this revision is an upper bound.
+        let upper_bound = revision(request, client).await?;
+        send_event(events, Event::FullStreamStarted { upper_bound }).await;
+        Ok::<_, FullError>(Some((named, stream, first)))
+    };
+    let named = timeout_at(until, begin).await;
+    let Some((named, stream, first)) =
+        named.map_err(|_| FullError::TimedOut(request.timeout))??
+    else {
+        return Ok(None);
+    };
+    let name = upload_name(store.as_ref(), name(request, named)?);
+    let key = Key::new(&request.prefix, name).in_layout(request.timeline.layout());
+    let first = first.unwrap_or_default();
+    let bytes = stream_to_store(request, stream, first, store, &key, until, cancel).await?;
+    Ok(Some(Object {
+        key,
+        bytes: Some(bytes),
+    }))
+}
+
+fn name(request: &Request, named: Revision) -> Result<Name, FullError> {
+    let now = druid_common::clock::now();
+    let created = UnixSeconds::of(now).ok_or_else(|| FullError::Unnameable(now.to_string()))?;
+    let created = time_of_next_full(request.previous.as_ref(), named, created);
+    let codec = request.packing.codec();
+    Ok(Name::full(named, created, codec, request.is_final))
+}
+
+async fn revision(request: &Request, client: &Client) -> Result<Revision, FullError> {
+    let revision = if request.has_quorum {
+        client.revision(ETCD_CALL_TIMEOUT).await?
+    } else {
+        client.local_revision(ETCD_CALL_TIMEOUT).await?
+    };
+    Revision::new(revision).ok_or_else(|| FullError::Unnameable(format!("revision {revision}")))
+}
+
+async fn send_event(events: &mpsc::Sender<Event>, event: Event) {
+    // The receiver is gone only if the snapshot is canceled too.
+    let _ = events.send(event).await;
+}
+
+/// Runs three stages concurrently: reading the stream, compression on a blocking thread, and the upload.
+async fn stream_to_store(
+    request: &Request,
+    stream: Snapshot,
+    first: Bytes,
+    store: &Arc<dyn Store>,
+    key: &Key,
+    until: Instant,
+    cancel: oneshot::Receiver<()>,
+) -> Result<u64, FullError> {
+    let endpoint = stream.endpoint().to_string();
+    let total = first.len() as u64 + stream.remaining();
+    let allowance = read_allowance(total);
+    let (until, timeout) = (until + allowance, request.timeout + allowance);
+    // Incompressible blocks grow by a few bytes.
+    let at_most = total + total / 1000 + 4096;
+    let (sink, mut body) = Sink::new(Some(at_most));
+    body.timeline = Some(request.timeline.record_digest());
+    let (chunks, received) = mpsc::channel(BUFFERED_CHUNKS);
+    let packing = (request.packing, request.threads);
+    let work = tokio::task::spawn_blocking(move || pack(received, packing, sink, endpoint));
+    let key = key.to_string();
+    let put = store.put(&key, body);
+    let feeding = async {
+        let meter = Meter::new(request.progress);
+        meter.start("taking a full snapshot", Some(total));
+        let fed = tokio::select! {
+            fed = feed(stream, first, &chunks, &meter) => fed.map_err(FullError::from),
+            _ = cancel => Err(FullError::Cancelled),
+            () = tokio::time::sleep_until(until) => Err(FullError::TimedOut(timeout)),
+        };
+        if fed.is_ok() {
+            // If the compressor has stopped, it reports its own error.
+            let _ = chunks.send(Chunk::End).await;
+        }
+        drop(chunks);
+        fed
+    };
+    // If reading stops early, the other stages see their channels close without `End` and clean up.
+    let all = async { tokio::join!(feeding, work, put) };
+    let (fed, packed, written) = timeout_at(until + CLEANUP_TIMEOUT, all)
+        .await
+        .map_err(|_| FullError::TimedOut(timeout))?;
+    let packed = packed.map_err(|it| FullError::Pack(io::Error::other(it)))?;
+    match (fed, packed, written) {
+        (Ok(()), Ok(()), Ok(written)) => Ok(written),
+        // A failed upload also breaks the compressor, so the store's error is the cause.
+        (Ok(()), Ok(()) | Err(FullError::Pack(_)), Err(error)) => Err(error.into()),
+        (Err(error), _, _) | (Ok(()), Err(error), _) => Err(error),
+    }
+}
+
+async fn feed(
+    mut stream: Snapshot,
+    first: Bytes,
+    chunks: &mpsc::Sender<Chunk>,
+    meter: &Meter,
+) -> Result<(), EtcdError> {
+    let mut next = Some(first);
+    while let Some(chunk) = next {
+        meter.add(chunk.len() as u64);
+        if chunks.send(Chunk::Bytes(chunk)).await.is_err() {
+            return Ok(());
+        }
+        next = stream.next(ETCD_CALL_TIMEOUT).await?;
+    }
+    Ok(())
+}
+
+/// Verifies and compresses the stream. Its last 32 bytes are the SHA-256 of the preceding bytes.
+fn pack(
+    mut chunks: mpsc::Receiver<Chunk>,
+    (packing, threads): (Packing, usize),
+    sink: Sink,
+    endpoint: String,
+) -> Result<(), FullError> {
+    let mut packer = Packer::new(packing, threads, sink).map_err(FullError::Pack)?;
+    let mut trailer = Trailer::new();
+    loop {
+        let chunk = match chunks.blocking_recv() {
+            Some(Chunk::Bytes(chunk)) => chunk,
+            Some(Chunk::End) => break,
+            None => return Err(FullError::Cancelled),
+        };
+        packer.write_all(&chunk).map_err(FullError::Pack)?;
+        trailer.feed(&chunk);
+    }
+    if let Err(damage) = trailer.finish() {
+        return Err(if let SnapshotDamage::Size { bytes } = damage {
+            FullError::Short { endpoint, bytes }
+        } else {
+            FullError::Digest { endpoint }
+        });
+    }
+    let sink = packer.finish().map_err(FullError::Pack)?;
+    sink.end().map_err(FullError::Pack)
+}

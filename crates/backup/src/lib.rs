@@ -1,0 +1,21 @@
+//! Backup I/O: [`snapshots`] writes snapshots of a running etcd to a [`store`], and [`restore`] builds a database from
+//! them. The decisions are in [`druid_core::backup`].
+
+pub(crate) mod capture;
+pub mod codec;
+pub mod collect;
+#[cfg(feature = "full")]
+pub mod commands;
+pub mod encryption;
+pub mod full;
+pub mod meter;
+pub mod restore;
+#[cfg(feature = "full")]
+pub mod snapshot_args;
+pub mod snapshots;
+pub mod store;
+pub mod timelines;
+pub mod upload;
+
+#[cfg(test)]
+pub(crate) mod tests;

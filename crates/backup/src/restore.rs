@@ -1,0 +1,30 @@
+//! Restores from a backup store. [`read`] verifies one object and [`survey`] all objects. [`database`] replays a chain
+//! into a file, which [`data_dir`] turns into a data directory, [`fork`] into the start of a new timeline, and
+//! [`compact`] into a smaller full snapshot.
+//!
+//! All functions block. `druid_core::backup::restorable` decides which object to read next and which data loss is
+//! acceptable.
+
+pub(crate) mod agreement;
+pub(crate) mod carry;
+pub mod compact;
+mod consumed;
+pub mod data_dir;
+pub mod database;
+mod evidence;
+pub mod fork;
+mod hasher;
+mod output;
+mod prefetch;
+pub mod progress;
+pub mod read;
+mod replay;
+pub mod source;
+pub(crate) mod survey;
+mod survey_error;
+pub mod upload;
+#[cfg(feature = "full")]
+pub mod verification;
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,90 @@
+//! Snapshot compaction: merges the newest chain into one compacted full snapshot, without running etcd.
+
+use druid_common::files::read_at::FileAt;
+use druid_core::backup::codec::Codec;
+use druid_core::backup::compaction::{self, NotAdmitted};
+use druid_core::backup::listing::{Object, time_of_next_full};
+use druid_core::backup::names::{Name, UnixSeconds};
+use druid_core::backup::replay::Plan;
+use jiff::Timestamp;
+use thiserror::Error;
+
+use super::data_dir::verify_database;
+use super::database::{self, Replayed, RestoreError};
+use super::progress::Observer;
+use super::source::Source;
+use super::upload::{self, UploadError};
+use crate::store::StoreError;
+use crate::store::encrypted::require_keys;
+
+/// A new full snapshot in the store.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Compacted {
+    pub replayed: Replayed,
+    pub object: Object,
+}
+
+/// Why a snapshot compaction failed.
+#[derive(Debug, Error)]
+pub enum CompactError {
+    #[error(transparent)]
+    Restore(#[from] RestoreError),
+    #[error("the compacted database failed verification: {0}")]
+    ReadBack(String),
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    /// The system clock is set before 1970.
+    #[error("{0} is not valid in a snapshot name; correct the system clock")]
+    Unnameable(Timestamp),
+    #[error(transparent)]
+    NotAdmitted(#[from] NotAdmitted),
+    #[error(transparent)]
+    Upload(#[from] UploadError),
+}
+
+/// Compacts the newest chain of the selected timeline into a new full snapshot on that timeline. `writer` is the Etcd
+/// for which the compaction runs, if that is known.
+pub fn compact(
+    source: &Source<'_>,
+    writer: Option<&str>,
+    now: Timestamp,
+    progress: &dyn Observer,
+) -> Result<Compacted, CompactError> {
+    let (runtime, location, timeline) =
+        (source.runtime, source.location, source.listing.timeline());
+    compaction::admit(source.listing.timelines(), timeline.id, writer, now)?;
+    let created = UnixSeconds::of(now).ok_or(CompactError::Unnameable(now))?;
+    let disk = |error| RestoreError::Disk {
+        path: source.spool.to_owned(),
+        source: error,
+    };
+    let file = tempfile::tempfile_in(source.spool).map_err(disk)?;
+    let replayed = database::replay(source, &Plan::nobody().compacted(None), &file, progress)?;
+    if timeline.is_unclaimed() {
+        // The snapshot of a restore is compacted already, and another would pass for that of a running cluster.
+        let object = replayed.chain.base.clone();
+        return Ok(Compacted { replayed, object });
+    }
+    let (file, revision) = (FileAt::new(file).map_err(disk)?, replayed.report.revision);
+    verify_database(&file, revision, progress).map_err(CompactError::ReadBack)?;
+    // A restore may have replaced the timeline during the replay.
+    let listing = runtime.block_on(location.listing())?.on(timeline.id);
+    compaction::admit(listing.timelines(), timeline.id, writer, now)?;
+    runtime.block_on(require_keys(location.store.as_ref(), &listing))?;
+    // A full snapshot that was taken during the replay must stay the newest, because it may have other users and roles.
+    let previous = source.listing.bases().map(|it| &it.key.name).next();
+    let is_final = replayed.chain.base.key.name.is_final();
+    let name = Name::full(
+        revision,
+        time_of_next_full(previous, revision, created),
+        Codec::Gzip,
+        is_final,
+    );
+    let is_taken =
+        |it: &&Object| (it.key.name.last(), it.key.name.created()) == (revision, name.created());
+    if let Some(object) = listing.bases().find(is_taken).cloned() {
+        return Ok(Compacted { replayed, object });
+    }
+    let object = upload::store(runtime, location, timeline, name, &file, progress)?;
+    Ok(Compacted { replayed, object })
+}

@@ -1,0 +1,150 @@
+//! Restores a snapshot chain into a data directory, which is verified before it replaces the existing directory.
+
+use std::fs::File;
+use std::io;
+use std::num::{NonZeroU32, NonZeroU64};
+use std::path::PathBuf;
+
+use druid_common::files::read_at::FileAt;
+use druid_common::files::writeback;
+use druid_core::backup::replay::{Bump, Plan};
+use druid_core::backup::restorable::coverage_by_name;
+use druid_core::etcd::Revision;
+use druid_core::etcd::bolt::{self, ReadAt as _, WalkError};
+use druid_core::etcd::data_dir::Identity;
+use druid_core::etcd::data_dir::database::{RowDamage, Rows};
+use druid_core::etcd::data_dir::members;
+use druid_etcd::data_dir::{DataDir, DataDirError};
+use jiff::Timestamp;
+use thiserror::Error;
+
+use super::database::{self, Replayed, RestoreError};
+use super::progress::{ObservedFile, Observer};
+use super::source::Source;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Options {
+    /// TTL in seconds for leases whose TTL the deltas do not record.
+    pub unknown_ttl: NonZeroU32,
+    /// `--bump-revision`, with `--mark-compacted`.
+    pub bump: Option<NonZeroU64>,
+}
+
+impl Default for Options {
+    fn default() -> Self {
+        Self {
+            unknown_ttl: Plan::UNKNOWN_TTL,
+            bump: None,
+        }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Restored {
+    pub replayed: Replayed,
+    /// Where the previous data directory was moved.
+    pub aside: Option<PathBuf>,
+}
+
+/// A failed restore leaves the existing data directory unchanged.
+#[derive(Debug, Error)]
+pub enum RestoreDirError {
+    #[error(transparent)]
+    Restore(#[from] RestoreError),
+    #[error(transparent)]
+    DataDir(#[from] DataDirError),
+    /// Indicates a bug or a hardware fault.
+    #[error("the restored database failed verification: {0}; the data directory was not replaced")]
+    ReadBack(String),
+}
+
+/// Restores into a data directory. `now` is used to name the directory that is moved aside.
+pub fn restore(
+    source: &Source<'_>,
+    identity: &Identity,
+    options: Options,
+    into: &DataDir,
+    now: Timestamp,
+    progress: &dyn Observer,
+) -> Result<Restored, RestoreDirError> {
+    let building = into.begin()?;
+    let mut plan = Plan {
+        unknown_ttl: options.unknown_ttl,
+        ..plan(identity)
+    };
+    if let Some(amount) = options.bump {
+        plan = plan.compacted(Some(Bump::By(amount)));
+    }
+    let replayed = replay_verified(source, &plan, building.database(), progress)?;
+    // Record the revisions that were deliberately omitted, or the sidecar would restore them at startup. It reads the
+    // current timeline, which need not be the restored one.
+    let listing = source.listing;
+    let timelines = [
+        replayed.point.timeline,
+        listing.timeline().id,
+        listing.timelines().current().id,
+    ];
+    let newest = timelines
+        .into_iter()
+        .filter_map(|it| coverage_by_name(&listing.on(it)))
+        .map(|it| it.last)
+        .max();
+    if let Some(newest) = newest.filter(|it| *it > replayed.report.revision) {
+        building.leave_in_store(newest)?;
+    }
+    let built = building.finish(identity)?;
+    let aside = built.swap_in(now)?;
+    Ok(Restored { replayed, aside })
+}
+
+/// Returns the default plan for a member of a new cluster.
+pub(super) fn plan(identity: &Identity) -> Plan {
+    let cluster = identity.cluster();
+    Plan {
+        members: members::rows(cluster).into_iter().collect(),
+        consistent_index: cluster.count(),
+        ..Plan::nobody()
+    }
+}
+
+pub(super) fn replay_verified(
+    source: &Source<'_>,
+    plan: &Plan,
+    into: &File,
+    progress: &dyn Observer,
+) -> Result<Replayed, RestoreDirError> {
+    let replay_and_verify = || {
+        let replayed = database::replay(source, plan, into, progress)?;
+        verify_database(&reader(into)?, replayed.report.revision, progress)
+            .map_err(RestoreDirError::ReadBack)?;
+        Ok(replayed)
+    };
+    writeback::during(into, replay_and_verify, |error| {
+        RestoreError::output(error).into()
+    })
+}
+
+pub(super) fn reader(database: &File) -> Result<FileAt, RestoreDirError> {
+    let file = database.try_clone().and_then(FileAt::new);
+    file.map_err(|it| RestoreDirError::ReadBack(it.to_string()))
+}
+
+/// Verifies every page and row of a database, and its revision.
+pub fn verify_database(
+    file: &FileAt,
+    expected: Revision,
+    progress: &dyn Observer,
+) -> Result<(), String> {
+    let mut rows = Rows::default();
+    progress
+        .start_stage("verifying the database", Some(file.size()))
+        .map_err(|error| error.to_string())?;
+    let walked = bolt::walk(ObservedFile(file, progress), |row| {
+        rows.row(row.bucket, row.key, row.value)
+    });
+    walked.map_err(|error: WalkError<io::Error, RowDamage>| error.to_string())?;
+    match rows.done().revision {
+        found if found == expected => Ok(()),
+        found => Err(format!("found revision {found}, expected {expected}")),
+    }
+}

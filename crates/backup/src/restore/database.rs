@@ -1,0 +1,228 @@
+//! Builds a database from a snapshot chain by executing the steps that `restorable` returns.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io;
+
+use druid_common::clock;
+use druid_core::backup::auth::AuthState;
+use druid_core::backup::listing::Chain;
+use druid_core::backup::names::Key;
+use druid_core::backup::origin::Origin;
+use druid_core::backup::point::{Point, TimeWarning};
+use druid_core::backup::replay::{Plan, Report};
+use druid_core::backup::restorable::{ReadSoFar, Refusal, Request, Route, Step};
+use druid_core::etcd::snapshot_file::{Database, SnapshotSummary};
+use thiserror::Error;
+
+use super::evidence::Evidence;
+use super::progress::{Observer, Progress};
+use super::read::ReadError;
+use super::replay::{Failure, Pass};
+use super::source::Source;
+use crate::store::{ErrorKind, StoreError};
+
+/// A database that is written but not yet synced to disk.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Replayed {
+    pub chain: Chain,
+    pub point: Point,
+    /// The accepted data loss, if any.
+    pub lost: Option<Box<Refusal>>,
+    /// The corrupt snapshots that the replay skipped, with the reasons.
+    pub corrupt: BTreeMap<Key, String>,
+    /// Why the point may not match the target time.
+    pub time_warning: Option<TimeWarning>,
+    /// The lineage in the database of a new cluster.
+    pub origin: Option<Origin>,
+    pub report: Report,
+    /// Number of rows that were written to bucket `key`.
+    pub rows: u64,
+    /// The summary of the full snapshot, before replay.
+    pub base: SnapshotSummary,
+    /// The users and roles, which are those of the full snapshot.
+    pub auth: Option<AuthState>,
+    /// Size of the new database.
+    pub bytes: u64,
+}
+
+#[derive(Debug, Error)]
+pub enum RestoreError {
+    #[error(transparent)]
+    Refused(#[from] Refusal),
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    #[error("{}: {source}; free disk space, or specify another directory", path.display())]
+    Disk {
+        path: std::path::PathBuf,
+        source: io::Error,
+    },
+    /// The requested restore is impossible with this backup.
+    #[error("{0}")]
+    Plan(String),
+}
+
+impl RestoreError {
+    /// Wraps a failure to write the new database.
+    pub fn output(source: io::Error) -> Self {
+        let path = "the new database".into();
+        Self::Disk { path, source }
+    }
+}
+
+/// Replays the chain to the target into a file, which is truncated first. Every object is verified. If an object is
+/// corrupt, the replay restarts without it. If garbage collection deletes one, it restarts from a new listing.
+pub fn replay(
+    source: &Source<'_>,
+    plan: &Plan,
+    into: &File,
+    progress: &dyn Observer,
+) -> Result<Replayed, RestoreError> {
+    let replayed = replay_listed(source, plan, into, progress);
+    if matches!(&replayed, Err(RestoreError::Store(error)) if error.kind == ErrorKind::NotFound)
+        && let Some(listing) = source
+            .runtime
+            .block_on(source.location.listing_after_deletions(source.listing))
+    {
+        let listing = &listing.on(source.listing.timeline().id);
+        return replay(
+            &Source {
+                listing,
+                ..source.clone()
+            },
+            plan,
+            into,
+            progress,
+        );
+    }
+    replayed
+}
+
+fn replay_listed(
+    source: &Source<'_>,
+    plan: &Plan,
+    into: &File,
+    progress: &dyn Observer,
+) -> Result<Replayed, RestoreError> {
+    let request = Request::new(
+        source.listing,
+        &source.begin,
+        source.target,
+        source.loss,
+        clock::now(),
+    )?;
+    let source = &Source {
+        listing: request.listing(),
+        ..source.clone()
+    };
+    let mut known = ReadSoFar::default();
+    let mut evidence = Evidence::new(source.runtime, source.location, source.spool, &mut known);
+    loop {
+        // The volume may not have room for an abandoned attempt beside the next download.
+        into.set_len(0).map_err(RestoreError::output)?;
+        let done = match request.next(evidence.known)? {
+            Step::Read(read) => evidence
+                .read(read, progress)
+                .map(|()| None)
+                .map_err(Failure::from),
+            Step::Replay(route) => {
+                follow(source, route, &mut evidence, plan, into, progress).map(Some)
+            }
+        };
+        match done {
+            Ok(Some(replayed)) => {
+                let time_warning = request.time_warning(evidence.known, replayed.point.revision);
+                return Ok(Replayed {
+                    time_warning,
+                    ..replayed
+                });
+            }
+            Ok(None) => {}
+            Err(Failure::Object(key, error)) => {
+                damaged(evidence.known, *key, error, source, progress)?;
+            }
+            Err(Failure::Output(error)) => return Err(RestoreError::output(error)),
+            Err(Failure::Plan(why)) => return Err(RestoreError::Plan(why)),
+        }
+    }
+}
+
+fn follow(
+    source: &Source<'_>,
+    Route { chain, lost }: Route,
+    evidence: &mut Evidence<'_>,
+    plan: &Plan,
+    into: &File,
+    progress: &dyn Observer,
+) -> Result<Replayed, Failure> {
+    let (listing, bumped_to) = (
+        source.listing,
+        plan.bump.and_then(|it| it.applied_to(chain.to)),
+    );
+    // A database without members is a snapshot of the same cluster.
+    let origin = (!plan.members.is_empty()).then(|| Origin {
+        restored_at: (plan.members.len() == 1).then(clock::now),
+        ..listing
+            .timelines()
+            .origin(listing.timeline(), chain.to, bumped_to)
+    });
+    let plan = &Plan {
+        origin,
+        ..plan.clone()
+    };
+    let pass = Pass {
+        source,
+        chain: &chain,
+        plan,
+        progress,
+    };
+    let selection = pass.select_rows(evidence.base(&chain.base, progress)?)?;
+    let downloaded = evidence.take_base(&chain.base, progress)?;
+    let base = downloaded.summary.clone();
+    let auth = AuthState::of_database(Database::of(&downloaded.file)).ok();
+    let written = pass.write(downloaded, selection, into)?;
+    let [before, after] = written.times;
+    let point = Point {
+        timeline: source.listing.timeline().id,
+        revision: chain.to,
+        before: before.or_else(|| evidence.time_of(source.listing, chain.to)),
+        after: after.or_else(|| evidence.time_of(source.listing, chain.to.next())),
+    };
+    Ok(Replayed {
+        chain,
+        point,
+        lost,
+        corrupt: evidence.known.damaged.clone(),
+        time_warning: None,
+        origin,
+        report: written.report,
+        rows: written.rows,
+        base,
+        auth,
+        bytes: written.bytes,
+    })
+}
+
+/// Records a corrupt object. Any other error aborts the restore.
+fn damaged(
+    known: &mut ReadSoFar,
+    key: Key,
+    error: ReadError,
+    source: &Source<'_>,
+    progress: &dyn Observer,
+) -> Result<(), RestoreError> {
+    match error {
+        ReadError::Damaged(why) => {
+            progress
+                .observe(Progress::Damaged(&key, &why))
+                .map_err(RestoreError::output)?;
+            known.damaged.insert(key, why);
+            Ok(())
+        }
+        ReadError::Store(error) => Err(error.into()),
+        ReadError::Spool(error) => Err(RestoreError::Disk {
+            path: source.spool.to_owned(),
+            source: error,
+        }),
+    }
+}

@@ -1,0 +1,152 @@
+//! Executes the reads that `restorable` requests, and records their results.
+
+use std::convert::Infallible;
+use std::io;
+use std::path::Path;
+
+use druid_core::backup::agreement::{Comparison, Sample};
+use druid_core::backup::database::{CopyError, compaction_revision};
+use druid_core::backup::delta::Event;
+use druid_core::backup::listing::{Listing, Object};
+use druid_core::backup::names::{Key, Kind};
+use druid_core::backup::point::Cut;
+use druid_core::backup::restorable::{Read, ReadSoFar};
+use druid_core::etcd::Revision;
+use druid_core::etcd::snapshot_file::Database;
+use jiff::Timestamp;
+use tokio::runtime::Handle;
+
+use super::progress::Observer;
+use super::read::{self, Base, ReadError};
+use crate::store::location::Location;
+
+/// An object that could not be read.
+pub(super) type Unreadable = Box<(Key, ReadError)>;
+
+pub(super) struct Evidence<'a> {
+    runtime: &'a Handle,
+    location: &'a Location,
+    spool: &'a Path,
+    pub(super) known: &'a mut ReadSoFar,
+    /// The full snapshot that was read last. The spool has space for only one.
+    spooled: Option<(Key, Base)>,
+}
+
+impl<'a> Evidence<'a> {
+    pub(super) fn new(
+        runtime: &'a Handle,
+        location: &'a Location,
+        spool: &'a Path,
+        known: &'a mut ReadSoFar,
+    ) -> Self {
+        Self {
+            runtime,
+            location,
+            spool,
+            known,
+            spooled: None,
+        }
+    }
+
+    pub(super) fn read(&mut self, read: Read, progress: &dyn Observer) -> Result<(), Unreadable> {
+        match read {
+            Read::Base(object) => {
+                self.base(&object, progress)?;
+            }
+            Read::Cut(delta, time) => {
+                let mut cut = Cut::at(time);
+                self.events(&delta, |event| cut.push(event))?;
+                self.known.cuts.insert(delta.key, cut);
+            }
+            Read::Compare(comparison) => {
+                let [one, other] = &*comparison.objects;
+                let one = self.sample(&comparison, one, progress)?;
+                let other = self.sample(&comparison, other, progress)?;
+                self.known.compared.insert(comparison, one.compare(&other));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns a verified full snapshot, which is downloaded unless it is still in the spool.
+    pub(super) fn base(
+        &mut self,
+        object: &Object,
+        progress: &dyn Observer,
+    ) -> Result<&Base, Unreadable> {
+        let base = self.take_base(object, progress)?;
+        Ok(&self.spooled.insert((object.key.clone(), base)).1)
+    }
+
+    /// Like [`Self::base`], but empties the spool.
+    pub(super) fn take_base(
+        &mut self,
+        object: &Object,
+        progress: &dyn Observer,
+    ) -> Result<Base, Unreadable> {
+        let kept = self.spooled.take().filter(|(key, _)| *key == object.key);
+        if let Some((_, base)) = kept {
+            return Ok(base);
+        }
+        let base = read::base(self.runtime, self.location, object, self.spool, progress);
+        let base = base.map_err(|error| (object.key.clone(), error))?;
+        let compacted =
+            compaction_revision(Database::of(&base.file)).map_err(|it| of_database(object, it))?;
+        self.known.holds.insert(object.key.clone(), base.holds);
+        self.known.compacted.insert(object.key.clone(), compacted);
+        Ok(base)
+    }
+
+    /// Returns the timestamp of a revision. It is only reported, so an unreadable delta does not fail the restore.
+    pub(super) fn time_of(&self, listing: &Listing, revision: Revision) -> Option<Timestamp> {
+        let contains = |it: &&Object| match it.key.name.kind() {
+            Kind::Delta { start } => (start..=it.key.name.last()).contains(&revision),
+            Kind::Full => false,
+        };
+        self.known
+            .usable(listing)
+            .filter(contains)
+            .find_map(|delta| {
+                let mut time = None;
+                let read = self.events(delta, |it| {
+                    time = time.or((it.revision == revision).then_some(it.time));
+                });
+                read.ok().and(time)
+            })
+    }
+
+    fn sample(
+        &mut self,
+        comparison: &Comparison,
+        object: &Object,
+        progress: &dyn Observer,
+    ) -> Result<Sample, Unreadable> {
+        if object.key.name.kind() == Kind::Full {
+            let database = Database::of(&self.base(object, progress)?.file);
+            return Ok(
+                Sample::of_database(comparison, database).map_err(|it| of_database(object, it))?
+            );
+        }
+        let mut sample = Sample::new(comparison);
+        self.events(object, |event| sample.push(event))?;
+        Ok(sample)
+    }
+
+    fn events(&self, delta: &Object, mut each: impl FnMut(&Event<'_>)) -> Result<(), Unreadable> {
+        let read = read::events(self.runtime, self.location, delta, |event| {
+            each(event);
+            Ok(())
+        });
+        read.map(drop)
+            .map_err(|error| Box::new((delta.key.clone(), error)))
+    }
+}
+
+fn of_database(object: &Object, error: CopyError<io::Error, Infallible>) -> (Key, ReadError) {
+    let error = if let CopyError::Read(error) = error {
+        ReadError::Spool(error)
+    } else {
+        ReadError::Damaged(error.to_string())
+    };
+    (object.key.clone(), error)
+}

@@ -1,0 +1,131 @@
+//! A restore that clients survive: it bumps the revision and starts a new timeline.
+//!
+//! The record is stored first, then the full snapshot, and the data directory is replaced last. No client can therefore
+//! see a state that the store lacks. After a crash at any step, the restore can be repeated; it then bumps further.
+
+use druid_common::clock;
+use druid_core::backup::codec::Codec;
+use druid_core::backup::names::{Name, UnixSeconds};
+use druid_core::backup::point::fork::{self, ForkRefusal};
+use druid_core::backup::replay::Bump;
+use druid_core::backup::timeline::{Placement, Reason, TimelineId};
+use druid_core::etcd::Revision;
+use druid_core::etcd::data_dir::Identity;
+use druid_etcd::data_dir::DataDir;
+use jiff::Timestamp;
+use thiserror::Error;
+
+use super::data_dir::{self, RestoreDirError, Restored};
+use super::progress::Observer;
+use super::source::Source;
+use super::upload::{self, UploadError};
+use crate::store::StoreError;
+use crate::store::encrypted::require_keys;
+use crate::store::location::Location;
+use crate::timelines::{author, write_record};
+
+#[derive(Clone, Debug)]
+pub struct Fork<'a> {
+    /// The backup store of the restored cluster, if it has one.
+    pub destination: Option<&'a Location>,
+    pub reason: Reason,
+    /// `<namespace>/<Etcd name>`.
+    pub writer: Option<String>,
+    /// The highest revision known from outside the stores.
+    pub seen: Revision,
+    /// The largest database that the quota and the volume allow.
+    pub max_bytes: Option<u64>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Forked {
+    pub restored: Restored,
+    /// The new timeline, if there is a destination.
+    pub timeline: Option<TimelineId>,
+    /// The revision after the bump.
+    pub revision: Revision,
+}
+
+/// A failure leaves the existing data directory unchanged.
+#[derive(Debug, Error)]
+pub enum ForkError {
+    #[error(transparent)]
+    Restore(#[from] RestoreDirError),
+    #[error(transparent)]
+    Refused(#[from] ForkRefusal),
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    #[error(transparent)]
+    Upload(#[from] UploadError),
+    #[error("the restored database is too large ({bytes} bytes); increase the quota or the volume")]
+    TooLarge { bytes: u64 },
+    /// The system clock is set before 1970.
+    #[error("{0} is not valid in a snapshot name; correct the system clock")]
+    Unnameable(Timestamp),
+}
+
+pub fn restore(
+    source: &Source<'_>,
+    identity: &Identity,
+    fork: &Fork<'_>,
+    into: &DataDir,
+    progress: &dyn Observer,
+) -> Result<Forked, ForkError> {
+    let (runtime, writer) = (source.runtime, fork.writer.as_deref());
+    let list = |location: &Location| -> Result<_, ForkError> {
+        let listing = runtime.block_on(location.listing())?;
+        runtime.block_on(require_keys(location.store.as_ref(), &listing))?;
+        if fork.reason == Reason::Clone {
+            fork::require_unused(source.listing, &listing, writer)?;
+        }
+        Ok(listing)
+    };
+    let before = fork.destination.map(list).transpose()?.unwrap_or_default();
+    let revision = fork::bumped_revision(source.listing, &before, fork.seen);
+    let plan = data_dir::plan(identity).compacted(Some(Bump::To(revision)));
+    let building = into.begin().map_err(RestoreDirError::from)?;
+    let replayed = data_dir::replay_verified(source, &plan, building.database(), progress)?;
+    if fork.max_bytes.is_some_and(|it| it < replayed.bytes) {
+        return Err(ForkError::TooLarge {
+            bytes: replayed.bytes,
+        });
+    }
+    let database = data_dir::reader(building.database())?;
+    // A volume that is too small must fail the restore before the store changes.
+    let built = building.finish(identity).map_err(RestoreDirError::from)?;
+
+    let start_timeline = |location: &Location| -> Result<_, ForkError> {
+        // The record lists the newest snapshots. One that arrived during the replay would suggest a second writer.
+        let listing = list(location)?;
+        fork::require_headroom(&listing, revision)?;
+        // Garbage collection may have made the replay start again from a later full snapshot, or deleted its base since.
+        let has_base = listing.all_snapshots().any(|it| *it == replayed.chain.base);
+        let (parent, shared) = fork::parent(
+            fork.reason,
+            if has_base { &listing } else { &before },
+            &replayed.chain,
+            writer,
+        );
+        let author = author(
+            identity.cluster().id(),
+            fork.writer.clone(),
+            replayed.origin,
+        );
+        let created = UnixSeconds::of(author.now).ok_or(ForkError::Unnameable(author.now))?;
+        let placement = Placement::Shared { first: revision };
+        let timeline = listing
+            .timelines()
+            .start(fork.reason, parent, shared, placement, &author);
+        runtime.block_on(write_record(location, &timeline))?;
+        let name = Name::full(revision, created, Codec::Gzip, false);
+        upload::store(runtime, location, &timeline, name, &database, progress)?;
+        Ok(timeline.id)
+    };
+    let timeline = fork.destination.map(start_timeline).transpose()?;
+    let aside = built.swap_in(clock::now()).map_err(RestoreDirError::from)?;
+    Ok(Forked {
+        restored: Restored { replayed, aside },
+        timeline,
+        revision,
+    })
+}

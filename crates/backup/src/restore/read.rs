@@ -1,0 +1,375 @@
+//! Reads, decompresses and verifies one object. Errors distinguish a corrupt object from a failure of the store or the
+//! local disk.
+
+use std::fmt::Write as _;
+use std::io::{self, Read};
+use std::path::Path;
+use std::sync::Arc;
+
+use druid_common::files::read_at::FileAt;
+use druid_common::files::scratch::Scratch;
+use druid_core::backup::codec::{self, Codec, HEAD, Magic};
+use druid_core::backup::delta::{Decoder, Event, Summary};
+use druid_core::backup::history::{self, Fingerprint, LastRevision};
+use druid_core::backup::listing::Object;
+use druid_core::backup::names::Kind;
+use druid_core::etcd::Revision;
+use druid_core::etcd::snapshot_file::{
+    self, Database, Digested, Extent, SnapshotDamage, VerifyError,
+};
+use druid_core::sha256::Sha256;
+use thiserror::Error;
+use tokio::runtime::Handle;
+
+use super::hasher::Hasher;
+use super::progress::{ObservedFile, Observer, Progress, Unobserved};
+use crate::codec::{Limit, unpack};
+use crate::encryption::Keys;
+use crate::encryption::format::{self, DecryptFailure};
+use crate::store::encrypted::is_name_of;
+use crate::store::location::Location;
+use crate::store::read::{ObjectReader, store_error};
+use crate::store::{Store, StoreError};
+
+/// Bytes decompressed at a time. The first piece is large enough for [`Extent`].
+pub(super) const PIECE: usize = 2 * Extent::HEAD;
+
+/// The size limit is eight times etcd's recommended maximum database size. Deflate can reach a ratio of 1032, and a
+/// database of identical values comes close.
+pub(super) const LIMIT: Limit = Limit {
+    bytes: 64 << 30,
+    ratio: 1100,
+};
+
+#[derive(Debug, Error)]
+pub enum ReadError {
+    /// The object is corrupt or incomplete.
+    #[error("{0}")]
+    Damaged(String),
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    #[error(
+        "cannot write the decompressed snapshot: {0}; specify a directory with enough space for the database"
+    )]
+    Spool(io::Error),
+}
+
+/// A verified full snapshot on local disk.
+#[derive(Debug)]
+pub struct Base {
+    /// An unnamed file with the database and its checksum.
+    pub file: FileAt<Scratch>,
+    pub summary: snapshot_file::SnapshotSummary,
+    /// The revision that the database actually contains.
+    pub holds: Revision,
+}
+
+/// Opens the compressed bytes of an object. See [`decode`].
+pub(super) fn open(
+    runtime: &Handle,
+    store: &Arc<dyn Store>,
+    object: &Object,
+) -> Result<(Codec, impl Read + Send + use<>), ReadError> {
+    decode(stored(runtime, store, object), store.keys(), object)
+}
+
+/// Opens the stored bytes of an object.
+pub(super) fn stored(runtime: &Handle, store: &Arc<dyn Store>, object: &Object) -> ObjectReader {
+    let key = object.key.to_string();
+    ObjectReader::open(runtime, Arc::clone(store), key, object.bytes)
+}
+
+/// Authenticates and decrypts stored bytes if the name requires it, and checks that their format matches the name.
+pub(super) fn decode<R: Read + Send + 'static>(
+    stored: R,
+    keys: Option<&Keys>,
+    object: &Object,
+) -> Result<(Codec, impl Read + Send + use<R>), ReadError> {
+    let key = &object.key;
+    let mut packed: Box<dyn Read + Send> = if key.name.is_encrypted() {
+        let decrypted = format::decrypt(stored, keys, &|it| is_name_of(key, it));
+        Box::new(decrypted.map_err(|it| of_decryption(object, it))?)
+    } else if object.codec().is_some() {
+        let accepted = keys.map_or(Ok(()), Keys::accept_plaintext);
+        accepted.map_err(|it| StoreError::key("read", key, it))?;
+        Box::new(stored)
+    } else {
+        let defect = object.defect().map(|it| it.to_string());
+        return Err(ReadError::Damaged(defect.unwrap_or_default()));
+    };
+    let mut head = Vec::with_capacity(HEAD);
+    packed
+        .by_ref()
+        .take(HEAD as u64)
+        .read_to_end(&mut head)
+        .map_err(|error| classify(&error))?;
+    let named = match (object.codec(), codec::sniff(&head)) {
+        (Some(codec), _) | (None, Magic::Packed(codec)) => codec,
+        (None, _) => Codec::Plain,
+    };
+    codec::check(&key.to_string(), named, &head)
+        .map_err(|it| ReadError::Damaged(it.to_string()))?;
+    Ok((named, io::Cursor::new(head).chain(packed)))
+}
+
+/// A key that is missing or invalid says nothing about the object, so it is an error of the store.
+pub(super) fn of_decryption(object: &Object, failure: DecryptFailure) -> ReadError {
+    match failure {
+        DecryptFailure::Key(error) => StoreError::key("read", &object.key, error).into(),
+        DecryptFailure::Damaged(why) => ReadError::Damaged(why),
+        DecryptFailure::Read(error) => classify(&error),
+    }
+}
+
+/// Attributes an error from a decompressing reader to either the store or the object.
+pub(super) fn classify(error: &io::Error) -> ReadError {
+    match store_error(error) {
+        Some(failure) => ReadError::Store(failure.clone()),
+        None => ReadError::Damaged(error.to_string()),
+    }
+}
+
+/// Decompresses a full snapshot into an unnamed file in `directory`, and verifies its checksum and every page.
+pub fn base(
+    runtime: &Handle,
+    location: &Location,
+    object: &Object,
+    directory: &Path,
+    progress: &dyn Observer,
+) -> Result<Base, ReadError> {
+    progress
+        .observe(Progress::Base(&object.key))
+        .map_err(ReadError::Spool)?;
+    progress
+        .start_stage("downloading the full snapshot", object.bytes)
+        .map_err(ReadError::Spool)?;
+    let downloaded = download(runtime, &location.store, object, directory, progress)?;
+    verify_pages(object, downloaded, progress)
+}
+
+/// A full snapshot on local disk, of which only the checksum is verified.
+pub(super) struct Downloaded {
+    spool: Scratch,
+    digested: Digested,
+}
+
+/// The first step of [`base`]. Advances the current stage by the stored bytes.
+pub(super) fn download(
+    runtime: &Handle,
+    store: &Arc<dyn Store>,
+    object: &Object,
+    directory: &Path,
+    progress: &dyn Observer,
+) -> Result<Downloaded, ReadError> {
+    let (codec, packed) = open(runtime, store, object)?;
+    let mut unpacked = unpack(codec, packed, LIMIT);
+    let mut spool = Scratch::new(directory, progress.volume()).map_err(ReadError::Spool)?;
+    let damaged = |it: SnapshotDamage| ReadError::Damaged(it.to_string());
+    let hasher = Hasher::start().map_err(ReadError::Spool)?;
+    let (mut extent, mut bytes, mut reported) = (None, 0, 0);
+    loop {
+        let mut piece = hasher.buffer(PIECE);
+        match fill(&mut unpacked, &mut piece).map_err(|it| classify(&it))? {
+            0 => break,
+            length => piece.truncate(length),
+        }
+        let known = extent.map_or_else(|| Extent::of(&piece), Ok);
+        let known = known.map_err(damaged)?;
+        bytes += piece.len() as u64;
+        known.admit(bytes).map_err(damaged)?;
+        extent = Some(known);
+        spool.append(&piece).map_err(ReadError::Spool)?;
+        hasher.feed(piece).map_err(ReadError::Spool)?;
+        progress
+            .advance(unpacked.taken() - reported)
+            .map_err(ReadError::Spool)?;
+        reported = unpacked.taken();
+    }
+    let trailer = hasher.finish().map_err(ReadError::Spool)?;
+    let digested = trailer.finish().map_err(damaged)?;
+    Ok(Downloaded { spool, digested })
+}
+
+/// Returns the hexadecimal SHA-256 of an object's stored bytes.
+pub fn stored_digest(
+    runtime: &Handle,
+    location: &Location,
+    object: &Object,
+    progress: &dyn Observer,
+) -> Result<String, ReadError> {
+    progress
+        .start_stage("hashing the stored snapshot", object.bytes)
+        .map_err(ReadError::Spool)?;
+    let mut packed = stored(runtime, &location.store, object);
+    let mut digest = Sha256::new();
+    each_piece(&mut packed, |piece| {
+        digest.update(piece);
+        progress
+            .advance(piece.len() as u64)
+            .map_err(ReadError::Spool)
+    })?;
+    let mut text = String::new();
+    for byte in digest.finalize() {
+        // Writing to a string cannot fail.
+        let _ = write!(text, "{byte:02x}");
+    }
+    Ok(text)
+}
+
+/// Verifies every page, and that the database reaches the revision in the object's name.
+pub(super) fn verify_pages(
+    object: &Object,
+    Downloaded { spool, digested }: Downloaded,
+    progress: &dyn Observer,
+) -> Result<Base, ReadError> {
+    progress
+        .start_stage("verifying the full snapshot", Some(digested.bytes))
+        .map_err(ReadError::Spool)?;
+    let file = FileAt::new(spool).map_err(ReadError::Spool)?;
+    let summary = snapshot_file::summarize(ObservedFile(&file, progress), digested);
+    let summary = summary.map_err(|error| match error {
+        VerifyError::Damage(damage) => ReadError::Damaged(damage.to_string()),
+        VerifyError::Read(error) => ReadError::Spool(error),
+    })?;
+    let named = object.key.name.last();
+    match Revision::new(summary.revision).filter(|holds| *holds >= named) {
+        Some(holds) => Ok(Base {
+            file,
+            summary,
+            holds,
+        }),
+        None => Err(ReadError::Damaged(format!(
+            "the full snapshot is named for revision {named} and reaches only {}",
+            summary.revision
+        ))),
+    }
+}
+
+/// Passes the input to `take` piece by piece, until the input ends or `take` fails.
+pub(super) fn each_piece(
+    from: &mut impl Read,
+    mut take: impl FnMut(&[u8]) -> Result<(), ReadError>,
+) -> Result<(), ReadError> {
+    let mut piece = vec![0; PIECE];
+    loop {
+        let length = fill(from, &mut piece).map_err(|it| classify(&it))?;
+        if length == 0 {
+            return Ok(());
+        }
+        take(&piece[..length])?;
+    }
+}
+
+/// Reads until the buffer is full or the input ends.
+pub(super) fn fill(from: &mut impl Read, piece: &mut [u8]) -> io::Result<usize> {
+    let mut length = 0;
+    while length < piece.len() {
+        match from.read(&mut piece[length..]) {
+            Ok(0) => break,
+            Ok(more) => length += more,
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(length)
+}
+
+/// Decodes the events of an uncompressed delta. The events are unverified until `finish` succeeds.
+#[derive(Debug)]
+pub(super) struct Events {
+    decoder: Decoder,
+}
+
+impl Events {
+    pub(super) fn new() -> Self {
+        Self {
+            decoder: Decoder::new(Decoder::LIMIT),
+        }
+    }
+
+    /// Passes every event that this piece completes to `each`, stopping at the first error.
+    pub(super) fn take<E: From<ReadError>>(
+        &mut self,
+        piece: &[u8],
+        mut each: impl FnMut(&Event<'_>) -> Result<(), E>,
+    ) -> Result<(), E> {
+        self.decoder.feed(piece);
+        loop {
+            let event = self.decoder.next_event();
+            match event.map_err(|it| ReadError::Damaged(it.to_string()))? {
+                Some(event) => each(&event)?,
+                None => return Ok(()),
+            }
+        }
+    }
+
+    /// Verifies the checksum, and that the delta covers the revisions in its name.
+    pub(super) fn finish(self, object: &Object) -> Result<Summary, ReadError> {
+        let damaged =
+            |it: druid_core::backup::delta::DeltaDamage| ReadError::Damaged(it.to_string());
+        let summary = self.decoder.finish().map_err(damaged)?;
+        if let Kind::Delta { start } = object.key.name.kind() {
+            summary
+                .check(start, object.key.name.last())
+                .map_err(damaged)?;
+        }
+        Ok(summary)
+    }
+}
+
+/// Passes each event of a delta to `each`. The checksum comes last, so the events are unverified until this succeeds.
+pub(crate) fn events<E: From<ReadError>>(
+    runtime: &Handle,
+    location: &Location,
+    object: &Object,
+    mut each: impl FnMut(&Event<'_>) -> Result<(), E>,
+) -> Result<Summary, E> {
+    let (codec, packed) = open(runtime, &location.store, object)?;
+    let mut unpacked = unpack(codec, packed, LIMIT);
+    let (mut events, mut piece) = (Events::new(), vec![0; PIECE]);
+    loop {
+        match fill(&mut unpacked, &mut piece).map_err(|it| classify(&it))? {
+            0 => return Ok(events.finish(object)?),
+            length => events.take(&piece[..length], &mut each)?,
+        }
+    }
+}
+
+/// Verifies an object and returns the fingerprint of revision `at`, by default its last revision. Returns `None` if the
+/// object lacks those events. A full snapshot requires space in `directory`.
+pub fn fingerprint_at(
+    runtime: &Handle,
+    store: &Arc<dyn Store>,
+    object: &Object,
+    at: Option<Revision>,
+    directory: &Path,
+) -> Result<Option<Fingerprint>, ReadError> {
+    if object.key.name.kind() == Kind::Full {
+        let downloaded = download(runtime, store, object, directory, &Unobserved)?;
+        let base = verify_pages(object, downloaded, &Unobserved)?;
+        let fingerprint = history::of_database(Database::of(&base.file), at.unwrap_or(base.holds));
+        return fingerprint.map_err(|it| ReadError::Damaged(it.to_string()));
+    }
+    let (codec, packed) = open(runtime, store, object)?;
+    let (mut events, mut last) = (Events::new(), LastRevision::default());
+    each_piece(&mut unpack(codec, packed, LIMIT), |piece| {
+        events.take(piece, |event| {
+            if at.is_none_or(|at| event.revision <= at) {
+                last.push(event);
+            }
+            Ok::<(), ReadError>(())
+        })
+    })?;
+    events.finish(object)?;
+    let fingerprint = last.fingerprint();
+    Ok(fingerprint.filter(|it| at.is_none_or(|at| it.revision == at)))
+}
+
+/// Verifies an uncompressed delta and discards its events.
+pub(super) fn drain(unpacked: &mut impl Read, object: &Object) -> Result<Summary, ReadError> {
+    let mut events = Events::new();
+    each_piece(unpacked, |piece| {
+        events.take(piece, |_| Ok::<(), ReadError>(()))
+    })?;
+    events.finish(object)
+}

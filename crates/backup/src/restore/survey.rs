@@ -1,0 +1,112 @@
+//! Verifies every snapshot in a listing.
+
+use std::path::Path;
+use std::sync::{Mutex, PoisonError};
+
+use druid_core::backup::listing::{Listing, Object};
+use druid_core::backup::names::Kind;
+use druid_core::backup::restorable::ReadSoFar;
+use druid_core::etcd::Revision;
+use tokio::runtime::Handle;
+
+use super::agreement;
+use super::progress::{Observer, Unobserved};
+use super::read::{self, ReadError};
+pub(crate) use super::survey_error::SurveyError;
+use crate::store::ErrorKind;
+use crate::store::location::Location;
+
+/// Each object occupies one CPU core while it is decompressed.
+const PARALLEL_READS: usize = 2;
+
+enum ObjectCheck {
+    Whole(Option<Revision>),
+    Damaged(String),
+}
+
+/// Verifies all snapshots and their agreement, and advances the current stage by the stored bytes that it reads. Blocks.
+pub(crate) fn survey(
+    runtime: &Handle,
+    location: &Location,
+    listing: &Listing,
+    directory: &Path,
+    progress: &(dyn Observer + Sync),
+) -> Result<ReadSoFar, Box<SurveyError>> {
+    let todo = Mutex::new(listing.snapshots().iter());
+    let known = Mutex::new(Ok(ReadSoFar::default()));
+    let work = || {
+        loop {
+            let next = todo.lock().unwrap_or_else(PoisonError::into_inner).next();
+            let Some(object) = next else { return };
+            let found = read_one(runtime, location, object, directory, progress);
+            let mut known = known.lock().unwrap_or_else(PoisonError::into_inner);
+            note(&mut known, object, found, directory);
+            if known.is_err() {
+                return;
+            }
+        }
+    };
+    std::thread::scope(|scope| {
+        for _ in 0..PARALLEL_READS {
+            scope.spawn(work);
+        }
+    });
+    let mut known = known.into_inner().unwrap_or_else(PoisonError::into_inner)?;
+    let read = listing.without(|key| known.skipped.contains_key(key));
+    agreement::verify(runtime, location, &read, &mut known, directory)?;
+    Ok(known)
+}
+
+fn note(
+    known: &mut Result<ReadSoFar, Box<SurveyError>>,
+    object: &Object,
+    found: Result<ObjectCheck, ReadError>,
+    directory: &Path,
+) {
+    let key = object.key.clone();
+    match (known.as_mut(), found) {
+        (Ok(known), Ok(ObjectCheck::Whole(Some(holds)))) => {
+            known.holds.insert(key, holds);
+        }
+        (Ok(known), Ok(ObjectCheck::Damaged(why))) => {
+            known.damaged.insert(key, why);
+        }
+        (Ok(known), Err(ReadError::Store(error)))
+            if matches!(error.kind, ErrorKind::NotFound | ErrorKind::Key(_)) =>
+        {
+            known.skipped.insert(key, error.kind.to_string());
+        }
+        (Ok(_), Err(ReadError::Spool(source))) => {
+            let path = directory.to_owned();
+            *known = Err(Box::new(SurveyError::Directory { path, source }));
+        }
+        (Ok(_), Err(error @ (ReadError::Damaged(_) | ReadError::Store(_)))) => {
+            *known = Err(Box::new(SurveyError::Object { object: key, error }));
+        }
+        (Ok(_), Ok(ObjectCheck::Whole(None))) | (Err(_), _) => {}
+    }
+}
+
+fn read_one(
+    runtime: &Handle,
+    location: &Location,
+    object: &Object,
+    directory: &Path,
+    progress: &(dyn Observer + Sync),
+) -> Result<ObjectCheck, ReadError> {
+    let read = match object.key.name.kind() {
+        Kind::Full => read::download(runtime, &location.store, object, directory, progress)
+            .and_then(|it| read::verify_pages(object, it, &Unobserved))
+            .map(|base| ObjectCheck::Whole(Some(base.holds))),
+        Kind::Delta { .. } => {
+            progress
+                .advance(object.bytes.unwrap_or(0))
+                .map_err(ReadError::Spool)?;
+            read::events(runtime, location, object, |_| Ok(())).map(|_| ObjectCheck::Whole(None))
+        }
+    };
+    match read {
+        Err(ReadError::Damaged(why)) => Ok(ObjectCheck::Damaged(why)),
+        read => read,
+    }
+}

@@ -1,0 +1,83 @@
+//! Copying one object between stores with verification in transit.
+
+use std::fs;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use super::{Fixture, History, gz};
+use crate::meter::{Channel, Meter};
+use crate::restore::carry::{CarryError, carry};
+use crate::restore::read::ReadError;
+use crate::tests::store::Failing;
+
+const NAME: &str = "Full-00000000-00000010-100.gz";
+
+/// Returns a full snapshot that is larger than every buffer in the pipeline.
+fn large() -> Vec<u8> {
+    let mut history = History::puts(10);
+    let noise = (0_u32..4 << 20).map(|at| at.wrapping_mul(2_654_435_761).to_be_bytes()[0]);
+    history.0.push(vec![super::Operation::Put(
+        b"large".into(),
+        noise.collect(),
+        0,
+        None,
+    )]);
+    gz(&history.full(11, &[]))
+}
+
+/// Copies a store's only object to a store that fails the given number of writes.
+fn carried(from: &Fixture, to: &Fixture, failures: i64) -> Result<u64, CarryError> {
+    let mut destination = to.location();
+    let failing = Failing::new(destination.store);
+    failing.writes.store(failures, Ordering::SeqCst);
+    destination.store = Arc::new(failing);
+    let listing = from.listing();
+    let [object] = listing.snapshots() else {
+        panic!("{listing:?}")
+    };
+    let handle = from.runtime.handle();
+    carry(
+        handle,
+        &from.location(),
+        object,
+        &destination,
+        &object.key,
+        &Meter::new(Channel::Hidden),
+    )
+}
+
+#[test]
+fn object_is_copied_unchanged() {
+    let (from, to) = (Fixture::new(), Fixture::new());
+    let bytes = large();
+    from.put(NAME, &bytes);
+    assert_eq!(carried(&from, &to, 0).unwrap(), bytes.len() as u64);
+    assert_eq!(fs::read(to.path(NAME)).unwrap(), bytes);
+}
+
+#[test]
+fn corrupt_object_is_not_copied() {
+    let (from, to) = (Fixture::new(), Fixture::new());
+    let mut bytes = large();
+    let middle = bytes.len() / 2;
+    bytes[middle] ^= 1;
+    for damaged in [bytes.as_slice(), &large()[..middle]] {
+        from.put(NAME, damaged);
+        let error = carried(&from, &to, 0).unwrap_err();
+        assert!(
+            matches!(error, CarryError::Read(ReadError::Damaged(_))),
+            "{error}"
+        );
+        assert!(fs::read_dir(to.path("")).unwrap().next().is_none());
+    }
+}
+
+#[test]
+fn destination_failure_is_not_reported_as_corruption() {
+    let (from, to) = (Fixture::new(), Fixture::new());
+    from.put(NAME, &large());
+    let error = carried(&from, &to, 1).unwrap_err();
+    assert!(matches!(error, CarryError::Write(_)), "{error}");
+    assert!(error.to_string().contains(NAME), "{error}");
+    assert!(fs::read_dir(to.path("")).unwrap().next().is_none());
+}

@@ -1,0 +1,254 @@
+//! Restores that bump the revision and start a timeline.
+
+use std::sync::atomic::Ordering;
+
+use druid_core::backup::point::Cause;
+use druid_core::backup::point::fork::ForkRefusal;
+use druid_core::backup::timeline::{REVISION_BUMP, Reason, TimelineId};
+use druid_core::etcd::data_dir::{Identity, InitialCluster};
+use druid_etcd::data_dir::DataDir;
+use druid_etcd::{Keys, Kind, Kv};
+use test_support::etcd::Release;
+
+use super::super::fork::{self, Fork, ForkError, Forked};
+use super::etcd::D;
+use super::member::{Member, WRITER};
+use super::*;
+use crate::tests::store::Failing;
+
+pub(super) fn to(destination: &Location, reason: Reason) -> Fork<'_> {
+    Fork {
+        destination: Some(destination),
+        reason,
+        writer: Some(WRITER.to_owned()),
+        seen: Revision::FIRST,
+        max_bytes: None,
+    }
+}
+
+impl Fixture {
+    pub(super) fn data_dir(&self) -> DataDir {
+        DataDir::new(&self.root.path().join("data")).unwrap()
+    }
+
+    fn fork(&self, target: Target, fork: &Fork<'_>) -> Result<Forked, ForkError> {
+        self.source(&self.listing(), target, |source| {
+            fork::restore(&source, &identity(), fork, &self.data_dir(), &Unobserved)
+        })
+    }
+}
+
+pub(super) fn identity() -> Identity {
+    let cluster = InitialCluster::parse("m=http://127.0.0.1:2380", "token").unwrap();
+    cluster
+        .member(&"m".into(), "http://127.0.0.1:2380")
+        .unwrap()
+}
+
+pub(super) fn backed_up() -> Fixture {
+    let (fixture, history) = (Fixture::new(), History::puts(20));
+    fixture.full(&history, 10, 100).delta(&history, 11, 20, 200);
+    fixture
+}
+
+#[test]
+fn fork_becomes_current_and_keeps_the_abandoned_revisions() {
+    let fixture = backed_up();
+    let location = fixture.location();
+    let fork = Fork {
+        seen: revision(70),
+        ..to(&location, Reason::PointInTime)
+    };
+    let forked = fixture.fork(at_revision(15), &fork).unwrap();
+    assert_eq!(forked.revision.get(), 70 + REVISION_BUMP);
+    let listing = fixture.listing();
+    let current = listing.timeline();
+    assert_eq!(Some(current.id), forked.timeline);
+    assert_eq!(
+        (current.parent(), current.fork_revision()),
+        (Some(TimelineId::INITIAL), Some(revision(15)))
+    );
+    assert_eq!(fixture.restore().unwrap().revision(), forked.revision.get());
+    for target in [at_revision(18), Target::Time(second(185))] {
+        assert_eq!(fixture.restore_to(target).unwrap().revision(), 18);
+    }
+    let refused = fixture
+        .restore_to(at_revision(500))
+        .map(drop)
+        .unwrap_err()
+        .to_string();
+    assert!(refused.contains(&Cause::Bumped.to_string()), "{refused}");
+    assert!(
+        refused.contains("are 20 (") && refused.contains("and 1000000070"),
+        "{refused}"
+    );
+}
+
+#[test]
+fn failed_fork_keeps_the_data_directory_and_can_be_repeated() {
+    let (fixture, clone) = (backed_up(), Fixture::new());
+    let location = clone.location();
+    let fork = to(&location, Reason::Clone);
+    fixture
+        .fork(
+            at_revision(12),
+            &Fork {
+                destination: None,
+                ..fork.clone()
+            },
+        )
+        .unwrap();
+    let database = || fs::read(fixture.data_dir().database()).unwrap();
+    let before = database();
+    let failure = |target, fork: &Fork<'_>| {
+        let error = fixture.fork(target, fork).unwrap_err();
+        assert!(database() == before, "{error}");
+        error
+    };
+    assert!(matches!(
+        failure(at_revision(21), &fork),
+        ForkError::Restore(_)
+    ));
+    let small = Fork {
+        max_bytes: Some(4096),
+        ..fork.clone()
+    };
+    assert!(matches!(
+        failure(Target::Latest, &small),
+        ForkError::TooLarge { .. }
+    ));
+    let store = Failing::new(Arc::clone(&location.store));
+    store.writes.store(-1, Ordering::SeqCst);
+    let failing = Location {
+        store: Arc::new(store),
+        ..clone.location()
+    };
+    assert!(matches!(
+        failure(Target::Latest, &to(&failing, Reason::Clone)),
+        ForkError::Store(_)
+    ));
+    assert_eq!(clone.listing().timelines(), Listing::default().timelines());
+
+    // A file in place of the snapshot directory admits the record, but not the snapshot.
+    let directory = clone.root.path().join("store/p/v2");
+    fs::remove_dir(&directory).unwrap();
+    fs::write(&directory, "").unwrap();
+    assert!(matches!(
+        failure(Target::Latest, &fork),
+        ForkError::Upload(_)
+    ));
+    fs::remove_file(&directory).unwrap();
+    // The second round repeats a restore that crashed after its upload.
+    for _ in 0..2 {
+        let forked = fixture.fork(Target::Latest, &fork).unwrap();
+        assert_eq!(clone.restore().unwrap().revision(), forked.revision.get());
+    }
+}
+
+#[test]
+fn clone_refuses_its_source_and_a_store_in_use() {
+    let (fixture, used) = (backed_up(), backed_up());
+    for destination in [&fixture, &used] {
+        let before = destination.listing();
+        let error = fixture
+            .fork(Target::Latest, &to(&destination.location(), Reason::Clone))
+            .unwrap_err();
+        assert!(
+            matches!(error, ForkError::Refused(ForkRefusal::InUse { .. })),
+            "{error}"
+        );
+        assert_eq!(destination.listing().timelines(), before.timelines());
+        assert!(!fixture.data_dir().database().exists());
+    }
+}
+
+/// Starts etcd on a fork, and checks its keys and that no watch resumes from an earlier revision.
+fn start_fork(
+    fixture: &Fixture,
+    release: Release,
+    target: Target,
+    (old, keys): &(i64, Vec<Kv>),
+) -> Member {
+    let (listing, location) = (fixture.listing(), fixture.location());
+    let bumped = listing.timeline().last().unwrap().get() + REVISION_BUMP;
+    let member = Member::start(fixture, release, |identity, into| {
+        fixture.source(&listing, target, |source| {
+            fork::restore(
+                &source,
+                identity,
+                &to(&location, Reason::PointInTime),
+                into,
+                &Unobserved,
+            )
+            .unwrap();
+        });
+    });
+    fixture.runtime.block_on(async {
+        assert_eq!(member.state().await, (bumped, keys.clone()), "{release:?}");
+        for start in [old + 1, bumped - 1] {
+            let mut watch = member.etcd.watch(b"", start, D).await.unwrap();
+            let error = watch.next(D).await.unwrap_err();
+            assert!(
+                matches!(error.kind, Kind::Compacted(_)),
+                "{release:?}: {error:?}"
+            );
+        }
+    });
+    member
+}
+
+/// Backs up a write and then a mistake. Returns the state after each.
+async fn make_mistake(fixture: &Fixture, member: Member, key: &[u8]) -> [(i64, Vec<Kv>); 2] {
+    let snapshotter = member.back_up(fixture).await;
+    member.etcd.put(key, b"1", None, D).await.unwrap();
+    let before = member.state().await;
+    member.etcd.delete(Keys::One(key), D).await.unwrap();
+    snapshotter.stop().await;
+    [before, member.state().await]
+}
+
+fn fork_repeatedly(release: Release) {
+    let fixture = Fixture::new();
+    let mistake = |member, key: &[u8]| {
+        fixture
+            .runtime
+            .block_on(make_mistake(&fixture, member, key))
+    };
+    let [before, _] = mistake(Member::start(&fixture, release, |_, _| ()), b"a");
+    let [before, abandoned] = mistake(
+        start_fork(&fixture, release, at_revision(before.0), &before),
+        b"b",
+    );
+    // The base of this restore still has the row and the pending compaction of the first bump.
+    let [_, latest] = mistake(
+        start_fork(&fixture, release, at_revision(before.0), &before),
+        b"c",
+    );
+    fixture.compact(&fixture.listing(), Some(WRITER)).unwrap();
+    drop(start_fork(&fixture, release, Target::Latest, &latest));
+
+    let mut member = start_fork(&fixture, release, at_revision(abandoned.0), &abandoned);
+    let state = fixture.runtime.block_on(member.state());
+    member.cluster.restart(0, release);
+    member.cluster.await_health();
+    assert_eq!(
+        fixture.runtime.block_on(member.state()),
+        state,
+        "{release:?}"
+    );
+    // Each snapshotter has continued the timeline of its fork.
+    assert_eq!(fixture.listing().timelines().all().len(), 5);
+}
+
+#[test]
+fn bumped_backup_can_be_restored_compacted_and_bumped_again() {
+    fork_repeatedly(Release::V3_5_27);
+}
+
+#[test]
+#[ignore = "slow: starts etcd 18 times"]
+fn repeated_bumps_work_on_the_other_minor_versions() {
+    for release in [Release::V3_4_34, Release::V3_6_15, Release::V3_7_2] {
+        fork_repeatedly(release);
+    }
+}

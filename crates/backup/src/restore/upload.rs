@@ -1,0 +1,108 @@
+//! Stores a local database as a full snapshot.
+
+use std::io::{self, Write as _};
+use std::sync::Arc;
+
+use druid_common::files::read_at::FileAt;
+use druid_core::backup::listing::Object;
+use druid_core::backup::names::{Key, Name};
+use druid_core::backup::timeline::Timeline;
+use druid_core::etcd::bolt::ReadAt as _;
+use druid_core::sha256::Sha256;
+use thiserror::Error;
+use tokio::runtime::Handle;
+
+use super::carry;
+use super::progress::Observer;
+use super::read::{PIECE, ReadError};
+use crate::codec::{Packer, Packing};
+use crate::store::StoreError;
+use crate::store::encrypted::upload_name;
+use crate::store::location::Location;
+use crate::store::read::store_error;
+use crate::store::upload::{Sink, Upload};
+
+/// Number of compression threads.
+const THREADS: usize = 2;
+
+#[derive(Debug, Error)]
+pub enum UploadError {
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    #[error("cannot read the new database for the upload: {0}")]
+    Disk(io::Error),
+    #[error("{object} failed verification after the upload and was deleted: {why}")]
+    ReadBack { object: Box<Key>, why: ReadError },
+}
+
+/// Uploads the database and its checksum with gzip. The snapshot becomes the base for restores, so it is deleted unless
+/// it can be read back.
+pub fn store(
+    runtime: &Handle,
+    location: &Location,
+    timeline: &Timeline,
+    name: Name,
+    database: &FileAt,
+    progress: &dyn Observer,
+) -> Result<Object, UploadError> {
+    let name = upload_name(location.store.as_ref(), name);
+    let key = Key::new(&location.prefix, name).in_layout(timeline.layout());
+    let bytes = database.size();
+    // Incompressible data grows slightly.
+    let (sink, mut body) = Sink::new(Some(bytes + bytes / 100 + (1 << 20)));
+    body.timeline = Some(timeline.record_digest());
+    let mut upload = Upload::start(
+        runtime,
+        Arc::clone(&location.store),
+        key.to_string(),
+        (sink, body),
+    );
+    if let Err(error) = pack(database, bytes, &mut upload, progress) {
+        upload.abandon();
+        return Err(match store_error(&error) {
+            Some(failure) => failure.clone().into(),
+            None => UploadError::Disk(error),
+        });
+    }
+    let object = Object {
+        key,
+        bytes: Some(upload.finish()?),
+    };
+    let started = progress.start_stage("verifying the upload", Some(bytes));
+    match started
+        .map_err(ReadError::Spool)
+        .and_then(|()| carry::verify(runtime, location, &object, progress))
+    {
+        Ok(()) => Ok(object),
+        Err(ReadError::Store(error)) => Err(error.into()),
+        Err(why) => {
+            runtime.block_on(location.store.delete(&object.key.to_string()))?;
+            let object = Box::new(object.key);
+            Err(UploadError::ReadBack { object, why })
+        }
+    }
+}
+
+fn pack(
+    database: &FileAt,
+    bytes: u64,
+    upload: &mut Upload,
+    progress: &dyn Observer,
+) -> io::Result<()> {
+    progress.start_stage("uploading the full snapshot", Some(bytes))?;
+    let mut packer = Packer::new(Packing::Gzip, THREADS, upload)?;
+    let mut digest = Sha256::new();
+    let mut piece = vec![0; PIECE];
+    let mut at = 0;
+    while at < bytes {
+        let length = usize::try_from(bytes - at).unwrap_or(PIECE).min(PIECE);
+        let piece = piece.get_mut(..length).unwrap_or_default();
+        database.read_at(at, piece)?;
+        digest.update(&*piece);
+        packer.write_all(piece)?;
+        at += length as u64;
+        progress.advance(length as u64)?;
+    }
+    packer.write_all(&digest.finalize())?;
+    packer.finish().map(drop)
+}

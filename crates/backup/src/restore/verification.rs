@@ -1,0 +1,412 @@
+//! The restore test: replays the newest chain into a temporary file, and compares it with a member at one revision.
+
+use std::cell::Cell;
+use std::fs::File;
+use std::io;
+use std::path::PathBuf;
+use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
+
+use druid_common::files::read_at::FileAt;
+use druid_common::files::scratch::{Scratch, Volume};
+use druid_common::files::volume::VolumeSpace;
+use druid_common::files::writeback;
+use druid_common::units;
+use druid_core::api::VerificationResult;
+use druid_core::backup::CopyError;
+use druid_core::backup::listing::Listing;
+use druid_core::backup::point::Target;
+use druid_core::backup::replay::{Plan, Retained};
+use druid_core::backup::restorable::{BaseChoice, Loss, coverage_by_name};
+use druid_core::backup::verification::{
+    Cause, HashComparison, KeyDigest, ScratchBudget, ScratchFull, Verdict, compare_hash,
+};
+use druid_core::etcd::Revision;
+use druid_core::etcd::hashkv::Hash;
+use druid_core::etcd::mvcc::KeyValue;
+use druid_etcd::compare::{hash_at, hash_timeout};
+use druid_etcd::{Client, Error, Keys, Kind, RangeOptions};
+use tokio::runtime::Handle;
+
+use super::database::{self, Replayed, RestoreError};
+use super::progress::{BesideEtcd, ObservedFile, Observer, Progress};
+use super::source::Source;
+use crate::meter::{Channel, Meter};
+use crate::store::location::Location;
+
+const REVISION_TIMEOUT: Duration = Duration::from_secs(10);
+const READ_TIMEOUT: Duration = Duration::from_mins(5);
+/// The interval between checks of the free space. A restore writes a few megabytes in this time.
+const CHECK_INTERVAL: Duration = Duration::from_millis(10);
+/// The number of keys per range request adapts, so that a response has about this size.
+const PAGE_BYTES: usize = 2 << 20;
+const MIN_PAGE_KEYS: usize = 8;
+const MAX_PAGE_KEYS: usize = 2048;
+
+#[derive(Debug)]
+pub struct RestoreTest {
+    pub location: Location,
+    /// Has the timeline to test selected.
+    pub listing: Listing,
+    /// The directory for unnamed temporary files.
+    pub scratch: PathBuf,
+    pub budget: ScratchBudget,
+    pub etcd: Client,
+    /// A revision that was uploaded before the store was listed.
+    pub uploaded: Option<Revision>,
+}
+
+/// Ends a test that is not successful.
+struct Stop(Verdict, String);
+
+impl Stop {
+    fn unavailable(why: impl std::fmt::Display) -> Self {
+        Self(Verdict::Inconclusive(Cause::Unavailable), why.to_string())
+    }
+
+    fn compacted(revision: Revision) -> Self {
+        Self(
+            Verdict::Inconclusive(Cause::Compacted),
+            format!(
+                "the backup restores, but revision {revision} was compacted before it could be compared; take a new \
+                 snapshot, and repeat the test"
+            ),
+        )
+    }
+}
+
+impl RestoreTest {
+    /// Runs the test. Dropping the future cancels it. `permit` is held until the scratch space is free again.
+    pub async fn run(self, permit: impl Send + 'static) -> VerificationResult {
+        let (runtime, caller, started) = (Handle::current(), Arc::new(()), Instant::now());
+        let waiting = Arc::downgrade(&caller);
+        let work = tokio::task::spawn_blocking(move || {
+            let mut run = Run {
+                test: &self,
+                runtime,
+                caller: waiting,
+                details: VerificationResult::default(),
+            };
+            let result = match run.execute() {
+                Ok(message) => Verdict::Verified.because(message),
+                Err(Stop(verdict, why)) => verdict.because(why),
+            };
+            drop(permit);
+            VerificationResult {
+                verdict: result.verdict,
+                reason: result.reason,
+                message: result.message,
+                duration_milliseconds: started.elapsed().as_millis().try_into().ok(),
+                ..run.details
+            }
+        });
+        let result = work.await;
+        drop(caller);
+        result.unwrap_or_else(|error| Verdict::Inconclusive(Cause::Unavailable).because(error))
+    }
+}
+
+/// A test in progress. All methods block.
+struct Run<'a> {
+    test: &'a RestoreTest,
+    runtime: Handle,
+    caller: Weak<()>,
+    details: VerificationResult,
+}
+
+impl Run<'_> {
+    fn execute(&mut self) -> Result<String, Stop> {
+        let revision = self.newest_revision()?;
+        self.details.revision = Some(revision.get());
+        let admitted = self.test.budget.admit(self.free_bytes()?);
+        admitted.map_err(|it| self.no_space(it))?;
+        // etcd may compact the revision while the restore runs.
+        let (hash, present) = self
+            .runtime
+            .block_on(member_hash(&self.test.etcd, revision))?;
+        // The test writes what a restore would, and in addition the history that the member has hashed.
+        let retained = hash.map_or(Retained::LiveKeys, |it| Retained::Hashed {
+            revision,
+            compacted: Revision::new(it.compact_revision).unwrap_or(Revision::FIRST),
+        });
+        let database = self.restore(retained)?;
+        let hash = hash.ok_or_else(|| Stop::compacted(revision))?;
+        let watchdog = Watchdog::new(self);
+        watchdog.meter.start("hashing the database", None);
+        let comparison =
+            compare_hash(ObservedFile(&database, &watchdog), revision, hash).map_err(|error| {
+                if let Some(stop) = watchdog.stop.take() {
+                    stop
+                } else if matches!(error, CopyError::Read(_)) {
+                    Stop::unavailable(error)
+                } else {
+                    Stop(
+                        Verdict::NotRestorable,
+                        format!("the restored database is invalid: {error}"),
+                    )
+                }
+            })?;
+        drop((database, watchdog));
+        let (method, is_equal) = match comparison {
+            HashComparison::Equal => ("HashKV", true),
+            HashComparison::Different => ("HashKV", false),
+            HashComparison::CompareKeys(restored) => {
+                ("Range", restored == self.member_keys(revision)?)
+            }
+            HashComparison::Compacted => return Err(Stop::compacted(revision)),
+        };
+        self.details.method = Some(method.to_owned());
+        if !is_equal {
+            let why =
+                format!("the restored backup differs from the cluster at revision {revision}");
+            return Err(Stop(Verdict::Mismatch, why));
+        }
+        Ok(format!(
+            "the restored backup equals the cluster at revision {revision}{}",
+            self.lag(present - revision.get())
+        ))
+    }
+
+    fn lag(&self, revisions: i64) -> String {
+        let listing = &self.test.listing;
+        let Some(newest) = listing.snapshots().last().filter(|_| revisions > 0) else {
+            return String::new();
+        };
+        format!(
+            "; it is {} behind the cluster, and its last snapshot is from {:.0}",
+            units::counted(revisions.unsigned_abs(), "revision"),
+            listing.date(newest)
+        )
+    }
+
+    fn newest_revision(&self) -> Result<Revision, Stop> {
+        let newest = coverage_by_name(&self.test.listing).map(|it| it.last);
+        let why = match (newest, self.test.uploaded) {
+            (None, _) => "the backup store has no snapshot".to_owned(),
+            (Some(newest), Some(uploaded)) if newest < uploaded => format!(
+                "the backup store ends at revision {newest}, although snapshots up to revision {uploaded} were uploaded"
+            ),
+            (Some(newest), _) => return Ok(newest),
+        };
+        Err(Stop(Verdict::NotRestorable, why))
+    }
+
+    fn restore(&mut self, retained: Retained) -> Result<FileAt<Scratch>, Stop> {
+        let scratch = &self.test.scratch;
+        let of_disk = |error| Stop::unavailable(format!("{}: {error}", scratch.display()));
+        let file = Scratch::new(scratch, Volume::SharedWithEtcd).map_err(of_disk)?;
+        let replayed =
+            writeback::during(file.file(), || self.replay(retained, file.file()), of_disk)?;
+        self.details.full_snapshot = Some(replayed.chain.base.key.name.to_string());
+        self.details.delta_snapshots = replayed.chain.deltas.len().try_into().ok();
+        if let Some((key, why)) = replayed.corrupt.first_key_value() {
+            return Err(Stop(
+                Verdict::NotRestorable,
+                format!("{key} is corrupt: {why}; older snapshots still cover its revisions"),
+            ));
+        }
+        FileAt::new(file).map_err(of_disk)
+    }
+
+    fn replay(&self, retained: Retained, into: &File) -> Result<Replayed, Stop> {
+        let test = self.test;
+        let source = Source {
+            runtime: &self.runtime,
+            location: &test.location,
+            listing: &test.listing,
+            begin: BaseChoice::Newest,
+            target: Target::Latest,
+            loss: Loss::Refused,
+            spool: &test.scratch,
+        };
+        let (plan, watchdog) = (
+            Plan {
+                retained,
+                ..Plan::nobody()
+            },
+            Watchdog::new(self),
+        );
+        let replayed = database::replay(&source, &plan, into, &BesideEtcd(&watchdog));
+        replayed.map_err(|error| match (watchdog.stop.take(), error) {
+            (Some(stop), _) => stop,
+            (None, RestoreError::Refused(refusal)) => {
+                Stop(Verdict::NotRestorable, refusal.to_string())
+            }
+            (None, error) => Stop::unavailable(error),
+        })
+    }
+
+    /// Reads all keys at `revision`.
+    fn member_keys(&self, revision: Revision) -> Result<KeyDigest, Stop> {
+        let (mut digest, mut from, mut limit) = (KeyDigest::default(), vec![0], MIN_PAGE_KEYS);
+        loop {
+            self.require_caller()?;
+            let options = RangeOptions {
+                limit: limit.try_into().unwrap_or(i64::MAX),
+                revision: revision.get(),
+                serializable: true,
+                ..RangeOptions::default()
+            };
+            let read = self
+                .test
+                .etcd
+                .scan(Keys::Range(&from, &[0]), options, READ_TIMEOUT);
+            let page = match self.runtime.block_on(read) {
+                Err(error) if is_compacted(&error) => return Err(Stop::compacted(revision)),
+                page => page.map_err(Stop::unavailable)?,
+            };
+            for kv in &page.kvs {
+                digest.add(&KeyValue {
+                    key: &kv.key,
+                    create_revision: kv.create_revision,
+                    mod_revision: kv.mod_revision,
+                    version: kv.version,
+                    value: &kv.value,
+                    lease: kv.lease,
+                });
+            }
+            let Some(last) = page.kvs.last().filter(|_| page.more) else {
+                return Ok(digest);
+            };
+            from = [last.key.as_slice(), &[0]].concat();
+            let bytes: usize = page
+                .kvs
+                .iter()
+                .map(|it| it.key.len() + it.value.len())
+                .sum();
+            limit = (limit * PAGE_BYTES / bytes.max(1))
+                .min(limit * 2)
+                .clamp(MIN_PAGE_KEYS, MAX_PAGE_KEYS);
+        }
+    }
+
+    fn require_caller(&self) -> Result<(), Stop> {
+        let caller = self.caller.upgrade();
+        caller
+            .map(drop)
+            .ok_or_else(|| Stop::unavailable("the restore test was canceled"))
+    }
+
+    fn require_space(&self) -> Result<(), Stop> {
+        let checked = self.test.budget.check(self.free_bytes()?);
+        checked.map_err(|it| self.no_space(it))
+    }
+
+    fn free_bytes(&self) -> Result<u64, Stop> {
+        let scratch = &self.test.scratch;
+        let volume = VolumeSpace::at(scratch)
+            .map_err(|error| Stop::unavailable(format!("{}: {error}", scratch.display())))?;
+        Ok(volume.free)
+    }
+
+    fn no_space(&self, full: ScratchFull) -> Stop {
+        let why = format!("{}: {full}; expand the volume", self.test.scratch.display());
+        Stop(Verdict::Inconclusive(Cause::NoSpace), why)
+    }
+}
+
+/// Aborts the replay if the test is canceled or the volume fills up.
+struct Watchdog<'a> {
+    run: &'a Run<'a>,
+    meter: Meter,
+    next_check: Cell<Instant>,
+    stop: Cell<Option<Stop>>,
+}
+
+impl<'a> Watchdog<'a> {
+    fn new(run: &'a Run<'a>) -> Self {
+        Self {
+            run,
+            meter: Meter::new(Channel::Log),
+            next_check: Cell::new(Instant::now()),
+            stop: Cell::new(None),
+        }
+    }
+}
+
+impl Observer for Watchdog<'_> {
+    fn observe(&self, progress: Progress<'_>) -> io::Result<()> {
+        let (run, now) = (self.run, Instant::now());
+        if now >= self.next_check.get() {
+            if let Err(stop) = run.require_caller().and_then(|()| run.require_space()) {
+                self.stop.set(Some(stop));
+                return Err(io::Error::other("the restore test was aborted"));
+            }
+            self.next_check.set(now + CHECK_INTERVAL);
+        }
+        self.meter.observe(progress)
+    }
+}
+
+/// Returns the member's HashKV at `revision`, or `None` if it has compacted that revision, and its present revision.
+async fn member_hash(etcd: &Client, revision: Revision) -> Result<(Option<Hash>, i64), Stop> {
+    let present = etcd
+        .revision(REVISION_TIMEOUT)
+        .await
+        .map_err(Stop::unavailable)?;
+    if present < revision.get() {
+        let why = format!(
+            "the backup reaches revision {revision}, but the cluster is only at revision {present}"
+        );
+        return Err(Stop(Verdict::Mismatch, why));
+    }
+    let status = etcd
+        .status(REVISION_TIMEOUT)
+        .await
+        .map_err(Stop::unavailable)?;
+    let timeout = hash_timeout(status.db_size);
+    match hash_at(etcd, revision.get(), present == revision.get(), timeout).await {
+        Err(error) if is_compacted(&error) => Ok((None, present)),
+        hash => hash
+            .map(|it| (Some(it), present))
+            .map_err(Stop::unavailable),
+    }
+}
+
+fn is_compacted(error: &Error) -> bool {
+    matches!(error.kind, Kind::Compacted(_))
+}
+
+#[cfg(test)]
+mod tests {
+    use druid_core::backup::names::Prefix;
+
+    use super::*;
+    use crate::store::local::Local;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn running_restore_stops_without_a_caller_or_without_space() {
+        let store = concat!(env!("CARGO_MANIFEST_DIR"), "/../../druid/tests/data/store");
+        let location = Location {
+            store: Arc::new(Local::new(store.into())),
+            prefix: Prefix::parse("").unwrap(),
+            address: String::new(),
+        };
+        let (scratch, caller) = (tempfile::tempdir().unwrap(), Arc::new(()));
+        for (reserve, caller, expected) in [
+            (0, Arc::downgrade(&caller), None),
+            (0, Weak::new(), Some(Cause::Unavailable)),
+            (u64::MAX, Arc::downgrade(&caller), Some(Cause::NoSpace)),
+        ] {
+            let test = RestoreTest {
+                listing: location.listing().await.unwrap(),
+                location: location.clone(),
+                scratch: scratch.path().to_owned(),
+                budget: ScratchBudget {
+                    database: 0,
+                    reserve,
+                },
+                etcd: Client::new("http://127.0.0.1:1".parse().unwrap(), None).unwrap(),
+                uploaded: None,
+            };
+            let mut run = Run {
+                test: &test,
+                runtime: Handle::current(),
+                caller,
+                details: VerificationResult::default(),
+            };
+            let stop = tokio::task::block_in_place(|| run.restore(Retained::LiveKeys).err());
+            assert_eq!(stop.map(|it| it.0), expected.map(Verdict::Inconclusive));
+        }
+    }
+}

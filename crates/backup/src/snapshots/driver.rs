@@ -1,0 +1,607 @@
+//! The task that executes the snapshotter's actions.
+
+mod timeline;
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::sync::Arc;
+use std::time::Duration;
+
+use druid_common::clock::now;
+use druid_common::schedule::CronSchedule;
+use druid_core::backup::auth::AuthState;
+use druid_core::backup::history::Fingerprint;
+use druid_core::backup::listing::Object;
+use druid_core::backup::names::{Key, Name, UnixSeconds};
+use druid_core::backup::snapshotter::{
+    Action, Answer, Event, FullSnapshotReason, Lease, RequestedSnapshot, Sealed, Snapshotter, State,
+};
+use druid_core::backup::timeline::{Standing, TimelineId};
+use druid_core::etcd::Revision;
+use druid_core::sidecar::metrics::Failure;
+use druid_etcd::Client;
+use jiff::{SignedDuration, Timestamp};
+use rand::rngs::SmallRng;
+use rand::{Rng as _, SeedableRng as _};
+use tokio::sync::{Mutex, broadcast, mpsc, oneshot, watch};
+use tokio::task::JoinHandle;
+use tokio::time::Instant;
+
+use super::survey::{ETCD_CALL_TIMEOUT, OwnTimeline, SurveyError};
+use super::{Etcd, Leadership, Leases, Notice, Options, Order, STORE_TIMEOUT, timeout_message};
+use crate::capture::{self, Capture, CaptureEvent, Command, SealedFile};
+use crate::collect::{Collector, Round};
+use crate::full::{self, FullError};
+use crate::store::encrypted::{check_header, upload_name};
+use crate::store::location::Location;
+use crate::store::{ErrorKind, Store, StoreError};
+use crate::upload::upload;
+use timeline::{AuditReport, Surveyed};
+
+/// Timeout for the capture to acknowledge a hold.
+const HOLD_TIMEOUT: Duration = Duration::from_secs(30);
+
+pub(super) struct Driver {
+    machine: Snapshotter<CronSchedule>,
+    options: Options,
+    etcd: Etcd,
+    location: Location,
+    state: watch::Sender<State>,
+    leases: watch::Sender<Leases>,
+    notices: broadcast::Sender<Notice>,
+    work: mpsc::Sender<(TaskId, Completion)>,
+    done: mpsc::Receiver<(TaskId, Completion)>,
+    event_sender: mpsc::Sender<(u64, CaptureEvent)>,
+    capture_events: mpsc::Receiver<(u64, CaptureEvent)>,
+    numbers: u64,
+    capture: Option<(u64, Capture)>,
+    /// The first revision of the most recently reported spool.
+    spooled: Option<Revision>,
+    files: BTreeMap<u64, SealedFile>,
+    /// The fingerprint of the last sealed or stored revision.
+    end: Option<Fingerprint>,
+    tasks: BTreeMap<Task, Running>,
+    requests: BTreeMap<u64, oneshot::Sender<Answer>>,
+    /// Whether deltas are enabled or were requested. Only then does a survey compare histories.
+    compares_history: bool,
+    /// Set from a successful survey until the next [`Action::CancelAll`].
+    own: Option<Arc<OwnTimeline>>,
+    standing: watch::Sender<Option<Standing>>,
+    /// A timeline that the next survey must leave to another writer.
+    disputed: Option<TimelineId>,
+    next_audit: Instant,
+    handover_end: Instant,
+    /// The users and roles of the newest full snapshot.
+    stored_auth: Option<AuthState>,
+    /// The snapshot that did not match the encryption keys in the last audit.
+    outdated: Option<Key>,
+    /// An outdated snapshot for which a full snapshot was taken. With a wrong clock, it can remain in the newest chain.
+    replaced: Option<Key>,
+    collector: Arc<Mutex<Collector>>,
+    finished: bool,
+    chance: SmallRng,
+}
+
+/// A kind of background task. At most one task of each kind runs at a time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Task {
+    Survey,
+    Audit,
+    Revision,
+    Full,
+    Upload,
+    Collect,
+}
+
+/// Identifies a task instance, so that results of superseded tasks can be ignored.
+type TaskId = (Task, u64);
+
+#[derive(Debug)]
+struct Running {
+    number: u64,
+    handle: JoinHandle<()>,
+    /// Dropping this sender makes the task clean up and end.
+    cancel: Option<oneshot::Sender<()>>,
+}
+
+/// A message from a background task.
+#[derive(Debug)]
+enum Completion {
+    Event(Event),
+    Surveyed(Result<Box<Surveyed>, SurveyError>),
+    Audited(Result<AuditReport, SurveyError>),
+    /// The auth state was read before the snapshot started.
+    Full(
+        Result<Option<Object>, FullError>,
+        Option<AuthState>,
+        Duration,
+    ),
+    Delta(u64, Result<Object, String>, Duration),
+    Collected(Result<Round, StoreError>),
+}
+
+impl Driver {
+    pub(super) fn new(
+        options: Options,
+        etcd: Etcd,
+        location: Location,
+        leases: watch::Sender<Leases>,
+        notices: broadcast::Sender<Notice>,
+    ) -> Self {
+        let machine = Snapshotter::new(options.config, options.schedule.clone());
+        let state = watch::Sender::new(machine.state(now()));
+        let (work, done) = mpsc::channel(16);
+        let (event_sender, capture_events) = mpsc::channel(4);
+        let compares_history = options.config.delta_period.is_some();
+        Self {
+            collector: Arc::new(Mutex::new(Collector::new(options.retention, options.parts))),
+            machine,
+            options,
+            etcd,
+            location,
+            state,
+            leases,
+            notices,
+            work,
+            done,
+            event_sender,
+            capture_events,
+            numbers: 0,
+            capture: None,
+            spooled: None,
+            files: BTreeMap::new(),
+            end: None,
+            tasks: BTreeMap::new(),
+            requests: BTreeMap::new(),
+            compares_history,
+            own: None,
+            standing: watch::Sender::new(None),
+            disputed: None,
+            next_audit: Instant::now(),
+            handover_end: Instant::now(),
+            stored_auth: None,
+            outdated: None,
+            replaced: None,
+            finished: false,
+            chance: SmallRng::seed_from_u64(now().subsec_nanosecond().unsigned_abs().into()),
+        }
+    }
+
+    pub(super) fn subscribe(&self) -> (watch::Receiver<State>, watch::Receiver<Option<Standing>>) {
+        (self.state.subscribe(), self.standing.subscribe())
+    }
+
+    pub(super) async fn run(mut self, mut orders: mpsc::Receiver<Order>) {
+        while !self.finished {
+            let sleep = self.machine.next_wakeup().map(|it| {
+                let wait = it.duration_since(now()).max(SignedDuration::ZERO);
+                // Wake at least once a minute to detect clock jumps.
+                wait.unsigned_abs().min(Duration::from_mins(1)) + Duration::from_millis(1)
+            });
+            let sleep = tokio::time::sleep(sleep.unwrap_or(Duration::from_mins(1)));
+            let may_audit = self.own.is_some() && !self.tasks.contains_key(&Task::Audit);
+            let event = tokio::select! {
+                order = orders.recv() => {
+                    let Some(order) = order else { return };
+                    self.order(order)
+                }
+                done = self.done.recv() => done.and_then(|(number, done)| self.done(number, done)),
+                received = self.capture_events.recv() => {
+                    received.and_then(|(number, event)| self.on_capture(number, event))
+                }
+                () = tokio::time::sleep_until(self.next_audit), if may_audit => {
+                    self.audit();
+                    None
+                }
+                () = sleep => Some(Event::Tick),
+            };
+            let Some(event) = event else { continue };
+            self.feed(event);
+            self.state.send_replace(self.machine.state(now()));
+        }
+    }
+
+    fn feed(&mut self, event: Event) {
+        let chance = self.chance.random_range(0..1000);
+        for action in self.machine.on(event, now(), chance) {
+            tracing::debug!(?action, "executing snapshotter action");
+            self.act(action);
+        }
+    }
+
+    fn order(&mut self, order: Order) -> Option<Event> {
+        Some(match order {
+            Order::Lead(Leadership::Led) => Event::BecameLeader,
+            Order::Lead(Leadership::Deposed) => Event::BecameFollower,
+            Order::Lead(Leadership::Unknown) => Event::LeaderUnknown,
+            Order::Corrupt(key) => corrupt(&key),
+            Order::Ask {
+                wanted,
+                within,
+                answer,
+            } => {
+                self.compares_history |= wanted == RequestedSnapshot::Delta;
+                let id = self.number();
+                self.requests.insert(id, answer);
+                let deadline = now().saturating_add(within).ok()?;
+                Event::Requested {
+                    id,
+                    wanted,
+                    deadline,
+                }
+            }
+            Order::Stop { within } => Event::Stop {
+                deadline: now().saturating_add(within).ok()?,
+            },
+        })
+    }
+
+    fn number(&mut self) -> u64 {
+        self.numbers += 1;
+        self.numbers
+    }
+
+    fn act(&mut self, action: Action) {
+        match action {
+            Action::Survey => self.survey(),
+            Action::QueryRevision => self.query_revision(),
+            Action::OpenWatch { from } => self.open(from),
+            Action::CloseWatch => self.capture = None,
+            Action::EndWatch => self.command(Command::End),
+            Action::PauseWatch => self.command(Command::Pause),
+            Action::ResumeWatch => self.command(Command::Resume),
+            Action::SplitAfter(revision) => self.command(Command::SplitAfter(revision)),
+            Action::ReleaseWatch => self.command(Command::Release),
+            Action::Seal => self.command(Command::Seal(self.spooled)),
+            Action::Discard { id } => drop(self.files.remove(&id)),
+            Action::Upload { id, created } => self.upload(id, created),
+            Action::TakeFull {
+                why,
+                is_final,
+                skip_at_revision,
+            } => {
+                tracing::info!(%why, is_final, "taking a full snapshot");
+                self.take_full(is_final, skip_at_revision);
+            }
+            Action::CancelFull => self.cancel_full(),
+            Action::RenewLease(lease) => self.leases.send_modify(|leases| match lease {
+                Lease::Full { last, created } => leases.full = Some((last, created)),
+                Lease::Delta { last } => leases.delta = Some((last, now())),
+            }),
+            Action::CollectGarbage => self.collect(),
+            Action::Answer { id, answer } => {
+                self.next_audit = Instant::now();
+                if let Some(request) = self.requests.remove(&id) {
+                    // The requester may be gone.
+                    let _ = request.send(answer);
+                }
+            }
+            Action::CancelAll => self.abandon(),
+            Action::Finish => self.finished = true,
+        }
+    }
+
+    fn command(&self, command: Command) {
+        if let Some((_, capture)) = &self.capture {
+            capture.send(command);
+        }
+    }
+
+    fn spawn(
+        &mut self,
+        task: Task,
+        cancel: Option<oneshot::Sender<()>>,
+        work: impl Future<Output = Completion> + Send + 'static,
+    ) {
+        let number = self.number();
+        let sender = self.work.clone();
+        let handle = tokio::spawn(async move {
+            let done = work.await;
+            // The receiver is gone only if the driver has been dropped.
+            let _ = sender.send(((task, number), done)).await;
+        });
+        let running = Running {
+            number,
+            handle,
+            cancel,
+        };
+        if let Some(old) = self.tasks.insert(task, running) {
+            old.handle.abort();
+        }
+    }
+
+    fn done(&mut self, (task, number): TaskId, done: Completion) -> Option<Event> {
+        if let Completion::Event(
+            event @ (Event::FullNamed { .. } | Event::FullStreamStarted { .. }),
+        ) = done
+        {
+            let current = self.tasks.get(&task).is_some_and(|it| it.number == number);
+            return current.then_some(event);
+        }
+        self.tasks
+            .get(&task)
+            .filter(|running| running.number == number)?;
+        // Garbage collection reports its audit first, because it can run for much longer.
+        if task != Task::Collect || !matches!(done, Completion::Audited(_)) {
+            self.tasks.remove(&task);
+        }
+        Some(match done {
+            Completion::Event(Event::RevisionFailed(why)) => {
+                tracing::warn!(%why, "reading the revision failed; will retry");
+                self.notice(Notice::Failed(Failure::Etcd));
+                Event::RevisionFailed(why)
+            }
+            Completion::Event(event) => event,
+            Completion::Surveyed(Ok(surveyed)) => self.on_surveyed(*surveyed),
+            Completion::Surveyed(Err(error)) => {
+                tracing::warn!(%error, "comparing etcd with the backup store failed; will retry");
+                let why = error.to_string();
+                self.notice(Notice::Failed(FullError::from(error).class()));
+                Event::SurveyFailed(why)
+            }
+            Completion::Audited(Ok(report)) => self.on_audited(report),
+            Completion::Audited(Err(error)) => {
+                tracing::warn!(%error, "checking the backup store for a second writer failed");
+                return None;
+            }
+            Completion::Full(outcome, auth, took) => self.on_full(outcome, auth, took),
+            Completion::Delta(id, outcome, took) => {
+                let classified = outcome.clone().map_err(|_| Failure::Store);
+                self.notice(Notice::Delta {
+                    outcome: classified,
+                    took,
+                });
+                match outcome {
+                    Ok(object) => {
+                        tracing::info!(object = %object.key, ?took, "delta snapshot uploaded");
+                        self.files.remove(&id);
+                        Event::DeltaDone { id, object }
+                    }
+                    Err(why) => {
+                        tracing::warn!(%why, "delta snapshot upload failed; will retry");
+                        Event::DeltaFailed { id, why }
+                    }
+                }
+            }
+            Completion::Collected(round) => {
+                if let Ok(Round {
+                    corrupt_base: Some(key),
+                    ..
+                }) = &round
+                {
+                    self.feed(corrupt(key));
+                }
+                self.notice(Notice::Collected(round));
+                Event::Collected
+            }
+        })
+    }
+
+    fn on_full(
+        &mut self,
+        outcome: Result<Option<Object>, FullError>,
+        auth: Option<AuthState>,
+        took: Duration,
+    ) -> Event {
+        let classified = match &outcome {
+            Ok(object) => Ok(object.clone()),
+            Err(error) => Err(error.class()),
+        };
+        self.notice(Notice::Full {
+            outcome: classified,
+            took,
+        });
+        match outcome.map_err(|it| it.to_string()) {
+            Ok(Some(object)) => {
+                tracing::info!(object = %object.key, ?took, "full snapshot taken");
+                self.stored_auth = auth;
+                self.replaced = self.outdated.take();
+                self.audit_after_full();
+                Event::FullDone(object)
+            }
+            Ok(None) => Event::FullSkipped,
+            Err(why) => {
+                tracing::warn!(%why, "full snapshot failed");
+                Event::FullFailed(why)
+            }
+        }
+    }
+
+    fn notice(&self, notice: Notice) {
+        // There may be no receiver.
+        let _ = self.notices.send(notice);
+    }
+
+    fn on_capture(&mut self, number: u64, event: CaptureEvent) -> Option<Event> {
+        let current = self.capture.as_ref().is_some_and(|it| it.0 == number);
+        if !current {
+            return None;
+        }
+        Some(match event {
+            CaptureEvent::Spooled(spool) => {
+                self.spooled = Some(spool.start);
+                Event::Spooled(spool)
+            }
+            CaptureEvent::Sealed(file) => Event::Sealed(file.map(|it| self.keep(it))),
+            CaptureEvent::Split(file) => Event::Split(self.keep(file)),
+            CaptureEvent::Ended(end) => {
+                tracing::warn!(?end, "watch for delta snapshots ended");
+                self.notice(Notice::Failed(Failure::Etcd));
+                Event::WatchEnded(end)
+            }
+            CaptureEvent::SpoolFailed(why) => {
+                tracing::warn!(%why, "spooling failed; events will be read from etcd again");
+                self.notice(Notice::SpoolLost);
+                Event::SpoolFailed(why)
+            }
+        })
+    }
+
+    fn keep(&mut self, file: SealedFile) -> Sealed {
+        let id = self.number();
+        let sealed = Sealed {
+            id,
+            start: file.start,
+            last: file.last,
+        };
+        self.end = file.end;
+        self.files.insert(id, file);
+        sealed
+    }
+
+    fn query_revision(&mut self) {
+        let client = (self.etcd)();
+        self.spawn(Task::Revision, None, async move {
+            Completion::Event(match revision(&client).await {
+                Ok(revision) => Event::RevisionReceived(revision),
+                Err(why) => Event::RevisionFailed(why),
+            })
+        });
+    }
+
+    fn open(&mut self, from: Revision) {
+        if self.capture.is_none() {
+            let options = capture::Options {
+                directory: self.options.temporary.clone(),
+                packing: self.options.packing,
+                origin: self.own.as_ref().and_then(|it| it.origin),
+            };
+            let number = self.number();
+            let event_sender = self.event_sender.clone();
+            let capture = Capture::start(options, Arc::clone(&self.etcd), number, event_sender);
+            self.capture = Some((number, capture));
+        }
+        self.command(Command::Open(from, self.end));
+    }
+
+    fn upload(&mut self, id: u64, created: Timestamp) {
+        let (Some(sealed), Some(own)) = (self.files.get(&id).cloned(), self.own.clone()) else {
+            return;
+        };
+        let store = Arc::clone(&self.location.store);
+        let prefix = self.options.prefix.clone();
+        let codec = self.options.packing.codec();
+        let name = UnixSeconds::of(created)
+            .and_then(|created| Name::delta(sealed.start, sealed.last, created, codec));
+        let began = Instant::now();
+        self.spawn(Task::Upload, None, async move {
+            let outcome = match name {
+                Some(name) => {
+                    let name = upload_name(store.as_ref(), name);
+                    own.audit().expect(&name);
+                    let key = Key::new(&prefix, name).in_layout(own.timeline.layout());
+                    put(store.as_ref(), key, &sealed.file, sealed.bytes).await
+                }
+                None => Err("the system clock is before 1970; correct it".to_owned()),
+            };
+            Completion::Delta(id, outcome, began.elapsed())
+        });
+    }
+
+    fn take_full(&mut self, is_final: bool, skip_at_revision: Option<Revision>) {
+        let Some(own) = self.own.clone() else { return };
+        let (surveyor, options) = (self.surveyor(), self.options.clone());
+        let held = self.capture.as_ref().map(|(_, capture)| capture.hold());
+        let (client, store) = ((self.etcd)(), Arc::clone(&self.location.store));
+        let (cancel, cancelled) = oneshot::channel();
+        let began = Instant::now();
+        let (sender, mut message) = mpsc::channel(2);
+        // The number of the task that is spawned next.
+        let number = (Task::Full, self.numbers + 1);
+        let work = self.work.clone();
+        self.spawn(Task::Full, Some(cancel), async move {
+            if let Some(held) = held {
+                // A capture that has ended does not read either, so an error is harmless.
+                let _ = tokio::time::timeout(HOLD_TIMEOUT, held).await;
+            }
+            // The audit also renews an expired auth token, which the stream cannot do.
+            let (auth, request) = match AuditReport::take(&surveyor, &own, true).await {
+                Ok((report, audited)) if report.permits_writes() => {
+                    (report.auth, options.full_request(&audited.listing))
+                }
+                Ok((report, _)) => return Completion::Audited(Ok(report)),
+                Err(error) => return Completion::Full(Err(error.into()), None, began.elapsed()),
+            };
+            let request = full::Request {
+                is_final,
+                skip_at_revision,
+                ..request
+            };
+            let pass_on = async {
+                while let Some(event) = message.recv().await {
+                    if let Event::FullNamed { named } = event {
+                        own.audit().expect_full(named);
+                    }
+                    let _ = work.send((number, Completion::Event(event))).await;
+                }
+            };
+            let take = async {
+                let taken = full::take(&request, &client, &store, &sender, cancelled).await;
+                drop(sender);
+                taken
+            };
+            let (taken, ()) = tokio::join!(take, pass_on);
+            Completion::Full(taken, auth, began.elapsed())
+        });
+    }
+
+    /// Cancels cooperatively, so that the store can abort the upload. The task's result is ignored.
+    fn cancel_full(&mut self) {
+        if let Some(mut running) = self.tasks.remove(&Task::Full) {
+            drop(running.cancel.take());
+        }
+    }
+
+    fn abandon(&mut self) {
+        self.cancel_full();
+        for running in std::mem::take(&mut self.tasks).into_values() {
+            running.handle.abort();
+        }
+        self.capture = None;
+        self.end = None;
+        self.own = None;
+        self.standing.send_replace(None);
+        self.files.clear();
+    }
+}
+
+impl Drop for Driver {
+    fn drop(&mut self) {
+        self.abandon();
+    }
+}
+
+fn corrupt(key: &Key) -> Event {
+    Event::FullRequired(FullSnapshotReason::Broken(format!("{key} is corrupt")))
+}
+
+async fn revision(client: &Client) -> Result<Revision, String> {
+    let revision = client.revision(ETCD_CALL_TIMEOUT).await;
+    let revision = revision.map_err(|it| it.to_string())?;
+    Revision::new(revision).ok_or_else(|| format!("etcd reported invalid revision {revision}"))
+}
+
+async fn put(store: &dyn Store, key: Key, file: &Arc<File>, bytes: u64) -> Result<Object, String> {
+    let text = key.to_string();
+    match tokio::time::timeout(STORE_TIMEOUT, upload(store, &text, file, bytes)).await {
+        Ok(Ok(bytes)) => Ok(Object {
+            key,
+            bytes: Some(bytes),
+        }),
+        // An attempt whose response was lost may have written the object, and immutability rejects the retry.
+        Ok(Err(error)) if matches!(error.kind, ErrorKind::Immutable(_)) => {
+            // The size of an age header varies, but an authentic header identifies the object.
+            let is_own =
+                key.name.is_encrypted() && matches!(check_header(store, &key).await, Ok(Ok(_)));
+            match store.head(&text).await {
+                Ok(Some(there)) if is_own || there.bytes == Some(bytes) => Ok(Object {
+                    key,
+                    bytes: there.bytes,
+                }),
+                _ => Err(error.to_string()),
+            }
+        }
+        Ok(Err(error)) => Err(error.to_string()),
+        Err(_) => Err(timeout_message("the delta snapshot upload")),
+    }
+}

@@ -1,0 +1,346 @@
+//! Compares the backup store with etcd, to locate the cluster's timeline and to audit it.
+
+use std::fmt::Display;
+use std::path::PathBuf;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use druid_core::backup::auth::AuthState;
+use druid_core::backup::history::{Fingerprint, History};
+use druid_core::backup::listing::{Listing, Object};
+use druid_core::backup::names::Key;
+use druid_core::backup::origin::Origin;
+use druid_core::backup::retention::is_redundant;
+use druid_core::backup::timeline::Timeline;
+use druid_core::backup::writer::audit::{Audit, Verdict};
+use druid_core::backup::writer::locate::{Cluster, Evidence, Located, Probe, locate};
+use druid_core::etcd::Revision;
+use druid_core::etcd::data_dir::ClusterId;
+use druid_core::etcd::snapshot_file::Database;
+use druid_etcd::Client;
+use thiserror::Error;
+use tokio::runtime::Handle;
+use tokio::task::spawn_blocking;
+use tokio::time::timeout;
+
+use super::{Options, STORE_TIMEOUT, timeout_message};
+use crate::capture::history::{of_etcd, origin_of};
+use crate::encryption::KeyError;
+use crate::full::FullError;
+use crate::restore::progress::{BesideEtcd, Unobserved};
+use crate::restore::read::{self, ReadError};
+use crate::store::encrypted::{authenticate_records, outdated_snapshot, require_keys};
+use crate::store::location::Location;
+use crate::store::{ErrorKind, Listed, StoreError};
+use crate::timelines::{author, write_record};
+
+pub(super) const ETCD_CALL_TIMEOUT: Duration = Duration::from_secs(5);
+
+#[derive(Debug, Error)]
+pub(crate) enum SurveyError {
+    #[error(transparent)]
+    Etcd(#[from] druid_etcd::Error),
+    #[error(transparent)]
+    Store(#[from] StoreError),
+}
+
+impl From<SurveyError> for FullError {
+    fn from(error: SurveyError) -> Self {
+        match error {
+            SurveyError::Etcd(error) => error.into(),
+            SurveyError::Store(error) => error.into(),
+        }
+    }
+}
+
+pub(super) struct Surveyor {
+    location: Location,
+    client: Client,
+    temporary: PathBuf,
+    writer: Option<String>,
+}
+
+/// The result of locating a cluster.
+#[derive(Debug)]
+pub(super) struct Survey {
+    /// The cluster's timeline is selected.
+    pub(super) listing: Listing,
+    pub(super) history: History,
+    /// The latest revision that matched etcd.
+    pub(super) end: Option<Fingerprint>,
+}
+
+/// The timeline that the snapshotter writes, shared with its background tasks.
+#[derive(Debug)]
+pub(super) struct OwnTimeline {
+    pub(super) timeline: Timeline,
+    pub(super) origin: Option<Origin>,
+    audit: Mutex<Audit>,
+}
+
+impl OwnTimeline {
+    pub(super) fn new(listing: &Listing, cluster: &Cluster) -> Self {
+        Self {
+            timeline: listing.timeline().clone(),
+            origin: cluster.author.origin,
+            audit: Mutex::new(Audit::new(listing, cluster)),
+        }
+    }
+
+    pub(super) fn audit(&self) -> MutexGuard<'_, Audit> {
+        self.audit.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The result of an audit, and the listing on which it is based.
+pub(super) struct Audited {
+    pub(super) verdict: Verdict,
+    pub(super) listing: Listing,
+    pub(super) listed: Vec<Listed>,
+}
+
+impl Surveyor {
+    pub(super) fn new(options: &Options, client: Client, location: Location) -> Self {
+        Self {
+            location,
+            client,
+            temporary: options.temporary.clone(),
+            writer: options.writer.clone(),
+        }
+    }
+
+    /// Lists the store, and fails if it needs a key for writing. Excluded snapshots count, because their revisions are
+    /// taken.
+    pub(super) async fn list(&self) -> Result<(Listing, Vec<Listed>), SurveyError> {
+        let list = async {
+            let (listing, listed) = self.location.complete_listing().await?;
+            require_keys(self.location.store.as_ref(), &listing).await?;
+            Ok((listing, listed))
+        };
+        timeout(STORE_TIMEOUT, list).await.unwrap_or_else(|_| {
+            Err(SurveyError::Store(StoreError {
+                verb: "list",
+                object: self.location.prefix.to_list(),
+                kind: ErrorKind::TimedOut {
+                    seconds: STORE_TIMEOUT.as_secs(),
+                    tries: 1,
+                },
+            }))
+        })
+    }
+
+    /// Adds the origin, which is expensive to read.
+    pub(super) async fn with_origin(&self, mut cluster: Cluster) -> Result<Cluster, SurveyError> {
+        cluster.author.origin = origin_of(&self.client).await?;
+        Ok(cluster)
+    }
+
+    pub(super) async fn cluster(&self, has_quorum: bool) -> Result<Cluster, SurveyError> {
+        let revision = if has_quorum {
+            self.client.revision(ETCD_CALL_TIMEOUT).await?
+        } else {
+            self.client.local_revision(ETCD_CALL_TIMEOUT).await?
+        };
+        let status = self.client.status(ETCD_CALL_TIMEOUT).await?;
+        Ok(Cluster {
+            revision: Revision::new(revision).unwrap_or(Revision::FIRST),
+            raft_index: status.raft_index,
+            has_quorum,
+            author: author(ClusterId(status.cluster), self.writer.clone(), None),
+            takes_deltas: false,
+            disputed: None,
+        })
+    }
+
+    /// Finds or starts the cluster's timeline.
+    pub(super) async fn locate(
+        &self,
+        listing: Listing,
+        cluster: &Cluster,
+    ) -> Result<Survey, SurveyError> {
+        // New full snapshots must not authenticate a modified record.
+        let (listing, _) = authenticate_records(self.location.store.as_ref(), listing).await?;
+        let (mut evidence, mut matches) = (Evidence::default(), Vec::new());
+        let located = loop {
+            match locate(&listing, cluster, &evidence) {
+                Ok(located) => break located,
+                Err(probe) => matches.extend(self.probe(probe, &mut evidence).await?),
+            }
+        };
+        let (id, history, recorded) = match located {
+            Located::Continue(id, history) => (id, history, None),
+            Located::Adopt(timeline, history) => {
+                // Credentials that are limited to v2/ must not stop the backups of an existing store.
+                if let Err(error) = write_record(&self.location, &timeline).await {
+                    tracing::warn!(%error, "storing the timeline record failed");
+                }
+                (timeline.id, history, Some(timeline))
+            }
+            Located::Start(timeline) => {
+                write_record(&self.location, &timeline).await?;
+                tracing::warn!(
+                    timeline = %timeline.id,
+                    reason = timeline.reason().map(|it| it.to_string()),
+                    parent = timeline.parent().map(String::from),
+                    fork_revision = timeline.fork_revision().map(Revision::get),
+                    "new timeline started"
+                );
+                (timeline.id, History::Unknown, Some(timeline))
+            }
+        };
+        Ok(Survey {
+            listing: listing.with_timelines(recorded).on(id),
+            history,
+            end: matches.into_iter().max_by_key(|it| it.revision),
+        })
+    }
+
+    /// The origin is compared only before a full snapshot, because nothing else can carry a restored history into the timeline.
+    pub(super) async fn audit(
+        &self,
+        own: &OwnTimeline,
+        before_full: bool,
+    ) -> Result<Audited, SurveyError> {
+        let (listing, listed) = self.list().await?;
+        // A store with eventual consistency may not list the record yet.
+        let listing = listing
+            .with_timelines([own.timeline.clone()])
+            .on(own.timeline.id);
+        let mut cluster = self.cluster(true).await?;
+        if before_full {
+            cluster = self.with_origin(cluster).await?;
+        }
+        let mut evidence = Evidence::default();
+        loop {
+            let checked = own.audit().check(&listing, &cluster, &evidence);
+            match checked {
+                Ok(verdict) => {
+                    let listing = if verdict == Verdict::Continue {
+                        self.delete_failed_restores(listing).await
+                    } else {
+                        listing
+                    };
+                    return Ok(Audited {
+                        verdict,
+                        listing,
+                        listed,
+                    });
+                }
+                Err(probe) => self.probe(probe, &mut evidence).await?,
+            };
+        }
+    }
+
+    /// Deletes the snapshots of failed restores, without waiting for garbage collection. Each restore has
+    /// verified the chain from which it built its snapshot, and that chain stays.
+    async fn delete_failed_restores(&self, listing: Listing) -> Listing {
+        let mut deleted = Vec::new();
+        for timeline in listing.timelines().all() {
+            if !is_redundant(&listing, timeline) {
+                continue;
+            }
+            for snapshot in listing.on(timeline.id).snapshots() {
+                let key = snapshot.key.to_string();
+                match self.location.store.delete(&key).await {
+                    Ok(()) => {
+                        tracing::info!(key, "deleted the snapshot of a failed restore");
+                        deleted.push(key);
+                    }
+                    Err(error) => {
+                        tracing::debug!(%error, "deleting the snapshot of a failed restore failed");
+                    }
+                }
+            }
+        }
+        listing.excluding(deleted.iter().map(String::as_str))
+    }
+
+    /// See [`outdated_snapshot`].
+    pub(super) async fn outdated_snapshot(
+        &self,
+        listing: &Listing,
+    ) -> Result<Option<Key>, StoreError> {
+        outdated_snapshot(self.location.store.as_ref(), listing).await
+    }
+
+    /// Adds a comparison to the evidence, and returns the fingerprint if it matches.
+    async fn probe(
+        &self,
+        probe: Probe,
+        evidence: &mut Evidence,
+    ) -> Result<Option<Fingerprint>, SurveyError> {
+        let (store, directory, at) = (
+            self.location.allowing_unauthenticated().store,
+            self.temporary.clone(),
+            probe.at,
+        );
+        let stored = read_object(&probe.object, move |runtime, object| {
+            read::fingerprint_at(runtime, &store, object, at, &directory)
+        });
+        let stored = stored.await?.flatten();
+        let history = match stored {
+            Some(stored) => stored.compare(of_etcd(&self.client, stored.revision).await?),
+            None => History::Unknown,
+        };
+        evidence.0.insert(probe, history);
+        Ok(stored.filter(|_| history == History::Same))
+    }
+
+    /// Returns `None` if etcd does not report its auth state.
+    pub(super) async fn auth(&self) -> Option<AuthState> {
+        let state = self.client.auth_state(ETCD_CALL_TIMEOUT).await;
+        let state =
+            state.inspect_err(|error| tracing::debug!(%error, "reading the auth revision failed"));
+        state.ok().flatten()
+    }
+
+    /// Returns the auth state in a full snapshot, which it downloads.
+    pub(super) async fn stored_auth(&self, base: &Object) -> Result<Option<AuthState>, StoreError> {
+        let (location, directory) = (
+            self.location.allowing_unauthenticated(),
+            self.temporary.clone(),
+        );
+        let read = read_object(base, move |runtime, object| {
+            let base = read::base(
+                runtime,
+                &location,
+                object,
+                &directory,
+                &BesideEtcd(&Unobserved),
+            )?;
+            let state = AuthState::of_database(Database::of(&base.file));
+            state.map_err(|it| ReadError::Damaged(it.to_string()))
+        });
+        read.await
+    }
+}
+
+/// Runs a blocking read. Only a failure of the store is an error: a snapshot that cannot be read otherwise must not
+/// block the new snapshots that replace it. That includes a snapshot whose key was lost, or that was deleted.
+async fn read_object<T: Send + 'static>(
+    object: &Object,
+    read: impl FnOnce(&Handle, &Object) -> Result<T, ReadError> + Send + 'static,
+) -> Result<Option<T>, StoreError> {
+    let (runtime, owned) = (Handle::current(), object.clone());
+    let unreadable = |error: &dyn Display| {
+        tracing::warn!(object = %object.key, %error, "cannot read a snapshot to compare it with etcd");
+        Ok(None)
+    };
+    match timeout(
+        STORE_TIMEOUT,
+        spawn_blocking(move || read(&runtime, &owned)),
+    )
+    .await
+    {
+        Ok(Ok(Ok(found))) => Ok(Some(found)),
+        Ok(Ok(Err(ReadError::Store(error))))
+            if error.kind != ErrorKind::NotFound
+                && !matches!(error.key_error(), Some(KeyError::Missing { .. })) =>
+        {
+            Err(error)
+        }
+        Ok(Ok(Err(error))) => unreadable(&error),
+        Ok(Err(error)) => unreadable(&error),
+        Err(_) => unreadable(&timeout_message("the download")),
+    }
+}

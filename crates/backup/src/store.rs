@@ -1,0 +1,205 @@
+//! The provider-independent interface to a backup store.
+//!
+//! A key is the full path of an object, such as `<prefix>/v2/<name>`. Only `druid_core::backup` interprets keys. Every
+//! implementation applies timeouts, retries transient failures, and never exposes a partially written object.
+//!
+//! [`flags`] and [`credentials`] configure a store, and [`location`] opens it. [`read`] and [`upload`] are adapters for
+//! blocking code.
+
+pub mod at;
+pub mod credentials;
+pub mod digests;
+pub mod encrypted;
+pub mod flags;
+pub(crate) mod input;
+pub mod local;
+pub mod location;
+pub mod one_file;
+mod parts;
+pub(crate) mod read;
+#[cfg(feature = "full")]
+mod remote;
+pub mod renewing;
+mod site;
+#[cfg(test)]
+mod test_answers;
+#[cfg(test)]
+pub(crate) mod test_faults;
+#[cfg(test)]
+mod test_locked;
+#[cfg(test)]
+mod test_providers;
+#[cfg(test)]
+mod tests;
+pub mod timeouts;
+pub(crate) mod upload;
+
+use std::fmt;
+use std::ops::Range;
+use std::pin::Pin;
+
+use bytes::Bytes;
+use druid_core::backup::access::Access;
+use jiff::Timestamp;
+use thiserror::Error;
+use tokio::sync::mpsc;
+
+use super::encryption::{KeyError, Keys};
+
+/// The future that store operations return.
+pub type Answer<'a, T> = Pin<Box<dyn Future<Output = Result<T, StoreError>> + Send + 'a>>;
+
+pub trait Store: fmt::Debug + Send + Sync {
+    /// Lists all objects under `prefix`, in any order, and never returns a partial result. A missing directory is an
+    /// empty store, as in etcd-backup-restore. A missing bucket is [`ErrorKind::NoContainer`].
+    fn list<'a>(&'a self, prefix: &'a str) -> Answer<'a, Vec<Listed>>;
+
+    /// Sets [`Listed::excluded`] on the listed objects. Some providers require additional requests for this.
+    fn marked<'a>(&'a self, prefix: &'a str, listed: Vec<Listed>) -> Answer<'a, Vec<Listed>>;
+
+    /// Returns an object's metadata, or `None` if the object or the bucket does not exist.
+    fn head<'a>(&'a self, key: &'a str) -> Answer<'a, Option<Listed>>;
+
+    /// Reads a byte range. The result is shorter only if the object ends within the range.
+    fn get<'a>(&'a self, key: &'a str, range: Range<u64>) -> Answer<'a, Bytes>;
+
+    /// Streams an object into the store atomically and returns its size. Nothing is written unless the body reaches
+    /// [`Piece::End`].
+    fn put<'a>(&'a self, key: &'a str, body: Body) -> Answer<'a, u64>;
+
+    /// Deletes an object. A missing object is not an error.
+    fn delete<'a>(&'a self, key: &'a str) -> Answer<'a, ()>;
+
+    /// Probes whether an object is public and whether the credentials reach other buckets. Requires a prior listing.
+    fn access<'a>(&'a self, _key: &'a str) -> Answer<'a, Access> {
+        Box::pin(async { Ok(Access::default()) })
+    }
+
+    /// Returns the keys with which this store encrypts snapshots. See [`super::encryption`].
+    fn keys(&self) -> Option<&Keys> {
+        None
+    }
+}
+
+/// The metadata of an object.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Listed {
+    pub key: String,
+    /// `None` if the store does not report the size.
+    pub bytes: Option<u64>,
+    /// The store's time of the upload, if it reports one.
+    pub uploaded: Option<Timestamp>,
+    /// The end of the immutability period, if the store reports it.
+    pub immutable_until: Option<Timestamp>,
+    /// Whether the object is excluded from restores. See [`Store::marked`].
+    pub excluded: bool,
+}
+
+/// The streamed content of an upload.
+#[derive(Debug)]
+pub struct Body {
+    /// Closing the channel before [`Piece::End`] aborts the upload.
+    pub(crate) pieces: mpsc::Receiver<Piece>,
+    /// An upper bound for the size, if known. It determines the part size, because providers limit the part count.
+    pub(crate) at_most: Option<u64>,
+    /// For a full snapshot, `Timeline::record_digest`, which encryption adds to the header.
+    pub timeline: Option<[String; 2]>,
+}
+
+impl Body {
+    pub(crate) fn new(pieces: mpsc::Receiver<Piece>, at_most: Option<u64>) -> Self {
+        Self {
+            pieces,
+            at_most,
+            timeline: None,
+        }
+    }
+}
+
+/// A piece of a body. The explicit end distinguishes a finished writer from a crashed writer.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Piece {
+    Bytes(Bytes),
+    End,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[error("cannot {verb} {object}: {kind}")]
+pub struct StoreError {
+    /// The operation: `list`, `read`, `write` or `delete`.
+    pub(crate) verb: &'static str,
+    /// The object or listed prefix, including the store's address.
+    pub object: String,
+    pub kind: ErrorKind,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+pub enum ErrorKind {
+    #[error("the object does not exist")]
+    NotFound,
+    /// The bucket, container or directory does not exist.
+    #[error("the container {0:?} does not exist; create it, or check --store-container")]
+    NoContainer(String),
+    /// The credentials are invalid or lack permissions.
+    #[error("access denied ({0}); check the backup store's credentials and permissions")]
+    Denied(String),
+    /// The object cannot be deleted or overwritten yet.
+    #[error("the object is immutable ({0}); it can be deleted when its retention period ends")]
+    Immutable(String),
+    /// All attempts failed, the last with a timeout.
+    #[error("timed out after {seconds} s (attempts: {tries}); check the endpoint and the network")]
+    TimedOut {
+        /// The timeout of each attempt.
+        seconds: u64,
+        tries: u32,
+    },
+    /// The store is unreachable or reports a transient error.
+    #[error("the backup store is unavailable ({why}; attempts: {tries}); retry later")]
+    Unavailable { why: String, tries: u32 },
+    /// The response is not a listing, or pagination does not end. This must not be treated as an empty store.
+    #[error("invalid object listing ({0}); check that the endpoint is the backup store")]
+    NoListing(String),
+    #[error("the disk is full; free disk space")]
+    Full,
+    /// The body ended without [`Piece::End`].
+    #[error("the upload was aborted; nothing was written")]
+    Abandoned,
+    #[error(transparent)]
+    Key(Box<KeyError>),
+    #[error("{0}")]
+    Other(String),
+}
+
+impl StoreError {
+    pub fn key(verb: &'static str, object: impl fmt::Display, error: KeyError) -> Self {
+        Self {
+            verb,
+            object: object.to_string(),
+            kind: ErrorKind::Key(Box::new(error)),
+        }
+    }
+
+    pub fn key_error(&self) -> Option<&KeyError> {
+        if let ErrorKind::Key(error) = &self.kind {
+            Some(error)
+        } else {
+            None
+        }
+    }
+
+    /// Returns whether a retry may succeed without a configuration change.
+    #[cfg(test)]
+    pub(crate) fn is_temporary(&self) -> bool {
+        match self.kind {
+            ErrorKind::TimedOut { .. } | ErrorKind::Unavailable { .. } | ErrorKind::Full => true,
+            ErrorKind::NotFound
+            | ErrorKind::NoContainer(_)
+            | ErrorKind::Denied(_)
+            | ErrorKind::Immutable(_)
+            | ErrorKind::Abandoned
+            | ErrorKind::Key(_)
+            | ErrorKind::NoListing(_)
+            | ErrorKind::Other(_) => false,
+        }
+    }
+}

@@ -1,0 +1,142 @@
+//! Garbage collection on a directory.
+
+use std::num::NonZeroUsize;
+
+use jiff::Timestamp;
+
+use super::*;
+use crate::collect::{CollectedKind, Collector, Round};
+use crate::store::StoreError;
+use crate::store::location::Location;
+
+const FULL: &[u8] =
+    include_bytes!("../../../../druid/tests/data/store/v2/Full-00000000-00000101-1795355041.gz");
+const DAY: i64 = 86_400;
+
+fn now() -> Timestamp {
+    "2026-03-01T12:00:00Z".parse().unwrap()
+}
+
+/// Creates eight full snapshots a day apart, each with a delta snapshot.
+fn store() -> (TempDir, Failing) {
+    let root = tempfile::tempdir().unwrap();
+    let directory = root.path().join("p/v2");
+    std::fs::create_dir_all(&directory).unwrap();
+    for day in 1..=8 {
+        let time = now().as_second() - (8 - day) * DAY;
+        let (last, next) = (day * 10, day * 10 + 1);
+        let full = format!("Full-00000000-{last:08}-{time}.gz");
+        std::fs::write(directory.join(full), FULL).unwrap();
+        let delta = format!("Incr-{next:08}-{:08}-{}.gz", next + 1, time + 60);
+        std::fs::write(directory.join(delta), b"x").unwrap();
+    }
+    let failing = Failing::new(Arc::new(Local::new(root.path().to_owned())));
+    (root, failing)
+}
+
+async fn round(store: &Failing) -> Round {
+    try_round(store).await.unwrap()
+}
+
+async fn try_round(store: &Failing) -> Result<Round, StoreError> {
+    let policy = Policy {
+        fulls: FullSnapshotPolicy::LimitBased(NonZeroUsize::new(2).unwrap()),
+        deltas: SignedDuration::ZERO,
+        window: SignedDuration::ZERO,
+    };
+    let prefix = Prefix::parse("p").unwrap();
+    let location = Location {
+        store: Arc::new(store.clone()),
+        prefix,
+        address: String::new(),
+    };
+    Collector::new(policy, Parts::Copied)
+        .run(&location, now())
+        .await
+}
+
+async fn left(store: &Failing) -> usize {
+    store.list("p/").await.unwrap().len()
+}
+
+#[tokio::test]
+async fn expired_snapshots_are_deleted_and_counted() {
+    let (_root, store) = store();
+    let deleted = round(&store).await;
+    let counted = [(CollectedKind::Full, 6), (CollectedKind::Delta, 7)];
+    assert_eq!(deleted.deleted, BTreeMap::from(counted));
+    assert_eq!((deleted.error, left(&store).await), (None, 3));
+    assert_eq!(round(&store).await, Round::default());
+}
+
+#[tokio::test]
+async fn collection_stops_after_five_errors_and_resumes_in_the_next_round() {
+    let (_root, store) = store();
+    store.deletions.store(-1, Ordering::SeqCst);
+    let failed = round(&store).await;
+    assert_eq!(failed.failed, BTreeMap::from([(CollectedKind::Delta, 5)]));
+    assert!(failed.error.is_some() && failed.deleted.is_empty());
+    assert_eq!(store.deletions.load(Ordering::SeqCst), -6);
+    store.deletions.store(4, Ordering::SeqCst);
+    let some = round(&store).await;
+    assert_eq!(some.failed, BTreeMap::from([(CollectedKind::Delta, 4)]));
+    assert_eq!(some.deleted.values().sum::<u64>(), 9);
+    round(&store).await;
+    assert_eq!(left(&store).await, 3);
+}
+
+#[tokio::test]
+async fn immutable_objects_are_skipped() {
+    let (_root, mut store) = store();
+    store.immutable = Some(("Full-", now() + SignedDuration::from_secs(1)));
+    let skipped = round(&store).await;
+    assert_eq!((skipped.immutable, skipped.error.clone()), (6, None));
+    assert_eq!(skipped.deleted, BTreeMap::from([(CollectedKind::Delta, 7)]));
+    store.immutable = Some(("Full-", now()));
+    assert_eq!(round(&store).await.immutable, 0);
+    assert_eq!(left(&store).await, 3);
+}
+
+#[tokio::test]
+async fn excluded_snapshots_do_not_displace_the_chain_that_a_restore_needs() {
+    let (_root, mut store) = store();
+    store.excluded = Some(vec!["Full-"]);
+    assert_eq!(round(&store).await, Round::default());
+
+    store.excluded = Some(vec!["-00000010-", "-00000070-", "-00000080-"]);
+    round(&store).await;
+    let listed = store.list("p/").await.unwrap();
+    let last_revisions = listed.iter().map(|it| it.key.split('-').nth(2).unwrap());
+    let mut kept: Vec<u32> = last_revisions.map(|it| it.parse().unwrap()).collect();
+    kept.sort_unstable();
+    assert_eq!(kept, [50, 60, 62, 70, 72, 80, 82]);
+}
+
+#[tokio::test]
+async fn nothing_is_deleted_while_the_marks_are_unavailable() {
+    let (_root, mut store) = store();
+    store.excluded = None;
+    try_round(&store).await.unwrap_err();
+    assert_eq!(left(&store).await, 16);
+}
+
+#[tokio::test]
+async fn marks_are_not_requested_if_nothing_has_expired() {
+    let (_root, mut store) = store();
+    round(&store).await;
+    store.excluded = None;
+    assert_eq!(round(&store).await, Round::default());
+}
+
+#[tokio::test]
+async fn chain_is_kept_until_an_intact_full_snapshot_supersedes_it() {
+    let (root, store) = store();
+    let newest = format!("p/v2/Full-00000000-00000080-{}.gz", now().as_second());
+    std::fs::write(root.path().join(&newest), &FULL[..300]).unwrap();
+    assert_eq!(
+        round(&store).await.corrupt_base.unwrap().to_string(),
+        newest
+    );
+    // Two intact full snapshots and the corrupt one remain, with the deltas after the last intact one.
+    assert_eq!(left(&store).await, 5);
+}

@@ -1,0 +1,87 @@
+//! Parses user-written files and flag values. Errors report a position and never quote the file, which may contain
+//! secrets.
+
+use std::io;
+use std::path::Path;
+
+use druid_core::backup::point::{ParseTimeError, lacks_zone, parse_time};
+use druid_core::text::{self, decode};
+use jiff::Timestamp;
+use serde::de::DeserializeOwned;
+use serde_saphyr::{Error, Options};
+
+use crate::{clock, output};
+
+/// Parses the value of a flag, and points out an assumed time zone.
+pub fn time(text: &str) -> Result<Timestamp, ParseTimeError> {
+    let time = parse_time(text, clock::now())?;
+    if lacks_zone(text) {
+        output::eprint_line(format_args!(
+            "druid: {text:?} has no time zone, and is read as UTC: {time}"
+        ));
+    }
+    Ok(time)
+}
+
+/// Reads a text file in UTF-8, or in UTF-16 with a byte order mark.
+pub fn read(path: &Path) -> io::Result<String> {
+    decode(std::fs::read(path)?).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
+}
+
+/// Parses a boolean flag value.
+pub fn boolean(text: &str) -> Result<bool, &'static str> {
+    text::boolean(text).ok_or("expected true or false")
+}
+
+pub fn yaml<T: DeserializeOwned>(text: &str) -> Result<T, String> {
+    yaml_as(text, Options::default())
+}
+
+/// Parses YAML with strict booleans, so that `y` is a string.
+pub fn kubernetes_yaml<T: DeserializeOwned>(text: &str) -> Result<T, String> {
+    yaml_as(text, serde_saphyr::options! { strict_booleans: true })
+}
+
+fn yaml_as<T: DeserializeOwned>(text: &str, options: Options) -> Result<T, String> {
+    serde_saphyr::from_str_with_options(text, options).map_err(|error| place_in_yaml(&error))
+}
+
+/// Describes a YAML error by position and cause, without quoting the input.
+pub fn place_in_yaml(error: &Error) -> String {
+    #[expect(
+        clippy::wildcard_enum_match_arm,
+        reason = "the other variants may quote values"
+    )]
+    let why = match error.without_snippet() {
+        // One of the parser's messages ends with the unexpected character, which is removed.
+        Error::ExternalMessage { msg, .. } => msg.split(": `").next().unwrap_or_default(),
+        Error::DuplicateMappingKey { .. } => "duplicate key",
+        Error::MultipleDocuments { .. } => "expected a single YAML document",
+        Error::Eof { .. } => "unexpected end of input",
+        _ => "invalid value or type",
+    };
+    match error.location() {
+        Some(at) => format!("line {}, column {}: {why}", at.line(), at.column()),
+        None => why.to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::Value;
+
+    use super::*;
+
+    #[test]
+    fn yaml_errors_do_not_leak_the_input() {
+        for (text, place) in [
+            ("a: b\npassword: SECRET: SECRET", "line 2"),
+            ("a: *SECRET", "line 1"),
+            ("a: [SECRET", ""),
+        ] {
+            let why = yaml::<Value>(text).unwrap_err();
+            assert!(why.starts_with(place), "{text}: {why}");
+            assert!(!why.contains("SECRET"), "{why}");
+        }
+    }
+}

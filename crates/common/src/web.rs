@@ -1,0 +1,8 @@
+//! The HTTP [`client`], the HTTP server ([`serve`]) and their TLS certificates.
+
+pub mod certificates;
+mod client;
+#[cfg(feature = "full")]
+pub mod serve;
+
+pub use client::{Answer, HttpClient, HttpError, Trust, UnixConnector};

@@ -1,0 +1,222 @@
+//! An HTTP/1.1 server with optional TLS, a connection limit, a header read timeout and graceful shutdown.
+
+pub mod certificate_error;
+mod clients;
+mod connections;
+pub mod gzip;
+mod response_budget;
+pub mod tls;
+
+use std::convert::Infallible;
+use std::net::{IpAddr, Ipv6Addr, SocketAddr, SocketAddrV6};
+use std::sync::Arc;
+use std::time::Duration;
+
+use http::header::{CONTENT_TYPE, HeaderName, HeaderValue};
+use http::{Request, Response, StatusCode};
+use http_body_util::Full;
+use hyper::body::{Bytes, Incoming};
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{Notify, watch};
+
+use crate::body_budget;
+use connections::{Busy, Connections};
+use response_budget::ResponseBudget;
+use tls::{Acceptor, Certificates};
+
+/// The timeout for reading request headers, and for the TLS handshake.
+const HEAD: Duration = Duration::from_secs(5);
+/// How long in-flight requests may continue during shutdown.
+const GRACE: Duration = Duration::from_secs(5);
+
+pub type Answer = Response<Full<Bytes>>;
+
+/// The client's identity, stored in the request's extensions.
+#[derive(Clone, Copy, Debug)]
+pub struct Caller {
+    pub address: IpAddr,
+    /// Whether the client presented a trusted certificate. `None` if client authentication is disabled.
+    pub known: Option<bool>,
+}
+
+/// A request handler.
+pub trait Service: Send + Sync + 'static {
+    /// The header read timeout, which also limits how long a keep-alive connection may be idle.
+    const HEAD: Duration = HEAD;
+
+    fn answer(&self, request: Request<Incoming>) -> impl Future<Output = Answer> + Send;
+}
+
+/// Listens on all IPv6 and IPv4 addresses, or only on IPv4 if IPv6 is unavailable.
+pub async fn listen(port: u16) -> std::io::Result<TcpListener> {
+    let both = SocketAddr::V6(SocketAddrV6::new(Ipv6Addr::UNSPECIFIED, port, 0, 0));
+    match TcpListener::bind(both).await {
+        Ok(listener) => Ok(listener),
+        Err(error) if error.kind() == std::io::ErrorKind::AddrInUse => Err(error),
+        Err(_) => TcpListener::bind((std::net::Ipv4Addr::UNSPECIFIED, port)).await,
+    }
+}
+
+/// Listens on `address`, or on all addresses if it is `None`.
+pub async fn listen_at(address: Option<IpAddr>, port: u16) -> std::io::Result<TcpListener> {
+    match address {
+        None => listen(port).await,
+        Some(address) => TcpListener::bind((address, port)).await,
+    }
+}
+
+/// Serves until `stop` is true or its sender is dropped.
+pub async fn serve(
+    listener: TcpListener,
+    certificates: Option<Certificates>,
+    service: Arc<impl Service>,
+    mut stop: watch::Receiver<bool>,
+) {
+    let mut connections = Connections::default();
+    let response_budget = ResponseBudget::default();
+    let mut stopping = stop.clone();
+    let accepting = async {
+        loop {
+            connections.make_room().await;
+            let (stream, peer) = match listener.accept().await {
+                Ok((stream, peer)) => (stream, peer.ip()),
+                Err(error) => {
+                    // Back off: an immediate retry does not help if file descriptors are exhausted.
+                    tracing::warn!(%error, "cannot accept a connection");
+                    tokio::time::sleep(Duration::from_millis(50)).await;
+                    continue;
+                }
+            };
+            let acceptor = certificates.as_ref().map(Certificates::acceptor);
+            let (service, stop) = (Arc::clone(&service), stop.clone());
+            let response_budget = response_budget.clone();
+            connections.begin(peer, |busy| async move {
+                let limits = (busy, response_budget);
+                connection((stream, peer), acceptor, service, stop, limits).await;
+            });
+        }
+    };
+    tokio::select! {
+        () = accepting => {}
+        _ = stopping.wait_for(|stop| *stop) => {}
+    }
+    drop(listener);
+    let _ = tokio::time::timeout(GRACE, connections.ended()).await;
+    // Returning drops `connections`, which aborts the remaining tasks.
+    let _ = stop.borrow_and_update();
+}
+
+async fn connection(
+    (stream, address): (TcpStream, IpAddr),
+    acceptor: Option<Acceptor>,
+    service: Arc<impl Service>,
+    stop: watch::Receiver<bool>,
+    limits: (Busy, ResponseBudget),
+) {
+    let _ = stream.set_nodelay(true);
+    let mut caller = Caller {
+        address: address.to_canonical(),
+        known: None,
+    };
+    let Some(Acceptor { tls, clients }) = acceptor else {
+        return requests(stream, service, stop, limits, (caller, false)).await;
+    };
+    // Failed handshakes are not logged, because port probes are common.
+    if let Ok(Ok(stream)) = tokio::time::timeout(HEAD, tls.accept(stream)).await {
+        let shown = stream.get_ref().1.peer_certificates();
+        caller.known = clients.map(|it| it.know(shown));
+        requests(stream, service, stop, limits, (caller, true)).await;
+    }
+}
+
+async fn requests<S: Service>(
+    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    service: Arc<S>,
+    mut stop: watch::Receiver<bool>,
+    (busy, response_budget): (Busy, ResponseBudget),
+    (caller, tls): (Caller, bool),
+) {
+    let late = Arc::new(Notify::new());
+    let is_late = Arc::clone(&late);
+    let answer = service_fn(move |mut request: Request<Incoming>| {
+        let (service, busy) = (Arc::clone(&service), busy.clone());
+        let (response_budget, late) = (response_budget.clone(), Arc::clone(&is_late));
+        async move {
+            request.extensions_mut().insert(busy.clone());
+            request.extensions_mut().insert(caller);
+            let _working = busy.begin();
+            let mut answer = service.answer(request).await;
+            if tls {
+                secure(&mut answer);
+            }
+            Ok::<_, Infallible>(response_budget.hold(answer, &late).await)
+        }
+    });
+    let serving = http1::Builder::new()
+        .timer(TokioTimer::new())
+        .header_read_timeout(S::HEAD)
+        .max_buf_size(16 << 10)
+        .serve_connection(TokioIo::new(stream), answer);
+    let mut serving = std::pin::pin!(serving);
+    // Connection errors are left to the client to report.
+    tokio::select! {
+        _ = serving.as_mut() => return,
+        () = late.notified() => return,
+        _ = stop.wait_for(|stop| *stop) => serving.as_mut().graceful_shutdown(),
+    }
+    let _ = serving.await;
+}
+
+/// Reads a request body. The connection counts as idle meanwhile, so a slow sender cannot block other clients.
+pub async fn body(
+    request: Request<Incoming>,
+    longest: usize,
+    deadline: Duration,
+) -> Result<Bytes, String> {
+    let busy = request.extensions().get::<Busy>().cloned();
+    let _waiting = busy.as_ref().map(Busy::wait);
+    let body = body_budget::collect(request.into_body(), longest);
+    match tokio::time::timeout(deadline, body).await {
+        Ok(body) => body.map_err(|error| error.to_string()),
+        Err(_) => Err("timed out reading the request body".to_owned()),
+    }
+}
+
+fn secure(answer: &mut Answer) {
+    let headers = answer.headers_mut();
+    headers.insert(
+        http::header::STRICT_TRANSPORT_SECURITY,
+        HeaderValue::from_static("max-age=31536000"),
+    );
+    headers.insert(
+        http::header::CONTENT_SECURITY_POLICY,
+        HeaderValue::from_static("default-src 'self'"),
+    );
+}
+
+pub fn reply(status: StatusCode, content_type: &'static str, body: impl Into<Bytes>) -> Answer {
+    let mut answer = Response::new(Full::new(body.into()));
+    *answer.status_mut() = status;
+    let name: HeaderName = CONTENT_TYPE;
+    answer
+        .headers_mut()
+        .insert(name, HeaderValue::from_static(content_type));
+    answer
+}
+
+pub fn text(status: StatusCode, body: impl Into<Bytes>) -> Answer {
+    reply(status, "text/plain; charset=utf-8", body)
+}
+
+pub fn empty(status: StatusCode) -> Answer {
+    let mut answer = Response::new(Full::default());
+    *answer.status_mut() = status;
+    answer
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,11 @@
+//! Generates the etcd gRPC client without `protoc`.
+
+fn main() -> Result<(), Box<dyn std::error::Error>> {
+    println!("cargo:rerun-if-changed=proto/etcd.proto");
+    let files = protox::compile(["etcd.proto"], ["proto"])?;
+    tonic_prost_build::configure()
+        .build_server(false)
+        .bytes(".etcdserverpb.SnapshotResponse")
+        .compile_fds(files)?;
+    Ok(())
+}

@@ -1,0 +1,484 @@
+//! Read-only inspection and validation of a data directory.
+
+use std::fs::{self, File};
+use std::io::{self, Read as _};
+use std::path::{Path, PathBuf};
+
+use druid_common::files::read_at::FileAt;
+use druid_core::backup::history::{Fingerprint, of_database};
+use druid_core::etcd::Revision;
+use druid_core::etcd::bolt::{Reader, WalkError};
+use druid_core::etcd::data_dir::ClusterId;
+use druid_core::etcd::data_dir::alone::{RaftState, raft_state};
+use druid_core::etcd::data_dir::check::newest_revision;
+use druid_core::etcd::data_dir::database::{Database, RowDamage, Rows};
+use druid_core::etcd::data_dir::members::stored;
+use druid_core::etcd::data_dir::snap_file::{self, Position, position_of_name};
+use druid_core::etcd::data_dir::wal_read::{
+    End, Overview, Pending, SegmentName, Segments, Tail, WalError, begun, overview, owner, tail,
+};
+use druid_core::etcd::member::MemberId;
+use druid_core::etcd::mvcc::bucket;
+use druid_core::sidecar::continuity::{LocalHistory, pending};
+use druid_core::sidecar::initialize::{Data, OnDemand, Probe};
+use nix::fcntl::FlockArg;
+use thiserror::Error;
+
+use super::{DataDir, DataDirError, database_of, is_absent, snap_dir, wal_dir};
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Inspection {
+    /// The input for the start decision.
+    pub data: Data,
+    /// Set if the WAL was read and is intact.
+    pub log: Option<WalSummary>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct WalSummary {
+    pub member: MemberId,
+    pub cluster: ClusterId,
+    /// If the end is torn, etcd truncates the last record.
+    pub end: End,
+    /// The entries that the database has not applied.
+    pub pending: Pending,
+}
+
+/// Whether a member was ever part of a cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MembershipHistory {
+    /// The member has no data.
+    Nothing,
+    /// The member started to bootstrap this cluster, which never had a leader.
+    Begun(ClusterId),
+    /// The member was part of a cluster, or that cannot be ruled out.
+    Ran,
+}
+
+/// Enough of a WAL to determine whether it contains more than the initial members.
+const WAL_HEAD_BYTES: u64 = 64 << 10;
+
+/// Why an inspection stopped.
+pub(super) enum Stop {
+    /// The data is corrupt.
+    Broken(String),
+    /// The data could not be read.
+    Failed(DataDirError),
+}
+
+impl From<DataDirError> for Stop {
+    fn from(error: DataDirError) -> Self {
+        Self::Failed(error)
+    }
+}
+
+/// The file names in a directory, or `None` if it does not exist.
+pub(super) type Names = Option<Vec<String>>;
+
+impl DataDir {
+    /// Inspects the directory as deeply as `probes` requests. Corruption is part of the result. An error means that
+    /// reading failed, which implies nothing about the data.
+    pub fn inspect(&self, probes: &[Probe]) -> Result<Inspection, DataDirError> {
+        let seen = |data| Ok(Inspection { data, log: None });
+        match fs::metadata(&self.path) {
+            Ok(found) if found.is_dir() => {}
+            Ok(_) => {
+                let path = self.path.clone();
+                return Err(DataDirError::NotADirectory { path });
+            }
+            Err(error) if is_absent(&error) => return seen(Data::Absent),
+            Err(error) => return Err(DataDirError::io(&self.path)(error)),
+        }
+        let _held = match self.hold(FlockArg::LockSharedNonblock) {
+            Ok(held) => held,
+            Err(DataDirError::Locked { .. }) => return seen(Data::Locked),
+            Err(error) => return Err(error),
+        };
+        match self.inspect_files(probes) {
+            Ok(inspection) => Ok(inspection),
+            Err(Stop::Broken(why)) => seen(Data::Broken(why)),
+            Err(Stop::Failed(error)) => Err(error),
+        }
+    }
+
+    fn inspect_files(&self, probes: &[Probe]) -> Result<Inspection, Stop> {
+        let snaps = names(&snap_dir(&self.path))?;
+        let segments = names(&wal_dir(&self.path))?;
+        let database = read_database(&database_of(&self.path), Depth::LastRow)?;
+        let Some(segments) = segments.filter(|names| has_segment(names)) else {
+            return match database {
+                Some(database) if !database.is_fresh() => Err(Stop::Broken(format!(
+                    "the database is at revision {}, but there is no WAL",
+                    database.revision
+                ))),
+                // The first start was interrupted.
+                Some(_) | None => Ok(Inspection {
+                    data: Data::Incomplete,
+                    log: None,
+                }),
+            };
+        };
+        let snaps = snaps.unwrap_or_default();
+        // Without a database, etcd creates one by replaying the WAL.
+        let database = database.unwrap_or_else(Database::none);
+        let found = if probes.is_empty() {
+            OnDemand::NotYet
+        } else {
+            on_demand(self.log(&segments, &snaps, &database))?
+        };
+        let deep = match (probes.contains(&Probe::Deep), &found) {
+            (true, OnDemand::Found(_)) => {
+                let whole = read_database(&database_of(&self.path), Depth::Whole);
+                on_demand(whole.map(drop))?
+            }
+            (true, OnDemand::Broken(why)) => OnDemand::Broken(why.clone()),
+            (true, OnDemand::NotYet) | (false, _) => OnDemand::NotYet,
+        };
+        let (newest, log) = match found {
+            OnDemand::Found((newest, summary)) => (OnDemand::Found(newest), Some(summary)),
+            OnDemand::Broken(why) => (OnDemand::Broken(why), None),
+            OnDemand::NotYet => (OnDemand::NotYet, None),
+        };
+        let data = Data::Readable {
+            database: database.revision,
+            // The full validation also reads the WAL, so its revision is reported for either probe.
+            log: newest,
+            deep,
+        };
+        Ok(Inspection { data, log })
+    }
+
+    /// Reads the entire WAL, and checks that it matches the database.
+    fn log(
+        &self,
+        segments: &[String],
+        snaps: &[String],
+        database: &Database,
+    ) -> Result<(Revision, WalSummary), Stop> {
+        let segments = self.segments(segments)?;
+        let overview = overview(&segments).map_err(|error| self.stop(error))?;
+        let start = self.start(snaps, &overview)?;
+        let tail: Tail = tail(&segments, start).map_err(|error| self.stop(error))?;
+        let received = snaps.contains(&format!("{:016x}.snap.db", start.index));
+        let newest = newest_revision(database, &tail, received);
+        let (newest, pending) = newest.map_err(|why| Stop::Broken(why.to_string()))?;
+        let summary = WalSummary {
+            member: overview.member,
+            cluster: overview.cluster,
+            end: overview.end,
+            pending,
+        };
+        Ok((newest, summary))
+    }
+
+    /// Returns whether the member was ever part of a cluster. Safe while etcd runs.
+    pub fn past(&self) -> Result<MembershipHistory, DataDirError> {
+        // Read the database before the WAL, the order in which etcd creates them.
+        let fresh = match read_database(&database_of(&self.path), Depth::LastRow) {
+            Ok(database) => database.is_none_or(|it| it.is_fresh()),
+            Err(Stop::Broken(_)) => false,
+            Err(Stop::Failed(error)) => return Err(error),
+        };
+        let segments = names(&wal_dir(&self.path))?.unwrap_or_default();
+        let segments: Vec<_> = segments.iter().filter(|name| is_segment(name)).collect();
+        let first = match (fresh, segments.as_slice()) {
+            (true, []) => return Ok(MembershipHistory::Nothing),
+            (true, [first]) => first,
+            (_, _) => return Ok(MembershipHistory::Ran),
+        };
+        let bytes = self.beginning(first)?;
+        Ok(begun(&bytes).map_or(MembershipHistory::Ran, MembershipHistory::Begun))
+    }
+
+    /// Describes the end of the data, which reaches `reached` with its WAL. Returns `None` if the database is corrupt.
+    pub fn local_history(&self, reached: Revision) -> Result<Option<LocalHistory>, DataDirError> {
+        let path = database_of(&self.path);
+        unless_corrupt(|| {
+            let database = self.database_revision()?;
+            let file = open_database(&path)?;
+            Ok(LocalHistory {
+                database,
+                fingerprint: file.and_then(|it| of_database(it, database).unwrap_or_default()),
+                reached,
+                pending: if reached > database {
+                    self.pending_revision()?
+                } else {
+                    None
+                },
+                cluster: self.owner()?.map(|(_, cluster)| cluster),
+            })
+        })
+    }
+
+    /// Returns the last revision that is only in the WAL.
+    fn pending_revision(&self) -> Result<Option<Fingerprint>, Stop> {
+        let read = |path: &Path| {
+            read_database(path, Depth::LastRow).map(|it| it.unwrap_or_else(Database::none))
+        };
+        let mut path = self.database();
+        // etcd replaces the database with a later snapshot from the leader.
+        let own = format!("{:016x}.snap.db", read(&path)?.applied);
+        let snaps = names(&snap_dir(&self.path))?.into_iter().flatten();
+        if let Some(received) = snaps
+            .filter(|it| it.ends_with(".snap.db") && *it > own)
+            .max()
+        {
+            path.set_file_name(received);
+        }
+        let database = read(&path)?;
+        let entries = self.entries_after(database.applied)?;
+        pending::last_revision(open_database(&path)?, database.revision, &entries.writes())
+            .map_err(|error| Stop::Broken(error.to_string()))
+    }
+
+    /// Returns whether the database or the WAL reaches a revision, or `None` without usable data. Safe while etcd runs.
+    pub fn reaches(&self, revision: Revision) -> Result<Option<bool>, DataDirError> {
+        let found = unless_corrupt(|| {
+            if self.database_revision()? >= revision {
+                return Ok(Some(true));
+            }
+            let Data::Readable {
+                log: OnDemand::Found(reached),
+                ..
+            } = self.inspect_files(&[Probe::Log])?.data
+            else {
+                return Ok(None);
+            };
+            Ok(Some(reached >= revision))
+        });
+        Ok(found?.flatten())
+    }
+
+    fn database_revision(&self) -> Result<Revision, Stop> {
+        let database = read_database(&database_of(&self.path), Depth::LastRow)?;
+        Ok(database.map_or(Revision::FIRST, |it| it.revision))
+    }
+
+    /// Returns the path of a file in the data directory.
+    pub fn file(&self, relative: &str) -> PathBuf {
+        self.path.join(relative)
+    }
+
+    /// Returns the member ID and the cluster ID in the WAL.
+    pub fn owner(&self) -> Result<Option<(MemberId, ClusterId)>, DataDirError> {
+        let segments = names(&wal_dir(&self.path))?.unwrap_or_default();
+        let Some(any) = segments.iter().find(|name| is_segment(name)) else {
+            return Ok(None);
+        };
+        Ok(owner(&self.beginning(any)?))
+    }
+
+    fn beginning(&self, segment: &str) -> Result<Vec<u8>, DataDirError> {
+        let path = wal_dir(&self.path).join(segment);
+        let mut bytes = Vec::new();
+        let read =
+            File::open(&path).and_then(|file| file.take(WAL_HEAD_BYTES).read_to_end(&mut bytes));
+        read.map_err(DataDirError::io(&path))?;
+        Ok(bytes)
+    }
+
+    pub(super) fn segments(
+        &self,
+        names: &[String],
+    ) -> Result<Segments<impl Fn(SegmentName) -> OpenSegment>, Stop> {
+        let dir = wal_dir(&self.path);
+        let names = names.iter().filter_map(|name| SegmentName::parse(name));
+        let segments = Segments::new(names.collect(), move |name: SegmentName| {
+            let file = File::open(dir.join(name.to_string()))?;
+            let length = file.metadata()?.len();
+            Ok((file, length))
+        });
+        segments.map_err(|damage| self.stop(damage.into()))
+    }
+
+    pub(super) fn stop(&self, error: WalError) -> Stop {
+        match error {
+            WalError::Damage(damage) => Stop::Broken(format!("WAL: {damage}")),
+            WalError::Read { segment, source } => {
+                DataDirError::io(&wal_dir(&self.path).join(segment.to_string()))(source).into()
+            }
+        }
+    }
+
+    /// Returns the last WAL position and the membership, or `None` if there is no data. etcd must be stopped.
+    pub fn raft_state_of(&self) -> Result<Option<RaftState>, RaftStateError> {
+        if !self.is_there()? {
+            return Ok(None);
+        }
+        let _held = self.hold(FlockArg::LockSharedNonblock)?;
+        match self.read_raft_state() {
+            Ok(state) => Ok(state),
+            Err(Stop::Broken(why)) => Err(RaftStateError::Broken(why)),
+            Err(Stop::Failed(error)) => Err(RaftStateError::DataDir(error)),
+        }
+    }
+
+    fn read_raft_state(&self) -> Result<Option<RaftState>, Stop> {
+        let segments = names(&wal_dir(&self.path))?;
+        let Some(segments) = segments.filter(|names| has_segment(names)) else {
+            return Ok(None);
+        };
+        let snaps = names(&snap_dir(&self.path))?.unwrap_or_default();
+        let segments = self.segments(&segments)?;
+        let overview = overview(&segments).map_err(|error| self.stop(error))?;
+        let start = self.start(&snaps, &overview)?;
+        let members = read_members(&database_of(&self.path), stored)?;
+        let state = raft_state(&segments, start, &members);
+        state.map(Some).map_err(|error| self.stop(error))
+    }
+
+    /// Returns the position of the `.snap` file that etcd would start from: the latest intact one that is recorded and
+    /// committed in the WAL. Without such a file, returns index 0.
+    pub(super) fn start(&self, snaps: &[String], overview: &Overview) -> Result<Position, Stop> {
+        let named = snaps
+            .iter()
+            .filter_map(|name| Some((position_of_name(name)?, name)));
+        let mut named: Vec<_> = named.collect();
+        named.sort_unstable();
+        for (_, name) in named.into_iter().rev() {
+            let path = snap_dir(&self.path).join(name);
+            let file = fs::read(&path).map_err(DataDirError::io(&path))?;
+            match snap_file::decode(&file) {
+                Ok(position) if overview.may_start_from(position) => return Ok(position),
+                Ok(_) | Err(_) => {}
+            }
+        }
+        Ok(Position::default())
+    }
+}
+
+/// Why the raft state cannot be determined.
+#[derive(Debug, Error)]
+pub enum RaftStateError {
+    #[error("the data is corrupt: {0}")]
+    Broken(String),
+    #[error(transparent)]
+    DataDir(#[from] DataDirError),
+}
+
+/// A segment and its length.
+pub(super) type OpenSegment = io::Result<(File, u64)>;
+
+/// Converts corruption into a probe result. Only I/O failures remain errors.
+fn on_demand<T>(answer: Result<T, Stop>) -> Result<OnDemand<T>, DataDirError> {
+    match answer {
+        Ok(found) => Ok(OnDemand::Found(found)),
+        Err(Stop::Broken(why)) => Ok(OnDemand::Broken(why)),
+        Err(Stop::Failed(error)) => Err(error),
+    }
+}
+
+fn unless_corrupt<T>(read: impl FnOnce() -> Result<T, Stop>) -> Result<Option<T>, DataDirError> {
+    match read() {
+        Ok(found) => Ok(Some(found)),
+        Err(Stop::Broken(_)) => Ok(None),
+        Err(Stop::Failed(error)) => Err(error),
+    }
+}
+
+pub(super) fn names(dir: &Path) -> Result<Names, DataDirError> {
+    let read = || -> io::Result<Vec<String>> {
+        let names = fs::read_dir(dir)?.map(|entry| Ok(entry?.file_name()));
+        let names = names.collect::<io::Result<Vec<_>>>()?.into_iter();
+        // etcd only creates UTF-8 names.
+        Ok(names.filter_map(|name| name.into_string().ok()).collect())
+    };
+    match read() {
+        Ok(names) => Ok(Some(names)),
+        Err(error) if is_absent(&error) => Ok(None),
+        Err(error) => Err(DataDirError::io(dir)(error)),
+    }
+}
+
+/// Returns whether a WAL exists. This is how etcd decides whether a member has ever started.
+fn has_segment(names: &[String]) -> bool {
+    names.iter().any(|name| is_segment(name))
+}
+
+fn is_segment(name: &str) -> bool {
+    Path::new(name).extension().is_some_and(|it| it == "wal")
+}
+
+/// How much of a database is read.
+#[derive(Clone, Copy)]
+pub(super) enum Depth {
+    /// Only the pages required to determine the revision.
+    LastRow,
+    /// Every page.
+    Whole,
+}
+
+/// Returns the members in a database, or an empty list if there is no database.
+pub(super) fn read_members<T>(
+    path: &Path,
+    read: impl Fn(&[u8], &[u8]) -> Option<T>,
+) -> Result<Vec<T>, Stop> {
+    let Some(file) = open_database(path)? else {
+        return Ok(Vec::new());
+    };
+    members(file, read).map_err(|error| unreadable(path, error))
+}
+
+fn members<T>(
+    file: FileAt,
+    read: impl Fn(&[u8], &[u8]) -> Option<T>,
+) -> Result<Vec<T>, WalkError<io::Error, RowDamage>> {
+    let mut all = Vec::new();
+    let mut reader = Reader::open(file)?;
+    if reader.names().iter().any(|name| name == bucket::MEMBERS) {
+        reader.rows(bucket::MEMBERS, |row| {
+            let member = read(row.key, row.value);
+            all.push(member.ok_or(RowDamage::Malformed("members"))?);
+            Ok(())
+        })?;
+    }
+    Ok(all)
+}
+
+/// Opens the database. Returns `None` if the file is missing or empty, which etcd treats alike.
+pub(super) fn open_database(path: &Path) -> Result<Option<FileAt>, Stop> {
+    let file = match FileAt::open(path) {
+        Ok(file) => file,
+        Err(error) if is_absent(&error) => return Ok(None),
+        Err(error) => return Err(DataDirError::io(path)(error).into()),
+    };
+    Ok((druid_core::etcd::bolt::ReadAt::size(&file) > 0).then_some(file))
+}
+
+pub(super) fn unreadable(path: &Path, error: WalkError<io::Error, RowDamage>) -> Stop {
+    match error {
+        WalkError::Read(error) => DataDirError::io(path)(error).into(),
+        WalkError::Damage(damage) => Stop::Broken(format!("database: {damage}")),
+        WalkError::Visit(damage) => Stop::Broken(format!("database: {damage}")),
+    }
+}
+
+/// Reads the database. Returns `None` if the file is missing or empty.
+pub(super) fn read_database(path: &Path, depth: Depth) -> Result<Option<Database>, Stop> {
+    let Some(file) = open_database(path)? else {
+        return Ok(None);
+    };
+    let rows = rows(file, depth).map_err(|error| unreadable(path, error))?;
+    Ok(Some(rows.done()))
+}
+
+fn rows(file: FileAt, depth: Depth) -> Result<Rows, WalkError<io::Error, RowDamage>> {
+    let mut rows = Rows::default();
+    let mut reader = Reader::open(file)?;
+    let last = match depth {
+        Depth::LastRow => reader.last_key(bucket::KEY)?,
+        Depth::Whole => None,
+    };
+    let buckets = match &last {
+        Some(last) => {
+            let row = rows.row(bucket::KEY, last, &[]);
+            row.map_err(WalkError::Visit)?;
+            vec![bucket::META.to_vec(), bucket::CLUSTER.to_vec()]
+        }
+        None => reader.names(),
+    };
+    for name in buckets {
+        reader.rows(&name, |row| rows.row(row.bucket, row.key, row.value))?;
+    }
+    Ok(rows)
+}

@@ -1,0 +1,113 @@
+//! What a volume records about recoveries and moves. The files are next to the data directory, so they outlast a rejoin.
+
+use std::fs::{self, OpenOptions};
+use std::io::{self, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
+
+use druid_core::sidecar::recovery::Memory;
+use druid_core::sidecar::shared::VolumeRecord;
+
+use super::{DataDir, DataDirError, step, sync_dir};
+
+/// The file that contains the last recovery order.
+const RECOVERED: &str = "recovered";
+/// The file that exists while the member is on hold. It is empty, or names the task that found the data current.
+const HELD: &str = "held";
+/// The file that exists while the cluster has members of another Etcd.
+const SHARED: &str = "shared";
+
+impl DataDir {
+    /// Returns the last order that was started or completed. An invalid file counts as no order, because it is safe to
+    /// repeat an order that is still in effect.
+    pub fn recovered(&self) -> Result<Option<Memory>, DataDirError> {
+        Ok(self
+            .read_record(RECOVERED)?
+            .and_then(|it| Memory::parse(&it).ok()))
+    }
+
+    /// Records a started or completed order.
+    pub fn remember(&self, memory: &Memory) -> Result<(), DataDirError> {
+        self.write(RECOVERED, &memory.to_text())
+    }
+
+    /// Returns whether the member was put on hold and has not been released since.
+    pub fn held(&self) -> Result<bool, DataDirError> {
+        let path = self.parent.join(HELD);
+        path.try_exists().map_err(DataDirError::io(&path))
+    }
+
+    /// Records or clears a hold.
+    pub fn remember_held(&self, held: bool) -> Result<(), DataDirError> {
+        if held == self.held()? {
+            return Ok(());
+        }
+        if held {
+            return self.write(HELD, "");
+        }
+        self.remove_record(HELD)
+    }
+
+    /// Returns the task of the hold, if the data had every backed-up write when that task stopped the member.
+    pub fn held_while_current(&self) -> Result<Option<String>, DataDirError> {
+        Ok(self.read_record(HELD)?.filter(|it| !it.is_empty()))
+    }
+
+    /// Adds a comparison with the store to the hold. Data stays current for its task, whose seed extends the store.
+    pub fn remember_held_while(&self, task: &str, is_current: bool) -> Result<(), DataDirError> {
+        if self.held_while_current()?.as_deref() == Some(task) {
+            return Ok(());
+        }
+        self.write(HELD, if is_current { task } else { "" })
+    }
+
+    /// Returns the record of a move. An invalid file still means that the cluster is shared.
+    pub fn shared(&self) -> Result<Option<VolumeRecord>, DataDirError> {
+        Ok(self
+            .read_record(SHARED)?
+            .map(|it| serde_json::from_str(&it).unwrap_or_default()))
+    }
+
+    pub fn remember_shared(&self, record: Option<&VolumeRecord>) -> Result<(), DataDirError> {
+        match record {
+            _ if record == self.shared()?.as_ref() => Ok(()),
+            Some(record) => self.write(SHARED, &serde_json::json!(record).to_string()),
+            None => self.remove_record(SHARED),
+        }
+    }
+
+    fn read_record(&self, name: &str) -> Result<Option<String>, DataDirError> {
+        let path = self.parent.join(name);
+        match fs::read(&path) {
+            Ok(text) => Ok(Some(String::from_utf8_lossy(&text).into_owned())),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(DataDirError::io(&path)(error)),
+        }
+    }
+
+    fn remove_record(&self, name: &str) -> Result<(), DataDirError> {
+        let path = self.parent.join(name);
+        fs::remove_file(&path).map_err(DataDirError::io(&path))?;
+        sync_dir(&self.parent)
+    }
+
+    fn write(&self, name: &str, text: &str) -> Result<(), DataDirError> {
+        let path = self.parent.join(name);
+        fs::create_dir_all(&self.parent).map_err(DataDirError::io(&self.parent))?;
+        // Write and rename, so that a partial file is never read.
+        let part = self.parent.join(format!("{name}.part"));
+        let written = OpenOptions::new()
+            .write(true)
+            .create(true)
+            .truncate(true)
+            .mode(0o600)
+            .open(&part)
+            .and_then(|mut file| {
+                file.write_all(text.as_bytes())?;
+                file.sync_all()
+            });
+        written.map_err(DataDirError::io(&part))?;
+        step();
+        fs::rename(&part, &path).map_err(DataDirError::io(&path))?;
+        sync_dir(&self.parent)
+    }
+}

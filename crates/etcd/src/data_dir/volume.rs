@@ -1,0 +1,60 @@
+//! Volume ownership. A file next to the data directory names the owning namespace, so that a volume mounted into the
+//! wrong pod is not mistaken for an empty or corrupt one.
+
+use std::fs::{self, File, OpenOptions, Permissions};
+use std::io::{self, Read as _, Write as _};
+use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
+
+use druid_core::sidecar::initialize::Volume;
+
+use super::{DataDir, DataDirError, sync_dir};
+
+pub(crate) const SAFE_GUARD: &str = "safe_guard";
+
+/// A namespace has at most 63 bytes.
+const MAX_OWNER_BYTES: u64 = 4096;
+
+/// Returns the owner, and claims a volume that has none. Without a namespace (`POD_NAMESPACE`), every volume is
+/// accepted.
+pub fn volume(dir: &DataDir, namespace: Option<&str>) -> Result<Volume, DataDirError> {
+    let Some(namespace) = namespace.filter(|namespace| !namespace.is_empty()) else {
+        return Ok(Volume::Ours);
+    };
+    let path = dir.parent.join(SAFE_GUARD);
+    let failed = || DataDirError::io(&path);
+    let owner = match File::open(&path) {
+        Ok(file) => {
+            file.set_permissions(Permissions::from_mode(0o600))
+                .map_err(failed())?;
+            let mut text = Vec::new();
+            file.take(MAX_OWNER_BYTES)
+                .read_to_end(&mut text)
+                .map_err(failed())?;
+            String::from_utf8_lossy(&text).trim().to_owned()
+        }
+        Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
+        Err(error) => return Err(failed()(error)),
+    };
+    if owner == namespace {
+        return Ok(Volume::Ours);
+    }
+    if !owner.is_empty() {
+        return Ok(Volume::Foreign(owner));
+    }
+    // Write and rename, so that a partial name is never read.
+    let part = dir.parent.join(format!("{SAFE_GUARD}.part"));
+    let written = OpenOptions::new()
+        .write(true)
+        .create(true)
+        .truncate(true)
+        .mode(0o600)
+        .open(&part)
+        .and_then(|mut file| {
+            file.write_all(namespace.as_bytes())?;
+            file.sync_all()
+        });
+    written.map_err(DataDirError::io(&part))?;
+    fs::rename(&part, &path).map_err(failed())?;
+    sync_dir(&dir.parent)?;
+    Ok(Volume::Ours)
+}

@@ -1,0 +1,289 @@
+//! Classifies the failures of calls to a member.
+
+use std::error::Error as StdError;
+use std::io;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use thiserror::Error;
+use tonic::{Code, Status};
+
+use super::Endpoint;
+
+const HANDSHAKE_EOF: &str = "tls handshake eof";
+const UNTRUSTED_SERVER: &str = "the member's certificate is not valid";
+const REJECTED_CLIENT: &str = "the member rejected the TLS handshake";
+const NOT_TLS: &str =
+    "the member does not appear to use TLS on this port; use http:// instead of https://";
+
+/// A failed call to a member.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[error("{call} on {endpoint}: {kind}")]
+pub struct Error {
+    /// Such as `Put` or `GET /version`.
+    pub call: &'static str,
+    pub endpoint: Endpoint,
+    pub kind: Kind,
+}
+
+/// The cause of a failure.
+#[derive(Clone, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Kind {
+    /// The timeout, which includes connecting, has expired.
+    #[error("no response within {0:?}")]
+    DeadlineExceeded(Duration),
+    /// No connection, so the request was never sent.
+    #[error("cannot connect: {0}")]
+    Unreachable(String),
+    /// The connection broke, or the member was stopping, while the request was in flight.
+    #[error("unavailable: {0}")]
+    Unavailable(String),
+    /// The TLS handshake failed, so the request was never sent.
+    #[error("{0}")]
+    Tls(String),
+    /// etcd timed out waiting for its proposal, which may still be applied.
+    #[error("etcd: {0}")]
+    RequestTimedOut(String),
+    /// The leader changed while the request waited.
+    #[error("etcd: the leader changed")]
+    LeaderChanged,
+    /// The request was not proposed.
+    #[error("etcd: there is no leader")]
+    NoLeader,
+    /// Only the leader can handle the request.
+    #[error("etcd: this member is not the leader")]
+    NotLeader,
+    /// Contains the oldest available revision, if etcd reports it.
+    #[error("etcd: the revision has been compacted")]
+    Compacted(Option<i64>),
+    #[error("etcd: the revision is in the future")]
+    FutureRevision,
+    #[error("etcd: the database has exceeded its quota (NOSPACE)")]
+    NoSpace,
+    /// The state of the cluster does not allow the request.
+    #[error("etcd: {0}")]
+    Refused(String),
+    #[error("etcd: {0}; authentication is enabled")]
+    Unauthenticated(String),
+    #[error("etcd: {0}; authentication is enabled")]
+    PermissionDenied(String),
+    #[error("unexpected response: {0}")]
+    BadAnswer(String),
+    /// The call did not pass through the relay, or its reply did not. This is no evidence about the member.
+    #[error("{0}")]
+    NotRelayed(String),
+    #[error("{code:?}: {message}")]
+    Other {
+        #[serde(with = "grpc_code")]
+        code: Code,
+        message: String,
+    },
+}
+
+mod grpc_code {
+    use serde::{Deserialize as _, Deserializer, Serializer};
+    use tonic::Code;
+
+    #[expect(
+        clippy::trivially_copy_pass_by_ref,
+        reason = "serde requires this signature"
+    )]
+    pub(super) fn serialize<S: Serializer>(code: &Code, to: S) -> Result<S::Ok, S::Error> {
+        to.serialize_i32((*code).into())
+    }
+
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Code, D::Error> {
+        i32::deserialize(from).map(Code::from)
+    }
+}
+
+impl Error {
+    /// Returns whether etcd rejected the credentials, or their absence.
+    pub fn is_access_denied(&self) -> bool {
+        matches!(
+            self.kind,
+            Kind::Unauthenticated(_) | Kind::PermissionDenied(_)
+        )
+    }
+
+    /// Returns whether the failed write may have been applied, or may still be.
+    pub fn is_ambiguous(&self) -> bool {
+        match &self.kind {
+            Kind::DeadlineExceeded(_)
+            | Kind::Unavailable(_)
+            | Kind::RequestTimedOut(_)
+            | Kind::LeaderChanged
+            | Kind::BadAnswer(_)
+            | Kind::NotRelayed(_)
+            // etcd applies some of the writes that it rejects for exceeding the quota.
+            | Kind::NoSpace => true,
+            Kind::Other { code, .. } => {
+                matches!(
+                    code,
+                    Code::Unknown | Code::Internal | Code::Cancelled | Code::Aborted
+                )
+            }
+            Kind::Unreachable(_)
+            | Kind::Tls(_)
+            | Kind::NoLeader
+            | Kind::NotLeader
+            | Kind::Compacted(_)
+            | Kind::FutureRevision
+            | Kind::Refused(_)
+            | Kind::Unauthenticated(_)
+            | Kind::PermissionDenied(_) => false,
+        }
+    }
+
+    /// Returns whether a retry on this or another member may succeed. If the failure [is
+    /// ambiguous](Self::is_ambiguous), a retried write may be applied twice.
+    pub fn is_retryable(&self) -> bool {
+        match &self.kind {
+            Kind::DeadlineExceeded(_)
+            | Kind::Unreachable(_)
+            | Kind::Unavailable(_)
+            | Kind::RequestTimedOut(_)
+            | Kind::LeaderChanged
+            | Kind::NoLeader
+            | Kind::NotRelayed(_)
+            | Kind::FutureRevision => true,
+            Kind::Other { code, .. } => {
+                matches!(
+                    code,
+                    Code::Unknown | Code::Internal | Code::Cancelled | Code::ResourceExhausted
+                )
+            }
+            Kind::Tls(_)
+            | Kind::NotLeader
+            | Kind::Compacted(_)
+            | Kind::NoSpace
+            | Kind::Refused(_)
+            | Kind::Unauthenticated(_)
+            | Kind::PermissionDenied(_)
+            | Kind::BadAnswer(_) => false,
+        }
+    }
+}
+
+/// Classifies a gRPC failure: transport errors by their cause, and etcd's errors by code and message.
+pub(super) fn of_status(status: &Status) -> Kind {
+    if let Some(source) = status.source() {
+        return of_transport(source);
+    }
+    // Maintenance calls return etcd's internal authentication errors, with the code `Unknown`.
+    let of_login = status.message().strip_prefix("auth: ");
+    let text = status.message().strip_prefix("etcdserver: ");
+    let text = text.or(of_login).unwrap_or(status.message()).to_owned();
+    match (status.code(), text.as_str()) {
+        (Code::Unavailable, "leader changed") => Kind::LeaderChanged,
+        (Code::Unavailable, "no leader") => Kind::NoLeader,
+        (Code::Unavailable, text_) if text_.starts_with("request timed out") => {
+            Kind::RequestTimedOut(text)
+        }
+        // etcd 3.4 and 3.5 return this after some time without a leader.
+        (Code::DeadlineExceeded, _) => Kind::RequestTimedOut(text),
+        (Code::Unavailable, "unhealthy cluster" | "rpc not supported for learner") => {
+            Kind::Refused(text)
+        }
+        (Code::Unavailable, _) => Kind::Unavailable(text),
+        (Code::FailedPrecondition, "not leader") => Kind::NotLeader,
+        (Code::FailedPrecondition, _) => Kind::Refused(text),
+        (Code::OutOfRange, "mvcc: required revision has been compacted") => Kind::Compacted(None),
+        (Code::OutOfRange, "mvcc: required revision is a future revision") => Kind::FutureRevision,
+        (Code::ResourceExhausted, "mvcc: database space exceeded") => Kind::NoSpace,
+        (
+            Code::InvalidArgument,
+            "user name is empty"
+            | "revision of auth store is old"
+            | "authentication failed, invalid user ID or password",
+        )
+        | (Code::Unauthenticated, _) => Kind::Unauthenticated(text),
+        (Code::PermissionDenied, _) => Kind::PermissionDenied(text),
+        (_, "permission denied") if of_login.is_some() => Kind::PermissionDenied(text),
+        (_, _) if of_login.is_some() => Kind::Unauthenticated(text),
+        (code, _) => Kind::Other {
+            code,
+            message: text,
+        },
+    }
+}
+
+/// Classifies a gRPC or HTTP connection failure by its chain of causes.
+pub(super) fn of_transport(error: &(dyn StdError + 'static)) -> Kind {
+    let chain = causes(error);
+    if let Some(tls) = chain.iter().find_map(|c| c.downcast_ref::<rustls::Error>()) {
+        return Kind::Tls(tls_advice(tls));
+    }
+    let last = chain
+        .last()
+        .map_or_else(|| error.to_string(), ToString::to_string);
+    // h2 keeps only the message of the error that broke its connection.
+    if last.contains("received fatal alert") {
+        return Kind::Tls(refused_certificate(&last));
+    }
+    if last.contains(HANDSHAKE_EOF) {
+        return Kind::Tls(NOT_TLS.to_owned());
+    }
+    let never_sent = chain.iter().any(|cause| {
+        let connecting = cause.is::<tonic::ConnectError>();
+        let refused = cause.downcast_ref::<io::Error>().is_some_and(|io| {
+            matches!(
+                io.kind(),
+                io::ErrorKind::ConnectionRefused
+                    | io::ErrorKind::HostUnreachable
+                    | io::ErrorKind::NetworkUnreachable
+            )
+        });
+        let canceled = cause
+            .downcast_ref::<hyper::Error>()
+            .is_some_and(hyper::Error::is_canceled);
+        let legacy = cause
+            .downcast_ref::<hyper_util::client::legacy::Error>()
+            .is_some_and(hyper_util::client::legacy::Error::is_connect);
+        connecting || refused || canceled || legacy
+    });
+    if never_sent {
+        Kind::Unreachable(last)
+    } else {
+        Kind::Unavailable(last)
+    }
+}
+
+/// Returns the error and all its causes. `io::Error::source` skips the wrapped error, so that is unwrapped explicitly.
+fn causes<'a>(error: &'a (dyn StdError + 'static)) -> Vec<&'a (dyn StdError + 'static)> {
+    let mut found: Vec<&'a (dyn StdError + 'static)> = Vec::new();
+    let mut next = Some(error);
+    while let Some(cause) = next {
+        found.push(cause);
+        let inner = cause
+            .downcast_ref::<io::Error>()
+            .and_then(io::Error::get_ref)
+            .map(|inner| inner as &(dyn StdError + 'static));
+        next = inner.or_else(|| cause.source());
+    }
+    found
+}
+
+/// Returns whether the message of a failed call reports that either side rejected a certificate.
+pub fn is_certificate_failure(message: &str) -> bool {
+    message.contains(UNTRUSTED_SERVER) || message.contains(REJECTED_CLIENT)
+}
+
+fn tls_advice(error: &rustls::Error) -> String {
+    if let rustls::Error::InvalidCertificate(why) = error {
+        format!("{UNTRUSTED_SERVER} ({why:?}); --cacert must name its CA")
+    } else if matches!(error, rustls::Error::AlertReceived(_)) {
+        refused_certificate(&error.to_string())
+    } else if matches!(error, rustls::Error::InvalidMessage(_)) {
+        NOT_TLS.to_owned()
+    } else {
+        format!("TLS failed: {error}")
+    }
+}
+
+fn refused_certificate(alert: &str) -> String {
+    format!(
+        "{REJECTED_CLIENT} ({alert}); set --cert and --key to a client certificate that it trusts"
+    )
+}

@@ -1,0 +1,163 @@
+//! Hashes the data of one member without stalling its clients.
+//!
+//! etcd applies no write during `HashKV`, and reads pages that are not cached one by one, which can take minutes. A
+//! process with access to the database file therefore computes the same hash from the file, and other processes request
+//! it from the member's sidecar. If neither is possible, etcd loads the database first, so that it blocks writes only
+//! for the computation.
+
+mod live_file;
+#[cfg(test)]
+mod tests;
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use druid_common::web::HttpClient;
+use druid_core::etcd::member::MemberId;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::{Client, Error, HashKv, Kind, MemberStatus};
+
+/// The sidecar's route for [`Client::hash`]. Its parameters are `member` and `revision`.
+pub const ROUTE: &str = "/member/hash";
+/// etcd hashes a smaller database itself. It needs milliseconds, and its snapshot stream could end within the buffers.
+pub const MIN_OFFLOADED_BYTES: u64 = 8 << 20;
+
+const CALL: &str = "HashKV";
+/// A member that has lost writes never reaches the revision of an idle cluster.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
+const CATCH_UP_INTERVAL: Duration = Duration::from_millis(20);
+const BUSY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// What computes a member's hash instead of etcd.
+#[derive(Debug)]
+pub(super) enum Hasher {
+    /// This process, from the database file.
+    File(PathBuf),
+    /// The sidecar at this base URL.
+    Sidecar(Box<HttpClient>, String),
+}
+
+impl Client {
+    /// Computes hashes, and reads the auth state, from the member's database file.
+    #[must_use]
+    pub fn with_database(mut self, path: PathBuf) -> Self {
+        self.hasher = Some(Arc::new(Hasher::File(path)));
+        self
+    }
+
+    /// Requests hashes from the member's sidecar.
+    #[must_use]
+    pub fn with_sidecar(mut self, http: HttpClient, base: String) -> Self {
+        self.hasher = Some(Arc::new(Hasher::Sidecar(Box::new(http), base)));
+        self
+    }
+
+    /// Returns the member's `HashKV` at a revision that it may not have reached yet. Revision 0 is its latest.
+    pub async fn hash(&self, revision: i64, deadline: Duration) -> Result<HashKv, Error> {
+        let hash = timeout(
+            deadline,
+            Box::pin(self.hash_by_best_method(revision, deadline)),
+        )
+        .await;
+        hash.unwrap_or_else(|_| Err(self.error(CALL, Kind::DeadlineExceeded(deadline))))
+    }
+
+    async fn hash_by_best_method(
+        &self,
+        revision: i64,
+        deadline: Duration,
+    ) -> Result<HashKv, Error> {
+        let status = self.await_revision(revision, deadline).await?;
+        if status.db_size < MIN_OFFLOADED_BYTES {
+            return self.hash_kv(revision, deadline).await;
+        }
+        if let Some(hasher) = &self.hasher {
+            let offloaded = match hasher.as_ref() {
+                Hasher::File(path) => {
+                    let revision = if revision == 0 {
+                        status.revision
+                    } else {
+                        revision
+                    };
+                    live_file::hash(self, path, revision, deadline).await
+                }
+                Hasher::Sidecar(http, base) => {
+                    request(http, base, status.id, revision, deadline).await
+                }
+            };
+            match offloaded {
+                Ok(hash) => return Ok(hash),
+                Err(NoHash::Member(kind)) => return Err(self.error(CALL, kind)),
+                Err(NoHash::Hasher(why)) => tracing::warn!(
+                    endpoint = %self.endpoint,
+                    why,
+                    "cannot hash the database file; etcd computes the hash, which delays the member's clients"
+                ),
+            }
+        }
+        // A member may serve HTTP on another port only.
+        while self.http.is_hashing(deadline).await.unwrap_or(false) {
+            sleep(BUSY_INTERVAL).await;
+        }
+        self.read_database(deadline).await?;
+        self.hash_kv(revision, deadline).await
+    }
+
+    async fn await_revision(
+        &self,
+        revision: i64,
+        deadline: Duration,
+    ) -> Result<MemberStatus, Error> {
+        let until = Instant::now() + CATCH_UP_TIMEOUT.min(deadline / 2);
+        loop {
+            let status = self.status(deadline).await?;
+            if status.revision >= revision {
+                return Ok(status);
+            }
+            if Instant::now() > until {
+                return Err(self.error(CALL, Kind::FutureRevision));
+            }
+            sleep(CATCH_UP_INTERVAL).await;
+        }
+    }
+}
+
+/// Why a [`Hasher`] has no result.
+#[derive(Debug)]
+enum NoHash {
+    /// etcd's own `HashKV` would fail too.
+    Member(Kind),
+    /// The file or the sidecar is unusable.
+    Hasher(String),
+}
+
+impl From<Error> for NoHash {
+    fn from(error: Error) -> Self {
+        Self::Member(error.kind)
+    }
+}
+
+impl NoHash {
+    fn hasher(why: impl std::fmt::Display) -> Self {
+        Self::Hasher(why.to_string())
+    }
+}
+
+/// The request names the member, because the hash of another member would hide a difference.
+async fn request(
+    http: &HttpClient,
+    base: &str,
+    member: MemberId,
+    revision: i64,
+    deadline: Duration,
+) -> Result<HashKv, NoHash> {
+    let url = format!("{base}{ROUTE}?member={member}&revision={revision}");
+    let answer = http.get(&url, deadline).await.map_err(NoHash::hasher)?;
+    if !answer.status.is_success() {
+        return Err(NoHash::Hasher(format!("{url} returned {}", answer.status)));
+    }
+    let hash: Result<_, Kind> = serde_json::from_slice(&answer.body).map_err(NoHash::hasher)?;
+    hash.map_err(NoHash::Member)
+}

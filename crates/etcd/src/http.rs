@@ -1,0 +1,291 @@
+//! A client for etcd's HTTP routes: `/version`, `/readyz` and `/metrics`.
+
+use std::time::Duration;
+
+use druid_common::web::{HttpClient, HttpError};
+use druid_core::etcd::version::{Minor, Version};
+use http::StatusCode;
+use hyper::body::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::error::{Error, Kind, of_transport};
+use super::{Endpoint, TlsConfig};
+
+const NO_CA: &str = "https requires the members' CA; set --cacert";
+
+/// etcd's quota in bytes if `--quota-backend-bytes` is 0 or unset.
+const DEFAULT_QUOTA: u64 = 2 << 30;
+
+/// An HTTP client for one endpoint.
+#[derive(Clone, Debug)]
+pub struct Http {
+    endpoint: Endpoint,
+    client: HttpClient,
+}
+
+/// The response of `/version`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Versions {
+    /// The version that the member runs.
+    pub server: Version,
+    /// The cluster version. `None` while it is `not_decided`.
+    pub cluster: Option<Minor>,
+}
+
+#[derive(Deserialize)]
+struct VersionBody {
+    etcdserver: String,
+    etcdcluster: String,
+}
+
+impl Http {
+    /// Creates a client that connects lazily. `https` requires `tls`.
+    pub(crate) fn new(endpoint: Endpoint, tls: Option<&TlsConfig>) -> Result<Self, Error> {
+        let endpoint = match tls {
+            Some(_) => endpoint.with_certificates(),
+            None => endpoint,
+        };
+        let failed = |kind| Error {
+            call: "connect",
+            endpoint: endpoint.clone(),
+            kind,
+        };
+        let client = match (tls, endpoint.socket()) {
+            (None, _) if endpoint.is_tls() => return Err(failed(Kind::Tls(NO_CA.to_owned()))),
+            (_, Some(path)) => {
+                HttpClient::for_socket(path.into(), tls.map(|it| it.http.as_ref().clone()))
+            }
+            // Concurrent requests can open connections that end up unused. Without TLS, such a connection blocks etcd's
+            // shutdown until it sends data or closes, so only TLS connections are pooled.
+            (Some(tls), None) if endpoint.is_tls() => {
+                HttpClient::with_tls(tls.http.as_ref().clone(), tls.server_name.as_deref(), 2)
+            }
+            (_, None) => HttpClient::plain(),
+        };
+        let client = client.map_err(|error| failed(Kind::Tls(error.to_string())))?;
+        Ok(Self { endpoint, client })
+    }
+
+    pub fn endpoint(&self) -> &Endpoint {
+        &self.endpoint
+    }
+
+    /// Requests `/version`, which is served on client and peer URLs.
+    pub async fn version(&self, deadline: Duration) -> Result<Versions, Error> {
+        const CALL: &str = "GET /version";
+        let body = self.ok(CALL, "/version", deadline).await?;
+        let body: VersionBody = serde_json::from_slice(&body)
+            .map_err(|error| self.error(CALL, Kind::BadAnswer(error.to_string())))?;
+        let bad = |error: druid_core::etcd::version::ParseVersionError| {
+            self.error(CALL, Kind::BadAnswer(error.to_string()))
+        };
+        let cluster = match body.etcdcluster.as_str() {
+            "not_decided" => None,
+            text => Some(text.parse().map_err(bad)?),
+        };
+        Ok(Versions {
+            server: body.etcdserver.parse().map_err(bad)?,
+            cluster,
+        })
+    }
+
+    /// Requests `/readyz`. The inner `Err` lists the failing checks. Versions before 3.4.29 and 3.5.11 lack the route
+    /// and count as ready.
+    pub async fn readyz(&self, deadline: Duration) -> Result<Result<(), String>, Error> {
+        let (status, body) = self.get("GET /readyz", "/readyz", deadline).await?;
+        if status.is_success() || status == StatusCode::NOT_FOUND {
+            return Ok(Ok(()));
+        }
+        let text = String::from_utf8_lossy(&body);
+        let failing: Vec<_> = text
+            .lines()
+            .filter(|line| line.starts_with("[-]"))
+            .collect();
+        let why = if failing.is_empty() {
+            format!("/readyz returned {status}")
+        } else {
+            failing.join("; ")
+        };
+        Ok(Err(why))
+    }
+
+    /// Returns the database quota in bytes, or `None` if the metric is missing.
+    pub async fn quota(&self, deadline: Duration) -> Result<Option<u64>, Error> {
+        let body = self.ok("GET /metrics", "/metrics", deadline).await?;
+        Ok(quota_of(&body))
+    }
+
+    /// Returns the number of raft snapshots that the member has saved since it started.
+    pub(crate) async fn raft_snapshots(&self, deadline: Duration) -> Result<Option<u64>, Error> {
+        let body = self.ok("GET /metrics", "/metrics", deadline).await?;
+        Ok(metric(
+            &body,
+            "etcd_debugging_snap_save_total_duration_seconds_count",
+        ))
+    }
+
+    /// Returns the start time of the process in Unix seconds, or `None` if the metric is missing.
+    pub async fn start_time(&self, deadline: Duration) -> Result<Option<u64>, Error> {
+        let body = self.ok("GET /metrics", "/metrics", deadline).await?;
+        Ok(metric(&body, "process_start_time_seconds"))
+    }
+
+    /// Returns the auth revision, or `None` if the metric is missing.
+    pub(super) async fn auth_revision(&self, deadline: Duration) -> Result<Option<u64>, Error> {
+        let body = self.ok("GET /metrics", "/metrics", deadline).await?;
+        Ok(metric(&body, "etcd_debugging_auth_revision"))
+    }
+
+    /// Returns the compaction counter, or `None` if the metrics are missing.
+    pub(crate) async fn compactions(
+        &self,
+        deadline: Duration,
+    ) -> Result<Option<Compactions>, Error> {
+        const ENDED: &str = "etcd_debugging_mvcc_db_compaction_total_duration_milliseconds_count";
+        let body = self.ok("GET /metrics", "/metrics", deadline).await?;
+        let both = metric(&body, ENDED).zip(metric(&body, "process_start_time_seconds"));
+        Ok(both.map(|(ended, started)| Compactions { ended, started }))
+    }
+
+    /// Returns whether the member is computing a hash. etcd continues such a call after its caller has given up.
+    pub(super) async fn is_hashing(&self, deadline: Duration) -> Result<bool, Error> {
+        let (_, body) = self.get("GET /metrics", "/metrics", deadline).await?;
+        let text = String::from_utf8_lossy(&body);
+        let count = |name: &str| -> f64 {
+            let series = text
+                .lines()
+                .filter(|it| it.starts_with(name) && it.contains("grpc_method=\"Hash"));
+            series
+                .filter_map(|it| it.rsplit(' ').next()?.parse::<f64>().ok())
+                .sum()
+        };
+        Ok(count("grpc_server_started_total") > count("grpc_server_handled_total"))
+    }
+
+    async fn ok(
+        &self,
+        call: &'static str,
+        path: &'static str,
+        deadline: Duration,
+    ) -> Result<Bytes, Error> {
+        let (status, body) = self.get(call, path, deadline).await?;
+        if status.is_success() {
+            Ok(body)
+        } else {
+            Err(self.error(call, Kind::BadAnswer(status.to_string())))
+        }
+    }
+
+    async fn get(
+        &self,
+        call: &'static str,
+        path: &'static str,
+        deadline: Duration,
+    ) -> Result<(StatusCode, Bytes), Error> {
+        let url = format!("{}{path}", self.endpoint.origin());
+        let kind = match self.client.get(&url, deadline).await {
+            Ok(answer) => return Ok((answer.status, answer.body)),
+            Err(HttpError::Deadline { .. }) => Kind::DeadlineExceeded(deadline),
+            Err(HttpError::Untrusted { cause, .. } | HttpError::Failed { cause, .. }) => {
+                of_transport(cause.as_ref())
+            }
+            Err(error) => Kind::BadAnswer(error.to_string()),
+        };
+        Err(self.error(call, kind))
+    }
+
+    fn error(&self, call: &'static str, kind: Kind) -> Error {
+        Error {
+            call,
+            endpoint: self.endpoint.clone(),
+            kind,
+        }
+    }
+}
+
+/// Parses the quota. A negative value disables it.
+fn quota_of(metrics: &[u8]) -> Option<u64> {
+    const QUOTA: &str = "etcd_server_quota_backend_bytes";
+    let bytes = metric(metrics, QUOTA)?;
+    let none = gauge(metrics, QUOTA).is_some_and(|it| it < 0.0);
+    Some(match bytes {
+        _ if none => u64::MAX,
+        0 => DEFAULT_QUOTA,
+        bytes => bytes,
+    })
+}
+
+/// A member's count of completed compactions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Compactions {
+    /// The count since the process started.
+    ended: u64,
+    /// The process start time, in Unix seconds.
+    started: u64,
+}
+
+impl Compactions {
+    /// Returns whether a compaction that was requested at the time of `before` has ended. A restart also counts: it
+    /// resets the counter, and the member resumes an unfinished compaction itself.
+    pub fn are_over_since(self, before: Self) -> bool {
+        self.started != before.started || self.ended > before.ended
+    }
+}
+
+/// Returns the value of a metric without labels.
+fn gauge(body: &[u8], name: &str) -> Option<f64> {
+    let text = String::from_utf8_lossy(body);
+    let value = text
+        .lines()
+        .find_map(|line| line.strip_prefix(name)?.strip_prefix(' '))?;
+    value.trim().parse().ok()
+}
+
+fn metric(body: &[u8], name: &str) -> Option<u64> {
+    let value = gauge(body, name)?;
+    #[expect(
+        clippy::cast_possible_truncation,
+        clippy::cast_sign_loss,
+        reason = "a float saturates, and neither sizes nor counts need more than 53 bits"
+    )]
+    Some(value as u64)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn compaction_wait_ends_on_completion_or_member_restart() {
+        let before = Compactions {
+            ended: 3,
+            started: 1_795_000_000,
+        };
+        let ended = |ended| Compactions { ended, ..before };
+        assert!(!before.are_over_since(before));
+        assert!(ended(4).are_over_since(before));
+        let again = Compactions {
+            started: 1_795_000_009,
+            ..ended(0)
+        };
+        assert!(again.are_over_since(before));
+    }
+
+    #[test]
+    fn negative_quota_is_unlimited_and_zero_is_the_default() {
+        let of =
+            |value: &str| quota_of(format!("etcd_server_quota_backend_bytes {value}\n").as_bytes());
+        assert_eq!(of("-1"), Some(u64::MAX));
+        assert_eq!(of("0"), Some(DEFAULT_QUOTA));
+        assert_eq!(of("8.589934592e+09"), Some(8 << 30));
+        assert_eq!(quota_of(b""), None);
+    }
+
+    #[test]
+    fn metric_is_matched_by_its_full_name() {
+        let body = b"# TYPE a gauge\nab 3\na{x=\"1\"} 4\na 2.147483648e+09\n";
+        assert_eq!(metric(body, "a"), Some(2_147_483_648));
+        assert_eq!(metric(body, "ab"), Some(3));
+        assert_eq!(metric(body, "b"), None);
+    }
+}

@@ -1,0 +1,225 @@
+//! One interface to a member, whatever the route. [`Client`] executes a [`Call`] itself. The operator's relay sends
+//! the call to the member's sidecar, which executes it with its own [`Client`].
+
+use std::time::Duration;
+
+use druid_core::etcd::call::{Call, RAFT_ENTRIES};
+use druid_core::etcd::cluster::{Alarm, Answer, Status, Switch};
+use druid_core::etcd::version::Version;
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use serde::{Deserialize, Serialize};
+
+use super::{Client, Compactions, Endpoint, Error, HashKv, Kind, Member};
+
+/// The key that probe writes go to. Kubernetes does not use it.
+pub const PROBE_KEY: &str = "druid.gardener.cloud/probe";
+
+/// This many raft entries are in flight at once, which leaves capacity for the cluster's clients.
+const CONCURRENT_ENTRIES: usize = 32;
+
+/// A route to one member.
+pub trait Transport: Clone + Send + Sync + 'static {
+    /// The member's address, which identifies it in messages.
+    fn endpoint(&self) -> &Endpoint;
+
+    /// Makes one call. `deadline` is the time that the member has to answer.
+    fn execute(
+        &self,
+        call: Call,
+        deadline: Duration,
+    ) -> impl Future<Output = Result<Reply, Error>> + Send;
+}
+
+/// The result of a [`Call`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Reply {
+    Status(Answer),
+    Membership(Membership),
+    Probe(Probe),
+    Revision(i64),
+    Hash(HashKv),
+    Switch(Switch),
+    Compactions(Option<Compactions>),
+    Count(Option<u64>),
+    Done(()),
+}
+
+/// The member list and the alarms.
+pub type Membership = (Vec<Member>, Vec<Alarm>);
+
+/// A linearizable read of [`PROBE_KEY`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Probe {
+    /// The revision of the store.
+    pub revision: i64,
+    /// The revision of the last write to the key, if the key exists.
+    pub written: Option<i64>,
+}
+
+/// The payload of one variant of [`Reply`].
+pub trait FromReply: Sized {
+    fn from_reply(reply: Reply) -> Option<Self>;
+}
+
+macro_rules! from_reply {
+    ($($variant:ident($payload:ty)),*) => {$(
+        impl FromReply for $payload {
+            fn from_reply(reply: Reply) -> Option<Self> {
+                if let Reply::$variant(payload) = reply { Some(payload) } else { None }
+            }
+        }
+    )*};
+}
+
+from_reply!(
+    Status(Answer),
+    Membership(Membership),
+    Probe(Probe),
+    Revision(i64),
+    Hash(HashKv),
+    Switch(Switch),
+    Compactions(Option<Compactions>),
+    Count(Option<u64>),
+    Done(())
+);
+
+/// Makes a call and returns the payload of its reply.
+pub async fn call<R: FromReply>(
+    member: &impl Transport,
+    call: Call,
+    deadline: Duration,
+) -> Result<R, Error> {
+    let reply = member.execute(call, deadline).await?;
+    R::from_reply(reply).ok_or_else(|| Error {
+        call: call.name(),
+        endpoint: member.endpoint().clone(),
+        kind: Kind::BadAnswer("the reply to another call".to_owned()),
+    })
+}
+
+/// The member's status, or why there is none.
+pub async fn status(member: &impl Transport, deadline: Duration) -> Answer {
+    let answer = call(member, Call::Status, deadline).await;
+    answer.unwrap_or_else(|error| Answer::Silent(error.to_string()))
+}
+
+impl Transport for Client {
+    fn endpoint(&self) -> &Endpoint {
+        &self.endpoint
+    }
+
+    fn execute(
+        &self,
+        call: Call,
+        deadline: Duration,
+    ) -> impl Future<Output = Result<Reply, Error>> + Send {
+        // The future holds the state of every call, so it is too large to embed in its callers.
+        Box::pin(execute(self, call, deadline))
+    }
+}
+
+async fn execute(client: &Client, call: Call, deadline: Duration) -> Result<Reply, Error> {
+    let key = PROBE_KEY.as_bytes();
+    Ok(match call {
+        Call::Status => Reply::Status(full_status(client, deadline).await),
+        Call::Membership => Reply::Membership(membership(client, deadline).await?),
+        Call::ReadProbe => {
+            let (probe, revision) = client.get(key, true, deadline).await?;
+            let written = probe.map(|it| it.mod_revision);
+            Reply::Probe(Probe { revision, written })
+        }
+        Call::WriteProbe => {
+            let pairs = [(key.to_vec(), b"probe".to_vec())];
+            Reply::Revision(client.txn_put(&pairs, deadline).await?)
+        }
+        Call::Hash(revision) => Reply::Hash(client.hash(revision, deadline).await?),
+        Call::Auth => Reply::Switch(client.auth_probe(deadline).await?),
+        Call::DowngradeJob(agreed) => Reply::Switch(client.downgrade_job(agreed, deadline).await?),
+        Call::SetDowngradeJob(to) => Reply::Done(client.set_downgrade_job(to, deadline).await?),
+        Call::MoveLeader(to) => Reply::Done(client.move_leader(to, deadline).await?),
+        Call::RemoveMember(id) => Reply::Done(client.member_remove(id, deadline).await?),
+        Call::Compact(revision) => Reply::Done(client.compact(revision, true, deadline).await?),
+        Call::Defragment => Reply::Done(client.defragment(deadline).await?),
+        Call::Disarm(member) => Reply::Done(client.alarm_disarm(member, deadline).await?),
+        Call::DisarmCorrupt(member) => {
+            Reply::Done(client.alarm_disarm_corrupt(member, deadline).await?)
+        }
+        Call::Compactions => Reply::Compactions(client.http().compactions(deadline).await?),
+        Call::RaftSnapshots => Reply::Count(client.http().raft_snapshots(deadline).await?),
+        Call::AppendEntries => Reply::Done(append_entries(client, deadline).await?),
+    })
+}
+
+async fn full_status(client: &Client, deadline: Duration) -> Answer {
+    let (status, versions, ready, quota) = tokio::join!(
+        client.status(deadline),
+        client.http().version(deadline),
+        client.http().readyz(deadline),
+        client.quota(deadline),
+    );
+    let (status, versions) = match (status, versions) {
+        (Ok(status), Ok(versions)) => (status, versions),
+        (Ok(_), Err(error)) => return Answer::Silent(format!("{error}{}", http_hint(&error))),
+        // HTTP/2 usually reports a rejected client certificate as a closed connection.
+        (Err(_), Err(error)) if matches!(error.kind, Kind::Tls(_)) => {
+            return Answer::Silent(error.to_string());
+        }
+        (Err(error), _) => return Answer::Silent(error.to_string()),
+    };
+    let version: Version = match status.version.parse() {
+        Ok(version) => version,
+        Err(error) => return Answer::Silent(error.to_string()),
+    };
+    Answer::Status(Status {
+        id: status.id,
+        version,
+        cluster_version: versions.cluster,
+        leader: status.leader,
+        term: status.term,
+        raft_index: status.raft_index,
+        raft_applied_index: status.raft_applied_index,
+        revision: status.revision,
+        db_size: status.db_size,
+        db_size_in_use: status.db_size_in_use,
+        quota: quota.unwrap_or_default(),
+        storage_version: status.storage_version,
+        downgrade: status.downgrade,
+        learner: status.learner,
+        ready: ready.unwrap_or_else(|error| Err(error.to_string())),
+        errors: status.errors,
+    })
+}
+
+/// Returns a hint for a member that serves gRPC but not HTTP on its client URL.
+fn http_hint(error: &Error) -> &'static str {
+    let answered = matches!(
+        error.kind,
+        Kind::Unavailable(_) | Kind::BadAnswer(_) | Kind::Other { .. }
+    );
+    if answered {
+        "; if the member sets listen-client-http-urls, specify them with --http-endpoints"
+    } else {
+        ""
+    }
+}
+
+/// Returns a member's member list and alarms, after a linearizable read on that member.
+async fn membership(client: &Client, deadline: Duration) -> Result<Membership, Error> {
+    let both = async {
+        let listed = client.member_list(deadline).await?;
+        let alarms = client.alarms(deadline).await?;
+        Ok((listed, alarms))
+    };
+    match tokio::time::timeout(deadline, both).await {
+        Ok(answers) => answers,
+        Err(_) => Err(client.error("MemberList", Kind::DeadlineExceeded(deadline))),
+    }
+}
+
+/// Listing the alarms goes through raft and creates no revision.
+async fn append_entries(client: &Client, deadline: Duration) -> Result<(), Error> {
+    let requests = stream::iter(0..RAFT_ENTRIES).map(|_| client.alarms(deadline));
+    let sent = requests.buffer_unordered(CONCURRENT_ENTRIES);
+    sent.try_collect::<Vec<_>>().await.map(drop)
+}

@@ -1,0 +1,252 @@
+//! `kubectl druid`: inspects and changes Etcds through the API server. `druid_core::kubectl` builds the output.
+
+mod api;
+mod args;
+mod change;
+mod complete;
+mod connect;
+mod doctor;
+mod error;
+mod list;
+mod maintenance;
+mod move_cluster;
+mod output;
+mod preflight;
+mod reconciliation;
+mod recover;
+mod replace;
+mod resources;
+mod restore;
+mod restore_plan;
+mod rollout;
+mod rotate_ca;
+mod several;
+mod sidecar;
+mod snapshot;
+mod stored_state;
+mod takeover;
+mod task;
+mod tasks;
+mod upgrade;
+mod verify;
+mod version;
+mod watch;
+
+use std::ffi::OsString;
+use std::path::Path;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use clap::{CommandFactory as _, Parser};
+
+pub use args::Args;
+use args::{Command, ProtectionCommand, ReconciliationCommand, UpgradeCommand};
+use complete::Choices;
+use connect::Connection;
+use druid_core::kubectl::{ChangeRequest, Scope, Targets};
+use error::KubectlError;
+
+/// The binary name that kubectl runs for `kubectl druid`.
+const PLUGIN: &str = "kubectl-druid";
+const COMPLETION_TIMEOUT: Duration = Duration::from_secs(3);
+/// The binary name that kubectl runs for shell completion.
+const COMPLETION: &str = "kubectl_complete-druid";
+
+#[derive(Debug, Parser)]
+#[command(
+    name = "kubectl-druid",
+    bin_name = "kubectl druid",
+    version,
+    max_term_width = 100
+)]
+struct Plugin {
+    #[command(flatten)]
+    args: Args,
+}
+
+/// Returns whether the binary was started under the plugin's name.
+pub fn is_plugin(line: &[OsString]) -> bool {
+    let program = line.first().map(Path::new);
+    let name = program.and_then(Path::file_stem);
+    name.is_some_and(|it| it == PLUGIN)
+}
+
+pub fn is_completion(line: &[OsString]) -> bool {
+    let program = line.first().map(Path::new);
+    let name = program.and_then(Path::file_stem);
+    name.is_some_and(|it| it == COMPLETION)
+}
+
+/// Prints the completion candidates. API errors are ignored, because the shell would not show them.
+pub async fn complete(line: &[OsString]) -> ExitCode {
+    let words = line.get(1..).unwrap_or_default();
+    let lines = match complete::choices(Plugin::command(), words) {
+        Choices::These(lines) => lines,
+        Choices::Etcds { begins, connection } => {
+            let named =
+                tokio::time::timeout(COMPLETION_TIMEOUT, matching_etcds(&connection, &begins))
+                    .await;
+            complete::etcds(named.ok().and_then(Result::ok).unwrap_or_default())
+        }
+    };
+    let _ = druid_common::output::document(&lines);
+    ExitCode::SUCCESS
+}
+
+/// Lists the Etcds whose names start with `begins`, which may include a namespace.
+async fn matching_etcds(
+    connection: &Connection,
+    begins: &str,
+) -> Result<Vec<String>, KubectlError> {
+    let cluster = connection.open().await?;
+    let (prefix, namespace) = match begins.split_once('/') {
+        Some((namespace, _)) => (format!("{namespace}/"), namespace),
+        None => (String::new(), cluster.namespace.as_str()),
+    };
+    let scope = Scope {
+        namespace: Some(namespace.to_owned()),
+        selector: None,
+    };
+    let all = cluster.found(&Targets::Found(scope)).await?.found;
+    let called = all.into_iter().map(|it| format!("{prefix}{}", it.name));
+    Ok(called.filter(|it| it.starts_with(begins)).collect())
+}
+
+pub fn parse(line: Vec<OsString>) -> Result<Args, clap::Error> {
+    Ok(Plugin::try_parse_from(line)?.args)
+}
+
+pub async fn run(args: Args) -> ExitCode {
+    match Box::pin(dispatch(args)).await {
+        Ok(code) => code,
+        Err(error) => {
+            output::eprint_line(format_args!("error: {error}"));
+            ExitCode::FAILURE
+        }
+    }
+}
+
+async fn dispatch(args: Args) -> Result<ExitCode, KubectlError> {
+    if let Command::Version(version) = &args.command {
+        version::run(version);
+        return Ok(ExitCode::SUCCESS);
+    }
+    let cluster = args.connection.open().await?;
+    let changed = |args, request| Box::pin(change::run(&cluster, args, request));
+    match &args.command {
+        Command::List(list) => return list::run(&cluster, list).await,
+        Command::Preflight { etcd, output } => {
+            return preflight::run(&cluster, etcd, *output).await;
+        }
+        Command::Doctor(doctor) => return Box::pin(doctor::run(&cluster, doctor)).await,
+        Command::RestorePlan(of) => return Box::pin(restore_plan::run(&cluster, of)).await,
+        Command::Snapshot(snapshot) => snapshot::run(&cluster, snapshot).await?,
+        Command::Defrag(defrag) => maintenance::defrag(&cluster, defrag).await?,
+        Command::Compact(compact) => maintenance::compact(&cluster, compact).await?,
+        Command::Replace(replace) => replace::run(&cluster, replace).await?,
+        Command::Recover(recover) => recover::run(&cluster, recover).await?,
+        Command::Restore(restore) => restore::run(&cluster, restore).await?,
+        Command::RotateCa(rotate) => rotate_ca::run(&cluster, rotate).await?,
+        Command::Verify(args) => verify::run(&cluster, args).await?,
+        Command::Tasks(tasks) => return tasks::run(&cluster, tasks).await,
+        Command::Upgrade { command } => match command {
+            UpgradeCommand::Status(status) => return upgrade::status(&cluster, status).await,
+            UpgradeCommand::Plan(args) => return Box::pin(rollout::plan(&cluster, args)).await,
+            UpgradeCommand::Pause(args) => return changed(args, ChangeRequest::Pause).await,
+            UpgradeCommand::Resume(args) => return changed(args, ChangeRequest::Resume).await,
+            UpgradeCommand::Acknowledge(args) => {
+                return changed(args, ChangeRequest::Acknowledge).await;
+            }
+        },
+        Command::Reconciliation { command } => match command {
+            ReconciliationCommand::Trigger(args) => {
+                return Box::pin(reconciliation::trigger(&cluster, args)).await;
+            }
+            ReconciliationCommand::Suspend(args) => {
+                return changed(args, ChangeRequest::Suspend).await;
+            }
+            ReconciliationCommand::Resume(args) => {
+                return changed(args, ChangeRequest::Follow).await;
+            }
+        },
+        Command::ComponentProtection { command } => match command {
+            ProtectionCommand::Add(args) => return changed(args, ChangeRequest::Protect).await,
+            ProtectionCommand::Remove(args) => {
+                return changed(args, ChangeRequest::Unprotect).await;
+            }
+        },
+        Command::ListResources(of) => return Box::pin(resources::run(&cluster, of)).await,
+        Command::Move(it) => Box::pin(move_cluster::run(&args.connection, &cluster, it)).await?,
+        Command::Takeover(it) => return Box::pin(takeover::run(&cluster, it)).await,
+        Command::Version(_) => {}
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn binary_name_selects_the_plugin() {
+        for (program, is) in [
+            ("kubectl-druid", true),
+            ("/usr/local/bin/kubectl-druid", true),
+            ("kubectl-druid.exe", true),
+            ("druid", false),
+            ("/opt/kubectl-druid/druid", false),
+        ] {
+            assert_eq!(is_plugin(&[program.into()]), is, "{program}");
+        }
+        assert!(!is_plugin(&[]));
+    }
+
+    #[test]
+    fn connection_flags_are_accepted_in_any_position() {
+        let of = |line: &str| parse(line.split(' ').map(Into::into).collect()).unwrap();
+        for line in [
+            "kubectl-druid -n shoot --context c upgrade pause main",
+            "kubectl-druid upgrade pause main --context=c --namespace shoot",
+        ] {
+            let Args {
+                connection,
+                command,
+            } = of(line);
+            assert_eq!(connection.namespace.as_deref(), Some("shoot"), "{line}");
+            assert_eq!(connection.context.as_deref(), Some("c"), "{line}");
+            assert!(matches!(
+                command,
+                Command::Upgrade {
+                    command: UpgradeCommand::Pause(_)
+                }
+            ));
+        }
+    }
+
+    #[test]
+    fn invalid_arguments_are_rejected() {
+        for line in [
+            "kubectl-druid snapshot main",
+            "kubectl-druid snapshot main --full --delta",
+            "kubectl-druid snapshot main --delta --final",
+            "kubectl-druid snapshot main --compacted --final",
+            "kubectl-druid snapshot main --compacted --full",
+            "kubectl-druid defrag",
+            "kubectl-druid defrag main --revision 7",
+            "kubectl-druid defrag main --timeout 1m",
+            "kubectl-druid compact main --revision 7 --age 1h",
+            "kubectl-druid compact main --revision 0",
+            "kubectl-druid compact main --limit 5s",
+            "kubectl-druid tasks main -l a=b",
+            "kubectl-druid upgrade status main -A",
+            "kubectl-druid upgrade pause shoot/main -A",
+            "kubectl-druid doctor a/b/c",
+            "kubectl-druid list-resources main -f nodes",
+            "kubectl-druid version --short -o json",
+            "kubectl-druid server",
+        ] {
+            let line: Vec<OsString> = line.split(' ').map(Into::into).collect();
+            assert!(parse(line.clone()).is_err(), "{line:?}");
+        }
+    }
+}

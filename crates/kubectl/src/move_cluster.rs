@@ -1,0 +1,276 @@
+//! `kubectl druid move`.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use druid_core::api::Etcd;
+use druid_core::kubectl::move_cluster::{self, Goal, Refusal, Step};
+use druid_core::lines::Line;
+use druid_core::operator::render::{TLS_CERTIFICATE, missing_secrets, secret_references};
+use druid_core::operator::status::Lookup;
+use druid_core::problem::Diagnostic as _;
+use k8s_openapi::api::core::v1::Secret;
+use kube::api::{Api, DeleteParams, Patch, PatchParams, PostParams, Preconditions};
+use serde_json::{Value, json};
+
+use super::api::parsed;
+use super::args::{Format, MoveArgs};
+use super::connect::{Cluster, Connection};
+use super::error::KubectlError;
+use super::output::{eprint_line, show};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The source or the target of a move.
+struct Side {
+    cluster: Cluster,
+    name: String,
+}
+
+pub(super) async fn run(
+    connection: &Connection,
+    cluster: &Cluster,
+    args: &MoveArgs,
+) -> Result<(), KubectlError> {
+    let (cluster, name) = cluster.for_etcd(&args.source.name);
+    let from = Side { cluster, name };
+    let mut there = connection.clone();
+    there.context = args.to_context.clone().or(there.context);
+    let namespace = args
+        .target
+        .namespace
+        .as_ref()
+        .unwrap_or(&from.cluster.namespace);
+    let to = Side {
+        cluster: there.open().await?.at(namespace),
+        name: args.target.name.clone(),
+    };
+    Box::pin(drive(&from, &to, args)).await
+}
+
+/// Runs the steps and prints the progress.
+async fn drive(from: &Side, to: &Side, args: &MoveArgs) -> Result<(), KubectlError> {
+    let goal = match (args.finish, args.back) {
+        (true, _) => Goal::Finished,
+        (_, true) => Goal::Back,
+        (false, false) => Goal::Joined,
+    };
+    let mut source = from.cluster.readable(&from.name).await?;
+    let (began, mut message) = (Instant::now(), String::new());
+    while began.elapsed() <= args.timeout.0 {
+        let target = to
+            .cluster
+            .request("get the Etcd", to.api().get_opt(&to.name))
+            .await?;
+        let says = match move_cluster::next(goal, &source, target.as_ref())? {
+            Step::Create => {
+                let source = parsed(from.cluster.etcd_to_change(&from.name).await?)?;
+                let created = to
+                    .create(&source, from.cluster.server != to.cluster.server, args)
+                    .await?;
+                if args.dry_run {
+                    show(
+                        &created,
+                        if matches!(args.output, Format::Json) {
+                            Format::Json
+                        } else {
+                            Format::Yaml
+                        },
+                        <_>::default,
+                    );
+                    return Ok(());
+                }
+                "created the target".to_owned()
+            }
+            Step::DropSource(patch) => {
+                to.patch(&patch).await?;
+                "removing the source members".to_owned()
+            }
+            Step::StopSource(patch) => {
+                from.patch(&patch).await?;
+                "retiring the source".to_owned()
+            }
+            Step::DeleteTarget => {
+                to.delete(target).await?;
+                "removing the target members".to_owned()
+            }
+            Step::Wait(why) => why,
+            Step::Done => {
+                show(&target, args.output, || {
+                    Line::new(done(goal, &from.name, &to.name)).into()
+                });
+                return Ok(());
+            }
+        };
+        if says != message {
+            eprint_line(format_args!("{:4} s  {says}", began.elapsed().as_secs()));
+            message = says;
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+        source = from.read_again(source).await?;
+    }
+    Err(KubectlError::Unfinished(message))
+}
+
+fn done(goal: Goal, source: &str, target: &str) -> String {
+    match goal {
+        Goal::Joined => format!(
+            "{target} has joined. Point clients at the Service {target}-client, then rerun with --finish, or with \
+             --back to roll back. Until then, the cluster requires both Etcds."
+        ),
+        Goal::Finished => format!(
+            "The cluster has moved to {target}. The Etcd {source} is retired; you can delete it and its PVCs."
+        ),
+        Goal::Back => {
+            format!("The cluster runs only on {source} again. The PVCs of {target} are kept.")
+        }
+    }
+}
+
+impl Side {
+    fn api(&self) -> Api<Etcd> {
+        Api::namespaced(self.cluster.client.clone(), &self.cluster.namespace)
+    }
+
+    /// Keeps the last copy of an Etcd whose deletion was waiting for the end of the move.
+    async fn read_again(&self, last: Box<Etcd>) -> Result<Box<Etcd>, KubectlError> {
+        match self.cluster.readable(&self.name).await {
+            Err(KubectlError::NoEtcd { .. }) if last.metadata.deletion_timestamp.is_some() => {
+                Ok(last)
+            }
+            read => read,
+        }
+    }
+
+    /// Validates the target, and creates it unless this is a dry run.
+    async fn create(
+        &self,
+        source: &Etcd,
+        apart: bool,
+        args: &MoveArgs,
+    ) -> Result<Etcd, KubectlError> {
+        let mut target = move_cluster::target(source, &self.cluster.namespace, &self.name)?;
+        if let Some(path) = &args.patch {
+            let invalid =
+                |why: String| Refusal::InvalidSpec(format!("--patch {}: {why}", path.display()));
+            let text = druid_common::text::read(path).map_err(|it| invalid(it.to_string()))?;
+            target = patched(&target, &druid_common::text::yaml(&text).map_err(invalid)?)
+                .map_err(invalid)?;
+        }
+        for (secret, host) in move_cluster::check(source, &target, apart)? {
+            if let Lookup::Found(found) = self.cluster.secret(&secret).await
+                && certificate_covers(&found, &host) == Some(false)
+            {
+                return Err(Refusal::NameNotCertified { secret, host }.into());
+            }
+        }
+        let mut there = BTreeSet::new();
+        for secret in secret_references(&target) {
+            // If the user cannot read Secrets, the operator reports a missing Secret later.
+            if self.cluster.secret(&secret.name).await != Lookup::Missing {
+                there.insert(secret.name);
+            }
+        }
+        if let Some(missing) = missing_secrets(&target, &there).first() {
+            return Err(Refusal::InvalidSpec(missing.with_remedy()).into());
+        }
+        let create = async |dry_run| {
+            let (api, field_manager) = (self.api(), None);
+            let params = PostParams {
+                dry_run,
+                field_manager,
+            };
+            let created = api.create(&params, &target);
+            self.cluster.request("create the Etcd", created).await
+        };
+        // A target without its advertised URLs would add a member that the source cannot reach.
+        let spec = |etcd: &Etcd| json!({ "spec": etcd.spec });
+        if let Some(path) = removed_path(&spec(&target), &spec(&create(true).await?)) {
+            let field = path.trim_start_matches('/').replace('/', ".");
+            return Err(KubectlError::Pruned(field));
+        }
+        if !args.dry_run {
+            create(false).await?;
+        }
+        Ok(target)
+    }
+
+    async fn patch(&self, patch: &Value) -> Result<(), KubectlError> {
+        let (api, params, patch) = (self.api(), PatchParams::default(), Patch::Merge(patch));
+        self.cluster
+            .request(
+                "patch the Etcd",
+                ignore_conflict(api.patch(&self.name, &params, &patch)),
+            )
+            .await
+    }
+
+    async fn delete(&self, seen: Option<Etcd>) -> Result<(), KubectlError> {
+        let resource_version = seen.and_then(|it| it.metadata.resource_version);
+        let params = DeleteParams::background().preconditions(Preconditions {
+            resource_version,
+            uid: None,
+        });
+        self.cluster
+            .request(
+                "delete the Etcd",
+                ignore_conflict(self.api().delete(&self.name, &params)),
+            )
+            .await
+    }
+}
+
+/// Returns whether the Secret's certificate is valid for the host, or `None` if it does not parse.
+fn certificate_covers(secret: &Secret, host: &str) -> Option<bool> {
+    let chain = druid_common::web::certificates::certificates(
+        &secret.data.as_ref()?.get(TLS_CERTIFICATE)?.0,
+    )
+    .ok()?;
+    let own = webpki::EndEntityCert::try_from(chain.first()?).ok()?;
+    Some(
+        own.verify_is_valid_for_subject_name(&host.try_into().ok()?)
+            .is_ok(),
+    )
+}
+
+/// Ignores a conflict: the next iteration reads the Etcd again.
+async fn ignore_conflict<T>(request: impl Future<Output = kube::Result<T>>) -> kube::Result<()> {
+    match request.await {
+        Err(kube::Error::Api(status)) if status.code == 409 => Ok(()),
+        done => done.map(drop),
+    }
+}
+
+/// Applies the patch. An unknown field is an error, so that typos are not silently dropped.
+fn patched(target: &Etcd, patch: &Value) -> Result<Etcd, String> {
+    // serde's error would quote the content, and a file passed by mistake may be a private key.
+    if !patch.is_object() {
+        return Err(
+            "the patch is not a mapping; expected a document such as `spec: { ... }`".to_owned(),
+        );
+    }
+    let mut merged = json!(target);
+    json_patch::merge(&mut merged, patch);
+    let read: Etcd = serde_json::from_value(merged.clone()).map_err(|it| it.to_string())?;
+    let lost = removed_path(&merged, &json!(read));
+    lost.map_or(Ok(read), |it| Err(format!("an Etcd has no field {it}")))
+}
+
+/// The JSON pointer of a field that `before` has and `after` lacks.
+fn removed_path(before: &Value, after: &Value) -> Option<String> {
+    let mut changes = json_patch::diff(before, after).0.into_iter();
+    let removal = changes.find(|it| matches!(it, json_patch::PatchOperation::Remove(_)));
+    removal.map(|it| it.path().to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn key_passed_as_a_patch_is_not_leaked() {
+        let etcd = json!({ "metadata": {}, "spec": { "replicas": 1, "labels": {}, "etcd": {}, "backup": {} } });
+        let why = patched(&serde_json::from_value(etcd).unwrap(), &json!("SECRET")).unwrap_err();
+        assert!(!why.contains("SECRET"), "{why}");
+    }
+}

@@ -1,0 +1,52 @@
+//! `kubectl druid restore-plan`.
+
+use std::process::ExitCode;
+
+use druid_common::clock;
+use druid_core::kubectl::restore_plan::{
+    Restorability, RestoreCheck, RestorePlanInputs, StoreReport, plan,
+};
+use druid_core::operator::render::Spec;
+use druid_etcd::members::Members;
+
+use super::args::RestorePlanArgs;
+use super::connect::Cluster;
+use super::doctor::ACTION;
+use super::error::KubectlError;
+use super::output::show;
+
+pub(super) async fn run(
+    cluster: &Cluster,
+    args: &RestorePlanArgs,
+) -> Result<ExitCode, KubectlError> {
+    let members = Members::new(&args.endpoints, &args.reach)?;
+    let (cluster, name) = cluster.for_etcd(&args.etcd.name);
+    let etcd = cluster.etcd(&name).await?;
+    let sidecar = async {
+        let etcd = etcd.etcd.as_ref().map_err(Clone::clone);
+        match etcd.and_then(|it| Spec::parse(it).map_err(|it| it.to_string())) {
+            Ok(spec) => cluster.store_report(&spec).await,
+            Err(why) => (StoreReport::Silent(why), RestoreCheck::default()),
+        }
+    };
+    let (leases, (sidecar, check), asked) = tokio::join!(
+        cluster.leases(&name),
+        sidecar,
+        cluster.asked(members, args.reach.timeout, &etcd),
+    );
+    let now = clock::now();
+    let observed = RestorePlanInputs {
+        etcd,
+        leases,
+        sidecar,
+        check,
+        live: asked.live,
+    };
+    let plan = plan(&observed, now);
+    show(&plan, args.output, || plan.text(now));
+    Ok(match plan.verdict {
+        Restorability::Restorable => ExitCode::SUCCESS,
+        Restorability::Unknown => ExitCode::FAILURE,
+        Restorability::Action => ACTION.into(),
+    })
+}

@@ -1,0 +1,222 @@
+//! Queries sidecars through the API server's `pods/proxy` subresource. This requires no network route to the pods, and
+//! does not verify their certificates
+//! (<https://kubernetes.io/docs/tasks/access-application-cluster/access-cluster-services/>).
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use druid_common::body_budget;
+use druid_core::backup::access::Access;
+use druid_core::etcd::cluster::ClusterState;
+use druid_core::etcd::member::MemberName;
+use druid_core::kubectl::EtcdObject;
+use druid_core::kubectl::restore_plan::{RestoreCheck, StoreReport};
+use druid_core::operator::ops_task::{
+    Latest, NotRestorable, SidecarRole, TaskFailure, answering, chain, leading, restorable,
+    restore_check,
+};
+use druid_core::operator::render::Spec;
+use druid_core::sidecar::member::{merge, parse_answer};
+use druid_etcd::members::Members;
+use futures_util::future::join_all;
+use http::Request;
+use kube::Client;
+use kube::client::Body;
+
+use super::connect::Cluster;
+use super::output::eprint_line;
+
+const HEALTH_TIMEOUT: Duration = Duration::from_secs(5);
+const MEMBER_TIMEOUT: Duration = Duration::from_secs(8);
+const LIST_TIMEOUT: Duration = Duration::from_secs(15);
+/// Allows for the largest backups.
+const TEST_RESTORE_TIMEOUT: Duration = Duration::from_mins(30);
+/// Responses are untrusted, because the tenant chooses the sidecar image.
+const MAX_RESPONSE_BYTES: usize = 16 << 20;
+
+#[derive(Debug, Default)]
+pub(super) struct MemberAnswers {
+    pub(super) live: Option<ClusterState>,
+    /// The members that could not be queried, each with the error.
+    pub(super) unasked: BTreeMap<MemberName, String>,
+}
+
+impl Cluster {
+    /// Queries the members at the given endpoints, or otherwise through their sidecars.
+    pub(super) async fn asked(
+        &self,
+        named: Members,
+        deadline: Duration,
+        etcd: &EtcdObject,
+    ) -> MemberAnswers {
+        if let Some(live) = named.query(deadline).await {
+            return MemberAnswers {
+                live: Some(live),
+                unasked: BTreeMap::new(),
+            };
+        }
+        let etcd = etcd.etcd.as_ref().ok();
+        // An invalid spec is reported separately.
+        match etcd.and_then(|it| Spec::parse(it).ok()) {
+            Some(spec) => self.members(&spec).await,
+            None => MemberAnswers::default(),
+        }
+    }
+
+    async fn members(&self, spec: &Spec) -> MemberAnswers {
+        let client = self.direct().await.map_err(|error| error.to_string());
+        let each = (0..spec.running()).map(async |at| {
+            let request = async {
+                let client = client.as_ref().map_err(Clone::clone)?;
+                let pod = spec.pod(at);
+                let answers = self.ask(client, spec, &pod, "member", MEMBER_TIMEOUT);
+                answers
+                    .await
+                    .and_then(|(status, body)| parse_answer(status, &body))
+            };
+            (MemberName(spec.member(at)), request.await)
+        });
+        let mut answers = BTreeMap::new();
+        let mut unasked = BTreeMap::new();
+        for (name, request) in join_all(each).await {
+            match request {
+                Ok(request) => {
+                    answers.insert(name, request);
+                }
+                Err(why) => {
+                    unasked.insert(name, why);
+                }
+            }
+        }
+        MemberAnswers {
+            live: merge(answers),
+            unasked,
+        }
+    }
+
+    /// Returns the store access check of the first sidecar that provides it. Older sidecars do not.
+    pub(super) async fn access(&self, etcd: &EtcdObject) -> Access {
+        let spec = etcd.etcd.as_ref().ok();
+        let spec = spec.and_then(|it| Spec::parse(it).ok());
+        let has_store = |spec: &Spec| spec.pods.as_ref().is_ok_and(|it| it.store.is_some());
+        let Some(spec) = spec.filter(has_store) else {
+            return Access::default();
+        };
+        let Ok(client) = self.direct().await else {
+            return Access::default();
+        };
+        for at in 0..spec.running() {
+            let pod = spec.pod(at);
+            let answers = self.ask(&client, &spec, &pod, "backup/access", LIST_TIMEOUT);
+            if let Ok((200, body)) = answers.await
+                && let Ok(access) = serde_json::from_slice(&body)
+            {
+                return access;
+            }
+        }
+        Access::default()
+    }
+
+    /// Returns the store listing of the leader's sidecar, and the first successful test restore.
+    pub(super) async fn store_report(&self, spec: &Spec) -> (StoreReport, RestoreCheck) {
+        let mut check = RestoreCheck::default();
+        let client = match self.direct().await {
+            Ok(client) => client,
+            Err(error) => return (StoreReport::Silent(error.to_string()), check),
+        };
+        let pods = (0..spec.replicas).map(|at| spec.pod(at));
+        let asked = pods.map(async |pod| {
+            let says = match self
+                .ask(&client, spec, &pod, "healthz", HEALTH_TIMEOUT)
+                .await
+            {
+                Ok((status, body)) => SidecarRole::through(status, &body),
+                Err(why) => SidecarRole::Unknown(why),
+            };
+            (pod, says)
+        });
+        let answers: BTreeMap<_, _> = join_all(asked).await.into_iter().collect();
+        for pod in answering(&answers) {
+            let answer = self.ask(&client, spec, pod, "member/capacity", HEALTH_TIMEOUT);
+            if let Ok((status, body)) = answer.await
+                && let Ok(capacity) = restore_check(status, &body)
+            {
+                check.capacities.insert(pod.to_owned(), capacity);
+            }
+        }
+        let listed = self.listed_by(&client, spec, leading(&answers)).await;
+        let mut tried = None;
+        for pod in answering(&answers) {
+            if !check.may_test_on(pod) {
+                continue;
+            }
+            eprint_line(format_args!(
+                "running a test restore of the latest backup on {pod}"
+            ));
+            let answer = self.ask(
+                &client,
+                spec,
+                pod,
+                "backup/restorable",
+                TEST_RESTORE_TIMEOUT,
+            );
+            check.tested = match answer.await {
+                // etcd-backup-restore has no such route.
+                Ok((404, _)) => continue,
+                Ok((status, body)) => {
+                    tried = restorable(status, &body)
+                        .ok()
+                        .map(|it| (pod.to_owned(), it));
+                    Some(restore_check(status, &body)).filter(|it| it.is_ok() || tried.is_none())
+                }
+                Err(why) => Some(Err(NotRestorable::Unknown(format!("{pod}: {why}")))),
+            };
+            if tried.is_some() || matches!(check.tested, Some(Err(NotRestorable::Corrupt(_)))) {
+                break;
+            }
+        }
+        let report = match (listed.map_err(|it| it.to_string()), tried) {
+            (Ok(latest), _) => StoreReport::Listed(latest),
+            (Err(why), Some((pod, covered))) => StoreReport::Tried { pod, covered, why },
+            (Err(why), None) => StoreReport::Silent(why),
+        };
+        (report, check)
+    }
+
+    async fn listed_by(
+        &self,
+        client: &Client,
+        spec: &Spec,
+        leader: Result<&str, TaskFailure>,
+    ) -> Result<Latest, TaskFailure> {
+        let listed = self.ask(client, spec, leader?, "snapshot/latest", LIST_TIMEOUT);
+        let (status, body) = listed.await.map_err(TaskFailure::BackupsUnknown)?;
+        chain(status, &body)
+    }
+
+    async fn ask(
+        &self,
+        client: &Client,
+        spec: &Spec,
+        pod: &str,
+        path: &str,
+        deadline: Duration,
+    ) -> Result<(u16, Vec<u8>), String> {
+        let tls = spec.pods.as_ref().is_ok_and(|it| it.backup_tls.is_some());
+        let scheme = if tls { "https:" } else { "" };
+        let (namespace, port) = (&self.namespace, spec.ports.backup);
+        let url = format!("/api/v1/namespaces/{namespace}/pods/{scheme}{pod}:{port}/proxy/{path}");
+        let request = Request::get(url).body(Body::empty());
+        let request = request.map_err(|it| it.to_string())?;
+        let answered = tokio::time::timeout(deadline, async {
+            let response = client.send(request).await;
+            let response = response.map_err(|it| it.to_string())?;
+            let status = response.status().as_u16();
+            let body = body_budget::collect(response.into_body(), MAX_RESPONSE_BYTES).await;
+            Ok((status, body.map_err(|it| it.to_string())?.to_vec()))
+        });
+        answered
+            .await
+            .map_err(|_| format!("no response within {} s", deadline.as_secs()))?
+    }
+}

@@ -1,0 +1,348 @@
+//! Access to the members of an Etcd for tasks and compaction.
+
+pub(super) mod replacement;
+mod rotation;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use druid_common::clock::now;
+use druid_core::api;
+use druid_core::etcd::cluster::ClusterState;
+use druid_core::etcd::member::MemberName;
+use druid_core::operator::compaction;
+use druid_core::operator::etcds::effective_spec;
+use druid_core::operator::ops_task::{
+    self, Deletion, MemberResources, Owner, Sidecar, TaskFailure,
+};
+use druid_core::operator::render::{HostPaths, Provider, Settings, Source, Spec};
+use druid_core::sidecar::recovery::Instruction;
+use jiff::SignedDuration;
+use k8s_openapi::api::batch::v1::Job;
+use k8s_openapi::api::coordination::v1::Lease;
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
+use kube::ResourceExt as _;
+use kube::api::{ApiResource, DynamicObject};
+
+use super::apis::Apis;
+use super::cluster_objects::{self, ClusterObjects};
+use super::hash_routes::HashRoutes;
+use super::members::{self, Clients};
+use super::network::Network;
+use crate::object_key::ObjectKey;
+use crate::relay::{MemberClient, is_serving};
+
+/// A sidecar renews its Lease only while its member knows a leader. A member whose Lease is younger than this may
+/// be serving, whatever its pod's readiness.
+const FRESH_LEASE: SignedDuration = SignedDuration::from_secs(30);
+
+/// A handle to an Etcd's members that keeps its connections between queries.
+pub(crate) struct Cluster {
+    apis: Apis,
+    key: ObjectKey,
+    clients: Clients,
+    /// Whether members answered only through the relay at the last survey.
+    is_blocked: bool,
+}
+
+impl Cluster {
+    /// Creates a handle for the Etcd that the sidecar belongs to.
+    pub(crate) fn new(client: kube::Client, of: &Sidecar) -> Self {
+        Self::named(client, &of.namespace, &of.etcd)
+    }
+
+    pub(crate) fn named(client: kube::Client, namespace: &str, name: &str) -> Self {
+        Self {
+            apis: Apis::new(client, super::CONTROLLER, None),
+            key: ObjectKey {
+                namespace: namespace.to_owned(),
+                name: name.to_owned(),
+            },
+            clients: Clients::default(),
+            is_blocked: false,
+        }
+    }
+
+    /// Queries the members, and returns their clients and the cluster state.
+    ///
+    /// # Errors
+    /// Fails if the Etcd or its objects cannot be read, or during a rolling update.
+    pub(crate) async fn ask(
+        &mut self,
+    ) -> Result<(Vec<(MemberName, MemberClient)>, ClusterState), TaskFailure> {
+        let etcd = self.etcd().await?;
+        if ops_task::Cluster::of(&etcd).rolling {
+            return Err(TaskFailure::Rolling);
+        }
+        let (spec, objects) = self.objects(&etcd).await?;
+        Box::pin(self.reach(&spec, &objects, false)).await
+    }
+
+    /// Queries the members that have an address. Falls back to the relay if none responds directly although one may be
+    /// serving.
+    async fn reach(
+        &mut self,
+        spec: &Spec,
+        objects: &ClusterObjects,
+        has_fresh_lease: bool,
+    ) -> Result<(Vec<(MemberName, MemberClient)>, ClusterState), TaskFailure> {
+        let (namespace, network) = (&spec.identity.namespace, &Network::Real);
+        let certificates =
+            members::certificates(&self.apis, namespace, objects.pods.values()).await;
+        let may_serve = has_fresh_lease || objects.pods.values().any(is_serving);
+        self.clients.relay = None;
+        if !(self.is_blocked && may_serve) {
+            let reached = self.clients.of(spec, &objects.pods, &certificates);
+            let survey = objects.survey(network, spec, &reached).await;
+            if survey.etcd.answers().next().is_some() || !may_serve {
+                return Ok((reached.members, survey.etcd));
+            }
+        }
+        let (client, clients) = (&self.apis.client, &mut self.clients);
+        let survey = objects.survey_through_relay(network, client, spec, clients, &certificates);
+        let survey = survey.await.map_err(|error| failed(&error))?;
+        self.is_blocked = survey.etcd.answers().next().is_some();
+        let reached = self.clients.of(spec, &objects.pods, &certificates);
+        Ok((reached.members, survey.etcd))
+    }
+
+    /// Prepares the clients of this Etcd's members for a hash comparison.
+    ///
+    /// # Errors
+    /// Fails if the Etcd or its objects cannot be read.
+    pub(crate) async fn route_hashes(
+        &self,
+        members: &mut [(MemberName, MemberClient)],
+        seen: &ClusterState,
+    ) -> Result<(), TaskFailure> {
+        let etcd = self.etcd().await?;
+        let (spec, _) = self.objects(&etcd).await?;
+        let routes = HashRoutes::new(
+            &self.apis.client,
+            ops_task::Cluster::of(&etcd).sidecar,
+            &spec,
+        );
+        Box::pin(routes.apply(members, seen)).await;
+        Ok(())
+    }
+
+    /// Reads each member's pod, PVC and Lease, and queries the members.
+    ///
+    /// # Errors
+    /// Fails if an object cannot be read.
+    pub(crate) async fn survivors(&mut self) -> Result<Survivors, TaskFailure> {
+        let etcd = self.etcd().await?;
+        let (spec, objects) = self.objects(&etcd).await?;
+        let leases = self.apis.leases(&self.key).await;
+        let leases = leases.map_err(|error| failed(&error))?;
+        let (mut resources, mut fresh) = (BTreeMap::new(), BTreeSet::new());
+        for ordinal in 0..spec.replicas {
+            let (member, pod) = (spec.member(ordinal), spec.pod(ordinal));
+            let claim = match objects.claim_of(&pod) {
+                Some(name) => {
+                    let claim = self.apis.claim(&self.key.namespace, &name).await;
+                    claim.map_err(|error| failed(&error))?
+                }
+                None => None,
+            };
+            let lease = leases.iter().find(|it| it.name_any() == member);
+            let owned = MemberResources::of(objects.pods.get(&pod), claim.as_ref(), lease);
+            let renewed = lease.and_then(|it| it.spec.as_ref()?.renew_time.as_ref());
+            if renewed.is_some_and(|it| now().duration_since(it.0) < FRESH_LEASE) {
+                fresh.insert(MemberName(member.clone()));
+            }
+            resources.insert(MemberName(member), owned);
+        }
+        let (members, etcd) = Box::pin(self.reach(&spec, &objects, !fresh.is_empty())).await?;
+        Ok(Survivors {
+            resources,
+            members,
+            etcd,
+            shared: ops_task::EtcdMembers::shared_in(&leases),
+            source: spec.source,
+            fresh,
+        })
+    }
+
+    /// Returns the name of a recovery of this Etcd that is in progress and does not have this UID.
+    ///
+    /// # Errors
+    /// Fails if the tasks cannot be listed.
+    pub(crate) async fn recovery_other_than(
+        &self,
+        uid: &str,
+    ) -> Result<Option<String>, TaskFailure> {
+        let tasks = self
+            .apis
+            .tasks(&self.key.namespace)
+            .await
+            .map_err(|error| failed(&error))?;
+        let others = tasks.iter().filter(|it| it.recovers && it.uid != uid);
+        Ok(ops_task::recovering(&self.key.name, others).map(str::to_owned))
+    }
+
+    /// Writes recovery instructions into the member Leases, or removes them. `found` is the observation that the
+    /// instructions are based on.
+    ///
+    /// # Errors
+    /// Fails if a patch is rejected, for example because its Lease has changed since the observation.
+    pub(crate) async fn instruct(
+        &self,
+        found: &Survivors,
+        all: &BTreeMap<MemberName, Option<Instruction>>,
+    ) -> Result<(), TaskFailure> {
+        let lease = ApiResource::erase::<Lease>(&());
+        let namespace = &self.key.namespace;
+        let is_relayed = found.members.iter().any(|(_, it)| it.relay.is_some());
+        let newer = if is_relayed {
+            let leases = self.apis.leases(&self.key).await;
+            leases.map_err(|error| failed(&error))?
+        } else {
+            Vec::new()
+        };
+        for (member, instruction) in all {
+            let owned = found.resources.get(member);
+            // Relayed calls have changed the resource version. The newer one stands in while the instruction and
+            // the report are unchanged.
+            let newer = newer.iter().find(|it| it.name_any() == member.0);
+            let newer = newer.map(|it| MemberResources::of(None, None, Some(it)));
+            let newer = newer.filter(|new| {
+                owned.is_some_and(|old| {
+                    old.instruction == new.instruction && old.report == new.report
+                })
+            });
+            let version = newer
+                .as_ref()
+                .or(owned)
+                .and_then(|it| it.version.as_deref());
+            let patch = Instruction::patch(instruction.as_ref(), version);
+            let changed = self.apis.change(namespace, &lease, &member.0, &patch);
+            changed.await.map_err(|error| TaskFailure::Object {
+                what: format!("patching Lease {member}"),
+                why: error.to_string(),
+            })?;
+        }
+        Ok(())
+    }
+
+    /// Deletes a member's pod or PVC. The UID protects a newer object of the same name.
+    ///
+    /// # Errors
+    /// Fails if an API request fails.
+    pub(crate) async fn delete(&self, what: &Deletion) -> Result<(), TaskFailure> {
+        let etcd = self.etcd().await?;
+        let (spec, objects) = self.objects(&etcd).await?;
+        let (Deletion::Pod(member, uid) | Deletion::Claim(member, uid)) = what;
+        let pods = (0..spec.replicas).map(|it| (spec.member(it), spec.pod(it)));
+        let pod = pods.into_iter().find(|(name, _)| *name == member.0);
+        let Some((_, pod)) = pod else { return Ok(()) };
+        let (kind, name) = match what {
+            Deletion::Pod(..) => (ApiResource::erase::<Pod>(&()), pod),
+            Deletion::Claim(..) => match objects.claim_of(&pod) {
+                Some(claim) => (ApiResource::erase::<PersistentVolumeClaim>(&()), claim),
+                None => return Ok(()),
+            },
+        };
+        let mut object = DynamicObject::new(&name, &kind);
+        object.metadata.uid = Some(uid.clone());
+        let deleted = self.apis.delete_child(&self.key.namespace, &kind, &object);
+        deleted.await.map_err(|error| TaskFailure::Object {
+            what: format!("deleting {} {name}", kind.kind),
+            why: error.to_string(),
+        })
+    }
+
+    /// Returns the result in a task's status, or `None` if the task no longer exists.
+    ///
+    /// # Errors
+    /// Fails if the task cannot be read.
+    pub(crate) async fn result(
+        &self,
+        task: &Owner,
+    ) -> Result<Option<api::TaskResult>, TaskFailure> {
+        let found = self.apis.task(&self.key.namespace, &task.name).await;
+        let found = found.map_err(|error| failed(&error))?;
+        let found = found.filter(|it| it.metadata.uid.as_ref() == Some(&task.uid));
+        Ok(found.map(|it| it.status.and_then(|it| it.result).unwrap_or_default()))
+    }
+
+    /// Renders the compaction Job, which the Etcd owns. `paths` restricts the host paths of Local backup stores.
+    ///
+    /// # Errors
+    /// Fails if the Etcd's objects cannot be read, or the Job cannot be rendered from them.
+    pub(crate) async fn compaction_job(
+        &self,
+        settings: &Settings,
+        mut paths: HostPaths,
+    ) -> Result<Job, TaskFailure> {
+        let etcd = self.etcd().await?;
+        let (spec, objects) = self.objects(&etcd).await?;
+        let set = objects.set.ok_or_else(|| {
+            TaskFailure::PodsUnknown(format!("Etcd {} has no StatefulSet", self.key.name))
+        })?;
+        let store = spec.pods.as_ref().ok().and_then(|it| it.store.as_ref());
+        if let Some(Provider::Local { secret: Some(name) }) = store.map(|it| &it.provider) {
+            let secret = self.apis.secret(&self.key.namespace, name).await;
+            if let Some(secret) = secret.map_err(|error| failed(&error))? {
+                paths.add(name, &secret);
+            }
+        }
+        compaction::job(&spec, &set, settings, &paths)
+    }
+
+    async fn etcd(&self) -> Result<api::Etcd, TaskFailure> {
+        let missing = || TaskFailure::EtcdMissing {
+            namespace: self.key.namespace.clone(),
+            name: self.key.name.clone(),
+        };
+        let found = Box::pin(self.apis.restored_etcd(&self.key)).await;
+        let found = found.map_err(|error| failed(&error))?;
+        let read = found.ok_or_else(missing)?.0;
+        read.map_err(|invalid| TaskFailure::EtcdUnreadable(invalid.error))
+    }
+
+    async fn objects(&self, etcd: &api::Etcd) -> Result<(Spec, ClusterObjects), TaskFailure> {
+        // The members run the last approved spec.
+        let found = effective_spec(etcd, false);
+        let found = found.map_err(|it| TaskFailure::EtcdUnreadable(it.to_string()))?;
+        let objects = Box::pin(cluster_objects::cluster_objects(
+            &self.apis,
+            &self.key,
+            &found.spec,
+        ))
+        .await;
+        let objects = objects.map_err(|error| failed(&error))?;
+        Ok((found.with_all_members(objects.replicas()).spec, objects))
+    }
+}
+
+/// The observed state of a cluster during recovery.
+pub(crate) struct Survivors {
+    pub(crate) resources: BTreeMap<MemberName, MemberResources>,
+    /// The members that have an address.
+    pub(crate) members: Vec<(MemberName, MemberClient)>,
+    pub(crate) etcd: ClusterState,
+    pub(crate) source: Source,
+    /// The members of other Etcds that the Leases list.
+    pub(crate) shared: Vec<api::JoinedMember>,
+    /// The members whose Leases were renewed within [`FRESH_LEASE`].
+    fresh: BTreeSet<MemberName>,
+}
+
+impl Survivors {
+    /// Records that neither route reaches a member. If its Lease is fresh, its pod counts as ready, so a recovery
+    /// does not take its silence for quorum loss.
+    pub(crate) fn note_unreachable(&mut self, member: &MemberName, why: &str) {
+        let pod = self
+            .resources
+            .get_mut(member)
+            .and_then(|it| it.pod.as_mut());
+        if let Some(pod) = pod.filter(|_| self.fresh.contains(member)) {
+            tracing::info!(%member, why, "the member may be serving, and neither route reaches it");
+            pod.ready = true;
+        }
+    }
+}
+
+fn failed(error: &dyn std::error::Error) -> TaskFailure {
+    TaskFailure::Members(error.to_string())
+}

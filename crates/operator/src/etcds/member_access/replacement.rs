@@ -1,0 +1,256 @@
+//! Observes a cluster for the replacement of one member, and deletes that member's objects.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use druid_common::clock::now;
+use druid_core::api;
+use druid_core::etcd::call::Call;
+use druid_core::etcd::cluster::{AlarmKind, Answered, ClusterState};
+use druid_core::etcd::member::MemberName;
+use druid_core::etcd::version::Minor;
+use druid_core::operator::etcds::RevisionHistory;
+use druid_core::operator::ops_task::replacement::{
+    Health, MemberClaim, MemberPod, Observed, Peer, PodPhase, ReplacementBlocker, restarting,
+    would_outgrow,
+};
+use druid_core::operator::ops_task::{Owner, Task, TaskFailure};
+use druid_core::operator::render::Spec;
+use druid_etcd::transport::{Membership, call, status};
+use druid_etcd::{Client, Member};
+use futures_util::future::join_all;
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
+use kube::ResourceExt as _;
+use kube::api::{Api, DeleteParams, Preconditions};
+
+use super::{Cluster, failed};
+use crate::etcds::cluster_objects::ClusterObjects;
+use crate::etcds::members::client_tls;
+use crate::relay::{MemberClient, is_serving};
+use crate::request::{ApiError, ignore_not_found, with_timeout};
+
+const CALL_TIMEOUT: Duration = Duration::from_secs(3);
+
+type Clients = Vec<(MemberName, MemberClient)>;
+
+/// An observation, with the clients and objects to act on.
+pub(crate) struct ReplacementSurvey {
+    pub(crate) seen: Observed,
+    pub(crate) members: Clients,
+    pub(crate) etcd: ClusterState,
+    pod: Option<Pod>,
+    claim: Option<PersistentVolumeClaim>,
+}
+
+impl Cluster {
+    /// Reads the task from the API server. Fails once it is deleted or finished, which stops a former leader.
+    pub(crate) async fn running_task(&self, owner: &Owner) -> Result<Task, TaskFailure> {
+        let found = self.apis.task(&self.key.namespace, &owner.name).await;
+        let found = found
+            .map_err(|error| failed(&error))?
+            .as_ref()
+            .map(Task::of);
+        let is_running = |it: &Task| it.uid == owner.uid && !it.deleting && it.is_in_progress();
+        found.filter(is_running).ok_or_else(|| TaskFailure::Object {
+            what: format!("reading EtcdOpsTask {}", owner.name),
+            why: "the task is no longer in progress".to_owned(),
+        })
+    }
+
+    /// Observes the cluster, in the order that [`Observed`] requires. `name` is the pod name or the member name.
+    pub(crate) async fn survey_for_replacement(
+        &mut self,
+        name: &str,
+        task_created: Timestamp,
+    ) -> Result<Result<ReplacementSurvey, ReplacementBlocker>, TaskFailure> {
+        let object = self.etcd().await?;
+        let (spec, objects) = self.objects(&object).await?;
+        let Some(ordinal) =
+            (0..spec.replicas).find(|it| spec.pod(*it) == name || spec.member(*it) == name)
+        else {
+            let pods = (0..spec.replicas).map(|it| spec.pod(it)).collect();
+            let name = name.to_owned();
+            return Ok(Err(ReplacementBlocker::NoSuchMember { name, pods }));
+        };
+        let (member, pod) = (MemberName(spec.member(ordinal)), spec.pod(ordinal));
+        if spec.replicas == 1 && spec.source.is_empty() {
+            return Ok(Err(ReplacementBlocker::OnlyMember(member)));
+        }
+        let no_set =
+            || TaskFailure::PodsUnknown(format!("Etcd {} has no StatefulSet", self.key.name));
+        let claim = objects.claim_of(&pod).ok_or_else(no_set)?;
+
+        let (mut members, mut etcd) = Box::pin(self.reach(&spec, &objects, false)).await?;
+        let membership = Box::pin(self.membership_without(&member, &spec, &members, &etcd)).await;
+        let (peers, alarms) = match membership {
+            Ok((listed, alarms)) => {
+                Box::pin(self.add_foreign_members(&spec, &listed, &mut members, &mut etcd)).await;
+                let peers = listed.iter().map(|it| peer(it, &spec, &objects, &etcd));
+                (Answered::Known(peers.collect()), alarms)
+            }
+            Err(why) => (Answered::Unknown(why), Vec::new()),
+        };
+        let pod = with_timeout("get the pod", self.pod_api().get_opt(&pod)).await;
+        let pod = pod.map_err(|error| failed(&error))?;
+        let claim = self.apis.claim(&self.key.namespace, &claim).await;
+        let claim = claim.map_err(|error| failed(&error))?;
+
+        let corrupt = alarms.iter().filter(|it| it.kind == AlarmKind::Corrupt);
+        let remaining = etcd.answers().filter(|it| *it.0 != member).map(|it| it.1);
+        let last_on_version =
+            template_version(&object, &objects).filter(|it| would_outgrow(*it, remaining));
+        let seen = Observed {
+            member,
+            peers,
+            corrupt: corrupt.map(|it| it.member).collect(),
+            pod: pod.as_ref().map(|it| MemberPod::of(it, now())),
+            claim: claim.as_ref().map(|it| MemberClaim::of(it, task_created)),
+            restarting: restarting(&object, now()),
+            last_on_version,
+        };
+        Ok(Ok(ReplacementSurvey {
+            seen,
+            members,
+            etcd,
+            pod,
+            claim,
+        }))
+    }
+
+    /// Reads the member list and the alarms from any member but `excluded`, which may have formed another cluster.
+    async fn membership_without(
+        &self,
+        excluded: &MemberName,
+        spec: &Spec,
+        members: &Clients,
+        etcd: &ClusterState,
+    ) -> Result<Membership, String> {
+        let voters = etcd
+            .answers()
+            .filter(|(name, it)| *name != excluded && !it.learner);
+        let voters: BTreeSet<_> = voters.map(|it| it.0).collect();
+        let own = members.iter().filter(|it| voters.contains(&it.0));
+        let mut clients: Vec<_> = own.map(|it| it.1.clone()).collect();
+        if clients.is_empty() && !spec.source.is_empty() {
+            clients = self.clients_at(spec, &spec.source.client_endpoints).await;
+        }
+        let mut why = match &etcd.membership {
+            Answered::Unknown(why) => why.clone(),
+            Answered::Known(_) => "none of them responds".to_owned(),
+        };
+        for client in &clients {
+            match call(client, Call::Membership, CALL_TIMEOUT).await {
+                Ok(membership) => return Ok(membership),
+                Err(error) => why = error.to_string(),
+            }
+        }
+        Err(why)
+    }
+
+    /// Queries the members of another Etcd at their client URLs, because they count for quorum.
+    async fn add_foreign_members(
+        &self,
+        spec: &Spec,
+        listed: &[Member],
+        members: &mut Clients,
+        etcd: &mut ClusterState,
+    ) {
+        let mut queries = Vec::new();
+        for member in listed {
+            if ordinal(member, spec).is_some() {
+                continue;
+            }
+            queries.push(async move {
+                let mut last = None;
+                for client in self.clients_at(spec, &member.client_urls).await {
+                    let answer = status(&client, CALL_TIMEOUT).await;
+                    let is_member = answer.status().is_some_and(|it| it.id == member.id);
+                    last = Some((member.name.clone(), client, answer));
+                    if is_member {
+                        break;
+                    }
+                }
+                last
+            });
+        }
+        for (name, client, answer) in join_all(queries).await.into_iter().flatten() {
+            members.push((name.clone(), client));
+            etcd.members.insert(name, answer);
+        }
+    }
+
+    async fn clients_at(&self, spec: &Spec, urls: &[String]) -> Vec<MemberClient> {
+        let tls = client_tls(&self.apis, spec).await;
+        let client =
+            |url: &String| Client::new(url.parse().ok()?, tls.as_ref().ok()?.as_ref()).ok();
+        urls.iter().filter_map(client).map(Into::into).collect()
+    }
+
+    fn pod_api(&self) -> Api<Pod> {
+        Api::namespaced(self.apis.client.clone(), &self.key.namespace)
+    }
+
+    /// Deletes the observed pod. An unscheduled pod must be unchanged, because it may since have got the new volume.
+    pub(crate) async fn delete_replaced_pod(
+        &self,
+        survey: &ReplacementSurvey,
+        params: DeleteParams,
+    ) -> Result<(), ApiError> {
+        let Some((pod, seen)) = survey.pod.as_ref().zip(survey.seen.pod.as_ref()) else {
+            return Ok(());
+        };
+        let params = params.preconditions(Preconditions {
+            uid: pod.uid(),
+            resource_version: pod
+                .resource_version()
+                .filter(|_| seen.phase == PodPhase::Unscheduled),
+        });
+        let deleted =
+            with_timeout("delete the pod", self.pod_api().delete(&seen.name, &params)).await;
+        ignore_not_found(deleted.map(drop))
+    }
+
+    pub(crate) async fn delete_replaced_claim(
+        &self,
+        survey: &ReplacementSurvey,
+    ) -> Result<(), ApiError> {
+        match &survey.claim {
+            Some(claim) => self.apis.delete(claim).await,
+            None => Ok(()),
+        }
+    }
+}
+
+/// Returns the ordinal of one of this Etcd's members. etcd lists a member that has never started without a name.
+fn ordinal(member: &Member, spec: &Spec) -> Option<u16> {
+    (0..spec.replicas).find(|it| match member.name.0.as_str() {
+        "" => spec.has_peer_url(*it, &member.peer_urls),
+        name => spec.member(*it) == name,
+    })
+}
+
+fn peer(member: &Member, spec: &Spec, objects: &ClusterObjects, etcd: &ClusterState) -> Peer {
+    let ordinal = ordinal(member, spec);
+    let name = match ordinal {
+        Some(ordinal) => MemberName(spec.member(ordinal)),
+        None if member.name.0.is_empty() => MemberName(member.id.to_string()),
+        None => member.name.clone(),
+    };
+    let is_pod_ready =
+        ordinal.is_none_or(|it| objects.pods.get(&spec.pod(it)).is_some_and(is_serving));
+    Peer {
+        id: member.id,
+        learner: member.learner,
+        is_configured: ordinal.is_some() || spec.source.members().any(|it| it.name == name.0),
+        health: Health::of(member.id, etcd.members.get(&name), is_pod_ready),
+        name,
+    }
+}
+
+/// Returns the etcd version of new pods.
+fn template_version(etcd: &api::Etcd, objects: &ClusterObjects) -> Option<Minor> {
+    let upgrade = etcd.status.as_ref()?.upgrade.as_ref()?;
+    let revisions = RevisionHistory::read(upgrade.revisions.as_deref());
+    Some(revisions.0.get(objects.update_revision()?)?.version.minor)
+}

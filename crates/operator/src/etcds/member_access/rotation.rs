@@ -1,0 +1,27 @@
+//! The objects that a CA rotation observes.
+
+use std::collections::BTreeMap;
+
+use druid_core::api::conditions::{Kind, Truth, find};
+use druid_core::operator::ops_task::{self, TaskFailure};
+use druid_core::operator::render::Spec;
+use k8s_openapi::api::core::v1::Pod;
+
+use super::Cluster;
+
+impl Cluster {
+    /// Returns the effective spec and, unless a rolling update is pending, the pods by name.
+    pub(crate) async fn updated_pods(
+        &self,
+    ) -> Result<(Spec, Option<BTreeMap<String, Pod>>), TaskFailure> {
+        let etcd = self.etcd().await?;
+        let (spec, objects) = self.objects(&etcd).await?;
+        let updated = etcd
+            .status
+            .as_ref()
+            .and_then(|it| find(it, Kind::AllMembersUpdated));
+        let is_updated = updated.is_some_and(|it| it.status == Truth::True.word())
+            && !ops_task::Cluster::of(&etcd).rolling;
+        Ok((spec, is_updated.then_some(objects.pods)))
+    }
+}

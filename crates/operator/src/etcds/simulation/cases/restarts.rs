@@ -1,0 +1,117 @@
+//! The start timeout and the disruption budget while a member restarts.
+
+use std::collections::BTreeSet;
+
+use druid_core::operator::etcds::in_place::Patched;
+use druid_core::operator::etcds::{BASE, NEXT};
+use jiff::SignedDuration;
+use k8s_openapi::api::core::v1::Pod;
+use serde_json::json;
+
+use super::case;
+use crate::etcds::simulation::{Action, Simulation, seconds};
+
+async fn step(it: &mut Simulation) {
+    let until = it.now + SignedDuration::from_millis(50);
+    it.advance(until).await.unwrap();
+}
+
+#[test]
+fn a_replacement_that_starts_during_a_reconcile_postpones_the_restart() {
+    case(true, async |it| {
+        let images =
+            |it: &Simulation| ["a-0", "a-1", "a-2"].map(|pod| it.get("pods", pod)["spec"].take());
+        let before = images(it);
+        it.cluster().server.racing_task = Some(json!({
+            "apiVersion": "druid.gardener.cloud/v1alpha1", "kind": "EtcdOpsTask", "metadata": { "name": "racing" },
+            "spec": { "etcdName": "a", "config": { "replaceMember": { "member": "a-0" } } },
+            "status": { "state": "InProgress" },
+        }));
+        it.perform(Action::Upgrade(0, true));
+        let deadline = it.now + seconds(60);
+        while it.cluster().server.racing_task.is_some() {
+            assert!(it.now < deadline, "no restart was recorded");
+            step(it).await;
+        }
+        it.advance(it.now + SignedDuration::from_millis(250))
+            .await
+            .unwrap();
+        assert_eq!(images(it), before);
+        it.wait(90).await;
+        assert_eq!(it.versions("a"), [NEXT; 3]);
+    });
+}
+
+#[test]
+fn a_member_on_a_second_node_causes_one_warning_for_each_local_store() {
+    case(true, async |it| {
+        let warnings = |it: &Simulation| {
+            let events = it.cluster().server.events.clone();
+            events
+                .iter()
+                .filter(|it| it.contains("several nodes"))
+                .count()
+        };
+        assert_eq!(warnings(it), 0);
+        it.cluster().server.edit("pods", "a-1", it.now, |pod| {
+            pod["spec"]["nodeName"] = json!("other");
+        });
+        for etcd in [0, 1, 0] {
+            it.perform(Action::Edit(etcd));
+            it.wait(20).await;
+        }
+        assert_eq!(warnings(it), 2);
+    });
+}
+
+#[test]
+fn a_slow_member_is_reverted_unless_its_start_timeout_is_raised() {
+    for (timeout, expected) in [(None, BASE), (Some("10m"), NEXT)] {
+        case(true, async |it| {
+            it.edit(0, |it| {
+                it["spec"]["upgrade"] = json!({ "enabled": true, "memberStartTimeout": timeout });
+            });
+            let deadline = it.now + seconds(60);
+            let slow = loop {
+                assert!(it.now < deadline, "no member was upgraded");
+                step(it).await;
+                let cluster = it.cluster();
+                if let Some((pod, _)) = cluster.members.iter().find(|(_, it)| it.version == NEXT) {
+                    break pod.clone();
+                }
+            };
+            it.cluster().fail(&slow, it.now + seconds(200));
+            it.wait(300).await;
+            assert_eq!(it.versions("a"), [expected; 3]);
+        });
+    }
+}
+
+#[test]
+fn the_disruption_budget_is_tightened_during_each_in_place_restart_and_survives_a_crash() {
+    for crashes in [false, true] {
+        case(true, async |it| {
+            let min_available = |it: &Simulation| {
+                it.get("poddisruptionbudgets", "a")["spec"]["minAvailable"].clone()
+            };
+            it.perform(Action::Upgrade(0, true));
+            let (end, mut restarted) = (it.now + seconds(60), BTreeSet::new());
+            while restarted.len() < 3 {
+                assert!(it.now < end, "{restarted:?}");
+                step(it).await;
+                for name in ["a-0", "a-1", "a-2"] {
+                    let pod: Pod = serde_json::from_value(it.get("pods", name)).unwrap();
+                    if Patched::of(&pod).is_pending(&pod) {
+                        assert_eq!(min_available(it), 3, "{name}");
+                        if restarted.insert(name) && crashes {
+                            it.restart();
+                        }
+                    }
+                }
+            }
+            it.wait(20).await;
+            assert_eq!(min_available(it), 2);
+            assert_eq!(it.versions("a"), [NEXT; 3]);
+        });
+    }
+}

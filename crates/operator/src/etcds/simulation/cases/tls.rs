@@ -1,0 +1,167 @@
+//! Changed CA bundles, and the Secrets of managed certificates.
+
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use http::Method;
+use jiff::SignedDuration;
+use serde_json::{Value, json};
+use test_support::ca::Authority;
+
+use super::case;
+use crate::etcds::simulation::{Action, Simulation};
+
+const LEAVES: [&str; 3] = ["b-client-tls", "b-peer-tls", "b-server-tls"];
+
+fn read(it: &Simulation, secret: &str, key: &str) -> String {
+    let encoded = it.get("secrets", secret)["data"][key].take();
+    String::from_utf8(BASE64_STANDARD.decode(encoded.as_str().unwrap()).unwrap()).unwrap()
+}
+
+fn remove(it: &Simulation, kind: &str, name: &str) {
+    it.cluster()
+        .server
+        .remove(&(kind.to_owned(), name.to_owned()), it.now);
+}
+
+/// Changes a Secret while the operator is down, and returns how many pods of Etcd `a` are replaced.
+async fn write(it: &mut Simulation, secret: &str, key: &str, text: &str) -> usize {
+    let before = it.members("a").1;
+    it.cluster().server.edit("secrets", secret, it.now, |it| {
+        it["data"][key] = json!(BASE64_STANDARD.encode(text));
+    });
+    it.restart();
+    it.wait(60).await;
+    it.members("a")
+        .1
+        .iter()
+        .filter(|it| !before.contains(it))
+        .count()
+}
+
+async fn manage(it: &mut Simulation, tls: Value) {
+    it.edit(1, |it| it["spec"]["tls"] = tls.clone());
+    it.wait(40).await;
+}
+
+#[test]
+fn only_a_valid_bundle_with_other_cas_replaces_the_pods() {
+    case(true, async |it| {
+        it.perform(Action::Tls(0));
+        it.wait(60).await;
+        let (old, new) = (read(it, "ca", "ca.crt"), Authority::new());
+        let (leaf, key) = new.issue(&["server".to_owned()]);
+        let new = new.pem;
+        let invalid = [
+            String::new(),
+            format!("{old}{}", &new[..200]),
+            format!("{old}{key}"),
+            format!("{old}  {new}"),
+            new.clone(),
+        ];
+        for bundle in invalid {
+            assert_eq!(write(it, "ca", "ca.crt", &bundle).await, 0);
+            assert!(it.errors("a").contains("the CA bundle"), "{bundle}");
+        }
+        assert_eq!(write(it, "ca", "ca.crt", &old).await, 0);
+        assert_eq!(write(it, "ca", "ca.crt", &format!("{old}{new}")).await, 3);
+        let reformatted = format!("# Comment\n{new}\n{old}{new}").replace('\n', "\r\n");
+        assert_eq!(write(it, "ca", "ca.crt", &reformatted).await, 0);
+        remove(it, "configmaps", "a-druid-state");
+        assert_eq!(write(it, "server", "tls.crt", &leaf).await, 0);
+        // An upgrade alone would restart the containers in place.
+        it.perform(Action::Upgrade(0, true));
+        assert_eq!(write(it, "ca", "ca.crt", &new).await, 3);
+        // A new operator accepts the defects of a bundle that is in use.
+        remove(it, "configmaps", "a-druid-state");
+        assert_eq!(write(it, "ca", "ca.crt", &format!("{new}  {old}")).await, 0);
+        assert!(!it.errors("a").contains("the CA bundle"));
+    });
+}
+
+#[test]
+fn a_foreign_secret_or_missing_rbac_leaves_the_members_and_their_configuration_alone() {
+    case(true, async |it| {
+        let before = it.members("b");
+        let key = ("secrets".to_owned(), "b-server-tls".to_owned());
+        let foreign = it
+            .cluster()
+            .server
+            .put(key, json!({ "metadata": {} }), it.now);
+        manage(it, json!({ "managed": true })).await;
+        assert!(
+            it.errors("b")
+                .contains("Secret b-server-tls was not created for this Etcd")
+        );
+        assert_eq!(it.get("secrets", "b-server-tls"), foreign);
+        it.cluster().server.denied.push((Method::POST, "secrets"));
+        remove(it, "secrets", "b-server-tls");
+        it.wait(40).await;
+        assert!(it.errors("b").contains("requires the RBAC permissions"));
+        assert_eq!(it.members("b"), before);
+        it.cluster().server.denied.clear();
+        it.wait(60).await;
+        assert!(it.cluster().members["b-0"].tls);
+        assert!(
+            !it.get("statefulsets", "b")
+                .to_string()
+                .contains("b-ca-keys")
+        );
+    });
+}
+
+#[test]
+fn leaves_are_repaired_but_a_lost_ca_or_a_pruned_field_changes_nothing() {
+    case(true, async |it| {
+        manage(it, json!({ "managed": true })).await;
+        let before = it.members("b");
+        let other_key = read(it, "b-server-tls", "tls.key");
+        remove(it, "secrets", "b-client-tls");
+        write(it, "b-peer-tls", "tls.key", &other_key).await;
+        assert_ne!(read(it, "b-peer-tls", "tls.key"), other_key);
+        let bundles = LEAVES.map(|name| read(it, name, "ca.crt"));
+        assert!(bundles[0] == bundles[2] && bundles[0] != bundles[1]);
+
+        let (reconciles, leaves) = (
+            it.reconciles["b"],
+            LEAVES.map(|name| it.get("secrets", name)),
+        );
+        it.wait(60).await;
+        assert_eq!(it.reconciles["b"], reconciles);
+        write(it, "b-ca-keys", "peer-ca.crt", &Authority::new().pem).await;
+        assert!(it.errors("b").contains("Secret b-ca-keys is damaged"));
+        remove(it, "secrets", "b-ca-keys");
+        manage(it, Value::Null).await;
+        let errors = it.errors("b");
+        assert!(
+            errors.contains("b-ca-keys is missing") && errors.contains("managed was removed"),
+            "{errors}"
+        );
+        assert_eq!(LEAVES.map(|name| it.get("secrets", name)), leaves);
+        assert_eq!(it.members("b"), before);
+        manage(it, json!({ "managed": false })).await;
+        assert!(!it.cluster().members["b-0"].tls);
+    });
+}
+
+#[test]
+fn leaves_are_renewed_during_hibernation_and_before_resuming() {
+    case(true, async |it| {
+        manage(it, json!({ "managed": true })).await;
+        it.replicas(0, 0);
+        it.replicas(1, 0);
+        it.wait(60).await;
+        let ca = it.get("secrets", "b-ca-keys");
+        for (days, replicas, is_renewed) in [(200, 0, false), (50, 0, true), (400, 1, true)] {
+            let before = LEAVES.map(|name| read(it, name, "tls.crt"));
+            it.now += SignedDuration::from_hours(24 * days);
+            it.replicas(1, replicas);
+            it.wait(30).await;
+            assert_eq!(
+                LEAVES.map(|name| !before.contains(&read(it, name, "tls.crt"))),
+                [is_renewed; 3],
+                "{days}"
+            );
+        }
+        assert_eq!(it.get("secrets", "b-ca-keys"), ca);
+        assert_eq!(it.versions("b").len(), 1);
+    });
+}

@@ -1,0 +1,116 @@
+//! Reads and writes an Etcd together with its state ConfigMap. [`druid_core::operator::etcds::state`] has the format.
+
+use druid_core::api::{Etcd, EtcdStatus};
+use druid_core::operator::etcds::state::{InvalidState, State, config_map_name};
+use druid_core::operator::render::{Identity, NotOwned, check_ownership};
+use kube::api::ObjectMeta;
+use thiserror::Error;
+
+use super::apis::Apis;
+use crate::object_key::ObjectKey;
+use crate::request::ApiError;
+
+/// Why the state of an Etcd cannot be used.
+#[derive(Debug, Error)]
+pub(super) enum StateError {
+    #[error(transparent)]
+    Api(#[from] ApiError),
+    #[error(transparent)]
+    Json(#[from] serde_json::Error),
+    #[error(transparent)]
+    Invalid(#[from] InvalidState),
+    #[error("the operator cannot store its state in ConfigMap {0}: {1}")]
+    NotOwned(String, NotOwned),
+    /// The Etcd has changed since it was read. The next reconcile reads it again.
+    #[error("the Etcd has changed since it was read")]
+    Outdated,
+}
+
+/// The state of one Etcd during a reconcile.
+#[derive(Debug)]
+pub(super) struct StateStore {
+    /// The state to continue from. The reconcile updates the fields that have no mirror in the status.
+    pub(super) current: State,
+    /// What the ConfigMap holds.
+    stored: State,
+    /// The ConfigMap's metadata, if the ConfigMap exists.
+    config_map: Option<ObjectMeta>,
+    /// The status as the API server has it, without the fields that the CRD prunes.
+    stored_status: Option<EtcdStatus>,
+}
+
+impl StateStore {
+    /// Reads the state of `etcd`, and fills in the fields that its CRD has pruned.
+    pub(super) async fn load(apis: &Apis, etcd: &mut Etcd) -> Result<Self, StateError> {
+        let key = ObjectKey::of(&etcd.metadata);
+        let config_map = apis.state_config_map(&key).await?;
+        let loaded = State::load(etcd, config_map.as_ref())?;
+        if loaded.needs_confirmation {
+            // An operator that was suspended between the two reads has an old Etcd and its successor's ConfigMap.
+            let again = apis.etcd(&key).await?.and_then(|it| it.0.ok());
+            if again.and_then(|it| it.metadata.resource_version) != etcd.metadata.resource_version {
+                return Err(StateError::Outdated);
+            }
+        }
+        let mut store = Self {
+            current: loaded.current,
+            stored: loaded.stored,
+            config_map: config_map.map(|it| it.metadata),
+            stored_status: None,
+        };
+        store.fill(etcd);
+        Ok(store)
+    }
+
+    /// Takes note of an Etcd that the API server has returned, and fills in its pruned fields.
+    pub(super) fn fill(&mut self, etcd: &mut Etcd) {
+        self.stored_status.clone_from(&etcd.status);
+        self.current.fill(etcd);
+    }
+
+    /// Returns whether the ConfigMap holds the state that goes with `status`.
+    pub(super) fn is_stored(&self, etcd: &Etcd, status: &EtcdStatus) -> bool {
+        self.current.updated(etcd, Some(status)) == self.stored
+    }
+
+    /// Returns whether the API server has all of `status`, including the mirror of the state.
+    pub(super) fn is_mirrored(&self, status: &EtcdStatus) -> bool {
+        self.stored_status.as_ref() == Some(status)
+    }
+
+    /// Returns whether the status lacks the mirror of the stored state, as it does with etcd-druid's CRDs.
+    pub(super) fn is_pruned(&self) -> bool {
+        let status = self.stored_status.as_ref();
+        self.config_map.is_some()
+            && status.is_none_or(|it| it.upgrade.is_none() && it.observed_spec.is_none())
+    }
+
+    /// Writes the ConfigMap, if the state has changed, and then the status. Each write fails with a conflict if its
+    /// object has changed since it was read. Returns the Etcd as the API server has it.
+    pub(super) async fn write(
+        &mut self,
+        apis: &Apis,
+        identity: &Identity,
+        etcd: &Etcd,
+        status: &EtcdStatus,
+    ) -> Result<Etcd, StateError> {
+        let state = self.current.updated(etcd, Some(status));
+        let as_stored = Etcd {
+            status: self.stored_status.clone(),
+            ..etcd.clone()
+        };
+        if state != self.stored {
+            let mut config_map = state.config_map(identity, &as_stored)?;
+            if let Some(existing) = &self.config_map {
+                check_ownership(existing, identity)
+                    .map_err(|why| StateError::NotOwned(config_map_name(&identity.name), why))?;
+                let version = &mut config_map.metadata.resource_version;
+                version.clone_from(&existing.resource_version);
+            }
+            self.config_map = Some(apis.write_config_map(&config_map).await?.metadata);
+            self.stored = state.clone();
+        }
+        self.current = state;
+        Ok(apis.write_status(&as_stored, status).await?)
+    }
+}

@@ -1,0 +1,90 @@
+//! Runs one attempt of a task. `druid_core::operator::ops_task` evaluates the result and decides whether to retry.
+
+use std::time::Duration;
+
+use druid_common::clock::now;
+use druid_core::operator::ops_task::{
+    Attempt, Kind, SnapshotRequest, TaskFailure, TaskOutput, latest,
+};
+use tokio::time::Instant;
+
+use super::api::Apis;
+use super::running_tasks::ProgressReporter;
+use super::{compaction, maintain, recover, replace, rotate_ca, verify};
+use crate::leading::{self, LIST_TIMEOUT, Sidecars, TIMEOUT_MARGIN};
+
+/// Runs the operation until it finishes or the attempt's deadline passes.
+pub(super) async fn attempt(
+    apis: Apis,
+    sidecars: Sidecars,
+    attempt: Attempt,
+    reporter: ProgressReporter,
+) -> Result<TaskOutput, TaskFailure> {
+    let remaining = attempt.deadline.duration_since(now());
+    let remaining = Duration::try_from(remaining).unwrap_or_default();
+    let operation = async {
+        match &attempt.operation.kind {
+            Kind::Snapshot(take) => snapshot(&apis, &sidecars, &attempt, *take, remaining).await,
+            Kind::Maintenance(wanted) => {
+                let deadline = Instant::now() + remaining;
+                maintain::attempt(&apis, &sidecars, &attempt, wanted, deadline, &reporter).await
+            }
+            Kind::Recovery(wanted) => {
+                Box::pin(recover::attempt(
+                    &apis, &sidecars, &attempt, wanted, &reporter,
+                ))
+                .await
+            }
+            Kind::Replacement(member) => {
+                Box::pin(replace::attempt(
+                    &apis, &attempt, member, remaining, &reporter,
+                ))
+                .await
+            }
+            Kind::CaRotation(wait) => {
+                Box::pin(rotate_ca::attempt(
+                    &apis, &attempt, *wait, remaining, &reporter,
+                ))
+                .await
+            }
+            Kind::Verification {
+                takes_full_snapshot: full,
+            } => {
+                Box::pin(verify::attempt(
+                    &apis, &sidecars, &attempt, *full, remaining, &reporter,
+                ))
+                .await
+            }
+            Kind::SnapshotCompaction => {
+                Box::pin(compaction::attempt(&apis, &sidecars, &attempt, &reporter)).await
+            }
+        }
+    };
+    match tokio::time::timeout(remaining, operation).await {
+        Ok(result) => result,
+        Err(_) => Err(TaskFailure::TimedOut(attempt.limit)),
+    }
+}
+
+async fn snapshot(
+    apis: &Apis,
+    sidecars: &Sidecars,
+    attempt: &Attempt,
+    take: SnapshotRequest,
+    remaining: Duration,
+) -> Result<TaskOutput, TaskFailure> {
+    let leading = leading::find(&apis.client, sidecars, &attempt.sidecar).await?;
+    if let Some(since) = attempt.newer_than {
+        let answer = leading
+            .latest(LIST_TIMEOUT.min(remaining + TIMEOUT_MARGIN))
+            .await?;
+        let status = answer.status.as_u16();
+        if let Some(snapshot) = latest(take, since, status, &answer.body) {
+            return Ok(TaskOutput::Taken(snapshot));
+        }
+    }
+    if !attempt.take {
+        return Err(TaskFailure::TimedOut(attempt.limit));
+    }
+    leading.take(take, remaining + TIMEOUT_MARGIN).await
+}

@@ -1,0 +1,118 @@
+//! On-demand snapshot compaction: creates a Job that the task owns, and polls it until it finishes.
+
+use std::time::Duration;
+
+use druid_common::clock::now;
+use druid_core::api::TaskResult;
+use druid_core::duration::GoDuration;
+use druid_core::operator::ops_task::{
+    Attempt, JobState, Progress, Snapshot, TaskFailure, TaskOutput, job_of_task, newest,
+};
+use druid_core::operator::render::Settings;
+use jiff::Timestamp;
+use k8s_openapi::api::batch::v1::Job;
+use kube::api::{Api, PostParams};
+use tokio::time::sleep;
+
+use super::api::Apis;
+use super::running_tasks::ProgressReporter;
+use crate::etcds::Cluster;
+use crate::jobs;
+use crate::leading::{self, LIST_TIMEOUT, Sidecars};
+use crate::request::{ApiError, with_timeout};
+
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Runs one attempt. If the task's Job already exists, for example after an operator restart, it is reused.
+pub(super) async fn attempt(
+    apis: &Apis,
+    sidecars: &Sidecars,
+    attempt: &Attempt,
+    reporter: &ProgressReporter,
+) -> Result<TaskOutput, TaskFailure> {
+    let cluster = Cluster::new(apis.client.clone(), &attempt.sidecar);
+    let settings = Settings {
+        compaction_deadline: GoDuration(attempt.limit.unsigned_abs()),
+        metrics_scrape_wait: apis.metrics_wait,
+        ..Settings::default()
+    };
+    let job = cluster.compaction_job(&settings, apis.host_paths.clone());
+    let job = job.await?;
+    let job = job_of_task(job, &attempt.owner);
+    let name = job.metadata.name.clone().unwrap_or_default();
+    let api: Api<Job> = Api::namespaced(apis.client.clone(), &attempt.sidecar.namespace);
+    let unknown = |error: ApiError| TaskFailure::JobUnknown {
+        job: name.clone(),
+        why: error.to_string(),
+    };
+    loop {
+        let found = with_timeout("get the Job", api.get_opt(&name)).await;
+        let state = found
+            .map_err(unknown)?
+            .map(|it| JobState::of(&it, &attempt.owner, now()));
+        let mut step = format!("Job {name} is compacting the snapshots");
+        match state {
+            None => {
+                let params = PostParams::default();
+                let created = with_timeout("create the Job", api.create(&params, &job)).await;
+                match created {
+                    Ok(_) => {}
+                    // The Job was created concurrently. The next iteration checks its owner.
+                    Err(error) if error.status() == Some(409) => {}
+                    Err(error) => return Err(unknown(error)),
+                }
+            }
+            Some(JobState::Foreign) => return Err(TaskFailure::JobTaken(name)),
+            Some(JobState::Failed(why)) => {
+                return Err(TaskFailure::JobFailed {
+                    job: name,
+                    namespace: attempt.sidecar.namespace.clone(),
+                    why,
+                });
+            }
+            Some(JobState::Complete { began }) => {
+                let compacted = compacted_snapshot(apis, sidecars, attempt, began).await;
+                return compacted.map(TaskOutput::Compacted);
+            }
+            Some(JobState::Obsolete { uid }) => {
+                jobs::delete(&api, &name, &uid).await.map_err(unknown)?;
+                step = format!("Deleting the finished Job {name}");
+            }
+            Some(JobState::Predecessor) => {
+                step = format!("Waiting for Job {name}, which is already compacting the snapshots");
+            }
+            Some(JobState::Deleting) => {
+                step = format!("Waiting for Job {name}, which is being deleted");
+            }
+            Some(JobState::Running) => {}
+        }
+        reporter.progress(Progress {
+            step,
+            result: TaskResult::default(),
+        });
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Returns the Job's snapshot from the first sidecar that can list the backup store. No leader is required, because the
+/// Job does not use etcd.
+async fn compacted_snapshot(
+    apis: &Apis,
+    sidecars: &Sidecars,
+    attempt: &Attempt,
+    began: Timestamp,
+) -> Result<Snapshot, TaskFailure> {
+    let all = leading::all(&apis.client, sidecars, &attempt.sidecar).await?;
+    let mut result = Err(TaskFailure::BackupsUnknown(
+        "no sidecar has an address".to_owned(),
+    ));
+    for sidecar in all.into_values().flatten() {
+        let answer = sidecar.latest(LIST_TIMEOUT).await;
+        result = answer.and_then(|it| newest(began, it.status.as_u16(), &it.body));
+        match &result {
+            Err(problem) if problem.is_transient() => {}
+            Ok(_) | Err(_) => break,
+        }
+    }
+    result
+}

@@ -1,0 +1,305 @@
+//! Executes maintenance in a loop: observe all members, get the next step from `druid_core::operator::ops_task`, and
+//! execute it.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use druid_common::clock::now;
+use druid_core::api::TaskResult;
+use druid_core::etcd::call::Call;
+use druid_core::etcd::cluster::{Answer, ClusterState};
+use druid_core::etcd::member::MemberName;
+use druid_core::operator::ops_task::{
+    Attempt, Backups, Covered, Maintenance, Next, Progress, SnapshotRequest, TaskFailure,
+    TaskOutput, covered, restore_check,
+};
+use druid_core::sidecar::recovery::test_restore::Capacity;
+use druid_core::sidecar::relay::SidecarRequest;
+use druid_etcd::transport::call;
+use druid_etcd::{self as etcd, Compactions, Kind};
+use futures_util::future::join_all;
+use tokio::time::{Instant, sleep};
+
+use super::api::Apis;
+use super::running_tasks::ProgressReporter;
+use crate::etcds::Cluster;
+use crate::leading::{self, LIST_TIMEOUT, SidecarClient, Sidecars};
+use crate::relay::MemberClient;
+
+/// The timeout of inexpensive etcd requests.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// How long one attempt waits for unhealthy members before each step.
+const HEALTH_TIMEOUT: Duration = Duration::from_mins(1);
+const DELTA_TIMEOUT: Duration = Duration::from_mins(1);
+/// How long the members may take to free the compacted revisions.
+const COMPACTION_TIMEOUT: Duration = Duration::from_mins(5);
+
+/// Observes the members before every step.
+pub(super) trait MemberSource {
+    /// Returns a client for each member, and the current cluster state.
+    async fn observe(
+        &mut self,
+    ) -> Result<(Vec<(MemberName, MemberClient)>, ClusterState), TaskFailure>;
+}
+
+impl MemberSource for Cluster {
+    async fn observe(
+        &mut self,
+    ) -> Result<(Vec<(MemberName, MemberClient)>, ClusterState), TaskFailure> {
+        self.ask().await
+    }
+}
+
+/// Runs one attempt.
+pub(super) async fn attempt(
+    apis: &Apis,
+    sidecars: &Sidecars,
+    attempt: &Attempt,
+    wanted: &Maintenance,
+    deadline: Instant,
+    reporter: &ProgressReporter,
+) -> Result<TaskOutput, TaskFailure> {
+    let compacts = wanted.compact.is_some() && attempt.result.compacted_revision.is_none();
+    let mut cluster = Cluster::new(apis.client.clone(), &attempt.sidecar);
+    let backups = if attempt.store && compacts {
+        let revision = wanted.revision_to_back_up(&cluster.ask().await?.1);
+        Backups::Covering(Box::pin(backups(apis, sidecars, attempt, revision)).await?)
+    } else {
+        Backups::None
+    };
+    let mut work = Work {
+        cluster,
+        free: Box::pin(free_space(apis, sidecars, attempt)).await,
+        wanted,
+        backups,
+        result: attempt.result.clone(),
+        deadline,
+        timeout: HEALTH_TIMEOUT,
+        reporter: |progress| reporter.progress(progress),
+    };
+    work.run().await?;
+    Ok(TaskOutput::Maintained(Box::new(work.result)))
+}
+
+/// Lists the latest snapshots, after an attempt to back up `revision`. A delta snapshot usually suffices, but not if
+/// deltas are disabled, or the chain has a gap or is too long for the relay.
+async fn backups(
+    apis: &Apis,
+    sidecars: &Sidecars,
+    attempt: &Attempt,
+    revision: Option<i64>,
+) -> Result<Vec<Covered>, TaskFailure> {
+    let leader = leading::find(&apis.client, sidecars, &attempt.sidecar).await?;
+    let Some(revision) = revision else {
+        return list(&leader).await;
+    };
+    if let Ok(all) = take_and_list(&leader, SnapshotRequest::Delta, DELTA_TIMEOUT).await
+        && all.iter().any(|it| it.revision >= revision)
+    {
+        return Ok(all);
+    }
+    take_and_list(
+        &leader,
+        SnapshotRequest::Full { is_final: false },
+        attempt.limit.unsigned_abs() / 2,
+    )
+    .await
+}
+
+/// A failed snapshot is no error, because compacting what is already backed up may free enough.
+async fn take_and_list(
+    leader: &SidecarClient,
+    take: SnapshotRequest,
+    timeout: Duration,
+) -> Result<Vec<Covered>, TaskFailure> {
+    if let Err(error) = leader.take(take, timeout).await {
+        tracing::warn!(%error, "snapshot before the compaction failed");
+    }
+    list(leader).await
+}
+
+async fn list(leader: &SidecarClient) -> Result<Vec<Covered>, TaskFailure> {
+    let answer = leader.latest(LIST_TIMEOUT).await?;
+    covered(answer.status.as_u16(), &answer.body)
+}
+
+/// Returns the free bytes on the volume of each pod. Older sidecars do not report them.
+async fn free_space(apis: &Apis, sidecars: &Sidecars, attempt: &Attempt) -> Vec<(String, u64)> {
+    let all = leading::all(&apis.client, sidecars, &attempt.sidecar)
+        .await
+        .unwrap_or_default();
+    let requests = all.into_iter().map(|(pod, sidecar)| async move {
+        let answer = sidecar?
+            .request(SidecarRequest::Capacity, REQUEST_TIMEOUT)
+            .await
+            .ok()?;
+        let capacity: Capacity = restore_check(answer.status.as_u16(), &answer.body).ok()?;
+        Some((pod, capacity.free))
+    });
+    join_all(requests).await.into_iter().flatten().collect()
+}
+
+/// The state of a maintenance attempt.
+pub(super) struct Work<'a, P, T> {
+    pub(super) cluster: P,
+    pub(super) wanted: &'a Maintenance,
+    pub(super) backups: Backups,
+    /// The free bytes on the volume of each pod.
+    pub(super) free: Vec<(String, u64)>,
+    /// The result of the completed steps.
+    pub(super) result: TaskResult,
+    pub(super) deadline: Instant,
+    /// How long to wait for unhealthy members.
+    pub(super) timeout: Duration,
+    /// Called before and after each step.
+    pub(super) reporter: T,
+}
+
+impl<P: MemberSource, T: Fn(Progress)> Work<'_, P, T> {
+    /// Executes steps until the maintenance finishes or a step fails.
+    pub(super) async fn run(&mut self) -> Result<(), TaskFailure> {
+        let mut since = Instant::now();
+        loop {
+            let (members, state) = self.cluster.observe().await?;
+            let next = self.wanted.next(&self.result, &state, &self.backups, now());
+            let next = match next {
+                Ok(next) => next,
+                Err(TaskFailure::Unhealthy(_)) if since.elapsed() < self.timeout => {
+                    sleep(POLL_INTERVAL).await;
+                    continue;
+                }
+                Err(problem) => return Err(problem),
+            };
+            if next == Next::Finished {
+                return Ok(());
+            }
+            next.require_volume_space(&state, &self.free)?;
+            tracing::info!("{next}");
+            self.report(&next);
+            let done = self.step(&next, &members, &state).await;
+            done.map_err(|error| TaskFailure::Step {
+                step: next.to_string(),
+                why: error.to_string(),
+            })?;
+            self.report(&next);
+            since = Instant::now();
+        }
+    }
+
+    fn report(&self, next: &Next) {
+        (self.reporter)(Progress {
+            step: next.to_string(),
+            result: self.result.clone(),
+        });
+    }
+
+    async fn step(
+        &mut self,
+        next: &Next,
+        members: &[(MemberName, MemberClient)],
+        state: &ClusterState,
+    ) -> Result<(), etcd::Error> {
+        let lookup = |wanted: &MemberName| {
+            let client = members.iter().find(|(name, _)| name == wanted);
+            let status = state.members.get(wanted).and_then(|it| it.status());
+            Some((&client?.1, status?))
+        };
+        let leader = state.leader().and_then(lookup);
+        match next {
+            Next::Compact(revision) => {
+                let Some((client, _)) = leader else {
+                    return Ok(());
+                };
+                let before = compactions(members).await;
+                match call(
+                    client,
+                    Call::Compact(*revision),
+                    self.remaining().min(COMPACTION_TIMEOUT),
+                )
+                .await
+                {
+                    Ok(()) => self.await_compaction(members, &before).await,
+                    // The history is already compacted to this revision or beyond.
+                    Err(error) if matches!(error.kind, Kind::Compacted(_)) => {}
+                    Err(error) => return Err(error),
+                }
+                self.result.compacted(*revision);
+            }
+            Next::HandOver { from, to } => {
+                if let (Some((client, _)), Some((_, successor))) = (lookup(from), lookup(to)) {
+                    call::<()>(client, Call::MoveLeader(successor.id), REQUEST_TIMEOUT).await?;
+                }
+            }
+            Next::Defragment(name) => {
+                if let Some((client, status)) = lookup(name) {
+                    call::<()>(client, Call::Defragment, self.remaining()).await?;
+                    let after = match call(client, Call::Status, REQUEST_TIMEOUT).await? {
+                        Answer::Status(after) => after,
+                        Answer::Silent(why) => {
+                            return Err(client.direct.error("Status", Kind::Unavailable(why)));
+                        }
+                    };
+                    self.result
+                        .defragmented(name, status.db_size, after.db_size);
+                }
+            }
+            Next::ClearNoSpace(full) => {
+                let Some((client, _)) = leader else {
+                    return Ok(());
+                };
+                for member in full {
+                    call::<()>(client, Call::Disarm(*member), REQUEST_TIMEOUT).await?;
+                }
+                self.result.cleared(full.len());
+            }
+            Next::Finished => {}
+        }
+        Ok(())
+    }
+
+    /// Waits until every member has freed the compacted revisions. Each member does so asynchronously, and a
+    /// defragmentation reclaims only the pages that are already free.
+    async fn await_compaction(
+        &self,
+        members: &[(MemberName, MemberClient)],
+        before: &CompactionCounts,
+    ) {
+        let began = Instant::now();
+        loop {
+            let now = compactions(members).await;
+            let busy = before.iter().find(|(name, before)| {
+                let now = now.get(*name);
+                now.is_none_or(|now| !now.are_over_since(**before))
+            });
+            let Some((name, _)) = busy else {
+                return;
+            };
+            if began.elapsed() > COMPACTION_TIMEOUT.min(self.remaining() / 2) {
+                tracing::warn!(member = %name, "timed out waiting for the member to finish the compaction");
+                return;
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    fn remaining(&self) -> Duration {
+        self.deadline.saturating_duration_since(Instant::now())
+    }
+}
+
+/// The compaction counters of each member that reports them.
+type CompactionCounts = BTreeMap<MemberName, Compactions>;
+
+async fn compactions(members: &[(MemberName, MemberClient)]) -> CompactionCounts {
+    let ask = async |(name, client): &(MemberName, MemberClient)| {
+        let count = call::<Option<Compactions>>(client, Call::Compactions, REQUEST_TIMEOUT).await;
+        let count = count.ok().flatten();
+        count.map(|count| (name.clone(), count))
+    };
+    let all = join_all(members.iter().map(ask)).await;
+    all.into_iter().flatten().collect()
+}
+
+#[cfg(test)]
+mod tests;

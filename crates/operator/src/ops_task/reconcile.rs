@@ -1,0 +1,186 @@
+//! Reconciles one task: observe, decide, write the status, act, report.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use druid_common::clock::now;
+use druid_core::operator::ops_task::{
+    Act, Decision, EtcdLookup, Kind, State, Task, TaskEvent, TaskInputs, decide,
+};
+use jiff::{SignedDuration, Timestamp};
+use kube::runtime::reflector::{ObjectRef, Store};
+
+use super::api::Apis;
+use super::attempt::attempt;
+use super::running_tasks::{AbortGuard, RunningTasks, key};
+use super::watches::{others, parse, successors};
+use super::{Object, Settings, wind_up};
+use crate::object_key::ObjectKey;
+use crate::request::ApiError;
+use crate::workqueue::Next;
+
+/// The requeue delay after another task has taken the execution slot.
+const SLOT_RETRY_DELAY: Duration = Duration::from_secs(1);
+/// The interval between the cleanup steps of a recovery.
+const CLEANUP_INTERVAL: Duration = Duration::from_secs(1);
+const CLEANUP_RETRY_DELAY: Duration = Duration::from_secs(5);
+
+/// The state shared by all reconciles.
+pub(super) struct Context {
+    apis: Apis,
+    settings: Settings,
+    tasks: Store<Object>,
+    running_tasks: Arc<RunningTasks>,
+    _abort_guard: AbortGuard,
+}
+
+impl Context {
+    pub(super) fn new(
+        apis: Apis,
+        settings: Settings,
+        tasks: Store<Object>,
+        running_tasks: Arc<RunningTasks>,
+    ) -> Self {
+        Self {
+            apis,
+            settings,
+            tasks,
+            _abort_guard: AbortGuard(Arc::clone(&running_tasks)),
+            running_tasks,
+        }
+    }
+
+    fn decide(&self, task: &Task, etcd: Option<&EtcdLookup>, now: Timestamp) -> Decision {
+        let others: Vec<_> = others(task, &self.tasks)
+            .iter()
+            .map(|it| it.queued(self.running_tasks.holds(&it.uid)))
+            .collect();
+        let inputs = TaskInputs {
+            task,
+            etcd,
+            others: &others,
+            work: &self.running_tasks.of(&task.uid),
+            progress: &self.running_tasks.progress(&task.uid),
+            wound_up: !task.recovers || self.running_tasks.is_wound_up(task),
+        };
+        decide(&inputs, &self.settings.limits, now)
+    }
+}
+
+/// Reconciles the cached version of a task.
+pub(super) async fn reconcile(context: &Context, key: &ObjectKey) -> Next {
+    let Some(object) = context
+        .tasks
+        .get(&ObjectRef::new(&key.name).within(&key.namespace))
+    else {
+        return Next::Gone;
+    };
+    match try_reconcile(&object, context).await {
+        // An immediate retry would use the same stale object. The watch delivers the new version.
+        Err(error) if error.status() == Some(409) => Next::Failed,
+        result => Next::of(result, key, "task reconcile failed"),
+    }
+}
+
+async fn try_reconcile(object: &Object, context: &Context) -> Result<Next, ApiError> {
+    let task = parse(object);
+    let mut decision = context.decide(&task, None, now());
+    if decision.act == Some(Act::FetchEtcd) {
+        let name = task.etcd.as_deref().unwrap_or_default();
+        let etcd = context.apis.etcd(&task.namespace, name).await?;
+        decision = context.decide(&task, Some(&etcd), now());
+    }
+    Box::pin(execute(object, &task, decision, context)).await
+}
+
+async fn execute(
+    object: &Object,
+    task: &Task,
+    decision: Decision,
+    context: &Context,
+) -> Result<Next, ApiError> {
+    if matches!(decision.act, Some(Act::Start(_))) && !context.running_tasks.hold(task) {
+        return Ok(Next::RequeueAfter(SLOT_RETRY_DELAY));
+    }
+    if let Some(status) = &decision.status {
+        context.apis.write_status(object, status).await?;
+    }
+    match decision.act {
+        None => {}
+        Some(Act::FetchEtcd) => return Ok(Next::RequeueAfter(SLOT_RETRY_DELAY)),
+        Some(Act::AddFinalizer) => context.apis.add_finalizer(object).await?,
+        Some(Act::RemoveFinalizer) => context.apis.remove_finalizer(object).await?,
+        Some(Act::WindUp) => return Ok(Box::pin(wind_up(object, task, context)).await),
+        Some(Act::Delete) => context.apis.delete(object).await?,
+        Some(Act::Start(mut parameters)) => {
+            if let Kind::Recovery(recovery) = &mut parameters.operation.kind {
+                recovery.claim_removal = context.apis.claim_removal(&task.namespace).await;
+            }
+            let (apis, sidecars) = (context.apis.clone(), context.settings.sidecars.clone());
+            let number = parameters.number;
+            let work = |sender| attempt(apis, sidecars, *parameters, sender);
+            context.running_tasks.start(task, number, work);
+        }
+        Some(Act::MarkRecorded) => {
+            context.running_tasks.mark_recorded(&task.uid, now());
+            if decision.requeue_at.is_none() {
+                // The status was already written, so no watch event will trigger the next reconcile.
+                context.running_tasks.wake([key(task)]);
+            }
+        }
+        Some(Act::Release) => {
+            context.running_tasks.forget(&task.uid);
+            // The task's last watch event may have been handled already, so requeue it explicitly.
+            context.running_tasks.wake([key(task)]);
+            context.running_tasks.wake(successors(task, &context.tasks));
+        }
+    }
+    if let Some(event) = &decision.event {
+        publish_event(object, task, event, context).await;
+    }
+    Ok(match decision.requeue_at {
+        Some(at) => Next::RequeueAfter(time_until(at)),
+        None => Next::AwaitChange,
+    })
+}
+
+async fn wind_up(object: &Object, task: &Task, context: &Context) -> Next {
+    match Box::pin(wind_up::step(&context.apis, object, task)).await {
+        Ok(true) => {
+            context.running_tasks.wound_up(task);
+            context.running_tasks.wake([key(task)]);
+            Next::AwaitChange
+        }
+        Ok(false) => Next::RequeueAfter(CLEANUP_INTERVAL),
+        Err(problem) => {
+            let name = &task.name;
+            tracing::warn!(name, trouble = %problem, "cleanup of recovery instructions failed; retrying");
+            Next::RequeueAfter(CLEANUP_RETRY_DELAY)
+        }
+    }
+}
+
+async fn publish_event(object: &Object, task: &Task, event: &TaskEvent, context: &Context) {
+    let state = event.state.map_or("Cancelled", State::word);
+    tracing::info!(
+        namespace = task.namespace,
+        name = task.name,
+        etcd = task.etcd,
+        state,
+        "{}",
+        event.note
+    );
+    if let Some(state) = event.state.filter(|it| it.is_end()) {
+        context
+            .settings
+            .metrics
+            .with(|it| it.ended(task, state, now()));
+    }
+    context.apis.publish_event(object, event).await;
+}
+
+fn time_until(at: Timestamp) -> Duration {
+    // Round up, so that the next reconcile finds the time reached.
+    let wait = at.duration_since(now()).max(SignedDuration::ZERO);
+    wait.unsigned_abs() + Duration::from_millis(1)
+}

@@ -1,0 +1,284 @@
+//! Executes a recovery from quorum loss or a restore in a loop: observe all members, get the next step from
+//! `druid_core::operator::ops_task`, and execute it.
+
+pub(super) mod scope;
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use druid_common::clock::now;
+use druid_core::api::TaskResult;
+use druid_core::etcd::cluster::Hashes;
+use druid_core::etcd::member::MemberName;
+use druid_core::operator::ops_task::{
+    Attempt, Backup, EtcdLookup, NotRestorable, Phase, Progress, Recovery, RecoveryCluster,
+    RecoveryInputs, RecoveryStep, Sidecar, TEST_RESTORE_TIMEOUT, TaskFailure, TaskOutput,
+};
+use druid_core::sidecar::relay::SidecarRequest;
+use druid_etcd::compare;
+use jiff::Timestamp;
+use tokio::time::sleep;
+
+use super::api::Apis;
+use super::restore;
+use super::running_tasks::ProgressReporter;
+use crate::leading::{self, Sidecars};
+use scope::{Observed, Scope};
+
+/// The timeout of the first linearizable read. An election may be in progress, so it exceeds etcd's own 7 s timeout.
+const FIRST_READ_TIMEOUT: Duration = Duration::from_secs(8);
+/// The timeout of later linearizable reads.
+const READ_TIMEOUT: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+const MAX_CONSECUTIVE_FAILURES: u32 = 20;
+
+/// Runs one attempt, resuming from the state in the member Leases.
+pub(super) async fn attempt(
+    apis: &Apis,
+    sidecars: &Sidecars,
+    attempt: &Attempt,
+    recovery: &Recovery,
+    reporter: &ProgressReporter,
+) -> Result<TaskOutput, TaskFailure> {
+    let mut work = Work {
+        apis,
+        sidecars,
+        attempt,
+        recovery,
+        reporter,
+        scope: Scope::recorded(
+            apis,
+            &attempt.sidecar.namespace,
+            &attempt.sidecar.etcd,
+            &attempt.result,
+        ),
+        backup: Backup::NotChecked,
+        other_backup: Backup::None,
+        ran: BTreeSet::new(),
+        phase: None,
+        hashes: None,
+    };
+    let mut failures = 0;
+    loop {
+        match Box::pin(work.step()).await {
+            Ok(Some(done)) => return Ok(done),
+            Ok(None) => failures = 0,
+            Err(problem) if problem.is_transient() && failures < MAX_CONSECUTIVE_FAILURES => {
+                tracing::warn!(trouble = %problem, "recovery step failed; retrying");
+                failures += 1;
+                sleep(POLL_INTERVAL).await;
+            }
+            Err(problem) => return Err(problem),
+        }
+    }
+}
+
+struct Work<'a> {
+    apis: &'a Apis,
+    sidecars: &'a Sidecars,
+    attempt: &'a Attempt,
+    recovery: &'a Recovery,
+    reporter: &'a ProgressReporter,
+    scope: Scope,
+    backup: Backup,
+    other_backup: Backup,
+    ran: BTreeSet<MemberName>,
+    /// `None` until the first decision.
+    phase: Option<(Phase, Timestamp)>,
+    hashes: Option<Hashes>,
+}
+
+impl Work<'_> {
+    /// Observes, decides and acts once. Returns the output when the recovery has finished.
+    async fn step(&mut self) -> Result<Option<TaskOutput>, TaskFailure> {
+        let owner = &self.attempt.owner;
+        let result = self.scope.own.cluster.result(owner).await?;
+        let result = result.ok_or_else(|| TaskFailure::Object {
+            what: format!("reading EtcdOpsTask {}", owner.name),
+            why: "the task no longer exists".to_owned(),
+        })?;
+        let observed = Box::pin(self.observe(&result)).await?;
+        let cluster = observed.cluster(&owner.uid, &result);
+        if self.phase.is_none() {
+            self.start(&cluster)?;
+        }
+        self.ran.extend(cluster.running().cloned());
+        let hashes = self.hashes.take();
+        let next = self.recovery.next(&RecoveryInputs {
+            cluster,
+            since: self.since(cluster.phase()),
+            now: now(),
+            backup: &self.backup,
+            other_backup: &self.other_backup,
+            ran: &self.ran,
+            hashes: hashes.as_ref(),
+        })?;
+        let mut progress = Progress {
+            step: next.to_string(),
+            result: result.clone(),
+        };
+        if let RecoveryStep::Record(result) = &next {
+            progress.result = result.as_ref().clone();
+        }
+        self.reporter.progress(progress);
+        if next == RecoveryStep::Finished {
+            return Ok(Some(TaskOutput::Recovered(Box::new(result))));
+        }
+        if !matches!(next, RecoveryStep::Wait(_)) {
+            tracing::info!(etcd = self.attempt.sidecar.etcd, "{next}");
+        }
+        Box::pin(self.act(next, &cluster)).await?;
+        Ok(None)
+    }
+
+    async fn observe(&mut self, result: &TaskResult) -> Result<Observed, TaskFailure> {
+        let task = &self.attempt.owner.uid;
+        self.scope.read().await?;
+        self.scope.own.existing()?;
+        let is_admission = result.recovered_from.is_none() && !self.scope.is_instructed(task);
+        let timeout = if self.phase.is_none() {
+            self.scope.discover(self.apis, is_admission).await?;
+            FIRST_READ_TIMEOUT
+        } else {
+            READ_TIMEOUT
+        };
+        let mut observed = self.scope.observe(task, timeout).await;
+        if let Some(other) = self.scope.other.as_ref().filter(|_| is_admission) {
+            observed.joined.rival = other.cluster.recovery_other_than(task).await?;
+        }
+        Ok(observed)
+    }
+
+    /// Completes the preconditions and the initial state, which depend on whether the Etcd is joined with another.
+    fn start(&mut self, cluster: &RecoveryCluster<'_>) -> Result<(), TaskFailure> {
+        if self.recovery.is_needless(cluster) {
+            return Err(TaskFailure::OneMember(self.attempt.sidecar.etcd.clone()));
+        }
+        self.backup = Backup::initial(self.attempt.store, cluster);
+        self.other_backup = Backup::initial(self.scope.other.is_some(), cluster);
+        Ok(())
+    }
+
+    /// Returns the time at which this process first observed `phase`.
+    fn since(&mut self, phase: Phase) -> Timestamp {
+        match self.phase {
+            Some((before, since)) if before == phase => since,
+            Some(_) | None => {
+                let now = now();
+                self.phase = Some((phase, now));
+                now
+            }
+        }
+    }
+
+    async fn act(
+        &mut self,
+        next: RecoveryStep,
+        cluster: &RecoveryCluster<'_>,
+    ) -> Result<(), TaskFailure> {
+        match next {
+            RecoveryStep::VerifyBackup => self.verify_backups(!cluster.serving.is_empty()).await?,
+            RecoveryStep::Instruct(all) => self.scope.instruct(&all).await?,
+            RecoveryStep::Delete(all) => {
+                for what in &all {
+                    self.scope.delete(what, cluster.joined).await?;
+                }
+            }
+            RecoveryStep::Compare => {
+                let mut members = Vec::new();
+                for handle in self.scope.handles() {
+                    let Some(found) = &handle.found else { continue };
+                    let mut own = found.members.clone();
+                    handle.cluster.route_hashes(&mut own, cluster.etcd).await?;
+                    members.extend(own);
+                }
+                members.retain(|(name, _)| {
+                    cluster.resources.contains_key(name) && !cluster.cannot_join(name)
+                });
+                let progress = |it| {
+                    self.reporter.progress(Progress {
+                        step: format!("{}: {it}", RecoveryStep::Compare),
+                        result: cluster.result.clone(),
+                    });
+                };
+                self.hashes = Some(compare::hashes(&members, cluster.etcd, None, &progress).await);
+            }
+            // The reconcile loop writes the reported result to the status, where a later step reads it.
+            RecoveryStep::Record(_) | RecoveryStep::Wait(_) => sleep(POLL_INTERVAL).await,
+            RecoveryStep::Finished => {}
+        }
+        Ok(())
+    }
+
+    async fn verify_backups(&mut self, serves: bool) -> Result<(), TaskFailure> {
+        if self.backup != Backup::NotChecked {
+            sleep(POLL_INTERVAL).await;
+        }
+        let Some(wanted) = &self.recovery.restore else {
+            let own = Box::pin(self.test_restore(&self.attempt.sidecar, &self.backup));
+            let (own, other) = tokio::join!(own, Box::pin(self.test_other_backup()));
+            (self.backup, self.other_backup) = (own, other);
+            return Ok(());
+        };
+        // A rolling update may have started together with the task.
+        Box::pin(self.scope.own.cluster.ask()).await?;
+        let admission = restore::Admission {
+            client: &self.apis.client,
+            sidecars: self.sidecars,
+            sidecar: &self.attempt.sidecar,
+            found: self.scope.own.existing()?,
+            serves,
+        };
+        self.backup = match Box::pin(admission.test(wanted.target)).await {
+            Ok(tested) => Backup::Tested(tested.point, tested.warning),
+            Err(NotRestorable::Busy(why)) => self.backup.deferred(why),
+            Err(NotRestorable::Corrupt(why)) => Backup::Corrupt(why),
+            Err(NotRestorable::Unknown(why)) => Backup::Unverified(why),
+        };
+        Ok(())
+    }
+
+    async fn test_other_backup(&self) -> Backup {
+        let before = &self.other_backup;
+        let Some(other) = self.scope.other.as_ref().filter(|_| before.is_pending()) else {
+            return before.clone();
+        };
+        match self.apis.etcd(&other.key.namespace, &other.key.name).await {
+            Ok(EtcdLookup::Found(etcd)) if etcd.store => {
+                self.test_restore(&etcd.sidecar, before).await
+            }
+            Ok(EtcdLookup::Found(_) | EtcdLookup::Missing { .. }) => Backup::None,
+            Ok(EtcdLookup::Forbidden(why) | EtcdLookup::Unreadable(why)) => Backup::Unverified(why),
+            Err(error) => before.deferred(error.to_string()),
+        }
+    }
+
+    /// Requests a test restore from each sidecar of an Etcd in turn, until one succeeds.
+    async fn test_restore(&self, of: &Sidecar, before: &Backup) -> Backup {
+        if !before.is_pending() {
+            return before.clone();
+        }
+        let all = match leading::all(&self.apis.client, self.sidecars, of).await {
+            Ok(all) => all,
+            Err(problem) => return before.deferred(problem.to_string()),
+        };
+        let mut best = before.deferred(format!(
+            "no backup-restore container of Etcd {} is running",
+            of.etcd
+        ));
+        for (pod, sidecar) in all.into_iter().filter_map(|(pod, it)| Some((pod, it?))) {
+            let answer = sidecar.request(
+                SidecarRequest::Restorable,
+                TEST_RESTORE_TIMEOUT.unsigned_abs(),
+            );
+            best = best.or(match answer.await {
+                Ok(answer) => before.answered(&pod, answer.status.as_u16(), &answer.body),
+                Err(error) => before.deferred(format!("{pod}: {error}")),
+            });
+            if let Backup::Restorable { .. } = best {
+                break;
+            }
+        }
+        best
+    }
+}

@@ -1,0 +1,107 @@
+//! The checks of a restore task before it stops any member.
+
+use std::time::Duration;
+
+use druid_core::operator::ops_task::{
+    NotRestorable, Sidecar, SnapshotRequest, TEST_RESTORE_TIMEOUT, TaskFailure, restore_check,
+};
+use druid_core::sidecar::recovery::test_restore::{Capacity, RestoreSize, RestoreTarget, Tested};
+use druid_core::sidecar::relay::SidecarRequest;
+use serde::de::DeserializeOwned;
+
+use crate::etcds::Survivors;
+use crate::leading::{self, LIST_TIMEOUT, SidecarClient, Sidecars};
+
+const DELTA_TIMEOUT: Duration = Duration::from_mins(1);
+
+pub(super) struct Admission<'a> {
+    pub(super) client: &'a kube::Client,
+    pub(super) sidecars: &'a Sidecars,
+    pub(super) sidecar: &'a Sidecar,
+    pub(super) found: &'a Survivors,
+    /// Whether the cluster has quorum.
+    pub(super) serves: bool,
+}
+
+impl Admission<'_> {
+    /// Backs up the present, runs a test restore, and checks that every member could be the seed.
+    pub(super) async fn test(&self, target: RestoreTarget) -> Result<Tested, NotRestorable> {
+        let members = self.members().await?;
+        let Some((first, sidecar, _)) = members.first() else {
+            let why = "all PVCs have lost their volumes; delete the PVCs and their pods";
+            return Err(NotRestorable::Unknown(why.to_owned()));
+        };
+        let require_space = |size| {
+            members.iter().try_for_each(|(pod, _, capacity)| {
+                let fits = capacity.require_space(size);
+                fits.map_err(|it| NotRestorable::Unknown(it.of_pod(&self.sidecar.namespace, pod)))
+            })
+        };
+        // The test restore must not fill the volume of a running member.
+        require_space(RestoreSize::default())?;
+        if self.serves {
+            let failed =
+                |it| NotRestorable::Busy(format!("cannot back up the current state: {it}"));
+            self.back_up().await.map_err(failed)?;
+        }
+        let timeout = TEST_RESTORE_TIMEOUT.unsigned_abs();
+        let tested: Tested = request(
+            first,
+            sidecar,
+            SidecarRequest::RestorableTo(target),
+            timeout,
+        )
+        .await?;
+        require_space(tested.size)?;
+        Ok(tested)
+    }
+
+    /// Queries the sidecar of every member that has a volume. A sidecar that responds also supports the restore order.
+    async fn members(&self) -> Result<Vec<(&str, SidecarClient, Capacity)>, NotRestorable> {
+        let all = leading::all(self.client, self.sidecars, self.sidecar).await;
+        let mut all = all.map_err(|it| NotRestorable::Busy(it.to_string()))?;
+        let mut members = Vec::new();
+        for (member, resources) in self
+            .found
+            .resources
+            .iter()
+            .filter(|(_, it)| it.lost.is_none())
+        {
+            let pod = resources.pod.as_ref().map_or("", |it| it.name.as_str());
+            let sidecar = all.remove(pod).flatten().ok_or_else(|| {
+                NotRestorable::Busy(format!(
+                    "{member} has no running pod; check the Events of its pod"
+                ))
+            })?;
+            let capacity = request(pod, &sidecar, SidecarRequest::Capacity, LIST_TIMEOUT).await?;
+            members.push((pod, sidecar, capacity));
+        }
+        Ok(members)
+    }
+
+    /// Takes a delta snapshot. After a full snapshot, garbage collection could delete the deltas that the target needs.
+    async fn back_up(&self) -> Result<(), TaskFailure> {
+        let leader = leading::find(self.client, self.sidecars, self.sidecar).await?;
+        leader
+            .take(SnapshotRequest::Delta, DELTA_TIMEOUT)
+            .await
+            .map(drop)
+    }
+}
+
+async fn request<T: DeserializeOwned>(
+    pod: &str,
+    sidecar: &SidecarClient,
+    request: SidecarRequest,
+    timeout: Duration,
+) -> Result<T, NotRestorable> {
+    let answer = sidecar.request(request, timeout).await.map_err(|error| {
+        NotRestorable::Busy(format!(
+            "{pod}: {error}; check that its sidecar runs this version of druid"
+        ))
+    })?;
+    restore_check(answer.status.as_u16(), &answer.body).map_err(|error| match error {
+        NotRestorable::Unknown(why) => NotRestorable::Unknown(format!("{pod}: {why}")),
+        NotRestorable::Busy(_) | NotRestorable::Corrupt(_) => error,
+    })
+}

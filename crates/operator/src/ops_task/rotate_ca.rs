@@ -1,0 +1,188 @@
+//! Executes a CA rotation: verifies each phase of [`druid_core::operator::tls::rotation`], and stores the next.
+
+use std::collections::BTreeMap;
+use std::error::Error;
+use std::time::Duration;
+
+use druid_common::clock::now;
+use druid_core::api::{ManagedSecret, Time};
+use druid_core::operator::etcds::{endpoint, ready};
+use druid_core::operator::ops_task::{Attempt, Progress, TaskFailure, TaskOutput};
+use druid_core::operator::render::Spec;
+use druid_core::operator::tls::rotation::{Phase, Step};
+use jiff::SignedDuration;
+use k8s_openapi::api::core::v1::Pod;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::api::Apis;
+use super::running_tasks::ProgressReporter;
+use crate::etcds::Cluster;
+use crate::tls::handshake::Prober;
+use crate::tls::secrets::ManagedSecrets;
+
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
+/// How long the members may fail the first check before the task is rejected.
+const ADMISSION_GRACE: Duration = Duration::from_mins(1);
+/// The attempt ends this long before its deadline, so that its error can name what it was waiting for.
+const DEADLINE_MARGIN: Duration = Duration::from_secs(1);
+
+/// Why the rotation cannot advance yet. All causes are reported and retried alike.
+type Blocker = Box<dyn Error + Send + Sync>;
+
+/// Runs one attempt, resuming from the CA Secret.
+pub(super) async fn attempt(
+    apis: &Apis,
+    attempt: &Attempt,
+    client_wait: SignedDuration,
+    remaining: Duration,
+    reporter: &ProgressReporter,
+) -> Result<TaskOutput, TaskFailure> {
+    let mut work = Work {
+        apis,
+        attempt,
+        client_wait,
+        reporter,
+        phase: None,
+        step: String::new(),
+    };
+    let ended = timeout(
+        remaining.saturating_sub(DEADLINE_MARGIN),
+        Box::pin(work.run()),
+    )
+    .await;
+    ended.unwrap_or_else(|_| Err(work.failure(&format!("timed out ({})", work.step))))
+}
+
+struct Work<'a> {
+    apis: &'a Apis,
+    attempt: &'a Attempt,
+    client_wait: SignedDuration,
+    reporter: &'a ProgressReporter,
+    /// `None` until the CA Secret has been read.
+    phase: Option<Phase>,
+    step: String,
+}
+
+impl Work<'_> {
+    async fn run(&mut self) -> Result<TaskOutput, TaskFailure> {
+        let (cluster, started) = (
+            Cluster::new(self.apis.client.clone(), &self.attempt.sidecar),
+            Instant::now(),
+        );
+        loop {
+            let step = match cluster.updated_pods().await {
+                Ok((spec, _)) if spec.managed_tls.is_none() => {
+                    let why = "the Etcd does not use spec.tls.managed; rotate your own CAs in their Secrets (docs/tls.md)";
+                    return Err(TaskFailure::CaRotationRefused(why.to_owned()));
+                }
+                Ok((spec, _)) if spec.replicas == 0 => {
+                    return Err(self.failure("the Etcd is hibernated"));
+                }
+                Ok((spec, pods)) => Box::pin(self.advance(&spec, pods)).await,
+                Err(failure) if failure.is_transient() => Err(failure.into()),
+                Err(failure) => return Err(failure),
+            };
+            let detail = match step {
+                Ok(Step::Done) => return Ok(TaskOutput::CaRotated),
+                Ok(Step::Advance(_)) => continue,
+                Ok(Step::AwaitClients(until)) => format!(
+                    "applications have until {} to reload their Secret",
+                    Time::seconds(until).0
+                ),
+                Err(why)
+                    if self.phase <= Some(Phase::Stable) && started.elapsed() > ADMISSION_GRACE =>
+                {
+                    return Err(self.failure(&why.to_string()));
+                }
+                Err(why) => why.to_string(),
+            };
+            self.step = format!("{}: {detail}", self.phase.unwrap_or_default().description());
+            self.reporter.progress(Progress {
+                step: self.step.clone(),
+                ..Progress::default()
+            });
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Executes the next step, and returns it.
+    async fn advance(
+        &mut self,
+        spec: &Spec,
+        pods: Option<BTreeMap<String, Pod>>,
+    ) -> Result<Step, Blocker> {
+        let mut secrets = ManagedSecrets::read(&self.apis.client, &spec.identity).await?;
+        let rotation = secrets.rotation()?;
+        self.phase = Some(rotation.phase);
+        let step = rotation.step(&self.attempt.owner.uid, self.client_wait, now());
+        if let Step::Advance(next) = &step {
+            let dns_names = spec.managed_tls.as_deref().unwrap_or_default();
+            if rotation.phase != Phase::Stable && !secrets.outdated(dns_names, now())?.is_empty() {
+                return Err("waiting for the Etcd controller to update the Secrets".into());
+            }
+            let pods = pods.ok_or("waiting for the rolling update")?;
+            verify_members(spec, &pods, &secrets, rotation.phase).await?;
+            secrets.advance(next, now()).await?;
+            self.phase = self.phase.max(Some(next.phase));
+        }
+        Ok(step)
+    }
+
+    fn failure(&self, why: &str) -> TaskFailure {
+        if self.phase == Some(Phase::Stable) {
+            TaskFailure::CaRotationRefused(format!(
+                "{why}; all members must be ready, and the operator must reach their client, peer and sidecar ports"
+            ))
+        } else {
+            TaskFailure::CaRotationFailed(format!(
+                "{why}; fix the cause, and create a new task, which continues the rotation"
+            ))
+        }
+    }
+}
+
+/// Runs the handshakes of a phase on the ports of all members.
+async fn verify_members(
+    spec: &Spec,
+    pods: &BTreeMap<String, Pod>,
+    secrets: &ManagedSecrets<'_>,
+    phase: Phase,
+) -> Result<(), Blocker> {
+    let (identity, ports) = (&spec.identity, spec.ports);
+    for probe in phase.probes() {
+        let etcd = [
+            (ManagedSecret::Server, ports.client),
+            (ManagedSecret::Peer, ports.peer),
+        ];
+        // A sidecar checks client certificates per request, so its handshake rejects none.
+        let sidecar = probe
+            .is_accepted
+            .then_some((ManagedSecret::Server, ports.backup));
+        for (leaf, port) in etcd.into_iter().chain(sidecar) {
+            let prober = match secrets.credentials(leaf, probe.presents, now()) {
+                Some(client) => Prober::new(&secrets.ca(leaf, phase.signer()), &client)?,
+                None if probe.is_accepted => {
+                    return Err("the Secrets have no usable certificate".into());
+                }
+                None => continue,
+            };
+            for ordinal in 0..spec.replicas {
+                let pod = spec.pod(ordinal);
+                let address = pods.get(&pod).filter(|it| ready(it)).and_then(endpoint);
+                let address = address.ok_or_else(|| format!("pod {pod} is not ready"))?;
+                let name = format!(
+                    "{pod}.{}.{}.svc",
+                    identity.peer_service(),
+                    identity.namespace
+                );
+                let why = match prober.is_accepted((address, port), name).await {
+                    Ok(is_accepted) if is_accepted == probe.is_accepted => continue,
+                    Ok(_) => "the current CA bundle is not loaded yet".to_owned(),
+                    Err(error) => error.to_string(),
+                };
+                return Err(format!("pod {pod}, port {port}: {why}").into());
+            }
+        }
+    }
+    Ok(())
+}

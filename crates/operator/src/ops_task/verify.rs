@@ -1,0 +1,85 @@
+//! Runs a restore test in the leader's sidecar.
+
+use std::time::Duration;
+
+use druid_core::api::{TaskResult, TaskSnapshot};
+use druid_core::backup::verification::{Cause, Verdict};
+use druid_core::operator::ops_task::{
+    Attempt, Progress, SnapshotRequest, TaskFailure, TaskOutput, parse_verification,
+    require_verified,
+};
+use druid_core::sidecar::relay::SidecarRequest;
+
+use super::api::Apis;
+use super::running_tasks::ProgressReporter;
+use crate::leading::{self, Sidecars, TIMEOUT_MARGIN};
+
+/// Snapshot names have a resolution of one second, and a new full snapshot must sort after the one that it supersedes.
+const NAME_RESOLUTION: Duration = Duration::from_secs(1);
+
+pub(super) async fn attempt(
+    apis: &Apis,
+    sidecars: &Sidecars,
+    attempt: &Attempt,
+    takes_full_snapshot: bool,
+    remaining: Duration,
+    reporter: &ProgressReporter,
+) -> Result<TaskOutput, TaskFailure> {
+    let mut result = attempt.result.clone();
+    let report = |step: &str, result: &TaskResult| {
+        reporter.progress(Progress {
+            step: step.to_owned(),
+            result: result.clone(),
+        });
+    };
+    let deadline = remaining + TIMEOUT_MARGIN;
+    let test = async {
+        let leader = leading::find(&apis.client, sidecars, &attempt.sidecar).await?;
+        // The delta snapshot makes the backup end at a revision that etcd has not compacted yet.
+        let request = if takes_full_snapshot && result.snapshot.is_none() {
+            report("Taking a full snapshot", &result);
+            tokio::time::sleep(NAME_RESOLUTION).await;
+            SnapshotRequest::Full { is_final: false }
+        } else {
+            SnapshotRequest::Delta
+        };
+        let mut taken = None;
+        if let TaskOutput::Taken(snapshot) = leader.take(request, deadline).await? {
+            taken = Some(snapshot.revision);
+            if request != SnapshotRequest::Delta {
+                result.snapshot = Some(TaskSnapshot {
+                    name: snapshot.name,
+                    revision: snapshot.revision,
+                    size: snapshot.size,
+                    sha256: snapshot.sha256,
+                    verified_at: None,
+                });
+            }
+        }
+        report(
+            "Restoring the backup and comparing it with the cluster",
+            &result,
+        );
+        let answer = leader
+            .request(SidecarRequest::RestoreTest, deadline)
+            .await?;
+        Ok::<_, TaskFailure>(parse_verification(
+            answer.status.as_u16(),
+            &answer.body,
+            taken,
+        ))
+    };
+    let (verification, outcome) = match test.await {
+        Ok(verification) => {
+            let outcome = require_verified(&verification);
+            (verification, outcome)
+        }
+        Err(failure) => (
+            Verdict::Inconclusive(Cause::Unavailable).because(&failure),
+            Err(failure),
+        ),
+    };
+    result.verification = Some(Box::new(verification));
+    report("", &result);
+    outcome.map(|()| TaskOutput::Verified(Box::new(result)))
+}

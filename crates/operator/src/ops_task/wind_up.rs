@@ -1,0 +1,104 @@
+//! Cleans up the instructions that a finished or deleted recovery has left in member Leases, one step per reconcile.
+
+use std::time::Duration;
+
+use druid_common::clock::now;
+use druid_core::operator::ops_task::{MemberResources, Task, TaskFailure, WindUp, wind_up};
+use druid_core::sidecar::recovery::{Instruction, Order};
+use k8s_openapi::api::coordination::v1::Lease;
+use kube::ResourceExt as _;
+use kube::api::{Api, ListParams, Patch, PatchParams};
+
+use super::Object;
+use super::api::Apis;
+use super::recover::scope::Scope;
+use crate::request::{ApiError, with_timeout};
+
+/// The timeout of a linearizable read.
+const READ_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Executes one cleanup step. Returns whether the cleanup is complete.
+///
+/// # Errors
+/// Fails if a request to the API server or the members fails. The caller retries.
+pub(super) async fn step(apis: &Apis, object: &Object, task: &Task) -> Result<bool, TaskFailure> {
+    let etcd = task.etcd.as_deref().unwrap_or_default();
+    let result = task.result();
+    let mut scope = Scope::recorded(apis, &task.namespace, etcd, &result);
+    scope.read().await?;
+    if !scope.is_instructed(&task.uid) {
+        return finish_cleanup(apis, object, task, &scope).await;
+    }
+    let observed = scope.observe(&task.uid, READ_TIMEOUT).await;
+    let observed = observed.cluster(&task.uid, &result);
+    let next = wind_up(&observed, apis.claim_removal(&task.namespace).await);
+    tracing::info!(name = task.name, etcd, "recovery cleanup: {next}");
+    match next {
+        WindUp::Instruct(all) => scope.instruct(&all).await?,
+        WindUp::Delete(what) => scope.delete(&what, observed.joined).await?,
+        WindUp::Record(result) => {
+            let status = task.recorded(*result);
+            apis.write_status(object, &status)
+                .await
+                .map_err(|error| failed(&error))?;
+        }
+        WindUp::Wait(what) => report_cleanup(apis, object, task, Some(&what)).await?,
+        WindUp::Done => return finish_cleanup(apis, object, task, &scope).await,
+    }
+    Ok(false)
+}
+
+async fn report_cleanup(
+    apis: &Apis,
+    object: &Object,
+    task: &Task,
+    awaited: Option<&str>,
+) -> Result<(), TaskFailure> {
+    match task.winding_up(awaited, now()) {
+        Some(status) => apis
+            .write_status(object, &status)
+            .await
+            .map_err(|error| failed(&error)),
+        None => Ok(()),
+    }
+}
+
+async fn finish_cleanup(
+    apis: &Apis,
+    object: &Object,
+    task: &Task,
+    scope: &Scope,
+) -> Result<bool, TaskFailure> {
+    for namespace in scope.namespaces() {
+        release_former_members(apis, namespace, task).await?;
+    }
+    report_cleanup(apis, object, task, None).await?;
+    Ok(true)
+}
+
+/// Removes hold and seed instructions from the Leases of former members. They would otherwise take effect after a later
+/// scale-out.
+async fn release_former_members(
+    apis: &Apis,
+    namespace: &str,
+    task: &Task,
+) -> Result<(), TaskFailure> {
+    let api: Api<Lease> = Api::namespaced(apis.client.clone(), namespace);
+    let leases = with_timeout("list the Leases", api.list(&ListParams::default())).await;
+    for lease in leases.map_err(|error| failed(&error))?.items {
+        let objects = MemberResources::of(None, None, Some(&lease));
+        let instruction = objects.instruction_of(&task.uid).map(|it| it.order);
+        if instruction.is_some_and(|it| it == Order::Hold || it.creates_cluster()) {
+            let removal = Instruction::patch(None, objects.version.as_deref());
+            let (params, patch) = (PatchParams::default(), Patch::Merge(&removal));
+            let name = lease.name_any();
+            let patched = with_timeout("change a Lease", api.patch(&name, &params, &patch));
+            patched.await.map_err(|error| failed(&error))?;
+        }
+    }
+    Ok(())
+}
+
+fn failed(error: &ApiError) -> TaskFailure {
+    TaskFailure::Members(error.to_string())
+}

@@ -1,0 +1,608 @@
+//! The temporary cluster: its directory, ports, members and template.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::str::FromStr;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use druid_common::files::volume::VolumeSpace;
+use druid_core::etcd::cluster::Process;
+use druid_core::etcd::member::MemberName;
+use druid_core::etcd::member_template::MemberTemplate;
+#[cfg(test)]
+use druid_core::etcd::member_template::TemplateHash;
+use druid_core::etcd::size::read_allowance;
+use druid_core::etcd::version::Version;
+use druid_etcd::shim::Shim;
+use nix::sys::signal::Signal;
+use thiserror::Error;
+use tokio::time::{Instant, sleep};
+
+use super::binaries::{Binaries, BinaryError};
+use super::config::{Config, InitialClusterState, TOKEN, Tuning};
+use super::events::{Event, EventKind, Events};
+use super::ports::{Addresses, PortClaims, ReservedPorts};
+use super::seed::{Seed, SeedError, Seeded};
+use super::snapshot::Snapshots;
+use super::supervisor::{Image, MemberError, Plan, Shared, Supervisor};
+use super::workdir::WorkDir;
+use super::{lock, probe};
+
+/// The number of members.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Size {
+    /// No fault tolerance and no mixed-version phase.
+    One,
+    /// Tolerates one member failure.
+    Three,
+    /// Tolerates two member failures.
+    Five,
+}
+
+#[derive(Debug, PartialEq, Eq, Error)]
+#[error("unsupported cluster size `{0}`; choose 1, 3 or 5")]
+pub(crate) struct ParseSizeError(String);
+
+impl Size {
+    pub(crate) fn count(self) -> usize {
+        match self {
+            Self::One => 1,
+            Self::Three => 3,
+            Self::Five => 5,
+        }
+    }
+}
+
+impl FromStr for Size {
+    type Err = ParseSizeError;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        match text {
+            "1" => Ok(Self::One),
+            "3" => Ok(Self::Three),
+            "5" => Ok(Self::Five),
+            other => Err(ParseSizeError(other.to_owned())),
+        }
+    }
+}
+
+impl fmt::Display for Size {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.count().fmt(f)
+    }
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Spec {
+    pub(crate) members: Size,
+    /// The initial version of the members and the template.
+    pub(crate) version: Version,
+    pub(crate) binaries: Binaries,
+    /// How this binary re-executes itself as a shim.
+    pub(crate) shim: Shim,
+    /// The parent of the lab directory. Default: the system's temporary directory.
+    pub(crate) parent: Option<PathBuf>,
+    /// The fault `bad-image`: a version that exits on startup.
+    pub(crate) broken: Option<Version>,
+    pub(crate) tuning: Tuning,
+    /// The backup to restore. `None` starts an empty cluster.
+    pub(crate) seed: Option<Seed>,
+}
+
+#[derive(Debug, Error)]
+pub(crate) enum LabError {
+    #[error(transparent)]
+    Binary(#[from] BinaryError),
+    /// The directory cannot be created or written.
+    #[error("{path}: {source}; set --dir to a writable directory")]
+    Directory { path: PathBuf, source: io::Error },
+    /// There is not enough free disk space.
+    #[error("{path}: the disk is full; free {} MiB, or set --dir to a directory on another disk", need >> 20)]
+    DiskFull {
+        path: PathBuf,
+        /// The bytes that the members require to start.
+        need: u64,
+    },
+    #[error("no free port on 127.0.0.1: {source}; stop the processes that use the ports, or retry")]
+    NoPort { source: io::Error },
+    /// Other processes took the ports on every attempt.
+    #[error("{member}: another process took its port {times} times ({last_words}); retry")]
+    PortTaken {
+        member: MemberName,
+        /// The number of attempts.
+        times: u32,
+        last_words: String,
+    },
+    #[error(
+        "{member} exited at startup: {last_words}; run its etcd binary manually to investigate"
+    )]
+    MemberEnds {
+        member: MemberName,
+        last_words: String,
+    },
+    /// The members run but did not form a cluster.
+    #[error("the members were not healthy within {} s: {silent}; is this machine overloaded?", after.as_secs())]
+    NotFormed { after: Duration, silent: String },
+    #[error("member {member} does not exist in the rehearsal cluster")]
+    NoSuchMember { member: MemberName },
+    #[error("member {member} already exists in the rehearsal cluster; choose another name")]
+    NameTaken { member: MemberName },
+    /// The initial restore failed.
+    #[error(transparent)]
+    Seed(SeedError),
+    #[error(transparent)]
+    Member(#[from] MemberError),
+}
+
+/// A member's process and listen addresses.
+#[derive(Debug)]
+struct Member {
+    addresses: Addresses,
+    supervisor: Supervisor,
+    _claims: PortClaims,
+}
+
+/// A member that has reserved ports but has not joined yet.
+#[derive(Debug)]
+pub(crate) struct NewMember {
+    name: MemberName,
+    held: ReservedPorts,
+    addresses: Addresses,
+}
+
+impl NewMember {
+    #[cfg(test)]
+    pub(crate) fn client(&self) -> std::net::SocketAddrV4 {
+        self.addresses.client
+    }
+
+    /// Returns the peer URL for `MemberAdd`.
+    pub(crate) fn peer_url(&self) -> String {
+        self.addresses.peer_url()
+    }
+}
+
+/// A running cluster. Dropping it kills every process and removes the directory.
+#[derive(Debug)]
+pub(crate) struct Lab {
+    spec: Spec,
+    shared: Shared,
+    members: BTreeMap<MemberName, Member>,
+    /// Processes that the platform does not manage.
+    strays: Mutex<BTreeMap<MemberName, Member>>,
+    snapshots: Snapshots,
+    seeded: Option<Seeded>,
+    /// Declared last, so that the directory is removed after all writers have stopped.
+    dir: WorkDir,
+}
+
+/// The timeout for the bootstrap of an empty cluster.
+const FORMING: Duration = Duration::from_secs(30);
+/// The maximum number of port allocation attempts.
+const PORT_TRIES: u32 = 4;
+/// Two preallocated WAL segments, the database and some headroom.
+const DISK_PER_MEMBER: u64 = 160 << 20;
+
+impl Lab {
+    /// Starts the members and waits until each is healthy.
+    pub(crate) async fn start(spec: Spec) -> Result<Self, LabError> {
+        Self::start_on(spec, |_| ReservedPorts::pick()).await
+    }
+
+    /// Starts the lab. `pick` takes the attempt number and returns the ports of one member.
+    pub(super) async fn start_on(
+        spec: Spec,
+        pick: impl Fn(u32) -> io::Result<ReservedPorts>,
+    ) -> Result<Self, LabError> {
+        let program = spec.binaries.resolve(spec.version).await?;
+        let image = Image {
+            member_template: MemberTemplate::plain(spec.version),
+            program,
+        };
+        let mut attempt = 0;
+        loop {
+            attempt += 1;
+            let held = (0..spec.members.count())
+                .map(|_| pick(attempt))
+                .collect::<io::Result<Vec<_>>>()
+                .map_err(|source| LabError::NoPort { source })?;
+            let lab = Self::boot(spec.clone(), &image, held).await?;
+            match lab.formed(attempt).await {
+                Ok(()) => return Ok(lab),
+                Err(LabError::PortTaken { .. }) if attempt < PORT_TRIES => {}
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    async fn boot(spec: Spec, image: &Image, held: Vec<ReservedPorts>) -> Result<Self, LabError> {
+        let founders = founders(held)?;
+        let mut dir = directory(&spec)?;
+        let mut seeded = None;
+        if let Some(seed) = spec.seed.clone() {
+            let urls = |(name, (at, _)): (&MemberName, &(Addresses, ReservedPorts))| {
+                (name.clone(), at.peer_url())
+            };
+            let planted = seed
+                .plant(dir, founders.iter().map(urls).collect(), TOKEN)
+                .await;
+            let (back, what) = planted.map_err(|error| unseeded(&spec, error))?;
+            dir = back;
+            seeded = Some(what);
+        }
+        let mut lab = Self {
+            shared: Shared {
+                template: Arc::new(Mutex::new(image.clone())),
+                processes: Arc::default(),
+                events: Events::default(),
+            },
+            members: BTreeMap::new(),
+            strays: Mutex::default(),
+            snapshots: Snapshots::new(dir.path().to_owned()),
+            seeded,
+            spec,
+            dir,
+        };
+        let cluster = initial_cluster(founders.iter().map(|(name, (at, _))| (name, at)));
+        for (name, (addresses, held)) in founders {
+            let plan = lab.plan(&name, &addresses, &cluster, InitialClusterState::New)?;
+            let claims = held.hand_over();
+            let supervisor = Supervisor::start(plan, image.clone(), lab.shared.clone());
+            let member = Member {
+                addresses,
+                supervisor,
+                _claims: claims,
+            };
+            lab.members.insert(name, member);
+        }
+        Ok(lab)
+    }
+
+    /// Creates the member's directory and configuration file.
+    fn plan(
+        &self,
+        name: &MemberName,
+        addresses: &Addresses,
+        cluster: &str,
+        joins: InitialClusterState,
+    ) -> Result<Plan, LabError> {
+        let home = self.dir.path().join(&name.0);
+        let plan = Plan {
+            name: name.clone(),
+            shim: self.spec.shim.clone(),
+            broken: self.spec.broken,
+            config: home.join("etcd.yaml"),
+            log: home.join("etcd.log"),
+            data: home.join("data"),
+        };
+        let tuning = &self.spec.tuning;
+        let config = Config::new(name, &plan.data, addresses, cluster, joins, tuning);
+        // The directory already exists if the member was restored.
+        fs::create_dir_all(&home).map_err(|error| unwritable(&home, error))?;
+        write(&config, &plan.config)?;
+        Ok(plan)
+    }
+
+    async fn formed(&self, attempt: u32) -> Result<(), LabError> {
+        let after = FORMING + self.read_allowance();
+        let until = Instant::now() + after;
+        loop {
+            let mut silent = Vec::new();
+            for (name, member) in &self.members {
+                self.check_start(name, &member.supervisor, attempt)?;
+                if !probe::healthy(member.addresses.client).await {
+                    silent.push(name.to_string());
+                }
+            }
+            if silent.is_empty() {
+                return Ok(());
+            }
+            if Instant::now() >= until {
+                return Err(LabError::NotFormed {
+                    after,
+                    silent: silent.join(", "),
+                });
+            }
+            sleep(Duration::from_millis(20)).await;
+        }
+    }
+
+    fn check_start(
+        &self,
+        name: &MemberName,
+        supervisor: &Supervisor,
+        times: u32,
+    ) -> Result<(), LabError> {
+        let Process::Failing {
+            exits, last_words, ..
+        } = supervisor.process()
+        else {
+            return Ok(());
+        };
+        let member = name.clone();
+        if last_words.contains("address already in use") {
+            return Err(LabError::PortTaken {
+                member,
+                times,
+                last_words,
+            });
+        }
+        if last_words.contains("no space left on device") {
+            return Err(LabError::DiskFull {
+                path: self.dir.path().to_owned(),
+                need: self.spec.members.count() as u64 * DISK_PER_MEMBER,
+            });
+        }
+        if exits < 2 {
+            return Ok(());
+        }
+        Err(LabError::MemberEnds { member, last_words })
+    }
+
+    pub(crate) fn dir(&self) -> &Path {
+        self.dir.path()
+    }
+
+    /// Keeps the directory after the lab shuts down.
+    pub(crate) fn keep(&mut self) {
+        self.dir.keep();
+    }
+
+    pub(crate) fn snapshots(&self) -> &Snapshots {
+        &self.snapshots
+    }
+
+    /// Returns the result of the initial restore, if any.
+    pub(crate) fn seeded(&self) -> Option<&Seeded> {
+        self.seeded.as_ref()
+    }
+
+    pub(crate) fn events(&self) -> Vec<Event> {
+        self.shared.events.all()
+    }
+
+    pub(crate) fn client_urls(&self) -> BTreeMap<MemberName, String> {
+        self.urls(Addresses::client_url)
+    }
+
+    pub(crate) fn data_dirs(&self) -> BTreeMap<MemberName, PathBuf> {
+        let of = |name: &MemberName| (name.clone(), self.dir().join(&name.0).join("data"));
+        self.members.keys().map(of).collect()
+    }
+
+    pub(crate) fn database(&self, name: &MemberName) -> PathBuf {
+        self.dir().join(&name.0).join("data/member/snap/db")
+    }
+
+    /// Returns the time to add to a timeout for reading the databases. All of them count, because they share a disk.
+    pub(crate) fn read_allowance(&self) -> Duration {
+        let files = self
+            .members
+            .keys()
+            .flat_map(|it| self.database(it).metadata());
+        read_allowance(files.map(|it| it.len()).sum())
+    }
+
+    fn urls(&self, url: impl Fn(&Addresses) -> String) -> BTreeMap<MemberName, String> {
+        let url = |(name, member): (&MemberName, &Member)| (name.clone(), url(&member.addresses));
+        self.members.iter().map(url).collect()
+    }
+
+    /// Returns the platform's view of the member processes.
+    pub(crate) fn processes(&self) -> BTreeMap<MemberName, Process> {
+        self.members
+            .iter()
+            .map(|(name, member)| (name.clone(), member.supervisor.process()))
+            .collect()
+    }
+
+    /// Returns all PIDs, including those of stray members.
+    pub(crate) fn pids(&self) -> BTreeMap<MemberName, u32> {
+        let strays = lock(&self.strays);
+        self.members
+            .iter()
+            .chain(strays.iter())
+            .filter_map(|(name, member)| Some((name.clone(), member.supervisor.pid()?)))
+            .collect()
+    }
+
+    /// Returns the template for the next requested restart.
+    pub(crate) fn template(&self) -> MemberTemplate {
+        lock(&self.shared.template).member_template.clone()
+    }
+
+    /// Changes the template except for its version. Restarts no process.
+    #[cfg(test)]
+    pub(crate) fn ask_for(&self, template: TemplateHash) {
+        lock(&self.shared.template).member_template.template = template;
+    }
+
+    /// Changes the template's version. Restarts no process.
+    pub(crate) async fn set_template(&self, version: Version) -> Result<(), LabError> {
+        if self.template().version == version {
+            return Ok(());
+        }
+        let program = self.spec.binaries.resolve(version).await?;
+        {
+            let mut image = lock(&self.shared.template);
+            image.member_template.version = version;
+            image.program = program;
+        }
+        self.shared.events.push(EventKind::TemplateSet { version });
+        Ok(())
+    }
+
+    fn member(&self, name: &MemberName) -> Result<&Supervisor, LabError> {
+        match self.members.get(name) {
+            Some(member) => Ok(&member.supervisor),
+            None => Err(LabError::NoSuchMember {
+                member: name.clone(),
+            }),
+        }
+    }
+
+    /// See [`Supervisor::restart`].
+    pub(crate) async fn restart(
+        &self,
+        name: &MemberName,
+        expected_incarnation: u64,
+    ) -> Result<(), LabError> {
+        Ok(self.member(name)?.restart(expected_incarnation).await?)
+    }
+
+    /// Sends SIGKILL. The supervisor restarts the member.
+    pub(crate) fn kill(&self, name: &MemberName) -> Result<(), LabError> {
+        self.member(name)?.signal(Signal::SIGKILL);
+        Ok(())
+    }
+
+    /// Sends SIGSTOP. The member stays in the cluster but does not respond.
+    pub(crate) fn pause(&self, name: &MemberName) -> Result<(), LabError> {
+        self.member(name)?.signal(Signal::SIGSTOP);
+        Ok(())
+    }
+
+    /// Sends SIGCONT to a member.
+    pub(crate) fn resume(&self, name: &MemberName) -> Result<(), LabError> {
+        self.member(name)?.signal(Signal::SIGCONT);
+        Ok(())
+    }
+
+    /// See [`Supervisor::hold_down`].
+    pub(crate) async fn hold_down(&self, name: &MemberName) -> Result<(), LabError> {
+        Ok(self.member(name)?.hold_down().await?)
+    }
+
+    /// See [`Supervisor::release`].
+    #[cfg_attr(not(test), expect(dead_code, reason = "only tests ask for it so far"))]
+    pub(crate) async fn release(&self, name: &MemberName) -> Result<(), LabError> {
+        Ok(self.member(name)?.release().await?)
+    }
+
+    /// See [`Supervisor::flip_byte`].
+    pub(crate) async fn flip_byte(&self, name: &MemberName) -> Result<(), LabError> {
+        Ok(self.member(name)?.flip_byte().await?)
+    }
+
+    /// Reserves ports for an additional member that the platform does not manage. Add its peer URL to the member list,
+    /// then call [`Lab::add_member_process`].
+    pub(crate) fn new_member(&self, name: MemberName) -> Result<NewMember, LabError> {
+        if self.members.contains_key(&name) || lock(&self.strays).contains_key(&name) {
+            return Err(LabError::NameTaken { member: name });
+        }
+        let no_port = |source| LabError::NoPort { source };
+        let held = ReservedPorts::pick().map_err(no_port)?;
+        let addresses = held.addresses().map_err(no_port)?;
+        Ok(NewMember {
+            name,
+            held,
+            addresses,
+        })
+    }
+
+    /// Starts the member with the template's version, without waiting.
+    pub(crate) fn add_member_process(&self, new: NewMember) -> Result<(), LabError> {
+        let NewMember {
+            name,
+            held,
+            addresses,
+        } = new;
+        let members = self.members.iter().map(|(name, m)| (name, &m.addresses));
+        let cluster = initial_cluster(members.chain([(&name, &addresses)]));
+        let plan = self.plan(&name, &addresses, &cluster, InitialClusterState::Existing)?;
+        let image = lock(&self.shared.template).clone();
+        let claims = held.hand_over();
+        let supervisor = Supervisor::start(plan, image, self.shared.clone());
+        let member = Member {
+            addresses,
+            supervisor,
+            _claims: claims,
+        };
+        lock(&self.strays).insert(name, member);
+        Ok(())
+    }
+
+    /// Stops every process gracefully, and removes the directory unless it is kept.
+    pub(crate) async fn shutdown(self) {
+        let strays = std::mem::take(&mut *lock(&self.strays));
+        let all: Vec<_> = self.members.values().chain(strays.values()).collect();
+        // Stop all members concurrently, so that none waits for a quorum.
+        let ends = all.iter().map(|member| member.supervisor.begin_end());
+        for end in ends.collect::<Vec<_>>() {
+            let _ = end.await;
+        }
+    }
+}
+
+impl Drop for Lab {
+    fn drop(&mut self) {
+        self.shared.processes.close(Duration::from_secs(2));
+    }
+}
+
+/// Returns the initial members and their reserved ports.
+fn founders(
+    held: Vec<ReservedPorts>,
+) -> Result<BTreeMap<MemberName, (Addresses, ReservedPorts)>, LabError> {
+    let founder = |(number, held): (usize, ReservedPorts)| {
+        let addresses = held
+            .addresses()
+            .map_err(|source| LabError::NoPort { source })?;
+        Ok((MemberName(format!("etcd-{number}")), (addresses, held)))
+    };
+    held.into_iter().enumerate().map(founder).collect()
+}
+
+/// Replaces the file atomically, because a member may be about to read it.
+fn write(config: &Config<'_>, path: &Path) -> Result<(), LabError> {
+    let draft = path.with_extension("new");
+    let text = config
+        .to_yaml()
+        .map_err(|error| unwritable(path, error.into()))?;
+    fs::write(&draft, text)
+        .and_then(|()| fs::rename(&draft, path))
+        .map_err(|error| unwritable(path, error))
+}
+
+fn unseeded(spec: &Spec, error: SeedError) -> LabError {
+    if error.is_full_disk() {
+        LabError::DiskFull {
+            path: spec.parent.clone().unwrap_or_else(std::env::temp_dir),
+            need: spec.members.count() as u64 * DISK_PER_MEMBER,
+        }
+    } else {
+        LabError::Seed(error)
+    }
+}
+
+fn initial_cluster<'a>(members: impl Iterator<Item = (&'a MemberName, &'a Addresses)>) -> String {
+    let pairs: Vec<_> = members
+        .map(|(name, at)| format!("{name}={}", at.peer_url()))
+        .collect();
+    pairs.join(",")
+}
+
+fn directory(spec: &Spec) -> Result<WorkDir, LabError> {
+    let parent = spec.parent.clone().unwrap_or_else(std::env::temp_dir);
+    let need = spec.members.count() as u64 * DISK_PER_MEMBER;
+    // Skip the check if free space is unknown or the file system reports no blocks. A full disk is then detected on
+    // write.
+    if VolumeSpace::at(&parent).is_ok_and(|it| it.total > 0 && it.free < need) {
+        return Err(LabError::DiskFull { path: parent, need });
+    }
+    WorkDir::new(&parent).map_err(|error| unwritable(&parent, error))
+}
+
+fn unwritable(path: &Path, source: io::Error) -> LabError {
+    let path = path.to_owned();
+    if source.kind() == io::ErrorKind::StorageFull {
+        let need = DISK_PER_MEMBER;
+        LabError::DiskFull { path, need }
+    } else {
+        LabError::Directory { path, source }
+    }
+}

@@ -1,0 +1,240 @@
+//! Takes and verifies a rehearsal's full snapshots like backups: compressed into a local store, then read back. Each
+//! name is taken once and verified separately. Both steps run in their own tasks, so a canceled caller leaves no
+//! partial state.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::fs;
+use std::future::Future;
+use std::io;
+use std::os::unix::fs::FileExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, OnceLock};
+use std::time::Duration;
+
+use druid_backup::codec::Packing;
+use druid_backup::full;
+use druid_backup::meter::Channel;
+use druid_backup::restore::progress::{BesideEtcd, Observer, Unobserved};
+use druid_backup::restore::read;
+use druid_backup::store::Store;
+use druid_backup::store::local::Local;
+use druid_backup::store::location::Location;
+use druid_core::backup::listing::Object;
+use druid_core::backup::names::Prefix;
+use druid_core::backup::timeline::Timeline;
+use druid_core::etcd::cluster::SnapshotWork;
+use druid_etcd::Client;
+use tokio::runtime::Handle;
+use tokio::sync::{mpsc, oneshot};
+
+use super::lock;
+use crate::report::terminal::Ui;
+
+/// A last resort: each chunk of the stream has a timeout, and the engine limits the total time by database size.
+const TIMEOUT: Duration = Duration::from_hours(6);
+
+/// The snapshots of a rehearsal. Clones share state.
+#[derive(Clone, Debug)]
+pub(crate) struct Snapshots(Arc<Inner>);
+
+#[derive(Debug)]
+struct Inner {
+    /// The backup store, which the first snapshot creates.
+    root: PathBuf,
+    store: Arc<dyn Store>,
+    /// Scratch space for verification.
+    dir: PathBuf,
+    works: Mutex<BTreeMap<String, SnapshotWork>>,
+    taken: Mutex<BTreeMap<String, Object>>,
+    fail_takes: AtomicBool,
+    corrupt: AtomicBool,
+    ui: OnceLock<Arc<Ui>>,
+}
+
+impl Snapshots {
+    /// Stores snapshots under an existing directory.
+    pub(crate) fn new(dir: PathBuf) -> Self {
+        let root = dir.join("snapshots");
+        Self(Arc::new(Inner {
+            store: Arc::new(Local::new(root.clone())),
+            root,
+            dir,
+            works: Mutex::default(),
+            taken: Mutex::default(),
+            fail_takes: AtomicBool::new(false),
+            corrupt: AtomicBool::new(false),
+            ui: OnceLock::new(),
+        }))
+    }
+
+    pub(crate) fn show_progress_on(&self, ui: Arc<Ui>) {
+        self.0.ui.get_or_init(|| ui);
+    }
+
+    /// Displays the size of the file that a snapshot is being written to.
+    async fn show_upload(&self, name: &str) -> Infallible {
+        loop {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            let files = fs::read_dir(self.0.root.join(name).join("v2"));
+            let size = files
+                .ok()
+                .and_then(|mut it| it.next()?.ok()?.metadata().ok());
+            if let Some((ui, size)) = self.0.ui.get().zip(size) {
+                ui.transferred("writing the compressed snapshot", size.len(), None);
+            }
+        }
+    }
+
+    /// Injects `snapshot-fails`: every later snapshot fails.
+    pub(crate) fn fail_takes(&self) {
+        self.0.fail_takes.store(true, Ordering::Relaxed);
+    }
+
+    /// Injects `snapshot-corrupt`: one byte of every later snapshot is changed.
+    pub(crate) fn corrupt_after_take(&self) {
+        self.0.corrupt.store(true, Ordering::Relaxed);
+    }
+
+    /// Returns the state of a snapshot.
+    pub(crate) fn work(&self, name: &str) -> SnapshotWork {
+        lock(&self.0.works).get(name).cloned().unwrap_or_default()
+    }
+
+    /// Starts a snapshot of the member that `of` resolves to. Does nothing if the name was already requested.
+    pub(crate) fn take(
+        &self,
+        name: &str,
+        of: impl Future<Output = Result<Client, String>> + Send + 'static,
+    ) {
+        if !self.advance(name, &SnapshotWork::Absent, SnapshotWork::Taking) {
+            return;
+        }
+        let (this, name) = (self.clone(), name.to_owned());
+        tokio::spawn(async move {
+            let work = match this.write(&name, of).await {
+                Ok(()) => SnapshotWork::Taken,
+                Err(why) => SnapshotWork::Failed(why),
+            };
+            this.set(&name, work);
+        });
+    }
+
+    /// Starts verifying a completed snapshot, unless verification has already started.
+    pub(crate) fn verify(&self, name: &str) {
+        if !self.advance(name, &SnapshotWork::Taken, SnapshotWork::Verifying) {
+            return;
+        }
+        let Some(object) = lock(&self.0.taken).get(name).cloned() else {
+            return;
+        };
+        let (this, name, runtime) = (self.clone(), name.to_owned(), Handle::current());
+        tokio::task::spawn_blocking(move || {
+            let work = this.verified(&runtime, &name, &object);
+            this.set(&name, work);
+        });
+    }
+
+    fn advance(&self, name: &str, from: &SnapshotWork, to: SnapshotWork) -> bool {
+        let mut works = lock(&self.0.works);
+        let work = works.entry(name.to_owned()).or_default();
+        let moves = work == from;
+        if moves {
+            *work = to;
+        }
+        moves
+    }
+
+    fn set(&self, name: &str, work: SnapshotWork) {
+        lock(&self.0.works).insert(name.to_owned(), work);
+    }
+
+    async fn write(
+        &self,
+        name: &str,
+        of: impl Future<Output = Result<Client, String>>,
+    ) -> Result<(), String> {
+        if self.0.fail_takes.load(Ordering::Relaxed) {
+            return Err("injected failure (fault snapshot-fails)".to_owned());
+        }
+        let client = of.await?;
+        let request = full::Request {
+            prefix: prefix(name)?,
+            timeline: Timeline::INITIAL,
+            previous: None,
+            has_quorum: true,
+            packing: Packing::Gzip,
+            // Leave the remaining CPUs to the members.
+            threads: 1,
+            is_final: false,
+            skip_at_revision: None,
+            timeout: TIMEOUT,
+            // The rehearsal has its own display.
+            progress: Channel::Hidden,
+        };
+        // Events are ignored, and verification is never canceled.
+        let (say, _) = mpsc::channel(1);
+        let (_go_on, cancel) = oneshot::channel();
+        let taken = tokio::select! {
+            taken = full::take(&request, &client, &self.0.store, &say, cancel) => taken,
+            never = self.show_upload(name) => match never {},
+        };
+        let object = taken
+            .map_err(|error| error.to_string())?
+            .ok_or("no snapshot was taken")?;
+        if self.0.corrupt.load(Ordering::Relaxed) {
+            let path = self.0.root.join(object.key.to_string());
+            flip_middle_byte(&path).map_err(|error| format!("{}: {error}", path.display()))?;
+        }
+        lock(&self.0.taken).insert(name.to_owned(), object);
+        Ok(())
+    }
+
+    fn verified(&self, runtime: &Handle, name: &str, object: &Object) -> SnapshotWork {
+        let location = match prefix(name) {
+            Ok(prefix) => Location {
+                store: self.0.store.clone(),
+                prefix,
+                address: self.0.root.display().to_string(),
+            },
+            Err(why) => return SnapshotWork::Damaged(why),
+        };
+        let progress = self
+            .0
+            .ui
+            .get()
+            .map_or::<&dyn Observer, _>(&Unobserved, |ui| &**ui);
+        match read::base(
+            runtime,
+            &location,
+            object,
+            &self.0.dir,
+            &BesideEtcd(progress),
+        ) {
+            Ok(base) => SnapshotWork::Verified {
+                revision: base.summary.revision,
+                bytes: base.summary.bytes,
+                sha256: base.summary.sha256,
+            },
+            Err(error) => SnapshotWork::Damaged(format!("{}: {error}", object.key)),
+        }
+    }
+}
+
+/// Returns a prefix per snapshot, so that snapshots of the same revision and second do not collide.
+fn prefix(name: &str) -> Result<Prefix, String> {
+    Prefix::parse(name).map_err(|error| error.to_string())
+}
+
+fn flip_middle_byte(path: &Path) -> io::Result<()> {
+    let file = fs::OpenOptions::new().read(true).write(true).open(path)?;
+    let middle = file.metadata()?.len() / 2;
+    let mut byte = [0];
+    file.read_exact_at(&mut byte, middle)?;
+    file.write_all_at(&[byte[0] ^ 1], middle)?;
+    file.sync_all()
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,431 @@
+//! The sidecar's HTTP routes. The responses are compatible with etcd-backup-restore.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use druid_common::web::serve::{self, Answer, Service};
+use druid_core::etcd::Revision;
+use druid_core::sidecar::caller::{Caller, allowed};
+use druid_core::sidecar::initialize::Mode;
+use druid_core::sidecar::metrics::Gauge;
+use druid_core::sidecar::recovery::test_restore::{
+    CAPACITY_ROUTE, Capacity, POINT_ROUTE, RestoreTarget,
+};
+use druid_core::sidecar::relay::RESTORE_TEST_ROUTE;
+use druid_etcd::compare::hash_timeout;
+use druid_etcd::{hashing, observe};
+use http::header::RETRY_AFTER;
+use http::{HeaderValue, Request, StatusCode};
+use hyper::body::Incoming;
+use serde_json::{Value, json};
+use thiserror::Error;
+use tokio::sync::watch;
+
+use super::clients::Clients;
+use super::delegate::{self, Delegate};
+use super::initialization::Initialization;
+use super::leadership::{Leadership, Refresh};
+use super::metrics::SharedMetrics;
+use super::mounted::{MountedError, Source};
+use super::parts::{self, BoxFuture, NoSnapshot, Snapshots};
+use super::seed::Seed;
+
+const JSON: &str = "application/json";
+/// The timeout of each request to the local member. `/member` takes three times as long if the member hangs.
+const MEMBER_TIMEOUT: Duration = Duration::from_secs(2);
+const METRICS_CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
+
+#[derive(Debug, Error)]
+enum RenderError {
+    #[error(transparent)]
+    Mounted(#[from] MountedError),
+    #[error(
+        "cannot get the member list of the cluster to join: no member responds; start enough members for a quorum"
+    )]
+    NoList,
+    #[error("cannot configure etcd to apply the WAL: {0}")]
+    Isolation(String),
+}
+
+#[derive(Debug)]
+pub(crate) struct Api {
+    pub(crate) source: Source,
+    pub(crate) clients: Arc<Clients>,
+    pub(crate) initialization: Arc<Initialization>,
+    pub(crate) leadership: watch::Receiver<Leadership>,
+    pub(crate) refresh: Refresh,
+    pub(crate) snapshots: Option<Arc<dyn Snapshots>>,
+    pub(crate) delegate: Arc<Delegate>,
+    pub(crate) metrics: SharedMetrics,
+}
+
+impl Service for Api {
+    async fn answer(&self, request: Request<Incoming>) -> Answer {
+        let uri = request.uri();
+        let caller = request.extensions().get::<serve::Caller>();
+        let caller = Caller {
+            in_pod: caller.is_some_and(|it| it.address.is_loopback()),
+            known: caller.and_then(|it| it.known),
+        };
+        if let Err(unknown) = allowed(caller, uri.path()) {
+            return serve::text(StatusCode::FORBIDDEN, format!("{unknown}\n"));
+        }
+        self.route(&request.map(drop)).await
+    }
+}
+
+impl Api {
+    /// Answers a request whose caller is authorized.
+    pub(super) async fn route(&self, request: &Request<()>) -> Answer {
+        let uri = request.uri();
+        let query = uri.query().unwrap_or_default();
+        match uri.path() {
+            "/healthz" => self.healthz().await,
+            "/backup/healthz" => self.backup_healthz(),
+            "/initialization/start" => {
+                self.seed().replay.end_isolation();
+                self.initialization.start(mode(query));
+                serve::empty(StatusCode::OK)
+            }
+            "/initialization/status" => {
+                serve::text(StatusCode::OK, self.initialization.status().to_string())
+            }
+            "/config" => self.config().await,
+            "/config/mounted" => match self.source.text() {
+                Ok(yaml) => serve::reply(StatusCode::OK, "application/yaml", yaml),
+                Err(error) => serve::text(StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n")),
+            },
+            "/metrics" => self.metrics().await,
+            "/member" => self.member().await,
+            "/member/files" => self.member_files().await,
+            hashing::ROUTE => self.hash(query).await,
+            delegate::HISTORY => self.history(query).await,
+            "/snapshot/full" => match is_final(query) {
+                Ok(is_final) => self.snapshot(request, move |it| it.full(is_final)).await,
+                Err(why) => serve::text(StatusCode::BAD_REQUEST, why),
+            },
+            "/snapshot/delta" => self.snapshot(request, |it| it.delta()).await,
+            "/snapshot/verify" => match parameter(query, "name") {
+                Some(name) if !name.is_empty() => {
+                    let name = name.to_owned();
+                    self.snapshot(request, move |it| it.verify(name)).await
+                }
+                Some(_) | None => {
+                    let why = "missing parameter: use /snapshot/verify?name=NAME\n";
+                    serve::text(StatusCode::BAD_REQUEST, why)
+                }
+            },
+            "/backup/restorable" => self.restorable(RestoreTarget::default()).await,
+            POINT_ROUTE => match RestoreTarget::parse(query) {
+                Some(target) => self.restorable(target).await,
+                None => serve::text(StatusCode::BAD_REQUEST, INVALID_TARGET),
+            },
+            RESTORE_TEST_ROUTE => self.restore_test().await,
+            CAPACITY_ROUTE => to_response(
+                self.capacity()
+                    .await
+                    .map(|it| json!(it))
+                    .map_err(NoSnapshot::Failed),
+            ),
+            "/backup/access" => self.access().await,
+            "/snapshot/latest" => self.latest(request).await,
+            _ => serve::text(StatusCode::NOT_FOUND, "404 page not found\n"),
+        }
+    }
+
+    /// Returns whether the local member is the leader, after refreshing its status. With the periodic poll alone, zero
+    /// or two sidecars would claim leadership for seconds after an election.
+    async fn is_leader(&self) -> bool {
+        self.refresh.now().await;
+        *self.leadership.borrow() == Leadership::Leads
+    }
+
+    /// Succeeds only on the leader. Clients use this route to find the leader's sidecar.
+    async fn healthz(&self) -> Answer {
+        let health = self.is_leader().await;
+        json(
+            if health {
+                StatusCode::OK
+            } else {
+                StatusCode::SERVICE_UNAVAILABLE
+            },
+            &json!({"health": health}),
+        )
+    }
+
+    /// Reports whether the backups are up to date.
+    fn backup_healthz(&self) -> Answer {
+        let Some(snapshots) = &self.snapshots else {
+            let says = json!({"healthy": true, "says": "no backup store is configured"});
+            return json(StatusCode::OK, &says);
+        };
+        let health = snapshots.health();
+        let status = if health.good {
+            StatusCode::OK
+        } else {
+            StatusCode::SERVICE_UNAVAILABLE
+        };
+        let body = json!({
+            "healthy": health.good,
+            "says": health.says,
+            "coveredAgeSeconds": health.age,
+        });
+        json(status, &body)
+    }
+
+    /// Runs a test restore locally. The request is not forwarded, because there is no leader after quorum loss.
+    async fn restorable(&self, target: RestoreTarget) -> Answer {
+        let Some(verifier) = &self.seed().store else {
+            return serve::text(StatusCode::METHOD_NOT_ALLOWED, NO_STORE);
+        };
+        // A member with unreadable data can still test the backup.
+        let cluster = self.seed().blocking(|it, _| it.cluster()).await;
+        to_response(
+            verifier
+                .restorable(target, cluster.unwrap_or_default())
+                .await,
+        )
+    }
+
+    /// Runs a restore test against the local member. Only the leader's sidecar knows what the store must contain.
+    async fn restore_test(&self) -> Answer {
+        let (Some(verifier), Some(snapshots)) = (&self.seed().store, &self.snapshots) else {
+            return serve::text(StatusCode::METHOD_NOT_ALLOWED, NO_STORE);
+        };
+        if !self.is_leader().await {
+            let why = "this member is not the leader; send the request to the leader's sidecar\n";
+            return serve::text(StatusCode::METHOD_NOT_ALLOWED, why);
+        }
+        let test = async {
+            let uploaded = snapshots.uploaded().await?;
+            let cluster = self.seed().blocking(|it, _| it.cluster()).await;
+            let cluster = cluster.map_err(NoSnapshot::Failed)?;
+            let database_bytes = self.capacity().await.map_err(NoSnapshot::Failed)?.database;
+            verifier
+                .compare(self.clients.local(), cluster, database_bytes, uploaded)
+                .await
+        };
+        to_response(Box::pin(test).await)
+    }
+
+    pub(super) async fn capacity(&self) -> Result<Capacity, String> {
+        let config = self.source.member_config().map_err(|it| it.to_string())?;
+        self.seed()
+            .blocking(move |it, _| it.capacity(&config))
+            .await
+    }
+
+    pub(super) fn seed(&self) -> &Arc<Seed> {
+        &self.initialization.parts().seed
+    }
+
+    /// Checks the store's access settings locally. All members use the same store.
+    async fn access(&self) -> Answer {
+        let Some(snapshots) = &self.snapshots else {
+            return serve::text(StatusCode::METHOD_NOT_ALLOWED, NO_STORE);
+        };
+        to_response(snapshots.access().await)
+    }
+
+    /// Forwards the request to the leader's sidecar, which knows the digests of its uploads. If that sidecar is
+    /// unreachable, lists the store locally.
+    async fn latest(&self, request: &Request<()>) -> Answer {
+        let Some(snapshots) = &self.snapshots else {
+            return serve::text(StatusCode::METHOD_NOT_ALLOWED, NO_STORE);
+        };
+        if !self.is_leader().await && !request.headers().contains_key(delegate::HEADER) {
+            match self.delegate.try_forward("/snapshot/latest").await {
+                Ok(answer) => return answer,
+                Err(why) => tracing::info!(
+                    why,
+                    "forwarding to the leader failed; listing the store locally"
+                ),
+            }
+        }
+        to_response(snapshots.latest().await)
+    }
+
+    /// Reports the local member's status and view of the cluster, for clients that cannot reach etcd.
+    async fn member(&self) -> Answer {
+        let local = self.clients.local();
+        let name = local.endpoint().as_str().into();
+        let seen = observe::etcd(&[(name, local)], MEMBER_TIMEOUT).await;
+        match serde_json::to_value(&seen) {
+            Ok(seen) => json(StatusCode::OK, &seen),
+            Err(error) => serve::text(StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n")),
+        }
+    }
+
+    /// Reports the content of the data directory for the preflight checks of an upgrade to 3.6.
+    async fn member_files(&self) -> Answer {
+        match self.initialization.member_files().await {
+            Ok(files) => json(StatusCode::OK, &json!(files)),
+            Err(why) => serve::text(StatusCode::INTERNAL_SERVER_ERROR, format!("{why}\n")),
+        }
+    }
+
+    /// Hashes the local member's data, provided that it is the requested member.
+    async fn hash(&self, query: &str) -> Answer {
+        let revision = parameter(query, "revision").and_then(|it| it.parse().ok());
+        let (Some(member), Some(revision @ 0..)) = (parameter(query, "member"), revision) else {
+            return serve::text(
+                StatusCode::BAD_REQUEST,
+                "invalid parameters: use member=ID&revision=N\n",
+            );
+        };
+        let local = self.clients.local();
+        let hash = match local.status(hash_timeout(0)).await {
+            Ok(status) if status.id.to_string() != member => {
+                return serve::text(
+                    StatusCode::CONFLICT,
+                    format!("this is the sidecar of member {}\n", status.id),
+                );
+            }
+            Ok(status) => local.hash(revision, hash_timeout(status.db_size)).await,
+            Err(error) => Err(error),
+        };
+        json(StatusCode::OK, &json!(hash.map_err(|error| error.kind)))
+    }
+
+    /// Reports to a peer whether the local member has ever run, and whether its data reaches the revision `reaches`.
+    async fn history(&self, query: &str) -> Answer {
+        let revision = parameter(query, "reaches").and_then(|it| Revision::new(it.parse().ok()?));
+        match self.initialization.history(revision).await {
+            Ok(history) => json(StatusCode::OK, &json!(history)),
+            Err(error) => serve::text(StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n")),
+        }
+    }
+
+    async fn metrics(&self) -> Answer {
+        if let Some(snapshots) = &self.snapshots {
+            // The RPO must include the writes since the last poll.
+            self.refresh.now().await;
+            let (rpo, limit) = snapshots.rpo();
+            let health = snapshots.health();
+            self.metrics.with(|it| {
+                it.set(Gauge::Healthy, if health.is_backed_up { 1.0 } else { 0.0 });
+                it.set(Gauge::RpoLimit, limit.as_secs_f64());
+                match rpo {
+                    Some(age) => it.set(Gauge::Rpo, age.as_secs_f64()),
+                    None => it.omit(Gauge::Rpo),
+                }
+                match health.age {
+                    Some(age) => it.set(Gauge::CoveredAge, age),
+                    None => it.omit(Gauge::CoveredAge),
+                }
+            });
+        }
+        serve::reply(StatusCode::OK, METRICS_CONTENT_TYPE, self.metrics.text())
+    }
+
+    async fn config(&self) -> Answer {
+        match self.render().await {
+            Ok(yaml) => serve::reply(StatusCode::OK, "application/yaml", yaml),
+            Err(error) => {
+                tracing::error!(%error, "rendering the etcd configuration failed");
+                serve::text(StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n"))
+            }
+        }
+    }
+
+    async fn render(&self) -> Result<String, RenderError> {
+        let config = self.source.member_config()?;
+        let seen = self.initialization.parts().peers_to_render(&config).await;
+        let seen = seen.ok_or(RenderError::NoList)?;
+        let rendered = config.file.render(&config.name, &seen);
+        let rendered = rendered.map_err(|error| self.source.error(error))?;
+        self.source.served_peer_urls.send_replace(config.peer_urls);
+        let isolated = self
+            .seed()
+            .replay
+            .isolate(rendered, self.clients.local_endpoint());
+        isolated.map_err(RenderError::Isolation)
+    }
+
+    /// Handles a snapshot request locally on the leader, and otherwise forwards it to the leader's sidecar.
+    async fn snapshot(
+        &self,
+        request: &Request<()>,
+        take: impl for<'a> FnOnce(&'a dyn Snapshots) -> BoxFuture<'a, Result<Value, NoSnapshot>> + Send,
+    ) -> Answer {
+        let Some(snapshots) = &self.snapshots else {
+            return serve::text(StatusCode::METHOD_NOT_ALLOWED, NO_STORE);
+        };
+        if !self.is_leader().await {
+            if request.headers().contains_key(delegate::HEADER) {
+                let why = "this member is no longer the leader; retry the request\n";
+                return serve::text(StatusCode::METHOD_NOT_ALLOWED, why);
+            }
+            let path = request.uri().path_and_query().map_or("/", |it| it.as_str());
+            return self.delegate.forward(path).await;
+        }
+        to_response(take(snapshots.as_ref()).await)
+    }
+}
+
+const INVALID_TARGET: &str =
+    "invalid target: use revision=N or time=RFC3339, timeline=ID, or both\n";
+const NO_STORE: &str = "no backup store is configured; set --storage-provider\n";
+
+fn to_response(answer: Result<Value, NoSnapshot>) -> Answer {
+    match answer {
+        Ok(body) => json(StatusCode::OK, &body),
+        Err(why @ NoSnapshot::Failed(_)) => {
+            serve::text(StatusCode::INTERNAL_SERVER_ERROR, format!("{why}\n"))
+        }
+        Err(why @ NoSnapshot::Damaged(_)) => {
+            serve::text(StatusCode::UNPROCESSABLE_ENTITY, format!("{why}\n"))
+        }
+        Err(why @ NoSnapshot::Busy) => {
+            let mut answer = serve::text(StatusCode::SERVICE_UNAVAILABLE, format!("{why}\n"));
+            let headers = answer.headers_mut();
+            headers.insert(RETRY_AFTER, HeaderValue::from(parts::RETRY_AFTER));
+            answer
+        }
+    }
+}
+
+fn json(status: StatusCode, body: &Value) -> Answer {
+    serve::reply(status, JSON, body.to_string())
+}
+
+fn parameter<'a>(query: &'a str, name: &str) -> Option<&'a str> {
+    query
+        .split('&')
+        .filter_map(|pair| pair.split_once('='))
+        .find_map(|(key, value)| (key == name).then_some(value))
+}
+
+/// Parses the `mode` parameter. Any value other than `sanity` selects the full validation.
+fn mode(query: &str) -> Mode {
+    match parameter(query, "mode") {
+        Some("sanity") => Mode::Sanity,
+        Some(_) | None => Mode::Full,
+    }
+}
+
+/// Parses the `final` parameter like Go's `strconv.ParseBool`.
+fn is_final(query: &str) -> Result<bool, String> {
+    match parameter(query, "final") {
+        Some("1" | "t" | "T" | "true" | "TRUE" | "True") => Ok(true),
+        None | Some("" | "0" | "f" | "F" | "false" | "FALSE" | "False") => Ok(false),
+        Some(other) => Err(format!("final={other:?} is neither true nor false\n")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn parameters_are_parsed_as_in_go() {
+        assert_eq!(mode("mode=sanity"), Mode::Sanity);
+        for full in ["", "mode=full", "mode=", "mode=Sanity", "x=1&mod=sanity"] {
+            assert_eq!(mode(full), Mode::Full, "{full}");
+        }
+        assert_eq!(is_final("a=b&final=true"), Ok(true));
+        assert_eq!(is_final("final=0"), Ok(false));
+        assert_eq!(is_final("finalx=true"), Ok(false));
+        assert!(is_final("final=yes").is_err());
+    }
+}

@@ -1,0 +1,345 @@
+//! Scheduled defragmentation of the cluster. Only the leader's sidecar starts a round.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use druid_common::clock;
+use druid_common::schedule::Cron;
+use druid_core::etcd::cluster::ClusterState;
+use druid_core::etcd::member::MemberName;
+use druid_core::sidecar::defragment::{
+    Answered, DefragmentScope, Next, Round, may_continue, require_healthy, require_same_version,
+};
+use druid_etcd::Client;
+use druid_etcd::observe;
+use jiff::Timestamp;
+use jiff::tz::TimeZone;
+use thiserror::Error;
+use tokio::sync::watch;
+
+use super::clients::Clients;
+use super::leadership::Leadership;
+use super::metrics::SharedMetrics;
+
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// The poll interval while the members learn of a new leader.
+const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(100);
+const RETRY_INTERVAL: Duration = Duration::from_mins(1);
+/// Long sleeps are split, because the wall clock may change.
+const MAX_SLEEP: Duration = Duration::from_mins(1);
+/// After this many failures, the round is abandoned until the next scheduled time.
+const MAX_ATTEMPTS: u32 = 30;
+/// A rolling update that keeps the etcd version shows only in recent restarts, and all members are healthy between two.
+pub(super) const MIN_UPTIME: Duration = Duration::from_mins(5);
+
+#[derive(Debug, Error)]
+#[error(
+    "--defragmentation-schedule {text:?}: {why}; use a five-field cron expression such as \"0 3 * * *\""
+)]
+pub struct ScheduleError {
+    text: String,
+    why: String,
+}
+
+/// A cron schedule in local time.
+#[derive(Clone, Debug)]
+pub(crate) struct Schedule(Cron);
+
+impl Schedule {
+    pub(crate) fn parse(text: &str) -> Result<Self, ScheduleError> {
+        let failed = |why| ScheduleError {
+            text: text.to_owned(),
+            why,
+        };
+        Cron::parse(text).map(Self).map_err(failed)
+    }
+
+    /// Returns the first scheduled time after `after`, if any.
+    pub(crate) fn next(&self, after: Timestamp, zone: &TimeZone) -> Option<Timestamp> {
+        self.0.next_after(after, zone)
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct Defragmenter {
+    pub(crate) clients: Arc<Clients>,
+    pub(crate) metrics: SharedMetrics,
+    pub(crate) schedule: Schedule,
+    /// The timeout for one member.
+    pub(crate) deadline: Duration,
+    pub(crate) min_uptime: Duration,
+}
+
+impl Defragmenter {
+    /// Runs a round at each scheduled time at which the local member is the leader.
+    pub(crate) async fn run(self, leadership: watch::Receiver<Leadership>) {
+        let zone = TimeZone::system();
+        loop {
+            let Some(slot) = self.schedule.next(clock::now(), &zone) else {
+                tracing::warn!("--defragmentation-schedule has no future run");
+                return;
+            };
+            sleep_until(slot).await;
+            if *leadership.borrow() == Leadership::Leads {
+                self.round(&leadership).await;
+            }
+        }
+    }
+
+    async fn round(&self, leadership: &watch::Receiver<Leadership>) {
+        let mut round = Round::new(DefragmentScope::Worthwhile);
+        for _ in 0..MAX_ATTEMPTS {
+            match self.continue_round(&mut round).await {
+                Ok(()) => return,
+                Err(why) => tracing::warn!(why, "defragmentation postponed"),
+            }
+            tokio::time::sleep(RETRY_INTERVAL).await;
+            if *leadership.borrow() != Leadership::Leads {
+                tracing::info!("leadership lost; the new leader defragments on its schedule");
+                return;
+            }
+        }
+        tracing::error!("defragmentation abandoned until the next scheduled run");
+    }
+
+    /// Defragments the remaining members, and stops at the first error.
+    async fn continue_round(&self, round: &mut Round) -> Result<(), String> {
+        loop {
+            let members = self.healthy_members().await?;
+            let answered: Vec<_> = members.iter().map(|(it, _)| it.clone()).collect();
+            let next = round.next(&answered);
+            let own = self.clients.local().status(REQUEST_TIMEOUT).await;
+            let own = own.map_err(|error| error.to_string())?.id;
+            if !may_continue(own, next, &answered) {
+                return Err("this member is no longer the leader".to_owned());
+            }
+            let id = match next {
+                Next::Finished => return Ok(()),
+                Next::Defragment(id) | Next::TransferLeadership { from: id, .. } => id,
+            };
+            let Some((before, client)) = members.into_iter().find(|(it, _)| it.id == id) else {
+                return Err(format!("member {id} is no longer in the cluster"));
+            };
+            if let Next::TransferLeadership { from, to } = next {
+                let handed = client.move_leader(to, REQUEST_TIMEOUT).await;
+                handed.map_err(|error| error.to_string())?;
+                tracing::info!(%from, %to, "leadership transferred for defragmentation");
+                self.wait_for_leader().await;
+                continue;
+            }
+            let began = Instant::now();
+            let done = client.defragment(self.deadline).await;
+            let endpoint = client.endpoint().as_str();
+            self.metrics
+                .with(|it| it.defragmented(endpoint, done.is_ok(), began.elapsed()));
+            done.map_err(|error| error.to_string())?;
+            round.done(id);
+            tracing::info!(
+                member = %id, took = ?began.elapsed(), bytes = before.size, in_use = before.in_use,
+                "member defragmented"
+            );
+        }
+    }
+
+    /// Waits until all members know the new leader. After the transfer, a failed round would not be retried.
+    async fn wait_for_leader(&self) {
+        let began = Instant::now();
+        while self.healthy_members().await.is_err() && began.elapsed() < REQUEST_TIMEOUT {
+            tokio::time::sleep(LEADER_POLL_INTERVAL).await;
+        }
+    }
+
+    /// Returns the status and client of every member. Fails if a member is unhealthy, because a task or another sidecar
+    /// may be defragmenting it.
+    async fn healthy_members(&self) -> Result<Vec<(Answered, Client)>, String> {
+        let (members, seen) = healthy_cluster(&self.clients).await?;
+        for (name, client) in members.iter().filter(|_| members.len() > 1) {
+            let started = client
+                .http()
+                .start_time(REQUEST_TIMEOUT)
+                .await
+                .map_err(|error| error.to_string())?;
+            let now = clock::now().as_second().unsigned_abs();
+            if started.is_some_and(|it| now.abs_diff(it) < self.min_uptime.as_secs()) {
+                return Err(format!(
+                    "member {name} has just started; a rolling update may be in progress"
+                ));
+            }
+        }
+        let answered = |(name, client): (MemberName, Client)| {
+            let status = seen.members.get(&name)?.status()?;
+            Some((Answered::from(status), client))
+        };
+        Ok(members.into_iter().filter_map(answered).collect())
+    }
+}
+
+/// Returns a client for every listed member, and their state. Fails unless all are healthy and run the same version.
+pub(super) async fn healthy_cluster(
+    clients: &Clients,
+) -> Result<(Vec<(MemberName, Client)>, ClusterState), String> {
+    let local = clients.local();
+    let listed = local.member_list(REQUEST_TIMEOUT).await;
+    let listed = listed.map_err(|error| error.to_string())?;
+    let mut members = Vec::new();
+    for member in listed {
+        if member.client_urls.is_empty() {
+            return Err(format!("member {} has not started yet", member.id));
+        }
+        let client = clients.one_of(&member.client_urls, REQUEST_TIMEOUT).await?;
+        members.push((MemberName(member.id.to_string()), client));
+    }
+    let seen = observe::etcd(&members, REQUEST_TIMEOUT).await;
+    let well = require_healthy(&seen).and_then(|()| require_same_version(&seen));
+    well.map_err(|blocker| blocker.to_string())?;
+    Ok((members, seen))
+}
+
+async fn sleep_until(slot: Timestamp) {
+    loop {
+        let left = slot.duration_since(clock::now());
+        let Ok(left) = Duration::try_from(left) else {
+            return;
+        };
+        if left.is_zero() {
+            return;
+        }
+        tokio::time::sleep(left.min(MAX_SLEEP)).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use test_support::etcd::{Cluster, Release};
+
+    fn next(schedule: &str, after: &str) -> String {
+        let after: Timestamp = after.parse().unwrap();
+        let schedule = Schedule::parse(schedule).unwrap();
+        schedule.next(after, &TimeZone::UTC).unwrap().to_string()
+    }
+
+    #[test]
+    fn slots_follow_the_cron_schedule() {
+        let at = "2026-11-24T05:30:00Z";
+        assert_eq!(next("0 0 */3 * *", at), "2026-11-25T00:00:00Z");
+        assert_eq!(next("*/5 * * * *", at), "2026-11-24T05:35:00Z");
+        assert_eq!(next("0 3 * * 6", at), "2026-11-28T03:00:00Z");
+        assert_eq!(next("@daily", at), "2026-11-25T00:00:00Z");
+    }
+
+    const D: Duration = Duration::from_secs(20);
+
+    fn clients(cluster: &Cluster) -> Arc<Clients> {
+        let urls = cluster
+            .nodes
+            .iter()
+            .map(|it| it.client_url.parse().unwrap());
+        let urls: Vec<druid_etcd::Endpoint> = urls.collect();
+        let local = urls[0].clone();
+        Arc::new(Clients::new(local, urls, druid_etcd::Tls::default(), None).unwrap())
+    }
+
+    /// Makes the local member the leader.
+    async fn lead(clients: &Clients) {
+        let own = clients.local().status(D).await.unwrap();
+        for client in clients.service() {
+            let id = client.status(D).await.unwrap().id;
+            if id == own.leader && id != own.id {
+                client.move_leader(own.id, D).await.unwrap();
+            }
+        }
+    }
+
+    /// Writes 20 MB of history, and compacts it.
+    async fn fragment(client: &Client) {
+        let value = vec![b'x'; 100 << 10];
+        let mut last = 0;
+        for i in 0..200 {
+            let key = format!("k{}", i % 4);
+            last = client.put(key.as_bytes(), &value, None, D).await.unwrap();
+        }
+        client.compact(last, true, D).await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn each_member_is_defragmented_once_and_only_if_all_respond() {
+        let mut cluster = Cluster::start(&[Release::V3_5_27; 3]);
+        let clients = clients(&cluster);
+        let local = clients.local();
+        lead(&clients).await;
+        fragment(&local).await;
+        let sizes = async || {
+            let mut sizes = Vec::new();
+            for client in clients.service() {
+                sizes.push(client.status(D).await.unwrap().db_size);
+            }
+            sizes
+        };
+        let metrics = SharedMetrics::new([]);
+        let mut defragmenter = Defragmenter {
+            clients: Arc::clone(&clients),
+            metrics: metrics.clone(),
+            schedule: Schedule::parse("0 0 * * *").unwrap(),
+            deadline: D,
+            min_uptime: MIN_UPTIME,
+        };
+        assert!(defragmenter.healthy_members().await.is_err());
+        defragmenter.min_uptime = Duration::ZERO;
+        cluster.nodes[2].stop();
+        let mut round = Round::new(DefragmentScope::Worthwhile);
+        assert!(defragmenter.continue_round(&mut round).await.is_err());
+        assert_eq!(
+            round,
+            Round::new(DefragmentScope::Worthwhile),
+            "no member was defragmented"
+        );
+        cluster.restart(2, Release::V3_5_27);
+        // Compaction frees pages in the background. The reported size changes only with the next write.
+        for client in clients.service() {
+            let free = async || {
+                let status = client.status(D).await.unwrap();
+                status.db_size - status.db_size_in_use
+            };
+            let began = Instant::now();
+            while free().await < 10 << 20 {
+                assert!(began.elapsed() < D, "{}", client.endpoint());
+                local.put(b"k0", b"x", None, D).await.unwrap();
+                tokio::time::sleep(Duration::from_millis(50)).await;
+            }
+        }
+        let before = sizes().await;
+        // The restarted member briefly has no leader.
+        for _ in 0..50 {
+            if defragmenter.continue_round(&mut round).await.is_ok() {
+                break;
+            }
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+        let after = sizes().await;
+        for (before, after) in before.iter().zip(&after) {
+            assert!(*after < before / 2, "{before} to {after}");
+        }
+        let text = metrics.text();
+        let done = |line: &&str| {
+            line.starts_with("etcdbr_defragmentation_duration_seconds_count")
+                && line.contains("succeeded=\"true\"")
+                && line.ends_with(" 1")
+        };
+        assert_eq!(text.lines().filter(done).count(), 3, "{text}");
+        let mut again = Round::new(DefragmentScope::Worthwhile);
+        defragmenter.continue_round(&mut again).await.unwrap();
+        assert_eq!(
+            metrics.text().lines().filter(done).count(),
+            3,
+            "nothing to gain any more"
+        );
+    }
+
+    #[test]
+    fn invalid_schedule_is_rejected() {
+        for text in ["", "* * * *", "* * * * * *", "61 * * * *", "a b c d e"] {
+            assert!(Schedule::parse(text).is_err(), "{text:?}");
+        }
+    }
+}

@@ -1,0 +1,136 @@
+//! Renews the member Lease, together with the backup reports.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use druid_common::clock;
+use druid_core::etcd::data_dir::ClusterId;
+use druid_core::etcd::member::MemberId;
+use druid_core::sidecar::backup_report::standing_patch;
+use druid_core::sidecar::initialize::LeaseInstruction;
+use druid_core::sidecar::lease::{self, Heartbeat};
+use druid_core::sidecar::shared::{Mark, Shared, VolumeRecord};
+use tokio::sync::watch;
+
+use super::api_server::ApiServer;
+use super::clients::Clients;
+use super::leadership::Leadership;
+use super::leases::{DEADLINE, Leases};
+use super::maintenance::Monitor;
+use super::members::listed;
+use super::mounted::Source;
+use super::parts::{DataDir, Snapshots};
+
+/// What a heartbeat exchanges besides the member's role. The backup reports are thus retried without extra requests.
+#[derive(Debug)]
+pub(crate) struct Reports {
+    pub(crate) maintenance: Arc<Monitor>,
+    pub(crate) data: Arc<dyn DataDir>,
+    pub(crate) snapshots: Option<Arc<dyn Snapshots>>,
+    /// Receives the instruction in the Lease once per period.
+    pub(crate) instruction: watch::Sender<LeaseInstruction>,
+}
+
+/// Renews the member Lease once per period.
+pub(crate) async fn run(
+    leases: Arc<Leases>,
+    clients: Arc<Clients>,
+    source: Source,
+    reports: Reports,
+    period: Duration,
+    mut leadership: watch::Receiver<Leadership>,
+) {
+    let Some(api) = leases.api() else { return };
+    let mut reported = String::new();
+    loop {
+        // As in etcd-backup-restore, the Lease is not renewed while the member's role is unknown.
+        let has_role = async {
+            leadership
+                .wait_for(|it| *it != Leadership::Unknown)
+                .await
+                .is_ok()
+        };
+        match tokio::time::timeout(period, has_role).await {
+            Ok(true) => {}
+            Ok(false) => return,
+            Err(_) => {
+                if let Ok(config) = source.member_config() {
+                    reports
+                        .instruction
+                        .send_replace(leases.read(&config.name).await.1);
+                }
+                continue;
+            }
+        }
+        let why = match renew_member_lease(api, &clients, &source, &reports).await {
+            Ok(()) => String::new(),
+            Err(why) => why,
+        };
+        if why != reported {
+            if why.is_empty() {
+                tracing::info!("member Lease renewal resumed");
+            } else {
+                tracing::warn!(why, "member Lease renewal failed");
+            }
+            reported = why;
+        }
+        tokio::time::sleep(period).await;
+    }
+}
+
+async fn renew_member_lease(
+    api: &ApiServer,
+    clients: &Clients,
+    source: &Source,
+    reports: &Reports,
+) -> Result<(), String> {
+    let config = source.member_config().map_err(|error| error.to_string())?;
+    let local = clients.local();
+    let text = |error: druid_etcd::Error| error.to_string();
+    let status = local.status(DEADLINE).await.map_err(text)?;
+    // A learner does not serve the member list, so fall back to the configured URLs.
+    let members = local.member_list(DEADLINE).await.unwrap_or_default();
+    let members: Vec<_> = members.into_iter().map(listed).collect();
+    let own = members.iter().find(|it| it.id == status.id);
+    let peer_urls = own.map_or(config.peer_urls, |it| it.peer_urls.clone());
+    let beat = Heartbeat {
+        member: status.id,
+        cluster: status.cluster,
+        leads: status.leader == status.id && status.id != MemberId::NONE,
+        peer_urls,
+    };
+    let mut patch = lease::heartbeat(&beat, clock::now());
+    reports.maintenance.report(&status, &mut patch);
+    // etcd lists members only with quorum, so a member that is cut off or removed keeps its mark.
+    if own.is_some() {
+        let shared = Shared::observe(&config.name, ClusterId(status.cluster), &members);
+        lease::annotate(&mut patch, &Mark::Observed.patch(shared.as_ref()));
+        let record = shared.map(|shared| VolumeRecord {
+            shared,
+            is_rejoining: false,
+        });
+        if let Err(error) = reports.data.remember_shared(record).await {
+            tracing::warn!(
+                error,
+                "recording the other Etcd's members on the volume failed"
+            );
+        }
+    }
+    let standing = reports.snapshots.as_ref().and_then(|it| it.standing());
+    lease::annotate(&mut patch, &standing_patch(standing.as_ref()));
+    let restore = reports.data.unpublished_restore().await;
+    if let Some(restore) = &restore {
+        lease::annotate(&mut patch, &restore.patch());
+    }
+    let renewed = api.patched(&config.name.0, &patch, DEADLINE).await;
+    let lease = renewed.map_err(|error| error.to_string())?;
+    reports.maintenance.renewed(&status, &lease);
+    reports
+        .instruction
+        .send_replace(LeaseInstruction::of(&lease));
+    // Another restore may have replaced the data during the request.
+    if restore.is_some() && restore == reports.data.unpublished_restore().await {
+        reports.data.set_unpublished_restore(None).await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,435 @@
+//! Prepares the data directory before etcd starts: gathers the inputs of the start decision
+//! (`druid_core::sidecar::initialize`), and executes its outcome.
+//!
+//! A result is kept until the next initialization is requested. A success is also reset once etcd is seen running,
+//! because every start of etcd requires its own initialization.
+
+mod join;
+mod probes;
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use druid_core::etcd::Revision;
+use druid_core::etcd::member_files::MemberFiles;
+use druid_core::sidecar::backup_report::RestoreReport;
+use druid_core::sidecar::handshake::Status;
+use druid_core::sidecar::history::{self, PeerHistory};
+use druid_core::sidecar::initialize::{
+    Action, Cluster, Data, Decision, LeaseInstruction, Mode, OnDemand, Origin, Probe, Refusal,
+    StartInputs, Store, Wait, decide,
+};
+use druid_core::sidecar::metrics::{Restore, Work};
+use druid_etcd as etcd;
+use thiserror::Error;
+use tokio::sync::watch;
+
+use super::bootstrap::Bootstrap;
+use super::clients::Clients;
+use super::data::blocking;
+use super::delegate::Delegate;
+use super::leases::{Leases, MemberLease, Names};
+use super::members::Members;
+use super::metrics::SharedMetrics;
+use super::mounted::{MemberConfig, MountedError, Source};
+use super::parts::{Backups, DataDir, RestoreRequest, Target};
+use super::seed::Seed;
+use probes::KnownBackups;
+
+/// The message in the member Lease after a rebuild.
+const REBUILT_MESSAGE: &str = "the WAL was corrupt and was rebuilt from its readable part; the latest writes may be \
+    lost; the corrupt data is kept next to the data directory";
+/// Why etcd must not start.
+#[derive(Debug, Error)]
+pub(crate) enum InitError {
+    #[error(transparent)]
+    Mounted(#[from] MountedError),
+    #[error("{0}")]
+    Data(String),
+    #[error(transparent)]
+    Refused(#[from] Refusal),
+    #[error("cannot move the old data aside: {0}")]
+    Aside(String),
+    #[error("cannot rebuild the WAL: {0}; the old data is unchanged")]
+    Rebuild(String),
+    #[error("the restore failed: {0}; the old data is unchanged")]
+    Restore(String),
+    #[error("cannot bootstrap from the source store: {0}")]
+    Bootstrap(String),
+    #[error("cannot join the cluster: {0}")]
+    Join(etcd::Error),
+    #[error(
+        "cannot join the cluster ({error}): etcd adds no member while another is down, and there is no response from \
+         {down}; start that member, or, if it is lost, run kubectl druid replace for it"
+    )]
+    JoinBlocked { error: etcd::Error, down: String },
+    #[error("cannot join because the cluster does not respond; the join will be retried")]
+    Silent,
+}
+
+/// The dependencies of an initialization.
+#[derive(Debug)]
+pub(crate) struct Parts {
+    pub(crate) source: Source,
+    pub(crate) clients: Arc<Clients>,
+    pub(crate) members: Members,
+    pub(crate) leases: Arc<Leases>,
+    pub(crate) delegate: Arc<Delegate>,
+    pub(crate) metrics: SharedMetrics,
+    pub(crate) data: Arc<dyn DataDir>,
+    pub(crate) backups: Option<Arc<dyn Backups>>,
+    pub(crate) bootstrap: Option<Bootstrap>,
+    pub(crate) seed: Arc<Seed>,
+    pub(crate) snapshot_leases: Option<Names>,
+    /// Whether a restore or a rejoin waits for the member Lease.
+    pub(crate) requires_lease: bool,
+    pub(crate) accept_empty_store: bool,
+}
+
+/// Runs at most one initialization at a time, and tracks its status.
+#[derive(Debug)]
+pub(crate) struct Initialization {
+    parts: Arc<Parts>,
+    status: watch::Sender<Status>,
+}
+
+impl Initialization {
+    pub(crate) fn new(parts: Parts) -> Self {
+        Self {
+            parts: Arc::new(parts),
+            status: watch::Sender::new(Status::New),
+        }
+    }
+
+    /// Returns the status without resetting it.
+    pub(crate) fn status(&self) -> Status {
+        *self.status.borrow()
+    }
+
+    pub(super) fn parts(&self) -> &Parts {
+        &self.parts
+    }
+
+    /// Returns whether this member has ever run, and whether its data reaches `revision`.
+    pub(crate) async fn history(
+        &self,
+        revision: Option<Revision>,
+    ) -> Result<history::History, InitError> {
+        self.parts.history(revision).await
+    }
+
+    /// Returns what etcd 3.6 would find in the data directory.
+    pub(crate) async fn member_files(&self) -> Result<MemberFiles, String> {
+        self.parts.data.member_files().await
+    }
+
+    /// Starts an initialization unless one is in progress.
+    pub(crate) fn start(&self, mode: Mode) {
+        let begun = self.status.send_if_modified(|status| {
+            let idle = *status != Status::Progress;
+            *status = Status::Progress;
+            idle
+        });
+        if !begun {
+            return;
+        }
+        let (parts, status) = (Arc::clone(&self.parts), self.status.clone());
+        let run = Arc::clone(&parts);
+        tokio::spawn(async move {
+            // The nested task turns a panic into `Failed`, so that `start-etcd` does not wait forever.
+            let run = tokio::spawn(async move { run.run(mode).await }).await;
+            let result = match run {
+                Ok(Ok(())) => Status::Successful,
+                Ok(Err(error)) => {
+                    tracing::error!(%error, "initialization failed; etcd cannot start");
+                    parts.report_disk_fault().await;
+                    parts.report_start(&error.to_string()).await;
+                    Status::Failed
+                }
+                Err(error) => {
+                    tracing::error!(%error, "initialization aborted");
+                    Status::Failed
+                }
+            };
+            status.send_replace(result);
+        });
+    }
+
+    /// Resets a successful result after etcd has started with it.
+    pub(crate) fn etcd_runs(&self) {
+        self.status.send_if_modified(|status| {
+            let used = *status == Status::Successful;
+            if used {
+                *status = Status::New;
+            }
+            used
+        });
+    }
+}
+
+impl Parts {
+    async fn run(&self, mode: Mode) -> Result<(), InitError> {
+        let began = Instant::now();
+        let mut last_reported = None;
+        let mut known = KnownBackups::default();
+        loop {
+            // The configured members may change while this member waits.
+            let config = self.source.member_config()?;
+            let (inputs, decision) = self.decide(&config, mode, &mut known).await?;
+            if let Some(progress) = inputs.skipped_order_progress(&decision) {
+                self.report(&inputs.instruction, progress, &config).await;
+            }
+            if let Decision::Do(action) | Decision::Obey(_, action) = decision {
+                self.record_join(&inputs.sharing, action).await?;
+            }
+            let wait = match decision {
+                Decision::Do(action) => {
+                    if let LeaseInstruction::Unknown(why)
+                    | LeaseInstruction::Malformed { why, .. } = &inputs.instruction
+                    {
+                        tracing::warn!(
+                            why,
+                            "cannot check the Lease for a recovery order; starting anyway"
+                        );
+                    }
+                    self.seed.replay.discard();
+                    self.act(action, &config).await?;
+                    return self.data.hold(false).await.map_err(InitError::Data);
+                }
+                Decision::Obey(order, action) => {
+                    return self
+                        .execute_order(&inputs.instruction, order, action, &config)
+                        .await;
+                }
+                Decision::Refuse(refusal) => return Err(refusal.into()),
+                Decision::Wait(wait) => wait,
+            };
+            if let Wait::Held { .. } = wait {
+                self.hold(&inputs.instruction, &config).await?;
+            }
+            let pause = wait.retry_delay(began.elapsed());
+            if last_reported.as_ref() != Some(&wait) {
+                tracing::warn!(%wait, "etcd start postponed");
+                self.report_start(&wait.to_string()).await;
+                last_reported = Some(wait);
+            }
+            tokio::time::sleep(pause).await;
+        }
+    }
+
+    async fn report_start(&self, message: &str) {
+        if let Ok(config) = self.source.member_config() {
+            self.leases.report_start(&config.name, message).await;
+        }
+    }
+
+    /// Calls the start decision, and runs the probes that it requests until it decides.
+    async fn decide(
+        &self,
+        config: &MemberConfig,
+        mode: Mode,
+        known: &mut KnownBackups,
+    ) -> Result<(StartInputs, Decision), InitError> {
+        let started = Instant::now();
+        let lease = self.lease(config).await?;
+        let mut leased = lease.last_run;
+        let mut inputs = self.start_inputs(config, lease, mode).await?;
+        let mut probes = Vec::new();
+        let decision = loop {
+            match decide(&inputs) {
+                Ok(decision) => break decision,
+                Err(probe) => probes.push(probe),
+            }
+            let data = InitError::Data;
+            match probes.last() {
+                Some(Probe::Log | Probe::Deep) => {
+                    inputs.data = self.data.inspect(&probes).await.map_err(data)?;
+                }
+                Some(Probe::Rebuilt) => inputs.rebuilt = self.data.rebuilt().await.map_err(data)?,
+                Some(Probe::Store) => inputs.store = self.store(config, &inputs, known).await,
+                Some(Probe::History(reached)) => {
+                    inputs.backup_history =
+                        self.backup_history(&inputs.store, *reached, known).await?;
+                }
+                Some(Probe::Peers(revision)) => {
+                    inputs.peers = Some(self.peers(config, *revision).await);
+                }
+                Some(Probe::Cluster) => {
+                    Box::pin(self.probe_cluster(config, &mut leased, &mut inputs)).await?;
+                }
+                Some(Probe::Others) => inputs.others = self.others(config).await?,
+                None => {}
+            }
+        };
+        let took = started.elapsed();
+        let work = |ok| self.metrics.with(|it| it.took(Work::Validation, ok, took));
+        match &decision {
+            Decision::Wait(_) => {}
+            Decision::Refuse(_) => work(false),
+            Decision::Do(action) | Decision::Obey(_, action) => {
+                work(true);
+                tracing::info!(?action, ?took, cluster = ?inputs.cluster, "start action chosen");
+            }
+        }
+        Ok((inputs, decision))
+    }
+
+    /// Reads the member Lease, and adds what the volume records about a move.
+    async fn lease(&self, config: &MemberConfig) -> Result<MemberLease, InitError> {
+        let mut lease = self.leases.member(&config.name).await;
+        lease.sharing = lease
+            .sharing
+            .with_record(self.data.shared().await.map_err(InitError::Data)?);
+        if let (LeaseInstruction::Unknown(why), true) = (&lease.instruction, self.requires_lease) {
+            lease.sharing.unknown = Some(why.clone());
+        }
+        Ok(lease)
+    }
+
+    async fn start_inputs(
+        &self,
+        config: &MemberConfig,
+        lease: MemberLease,
+        mode: Mode,
+    ) -> Result<StartInputs, InitError> {
+        let volume = self.data.volume().await.map_err(InitError::Data)?;
+        Ok(StartInputs {
+            volume,
+            data: self.data.inspect(&[]).await.map_err(InitError::Data)?,
+            rebuilt: OnDemand::NotYet,
+            memory: self.data.recovered().await.map_err(InitError::Data)?,
+            held: self.data.held().await.map_err(InitError::Data)?,
+            ran: lease.ran,
+            instruction: lease.instruction,
+            sharing: lease.sharing,
+            store: self.backups.as_ref().map_or(Store::None, |_| Store::NotYet),
+            backup_history: OnDemand::NotYet,
+            cluster: Cluster::NotYet,
+            others: PeerHistory::NotYet,
+            peers: None,
+            is_multi_member: config.file.several(),
+            origin: match config.file.origin() {
+                Origin::New if self.bootstrap.is_some() => Origin::SourceStore,
+                origin @ (Origin::New | Origin::Existing | Origin::SourceStore) => origin,
+            },
+            unknown_member: None,
+            mode,
+            accept_empty_store: self.accept_empty_store,
+        })
+    }
+
+    pub(super) async fn act(&self, action: Action, config: &MemberConfig) -> Result<(), InitError> {
+        self.members.expect_list(action.joins());
+        match action {
+            Action::Keep => {
+                self.clear_removal_marks().await;
+                Ok(())
+            }
+            Action::Alone => {
+                let removed = self.data.make_alone().await.map_err(InitError::Data)?;
+                tracing::warn!(?removed, "converted to a single-member cluster");
+                Ok(())
+            }
+            Action::Rebuild => {
+                let aside = self.data.rebuild().await.map_err(InitError::Rebuild)?;
+                tracing::warn!(at = ?aside, "WAL rebuilt; the old data was moved aside");
+                self.report_start(REBUILT_MESSAGE).await;
+                Ok(())
+            }
+            Action::Begin | Action::Follow => self.move_data_aside().await,
+            Action::Restore => self
+                .restore(config, RestoreRequest::latest())
+                .await
+                .map(drop),
+            Action::Clone => self.clone_source(config).await,
+            Action::Join => Box::pin(self.join(config)).await,
+            Action::Rejoin => {
+                let began = Instant::now();
+                let done = Box::pin(self.rejoin(config)).await;
+                let work = Work::Restoration(Restore::SingleMember);
+                self.metrics
+                    .with(|it| it.took(work, done.is_ok(), began.elapsed()));
+                done
+            }
+        }
+    }
+
+    /// A failure does not keep etcd from starting: 3.5 ignores the marks, and the preflight for 3.6 finds them.
+    async fn clear_removal_marks(&self) {
+        match self.data.clear_removal_marks().await {
+            Ok(members) => {
+                for member in members {
+                    tracing::warn!(%member, "cleared the removal mark of a live member");
+                }
+            }
+            Err(error) => tracing::warn!(error, "clearing false removal marks failed"),
+        }
+    }
+
+    async fn move_data_aside(&self) -> Result<(), InitError> {
+        if let Some(now_at) = self.data.move_aside().await.map_err(InitError::Aside)? {
+            tracing::warn!(at = %now_at.display(), "the old data was moved aside");
+        }
+        Ok(())
+    }
+
+    pub(super) async fn restore(
+        &self,
+        config: &MemberConfig,
+        mut request: RestoreRequest,
+    ) -> Result<RestoreReport, InitError> {
+        let Some(backups) = &self.backups else {
+            return Err(InitError::Restore(
+                "no backup store is configured".to_owned(),
+            ));
+        };
+        if let Ok(Data::Readable { database, .. }) = self.data.inspect(&[]).await {
+            request.seen = request.seen.max(database);
+        }
+        let restore = backups.restore(restore_target(config), request);
+        self.observe_restore(config, restore)
+            .await
+            .map_err(InitError::Restore)
+    }
+
+    async fn clone_source(&self, config: &MemberConfig) -> Result<(), InitError> {
+        let Some(bootstrap) = self.bootstrap.clone() else {
+            return Err(InitError::Bootstrap("none is configured".to_owned()));
+        };
+        let (member, quota) = (restore_target(config), config.file.quota());
+        let restore = blocking(move || bootstrap.run(&member, quota));
+        let done = self.observe_restore(config, restore).await;
+        done.map(drop).map_err(InitError::Bootstrap)
+    }
+
+    /// Runs a restore, and records its metrics and its report.
+    async fn observe_restore(
+        &self,
+        config: &MemberConfig,
+        restore: impl Future<Output = Result<RestoreReport, String>>,
+    ) -> Result<RestoreReport, String> {
+        let began = Instant::now();
+        let done = restore.await;
+        let work = Work::Restoration(Restore::SingleNode);
+        self.metrics
+            .with(|it| it.took(work, done.is_ok(), began.elapsed()));
+        let report = done?;
+        self.publish_restore(config, report.clone()).await;
+        Ok(report)
+    }
+
+    /// Leaves the report for the next heartbeat. The API server may depend on this etcd, so the start cannot wait.
+    pub(super) async fn publish_restore(&self, config: &MemberConfig, report: RestoreReport) {
+        tracing::warn!(member = %config.name, "{report}");
+        if let Err(error) = self.data.set_unpublished_restore(Some(report)).await {
+            tracing::warn!(error, "saving the restore report failed");
+        }
+    }
+}
+
+fn restore_target(config: &MemberConfig) -> Target {
+    Target {
+        name: config.name.clone(),
+        peer_urls: config.peer_urls.clone(),
+    }
+}

@@ -1,0 +1,305 @@
+//! Reads and annotates the member Lease, and renews the snapshot Leases.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use druid_backup::store::timeouts::Timeouts;
+use druid_common::clock;
+use druid_core::backup::timeline::TimelineId;
+use druid_core::etcd::Revision;
+use druid_core::etcd::data_dir::ClusterId;
+use druid_core::etcd::member::MemberName;
+use druid_core::sidecar::discovery::{LastRun, Responder};
+use druid_core::sidecar::initialize::LeaseInstruction;
+use druid_core::sidecar::lease::{self, LeaseState, RunHistory};
+use druid_core::sidecar::recovery::Report;
+use druid_core::sidecar::shared::Sharing;
+use jiff::Timestamp;
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+
+use super::api_server::{ApiError, ApiServer};
+
+/// The timeout of one request to the API server or etcd.
+pub(super) const DEADLINE: Duration = Duration::from_secs(10);
+/// The delay before a failed update of a snapshot Lease is retried.
+const RETRY_INTERVAL: Duration = Duration::from_mins(1);
+/// The delay before a failed recovery report is retried.
+const REPORT_RETRY: Duration = Duration::from_secs(1);
+/// Conflicts are retried without a delay.
+const MAX_CONFLICT_RETRIES: u32 = 5;
+
+/// The state to publish in the snapshot Leases. It is sent in every delta snapshot period, even if unchanged.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Progress {
+    /// Increases in every period, so that the Lease is renewed even without new revisions.
+    pub(crate) tick: u64,
+    /// The newest full snapshot's last revision and time.
+    pub(crate) full: Option<(Revision, Timestamp)>,
+    /// The newest delta's last revision.
+    pub(crate) delta: Option<Revision>,
+    /// The timeline, unless it is the initial one. The Leases may then have the higher revisions of another timeline.
+    pub(crate) fork: Option<TimelineId>,
+}
+
+/// What the start decision needs from a member Lease.
+#[derive(Debug)]
+pub(super) struct MemberLease {
+    pub(super) ran: RunHistory,
+    pub(super) instruction: LeaseInstruction,
+    pub(super) sharing: Sharing,
+    pub(super) last_run: LastRun,
+}
+
+/// The Lease client. Without an API server, its operations do nothing.
+#[derive(Debug)]
+pub(crate) struct Leases {
+    api: Option<ApiServer>,
+    deadline: Duration,
+    report_retry: tokio::sync::Mutex<Option<JoinHandle<()>>>,
+}
+
+impl Leases {
+    pub(crate) fn new(api: Option<ApiServer>) -> Self {
+        Self {
+            api,
+            deadline: DEADLINE,
+            report_retry: <_>::default(),
+        }
+    }
+
+    pub(super) fn api(&self) -> Option<&ApiServer> {
+        self.api.as_ref()
+    }
+
+    /// Reads a member's run history and the operator's instruction from the member Lease.
+    pub(crate) async fn read(&self, member: &MemberName) -> (RunHistory, LeaseInstruction) {
+        let lease = self.member(member).await;
+        (lease.ran, lease.instruction)
+    }
+
+    pub(super) async fn member(&self, member: &MemberName) -> MemberLease {
+        let unread = |ran, instruction| MemberLease {
+            ran,
+            instruction,
+            sharing: Sharing::default(),
+            last_run: LastRun::default(),
+        };
+        let Some(api) = &self.api else {
+            return unread(RunHistory::NotKept, LeaseInstruction::Nothing);
+        };
+        match api.lease(&member.0, self.deadline).await {
+            Ok(lease) => MemberLease {
+                ran: LeaseState::of(&lease).ran(),
+                instruction: LeaseInstruction::of(&lease),
+                sharing: Sharing::of_lease(&lease),
+                last_run: LastRun::of(&lease),
+            },
+            // The operator may create the Lease after the pod.
+            Err(ApiError::NoLease { .. }) => unread(RunHistory::Never, LeaseInstruction::Nothing),
+            Err(error) => unread(
+                RunHistory::Unknown(error.to_string()),
+                LeaseInstruction::Unknown(error.to_string()),
+            ),
+        }
+    }
+
+    /// Checks the Lease of a member that has responded. A member of a foreign cluster can have any name.
+    pub(super) async fn responder(&self, member: &MemberName) -> Responder {
+        let is_object_name = member.0.starts_with(|it: char| it.is_ascii_alphanumeric())
+            && member
+                .0
+                .chars()
+                .all(|it| it.is_ascii_alphanumeric() || matches!(it, '-' | '.'));
+        let Some(api) = self.api.as_ref().filter(|_| is_object_name) else {
+            return Responder::Unchecked;
+        };
+        match api.lease(&member.0, self.deadline).await {
+            Ok(lease) => Responder::of(&lease),
+            // The Role does not cover the Leases of the other Etcd of a move.
+            Err(
+                ApiError::NoLease { .. }
+                | ApiError::Status {
+                    status: http::StatusCode::FORBIDDEN,
+                    ..
+                },
+            ) => Responder::Unchecked,
+            Err(error) => {
+                tracing::warn!(%error, "reading the Lease of a responding member failed");
+                Responder::Untrusted
+            }
+        }
+    }
+
+    /// Returns the last backed-up revision of the member's cluster, if the Leases know it.
+    pub(super) async fn backed_up(
+        &self,
+        member: &MemberName,
+        cluster: ClusterId,
+        names: &Names,
+    ) -> Option<Revision> {
+        let api = self.api.as_ref()?;
+        let member = LeaseState::of(&api.lease(&member.0, self.deadline).await.ok()?);
+        let full = LeaseState::of(&api.lease(&names.full, self.deadline).await.ok()?);
+        let delta = LeaseState::of(&api.lease(&names.delta, self.deadline).await.ok()?);
+        lease::backed_up(cluster, &member, &full, &delta)
+    }
+
+    /// Reports the progress of a recovery order. A failed report is retried until it is written or obsolete, because
+    /// the operator may be waiting for it. The retries run in the background, because the API server may in turn be
+    /// waiting for this etcd.
+    pub(super) async fn report(self: &Arc<Self>, member: &MemberName, report: Report) {
+        let mut retry = self.report_retry.lock().await;
+        if let Some(previous_retry) = retry.take() {
+            previous_retry.abort();
+        }
+        let Err(error) = self.try_report(member, &report).await else {
+            return;
+        };
+        tracing::warn!(%error, "writing the recovery report failed; retrying");
+        let (leases, member) = (Arc::clone(self), member.clone());
+        *retry = Some(tokio::spawn(async move {
+            loop {
+                tokio::time::sleep(REPORT_RETRY).await;
+                if leases.try_report(&member, &report).await.is_ok() {
+                    return;
+                }
+            }
+        }));
+    }
+
+    async fn try_report(&self, member: &MemberName, report: &Report) -> Result<(), ApiError> {
+        let Some(api) = &self.api else { return Ok(()) };
+        let lease = match api.lease(&member.0, self.deadline).await {
+            Err(ApiError::NoLease { .. }) => return Ok(()),
+            lease => lease?,
+        };
+        match report.patch(&lease) {
+            Some(patch) => api.patch(&member.0, &patch, self.deadline).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Writes the start message to the member Lease. A failure is not retried: the next initialization reports again.
+    pub(crate) async fn report_start(&self, member: &MemberName, message: &str) {
+        if let Some(api) = &self.api
+            && let Err(error) = api
+                .patch(&member.0, &lease::start(message), self.deadline)
+                .await
+        {
+            tracing::info!(%error, "writing the start message to the Lease failed");
+        }
+    }
+
+    /// Records a full snapshot that a command other than `server` created. Retries transient failures for a few
+    /// seconds. Returns `false` if no API server is configured.
+    pub(crate) async fn report_full_snapshot(
+        &self,
+        name: &str,
+        last: Revision,
+        created: Timestamp,
+    ) -> Result<bool, ApiError> {
+        let mut failed = 0;
+        loop {
+            let error = match self.full(name, last, created).await {
+                Ok(()) => return Ok(self.api.is_some()),
+                Err(error) => error,
+            };
+            failed += 1;
+            let pause = Timeouts::default().pause(failed);
+            match pause.filter(|_| error.is_transient()) {
+                Some(pause) => tokio::time::sleep(pause).await,
+                None => return Err(error),
+            }
+        }
+    }
+
+    async fn full(&self, name: &str, last: Revision, created: Timestamp) -> Result<(), ApiError> {
+        let Some(api) = &self.api else { return Ok(()) };
+        let mut conflicts = 0;
+        loop {
+            let held = LeaseState::of(&api.lease(name, self.deadline).await?);
+            let Some(patch) = lease::full(&held, last, created) else {
+                return Ok(());
+            };
+            match api.patch(name, &patch, self.deadline).await {
+                Err(ApiError::Conflict(_)) if conflicts < MAX_CONFLICT_RETRIES => conflicts += 1,
+                done => return done,
+            }
+        }
+    }
+
+    /// Records a full snapshot. After a fork to lower revisions, both Leases are lowered first. The full snapshot Lease
+    /// would otherwise never be renewed, and the operator would count the abandoned revisions toward a compaction.
+    async fn full_of_timeline(&self, names: &Names, progress: &Progress) -> Result<(), ApiError> {
+        let (Some(api), Some((last, created))) = (&self.api, progress.full) else {
+            return Ok(());
+        };
+        if progress.fork.is_some() {
+            let covered = progress.delta.map_or(last, |it| it.max(last));
+            for (name, last) in [(&names.delta, covered), (&names.full, last)] {
+                let held = LeaseState::of(&api.lease(name, self.deadline).await?);
+                if let Some(patch) = lease::rewind(&held, last) {
+                    api.patch(name, &patch, self.deadline).await?;
+                }
+            }
+        }
+        self.full(&names.full, last, created).await
+    }
+
+    async fn delta(&self, name: &str, newest: Option<Revision>) -> Result<(), ApiError> {
+        let Some(api) = &self.api else { return Ok(()) };
+        let held = LeaseState::of(&api.lease(name, self.deadline).await?);
+        let patch = lease::delta(&held, newest, clock::now());
+        api.patch(name, &patch, self.deadline).await
+    }
+}
+
+/// The names of the snapshot Leases.
+#[derive(Clone, Debug)]
+pub(crate) struct Names {
+    pub(crate) full: String,
+    pub(crate) delta: String,
+}
+
+/// Updates the snapshot Leases until the snapshotter has stopped and its final state has been processed.
+pub(crate) async fn follow_snapshots(
+    leases: Arc<Leases>,
+    names: Names,
+    mut progress: watch::Receiver<Progress>,
+) {
+    if leases.api.is_none() {
+        return;
+    }
+    let mut reported = Progress::default();
+    loop {
+        let now = progress.borrow_and_update().clone();
+        if (reported.full, reported.fork) != (now.full, now.fork) {
+            match leases.full_of_timeline(&names, &now).await {
+                Ok(()) => (reported.full, reported.fork) = (now.full, now.fork),
+                Err(error) => tracing::warn!(%error, "full snapshot Lease renewal failed"),
+            }
+        }
+        if reported.tick != now.tick {
+            match leases.delta(&names.delta, now.delta).await {
+                Ok(()) => reported.tick = now.tick,
+                Err(error) => tracing::warn!(%error, "delta snapshot Lease renewal failed"),
+            }
+        }
+        let changed =
+            if (reported.full, reported.fork, reported.tick) == (now.full, now.fork, now.tick) {
+                progress.changed().await
+            } else {
+                match tokio::time::timeout(RETRY_INTERVAL, progress.changed()).await {
+                    Ok(changed) => changed,
+                    Err(_) => Ok(()),
+                }
+            };
+        if changed.is_err() {
+            return;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

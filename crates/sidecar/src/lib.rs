@@ -1,0 +1,583 @@
+//! `druid server`: the sidecar of one etcd member, compatible with etcd-backup-restore.
+//!
+//! Before etcd starts, the sidecar prepares the data directory and renders the configuration. While etcd runs, it
+//! tracks leadership, takes snapshots, defragments, renews the Leases and exposes metrics.
+
+mod api;
+mod api_server;
+mod args;
+mod backups;
+mod bootstrap;
+mod clients;
+pub mod compact;
+mod data;
+mod defragment;
+mod delegate;
+mod fence;
+mod heartbeat;
+mod initialization;
+mod leader_watch;
+mod leadership;
+pub(crate) mod leases;
+mod maintenance;
+mod members;
+mod metrics;
+mod mounted;
+pub mod old_data;
+mod parts;
+mod peer_urls;
+mod recovery;
+pub(crate) mod relay;
+mod restorer;
+mod secondary;
+mod seed;
+mod snapshot_metrics;
+mod snapshots;
+pub mod start_etcd;
+mod stored;
+mod verifier;
+
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::time::Duration;
+
+use druid_common::web::serve;
+use druid_common::web::serve::certificate_error::CertificateError;
+use druid_common::web::serve::tls::Certificates;
+use druid_core::sidecar::handshake::Status;
+use druid_core::sidecar::initialize::{LeaseInstruction, Mode};
+use druid_core::sidecar::{config_file, continuity};
+use druid_etcd::data_dir::{DataDir, DataDirError};
+use druid_etcd::{Endpoint, Login, Tls};
+use serde_json::json;
+use thiserror::Error;
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::watch;
+use tokio::task::{JoinHandle, JoinSet};
+
+pub(crate) use api_server::ApiError;
+pub use args::{Args, InitializeArgs, ignored};
+
+use api::Api;
+use api_server::ApiServer;
+use clients::{Clients, ClientsError};
+use defragment::{Defragmenter, Schedule, ScheduleError};
+use delegate::Delegate;
+use initialization::{Initialization, Parts};
+use leader_watch::LeaderWatch;
+use leadership::{Leadership, Refresh};
+use leases::Leases;
+use members::Members;
+use metrics::SharedMetrics;
+use mounted::{MountedError, Source};
+use parts::Snapshots;
+use stored::StoredError;
+
+/// The timeout of the final delta snapshot. The pod's termination grace period is 30 s.
+const FINAL_DELTA_TIMEOUT: Duration = Duration::from_secs(24);
+/// How long the shutdown waits for the snapshotter to exit.
+const SNAPSHOTTER_STOP_TIMEOUT: Duration = Duration::from_secs(26);
+/// How long the shutdown waits for the final update of the snapshot Leases.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A forwarded snapshot request gets this much more time than the snapshot itself.
+const FORWARDING_MARGIN: Duration = Duration::from_secs(10);
+
+#[derive(Debug, Error)]
+pub enum ServerError {
+    #[error(transparent)]
+    Clients(#[from] ClientsError),
+    #[error(transparent)]
+    Schedule(#[from] ScheduleError),
+    #[error("--server-cert, --server-key: {0}")]
+    Certificate(#[from] CertificateError),
+    #[error("--data-dir: {0}")]
+    DataDir(#[from] DataDirError),
+    #[error(transparent)]
+    Stored(#[from] StoredError),
+    #[error(transparent)]
+    Mounted(#[from] MountedError),
+    #[error("cannot configure the Kubernetes API client: {0}")]
+    Api(#[from] ApiError),
+    #[error("--server-port {port}: {source}")]
+    Listen { port: u16, source: std::io::Error },
+    #[error("{flag} must be at least 1s")]
+    TooShort { flag: &'static str },
+    #[error("cannot install signal handlers: {0}")]
+    Signals(std::io::Error),
+}
+
+/// Returns the effective command line. With `--config-file`, the file replaces all other flags.
+pub fn argv(all: Vec<OsString>) -> Result<Vec<OsString>, String> {
+    let mut words = all.iter().skip_while(|it| !is_config_file(it));
+    let Some(flag) = words.next() else {
+        return Ok(all);
+    };
+    let (_, path) = flag.to_str().and_then(|it| it.split_once('=')).unzip();
+    let path = path.map(PathBuf::from);
+    let path = path.or_else(|| words.next().map(PathBuf::from));
+    let path = path.ok_or("--config-file requires a path")?;
+    let failed = |why: String| format!("--config-file {}: {why}", path.display());
+    let text = druid_common::text::read(&path).map_err(|error| failed(error.to_string()))?;
+    let file = druid_common::text::yaml(&text).map_err(failed)?;
+    let found = config_file::flags(&file).map_err(|error| failed(error.to_string()))?;
+    if !found.unknown.is_empty() {
+        let unknown = found.unknown.join(", ");
+        druid_common::logging::start_logrus();
+        let warning = failed(format!("ignoring unknown keys: {unknown}"));
+        tracing::warn!("{warning}");
+    }
+    let flags = found.flags.into_iter().map(OsString::from);
+    Ok(all.iter().take(2).cloned().chain(flags).collect())
+}
+
+fn is_config_file(word: &OsString) -> bool {
+    let word = word.to_str().unwrap_or_default();
+    word == "--config-file" || word.starts_with("--config-file=")
+}
+
+/// Runs `druid server` until SIGTERM or SIGINT.
+pub async fn run(args: Args, ignored: Vec<String>) -> ExitCode {
+    druid_common::logging::start_logrus();
+    for flag in ignored {
+        tracing::info!("--{flag} has no effect here and is ignored");
+    }
+    nix::sys::stat::umask(nix::sys::stat::Mode::from_bits_truncate(0o077));
+    match serve(&args).await {
+        Ok(code) => code,
+        Err(error) => {
+            tracing::error!(%error, "sidecar failed to start");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+/// Runs `druid initialize`: a single initialization, without the HTTP server.
+pub async fn initialize(args: InitializeArgs) -> ExitCode {
+    druid_common::logging::start_logrus();
+    nix::sys::stat::umask(nix::sys::stat::Mode::from_bits_truncate(0o077));
+    match initialize_once(&args).await {
+        Ok(true) => ExitCode::SUCCESS,
+        Ok(false) => ExitCode::FAILURE,
+        Err(error) => {
+            tracing::error!(%error, "initialization failed to start");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+async fn initialize_once(args: &InitializeArgs) -> Result<bool, ServerError> {
+    let environment = Environment::read();
+    let source = environment.source();
+    let keys = json!({
+        "name": args.name,
+        "initial-cluster": args.initial_cluster,
+        "initial-cluster-token": args.initial_cluster_token,
+        "initial-advertise-peer-urls": args.initial_advertise_peer_urls.join(","),
+    });
+    let source = source.or(&args.name, keys)?;
+    let mut tasks = JoinSet::new();
+    let mut server = args.server.clone();
+    // The start decision queries the cluster only for one of several members, or for a recovery order in
+    // a Lease. Otherwise the file's client URLs are unused, and need no certificates: gardenadm mounts none.
+    let is_single = source.read().is_ok_and(|file| !file.several());
+    if is_single && !environment.has_credentials() && server.service_endpoints.is_empty() {
+        server.service_endpoints.clone_from(&args.server.endpoints);
+    }
+    let prepared = Prepared::new(&server, source, environment, &mut tasks)?;
+    let mode = match args.validation_mode.as_str() {
+        "sanity" => Mode::Sanity,
+        _ => Mode::Full,
+    };
+    prepared.initialization.start(mode);
+    loop {
+        match prepared.initialization.status() {
+            Status::Successful => return Ok(true),
+            Status::Failed => return Ok(false),
+            Status::New | Status::Progress => tokio::time::sleep(POLL_INTERVAL).await,
+        }
+    }
+}
+
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Serves until SIGTERM or SIGINT. Dropping the future stops the sidecar's tasks.
+pub async fn serve(args: &Args) -> Result<ExitCode, ServerError> {
+    check(args)?;
+    let schedule = Schedule::parse(&args.defragmentation_schedule)?;
+    let environment = Environment::read();
+    let source = environment.source();
+    let mut tasks = JoinSet::new();
+    let Prepared {
+        shared,
+        delegate,
+        initialization,
+        snapshots,
+        sender,
+    } = Prepared::new(args, source, environment, &mut tasks)?;
+    let certificates = certificates(args)?;
+    let listener = serve::listen(args.server_port)
+        .await
+        .map_err(|source| ServerError::Listen {
+            port: args.server_port,
+            source,
+        })?;
+    let (stop, stopped) = watch::channel(false);
+    let (refresh, refresh_requests) = Refresh::channel();
+    let follow = LeaderWatch {
+        refresh_requests,
+        snapshots: snapshots.clone(),
+        clients: Arc::clone(&shared.clients),
+        metrics: shared.metrics.clone(),
+        initialization: Arc::clone(&initialization),
+        period: args.reelection_period.0,
+        deadline: args.etcd_connection_timeout_leader_election.0,
+    };
+    tasks.spawn(follow.run(sender, stopped.clone()));
+    let (instruction, instructions) = watch::channel(LeaseInstruction::Nothing);
+    tasks.spawn(fence::run(Arc::clone(&initialization), instructions));
+    let reports = heartbeat::Reports {
+        maintenance: Arc::clone(&shared.monitor),
+        instruction,
+        data: Arc::clone(&initialization.parts().data),
+        snapshots: snapshots.clone(),
+    };
+    shared.start(args, schedule, reports, &delegate, &mut tasks);
+    let lease_updates = shared.report_snapshots(args, snapshots.as_ref());
+    let api = shared.api(delegate, initialization, snapshots.clone(), refresh);
+    let api = Arc::new(api);
+    tasks.spawn(recovery::supervise_replay(Arc::clone(&api)));
+    if args.enable_member_lease_renewal {
+        tasks.spawn(Arc::clone(&shared.monitor).observe_volume(Arc::clone(&api)));
+        tasks.spawn(relay::serve(Arc::clone(&shared.leases), Arc::clone(&api)));
+    }
+    tracing::info!(port = args.server_port, "serving");
+    let server = tokio::spawn(serve::serve(listener, certificates, api, stopped));
+    until_stopped(&stop).await?;
+    if let Some(snapshots) = snapshots {
+        flush(snapshots.as_ref()).await;
+    }
+    if let Some(lease_updates) = lease_updates
+        && tokio::time::timeout(REPORT_TIMEOUT, lease_updates)
+            .await
+            .is_err()
+    {
+        tracing::warn!("final update of the snapshot Leases timed out");
+    }
+    tasks.abort_all();
+    let _ = server.await;
+    Ok(ExitCode::SUCCESS)
+}
+
+/// The components that both `druid server` and `druid initialize` require.
+struct Prepared {
+    shared: Shared,
+    delegate: Arc<Delegate>,
+    initialization: Arc<Initialization>,
+    snapshots: Option<Arc<dyn Snapshots>>,
+    /// Publishes the role of the local member.
+    sender: watch::Sender<Leadership>,
+}
+
+impl Prepared {
+    fn new(
+        args: &Args,
+        source: Source,
+        environment: Environment,
+        tasks: &mut JoinSet<()>,
+    ) -> Result<Self, ServerError> {
+        let clients = clients(args, &source)?;
+        let dir = DataDir::new(&args.data_dir)?;
+        let clients = Arc::new(clients.with_database(dir.database()));
+        let (sender, leadership) = watch::channel(Leadership::default());
+        let shared = Shared {
+            source,
+            leases: Arc::new(Leases::new(environment.api_server()?)),
+            metrics: SharedMetrics::new([clients.local_endpoint().as_str()]),
+            monitor: Arc::default(),
+            clients,
+            leadership,
+        };
+        let delegate = Arc::new(Delegate {
+            clients: Arc::clone(&shared.clients),
+            port: args.server_port,
+            certificate: args.server_cert.clone(),
+            own: args.sidecar_cert.clone().zip(args.sidecar_key.clone()),
+            deadline: stored::full_deadline(args) + FORWARDING_MARGIN,
+        });
+        let restorer = stored::restorer(args, dir.clone(), environment.writer())?;
+        let bootstrap = args.bootstrap.resolve(&args.store.flags(), &restorer);
+        let stored = stored::services(
+            args,
+            &shared,
+            restorer,
+            bootstrap.clone(),
+            FINAL_DELTA_TIMEOUT,
+            tasks,
+        )?;
+        let initialization = Arc::new(Initialization::new(Parts {
+            source: shared.source.clone(),
+            clients: Arc::clone(&shared.clients),
+            members: Members::new(Arc::clone(&shared.clients), Arc::clone(&shared.leases)),
+            leases: Arc::clone(&shared.leases),
+            delegate: Arc::clone(&delegate),
+            metrics: shared.metrics.clone(),
+            seed: Arc::new(seed::Seed::new(dir.clone(), stored.verifier)),
+            bootstrap,
+            data: Arc::new(data::OnDisk::new(dir, environment.namespace)),
+            backups: stored.backups,
+            snapshot_leases: snapshot_leases(args),
+            // Only the pods of a StatefulSet have a Service.
+            requires_lease: args.enable_member_lease_renewal && !args.service_endpoints.is_empty(),
+            accept_empty_store: args.accept_empty_store,
+        }));
+        Ok(Self {
+            shared,
+            delegate,
+            initialization,
+            snapshots: stored.snapshots,
+            sender,
+        })
+    }
+}
+
+/// State that the sidecar's tasks share.
+#[derive(Clone, Debug)]
+struct Shared {
+    source: Source,
+    clients: Arc<Clients>,
+    leases: Arc<Leases>,
+    metrics: SharedMetrics,
+    monitor: Arc<maintenance::Monitor>,
+    leadership: watch::Receiver<Leadership>,
+}
+
+impl Shared {
+    fn api(
+        &self,
+        delegate: Arc<Delegate>,
+        initialization: Arc<Initialization>,
+        snapshots: Option<Arc<dyn Snapshots>>,
+        refresh: Refresh,
+    ) -> Api {
+        Api {
+            refresh,
+            source: self.source.clone(),
+            clients: Arc::clone(&self.clients),
+            initialization,
+            leadership: self.leadership.clone(),
+            snapshots,
+            delegate,
+            metrics: self.metrics.clone(),
+        }
+    }
+
+    /// Spawns the background tasks.
+    fn start(
+        &self,
+        args: &Args,
+        schedule: Schedule,
+        reports: heartbeat::Reports,
+        sidecars: &Arc<Delegate>,
+        tasks: &mut JoinSet<()>,
+    ) {
+        let clients = || Arc::clone(&self.clients);
+        let defragmenter = Defragmenter {
+            clients: clients(),
+            metrics: self.metrics.clone(),
+            schedule,
+            deadline: args.etcd_defrag_timeout.0,
+            min_uptime: defragment::MIN_UPTIME,
+        };
+        tasks.spawn(defragmenter.run(self.leadership.clone()));
+        tasks.spawn(metrics::track_cluster_size(
+            self.metrics.clone(),
+            clients(),
+            &self.source,
+            args.reelection_period.0,
+        ));
+        tasks.spawn(peer_urls::correct(
+            clients(),
+            Arc::clone(&self.leases),
+            self.source.clone(),
+            args.use_etcd_wrapper,
+            self.leadership.clone(),
+        ));
+        if args.enable_member_lease_renewal {
+            tasks.spawn(Arc::clone(&reports.maintenance).run(Arc::clone(sidecars)));
+            tasks.spawn(heartbeat::run(
+                Arc::clone(&self.leases),
+                clients(),
+                self.source.clone(),
+                reports,
+                args.k8s_heartbeat_duration.0,
+                self.leadership.clone(),
+            ));
+        }
+    }
+
+    /// Spawns the task that updates the snapshot Leases. It ends after reporting the final snapshot.
+    fn report_snapshots(
+        &self,
+        args: &Args,
+        snapshots: Option<&Arc<dyn Snapshots>>,
+    ) -> Option<JoinHandle<()>> {
+        let (snapshots, names) = snapshots.zip(snapshot_leases(args))?;
+        let (leases, progress) = (Arc::clone(&self.leases), snapshots.progress());
+        Some(tokio::spawn(leases::follow_snapshots(
+            leases, names, progress,
+        )))
+    }
+}
+
+fn snapshot_leases(args: &Args) -> Option<leases::Names> {
+    args.enable_snapshot_lease_renewal.then(|| leases::Names {
+        full: args.full_snapshot_lease_name.clone(),
+        delta: args.delta_snapshot_lease_name.clone(),
+    })
+}
+
+fn certificates(args: &Args) -> Result<Option<Certificates>, CertificateError> {
+    match (&args.server_cert, &args.server_key) {
+        (Some(cert), Some(key)) => {
+            let clients = args.server_client_ca.as_deref();
+            Ok(Some(Certificates::read_with(cert, key, clients)?))
+        }
+        (Some(_) | None, _) => Ok(None),
+    }
+}
+
+async fn flush(snapshots: &dyn Snapshots) {
+    let finished = tokio::time::timeout(SNAPSHOTTER_STOP_TIMEOUT, snapshots.finish()).await;
+    if finished.is_err() {
+        tracing::error!("final delta snapshot timed out; the latest revisions are not backed up");
+    }
+}
+
+/// Waits for the first signal, which starts a graceful shutdown. A second signal exits immediately.
+async fn until_stopped(stop: &watch::Sender<bool>) -> Result<(), ServerError> {
+    let mut terminate = signal(SignalKind::terminate()).map_err(ServerError::Signals)?;
+    let mut interrupt = signal(SignalKind::interrupt()).map_err(ServerError::Signals)?;
+    tokio::select! {
+        _ = terminate.recv() => {}
+        _ = interrupt.recv() => {}
+    }
+    tracing::info!("shutdown requested");
+    stop.send_replace(true);
+    tokio::spawn(async move {
+        tokio::select! {
+            _ = terminate.recv() => {}
+            _ = interrupt.recv() => {}
+        }
+        std::process::exit(1);
+    });
+    Ok(())
+}
+
+fn check(args: &Args) -> Result<(), ServerError> {
+    for (flag, length) in [
+        ("--reelection-period", args.reelection_period),
+        (
+            "--etcd-connection-timeout-leader-election",
+            args.etcd_connection_timeout_leader_election,
+        ),
+    ] {
+        if length.0 < Duration::from_secs(1) {
+            return Err(ServerError::TooShort { flag });
+        }
+    }
+    if args.insecure_skip_tls_verify {
+        tracing::info!("--insecure-skip-tls-verify has no effect: certificates are verified");
+    }
+    Ok(())
+}
+
+/// Creates the etcd clients. The cluster endpoints default to those in the mounted configuration.
+fn clients(args: &Args, source: &Source) -> Result<Clients, ClientsError> {
+    let parse = |flag, url: &String| -> Result<Endpoint, ClientsError> {
+        url.parse()
+            .map_err(|source| ClientsError::Endpoint { flag, source })
+    };
+    let local = args.endpoints.first().ok_or(ClientsError::None)?;
+    let local = parse("--endpoints", local)?;
+    let service = if args.service_endpoints.is_empty() {
+        let mounted = source.read().map(|file| file.all_client_urls());
+        let urls = mounted.unwrap_or_default();
+        urls.iter().filter_map(|url| url.parse().ok()).collect()
+    } else {
+        args.service_endpoints
+            .iter()
+            .map(|url| parse("--service-endpoints", url))
+            .collect::<Result<_, _>>()?
+    };
+    let tls = Tls {
+        ca: args.cacert.clone(),
+        cert: args.cert.clone(),
+        key: args.key.clone(),
+    };
+    let login = match (&args.etcd_username, &args.etcd_password) {
+        (Some(name), Some(password)) => Some(Login::new(name.clone(), password.clone())),
+        (None, None) => None,
+        (Some(_), None) | (None, Some(_)) => return Err(ClientsError::Login),
+    };
+    Clients::new(local, service, tls, login)
+}
+
+/// Creates a Lease client from the environment, for commands other than `server`.
+pub(crate) fn leases() -> Result<Leases, ApiError> {
+    Ok(Leases::new(Environment::read().api_server()?))
+}
+
+/// The settings from environment variables.
+#[derive(Debug)]
+struct Environment {
+    etcd_conf: Option<PathBuf>,
+    pod: Option<String>,
+    namespace: Option<String>,
+    peer_service: Option<String>,
+    kubeconfig: Option<PathBuf>,
+}
+
+impl Environment {
+    fn read() -> Self {
+        let text = |name: &str| std::env::var(name).ok().filter(|text| !text.is_empty());
+        Self {
+            etcd_conf: text("ETCD_CONF").map(PathBuf::from),
+            pod: text("POD_NAME"),
+            namespace: text("POD_NAMESPACE"),
+            peer_service: text("PEER_SERVICE"),
+            kubeconfig: text("KUBECONFIG").map(PathBuf::from),
+        }
+    }
+
+    /// Returns the source of the etcd configuration.
+    fn source(&self) -> Source {
+        let (path, pod) = (self.etcd_conf.clone(), self.pod.clone());
+        Source::new(path, pod, self.peer_service.clone())
+    }
+
+    /// Returns the name under which this Etcd records its timelines.
+    fn writer(&self) -> Option<String> {
+        continuity::writer(self.namespace.as_ref()?, self.pod.as_ref()?)
+    }
+
+    /// Whether the API server could accept a request. A static pod has no service account token.
+    fn has_credentials(&self) -> bool {
+        let token = Path::new("/var/run/secrets/kubernetes.io/serviceaccount/token");
+        self.kubeconfig.is_some() || token.try_exists().unwrap_or(true)
+    }
+
+    fn api_server(&self) -> Result<Option<ApiServer>, ApiError> {
+        let (Some(namespace), Some(_)) = (self.namespace.clone(), &self.pod) else {
+            tracing::info!("Leases are disabled: POD_NAME or POD_NAMESPACE is not set");
+            return Ok(None);
+        };
+        let found = ApiServer::find(self.kubeconfig.clone(), namespace)?;
+        if found.is_none() {
+            tracing::info!("Leases are disabled: no API server is configured (set KUBECONFIG)");
+        }
+        Ok(found)
+    }
+}

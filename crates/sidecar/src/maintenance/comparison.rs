@@ -1,0 +1,50 @@
+//! Compares the members' data. The comparison changes no key.
+
+use std::time::Duration;
+
+use druid_core::etcd::cluster::Hashes;
+use druid_core::sidecar::maintenance::comparison::{Groups, Reading};
+use druid_etcd::compare::hashes;
+
+use crate::defragment::healthy_cluster;
+use crate::delegate::Delegate;
+
+/// Returns the members grouped by equal data, `None` for a single member, or why the comparison is inconclusive.
+pub(super) async fn compare(
+    sidecars: &Delegate,
+    between_readings: Duration,
+) -> Result<Option<Groups>, String> {
+    let Some(first) = read(sidecars).await? else {
+        return Ok(None);
+    };
+    if let Some(groups) = first.agreement() {
+        return Ok(Some(groups));
+    }
+    tokio::time::sleep(between_readings).await;
+    let second = read(sidecars).await?.ok_or("the membership has changed")?;
+    match (second.conclusion(&first), second.hashes) {
+        (Some(groups), hashes) => {
+            if groups.len() > 1 {
+                tracing::error!(?hashes, "the members' data differs");
+            }
+            Ok(Some(groups))
+        }
+        (None, Hashes::Unknown(why)) => Err(why),
+        (None, Hashes::Equal { .. } | Hashes::Different { .. }) => {
+            Err("two readings gave no common result".to_owned())
+        }
+    }
+}
+
+async fn read(sidecars: &Delegate) -> Result<Option<Reading>, String> {
+    let (mut members, cluster) = healthy_cluster(&sidecars.clients).await?;
+    if members.len() < 2 {
+        return Ok(None);
+    }
+    for (_, client) in &mut members {
+        let (http, base) = sidecars.at(client.endpoint().as_str())?;
+        *client = client.clone().with_sidecar(http, base);
+    }
+    let hashes = hashes(&members, &cluster, None, &drop).await;
+    Ok(Some(Reading { cluster, hashes }))
+}

@@ -1,0 +1,170 @@
+//! Restores the member's data directory as a new single-member cluster, with a revision bump and on a new timeline.
+
+use std::fs::DirBuilder;
+use std::hash::{BuildHasher as _, RandomState};
+use std::io;
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use druid_backup::meter::{Channel, Meter};
+use druid_backup::restore::fork::{self, Fork, ForkError};
+use druid_backup::restore::progress::{Observer, Progress};
+use druid_backup::restore::source::Source;
+use druid_backup::store::location::Location;
+use druid_common::clock;
+use druid_core::backup::listing::Listing;
+use druid_core::backup::restorable::{BaseChoice, Loss};
+use druid_core::etcd::data_dir::{Identity, IdentityError, InitialCluster};
+use druid_core::sidecar::backup_report::RestoreReport;
+use druid_etcd::data_dir::DataDir;
+use thiserror::Error;
+use tokio::runtime::Handle;
+
+use super::parts::{RestoreRequest, Target};
+
+/// The timeout of a complete listing. Each request to the store also has its own timeout.
+const LISTING_TIMEOUT: Duration = Duration::from_mins(5);
+
+#[derive(Clone, Debug)]
+pub(crate) struct Restorer {
+    pub(crate) dir: DataDir,
+    /// `--restoration-temp-snapshots-dir`.
+    pub(crate) spool: PathBuf,
+    /// The member's backup store, which receives the new timeline.
+    pub(crate) own_store: Option<Location>,
+    /// `<namespace>/<Etcd name>`.
+    pub(crate) writer: Option<String>,
+}
+
+#[derive(Debug, Error)]
+pub(super) enum RestorerError {
+    #[error("--restoration-temp-snapshots-dir {0}")]
+    Spool(String),
+    #[error(transparent)]
+    Identity(#[from] IdentityError),
+    #[error(transparent)]
+    Fork(#[from] ForkError),
+}
+
+impl Restorer {
+    /// Restores from the timeline that `listing` selects. Must run on a blocking thread of the runtime.
+    pub(super) fn restore(
+        &self,
+        location: &Location,
+        listing: &Listing,
+        member: &Target,
+        request: RestoreRequest,
+        max_bytes: Option<u64>,
+    ) -> Result<RestoreReport, RestorerError> {
+        create_dir(&self.spool).map_err(RestorerError::Spool)?;
+        let source = Source {
+            runtime: &Handle::current(),
+            location,
+            listing,
+            begin: BaseChoice::Newest,
+            target: request.target,
+            loss: Loss::Refused,
+            spool: &self.spool,
+        };
+        let fork = Fork {
+            destination: self.own_store.as_ref(),
+            reason: request.reason,
+            writer: self.writer.clone(),
+            seen: request.seen,
+            max_bytes,
+        };
+        let log = RestoreLog(Meter::new(Channel::Log));
+        let forked = fork::restore(&source, &identity(member)?, &fork, &self.dir, &log)?;
+        let replayed = &forked.restored.replayed;
+        let chain = &replayed.chain;
+        tracing::info!(
+            base = %chain.base.key,
+            deltas = chain.deltas.len(),
+            revision = %replayed.point.revision,
+            bytes = replayed.bytes,
+            "restored from the backup store"
+        );
+        if let Some(time_warning) = &replayed.time_warning {
+            tracing::warn!(%time_warning, "the restored revision may not match the target time");
+        }
+        if let Some(aside) = &forked.restored.aside {
+            tracing::warn!(at = %aside.display(), "the old data was moved aside");
+        }
+        let last = chain.deltas.last().map_or(&chain.base, |it| &it.object);
+        Ok(RestoreReport {
+            reason: request.reason,
+            point: replayed.point,
+            backed_up_at: Some(last.key.name.created().time()),
+            timeline: forked.timeline,
+            bumped_to: forked.revision,
+            at: clock::now(),
+        })
+    }
+}
+
+/// Logs each snapshot of a restore, in addition to the progress.
+struct RestoreLog(Meter);
+
+impl Observer for RestoreLog {
+    fn observe(&self, progress: Progress<'_>) -> io::Result<()> {
+        match progress {
+            Progress::Base(key) => tracing::info!(%key, "decompressing full snapshot"),
+            Progress::Delta(key, number, of) => {
+                tracing::info!(%key, number, of, "reading delta snapshot");
+            }
+            Progress::Damaged(key, why) => {
+                tracing::warn!(%key, why, "snapshot is corrupt; other snapshots may cover its revisions");
+            }
+            Progress::Stage(..) | Progress::Bytes(_) => {}
+        }
+        self.0.observe(progress)
+    }
+}
+
+pub(super) async fn list(location: &Location) -> Result<Listing, String> {
+    let listed = tokio::time::timeout(LISTING_TIMEOUT, location.listing()).await;
+    listed
+        .map_err(|_| format!("listing timed out after {} s", LISTING_TIMEOUT.as_secs()))?
+        .map_err(|error| error.to_string())
+}
+
+/// Creates a directory and its parents with mode 0700.
+pub(crate) fn create_dir(directory: &Path) -> Result<(), String> {
+    let created = DirBuilder::new()
+        .recursive(true)
+        .mode(0o700)
+        .create(directory);
+    created.map_err(|error: io::Error| format!("{}: {error}", directory.display()))
+}
+
+/// Returns the identity of a new single-member cluster. The token is random, so that members of the previous cluster
+/// cannot mistake the new cluster for theirs.
+pub(super) fn identity(target: &Target) -> Result<Identity, IdentityError> {
+    let pairs = target.peer_urls.iter();
+    let pairs: Vec<String> = pairs
+        .map(|url| format!("{}={url}", target.name.0))
+        .collect();
+    let random = RandomState::new().hash_one(&target.name);
+    let token = format!("restored-{random:016x}");
+    let cluster = InitialCluster::parse(&pairs.join(","), &token)?;
+    cluster.member(&target.name, &target.peer_urls.join(","))
+}
+
+#[cfg(test)]
+mod tests {
+    use druid_core::etcd::member::MemberName;
+
+    use super::*;
+
+    #[test]
+    fn each_restore_creates_a_new_cluster_id() {
+        let target = Target {
+            name: MemberName("a-0".to_owned()),
+            peer_urls: vec!["http://b:2380".to_owned(), "http://a:2380".to_owned()],
+        };
+        let (one, two) = (identity(&target).unwrap(), identity(&target).unwrap());
+        assert_ne!(one.cluster().id(), two.cluster().id());
+        assert_ne!(one.own().id, two.own().id);
+    }
+}

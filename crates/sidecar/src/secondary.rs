@@ -1,0 +1,283 @@
+//! Copies snapshots to the secondary backup store while this member is the leader.
+
+use std::time::Duration;
+
+use druid_backup::collect::Collector;
+use druid_backup::commands::copy;
+use druid_backup::meter::Channel;
+use druid_backup::store::location::{Location, OpenError};
+use druid_common::clock;
+use druid_core::backup::copying::Limits;
+use druid_core::backup::names::Key;
+use druid_core::lines::excerpt;
+use druid_core::sidecar::maintenance::CopyReport;
+use tokio::sync::watch;
+
+use super::leadership::Leadership;
+
+/// The number of chains (a full snapshot and its delta snapshots) that are copied concurrently.
+const MAX_CONCURRENT_CHAINS: usize = 10;
+/// A failed copy is retried after this delay at the latest, so that a short outage raises no alert.
+const RETRY_DELAY: Duration = Duration::from_mins(10);
+
+/// Copies snapshots to the secondary store and runs garbage collection there.
+#[derive(Debug)]
+pub(super) struct Secondary {
+    pub(super) from: Location,
+    pub(super) to: Location,
+    pub(super) period: Duration,
+    /// `None` disables garbage collection.
+    pub(super) collector: Option<Collector>,
+}
+
+/// Copies once per period while this member is the leader, and reports each result. A store that could not be opened is
+/// only reported, because it must not keep the member from starting. `on_corrupt` receives each corrupt snapshot of the
+/// primary store's newest chain.
+pub(super) async fn run<F: Future>(
+    secondary: Result<Secondary, OpenError>,
+    mut leadership: watch::Receiver<Leadership>,
+    report: watch::Sender<Option<CopyReport>>,
+    on_corrupt: impl Fn(Key) -> F,
+) {
+    let mut secondary = match secondary {
+        Ok(secondary) => secondary,
+        Err(error) => {
+            tracing::error!(%error, "opening the secondary store failed; copying is disabled");
+            let why =
+                format!("the store cannot be opened, so restart the pods after the fix: {error}");
+            report.send_replace(Some(CopyReport::Failed(cause(&why))));
+            return;
+        }
+    };
+    loop {
+        let mut delay = secondary.period;
+        let leads = *leadership.borrow_and_update() == Leadership::Leads;
+        let result = if leads {
+            Some(secondary.copy(&on_corrupt).await)
+        } else {
+            None
+        };
+        if result != Some(CopyReport::Copied) {
+            delay = delay.min(RETRY_DELAY);
+        }
+        report.send_replace(result);
+        tokio::select! {
+            () = tokio::time::sleep(delay), if leads => {}
+            changed = leadership.changed() => if changed.is_err() { return },
+        }
+    }
+}
+
+fn cause(error: &impl ToString) -> String {
+    excerpt(&error.to_string(), CopyReport::MAX_CHARS)
+}
+
+impl Secondary {
+    async fn copy<F: Future>(&mut self, on_corrupt: impl Fn(Key) -> F) -> CopyReport {
+        let copied = self.copy_missing().await;
+        // After an error, the store may hold another cluster's backups, which garbage collection must not delete. Stale
+        // snapshots are earlier copies, and collecting them unblocks the copy.
+        if matches!(copied, Ok(_) | Err(copy::Error::Stale(_))) {
+            self.collect().await;
+        }
+        let store = &self.to.address;
+        match copied.inspect_err(
+            |error| tracing::error!(%error, store, "copying to the secondary store failed"),
+        ) {
+            Err(
+                error @ (copy::Error::Stale(_)
+                | copy::Error::InUse(_)
+                | copy::Error::OwnTimeline(_)),
+            ) => CopyReport::Refused(cause(&error)),
+            Err(error) => CopyReport::Failed(cause(&error)),
+            Ok(report) => {
+                for key in report.corrupt {
+                    on_corrupt(key).await;
+                }
+                for why in &report.failed {
+                    tracing::error!(
+                        why,
+                        store,
+                        "copying a snapshot to the secondary store failed"
+                    );
+                }
+                let objects = report.copied.len();
+                tracing::info!(objects, store, "copied to the secondary store");
+                report
+                    .failed
+                    .first()
+                    .map_or(CopyReport::Copied, |why| CopyReport::Failed(cause(why)))
+            }
+        }
+    }
+
+    async fn collect(&mut self) {
+        if let Some(collector) = &mut self.collector
+            && let Err(error) = collector.run(&self.to, clock::now()).await
+        {
+            tracing::warn!(%error, "garbage collection in the secondary store failed");
+        }
+    }
+
+    /// A corrupt snapshot is no failure once a full snapshot supersedes it, because no retry can copy it.
+    async fn copy_missing(&self) -> Result<copy::Report, copy::Error> {
+        let source = self.from.listing().await?;
+        let (from, to) = (self.from.clone(), self.to.clone());
+        let mut report = copy::between(
+            (from, &source),
+            to,
+            Limits::default(),
+            MAX_CONCURRENT_CHAINS,
+            false,
+            Channel::Log,
+        )
+        .await?;
+        let (base, deltas) = source.tail();
+        let is_superseded = |key: &mut Key| deltas.iter().chain(base).all(|it| it.key != *key);
+        for key in report.corrupt.extract_if(.., is_superseded) {
+            tracing::warn!(%key, "skipped a superseded snapshot that is corrupt in the primary store");
+            report
+                .failed
+                .retain(|it| !it.starts_with(&format!("{key}: ")));
+        }
+        Ok(report)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+    use std::future::ready;
+    use std::num::NonZeroUsize;
+    use std::path::Path;
+    use std::sync::Arc;
+
+    use druid_backup::store::local::Local;
+    use druid_core::backup::leftovers::Parts;
+    use druid_core::backup::names::Prefix;
+    use druid_core::backup::retention::{FullSnapshotPolicy, Policy};
+    use jiff::SignedDuration;
+
+    use super::*;
+
+    fn at(root: &Path) -> Location {
+        Location {
+            store: Arc::new(Local::new(root.to_owned())),
+            prefix: Prefix::parse("").unwrap(),
+            address: root.display().to_string(),
+        }
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn leader_copies_snapshots_to_the_secondary_store() {
+        let places = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let [from, to] = places.each_ref().map(|it| it.path().join("v2"));
+        let genuine = Path::new(concat!(
+            env!("CARGO_MANIFEST_DIR"),
+            "/../../druid/tests/data/store/v2"
+        ));
+        fs::create_dir(&from).unwrap();
+        let (lead, leadership) = watch::channel(Leadership::Follows);
+        let secondary = Secondary {
+            from: at(places[0].path()),
+            to: at(places[1].path()),
+            period: Duration::from_millis(20),
+            collector: None,
+        };
+        let (report, mut reported) = watch::channel(None);
+        let running = tokio::spawn(run(Ok(secondary), leadership, report, ready));
+        let names = |directory: &Path| {
+            let names = fs::read_dir(directory).into_iter().flatten();
+            let mut names: Vec<_> = names.map(|it| it.unwrap().file_name()).collect();
+            names.sort();
+            names
+        };
+        let mut originals = names(genuine);
+        for name in &originals {
+            fs::copy(genuine.join(name), from.join(name)).unwrap();
+            tokio::time::sleep(Duration::from_millis(50)).await;
+            assert!(lead.borrow().eq(&Leadership::Leads) || names(&to).is_empty());
+            lead.send_replace(Leadership::Leads);
+            while names(&to) != names(&from) {
+                tokio::time::sleep(Duration::from_millis(5)).await;
+            }
+        }
+        originals.sort();
+        assert_eq!(names(&to), originals);
+        reported
+            .wait_for(|it| *it == Some(CopyReport::Copied))
+            .await
+            .unwrap();
+        // A link to itself makes the store fail. A concurrent copy can create the directory again.
+        while std::os::unix::fs::symlink(&to, &to).is_err() {
+            let _ = fs::remove_dir_all(&to);
+        }
+        reported
+            .wait_for(|it| matches!(it, Some(CopyReport::Failed(_))))
+            .await
+            .unwrap();
+        lead.send_replace(Leadership::Follows);
+        reported.wait_for(Option::is_none).await.unwrap();
+        running.abort();
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn corrupt_snapshot_is_reported_until_it_is_superseded() {
+        const FULL: &str = "v2/Full-00000000-00000101-1795355041.gz";
+        const CORRUPT: &str = "v2/Full-00000000-00000050-1795350000.gz";
+        let [from, to] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        fs::create_dir(from.path().join("v2")).unwrap();
+        fs::write(from.path().join(CORRUPT), "x").unwrap();
+        let mut secondary = Secondary {
+            from: at(from.path()),
+            to: at(to.path()),
+            period: Duration::ZERO,
+            collector: None,
+        };
+        let (corrupt, reported) = std::sync::mpsc::channel();
+        let on_corrupt = |key: Key| ready(corrupt.send(key.to_string()));
+        assert!(matches!(
+            secondary.copy(on_corrupt).await,
+            CopyReport::Failed(_)
+        ));
+        let genuine = Path::new(concat!(
+            env!("CARGO_MANIFEST_DIR"),
+            "/../../druid/tests/data/store"
+        ));
+        fs::copy(genuine.join(FULL), from.path().join(FULL)).unwrap();
+        assert_eq!(secondary.copy(on_corrupt).await, CopyReport::Copied);
+        assert_eq!(reported.try_iter().collect::<Vec<_>>(), [CORRUPT]);
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn backups_of_another_cluster_are_not_collected() {
+        let source = Path::new(concat!(
+            env!("CARGO_MANIFEST_DIR"),
+            "/../../druid/tests/data/store"
+        ));
+        let destination = tempfile::tempdir().unwrap();
+        let snapshots = destination.path().join("v2");
+        fs::create_dir(&snapshots).unwrap();
+        for name in ["Full-00000000-00000002-10", "Full-00000000-00000003-20"] {
+            fs::write(snapshots.join(name), "x").unwrap();
+        }
+        let mut secondary = Secondary {
+            from: at(source),
+            to: at(destination.path()),
+            period: Duration::ZERO,
+            collector: Some(Collector::new(
+                Policy {
+                    fulls: FullSnapshotPolicy::LimitBased(NonZeroUsize::MIN),
+                    deltas: SignedDuration::ZERO,
+                    window: SignedDuration::ZERO,
+                },
+                Parts::Copied,
+            )),
+        };
+        assert!(matches!(
+            secondary.copy(ready).await,
+            CopyReport::Refused(_)
+        ));
+        assert_eq!(fs::read_dir(snapshots).unwrap().count(), 2);
+    }
+}

@@ -1,0 +1,286 @@
+//! Adapts the snapshotter to the sidecar's HTTP API, Leases and shutdown.
+
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use druid_backup::snapshots::{Handle, Leadership as Led, Leases};
+use druid_backup::store::digests::Digests;
+use druid_common::clock;
+use druid_core::backup::listing::Object;
+use druid_core::backup::names::Prefix;
+use druid_core::backup::rpo::Rpo;
+use druid_core::backup::snapshotter::{Answer, Health, State};
+use druid_core::backup::timeline::{Standing, TimelineId};
+use druid_core::etcd::Revision;
+use druid_core::sidecar::snapshot::{self, describe, place};
+use jiff::{SignedDuration, Timestamp};
+use serde_json::{Value, json};
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+
+use super::leadership::Leadership;
+use super::leases::Progress;
+use super::parts::{self, BackupHealth, BoxFuture, NoSnapshot};
+use super::verifier::Verifier;
+
+/// The timeouts of snapshot operations.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Deadlines {
+    /// The timeout for a full snapshot.
+    pub(crate) full: Duration,
+    /// A delta snapshot or a listing.
+    pub(crate) quick: Duration,
+    /// The final delta snapshot during shutdown.
+    pub(crate) end: Duration,
+    /// The age of an unstored write above which the backups are late.
+    pub(crate) rpo: SignedDuration,
+}
+
+/// The snapshotter of this member.
+#[derive(Debug)]
+pub(crate) struct MemberSnapshots {
+    handle: Handle,
+    state: watch::Receiver<State>,
+    progress: watch::Receiver<Progress>,
+    deadlines: Deadlines,
+    prefix: Prefix,
+    /// The root directory of a local store.
+    root: Option<String>,
+    digests: Arc<Digests>,
+    verifier: Verifier,
+    task: Mutex<Option<JoinHandle<()>>>,
+    rpo: Mutex<Rpo>,
+}
+
+impl MemberSnapshots {
+    /// Wraps a running snapshotter.
+    pub(crate) fn new(
+        (handle, task): (Handle, JoinHandle<()>),
+        deadlines: Deadlines,
+        prefix: Prefix,
+        root: Option<String>,
+        digests: Arc<Digests>,
+        verifier: Verifier,
+    ) -> Self {
+        let (progress_sender, progress) = watch::channel(Progress::default());
+        tokio::spawn(publish_progress(
+            handle.leases(),
+            handle.standing(),
+            progress_sender,
+        ));
+        Self {
+            state: handle.state(),
+            handle,
+            progress,
+            deadlines,
+            prefix,
+            root,
+            digests,
+            verifier,
+            task: Mutex::new(Some(task)),
+            rpo: Mutex::default(),
+        }
+    }
+
+    fn describe_object(&self, object: &Object, immutable_until: Option<Timestamp>) -> Value {
+        let place = place(&object.key, &self.prefix, self.root.as_deref());
+        let sha256 = self.digests.of(&object.key.to_string());
+        describe(object, &place, immutable_until, sha256)
+    }
+
+    async fn answer(&self, answer: Answer) -> Result<Value, NoSnapshot> {
+        match answer {
+            Answer::Taken(object) => {
+                let asked = self.handle.immutable_until(&object);
+                let until = match tokio::time::timeout(self.deadlines.quick, asked).await {
+                    Ok(Ok(until)) => until,
+                    // The snapshot was uploaded even if its immutability period is unknown.
+                    Ok(Err(_)) | Err(_) => None,
+                };
+                Ok(self.describe_object(&object, until))
+            }
+            Answer::Nothing => Ok(Value::Null),
+            Answer::Refused(denial) => Err(NoSnapshot::Failed(denial.to_string())),
+        }
+    }
+
+    async fn listed(&self) -> Result<Value, NoSnapshot> {
+        let asked = tokio::time::timeout(self.deadlines.quick, self.handle.latest()).await;
+        let (listing, listed) = asked
+            .map_err(|_| NoSnapshot::Failed("listing the backup store timed out".to_owned()))?
+            .map_err(|error| NoSnapshot::Failed(error.to_string()))?;
+        let describe_object = |object: &Object| {
+            let key = object.key.to_string();
+            let found = listed.iter().find(|it| it.key == key);
+            self.describe_object(object, found.and_then(|it| it.immutable_until))
+        };
+        let (full, deltas) = listing.tail();
+        let deltas: Vec<Value> = deltas.iter().map(describe_object).collect();
+        Ok(snapshot::latest(full.map(describe_object).as_ref(), deltas))
+    }
+}
+
+impl parts::Snapshots for MemberSnapshots {
+    fn full(&self, is_final: bool) -> BoxFuture<'_, Result<Value, NoSnapshot>> {
+        Box::pin(async move {
+            let answer = self.handle.full(is_final, self.deadlines.full).await;
+            self.answer(answer).await
+        })
+    }
+
+    fn delta(&self) -> BoxFuture<'_, Result<Value, NoSnapshot>> {
+        Box::pin(async {
+            let answer = self.handle.delta(self.deadlines.quick).await;
+            self.answer(answer).await
+        })
+    }
+
+    fn latest(&self) -> BoxFuture<'_, Result<Value, NoSnapshot>> {
+        Box::pin(self.listed())
+    }
+
+    fn access(&self) -> BoxFuture<'_, Result<Value, NoSnapshot>> {
+        Box::pin(async {
+            let asked = tokio::time::timeout(self.deadlines.quick, self.handle.access()).await;
+            let access = asked
+                .map_err(|_| NoSnapshot::Failed("the backup store request timed out".to_owned()))?
+                .map_err(|error| NoSnapshot::Failed(error.to_string()))?;
+            Ok(json!(access))
+        })
+    }
+
+    fn verify(&self, name: String) -> BoxFuture<'_, Result<Value, NoSnapshot>> {
+        Box::pin(async move { self.verifier.verify(&name).await })
+    }
+
+    fn standing(&self) -> Option<Standing> {
+        self.handle.standing().borrow().clone()
+    }
+
+    fn health(&self) -> BackupHealth {
+        if self.state.has_changed().is_err() {
+            return BackupHealth {
+                good: false,
+                is_backed_up: false,
+                says: "snapshots have stopped because the sidecar is shutting down".to_owned(),
+                age: None,
+            };
+        }
+        let state = self.state.borrow();
+        let as_of = state.as_of.filter(|_| state.active);
+        BackupHealth {
+            good: state.health.is_good(),
+            is_backed_up: state.health.is_good() || matches!(state.health, Health::Diverged(_)),
+            says: state.health.to_string(),
+            age: as_of.map(|it| age(it, clock::now())),
+        }
+    }
+
+    fn uploaded(&self) -> BoxFuture<'_, Result<Revision, NoSnapshot>> {
+        Box::pin(async {
+            // The snapshotter lists the store again after an election, and after a delta snapshot on request.
+            let mut state = self.state.clone();
+            let known = async {
+                state
+                    .wait_for(|it| it.covered.is_some())
+                    .await
+                    .ok()?
+                    .covered
+            };
+            let known = tokio::time::timeout(self.deadlines.quick, known).await;
+            known.ok().flatten().ok_or_else(|| {
+                let health = self.health().says;
+                NoSnapshot::Failed(format!("the cluster has no stored snapshot yet ({health})"))
+            })
+        })
+    }
+
+    fn sample(&self, revision: Revision, leadership: &Leadership) {
+        let (mut rpo, now) = (
+            self.rpo.lock().unwrap_or_else(PoisonError::into_inner),
+            clock::now(),
+        );
+        rpo.sample(revision, now);
+        if *leadership != Leadership::Unknown {
+            rpo.set_leader(*leadership == Leadership::Leads, now);
+        }
+        rpo.set_stored(&self.state.borrow());
+    }
+
+    fn rpo(&self) -> (Option<SignedDuration>, SignedDuration) {
+        let mut rpo = self.rpo.lock().unwrap_or_else(PoisonError::into_inner);
+        rpo.set_stored(&self.state.borrow());
+        (rpo.age(clock::now()), self.deadlines.rpo)
+    }
+
+    fn progress(&self) -> watch::Receiver<Progress> {
+        self.progress.clone()
+    }
+
+    fn finish(&self) -> BoxFuture<'_, ()> {
+        let task = self
+            .task
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .take();
+        Box::pin(async move {
+            self.handle.stop(self.deadlines.end).await;
+            if let Some(task) = task
+                && let Err(error) = task.await
+            {
+                tracing::error!(%error, "snapshotter task failed");
+            }
+            if let Some(why) = &self.state.borrow().incomplete {
+                tracing::error!(%why, "the backup is incomplete at shutdown");
+            }
+        })
+    }
+}
+
+fn age(as_of: Timestamp, now: Timestamp) -> f64 {
+    now.duration_since(as_of)
+        .max(SignedDuration::ZERO)
+        .as_secs_f64()
+}
+
+/// Forwards leadership changes to the snapshotter until the channel closes.
+pub(crate) async fn follow(handle: Handle, mut leadership: watch::Receiver<Leadership>) {
+    loop {
+        let led = match &*leadership.borrow_and_update() {
+            Leadership::Leads => Led::Led,
+            Leadership::Follows => Led::Deposed,
+            Leadership::Unknown => Led::Unknown,
+        };
+        handle.lead(led).await;
+        if leadership.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+/// Converts the snapshotter's Lease state into [`Progress`] updates.
+async fn publish_progress(
+    mut leases: watch::Receiver<Leases>,
+    standing: watch::Receiver<Option<Standing>>,
+    sender: watch::Sender<Progress>,
+) {
+    let mut announced = None;
+    while leases.changed().await.is_ok() {
+        let now = leases.borrow_and_update().clone();
+        let timeline = standing.borrow().as_ref().map(|it| it.timeline);
+        let fork = timeline.filter(|it| *it != TimelineId::INITIAL);
+        sender.send_modify(|progress| {
+            if timeline.is_some() && progress.fork != fork {
+                (progress.fork, progress.delta) = (fork, None);
+            }
+            progress.full = now.full;
+            if let Some((newest, _)) = now.delta
+                && announced != now.delta
+            {
+                progress.tick += 1;
+                progress.delta = newest;
+            }
+        });
+        announced = now.delta;
+    }
+}

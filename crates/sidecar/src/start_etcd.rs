@@ -1,0 +1,265 @@
+//! `druid start-etcd`: PID 1 of the etcd container, compatible with etcd-wrapper. It waits for the sidecar to
+//! initialize the data directory, fetches the configuration, runs etcd as a child process, and serves its readiness.
+
+mod args;
+mod child;
+mod files;
+mod ready;
+mod settings;
+mod sidecar;
+mod stderr;
+
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::time::Duration;
+
+use druid_common::web::HttpError;
+use druid_common::web::serve;
+use druid_common::web::serve::certificate_error::CertificateError;
+use druid_common::web::serve::tls::Certificates;
+use druid_core::sidecar::fence;
+use druid_core::sidecar::marker::{self, End, Signal};
+use nix::sys::signal::Signal as Kill;
+use thiserror::Error;
+use tokio::net::TcpListener;
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::{mpsc, watch};
+
+pub use args::Args;
+
+use child::Child;
+use files::{FileError, Files};
+use ready::Probe;
+use settings::{Settings, SettingsError};
+use sidecar::Sidecar;
+use stderr::Stderr;
+
+const FENCE_POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+#[derive(Debug, Error)]
+enum StartError {
+    #[error(transparent)]
+    HttpClient(#[from] HttpError),
+    #[error(transparent)]
+    File(#[from] FileError),
+    #[error("invalid etcd configuration from the sidecar: {0}")]
+    Settings(#[from] SettingsError),
+    #[error("cannot load the server certificate for /readyz: {0}")]
+    Certificate(#[from] CertificateError),
+    #[error("cannot listen on port {port}: {source}; set --etcd-wrapper-port to a free port")]
+    Listen { port: u16, source: std::io::Error },
+    #[error("cannot start {binary:?}: {source}; set --etcd-binary to the path of etcd")]
+    Spawn {
+        binary: PathBuf,
+        source: std::io::Error,
+    },
+    #[error("--write-version: {0}")]
+    VersionFile(std::io::Error),
+    #[error("cannot set up process supervision: {0}")]
+    Process(std::io::Error),
+}
+
+/// An external request to stop etcd.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum StopRequest {
+    Signal(Signal),
+    /// `POST /stop`, or the sidecar's fence marker.
+    Stop,
+}
+
+/// Normalizes a command line in the style of Go's `flag` package.
+pub fn argv(args: Vec<OsString>) -> Vec<OsString> {
+    druid_core::sidecar::argv::two_dashes(args)
+}
+
+/// Runs until etcd exits, and derives the exit code from etcd's.
+pub async fn run(args: Args) -> ExitCode {
+    druid_common::logging::start();
+    match start(&args).await {
+        Ok(code) => code.into(),
+        Err(error) => {
+            tracing::error!(%error, "start-etcd failed");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+/// Writes the output of `etcd --version` to `file`. If that is the pod's termination message, the operator can read it
+/// without RBAC permissions for logs.
+fn write_version(binary: &Path, file: &Path) -> Result<u8, StartError> {
+    let file = std::fs::File::create(file).map_err(StartError::VersionFile)?;
+    let ended = std::process::Command::new(binary)
+        .arg("--version")
+        .stdout(file)
+        .status();
+    let ended = ended.map_err(|source| StartError::Spawn {
+        binary: binary.to_owned(),
+        source,
+    })?;
+    Ok(u8::from(!ended.success()))
+}
+
+async fn start(args: &Args) -> Result<u8, StartError> {
+    if let Some(file) = &args.write_version {
+        return write_version(&args.etcd_binary, file);
+    }
+    nix::sys::stat::umask(nix::sys::stat::Mode::from_bits_truncate(0o077));
+    // Reap etcd's orphans even if this process is not PID 1.
+    nix::sys::prctl::set_child_subreaper(true)
+        .map_err(|error| StartError::Process(error.into()))?;
+    let (stop_sender, mut asked) = mpsc::channel(8);
+    listen_to_signals(stop_sender.clone()).map_err(StartError::Process)?;
+    let files = Files::new(args)?;
+    // A broken disk must not prevent the initialization, which reports it to a recovery.
+    let mode = marker::mode(files.marker().unwrap_or_default().as_deref());
+    let sidecar = Sidecar::new(args)?;
+    let prepared = tokio::select! {
+        config = sidecar.prepare(mode) => config,
+        Some(ask) = asked.recv() => {
+            tracing::info!(?ask, "shutdown requested before etcd started");
+            return Ok(0);
+        }
+    };
+    let settings = Settings::parse(&prepared)?;
+    let config = files.write_config(&settings::translate_skip_san(prepared.into())?)?;
+    files::protect_data(&settings.data_dir)?;
+    files.remove_marker()?;
+    files::clear_set_back(&settings.data_dir)?;
+    files::clear_fence(&settings.data_dir)?;
+    watch_fence(settings.data_dir.join(fence::MARKER), stop_sender.clone());
+    let certificates = settings
+        .server_pair
+        .as_ref()
+        .map(|(cert, key)| Certificates::read(cert, key))
+        .transpose()?;
+    let listener = serve::listen(args.etcd_wrapper_port)
+        .await
+        .map_err(|source| StartError::Listen {
+            port: args.etcd_wrapper_port,
+            source,
+        })?;
+    let binary = args.etcd_binary.clone();
+    let (stderr, pipe) = Stderr::watch().map_err(StartError::Process)?;
+    let child = Child::start(&binary, &config, pipe)
+        .map_err(|source| StartError::Spawn { binary, source })?;
+    tracing::info!(pid = child.pid, "etcd was started");
+    let probe = Probe::start(args, &settings);
+    let serving = Serving {
+        listener,
+        certificates,
+        stop_sender,
+    };
+    let code = supervise(args, &files, &child, probe, serving, asked).await;
+    if stderr.found_missing_entry().await {
+        tracing::warn!(
+            "the volume lacks entries that this member has acknowledged; the member will rejoin"
+        );
+        files::mark_set_back(&settings.data_dir)?;
+    }
+    code
+}
+
+struct Serving {
+    listener: TcpListener,
+    certificates: Option<Certificates>,
+    stop_sender: mpsc::Sender<StopRequest>,
+}
+
+/// Serves readiness and handles stop requests until etcd exits.
+async fn supervise(
+    args: &Args,
+    files: &Files,
+    child: &Child,
+    probe: Arc<Probe>,
+    serving: Serving,
+    mut asked: mpsc::Receiver<StopRequest>,
+) -> Result<u8, StartError> {
+    let (stop, stopped) = watch::channel(false);
+    let service = ready::Answers::new(Arc::clone(&probe), serving.stop_sender);
+    let server = tokio::spawn(serve::serve(
+        serving.listener,
+        serving.certificates,
+        Arc::new(service),
+        stopped,
+    ));
+    let mut first_request = None;
+    let limit = args.etcd_ready_timeout.0;
+    let mut ready_timeout = std::pin::pin!(tokio::time::sleep(limit));
+    let mut waiting = !limit.is_zero();
+    let end = loop {
+        tokio::select! {
+            end = child.ended() => break end,
+            () = &mut ready_timeout, if waiting => {
+                waiting = false;
+                if !probe.was_ready() {
+                    tracing::error!(patience = ?limit, "etcd is not ready; still waiting");
+                }
+            }
+            Some(ask) = asked.recv() => match (first_request, ask) {
+                (None, ask) => {
+                    tracing::info!(?ask, "stopping etcd");
+                    first_request = Some(ask);
+                    child.signal(Kill::SIGTERM);
+                }
+                (Some(_), StopRequest::Stop) => {}
+                (Some(_), StopRequest::Signal(_)) => {
+                    tracing::warn!("second stop request; killing etcd");
+                    child.signal(Kill::SIGKILL);
+                    child.ended().await;
+                    return Ok(1);
+                }
+            }
+        }
+    };
+    stop.send_replace(true);
+    let _ = tokio::time::timeout(Duration::from_secs(1), server).await;
+    Ok(finish(files, end, first_request, probe.was_ready())?)
+}
+
+fn finish(
+    files: &Files,
+    end: End,
+    first_request: Option<StopRequest>,
+    ready: bool,
+) -> Result<u8, FileError> {
+    let asked = first_request.map(|ask| match ask {
+        StopRequest::Signal(signal) => signal,
+        StopRequest::Stop => Signal::Terminate,
+    });
+    let exit_record = marker::exit_record(end, asked, ready);
+    if let Some(signal) = exit_record.marker {
+        files.write_marker(signal)?;
+    }
+    tracing::info!(?end, code = exit_record.code, "etcd exited");
+    Ok(exit_record.code)
+}
+
+/// Polls on a thread of its own, so that a hanging disk blocks neither signals nor the exit.
+fn watch_fence(marker: PathBuf, stop_sender: mpsc::Sender<StopRequest>) {
+    std::thread::spawn(move || {
+        while !marker.exists() {
+            std::thread::sleep(FENCE_POLL_INTERVAL);
+        }
+        // A full queue already contains a stop request.
+        let _ = stop_sender.try_send(StopRequest::Stop);
+    });
+}
+
+fn listen_to_signals(stop_sender: mpsc::Sender<StopRequest>) -> std::io::Result<()> {
+    let mut terminate = signal(SignalKind::terminate())?;
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    tokio::spawn(async move {
+        loop {
+            let signal = tokio::select! {
+                _ = terminate.recv() => Signal::Terminate,
+                _ = interrupt.recv() => Signal::Interrupt,
+            };
+            if stop_sender.send(StopRequest::Signal(signal)).await.is_err() {
+                return;
+            }
+        }
+    });
+    Ok(())
+}

@@ -1,0 +1,158 @@
+//! The readiness probe: etcd is ready while it serves a periodic linearizable read.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use druid_common::web::serve::{self, Answer, Service};
+use druid_etcd::{Client, Endpoint, Error, Kind, Tls};
+use http::{Method, Request, StatusCode};
+use hyper::body::Incoming;
+use tokio::sync::mpsc;
+
+use super::settings::Settings;
+use super::{Args, StopRequest};
+
+const INTERVAL_WHILE_UNREADY: Duration = Duration::from_millis(100);
+const INTERVAL_WHILE_READY: Duration = Duration::from_secs(1);
+/// The timeout of a read. A read that waits for quorum succeeds as soon as quorum is reached.
+const DEADLINE: Duration = Duration::from_secs(2);
+/// The certificates are reloaded after this many failures, because they may have been renewed.
+const RELOAD_AFTER_FAILURES: u32 = 10;
+/// The key to read. It does not have to exist.
+const KEY: &[u8] = b"foo";
+
+/// The readiness state of etcd.
+#[derive(Debug)]
+pub(crate) struct Probe {
+    endpoint: String,
+    tls: Tls,
+    ready: AtomicBool,
+    ever: AtomicBool,
+}
+
+impl Probe {
+    /// Starts probing in the background, until the last `Arc` is dropped.
+    pub(crate) fn start(args: &Args, settings: &Settings) -> Arc<Self> {
+        let scheme = if settings.client_tls { "https" } else { "http" };
+        let host = match args.etcd_server_name.as_str() {
+            "" => "localhost",
+            name => name,
+        };
+        let given = |path: &Option<PathBuf>| path.clone().filter(|_| settings.client_tls);
+        let probe = Arc::new(Self {
+            endpoint: format!("{scheme}://{host}:{}", args.etcd_client_port),
+            tls: Tls {
+                ca: given(&settings.ca),
+                cert: given(&args.etcd_client_cert_path),
+                key: given(&args.etcd_client_key_path),
+            },
+            ready: AtomicBool::new(false),
+            ever: AtomicBool::new(false),
+        });
+        tokio::spawn(watch(Arc::downgrade(&probe)));
+        probe
+    }
+
+    /// Returns whether the last read succeeded.
+    pub(crate) fn is_ready(&self) -> bool {
+        self.ready.load(Ordering::Relaxed)
+    }
+
+    /// Returns whether etcd has ever been ready.
+    pub(crate) fn was_ready(&self) -> bool {
+        self.ever.load(Ordering::Relaxed)
+    }
+
+    fn client(&self) -> Result<Client, String> {
+        let endpoint: Endpoint = self
+            .endpoint
+            .parse()
+            .map_err(|error| format!("--etcd-server-name and --etcd-client-port: {error}"))?;
+        let tls = self.tls.read().map_err(|error| error.to_string())?;
+        Client::new(endpoint, tls.as_ref()).map_err(|error| error.to_string())
+    }
+
+    fn record(&self, ready: bool, why: &dyn std::fmt::Display) {
+        if self.ready.swap(ready, Ordering::Relaxed) != ready {
+            if ready {
+                self.ever.store(true, Ordering::Relaxed);
+                tracing::info!("etcd is ready");
+            } else {
+                tracing::warn!(%why, "etcd is no longer ready");
+            }
+        }
+    }
+}
+
+async fn watch(probe: std::sync::Weak<Probe>) {
+    let mut client = None;
+    let mut failures: u32 = 0;
+    loop {
+        let Some(probe) = probe.upgrade() else { return };
+        if client.is_none() || failures % RELOAD_AFTER_FAILURES == RELOAD_AFTER_FAILURES - 1 {
+            match probe.client() {
+                Ok(new) => client = Some(new),
+                Err(why) if failures.is_multiple_of(RELOAD_AFTER_FAILURES * 60) => {
+                    tracing::error!(why, "creating the readiness probe client failed");
+                }
+                Err(_) => {}
+            }
+        }
+        let (ready, why) = match &client {
+            None => (false, "no etcd client".to_owned()),
+            Some(client) => match client.get(KEY, true, DEADLINE).await {
+                Ok(_) => (true, String::new()),
+                Err(error) => (is_auth_error(&error), error.to_string()),
+            },
+        };
+        probe.record(ready, &why);
+        failures = if ready { 0 } else { failures.wrapping_add(1) };
+        drop(probe);
+        tokio::time::sleep(if ready {
+            INTERVAL_WHILE_READY
+        } else {
+            INTERVAL_WHILE_UNREADY
+        })
+        .await;
+    }
+}
+
+/// An authorization error also proves readiness, because etcd confirms quorum before it checks permissions.
+fn is_auth_error(error: &Error) -> bool {
+    matches!(
+        error.kind,
+        Kind::Unauthenticated(_) | Kind::PermissionDenied(_)
+    )
+}
+
+/// Serves `/readyz` and `/stop`.
+#[derive(Debug)]
+pub(crate) struct Answers {
+    probe: Arc<Probe>,
+    stop_sender: mpsc::Sender<StopRequest>,
+}
+
+impl Answers {
+    pub(crate) fn new(probe: Arc<Probe>, stop_sender: mpsc::Sender<StopRequest>) -> Self {
+        Self { probe, stop_sender }
+    }
+}
+
+impl Service for Answers {
+    async fn answer(&self, request: Request<Incoming>) -> Answer {
+        match request.uri().path() {
+            "/readyz" if self.probe.is_ready() => serve::empty(StatusCode::OK),
+            "/readyz" => serve::empty(StatusCode::SERVICE_UNAVAILABLE),
+            "/stop" => {
+                if request.method() == Method::POST {
+                    // A full queue already contains a stop request.
+                    let _ = self.stop_sender.try_send(StopRequest::Stop);
+                }
+                serve::empty(StatusCode::OK)
+            }
+            _ => serve::empty(StatusCode::NOT_FOUND),
+        }
+    }
+}

@@ -1,0 +1,115 @@
+//! Extracts the settings that `start-etcd` requires from etcd's configuration.
+
+use std::path::PathBuf;
+
+use druid_common::text::place_in_yaml;
+use serde_json::{Value, json};
+use thiserror::Error;
+
+#[derive(Debug, Error)]
+pub(crate) enum SettingsError {
+    #[error("invalid YAML: {0}")]
+    Yaml(String),
+    #[error("data-dir is missing; add it to the mounted file")]
+    NoDataDir,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Settings {
+    pub(crate) data_dir: PathBuf,
+    /// Whether clients are served with TLS.
+    pub(crate) client_tls: bool,
+    /// The CA of clients and, by convention, of the server.
+    pub(crate) ca: Option<PathBuf>,
+    /// The server certificate and key. Set only if a client CA is configured.
+    pub(crate) server_pair: Option<(PathBuf, PathBuf)>,
+}
+
+impl Settings {
+    pub(crate) fn parse(yaml: &[u8]) -> Result<Self, SettingsError> {
+        let config = parse_yaml(yaml)?;
+        let path = |pointer: &str| {
+            let text = config.pointer(pointer)?.as_str()?;
+            (!text.is_empty()).then(|| PathBuf::from(text))
+        };
+        let cert = path("/client-transport-security/cert-file");
+        let key = path("/client-transport-security/key-file");
+        let ca = path("/client-transport-security/trusted-ca-file");
+        Ok(Self {
+            data_dir: path("/data-dir").ok_or(SettingsError::NoDataDir)?,
+            client_tls: cert.is_some(),
+            server_pair: cert.zip(key).filter(|_| ca.is_some()),
+            ca,
+        })
+    }
+}
+
+fn parse_yaml(yaml: &[u8]) -> Result<Value, SettingsError> {
+    serde_saphyr::from_slice(yaml).map_err(|error| SettingsError::Yaml(place_in_yaml(&error)))
+}
+
+/// Makes `skip-client-san-verification` effective on etcd 3.4 and 3.5. Any other configuration is returned unchanged.
+///
+/// These versions have only a flag for the setting, and ignore all flags when they get a file. However, they decode
+/// the file into `embed.Config`, whose untagged field `PeerTLSInfo` is the one that the flag sets. etcd 3.6 and
+/// later overwrite that field from the documented key, so one file serves all versions.
+pub(crate) fn translate_skip_san(yaml: Vec<u8>) -> Result<Vec<u8>, SettingsError> {
+    let mut config = parse_yaml(&yaml)?;
+    if config["peer-transport-security"]["skip-client-san-verification"] != true {
+        return Ok(yaml);
+    }
+    match &mut config["PeerTLSInfo"] {
+        tls if tls.is_object() => tls["SkipClientSANVerify"] = json!(true),
+        tls => *tls = json!({ "SkipClientSANVerify": true }),
+    }
+    // JSON is valid YAML.
+    Ok(format!("{config:#}\n").into_bytes())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn data_directory_and_tls_settings_are_parsed() {
+        let yaml = b"data-dir: /d\nclient-transport-security:\n  cert-file: /c\n  key-file: /k\n  trusted-ca-file: /ca\n";
+        let expected = Settings {
+            data_dir: "/d".into(),
+            client_tls: true,
+            ca: Some("/ca".into()),
+            server_pair: Some(("/c".into(), "/k".into())),
+        };
+        assert_eq!(Settings::parse(yaml).unwrap(), expected);
+        let plain = Settings::parse(b"data-dir: /d\n").unwrap();
+        assert_eq!((plain.client_tls, plain.server_pair), (false, None));
+    }
+
+    #[test]
+    fn invalid_configuration_is_rejected() {
+        for yaml in ["", "<html>", "name: a", "data-dir: ''", "a: ["] {
+            assert!(Settings::parse(yaml.as_bytes()).is_err(), "{yaml:?}");
+        }
+    }
+
+    #[test]
+    fn skipping_san_verification_adds_one_key_and_keeps_all_others() {
+        let file = |skip: bool| {
+            format!(
+                "auto-compaction-retention: \"1000\"\nquota-backend-bytes: 8589934592\n\
+                 next-cluster-version-compatible: true\n\
+                 peer-transport-security:\n  skip-client-san-verification: {skip}\n"
+            )
+            .into_bytes()
+        };
+        assert_eq!(translate_skip_san(file(false)).unwrap(), file(false));
+        let translated = translate_skip_san(file(true)).unwrap();
+        let expected = json!({
+            "auto-compaction-retention": "1000",
+            "quota-backend-bytes": 8_589_934_592_u64,
+            "next-cluster-version-compatible": true,
+            "peer-transport-security": { "skip-client-san-verification": true },
+            "PeerTLSInfo": { "SkipClientSANVerify": true },
+        });
+        assert_eq!(parse_yaml(&translated).unwrap(), expected);
+    }
+}

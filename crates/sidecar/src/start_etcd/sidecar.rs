@@ -1,0 +1,148 @@
+//! The client with which `start-etcd` requests an initialization and fetches the configuration. The sidecar may not be
+//! running yet, so failures are logged and retried indefinitely.
+
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use druid_common::web::{Answer, HttpClient, HttpError, Trust};
+use druid_core::sidecar::handshake::{self, Handshake, Next, Status};
+use druid_core::sidecar::initialize::Mode;
+use druid_core::sidecar::marker;
+use http::StatusCode;
+
+use super::Args;
+
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// `/config` queries the other members, which is slow in etcd-backup-restore.
+const CONFIG_TIMEOUT: Duration = Duration::from_secs(90);
+/// The minimum interval between identical log messages.
+const LOG_INTERVAL: Duration = Duration::from_secs(30);
+
+#[derive(Debug)]
+pub(crate) struct Sidecar {
+    url: String,
+    http_client: HttpClient,
+}
+
+/// Logs a failure when it changes, and otherwise once per [`LOG_INTERVAL`].
+#[derive(Debug, Default)]
+struct ThrottledLog {
+    last: Option<(String, Instant)>,
+    failures: u32,
+}
+
+impl ThrottledLog {
+    /// Records a failure and returns the retry delay.
+    fn on(&mut self, what: &'static str, why: String) -> Duration {
+        let is_repeat = self
+            .last
+            .as_ref()
+            .is_some_and(|(message, when)| *message == why && when.elapsed() < LOG_INTERVAL);
+        if !is_repeat {
+            tracing::warn!(why, "{what}; retrying");
+            self.last = Some((why, Instant::now()));
+        }
+        self.failures = self.failures.saturating_add(1);
+        handshake::pause(self.failures)
+    }
+
+    fn reset(&mut self) {
+        self.failures = 0;
+    }
+}
+
+impl Sidecar {
+    pub(crate) fn new(args: &Args) -> Result<Self, HttpError> {
+        let trust = match &args.backup_restore_ca_cert_bundle_path {
+            Some(path) => Trust::of_file(path)?,
+            None => Trust::default(),
+        };
+        Ok(Self {
+            url: args.sidecar_url(),
+            http_client: HttpClient::new(&trust)?,
+        })
+    }
+
+    /// Waits for a successful initialization, then returns etcd's configuration.
+    pub(crate) async fn prepare(&self, mode: Mode) -> Bytes {
+        self.initialize(mode).await;
+        self.config().await
+    }
+
+    async fn initialize(&self, mode: Mode) {
+        let mut handshake = Handshake::default();
+        let mut problems = ThrottledLog::default();
+        tracing::info!(
+            sidecar = self.url,
+            mode = marker::word(mode),
+            "waiting for initialization"
+        );
+        loop {
+            let next = match self.status().await {
+                Ok(status) => handshake.on(status),
+                Err(why) => {
+                    let pause = problems.on("sidecar does not respond", why);
+                    tokio::time::sleep(pause).await;
+                    continue;
+                }
+            };
+            let pause = match next {
+                Next::Done => return,
+                Next::Wait(pause) => pause,
+                Next::Again(pause) => {
+                    tracing::error!(?pause, "initialization failed; see the sidecar's log");
+                    pause
+                }
+                Next::Begin => match self.begin(mode).await {
+                    Ok(()) => handshake.begun(),
+                    Err(why) => problems.on("initialization request failed", why),
+                },
+            };
+            tokio::time::sleep(pause).await;
+        }
+    }
+
+    async fn status(&self) -> Result<Status, String> {
+        let answer = self.ok("/initialization/status", REQUEST_TIMEOUT).await?;
+        answer
+            .text()
+            .parse()
+            .map_err(|error: handshake::UnknownStatus| error.to_string())
+    }
+
+    async fn begin(&self, mode: Mode) -> Result<(), String> {
+        let path = format!("/initialization/start?mode={}", marker::word(mode));
+        self.ok(&path, REQUEST_TIMEOUT).await.map(|_| ())
+    }
+
+    async fn config(&self) -> Bytes {
+        let mut problems = ThrottledLog::default();
+        loop {
+            match self.ok("/config", CONFIG_TIMEOUT).await {
+                Ok(answer) => {
+                    problems.reset();
+                    tracing::info!("initialization complete; configuration received");
+                    return answer.body;
+                }
+                Err(why) => {
+                    let pause = problems.on("fetching the etcd configuration failed", why);
+                    tokio::time::sleep(pause).await;
+                }
+            }
+        }
+    }
+
+    async fn ok(&self, path: &str, deadline: Duration) -> Result<Answer, String> {
+        let url = format!("{}{path}", self.url);
+        let answer = self
+            .http_client
+            .get(&url, deadline)
+            .await
+            .map_err(|error| error.to_string())?;
+        if answer.status == StatusCode::OK {
+            Ok(answer)
+        } else {
+            Err(format!("{url}: {}: {}", answer.status, answer.text()))
+        }
+    }
+}

@@ -1,0 +1,417 @@
+//! Verifies a stored full snapshot, or runs a test restore.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use druid_backup::meter::{Channel, Meter};
+use druid_backup::restore::database::{self, Replayed, RestoreError};
+use druid_backup::restore::progress::BesideEtcd;
+use druid_backup::restore::read;
+use druid_backup::restore::source::Source;
+use druid_backup::restore::verification::RestoreTest;
+use druid_backup::store::location::Location;
+use druid_common::files::scratch::{Scratch, Volume};
+use druid_common::files::writeback;
+use druid_core::backup::listing::{Listing, Object};
+use druid_core::backup::names::Kind;
+use druid_core::backup::point::Target;
+use druid_core::backup::replay::Plan;
+use druid_core::backup::restorable::{BaseChoice, Loss};
+use druid_core::backup::verification::{ScratchBudget, Verdict};
+use druid_core::etcd::Revision;
+use druid_core::etcd::data_dir::ClusterId;
+use druid_core::sidecar::recovery::lineage::own_timeline;
+use druid_core::sidecar::recovery::test_restore::{PARTIAL, RestoreTarget};
+use druid_etcd::Client;
+use serde_json::{Value, json};
+use tokio::runtime::Handle;
+use tokio::sync::Semaphore;
+
+use super::parts::NoSnapshot;
+use super::restorer::create_dir;
+
+#[derive(Clone, Debug)]
+pub(crate) struct Verifier {
+    pub(super) location: Location,
+    pub(super) spool: PathBuf,
+    pub(super) writer: Option<String>,
+    /// Allows one operation at a time, because the database is decompressed onto etcd's own volume.
+    permits: Arc<Semaphore>,
+}
+
+impl Verifier {
+    /// `spool` is the directory for decompressed snapshots. It requires space for one database.
+    pub(crate) fn new(location: Location, spool: PathBuf, writer: Option<String>) -> Self {
+        Self {
+            location,
+            spool,
+            writer,
+            permits: Arc::new(Semaphore::new(1)),
+        }
+    }
+
+    /// Verifies the named full snapshot. Returns `name`, `lastRevision`, and the stored object's `sizeBytes` and
+    /// `sha256`. Fails if the snapshot is corrupt.
+    pub(crate) async fn verify(&self, name: &str) -> Result<Value, NoSnapshot> {
+        let name = name.to_owned();
+        self.run_exclusively(move |this, runtime, listing| {
+            // Two timelines can have a snapshot of the same name. Those of the selected timeline come last.
+            let own = listing.select(None, this.writer.as_deref());
+            let found = own
+                .as_ref()
+                .unwrap_or(listing)
+                .all_snapshots()
+                .rfind(|it| last(it) == name);
+            let missing = || format!("snapshot {name} does not exist in the backup store");
+            let object = found.ok_or_else(missing).map_err(NoSnapshot::Failed)?;
+            if object.key.name.kind() != Kind::Full {
+                return Err(NoSnapshot::Failed(format!("{name} is not a full snapshot")));
+            }
+            let read = this.read(runtime, object, &name);
+            read.map_err(NoSnapshot::Failed)
+        })
+        .await
+    }
+
+    /// Runs `work` unless another operation is in progress. If the caller is canceled, the work continues and keeps its
+    /// permit, because it still occupies disk space.
+    async fn run_exclusively(
+        &self,
+        work: impl FnOnce(&Self, &Handle, &Listing) -> Result<Value, NoSnapshot> + Send + 'static,
+    ) -> Result<Value, NoSnapshot> {
+        let permits = Arc::clone(&self.permits).try_acquire_owned();
+        let permits = permits.map_err(|_| NoSnapshot::Busy)?;
+        let listing = self.location.listing().await;
+        let listing = listing.map_err(|it| NoSnapshot::Failed(it.to_string()))?;
+        let (this, runtime) = (self.clone(), Handle::current());
+        let work = move || {
+            let done = work(&this, &runtime, &listing);
+            drop(permits);
+            done
+        };
+        match tokio::task::spawn_blocking(work).await {
+            Ok(done) => done,
+            Err(error) => Err(NoSnapshot::Failed(error.to_string())),
+        }
+    }
+
+    fn read(&self, runtime: &Handle, object: &Object, name: &str) -> Result<Value, String> {
+        create_dir(&self.spool)?;
+        let text = |error: read::ReadError| format!("{name}: {error}");
+        let meter = Meter::new(Channel::Log);
+        let base = read::base(
+            runtime,
+            &self.location,
+            object,
+            &self.spool,
+            &BesideEtcd(&meter),
+        )
+        .map_err(text)?;
+        let sha256 = read::stored_digest(runtime, &self.location, object, &meter).map_err(text)?;
+        Ok(json!({
+            "name": name,
+            "lastRevision": base.holds.get(),
+            "sizeBytes": object.bytes,
+            "sha256": sha256,
+        }))
+    }
+
+    /// Runs a test restore for a member of `cluster`. Returns `revision`, `point`, `cluster`, `base`, `deltas`,
+    /// `writtenAt` of the last snapshot, and the database's `bytes`. Fails with [`NoSnapshot::Damaged`] if the content
+    /// of the store prevents the restore.
+    pub(crate) async fn restorable(
+        &self,
+        wanted: RestoreTarget,
+        cluster: Option<ClusterId>,
+    ) -> Result<Value, NoSnapshot> {
+        self.run_exclusively(move |this, runtime, listing| {
+            let timeline = match wanted.timeline {
+                Some(wanted) => listing.timelines().find(wanted),
+                None => own_timeline(listing.timelines(), this.writer.as_deref(), cluster),
+            };
+            let timeline = timeline.map_err(|it| NoSnapshot::Damaged(it.to_string()))?;
+            let listing = listing.on(timeline);
+            let replayed = this.replay(runtime, &listing, wanted.target())?;
+            let chain = &replayed.chain;
+            let newest = chain.deltas.last().map_or(&chain.base, |it| &it.object);
+            Ok(json!({
+                "revision": replayed.report.revision.get(),
+                "point": replayed.point,
+                "cluster": listing.timeline().cluster(),
+                "base": last(&chain.base),
+                "deltas": chain.deltas.len(),
+                "writtenAt": newest.key.name.created().time().to_string(),
+                "bytes": replayed.bytes,
+                "baseBytes": replayed.base.bytes,
+                "warning": replayed.time_warning.as_ref().map(ToString::to_string),
+            }))
+        })
+        .await
+    }
+
+    /// Runs a restore test against `etcd`, whose database has `database_bytes`. The store must reach `uploaded`. If the
+    /// caller is canceled, the test stops.
+    pub(crate) async fn compare(
+        &self,
+        etcd: Client,
+        cluster: Option<ClusterId>,
+        database_bytes: u64,
+        uploaded: Revision,
+    ) -> Result<Value, NoSnapshot> {
+        let permit = Arc::clone(&self.permits).try_acquire_owned();
+        let permit = permit.map_err(|_| NoSnapshot::Busy)?;
+        create_dir(&self.spool).map_err(NoSnapshot::Failed)?;
+        let listing = self.location.listing().await;
+        let listing = listing.map_err(|it| NoSnapshot::Failed(it.to_string()))?;
+        let result = match own_timeline(listing.timelines(), self.writer.as_deref(), cluster) {
+            Err(error) => Verdict::NotRestorable.because(error),
+            Ok(timeline) => {
+                let test = RestoreTest {
+                    location: self.location.clone(),
+                    listing: listing.on(timeline),
+                    scratch: self.spool.clone(),
+                    budget: ScratchBudget::new(database_bytes),
+                    etcd,
+                    uploaded: Some(uploaded),
+                };
+                test.run(permit).await
+            }
+        };
+        tracing::info!(
+            verdict = result.verdict,
+            result = result.message,
+            "restore test finished"
+        );
+        Ok(json!(result))
+    }
+
+    /// Restores into an unnamed temporary file.
+    pub(super) fn replay(
+        &self,
+        runtime: &Handle,
+        listing: &Listing,
+        target: Target,
+    ) -> Result<Replayed, NoSnapshot> {
+        create_dir(&self.spool).map_err(NoSnapshot::Failed)?;
+        let into = Scratch::new(&self.spool, Volume::SharedWithEtcd);
+        let into =
+            into.map_err(|error| NoSnapshot::Failed(format!("{}: {error}", self.spool.display())))?;
+        let source = Source {
+            runtime,
+            location: &self.location,
+            listing,
+            begin: BaseChoice::Newest,
+            target,
+            // The refusal below then names a revision that is proven to be restorable.
+            loss: if matches!(target, Target::Latest) {
+                Loss::Accepted
+            } else {
+                Loss::Refused
+            },
+            spool: &self.spool,
+        };
+        let (into, meter) = (into.file(), Meter::new(Channel::Log));
+        let replay = || {
+            database::replay(
+                &source,
+                &Plan::nobody().compacted(None),
+                into,
+                &BesideEtcd(&meter),
+            )
+        };
+        let replayed = writeback::during(into, replay, RestoreError::output);
+        let replayed = replayed.map_err(|error| match error {
+            RestoreError::Refused(_) => NoSnapshot::Damaged(error.to_string()),
+            RestoreError::Store(_) | RestoreError::Disk { .. } | RestoreError::Plan(_) => {
+                NoSnapshot::Failed(error.to_string())
+            }
+        })?;
+        match &replayed.lost {
+            Some(lost) => Err(NoSnapshot::Damaged(format!(
+                "{PARTIAL}{}: {lost}",
+                replayed.point.revision
+            ))),
+            None => Ok(replayed),
+        }
+    }
+}
+
+/// Returns the last segment of an object's key.
+fn last(object: &Object) -> String {
+    let key = object.key.to_string();
+    let (_, last) = key.rsplit_once('/').unwrap_or(("", &key));
+    last.to_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+    use std::ops::Range;
+    use std::path::Path;
+    use std::process::Command;
+
+    use bytes::Bytes;
+    use druid_backup::store::local::Local;
+    use druid_backup::store::{Answer, Body, Listed, Store};
+    use druid_core::backup::names::Prefix;
+
+    use super::*;
+
+    const FULL: &str = "Full-00000000-00000007-10.gz";
+
+    /// A store whose reads block until the gate is open.
+    #[derive(Debug)]
+    struct Gated {
+        inner: Local,
+        gate: Semaphore,
+        reached: Semaphore,
+    }
+
+    impl Store for Gated {
+        fn list<'a>(&'a self, prefix: &'a str) -> Answer<'a, Vec<Listed>> {
+            self.inner.list(prefix)
+        }
+
+        fn marked<'a>(&'a self, prefix: &'a str, listed: Vec<Listed>) -> Answer<'a, Vec<Listed>> {
+            self.inner.marked(prefix, listed)
+        }
+
+        fn head<'a>(&'a self, key: &'a str) -> Answer<'a, Option<Listed>> {
+            self.inner.head(key)
+        }
+
+        fn get<'a>(&'a self, key: &'a str, range: Range<u64>) -> Answer<'a, Bytes> {
+            Box::pin(async move {
+                self.reached.add_permits(1);
+                drop(self.gate.acquire().await);
+                self.inner.get(key, range).await
+            })
+        }
+
+        fn put<'a>(&'a self, key: &'a str, body: Body) -> Answer<'a, u64> {
+            self.inner.put(key, body)
+        }
+
+        fn delete<'a>(&'a self, key: &'a str) -> Answer<'a, ()> {
+            self.inner.delete(key)
+        }
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn only_one_operation_runs_even_after_its_caller_is_canceled() {
+        let root = tempfile::tempdir().unwrap();
+        fs::create_dir_all(root.path().join("p/v2")).unwrap();
+        fs::write(root.path().join("p/v2").join(FULL), "no snapshot").unwrap();
+        let store = Arc::new(Gated {
+            inner: Local::new(root.path().to_owned()),
+            gate: Semaphore::new(0),
+            reached: Semaphore::new(0),
+        });
+        let location = Location {
+            store: store.clone(),
+            prefix: Prefix::parse("p").unwrap(),
+            address: String::new(),
+        };
+        let verifier = Verifier::new(location, root.path().join("spool"), None);
+        let first = tokio::spawn({
+            let verifier = verifier.clone();
+            async move { verifier.verify(FULL).await }
+        });
+        store.reached.acquire().await.unwrap().forget();
+        assert_eq!(
+            verifier.restorable(RestoreTarget::default(), None).await,
+            Err(NoSnapshot::Busy)
+        );
+        assert_eq!(verifier.verify(FULL).await, Err(NoSnapshot::Busy));
+        first.abort();
+        assert!(first.await.unwrap_err().is_cancelled());
+        assert_eq!(
+            verifier.restorable(RestoreTarget::default(), None).await,
+            Err(NoSnapshot::Busy)
+        );
+        store.gate.add_permits(100);
+        let read = loop {
+            match verifier.verify(FULL).await {
+                Err(NoSnapshot::Busy) => tokio::task::yield_now().await,
+                read => break read,
+            }
+        };
+        assert!(matches!(read, Err(NoSnapshot::Failed(_))), "{read:?}");
+        let restorable = verifier.restorable(RestoreTarget::default(), None).await;
+        assert!(
+            matches!(restorable, Err(NoSnapshot::Damaged(_))),
+            "{restorable:?}"
+        );
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn snapshots_of_every_timeline_are_verified() {
+        let root = tempfile::tempdir().unwrap();
+        let mut verifier = genuine(&root.path().join("spool"));
+        let listing = verifier.location.listing().await.unwrap();
+        let full = listing.bases().next().unwrap();
+        let (key, name) = (full.key.to_string(), last(full));
+        let bytes = verifier
+            .location
+            .store
+            .get(&key, 0..full.bytes.unwrap())
+            .await
+            .unwrap();
+        for (timeline, name) in [("timelines/2", name.as_str()), ("timelines/3", FULL)] {
+            fs::create_dir_all(root.path().join(timeline)).unwrap();
+            fs::write(root.path().join(timeline).join(name), &bytes).unwrap();
+        }
+        verifier.location.store = Arc::new(Local::new(root.path().to_owned()));
+        for name in [name.as_str(), FULL] {
+            assert_eq!(verifier.verify(name).await.unwrap()["name"], name);
+        }
+    }
+
+    /// The spool directory for the child process of [`full_disk_is_not_reported_as_a_corrupt_backup`].
+    const CRAMPED: &str = "DRUID_TEST_CRAMPED";
+
+    fn genuine(spool: &Path) -> Verifier {
+        let store = concat!(env!("CARGO_MANIFEST_DIR"), "/../../druid/tests/data/store");
+        let location = Location {
+            store: Arc::new(Local::new(store.into())),
+            prefix: Prefix::parse("").unwrap(),
+            address: String::new(),
+        };
+        Verifier::new(location, spool.to_owned(), None)
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn full_disk_is_not_reported_as_a_corrupt_backup() {
+        let spool = tempfile::tempdir().unwrap();
+        genuine(spool.path())
+            .restorable(RestoreTarget::default(), None)
+            .await
+            .unwrap();
+        let output = Command::new("sh")
+            .args(["-c", "trap '' XFSZ; ulimit -f 8; exec \"$@\"", "sh"])
+            .arg(std::env::current_exe().unwrap())
+            .args(["--ignored", "--exact"])
+            .arg("verifier::tests::in_the_child_there_is_no_room")
+            .env(CRAMPED, spool.path())
+            .output()
+            .unwrap();
+        let message = String::from_utf8_lossy(&output.stdout);
+        assert!(
+            output.status.success() && message.contains("1 passed"),
+            "{message}"
+        );
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    #[ignore = "subprocess: run by the test above, where files may not grow"]
+    async fn in_the_child_there_is_no_room() {
+        let spool = std::env::var(CRAMPED).unwrap();
+        let tried = genuine(Path::new(&spool))
+            .restorable(RestoreTarget::default(), None)
+            .await;
+        let Err(NoSnapshot::Failed(why)) = tried else {
+            panic!("{tried:?}");
+        };
+        assert!(why.contains("free disk space"), "{why}");
+    }
+}

@@ -1,0 +1,81 @@
+//! Executes the repairs that a preflight proposes.
+
+use std::time::Duration;
+
+use druid_core::etcd::call::{Call, RAFT_ENTRIES};
+use druid_core::etcd::cluster::Answered;
+use druid_core::upgrade::member_files::Repair;
+use druid_etcd::Kind;
+use druid_etcd::observe::{self, Members};
+use druid_etcd::transport::{Transport, call};
+
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// etcd rejects a member removal until its peers have been connected this long, which matters after a restart.
+const MIN_PEER_CONNECTION_AGE: Duration = Duration::from_secs(5);
+/// etcd saves a raft snapshot after `--snapshot-count` entries: by default 100,000 up to 3.5, and 10,000 from 3.6 on
+/// and in an Etcd.
+const MAX_ENTRIES: usize = 110_000;
+/// For all batches together.
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_mins(5);
+/// For one batch of raft entries.
+const BATCH_TIMEOUT: Duration = Duration::from_mins(1);
+
+/// Executes one repair. The next preflight shows whether the blocker is gone.
+pub async fn repair(repair: &Repair, members: &Members<impl Transport>) -> Result<(), String> {
+    match repair {
+        Repair::RaftSnapshot => {
+            tokio::time::timeout(SNAPSHOT_TIMEOUT, force_raft_snapshot(members))
+                .await
+                .map_err(|_| {
+                    format!("not every member saved a raft snapshot within {SNAPSHOT_TIMEOUT:?}")
+                })?
+        }
+        Repair::RemoveLearner { member, id } => {
+            let other = members.iter().find(|(name, _)| name != member);
+            let (_, client) = other.ok_or("there is no other member")?;
+            let mut removed = call(client, Call::RemoveMember(*id), REQUEST_TIMEOUT).await;
+            if removed
+                .as_ref()
+                .is_err_and(|it| it.kind == Kind::Refused("unhealthy cluster".to_owned()))
+            {
+                tokio::time::sleep(MIN_PEER_CONNECTION_AGE).await;
+                removed = call(client, Call::RemoveMember(*id), REQUEST_TIMEOUT).await;
+            }
+            removed.map_err(|it| it.to_string())
+        }
+    }
+}
+
+/// Appends raft entries until every member has saved a raft snapshot.
+async fn force_raft_snapshot(members: &Members<impl Transport>) -> Result<(), String> {
+    let (_, client) = members.first().ok_or("there is no member")?;
+    let before = snapshot_counts(members).await?;
+    for _ in 0..MAX_ENTRIES / RAFT_ENTRIES {
+        let sent = call::<()>(client, Call::AppendEntries, BATCH_TIMEOUT);
+        sent.await.map_err(|it| it.to_string())?;
+        if snapshot_counts(members)
+            .await?
+            .iter()
+            .zip(&before)
+            .all(|(now, before)| now > before)
+        {
+            return Ok(());
+        }
+    }
+    Err(format!(
+        "not every member saved a raft snapshot after {MAX_ENTRIES} entries: lower the snapshot count (Etcd: \
+         spec.etcd.snapshotCount; other clusters: --snapshot-count)"
+    ))
+}
+
+async fn snapshot_counts(members: &Members<impl Transport>) -> Result<Vec<u64>, String> {
+    let answers = observe::raft_snapshots(members, REQUEST_TIMEOUT)
+        .await
+        .into_iter();
+    answers
+        .map(|(name, answer)| match answer {
+            Answered::Known(count) => Ok(count),
+            Answered::Unknown(why) => Err(format!("{name}: {why}")),
+        })
+        .collect()
+}
