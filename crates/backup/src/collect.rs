@@ -11,7 +11,7 @@ use jiff::Timestamp;
 use tokio::runtime::Handle;
 use tokio::time::Instant;
 
-use crate::restore::carry::is_whole;
+use crate::restore::copy_object::is_whole;
 use crate::restore::read::ReadError;
 use crate::store::encrypted::{check_header, lacks_key};
 use crate::store::location::Location;

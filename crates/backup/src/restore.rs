@@ -6,9 +6,8 @@
 //! acceptable.
 
 pub(crate) mod agreement;
-pub(crate) mod carry;
 pub mod compact;
-mod consumed;
+pub(crate) mod copy_object;
 pub mod data_dir;
 pub mod database;
 mod evidence;
@@ -19,6 +18,7 @@ mod prefetch;
 pub mod progress;
 pub mod read;
 mod replay;
+mod shrinking_file;
 pub mod source;
 pub(crate) mod survey;
 mod survey_error;

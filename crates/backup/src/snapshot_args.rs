@@ -19,7 +19,7 @@ use jiff::{SignedDuration, Timestamp};
 use thiserror::Error;
 
 use crate::codec::Packing;
-use crate::snapshots::Options;
+use crate::snapshots::SnapshotterOptions;
 use crate::store::flags::Provider;
 
 /// Snapshot and retention settings.
@@ -174,8 +174,8 @@ impl SnapshotArgs {
         prefix: Prefix,
         temporary: PathBuf,
         now: Timestamp,
-    ) -> Result<Options, SnapshotArgsError> {
-        Ok(Options {
+    ) -> Result<SnapshotterOptions, SnapshotArgsError> {
+        Ok(SnapshotterOptions {
             config: self.config(),
             schedule: self.schedule(now)?,
             prefix,

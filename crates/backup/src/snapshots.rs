@@ -44,7 +44,7 @@ fn timeout_message(what: &str) -> String {
 }
 
 #[derive(Clone, Debug)]
-pub struct Options {
+pub struct SnapshotterOptions {
     pub config: Config,
     pub schedule: CronSchedule,
     pub prefix: Prefix,
@@ -61,7 +61,7 @@ pub struct Options {
     pub writer: Option<String>,
 }
 
-impl Options {
+impl SnapshotterOptions {
     fn full_request(&self, listing: &Listing) -> Request {
         Request {
             prefix: self.prefix.clone(),
@@ -129,7 +129,7 @@ pub enum Notice {
 
 /// Controls and observes a running snapshotter.
 #[derive(Clone, Debug)]
-pub struct Handle {
+pub struct SnapshotterHandle {
     orders: mpsc::Sender<Order>,
     state: watch::Receiver<State>,
     leases: watch::Receiver<Leases>,
@@ -155,8 +155,12 @@ enum Order {
 /// Capacity of the notice channel.
 const NOTICES: usize = 64;
 
-/// Starts the snapshotter. The task ends after [`Handle::stop`] or when all handles are dropped.
-pub fn start(options: Options, etcd: Etcd, store: Arc<dyn Store>) -> (Handle, JoinHandle<()>) {
+/// Starts the snapshotter. The task ends after [`SnapshotterHandle::stop`] or when all handles are dropped.
+pub fn start(
+    options: SnapshotterOptions,
+    etcd: Etcd,
+    store: Arc<dyn Store>,
+) -> (SnapshotterHandle, JoinHandle<()>) {
     let (orders, received) = mpsc::channel(16);
     let (notices, _) = broadcast::channel(NOTICES);
     // The errors of a store already contain its address.
@@ -169,7 +173,7 @@ pub fn start(options: Options, etcd: Etcd, store: Arc<dyn Store>) -> (Handle, Jo
     let lease_values = leases.subscribe();
     let driver = Driver::new(options, etcd, location.clone(), leases, notices.clone());
     let (state, standing) = driver.subscribe();
-    let handle = Handle {
+    let handle = SnapshotterHandle {
         orders,
         state,
         leases: lease_values,
@@ -180,7 +184,7 @@ pub fn start(options: Options, etcd: Etcd, store: Arc<dyn Store>) -> (Handle, Jo
     (handle, tokio::spawn(driver.run(received)))
 }
 
-impl Handle {
+impl SnapshotterHandle {
     /// Reports the current leadership.
     pub async fn lead(&self, leadership: Leadership) {
         self.order(Order::Lead(leadership)).await;

@@ -6,7 +6,6 @@
 //! [`flags`] and [`credentials`] configure a store, and [`location`] opens it. [`read`] and [`upload`] are adapters for
 //! blocking code.
 
-pub mod at;
 pub mod credentials;
 pub mod digests;
 pub mod encrypted;
@@ -20,6 +19,7 @@ pub(crate) mod read;
 #[cfg(feature = "full")]
 mod remote;
 pub mod renewing;
+pub mod selection;
 mod site;
 #[cfg(test)]
 mod test_answers;
@@ -47,31 +47,31 @@ use tokio::sync::mpsc;
 use super::encryption::{KeyError, Keys};
 
 /// The future that store operations return.
-pub type Answer<'a, T> = Pin<Box<dyn Future<Output = Result<T, StoreError>> + Send + 'a>>;
+pub type StoreFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, StoreError>> + Send + 'a>>;
 
 pub trait Store: fmt::Debug + Send + Sync {
     /// Lists all objects under `prefix`, in any order, and never returns a partial result. A missing directory is an
     /// empty store, as in etcd-backup-restore. A missing bucket is [`ErrorKind::NoContainer`].
-    fn list<'a>(&'a self, prefix: &'a str) -> Answer<'a, Vec<Listed>>;
+    fn list<'a>(&'a self, prefix: &'a str) -> StoreFuture<'a, Vec<Listed>>;
 
     /// Sets [`Listed::excluded`] on the listed objects. Some providers require additional requests for this.
-    fn marked<'a>(&'a self, prefix: &'a str, listed: Vec<Listed>) -> Answer<'a, Vec<Listed>>;
+    fn marked<'a>(&'a self, prefix: &'a str, listed: Vec<Listed>) -> StoreFuture<'a, Vec<Listed>>;
 
     /// Returns an object's metadata, or `None` if the object or the bucket does not exist.
-    fn head<'a>(&'a self, key: &'a str) -> Answer<'a, Option<Listed>>;
+    fn head<'a>(&'a self, key: &'a str) -> StoreFuture<'a, Option<Listed>>;
 
     /// Reads a byte range. The result is shorter only if the object ends within the range.
-    fn get<'a>(&'a self, key: &'a str, range: Range<u64>) -> Answer<'a, Bytes>;
+    fn get<'a>(&'a self, key: &'a str, range: Range<u64>) -> StoreFuture<'a, Bytes>;
 
     /// Streams an object into the store atomically and returns its size. Nothing is written unless the body reaches
     /// [`Piece::End`].
-    fn put<'a>(&'a self, key: &'a str, body: Body) -> Answer<'a, u64>;
+    fn put<'a>(&'a self, key: &'a str, body: Body) -> StoreFuture<'a, u64>;
 
     /// Deletes an object. A missing object is not an error.
-    fn delete<'a>(&'a self, key: &'a str) -> Answer<'a, ()>;
+    fn delete<'a>(&'a self, key: &'a str) -> StoreFuture<'a, ()>;
 
     /// Probes whether an object is public and whether the credentials reach other buckets. Requires a prior listing.
-    fn access<'a>(&'a self, _key: &'a str) -> Answer<'a, Access> {
+    fn access<'a>(&'a self, _key: &'a str) -> StoreFuture<'a, Access> {
         Box::pin(async { Ok(Access::default()) })
     }
 

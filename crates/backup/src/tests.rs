@@ -30,7 +30,7 @@ use tokio::task::JoinHandle;
 
 use super::capture::Etcd;
 use super::codec::{Limit, Packing, unpack};
-use super::snapshots::{Handle, Leadership, Options, start};
+use super::snapshots::{Leadership, SnapshotterHandle, SnapshotterOptions, start};
 use crate::store::Store;
 use crate::store::local::Local;
 use store::Failing;
@@ -43,13 +43,13 @@ struct Fixture {
     cluster: Cluster,
     etcd: Client,
     failing: Failing,
-    handle: Handle,
+    handle: SnapshotterHandle,
     task: JoinHandle<()>,
     root: TempDir,
 }
 
-pub(crate) fn options(temporary: &Path) -> Options {
-    Options {
+pub(crate) fn options(temporary: &Path) -> SnapshotterOptions {
+    SnapshotterOptions {
         config: Config {
             delta_period: Some(SignedDuration::from_hours(1)),
             delta_limit: 10 << 20,
@@ -81,12 +81,16 @@ fn always(etcd: &Client) -> Etcd {
 }
 
 impl Fixture {
-    async fn new(release: Release, change: impl FnOnce(&mut Options)) -> Self {
+    async fn new(release: Release, change: impl FnOnce(&mut SnapshotterOptions)) -> Self {
         let cluster = Cluster::start(&[release]);
         Self::on(cluster, tempfile::tempdir().unwrap(), change).await
     }
 
-    async fn on(cluster: Cluster, root: TempDir, change: impl FnOnce(&mut Options)) -> Self {
+    async fn on(
+        cluster: Cluster,
+        root: TempDir,
+        change: impl FnOnce(&mut SnapshotterOptions),
+    ) -> Self {
         let etcd = Client::new(cluster.nodes[0].client_url.parse().unwrap(), None).unwrap();
         Self::through(cluster, etcd, root, change).await
     }
@@ -95,7 +99,7 @@ impl Fixture {
         cluster: Cluster,
         etcd: Client,
         root: TempDir,
-        change: impl FnOnce(&mut Options),
+        change: impl FnOnce(&mut SnapshotterOptions),
     ) -> Self {
         let inner = Local::new(root.path().join("store"));
         let failing = Failing::new(Arc::new(inner));

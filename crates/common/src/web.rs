@@ -5,4 +5,4 @@ mod client;
 #[cfg(feature = "full")]
 pub mod serve;
 
-pub use client::{Answer, HttpClient, HttpError, Trust, UnixConnector};
+pub use client::{HttpClient, HttpError, HttpResponse, Trust, UnixConnector};

@@ -19,16 +19,16 @@
 //!
 //! All operations block. Only one process may change a directory, and only while etcd is stopped.
 
-pub(crate) mod alone;
 pub(crate) mod build;
 pub mod destination;
 pub mod inspect;
+pub(crate) mod markers;
 mod member_files;
 pub mod old_data;
 mod rebuild;
-pub(crate) mod recovered;
 mod removal_marks;
 mod separate_wal;
+pub(crate) mod single_member;
 mod swap;
 pub mod volume;
 

@@ -19,7 +19,7 @@ use druid_core::operator::render::HostPaths;
 use kube::Client;
 
 use super::etcds::Apis;
-use super::leading::Sidecars;
+use super::sidecar_client::Sidecars;
 use super::store::Namespaces;
 use super::workqueue;
 use snapshot_requests::{AbortGuard, SnapshotRequests};

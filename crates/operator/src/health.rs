@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use druid_common::web::serve::{self, Answer, Service, gzip};
+use druid_common::web::serve::{self, ServerResponse, Service, gzip};
 use druid_core::operator::Gates;
 use druid_core::operator::metrics::OperatorInfo;
 use http::{Request, StatusCode};
@@ -57,7 +57,7 @@ pub(super) struct WebhookReadiness {
 }
 
 impl Service for Health {
-    async fn answer(&self, request: Request<Incoming>) -> Answer {
+    async fn answer(&self, request: Request<Incoming>) -> ServerResponse {
         match request.uri().path() {
             "/healthz" => serve::text(StatusCode::OK, "ok\n"),
             "/readyz" => {

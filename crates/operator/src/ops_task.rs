@@ -33,7 +33,7 @@ use kube::Client;
 use kube::core::DeserializeGuard;
 use kube::runtime::reflector::{self, Store};
 
-use crate::leading::Sidecars;
+use crate::sidecar_client::Sidecars;
 use crate::store::Namespaces;
 use crate::workqueue::{self, Urgency};
 use api::Apis;

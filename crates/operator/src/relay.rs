@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use druid_common::nonce::nonce;
-use druid_common::web::Answer;
+use druid_common::web::HttpResponse;
 use druid_core::etcd::call::Call;
 use druid_core::etcd::member_template::MemberTemplate;
 use druid_core::etcd::{cluster::Process, version::Version};
@@ -181,9 +181,9 @@ impl Channel {
         &self,
         request: SidecarRequest,
         timeout: Duration,
-    ) -> Result<Answer, RelayError> {
+    ) -> Result<HttpResponse, RelayError> {
         let reply: SidecarReply = self.call(Operation::Sidecar(request), timeout).await?;
-        Ok(Answer {
+        Ok(HttpResponse {
             status: StatusCode::from_u16(reply.status).map_err(|it| self.failed(&it))?,
             content_type: None,
             body: reply.body.into(),

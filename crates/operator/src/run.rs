@@ -27,12 +27,12 @@ use super::args::Args;
 use super::client::{ClientError, Clients, clients};
 use super::health::{Health, Stage, WebhookReadiness};
 use super::identity::OperatorIdentity;
-use super::leading::Sidecars;
 use super::permissions::Permissions;
 use super::settings::{self, LoadedSettings};
+use super::sidecar_client::Sidecars;
 use super::store::Namespaces;
 use super::workqueue::CONTROLLER;
-use super::{compaction, copy_task, definitions, election, etcds, ops_task, secrets, webhook};
+use super::{compaction, copy_task, crd_check, election, etcds, ops_task, secrets, webhook};
 
 /// The exit code for an invalid configuration.
 const EXIT_INVALID_CONFIG: u8 = 2;
@@ -350,7 +350,7 @@ impl Operator {
     ) -> Result<(), OperatorError> {
         let mut stopped = self.stopped.clone();
         tokio::select! {
-            defined = definitions::until_defined(&clients.lease, self.copies.is_some()) => defined?,
+            defined = crd_check::until_defined(&clients.lease, self.copies.is_some()) => defined?,
             () = stop_requested(&mut stopped) => return Ok(()),
         }
         // The reviews bypass the rate limit, so that they do not delay the first reconciles.

@@ -7,8 +7,8 @@
 pub(crate) mod binaries;
 pub(crate) mod cluster;
 pub(crate) mod config;
+pub(crate) mod corruption;
 pub(crate) mod events;
-pub(crate) mod flip;
 #[cfg(target_os = "linux")]
 pub(crate) mod page_cache;
 pub(crate) mod ports;

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use druid_backup::encryption::EncryptionArgs;
 use druid_backup::store::StoreError;
-use druid_backup::store::at::{self, StoreAtError};
 use druid_backup::store::credentials::StoreRole;
 use druid_backup::store::flags::StoreFlags;
+use druid_backup::store::selection::{self, StoreSelectionError};
 use druid_core::backup::restorable::{BaseChoice, Loss};
 use druid_core::etcd::cluster::Switch;
 use druid_core::etcd::member::MemberName;
@@ -41,7 +41,7 @@ const FIRST_PAGE_KEYS: u64 = 16;
 #[derive(Debug, Error)]
 pub(super) enum SourceError {
     #[error("--from-store: {0}")]
-    At(#[from] StoreAtError),
+    At(#[from] StoreSelectionError),
     #[error("--from-store: {0}")]
     Store(#[from] StoreError),
     /// The backup has keys under a prefix that the load uses.
@@ -71,8 +71,8 @@ pub(super) async fn open(args: &Args, ui: Arc<Ui>) -> Result<Option<Seed>, Sourc
     };
     let mut flags = StoreFlags::named(StoreRole::Main).with_keys(encryption.keys());
     flags.endpoint.clone_from(&args.store_endpoint_override);
-    at::name(store, &mut flags)?;
-    let location = at::to_read(&flags)?;
+    selection::name(store, &mut flags)?;
+    let location = selection::to_read(&flags)?;
     let listing = Arc::new(location.listing().await?);
     Ok(Some(Seed {
         location,

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use druid_common::web::serve::{self, Answer, Service};
+use druid_common::web::serve::{self, ServerResponse, Service};
 use druid_core::etcd::Revision;
 use druid_core::sidecar::caller::{Caller, allowed};
 use druid_core::sidecar::initialize::Mode;
@@ -26,7 +26,7 @@ use super::delegate::{self, Delegate};
 use super::initialization::Initialization;
 use super::leadership::{Leadership, Refresh};
 use super::metrics::SharedMetrics;
-use super::mounted::{MountedError, Source};
+use super::mounted_config::{MountedError, Source};
 use super::parts::{self, BoxFuture, NoSnapshot, Snapshots};
 use super::seed::Seed;
 
@@ -60,7 +60,7 @@ pub(crate) struct Api {
 }
 
 impl Service for Api {
-    async fn answer(&self, request: Request<Incoming>) -> Answer {
+    async fn answer(&self, request: Request<Incoming>) -> ServerResponse {
         let uri = request.uri();
         let caller = request.extensions().get::<serve::Caller>();
         let caller = Caller {
@@ -76,7 +76,7 @@ impl Service for Api {
 
 impl Api {
     /// Answers a request whose caller is authorized.
-    pub(super) async fn route(&self, request: &Request<()>) -> Answer {
+    pub(super) async fn route(&self, request: &Request<()>) -> ServerResponse {
         let uri = request.uri();
         let query = uri.query().unwrap_or_default();
         match uri.path() {
@@ -141,7 +141,7 @@ impl Api {
     }
 
     /// Succeeds only on the leader. Clients use this route to find the leader's sidecar.
-    async fn healthz(&self) -> Answer {
+    async fn healthz(&self) -> ServerResponse {
         let health = self.is_leader().await;
         json(
             if health {
@@ -154,7 +154,7 @@ impl Api {
     }
 
     /// Reports whether the backups are up to date.
-    fn backup_healthz(&self) -> Answer {
+    fn backup_healthz(&self) -> ServerResponse {
         let Some(snapshots) = &self.snapshots else {
             let says = json!({"healthy": true, "says": "no backup store is configured"});
             return json(StatusCode::OK, &says);
@@ -174,7 +174,7 @@ impl Api {
     }
 
     /// Runs a test restore locally. The request is not forwarded, because there is no leader after quorum loss.
-    async fn restorable(&self, target: RestoreTarget) -> Answer {
+    async fn restorable(&self, target: RestoreTarget) -> ServerResponse {
         let Some(verifier) = &self.seed().store else {
             return serve::text(StatusCode::METHOD_NOT_ALLOWED, NO_STORE);
         };
@@ -188,7 +188,7 @@ impl Api {
     }
 
     /// Runs a restore test against the local member. Only the leader's sidecar knows what the store must contain.
-    async fn restore_test(&self) -> Answer {
+    async fn restore_test(&self) -> ServerResponse {
         let (Some(verifier), Some(snapshots)) = (&self.seed().store, &self.snapshots) else {
             return serve::text(StatusCode::METHOD_NOT_ALLOWED, NO_STORE);
         };
@@ -220,7 +220,7 @@ impl Api {
     }
 
     /// Checks the store's access settings locally. All members use the same store.
-    async fn access(&self) -> Answer {
+    async fn access(&self) -> ServerResponse {
         let Some(snapshots) = &self.snapshots else {
             return serve::text(StatusCode::METHOD_NOT_ALLOWED, NO_STORE);
         };
@@ -229,7 +229,7 @@ impl Api {
 
     /// Forwards the request to the leader's sidecar, which knows the digests of its uploads. If that sidecar is
     /// unreachable, lists the store locally.
-    async fn latest(&self, request: &Request<()>) -> Answer {
+    async fn latest(&self, request: &Request<()>) -> ServerResponse {
         let Some(snapshots) = &self.snapshots else {
             return serve::text(StatusCode::METHOD_NOT_ALLOWED, NO_STORE);
         };
@@ -246,7 +246,7 @@ impl Api {
     }
 
     /// Reports the local member's status and view of the cluster, for clients that cannot reach etcd.
-    async fn member(&self) -> Answer {
+    async fn member(&self) -> ServerResponse {
         let local = self.clients.local();
         let name = local.endpoint().as_str().into();
         let seen = observe::etcd(&[(name, local)], MEMBER_TIMEOUT).await;
@@ -257,7 +257,7 @@ impl Api {
     }
 
     /// Reports the content of the data directory for the preflight checks of an upgrade to 3.6.
-    async fn member_files(&self) -> Answer {
+    async fn member_files(&self) -> ServerResponse {
         match self.initialization.member_files().await {
             Ok(files) => json(StatusCode::OK, &json!(files)),
             Err(why) => serve::text(StatusCode::INTERNAL_SERVER_ERROR, format!("{why}\n")),
@@ -265,7 +265,7 @@ impl Api {
     }
 
     /// Hashes the local member's data, provided that it is the requested member.
-    async fn hash(&self, query: &str) -> Answer {
+    async fn hash(&self, query: &str) -> ServerResponse {
         let revision = parameter(query, "revision").and_then(|it| it.parse().ok());
         let (Some(member), Some(revision @ 0..)) = (parameter(query, "member"), revision) else {
             return serve::text(
@@ -288,7 +288,7 @@ impl Api {
     }
 
     /// Reports to a peer whether the local member has ever run, and whether its data reaches the revision `reaches`.
-    async fn history(&self, query: &str) -> Answer {
+    async fn history(&self, query: &str) -> ServerResponse {
         let revision = parameter(query, "reaches").and_then(|it| Revision::new(it.parse().ok()?));
         match self.initialization.history(revision).await {
             Ok(history) => json(StatusCode::OK, &json!(history)),
@@ -296,7 +296,7 @@ impl Api {
         }
     }
 
-    async fn metrics(&self) -> Answer {
+    async fn metrics(&self) -> ServerResponse {
         if let Some(snapshots) = &self.snapshots {
             // The RPO must include the writes since the last poll.
             self.refresh.now().await;
@@ -318,7 +318,7 @@ impl Api {
         serve::reply(StatusCode::OK, METRICS_CONTENT_TYPE, self.metrics.text())
     }
 
-    async fn config(&self) -> Answer {
+    async fn config(&self) -> ServerResponse {
         match self.render().await {
             Ok(yaml) => serve::reply(StatusCode::OK, "application/yaml", yaml),
             Err(error) => {
@@ -347,7 +347,7 @@ impl Api {
         &self,
         request: &Request<()>,
         take: impl for<'a> FnOnce(&'a dyn Snapshots) -> BoxFuture<'a, Result<Value, NoSnapshot>> + Send,
-    ) -> Answer {
+    ) -> ServerResponse {
         let Some(snapshots) = &self.snapshots else {
             return serve::text(StatusCode::METHOD_NOT_ALLOWED, NO_STORE);
         };
@@ -367,7 +367,7 @@ const INVALID_TARGET: &str =
     "invalid target: use revision=N or time=RFC3339, timeline=ID, or both\n";
 const NO_STORE: &str = "no backup store is configured; set --storage-provider\n";
 
-fn to_response(answer: Result<Value, NoSnapshot>) -> Answer {
+fn to_response(answer: Result<Value, NoSnapshot>) -> ServerResponse {
     match answer {
         Ok(body) => json(StatusCode::OK, &body),
         Err(why @ NoSnapshot::Failed(_)) => {
@@ -385,7 +385,7 @@ fn to_response(answer: Result<Value, NoSnapshot>) -> Answer {
     }
 }
 
-fn json(status: StatusCode, body: &Value) -> Answer {
+fn json(status: StatusCode, body: &Value) -> ServerResponse {
     serve::reply(status, JSON, body.to_string())
 }
 

@@ -7,9 +7,9 @@ use clap::ArgAction::Set;
 use druid_backup::commands::output::{self, Format, RestoreProgress};
 use druid_backup::commands::recipients::keep_recipients;
 use druid_backup::restore::compact::{CompactError, Compacted, compact};
-use druid_backup::restore::source::Source;
+use druid_backup::restore::source::RestoreSource;
 use druid_backup::store::StoreError;
-use druid_backup::store::at::{StoreAt, StoreAtError};
+use druid_backup::store::selection::{StoreSelection, StoreSelectionError};
 use druid_common::clock;
 use druid_common::units;
 use druid_core::backup::point::Target;
@@ -38,7 +38,7 @@ Example:
   druid compact s3://bucket/etcd-main")]
 pub struct Args {
     #[command(flatten)]
-    at: StoreAt,
+    at: StoreSelection,
     /// Temporary directory with space for the uncompressed database. Default: the system's temporary directory.
     #[arg(long, alias = "restoration-temp-snapshots-dir", value_name = "DIR")]
     temp_dir: Option<PathBuf>,
@@ -76,7 +76,7 @@ pub struct Args {
 #[derive(Debug, Error)]
 enum Error {
     #[error(transparent)]
-    At(#[from] StoreAtError),
+    At(#[from] StoreSelectionError),
     #[error(transparent)]
     Store(#[from] StoreError),
     #[error(transparent)]
@@ -173,7 +173,7 @@ async fn compact_latest(args: Args) -> Result<(Compacted, Leases), Error> {
         if let Err(source) = std::fs::create_dir_all(&path) {
             return Err(Error::Temporary { path, source });
         }
-        let source = Source {
+        let source = RestoreSource {
             runtime: &runtime,
             location: &location,
             listing: &listing,

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use druid_common::web::serve::{self, Answer};
+use druid_common::web::serve::{self, ServerResponse};
 use druid_common::web::{HttpClient, HttpError, Trust};
 use druid_core::etcd::Revision;
 use druid_core::sidecar::history::{PeerAnswer, parse_peer_answer};
@@ -40,7 +40,7 @@ pub(crate) struct Delegate {
 
 impl Delegate {
     /// Forwards a request to the leader's sidecar. On failure, returns 405 with the reason, like etcd-backup-restore.
-    pub(crate) async fn forward(&self, path_and_query: &str) -> Answer {
+    pub(crate) async fn forward(&self, path_and_query: &str) -> ServerResponse {
         match self.try_forward(path_and_query).await {
             Ok(answer) => answer,
             Err(why) => {
@@ -55,7 +55,7 @@ impl Delegate {
     }
 
     /// Forwards a request to the leader's sidecar, and returns its response.
-    pub(crate) async fn try_forward(&self, path_and_query: &str) -> Result<Answer, String> {
+    pub(crate) async fn try_forward(&self, path_and_query: &str) -> Result<ServerResponse, String> {
         let trust = self.trust().map_err(|error| error.to_string())?;
         let http_client = HttpClient::new(&trust).map_err(|error| error.to_string())?;
         // Not every advertised URL reaches the member's pod.
@@ -201,7 +201,7 @@ mod tests {
     struct Leader;
 
     impl Service for Leader {
-        async fn answer(&self, request: Request<Incoming>) -> Answer {
+        async fn answer(&self, request: Request<Incoming>) -> ServerResponse {
             let caller = request.extensions().get::<serve::Caller>().unwrap();
             match request.uri().path() {
                 "/snapshot/full" if caller.known == Some(false) => {
@@ -222,7 +222,7 @@ mod tests {
         }
     }
 
-    async fn body(answer: Answer) -> String {
+    async fn body(answer: ServerResponse) -> String {
         use http_body_util::BodyExt as _;
         let bytes = answer.into_body().collect().await.unwrap().to_bytes();
         String::from_utf8(bytes.to_vec()).unwrap()

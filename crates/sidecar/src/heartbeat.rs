@@ -18,7 +18,7 @@ use super::leadership::Leadership;
 use super::leases::{DEADLINE, Leases};
 use super::maintenance::Monitor;
 use super::members::listed;
-use super::mounted::Source;
+use super::mounted_config::Source;
 use super::parts::{DataDir, Snapshots};
 
 /// What a heartbeat exchanges besides the member's role. The backup reports are thus retried without extra requests.

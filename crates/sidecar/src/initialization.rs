@@ -31,7 +31,7 @@ use super::delegate::Delegate;
 use super::leases::{Leases, MemberLease, Names};
 use super::members::Members;
 use super::metrics::SharedMetrics;
-use super::mounted::{MemberConfig, MountedError, Source};
+use super::mounted_config::{MemberConfig, MountedError, Source};
 use super::parts::{Backups, DataDir, RestoreRequest, Target};
 use super::seed::Seed;
 use probes::KnownBackups;

@@ -6,6 +6,7 @@
 mod api;
 mod api_server;
 mod args;
+mod backup_services;
 mod backups;
 mod bootstrap;
 mod clients;
@@ -22,7 +23,7 @@ pub(crate) mod leases;
 mod maintenance;
 mod members;
 mod metrics;
-mod mounted;
+mod mounted_config;
 pub mod old_data;
 mod parts;
 mod peer_urls;
@@ -34,7 +35,6 @@ mod seed;
 mod snapshot_metrics;
 mod snapshots;
 pub mod start_etcd;
-mod stored;
 mod verifier;
 
 use std::ffi::OsString;
@@ -62,6 +62,7 @@ pub use args::{Args, InitializeArgs, ignored};
 
 use api::Api;
 use api_server::ApiServer;
+use backup_services::StoredError;
 use clients::{Clients, ClientsError};
 use defragment::{Defragmenter, Schedule, ScheduleError};
 use delegate::Delegate;
@@ -71,9 +72,8 @@ use leadership::{Leadership, Refresh};
 use leases::Leases;
 use members::Members;
 use metrics::SharedMetrics;
-use mounted::{MountedError, Source};
+use mounted_config::{MountedError, Source};
 use parts::Snapshots;
-use stored::StoredError;
 
 /// The timeout of the final delta snapshot. The pod's termination grace period is 30 s.
 const FINAL_DELTA_TIMEOUT: Duration = Duration::from_secs(24);
@@ -305,11 +305,11 @@ impl Prepared {
             port: args.server_port,
             certificate: args.server_cert.clone(),
             own: args.sidecar_cert.clone().zip(args.sidecar_key.clone()),
-            deadline: stored::full_deadline(args) + FORWARDING_MARGIN,
+            deadline: backup_services::full_deadline(args) + FORWARDING_MARGIN,
         });
-        let restorer = stored::restorer(args, dir.clone(), environment.writer())?;
+        let restorer = backup_services::restorer(args, dir.clone(), environment.writer())?;
         let bootstrap = args.bootstrap.resolve(&args.store.flags(), &restorer);
-        let stored = stored::services(
+        let stored = backup_services::services(
             args,
             &shared,
             restorer,

@@ -8,7 +8,7 @@ use druid_core::sidecar::metrics::{Counter, Gauge, Metrics, Process};
 use jiff::Timestamp;
 
 use super::clients::Clients;
-use super::mounted::Source;
+use super::mounted_config::Source;
 
 /// Cheap to clone.
 #[derive(Clone, Debug)]

@@ -12,7 +12,7 @@ use tokio::sync::watch;
 use super::clients::Clients;
 use super::leadership::Leadership;
 use super::leases::Leases;
-use super::mounted::Source;
+use super::mounted_config::Source;
 
 const DEADLINE: Duration = Duration::from_secs(10);
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);

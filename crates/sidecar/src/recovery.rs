@@ -15,7 +15,7 @@ use druid_core::sidecar::recovery::{
 
 use super::api::Api;
 use super::initialization::{InitError, Parts};
-use super::mounted::MemberConfig;
+use super::mounted_config::MemberConfig;
 use super::parts::{self, RestoreRequest};
 use super::peer_urls::{stop_etcd, wrapper_port};
 use super::seed::wal_replay::ReplayOn;

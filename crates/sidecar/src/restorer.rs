@@ -10,7 +10,7 @@ use std::time::Duration;
 use druid_backup::meter::{Channel, Meter};
 use druid_backup::restore::fork::{self, Fork, ForkError};
 use druid_backup::restore::progress::{Observer, Progress};
-use druid_backup::restore::source::Source;
+use druid_backup::restore::source::RestoreSource;
 use druid_backup::store::location::Location;
 use druid_common::clock;
 use druid_core::backup::listing::Listing;
@@ -58,7 +58,7 @@ impl Restorer {
         max_bytes: Option<u64>,
     ) -> Result<RestoreReport, RestorerError> {
         create_dir(&self.spool).map_err(RestorerError::Spool)?;
-        let source = Source {
+        let source = RestoreSource {
             runtime: &Handle::current(),
             location,
             listing,

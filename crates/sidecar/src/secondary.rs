@@ -77,7 +77,7 @@ impl Secondary {
         let copied = self.copy_missing().await;
         // After an error, the store may hold another cluster's backups, which garbage collection must not delete. Stale
         // snapshots are earlier copies, and collecting them unblocks the copy.
-        if matches!(copied, Ok(_) | Err(copy::Error::Stale(_))) {
+        if matches!(copied, Ok(_) | Err(copy::CopyError::Stale(_))) {
             self.collect().await;
         }
         let store = &self.to.address;
@@ -85,9 +85,9 @@ impl Secondary {
             |error| tracing::error!(%error, store, "copying to the secondary store failed"),
         ) {
             Err(
-                error @ (copy::Error::Stale(_)
-                | copy::Error::InUse(_)
-                | copy::Error::OwnTimeline(_)),
+                error @ (copy::CopyError::Stale(_)
+                | copy::CopyError::InUse(_)
+                | copy::CopyError::OwnTimeline(_)),
             ) => CopyReport::Refused(cause(&error)),
             Err(error) => CopyReport::Failed(cause(&error)),
             Ok(report) => {
@@ -120,7 +120,7 @@ impl Secondary {
     }
 
     /// A corrupt snapshot is no failure once a full snapshot supersedes it, because no retry can copy it.
-    async fn copy_missing(&self) -> Result<copy::Report, copy::Error> {
+    async fn copy_missing(&self) -> Result<copy::CopySummary, copy::CopyError> {
         let source = self.from.listing().await?;
         let (from, to) = (self.from.clone(), self.to.clone());
         let mut report = copy::between(

@@ -13,7 +13,7 @@ use druid_backup::encryption::KeyError;
 use druid_backup::meter::{Channel, Meter};
 use druid_backup::restore::fork::{self, Fork, ForkError};
 use druid_backup::restore::read::{self, ReadError};
-use druid_backup::restore::source::Source;
+use druid_backup::restore::source::RestoreSource;
 use druid_backup::store::location::Location;
 use druid_backup::store::one_file::OneFile;
 use druid_common::clock;
@@ -35,7 +35,7 @@ use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
 use tokio::sync::Mutex;
 
-use super::mounted::MemberConfig;
+use super::mounted_config::MemberConfig;
 use super::parts;
 use super::restorer::{create_dir, identity};
 use super::verifier::Verifier;
@@ -230,7 +230,7 @@ impl Seed {
         let spool = self.dir.same_volume();
         let file = OneFile::open(&applied.database)?.or_copied(spool)?;
         let location = Location::one_file(file, &applied.database);
-        let source = Source {
+        let source = RestoreSource {
             runtime,
             location: &location,
             listing: &runtime.block_on(location.listing())?,
@@ -286,7 +286,7 @@ pub(crate) fn stored_fingerprint(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::mounted;
+    use crate::mounted_config;
 
     #[test]
     fn only_the_data_just_replaced_is_deleted_and_only_for_lack_of_space() {
@@ -295,7 +295,7 @@ mod tests {
         let keys = serde_json::json!({
             "name": "a", "initial-cluster": "a=http://localhost:2380", "initial-advertise-peer-urls": "http://localhost:2380",
         });
-        let source = mounted::Source::new(None, None, None).or("a", keys);
+        let source = mounted_config::Source::new(None, None, None).or("a", keys);
         let config = source.unwrap().member_config().unwrap();
         // The files are sparse.
         let [earlier, small, _large] = [1 << 43, 1, 1 << 43].map(|bytes| {

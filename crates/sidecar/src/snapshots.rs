@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use druid_backup::snapshots::{Handle, Leadership as Led, Leases};
+use druid_backup::snapshots::{Leadership as Led, Leases, SnapshotterHandle};
 use druid_backup::store::digests::Digests;
 use druid_common::clock;
 use druid_core::backup::listing::Object;
@@ -39,7 +39,7 @@ pub(crate) struct Deadlines {
 /// The snapshotter of this member.
 #[derive(Debug)]
 pub(crate) struct MemberSnapshots {
-    handle: Handle,
+    handle: SnapshotterHandle,
     state: watch::Receiver<State>,
     progress: watch::Receiver<Progress>,
     deadlines: Deadlines,
@@ -55,7 +55,7 @@ pub(crate) struct MemberSnapshots {
 impl MemberSnapshots {
     /// Wraps a running snapshotter.
     pub(crate) fn new(
-        (handle, task): (Handle, JoinHandle<()>),
+        (handle, task): (SnapshotterHandle, JoinHandle<()>),
         deadlines: Deadlines,
         prefix: Prefix,
         root: Option<String>,
@@ -244,7 +244,7 @@ fn age(as_of: Timestamp, now: Timestamp) -> f64 {
 }
 
 /// Forwards leadership changes to the snapshotter until the channel closes.
-pub(crate) async fn follow(handle: Handle, mut leadership: watch::Receiver<Leadership>) {
+pub(crate) async fn follow(handle: SnapshotterHandle, mut leadership: watch::Receiver<Leadership>) {
     loop {
         let led = match &*leadership.borrow_and_update() {
             Leadership::Leads => Led::Led,

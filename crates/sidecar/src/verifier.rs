@@ -7,7 +7,7 @@ use druid_backup::meter::{Channel, Meter};
 use druid_backup::restore::database::{self, Replayed, RestoreError};
 use druid_backup::restore::progress::BesideEtcd;
 use druid_backup::restore::read;
-use druid_backup::restore::source::Source;
+use druid_backup::restore::source::RestoreSource;
 use druid_backup::restore::verification::RestoreTest;
 use druid_backup::store::location::Location;
 use druid_common::files::scratch::{Scratch, Volume};
@@ -196,7 +196,7 @@ impl Verifier {
         let into = Scratch::new(&self.spool, Volume::SharedWithEtcd);
         let into =
             into.map_err(|error| NoSnapshot::Failed(format!("{}: {error}", self.spool.display())))?;
-        let source = Source {
+        let source = RestoreSource {
             runtime,
             location: &self.location,
             listing,
@@ -252,7 +252,7 @@ mod tests {
 
     use bytes::Bytes;
     use druid_backup::store::local::Local;
-    use druid_backup::store::{Answer, Body, Listed, Store};
+    use druid_backup::store::{Body, Listed, Store, StoreFuture};
     use druid_core::backup::names::Prefix;
 
     use super::*;
@@ -268,19 +268,23 @@ mod tests {
     }
 
     impl Store for Gated {
-        fn list<'a>(&'a self, prefix: &'a str) -> Answer<'a, Vec<Listed>> {
+        fn list<'a>(&'a self, prefix: &'a str) -> StoreFuture<'a, Vec<Listed>> {
             self.inner.list(prefix)
         }
 
-        fn marked<'a>(&'a self, prefix: &'a str, listed: Vec<Listed>) -> Answer<'a, Vec<Listed>> {
+        fn marked<'a>(
+            &'a self,
+            prefix: &'a str,
+            listed: Vec<Listed>,
+        ) -> StoreFuture<'a, Vec<Listed>> {
             self.inner.marked(prefix, listed)
         }
 
-        fn head<'a>(&'a self, key: &'a str) -> Answer<'a, Option<Listed>> {
+        fn head<'a>(&'a self, key: &'a str) -> StoreFuture<'a, Option<Listed>> {
             self.inner.head(key)
         }
 
-        fn get<'a>(&'a self, key: &'a str, range: Range<u64>) -> Answer<'a, Bytes> {
+        fn get<'a>(&'a self, key: &'a str, range: Range<u64>) -> StoreFuture<'a, Bytes> {
             Box::pin(async move {
                 self.reached.add_permits(1);
                 drop(self.gate.acquire().await);
@@ -288,11 +292,11 @@ mod tests {
             })
         }
 
-        fn put<'a>(&'a self, key: &'a str, body: Body) -> Answer<'a, u64> {
+        fn put<'a>(&'a self, key: &'a str, body: Body) -> StoreFuture<'a, u64> {
             self.inner.put(key, body)
         }
 
-        fn delete<'a>(&'a self, key: &'a str) -> Answer<'a, ()> {
+        fn delete<'a>(&'a self, key: &'a str) -> StoreFuture<'a, ()> {
             self.inner.delete(key)
         }
     }

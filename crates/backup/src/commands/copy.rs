@@ -21,13 +21,13 @@ pub use transfer::between;
 use super::output::{self, Format};
 use crate::encryption::EncryptionArgs;
 use crate::meter::Channel;
-use crate::restore::carry::CarryError;
+use crate::restore::copy_object::CopyObjectError;
 use crate::restore::read::ReadError;
 use crate::store::StoreError;
-use crate::store::at::{self, StoreAtError};
 use crate::store::credentials::Env;
 use crate::store::flags::{SourceStoreArgs, StoreArgs};
 use crate::store::location::{Location, OpenError};
+use crate::store::selection::{self, StoreSelectionError};
 
 /// Copy snapshots from one backup store to another.
 ///
@@ -83,17 +83,17 @@ pub struct Args {
 }
 
 #[derive(Debug, Error)]
-pub enum Error {
+pub enum CopyError {
     #[error("--max-parallel-copy-operations must be at least 1")]
     ZeroParallelism,
     #[error("source: {0}")]
-    OpenSource(StoreAtError),
+    OpenSource(StoreSelectionError),
     #[error("destination: {0}")]
     OpenDestination(OpenError),
     #[error(transparent)]
     Store(#[from] StoreError),
     #[error(transparent)]
-    Carry(#[from] CarryError),
+    Object(#[from] CopyObjectError),
     #[error("{code}: {0}; {remedy}", code = DestinationInUse::CODE, remedy = DestinationInUse::REMEDY)]
     InUse(#[from] DestinationInUse),
     #[error("{code}: {0}; {remedy}", code = DestinationInUse::CODE, remedy = DestinationInUse::REMEDY)]
@@ -113,7 +113,7 @@ pub enum Error {
 
 /// The JSON output.
 #[derive(Debug, Default, Serialize)]
-pub struct Report {
+pub struct CopySummary {
     pub copied: Vec<String>,
     /// The copied timeline records. The counts cover only snapshots.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -130,7 +130,7 @@ pub struct Report {
     warning: Option<String>,
 }
 
-impl Report {
+impl CopySummary {
     fn warn(&mut self, warning: &str) {
         if self.warning.as_ref().is_some_and(|it| it.contains(warning)) {
             return;
@@ -160,16 +160,16 @@ pub async fn run(args: Args) -> ExitCode {
     }
 }
 
-async fn copied(args: &Args) -> Result<Report, Error> {
+async fn copied(args: &Args) -> Result<CopySummary, CopyError> {
     if args.max_parallel_copy_operations == 0 {
-        return Err(Error::ZeroParallelism);
+        return Err(CopyError::ZeroParallelism);
     }
     let to_flags = args.to.flags().with_keys(args.encryption.keys());
     let from_flags = args.from.flags_beside(&to_flags);
-    let from = at::to_read(&from_flags.with_keys(to_flags.keys.clone()));
-    let from = from.map_err(Error::OpenSource)?;
+    let from = selection::to_read(&from_flags.with_keys(to_flags.keys.clone()));
+    let from = from.map_err(CopyError::OpenSource)?;
     let to = to_flags.open(&Env::of_process());
-    let to = to.map_err(Error::OpenDestination)?;
+    let to = to.map_err(CopyError::OpenDestination)?;
     let (source, complete) = listing(&from, args).await?;
     let limits = Limits {
         streams: usize::try_from(args.max_backups_to_copy).ok(),
@@ -204,7 +204,7 @@ const EMPTY_SOURCE_WARNING: &str =
     "the source has no snapshots: check --source-store-container and --source-store-prefix";
 
 /// Lists the source, after waiting for a final snapshot if requested. The flag is `false` if the wait timed out.
-async fn listing(from: &Location, args: &Args) -> Result<(Listing, bool), Error> {
+async fn listing(from: &Location, args: &Args) -> Result<(Listing, bool), CopyError> {
     let began = Instant::now();
     let limit = args.wait_for_final_snapshot_timeout.0;
     loop {
@@ -222,7 +222,7 @@ async fn listing(from: &Location, args: &Args) -> Result<(Listing, bool), Error>
     }
 }
 
-fn render_text(report: &Report) -> Lines {
+fn render_text(report: &CopySummary) -> Lines {
     let mut text = Lines::default();
     text.add(format_args!(
         "Copied {}, {}; {} already present, {} skipped.",

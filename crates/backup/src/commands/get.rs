@@ -26,9 +26,9 @@ use tokio::runtime::Handle;
 use super::output::{self, Format, RestoreProgress};
 use super::restore::target::TargetArgs;
 use crate::restore::database::replay;
-use crate::restore::source::Source;
-use crate::store::at::{StoreAt, StoreAtError};
+use crate::restore::source::RestoreSource;
 use crate::store::input::{Input, Naming};
+use crate::store::selection::{StoreSelection, StoreSelectionError};
 
 /// Print the value that a key has in a backup, at the latest or an earlier revision.
 ///
@@ -47,7 +47,7 @@ Examples:
 )]
 pub struct Args {
     #[command(flatten)]
-    at: StoreAt,
+    at: StoreSelection,
     /// The key, as `druid history` prints it: `\xNN` is one byte, and two backslashes are one.
     #[arg(value_name = "KEY")]
     key: OsString,
@@ -68,7 +68,7 @@ enum Error {
     )]
     MissingArgument,
     #[error(transparent)]
-    At(#[from] StoreAtError),
+    At(#[from] StoreSelectionError),
     #[error(transparent)]
     Timeline(#[from] SelectError),
     #[error("{0}")]
@@ -151,7 +151,7 @@ pub async fn run(args: Args) -> ExitCode {
 
 async fn get(args: &Args, key: Vec<u8>) -> Result<(Point, Lookup), Error> {
     // A single argument is parsed as the key, because the store flags can replace `STORE`.
-    if key.is_empty() || matches!(args.at.flags(), Err(StoreAtError::Missing)) {
+    if key.is_empty() || matches!(args.at.flags(), Err(StoreSelectionError::Missing)) {
         return Err(Error::MissingArgument);
     }
     let directory = args.temp_dir.clone().unwrap_or_else(std::env::temp_dir);
@@ -167,7 +167,7 @@ async fn get(args: &Args, key: Vec<u8>) -> Result<(Point, Lookup), Error> {
     let listing = listing.select(args.target.timeline, None)?;
     let (runtime, target) = (Handle::current(), args.target.target());
     let work = tokio::task::spawn_blocking(move || {
-        let source = Source {
+        let source = RestoreSource {
             runtime: &runtime,
             location: &location,
             listing: &listing,
@@ -182,7 +182,7 @@ async fn get(args: &Args, key: Vec<u8>) -> Result<(Point, Lookup), Error> {
 }
 
 fn restore_and_look_up(
-    source: &Source<'_>,
+    source: &RestoreSource<'_>,
     naming: &Naming,
     key: &[u8],
 ) -> Result<(Point, Lookup), Error> {

@@ -20,7 +20,7 @@ use tokio::runtime::Handle;
 use super::output::{self, Format};
 use crate::restore::read::ReadError;
 use crate::restore::survey::SurveyError;
-use crate::store::at::{StoreAt, StoreAtError};
+use crate::store::selection::{StoreSelection, StoreSelectionError};
 use print::Printer;
 
 /// List the key changes in a backup store, to find the revision to restore to.
@@ -39,7 +39,7 @@ Examples:
   druid history /backups/etcd-main --timeline 1 --output json")]
 pub struct Args {
     #[command(flatten)]
-    at: StoreAt,
+    at: StoreSelection,
     /// List only keys that start with this prefix. Default: all keys.
     #[arg(long, value_name = "PREFIX")]
     prefix: Option<OsString>,
@@ -69,7 +69,7 @@ enum Error {
     #[error("{0} is a single snapshot: specify a backup store with delta snapshots")]
     SingleSnapshot(String),
     #[error(transparent)]
-    At(#[from] StoreAtError),
+    At(#[from] StoreSelectionError),
     #[error(transparent)]
     Empty(Refusal),
     #[error(transparent)]

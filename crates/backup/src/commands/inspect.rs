@@ -12,8 +12,8 @@ use serde::Serialize;
 
 use super::output::{self, Format};
 use super::table;
-use crate::store::at::StoreAt;
 use crate::store::input::Input;
+use crate::store::selection::StoreSelection;
 
 /// List the snapshots, timelines and restorable ranges of a backup store.
 ///
@@ -29,7 +29,7 @@ Examples:
   druid inspect --storage-provider=S3 --store-container=bucket --store-prefix=etcd-main")]
 pub struct Args {
     #[command(flatten)]
-    at: StoreAt,
+    at: StoreSelection,
     /// Show only this timeline.
     #[arg(long, value_name = "ID")]
     timeline: Option<TimelineSelector>,

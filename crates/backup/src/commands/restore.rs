@@ -23,16 +23,16 @@ pub use self::args::{Args, Embedded};
 use self::report::Report;
 use super::output::{self, Format, RestoreProgress};
 use crate::meter::{Channel, Meter};
-use crate::restore::data_dir::{Options, restore};
+use crate::restore::data_dir::{RestoreOptions, restore};
 use crate::restore::progress::Observer;
-use crate::restore::source::Source;
-use crate::store::at::StoreAtError;
+use crate::restore::source::RestoreSource;
 use crate::store::input::{Input, Preparation};
+use crate::store::selection::StoreSelectionError;
 
 #[derive(Debug, Error)]
 enum Error {
     #[error(transparent)]
-    At(#[from] StoreAtError),
+    At(#[from] StoreSelectionError),
     #[error(transparent)]
     Identity(#[from] IdentityError),
     #[error(transparent)]
@@ -83,7 +83,7 @@ pub async fn run(args: Args) -> ExitCode {
     }
 }
 
-async fn restored(args: Args, options: Options) -> Result<Report, Error> {
+async fn restored(args: Args, options: RestoreOptions) -> Result<Report, Error> {
     let cluster = InitialCluster::parse(&args.initial_cluster, &args.initial_cluster_token)?;
     let name = MemberName(args.name.clone());
     let identity = cluster.member(&name, &args.initial_advertise_peer_urls.join(","))?;
@@ -92,7 +92,7 @@ async fn restored(args: Args, options: Options) -> Result<Report, Error> {
     let input = input(&args, &spool).await?;
     let runtime = Handle::current();
     let work = tokio::task::spawn_blocking(move || {
-        let source = Source {
+        let source = RestoreSource {
             runtime: &runtime,
             location: &input.location,
             listing: &input.listing,

@@ -23,10 +23,10 @@ use tokio::task::JoinHandle;
 
 use super::output::{self, Format};
 use crate::snapshot_args::{SnapshotArgs, SnapshotArgsError};
-use crate::snapshots::{Handle, OnceError, Options};
-use crate::store::at::{StoreAt, StoreAtError};
+use crate::snapshots::{OnceError, SnapshotterHandle, SnapshotterOptions};
 use crate::store::credentials::Env;
 use crate::store::location::Location;
+use crate::store::selection::{StoreSelection, StoreSelectionError};
 use mode::{Mode, Specified};
 
 const DEFAULT_ENDPOINT: &str = "http://127.0.0.1:2379";
@@ -54,7 +54,7 @@ pub struct Args {
     #[command(flatten)]
     specified: Specified,
     #[command(flatten)]
-    at: StoreAt,
+    at: StoreSelection,
     /// Take one snapshot, print its key and exit.
     #[arg(long, value_enum, value_name = "KIND")]
     once: Option<Once>,
@@ -96,7 +96,7 @@ enum Once {
 #[derive(Debug, Error)]
 enum Error {
     #[error(transparent)]
-    At(#[from] StoreAtError),
+    At(#[from] StoreSelectionError),
     #[error(transparent)]
     Key(#[from] crate::encryption::KeyError),
     #[error(transparent)]
@@ -202,10 +202,12 @@ impl Args {
         endpoints.into_iter().map(client).collect()
     }
 
-    fn open(&self) -> Result<(Location, Options), Error> {
+    fn open(&self) -> Result<(Location, SnapshotterOptions), Error> {
         let flags = self.at.flags()?;
-        let location = flags.open(&Env::of_process()).map_err(StoreAtError::from)?;
-        let provider = flags.provider.ok_or(StoreAtError::Missing)?;
+        let location = flags
+            .open(&Env::of_process())
+            .map_err(StoreSelectionError::from)?;
+        let provider = flags.provider.ok_or(StoreSelectionError::Missing)?;
         let (prefix, temporary) = (location.prefix.clone(), self.at.temporary().to_owned());
         let options = self
             .snapshots
@@ -216,7 +218,7 @@ impl Args {
 }
 
 /// Stops the snapshotter, and fails unless it has stored everything.
-async fn stop(handle: &Handle, task: JoinHandle<()>) -> Result<(), Error> {
+async fn stop(handle: &SnapshotterHandle, task: JoinHandle<()>) -> Result<(), Error> {
     handle.stop(SHUTDOWN_TIMEOUT).await;
     task.await?;
     let incomplete = handle.state().borrow().incomplete.clone();

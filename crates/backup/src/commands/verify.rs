@@ -22,9 +22,9 @@ use super::table;
 use crate::meter::{Channel, Meter};
 use crate::restore::agreement::compare_overlaps;
 use crate::restore::survey::{SurveyError, survey};
-use crate::store::at::{StoreAt, StoreAtError};
 use crate::store::input::{Input, Naming};
 use crate::store::location::Location;
+use crate::store::selection::{StoreSelection, StoreSelectionError};
 use compare::{ClusterArgs, ConnectError};
 
 /// Verify the integrity of a backup store and report the latest restorable revision.
@@ -50,7 +50,7 @@ Examples:
   druid verify --storage-provider=Local --store-container=/backups --store-prefix=etcd-main")]
 pub struct Args {
     #[command(flatten)]
-    at: StoreAt,
+    at: StoreSelection,
     /// Directory with space for two uncompressed databases. Default: the system's temporary directory.
     #[arg(long, value_name = "DIR")]
     temp_dir: Option<PathBuf>,
@@ -70,7 +70,7 @@ pub struct Args {
 #[derive(Debug, Error)]
 enum VerifyError {
     #[error(transparent)]
-    At(#[from] StoreAtError),
+    At(#[from] StoreSelectionError),
     #[error(transparent)]
     Timeline(#[from] SelectError),
     #[error(transparent)]

@@ -12,7 +12,7 @@ use thiserror::Error;
 use super::data_dir::verify_database;
 use super::database::{self, Replayed, RestoreError};
 use super::progress::Observer;
-use super::source::Source;
+use super::source::RestoreSource;
 use super::upload::{self, UploadError};
 use crate::store::StoreError;
 use crate::store::encrypted::require_keys;
@@ -45,7 +45,7 @@ pub enum CompactError {
 /// Compacts the newest chain of the selected timeline into a new full snapshot on that timeline. `writer` is the Etcd
 /// for which the compaction runs, if that is known.
 pub fn compact(
-    source: &Source<'_>,
+    source: &RestoreSource<'_>,
     writer: Option<&str>,
     now: Timestamp,
     progress: &dyn Observer,

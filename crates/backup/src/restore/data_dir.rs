@@ -20,17 +20,17 @@ use thiserror::Error;
 
 use super::database::{self, Replayed, RestoreError};
 use super::progress::{ObservedFile, Observer};
-use super::source::Source;
+use super::source::RestoreSource;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Options {
+pub struct RestoreOptions {
     /// TTL in seconds for leases whose TTL the deltas do not record.
     pub unknown_ttl: NonZeroU32,
     /// `--bump-revision`, with `--mark-compacted`.
     pub bump: Option<NonZeroU64>,
 }
 
-impl Default for Options {
+impl Default for RestoreOptions {
     fn default() -> Self {
         Self {
             unknown_ttl: Plan::UNKNOWN_TTL,
@@ -60,9 +60,9 @@ pub enum RestoreDirError {
 
 /// Restores into a data directory. `now` is used to name the directory that is moved aside.
 pub fn restore(
-    source: &Source<'_>,
+    source: &RestoreSource<'_>,
     identity: &Identity,
-    options: Options,
+    options: RestoreOptions,
     into: &DataDir,
     now: Timestamp,
     progress: &dyn Observer,
@@ -108,7 +108,7 @@ pub(super) fn plan(identity: &Identity) -> Plan {
 }
 
 pub(super) fn replay_verified(
-    source: &Source<'_>,
+    source: &RestoreSource<'_>,
     plan: &Plan,
     into: &File,
     progress: &dyn Observer,

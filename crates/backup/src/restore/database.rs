@@ -19,7 +19,7 @@ use super::evidence::Evidence;
 use super::progress::{Observer, Progress};
 use super::read::ReadError;
 use super::replay::{Failure, Pass};
-use super::source::Source;
+use super::source::RestoreSource;
 use crate::store::{ErrorKind, StoreError};
 
 /// A database that is written but not yet synced to disk.
@@ -73,7 +73,7 @@ impl RestoreError {
 /// Replays the chain to the target into a file, which is truncated first. Every object is verified. If an object is
 /// corrupt, the replay restarts without it. If garbage collection deletes one, it restarts from a new listing.
 pub fn replay(
-    source: &Source<'_>,
+    source: &RestoreSource<'_>,
     plan: &Plan,
     into: &File,
     progress: &dyn Observer,
@@ -86,7 +86,7 @@ pub fn replay(
     {
         let listing = &listing.on(source.listing.timeline().id);
         return replay(
-            &Source {
+            &RestoreSource {
                 listing,
                 ..source.clone()
             },
@@ -99,7 +99,7 @@ pub fn replay(
 }
 
 fn replay_listed(
-    source: &Source<'_>,
+    source: &RestoreSource<'_>,
     plan: &Plan,
     into: &File,
     progress: &dyn Observer,
@@ -111,7 +111,7 @@ fn replay_listed(
         source.loss,
         clock::now(),
     )?;
-    let source = &Source {
+    let source = &RestoreSource {
         listing: request.listing(),
         ..source.clone()
     };
@@ -148,7 +148,7 @@ fn replay_listed(
 }
 
 fn follow(
-    source: &Source<'_>,
+    source: &RestoreSource<'_>,
     Route { chain, lost }: Route,
     evidence: &mut Evidence<'_>,
     plan: &Plan,
@@ -208,7 +208,7 @@ fn damaged(
     known: &mut ReadSoFar,
     key: Key,
     error: ReadError,
-    source: &Source<'_>,
+    source: &RestoreSource<'_>,
     progress: &dyn Observer,
 ) -> Result<(), RestoreError> {
     match error {

@@ -17,7 +17,7 @@ use thiserror::Error;
 
 use super::data_dir::{self, RestoreDirError, Restored};
 use super::progress::Observer;
-use super::source::Source;
+use super::source::RestoreSource;
 use super::upload::{self, UploadError};
 use crate::store::StoreError;
 use crate::store::encrypted::require_keys;
@@ -65,7 +65,7 @@ pub enum ForkError {
 }
 
 pub fn restore(
-    source: &Source<'_>,
+    source: &RestoreSource<'_>,
     identity: &Identity,
     fork: &Fork<'_>,
     into: &DataDir,

@@ -17,13 +17,13 @@ use druid_core::etcd::bolt::{DrainError, ReadAt, Sink};
 use druid_core::etcd::snapshot_file::Database;
 use jiff::Timestamp;
 
-use super::consumed::ConsumedFile;
 use super::evidence::Unreadable;
 use super::output::{close, into_file};
 use super::prefetch;
 use super::progress::{ObservedFile, Observer, Progress};
 use super::read::{self, Base, Events, PIECE, ReadError};
-use super::source::Source;
+use super::shrinking_file::ShrinkingFile;
+use super::source::RestoreSource;
 use crate::codec::unpack;
 
 /// Number of 256 KiB pieces buffered for replay. This bounds memory regardless of delta size.
@@ -71,7 +71,7 @@ enum Piece {
 
 /// One pass over a chain. The last delta is read to its checksum even if the chain ends inside it.
 pub(super) struct Pass<'a> {
-    pub(super) source: &'a Source<'a>,
+    pub(super) source: &'a RestoreSource<'a>,
     pub(super) chain: &'a Chain,
     pub(super) plan: &'a Plan,
     pub(super) progress: &'a dyn Observer,
@@ -106,7 +106,7 @@ impl Pass<'_> {
         let mut sink = SelectingSink::new(&mut file, selection);
         self.progress
             .start_stage("writing the database", Some(base.summary.bytes_in_use))?;
-        let mut replay = self.begin(&ConsumedFile::new(base.file)?, &mut sink)?;
+        let mut replay = self.begin(&ShrinkingFile::new(base.file)?, &mut sink)?;
         self.deltas("applying delta snapshots", &mut replay, &mut sink)?;
         let times = replay.times();
         Ok(Written {
@@ -191,7 +191,7 @@ fn replay_delta<K: Sink<Error: SinkError>>(
 }
 
 /// Sends the pieces of each delta and an end marker, until the receiver is dropped.
-fn unpack_all(source: &Source<'_>, deltas: &[Delta], pieces: &SyncSender<Piece>) {
+fn unpack_all(source: &RestoreSource<'_>, deltas: &[Delta], pieces: &SyncSender<Piece>) {
     let objects = deltas.iter().map(|it| (&it.object, it.object.bytes));
     let open = |object| read::open(source.runtime, &source.location.store, object);
     prefetch::in_order(objects, open, |opened| {

@@ -10,7 +10,7 @@ use tokio::runtime::Handle;
 use crate::store::location::Location;
 
 #[derive(Clone, Debug)]
-pub struct Source<'a> {
+pub struct RestoreSource<'a> {
     /// The runtime for store requests.
     pub runtime: &'a Handle,
     pub location: &'a Location,

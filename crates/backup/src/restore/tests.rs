@@ -1,8 +1,8 @@
 //! Restore tests on local stores, both synthetic and written from a real etcd.
 
 mod agreement;
-mod carrying;
 mod cases;
+mod copying;
 mod etcd;
 mod flips;
 mod forks;
@@ -39,7 +39,7 @@ use tokio::runtime::Runtime;
 use super::compact::{CompactError, Compacted, compact};
 use super::database::{self, Replayed, RestoreError};
 use super::progress::Unobserved;
-use super::source::Source;
+use super::source::RestoreSource;
 use super::survey;
 use crate::codec::{Packer, Packing};
 use crate::store::local::Local;
@@ -124,7 +124,7 @@ impl Fixture {
         begin: BaseChoice,
     ) -> Result<RestoredDatabase, RestoreError> {
         self.source(&self.listing(), Target::Latest, |source| {
-            self.replay(&Source {
+            self.replay(&RestoreSource {
                 begin,
                 loss,
                 ..source
@@ -136,8 +136,13 @@ impl Fixture {
         self.source(&self.listing(), target, |source| self.replay(&source))
     }
 
-    fn source<T>(&self, listing: &Listing, target: Target, run: impl FnOnce(Source<'_>) -> T) -> T {
-        run(Source {
+    fn source<T>(
+        &self,
+        listing: &Listing,
+        target: Target,
+        run: impl FnOnce(RestoreSource<'_>) -> T,
+    ) -> T {
+        run(RestoreSource {
             runtime: self.runtime.handle(),
             location: &self.location(),
             listing,
@@ -152,7 +157,7 @@ impl Fixture {
         clippy::unwrap_in_result,
         reason = "the error is what is tested, not the disk"
     )]
-    fn replay(&self, source: &Source<'_>) -> Result<RestoredDatabase, RestoreError> {
+    fn replay(&self, source: &RestoreSource<'_>) -> Result<RestoredDatabase, RestoreError> {
         let plan = Plan::nobody();
         let file = tempfile::tempfile_in(self.root.path()).unwrap();
         let replayed = database::replay(source, &plan, &file, &Unobserved)?;

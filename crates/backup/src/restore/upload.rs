@@ -12,7 +12,7 @@ use druid_core::sha256::Sha256;
 use thiserror::Error;
 use tokio::runtime::Handle;
 
-use super::carry;
+use super::copy_object;
 use super::progress::Observer;
 use super::read::{PIECE, ReadError};
 use crate::codec::{Packer, Packing};
@@ -71,7 +71,7 @@ pub fn store(
     let started = progress.start_stage("verifying the upload", Some(bytes));
     match started
         .map_err(ReadError::Spool)
-        .and_then(|()| carry::verify(runtime, location, &object, progress))
+        .and_then(|()| copy_object::verify(runtime, location, &object, progress))
     {
         Ok(()) => Ok(object),
         Err(ReadError::Store(error)) => Err(error.into()),

@@ -30,7 +30,7 @@ use tokio::runtime::Handle;
 
 use super::database::{self, Replayed, RestoreError};
 use super::progress::{BesideEtcd, ObservedFile, Observer, Progress};
-use super::source::Source;
+use super::source::RestoreSource;
 use crate::meter::{Channel, Meter};
 use crate::store::location::Location;
 
@@ -210,7 +210,7 @@ impl Run<'_> {
 
     fn replay(&self, retained: Retained, into: &File) -> Result<Replayed, Stop> {
         let test = self.test;
-        let source = Source {
+        let source = RestoreSource {
             runtime: &self.runtime,
             location: &test.location,
             listing: &test.listing,

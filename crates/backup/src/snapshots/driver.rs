@@ -28,7 +28,9 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use super::survey::{ETCD_CALL_TIMEOUT, OwnTimeline, SurveyError};
-use super::{Etcd, Leadership, Leases, Notice, Options, Order, STORE_TIMEOUT, timeout_message};
+use super::{
+    Etcd, Leadership, Leases, Notice, Order, STORE_TIMEOUT, SnapshotterOptions, timeout_message,
+};
 use crate::capture::{self, Capture, CaptureEvent, Command, SealedFile};
 use crate::collect::{Collector, Round};
 use crate::full::{self, FullError};
@@ -43,7 +45,7 @@ const HOLD_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(super) struct Driver {
     machine: Snapshotter<CronSchedule>,
-    options: Options,
+    options: SnapshotterOptions,
     etcd: Etcd,
     location: Location,
     state: watch::Sender<State>,
@@ -122,7 +124,7 @@ enum Completion {
 
 impl Driver {
     pub(super) fn new(
-        options: Options,
+        options: SnapshotterOptions,
         etcd: Etcd,
         location: Location,
         leases: watch::Sender<Leases>,

@@ -6,7 +6,7 @@ use druid_etcd::Client;
 use thiserror::Error;
 use tokio::sync::{mpsc, oneshot};
 
-use super::Options;
+use super::SnapshotterOptions;
 use super::survey::{SurveyError, Surveyor};
 use crate::full::{self, FullError, Request};
 use crate::meter::Channel;
@@ -22,7 +22,7 @@ pub(crate) enum OnceError {
 
 /// Takes a full snapshot, also from a member that has lost quorum.
 pub(crate) async fn full_once(
-    options: &Options,
+    options: &SnapshotterOptions,
     client: &Client,
     location: &Location,
     is_final: bool,

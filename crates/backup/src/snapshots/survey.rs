@@ -23,7 +23,7 @@ use tokio::runtime::Handle;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
-use super::{Options, STORE_TIMEOUT, timeout_message};
+use super::{STORE_TIMEOUT, SnapshotterOptions, timeout_message};
 use crate::capture::history::{of_etcd, origin_of};
 use crate::encryption::KeyError;
 use crate::full::FullError;
@@ -100,7 +100,7 @@ pub(super) struct Audited {
 }
 
 impl Surveyor {
-    pub(super) fn new(options: &Options, client: Client, location: Location) -> Self {
+    pub(super) fn new(options: &SnapshotterOptions, client: Client, location: Location) -> Self {
         Self {
             location,
             client,

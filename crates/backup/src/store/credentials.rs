@@ -3,7 +3,7 @@
 //! `<P>X_JSON` names a file and takes precedence. `<P>X` names a directory, from which the first `*.json` file is used,
 //! or else one file per field. Both variables accept either form. `<P>` is empty, `SOURCE_` or `SECONDARY_`. Whitespace
 //! and quotes around values are trimmed, because they are often added by accident and are never part of a key. If
-//! neither variable is set, the provider's default locations apply: see [`usual`].
+//! neither variable is set, the provider's default locations apply: see [`sdk_defaults`].
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -373,7 +373,7 @@ fn slurp(variable: &str, path: &Path) -> Result<String, CredentialError> {
 mod accounts;
 mod endpoint;
 mod oss_account;
-mod usual;
+mod sdk_defaults;
 
 pub(crate) use accounts::{
     AbsAccount, AbsLogin, GcsAccount, GcsLogin, IdOrName, S3Account, S3Login, SseKey, SwiftAccount,

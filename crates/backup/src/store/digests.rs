@@ -11,7 +11,7 @@ use druid_core::etcd::snapshot_file::hex;
 use druid_core::sha256::Sha256;
 use tokio::sync::mpsc;
 
-use super::{Answer, Body, Listed, Piece, Store};
+use super::{Body, Listed, Piece, Store, StoreFuture};
 
 const MAX_CACHED_DIGESTS: usize = 8;
 /// Number of pieces buffered between the writer and the store.
@@ -49,23 +49,23 @@ impl Digests {
 }
 
 impl Store for Digests {
-    fn list<'a>(&'a self, prefix: &'a str) -> Answer<'a, Vec<Listed>> {
+    fn list<'a>(&'a self, prefix: &'a str) -> StoreFuture<'a, Vec<Listed>> {
         self.inner.list(prefix)
     }
 
-    fn marked<'a>(&'a self, prefix: &'a str, listed: Vec<Listed>) -> Answer<'a, Vec<Listed>> {
+    fn marked<'a>(&'a self, prefix: &'a str, listed: Vec<Listed>) -> StoreFuture<'a, Vec<Listed>> {
         self.inner.marked(prefix, listed)
     }
 
-    fn head<'a>(&'a self, key: &'a str) -> Answer<'a, Option<Listed>> {
+    fn head<'a>(&'a self, key: &'a str) -> StoreFuture<'a, Option<Listed>> {
         self.inner.head(key)
     }
 
-    fn get<'a>(&'a self, key: &'a str, range: Range<u64>) -> Answer<'a, Bytes> {
+    fn get<'a>(&'a self, key: &'a str, range: Range<u64>) -> StoreFuture<'a, Bytes> {
         self.inner.get(key, range)
     }
 
-    fn put<'a>(&'a self, key: &'a str, body: Body) -> Answer<'a, u64> {
+    fn put<'a>(&'a self, key: &'a str, body: Body) -> StoreFuture<'a, u64> {
         let (to, pieces) = mpsc::channel(PIECES);
         let passed = self.inner.put(key, Body { pieces, ..body });
         Box::pin(async move {
@@ -78,11 +78,11 @@ impl Store for Digests {
         })
     }
 
-    fn delete<'a>(&'a self, key: &'a str) -> Answer<'a, ()> {
+    fn delete<'a>(&'a self, key: &'a str) -> StoreFuture<'a, ()> {
         self.inner.delete(key)
     }
 
-    fn access<'a>(&'a self, key: &'a str) -> Answer<'a, Access> {
+    fn access<'a>(&'a self, key: &'a str) -> StoreFuture<'a, Access> {
         self.inner.access(key)
     }
 }

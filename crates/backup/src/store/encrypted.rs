@@ -17,7 +17,7 @@ use tokio::sync::mpsc::Receiver;
 use crate::encryption::format::{self, Claims, DecryptFailure, MAGIC, MAX_HEADER_BYTES};
 use crate::encryption::{KeyError, Keyring, Keys};
 use crate::store::upload::Sink;
-use crate::store::{Answer, Body, ErrorKind, Listed, Piece, Store, StoreError};
+use crate::store::{Body, ErrorKind, Listed, Piece, Store, StoreError, StoreFuture};
 
 /// Encrypts uploads. Downloads stay encrypted, because they are ranges, and because a copy needs the stored bytes.
 #[derive(Debug)]
@@ -48,23 +48,23 @@ pub fn upload_name(store: &dyn Store, name: Name) -> Name {
 }
 
 impl Store for Encrypting {
-    fn list<'a>(&'a self, prefix: &'a str) -> Answer<'a, Vec<Listed>> {
+    fn list<'a>(&'a self, prefix: &'a str) -> StoreFuture<'a, Vec<Listed>> {
         self.inner.list(prefix)
     }
 
-    fn marked<'a>(&'a self, prefix: &'a str, listed: Vec<Listed>) -> Answer<'a, Vec<Listed>> {
+    fn marked<'a>(&'a self, prefix: &'a str, listed: Vec<Listed>) -> StoreFuture<'a, Vec<Listed>> {
         self.inner.marked(prefix, listed)
     }
 
-    fn head<'a>(&'a self, key: &'a str) -> Answer<'a, Option<Listed>> {
+    fn head<'a>(&'a self, key: &'a str) -> StoreFuture<'a, Option<Listed>> {
         self.inner.head(key)
     }
 
-    fn get<'a>(&'a self, key: &'a str, range: Range<u64>) -> Answer<'a, Bytes> {
+    fn get<'a>(&'a self, key: &'a str, range: Range<u64>) -> StoreFuture<'a, Bytes> {
         self.inner.get(key, range)
     }
 
-    fn put<'a>(&'a self, key: &'a str, body: Body) -> Answer<'a, u64> {
+    fn put<'a>(&'a self, key: &'a str, body: Body) -> StoreFuture<'a, u64> {
         // Timeline records and copy manifests contain no etcd data.
         if Name::parse(key.rsplit('/').next().unwrap_or(key)).is_err() {
             return self.inner.put(key, body);
@@ -84,11 +84,11 @@ impl Store for Encrypting {
         })
     }
 
-    fn delete<'a>(&'a self, key: &'a str) -> Answer<'a, ()> {
+    fn delete<'a>(&'a self, key: &'a str) -> StoreFuture<'a, ()> {
         self.inner.delete(key)
     }
 
-    fn access<'a>(&'a self, key: &'a str) -> Answer<'a, Access> {
+    fn access<'a>(&'a self, key: &'a str) -> StoreFuture<'a, Access> {
         self.inner.access(key)
     }
 

@@ -11,10 +11,10 @@ use druid_core::backup::listing::Listing;
 use druid_core::backup::names::Key;
 use tokio::runtime::Handle;
 
-use super::at::{StoreAt, StoreAtError, file_path};
 use super::location::Location;
 use super::one_file::{NoSnapshot, OneFile};
 use super::read::ObjectReader;
+use super::selection::{StoreSelection, StoreSelectionError, file_path};
 use super::{ErrorKind, StoreError};
 use crate::encryption::Keys;
 
@@ -24,7 +24,7 @@ pub struct Input {
     pub listing: Listing,
     pub(crate) naming: Naming,
     /// Set if a single snapshot is too corrupt to reveal its revision. The listing then has a placeholder.
-    pub(crate) damage: Option<StoreAtError>,
+    pub(crate) damage: Option<StoreSelectionError>,
 }
 
 /// Maps the synthetic key of a single snapshot to the name that the user specified.
@@ -69,9 +69,9 @@ enum Single {
     Object(ObjectReader),
 }
 
-impl StoreAt {
+impl StoreSelection {
     /// Opens and lists the input. A single snapshot may need space in `temporary`.
-    pub async fn read(&self, temporary: &Path) -> Result<Input, StoreAtError> {
+    pub async fn read(&self, temporary: &Path) -> Result<Input, StoreSelectionError> {
         self.read_with(temporary, Preparation::FindRevision).await
     }
 
@@ -79,7 +79,7 @@ impl StoreAt {
         &self,
         temporary: &Path,
         preparation: Preparation,
-    ) -> Result<Input, StoreAtError> {
+    ) -> Result<Input, StoreSelectionError> {
         self.warn_unused();
         self.warn_upload_flags();
         if self.is_pipe() {
@@ -151,7 +151,7 @@ impl Single {
         keys: Option<Keys>,
         temporary: &Path,
         preparation: Preparation,
-    ) -> Result<Input, StoreAtError> {
+    ) -> Result<Input, StoreSelectionError> {
         let (origin, temporary) = (name.to_owned(), temporary.to_owned());
         let work = tokio::task::spawn_blocking(move || {
             let mut file = self.open(&origin, keys.as_ref(), &temporary)?;
@@ -164,7 +164,7 @@ impl Single {
                 },
             }
         });
-        let refused = |why| StoreAtError::NoSnapshot {
+        let refused = |why| StoreSelectionError::NoSnapshot {
             path: name.to_owned(),
             why,
         };

@@ -24,7 +24,7 @@ use tokio::sync::mpsc;
 
 use self::walk::{require_no_broken_link, walk};
 use super::timeouts;
-use super::{Answer, Body, ErrorKind, Listed, Piece, Store, StoreError};
+use super::{Body, ErrorKind, Listed, Piece, Store, StoreError, StoreFuture};
 
 /// Name prefix of temporary files. It contains no `-`, so no tool mistakes such a file for a snapshot.
 const UPLOAD: &str = ".upload~";
@@ -98,16 +98,16 @@ impl Local {
 }
 
 impl Store for Local {
-    fn list<'a>(&'a self, prefix: &'a str) -> Answer<'a, Vec<Listed>> {
+    fn list<'a>(&'a self, prefix: &'a str) -> StoreFuture<'a, Vec<Listed>> {
         let (root, below) = (self.root.clone(), prefix.to_owned());
         Box::pin(self.run("list", prefix, move || walk(&root, &below)))
     }
 
-    fn marked<'a>(&'a self, _: &'a str, listed: Vec<Listed>) -> Answer<'a, Vec<Listed>> {
+    fn marked<'a>(&'a self, _: &'a str, listed: Vec<Listed>) -> StoreFuture<'a, Vec<Listed>> {
         Box::pin(async { Ok(listed) })
     }
 
-    fn head<'a>(&'a self, key: &'a str) -> Answer<'a, Option<Listed>> {
+    fn head<'a>(&'a self, key: &'a str) -> StoreFuture<'a, Option<Listed>> {
         Box::pin(async move {
             let path = self.path("read", key)?;
             let found = self.run("read", key, move || fs::metadata(path)).await;
@@ -120,14 +120,14 @@ impl Store for Local {
         })
     }
 
-    fn get<'a>(&'a self, key: &'a str, range: Range<u64>) -> Answer<'a, Bytes> {
+    fn get<'a>(&'a self, key: &'a str, range: Range<u64>) -> StoreFuture<'a, Bytes> {
         Box::pin(async move {
             let path = self.path("read", key)?;
             self.run("read", key, move || read(&path, range)).await
         })
     }
 
-    fn put<'a>(&'a self, key: &'a str, body: Body) -> Answer<'a, u64> {
+    fn put<'a>(&'a self, key: &'a str, body: Body) -> StoreFuture<'a, u64> {
         Box::pin(async move {
             let path = self.path("write", key)?;
             let root = self.root.clone();
@@ -144,7 +144,7 @@ impl Store for Local {
         })
     }
 
-    fn delete<'a>(&'a self, key: &'a str) -> Answer<'a, ()> {
+    fn delete<'a>(&'a self, key: &'a str) -> StoreFuture<'a, ()> {
         Box::pin(async move {
             let path = self.path("delete", key)?;
             let gone = self.run("delete", key, move || {

@@ -17,7 +17,7 @@ use druid_core::etcd::Revision;
 use jiff::Timestamp;
 
 pub use self::content::NoSnapshot;
-use super::{Answer, Body, ErrorKind, Listed, Store, StoreError};
+use super::{Body, ErrorKind, Listed, Store, StoreError, StoreFuture};
 use crate::encryption::{Keys, format};
 
 /// The constructors block.
@@ -164,7 +164,7 @@ impl OneFile {
         }
     }
 
-    fn read_only<T: Send + 'static>(&self, verb: &'static str) -> Answer<'_, T> {
+    fn read_only<T: Send + 'static>(&self, verb: &'static str) -> StoreFuture<'_, T> {
         let why = "a snapshot file is read-only: specify a directory as the backup store";
         let error = self.failed(verb, why.to_owned());
         Box::pin(async { Err(error) })
@@ -193,22 +193,22 @@ fn last_component(path: &str) -> &str {
 }
 
 impl Store for OneFile {
-    fn list<'a>(&'a self, prefix: &'a str) -> Answer<'a, Vec<Listed>> {
+    fn list<'a>(&'a self, prefix: &'a str) -> StoreFuture<'a, Vec<Listed>> {
         let mut objects = vec![self.listed()];
         objects.retain(|it| it.key.starts_with(prefix));
         Box::pin(async { Ok(objects) })
     }
 
-    fn marked<'a>(&'a self, _: &'a str, listed: Vec<Listed>) -> Answer<'a, Vec<Listed>> {
+    fn marked<'a>(&'a self, _: &'a str, listed: Vec<Listed>) -> StoreFuture<'a, Vec<Listed>> {
         Box::pin(async { Ok(listed) })
     }
 
-    fn head<'a>(&'a self, key: &'a str) -> Answer<'a, Option<Listed>> {
+    fn head<'a>(&'a self, key: &'a str) -> StoreFuture<'a, Option<Listed>> {
         let object = self.listed();
         Box::pin(async move { Ok((object.key == key).then_some(object)) })
     }
 
-    fn get<'a>(&'a self, _key: &'a str, range: Range<u64>) -> Answer<'a, Bytes> {
+    fn get<'a>(&'a self, _key: &'a str, range: Range<u64>) -> StoreFuture<'a, Bytes> {
         Box::pin(async move {
             self.read(range)
                 .await
@@ -216,11 +216,11 @@ impl Store for OneFile {
         })
     }
 
-    fn put<'a>(&'a self, _key: &'a str, _body: Body) -> Answer<'a, u64> {
+    fn put<'a>(&'a self, _key: &'a str, _body: Body) -> StoreFuture<'a, u64> {
         self.read_only("write")
     }
 
-    fn delete<'a>(&'a self, _key: &'a str) -> Answer<'a, ()> {
+    fn delete<'a>(&'a self, _key: &'a str) -> StoreFuture<'a, ()> {
         self.read_only("delete")
     }
 }

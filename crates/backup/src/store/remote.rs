@@ -17,12 +17,12 @@
 mod access;
 mod alibaba;
 mod causes;
+mod error_responses;
 mod http;
 mod keystone;
 mod pages;
 mod providers;
 mod redact;
-mod refused;
 mod response_metadata;
 mod swift;
 mod tags;
@@ -49,7 +49,7 @@ use self::versions::Versions;
 use super::parts::{Limits, Plan};
 use super::site::{Site, SiteError};
 use super::timeouts::Timeouts;
-use super::{Answer, Body, ErrorKind, Listed, Piece, Store, StoreError};
+use super::{Body, ErrorKind, Listed, Piece, Store, StoreError, StoreFuture};
 
 /// Time for the server to notice a dropped connection.
 const ABORT_DELAY: Duration = Duration::from_millis(500);
@@ -187,11 +187,15 @@ fn refuses_versions(kind: &ErrorKind) -> bool {
 }
 
 impl Store for Remote {
-    fn list<'a>(&'a self, prefix: &'a str) -> Answer<'a, Vec<Listed>> {
+    fn list<'a>(&'a self, prefix: &'a str) -> StoreFuture<'a, Vec<Listed>> {
         Box::pin(self.list_all(prefix))
     }
 
-    fn marked<'a>(&'a self, prefix: &'a str, mut listed: Vec<Listed>) -> Answer<'a, Vec<Listed>> {
+    fn marked<'a>(
+        &'a self,
+        prefix: &'a str,
+        mut listed: Vec<Listed>,
+    ) -> StoreFuture<'a, Vec<Listed>> {
         Box::pin(async move {
             match self.tagged(prefix, &listed).await {
                 Ok(tagged) => listed
@@ -206,7 +210,7 @@ impl Store for Remote {
         })
     }
 
-    fn head<'a>(&'a self, key: &'a str) -> Answer<'a, Option<Listed>> {
+    fn head<'a>(&'a self, key: &'a str) -> StoreFuture<'a, Option<Listed>> {
         Box::pin(async move {
             self.require_normalized_key("read", key)?;
             let options = StatOptions {
@@ -231,7 +235,7 @@ impl Store for Remote {
         })
     }
 
-    fn get<'a>(&'a self, key: &'a str, range: Range<u64>) -> Answer<'a, Bytes> {
+    fn get<'a>(&'a self, key: &'a str, range: Range<u64>) -> StoreFuture<'a, Bytes> {
         Box::pin(async move {
             self.require_normalized_key("read", key)?;
             if range.is_empty() {
@@ -250,7 +254,7 @@ impl Store for Remote {
         })
     }
 
-    fn put<'a>(&'a self, key: &'a str, body: Body) -> Answer<'a, u64> {
+    fn put<'a>(&'a self, key: &'a str, body: Body) -> StoreFuture<'a, u64> {
         Box::pin(async move {
             self.require_normalized_key("write", key)?;
             let plan = self.limits.plan(body.at_most);
@@ -269,7 +273,7 @@ impl Store for Remote {
         })
     }
 
-    fn delete<'a>(&'a self, key: &'a str) -> Answer<'a, ()> {
+    fn delete<'a>(&'a self, key: &'a str) -> StoreFuture<'a, ()> {
         Box::pin(async move {
             self.require_normalized_key("delete", key)?;
             match &self.deletes {
@@ -282,7 +286,7 @@ impl Store for Remote {
         })
     }
 
-    fn access<'a>(&'a self, key: &'a str) -> Answer<'a, Access> {
+    fn access<'a>(&'a self, key: &'a str) -> StoreFuture<'a, Access> {
         Box::pin(async move {
             let bucket = self.listed.lock();
             let bucket = bucket.unwrap_or_else(PoisonError::into_inner).clone();

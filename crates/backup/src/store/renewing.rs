@@ -9,7 +9,7 @@ use druid_core::backup::access::Access;
 use super::credentials::Env;
 use super::flags::StoreFlags;
 use super::location::{Location, OpenError, Reopening};
-use super::{Answer, Body, Listed, Store};
+use super::{Body, Listed, Store, StoreFuture};
 
 /// Reloads the credentials before each request. Reading a few small files is cheap compared with a request.
 #[derive(Debug)]
@@ -67,37 +67,37 @@ impl Renewing {
 }
 
 impl Store for Renewing {
-    fn list<'a>(&'a self, prefix: &'a str) -> Answer<'a, Vec<Listed>> {
+    fn list<'a>(&'a self, prefix: &'a str) -> StoreFuture<'a, Vec<Listed>> {
         let store = self.current();
         Box::pin(async move { store.list(prefix).await })
     }
 
-    fn marked<'a>(&'a self, prefix: &'a str, listed: Vec<Listed>) -> Answer<'a, Vec<Listed>> {
+    fn marked<'a>(&'a self, prefix: &'a str, listed: Vec<Listed>) -> StoreFuture<'a, Vec<Listed>> {
         let store = self.current();
         Box::pin(async move { store.marked(prefix, listed).await })
     }
 
-    fn head<'a>(&'a self, key: &'a str) -> Answer<'a, Option<Listed>> {
+    fn head<'a>(&'a self, key: &'a str) -> StoreFuture<'a, Option<Listed>> {
         let store = self.current();
         Box::pin(async move { store.head(key).await })
     }
 
-    fn get<'a>(&'a self, key: &'a str, range: Range<u64>) -> Answer<'a, Bytes> {
+    fn get<'a>(&'a self, key: &'a str, range: Range<u64>) -> StoreFuture<'a, Bytes> {
         let store = self.current();
         Box::pin(async move { store.get(key, range).await })
     }
 
-    fn put<'a>(&'a self, key: &'a str, body: Body) -> Answer<'a, u64> {
+    fn put<'a>(&'a self, key: &'a str, body: Body) -> StoreFuture<'a, u64> {
         let store = self.current();
         Box::pin(async move { store.put(key, body).await })
     }
 
-    fn delete<'a>(&'a self, key: &'a str) -> Answer<'a, ()> {
+    fn delete<'a>(&'a self, key: &'a str) -> StoreFuture<'a, ()> {
         let store = self.current();
         Box::pin(async move { store.delete(key).await })
     }
 
-    fn access<'a>(&'a self, key: &'a str) -> Answer<'a, Access> {
+    fn access<'a>(&'a self, key: &'a str) -> StoreFuture<'a, Access> {
         let store = self.current();
         Box::pin(async move { store.access(key).await })
     }

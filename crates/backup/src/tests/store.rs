@@ -8,7 +8,7 @@ use bytes::Bytes;
 use druid_core::backup::access::Access;
 use jiff::Timestamp;
 
-use crate::store::{Answer, Body, ErrorKind, Listed, Store, StoreError};
+use crate::store::{Body, ErrorKind, Listed, Store, StoreError, StoreFuture};
 
 /// Fails the given number of writes and deletions. A negative number fails all of them.
 #[derive(Clone, Debug)]
@@ -40,7 +40,7 @@ impl Failing {
 }
 
 impl Store for Failing {
-    fn list<'a>(&'a self, prefix: &'a str) -> Answer<'a, Vec<Listed>> {
+    fn list<'a>(&'a self, prefix: &'a str) -> StoreFuture<'a, Vec<Listed>> {
         Box::pin(async move {
             let mut listed = self.inner.list(prefix).await?;
             for object in &mut listed {
@@ -51,7 +51,7 @@ impl Store for Failing {
         })
     }
 
-    fn marked<'a>(&'a self, prefix: &'a str, listed: Vec<Listed>) -> Answer<'a, Vec<Listed>> {
+    fn marked<'a>(&'a self, prefix: &'a str, listed: Vec<Listed>) -> StoreFuture<'a, Vec<Listed>> {
         Box::pin(async move {
             let Some(excluded) = &self.excluded else {
                 return Err(unavailable("list the tags of", prefix));
@@ -64,15 +64,15 @@ impl Store for Failing {
         })
     }
 
-    fn head<'a>(&'a self, key: &'a str) -> Answer<'a, Option<Listed>> {
+    fn head<'a>(&'a self, key: &'a str) -> StoreFuture<'a, Option<Listed>> {
         self.inner.head(key)
     }
 
-    fn get<'a>(&'a self, key: &'a str, range: Range<u64>) -> Answer<'a, Bytes> {
+    fn get<'a>(&'a self, key: &'a str, range: Range<u64>) -> StoreFuture<'a, Bytes> {
         self.inner.get(key, range)
     }
 
-    fn put<'a>(&'a self, key: &'a str, mut body: Body) -> Answer<'a, u64> {
+    fn put<'a>(&'a self, key: &'a str, mut body: Body) -> StoreFuture<'a, u64> {
         self.attempts.fetch_add(1, Ordering::SeqCst);
         if self.writes.load(Ordering::SeqCst) == 0 {
             return self.inner.put(key, body);
@@ -85,14 +85,14 @@ impl Store for Failing {
         })
     }
 
-    fn access<'a>(&'a self, key: &'a str) -> Answer<'a, Access> {
+    fn access<'a>(&'a self, key: &'a str) -> StoreFuture<'a, Access> {
         match self.access {
             Some(access) => Box::pin(async move { Ok(access) }),
             None => self.inner.access(key),
         }
     }
 
-    fn delete<'a>(&'a self, key: &'a str) -> Answer<'a, ()> {
+    fn delete<'a>(&'a self, key: &'a str) -> StoreFuture<'a, ()> {
         if self.deletions.load(Ordering::SeqCst) == 0 {
             return self.inner.delete(key);
         }

@@ -5,14 +5,14 @@ use druid_core::backup::timeline::{Conflict, Reason, Standing, TimelineId};
 use super::*;
 
 /// Waits until the snapshotter's timeline satisfies a condition.
-async fn standing(handle: &Handle, wanted: impl Fn(&Standing) -> bool) -> Standing {
+async fn standing(handle: &SnapshotterHandle, wanted: impl Fn(&Standing) -> bool) -> Standing {
     let mut standing = handle.standing();
     let found = standing.wait_for(|it| it.as_ref().is_some_and(&wanted));
     let found = tokio::time::timeout(TIMEOUT, found).await.unwrap().unwrap();
     found.clone().unwrap()
 }
 
-async fn write(etcd: &Client, handle: &Handle, key: &str, count: usize) {
+async fn write(etcd: &Client, handle: &SnapshotterHandle, key: &str, count: usize) {
     for _ in 0..count {
         put(etcd, key, "1").await;
     }
@@ -32,8 +32,9 @@ async fn cluster_behind_its_store_is_backed_up_and_returns_to_v2() {
     for key in ["both", "both", "both", "new"] {
         put(&etcd, key, "1").await;
     }
-    let collects =
-        |it: &mut Options| it.config.collection_period = Some(SignedDuration::from_millis(200));
+    let collects = |it: &mut SnapshotterOptions| {
+        it.config.collection_period = Some(SignedDuration::from_millis(200));
+    };
     let new = Fixture::on(cluster, root, collects).await;
     let forked = standing(&new.handle, |it| it.conflict.is_some()).await;
     assert_eq!(

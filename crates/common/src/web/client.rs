@@ -67,7 +67,7 @@ impl Pool {
 
 /// A response with any status code.
 #[derive(Clone, Debug)]
-pub struct Answer {
+pub struct HttpResponse {
     pub status: StatusCode,
     pub content_type: Option<http::HeaderValue>,
     pub body: Bytes,
@@ -217,7 +217,7 @@ impl HttpClient {
         })
     }
 
-    pub async fn get(&self, url: &str, deadline: Duration) -> Result<Answer, HttpError> {
+    pub async fn get(&self, url: &str, deadline: Duration) -> Result<HttpResponse, HttpError> {
         let request = Request::get(url).body(Full::default())?;
         self.send(request, deadline).await
     }
@@ -226,7 +226,7 @@ impl HttpClient {
         &self,
         request: Request<Full<Bytes>>,
         deadline: Duration,
-    ) -> Result<Answer, HttpError> {
+    ) -> Result<HttpResponse, HttpError> {
         let url = request.uri().to_string();
         match tokio::time::timeout(deadline, self.exchange(request)).await {
             Ok(Ok(answer)) => Ok(answer),
@@ -254,9 +254,9 @@ impl HttpClient {
         }
     }
 
-    async fn exchange(&self, request: Request<Full<Bytes>>) -> Result<Answer, BoxError> {
+    async fn exchange(&self, request: Request<Full<Bytes>>) -> Result<HttpResponse, BoxError> {
         let (head, body) = self.pool.request(request).await?.into_parts();
-        Ok(Answer {
+        Ok(HttpResponse {
             status: head.status,
             content_type: head.headers.get(http::header::CONTENT_TYPE).cloned(),
             body: body_budget::collect(body, MAX_BODY).await?,
@@ -264,7 +264,7 @@ impl HttpClient {
     }
 }
 
-impl Answer {
+impl HttpResponse {
     /// Returns an excerpt of the body for error messages.
     pub fn text(&self) -> String {
         let text = String::from_utf8_lossy(&self.body);

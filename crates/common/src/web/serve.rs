@@ -33,7 +33,7 @@ const HEAD: Duration = Duration::from_secs(5);
 /// How long in-flight requests may continue during shutdown.
 const GRACE: Duration = Duration::from_secs(5);
 
-pub type Answer = Response<Full<Bytes>>;
+pub type ServerResponse = Response<Full<Bytes>>;
 
 /// The client's identity, stored in the request's extensions.
 #[derive(Clone, Copy, Debug)]
@@ -48,7 +48,7 @@ pub trait Service: Send + Sync + 'static {
     /// The header read timeout, which also limits how long a keep-alive connection may be idle.
     const HEAD: Duration = HEAD;
 
-    fn answer(&self, request: Request<Incoming>) -> impl Future<Output = Answer> + Send;
+    fn answer(&self, request: Request<Incoming>) -> impl Future<Output = ServerResponse> + Send;
 }
 
 /// Listens on all IPv6 and IPv4 addresses, or only on IPv4 if IPv6 is unavailable.
@@ -186,7 +186,7 @@ pub async fn body(
     }
 }
 
-fn secure(answer: &mut Answer) {
+fn secure(answer: &mut ServerResponse) {
     let headers = answer.headers_mut();
     headers.insert(
         http::header::STRICT_TRANSPORT_SECURITY,
@@ -198,7 +198,11 @@ fn secure(answer: &mut Answer) {
     );
 }
 
-pub fn reply(status: StatusCode, content_type: &'static str, body: impl Into<Bytes>) -> Answer {
+pub fn reply(
+    status: StatusCode,
+    content_type: &'static str,
+    body: impl Into<Bytes>,
+) -> ServerResponse {
     let mut answer = Response::new(Full::new(body.into()));
     *answer.status_mut() = status;
     let name: HeaderName = CONTENT_TYPE;
@@ -208,11 +212,11 @@ pub fn reply(status: StatusCode, content_type: &'static str, body: impl Into<Byt
     answer
 }
 
-pub fn text(status: StatusCode, body: impl Into<Bytes>) -> Answer {
+pub fn text(status: StatusCode, body: impl Into<Bytes>) -> ServerResponse {
     reply(status, "text/plain; charset=utf-8", body)
 }
 
-pub fn empty(status: StatusCode) -> Answer {
+pub fn empty(status: StatusCode) -> ServerResponse {
     let mut answer = Response::new(Full::default());
     *answer.status_mut() = status;
     answer

@@ -11,8 +11,8 @@ use kube::Client;
 use tokio::task::AbortHandle;
 use tracing::Instrument as _;
 
-use crate::leading::{self, Sidecars, TIMEOUT_MARGIN};
 use crate::object_key::ObjectKey;
+use crate::sidecar_client::{self, Sidecars, TIMEOUT_MARGIN};
 use crate::workqueue;
 
 /// Tracks at most one request per Etcd.
@@ -127,7 +127,7 @@ pub(super) async fn full_snapshot(
 ) -> Result<TaskOutput, TaskFailure> {
     let limit = Duration::try_from(backed.snapshot_limit).unwrap_or_default();
     let request = async {
-        let leading = leading::find(&client, &sidecars, &backed.sidecar).await?;
+        let leading = sidecar_client::find(&client, &sidecars, &backed.sidecar).await?;
         let take = SnapshotRequest::Full { is_final: false };
         leading.take(take, limit + TIMEOUT_MARGIN).await
     };

@@ -6,8 +6,8 @@ use druid_core::operator::ops_task::Sidecar;
 use druid_core::operator::render::Spec;
 use druid_etcd::hashing::MIN_OFFLOADED_BYTES;
 
-use crate::leading::{self, SidecarClient, Sidecars};
 use crate::relay::MemberClient;
+use crate::sidecar_client::{self, SidecarClient, Sidecars};
 
 /// Locates the sidecars of one Etcd.
 #[derive(Clone)]
@@ -37,7 +37,9 @@ impl HashRoutes {
         if is_small || members.iter().all(|(_, it)| it.relay.is_some()) {
             return;
         }
-        let mut sidecars = match leading::all(&self.client, &Sidecars::Pods, &self.sidecar).await {
+        let mut sidecars = match sidecar_client::all(&self.client, &Sidecars::Pods, &self.sidecar)
+            .await
+        {
             Ok(sidecars) => sidecars,
             Err(error) => {
                 return tracing::warn!(%error, "cannot locate the sidecars; etcd computes the hashes");

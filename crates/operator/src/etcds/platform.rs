@@ -28,8 +28,8 @@ use super::network::PodReads;
 use super::progress::Progress;
 use super::reconcile::{Reconcile, ReconcileError};
 use super::sidecar::EtcdSidecars;
-use crate::leading::Sidecars;
 use crate::relay::MemberClient;
+use crate::sidecar_client::Sidecars;
 
 /// The upgrade engine's platform for the duration of one reconcile.
 pub(super) struct PodPlatform<'a, 'b> {

@@ -15,7 +15,7 @@ use kube::Client;
 use serde::Deserialize;
 use tokio::time::Instant;
 
-use crate::leading::{self, Sidecars};
+use crate::sidecar_client::{self, Sidecars};
 
 /// The retry interval while the sidecar is verifying another snapshot.
 const BUSY_RETRY_INTERVAL: Duration = Duration::from_secs(10);
@@ -36,7 +36,7 @@ pub(super) async fn verifier(
     sidecars: &Sidecars,
     sidecar: &Sidecar,
 ) -> Answered<Verifier> {
-    let leading = match leading::find(client, sidecars, sidecar).await {
+    let leading = match sidecar_client::find(client, sidecars, sidecar).await {
         Ok(leading) => leading,
         Err(problem) => return Answered::Unknown(problem.to_string()),
     };
@@ -101,7 +101,7 @@ async fn query_each<T>(
     deadline: Duration,
     read: fn(&[u8]) -> Result<T, String>,
 ) -> Vec<Answered<T>> {
-    let all = &leading::all(target.client, &target.at, &target.sidecar).await;
+    let all = &sidecar_client::all(target.client, &target.at, &target.sidecar).await;
     let answers = pods.iter().map(|pod| async move {
         let all = all.as_ref().map_err(ToString::to_string)?;
         let sidecar = all
@@ -241,7 +241,7 @@ async fn read_once(
     name: &str,
     left: Duration,
 ) -> Result<Verification, VerifyError> {
-    let leading = leading::find(client, sidecars, sidecar).await;
+    let leading = sidecar_client::find(client, sidecars, sidecar).await;
     let leading = leading.map_err(VerifyError::Unreachable)?;
     let request = SidecarRequest::Verify(Some(name.to_owned()));
     let answer = leading.request(request, left).await;

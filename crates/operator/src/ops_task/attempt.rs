@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use super::api::Apis;
 use super::running_tasks::ProgressReporter;
 use super::{compaction, maintain, recover, replace, rotate_ca, verify};
-use crate::leading::{self, LIST_TIMEOUT, Sidecars, TIMEOUT_MARGIN};
+use crate::sidecar_client::{self, LIST_TIMEOUT, Sidecars, TIMEOUT_MARGIN};
 
 /// Runs the operation until it finishes or the attempt's deadline passes.
 pub(super) async fn attempt(
@@ -73,7 +73,7 @@ async fn snapshot(
     take: SnapshotRequest,
     remaining: Duration,
 ) -> Result<TaskOutput, TaskFailure> {
-    let leading = leading::find(&apis.client, sidecars, &attempt.sidecar).await?;
+    let leading = sidecar_client::find(&apis.client, sidecars, &attempt.sidecar).await?;
     if let Some(since) = attempt.newer_than {
         let answer = leading
             .latest(LIST_TIMEOUT.min(remaining + TIMEOUT_MARGIN))

@@ -18,8 +18,8 @@ use super::api::Apis;
 use super::running_tasks::ProgressReporter;
 use crate::etcds::Cluster;
 use crate::jobs;
-use crate::leading::{self, LIST_TIMEOUT, Sidecars};
 use crate::request::{ApiError, with_timeout};
+use crate::sidecar_client::{self, LIST_TIMEOUT, Sidecars};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -102,7 +102,7 @@ async fn compacted_snapshot(
     attempt: &Attempt,
     began: Timestamp,
 ) -> Result<Snapshot, TaskFailure> {
-    let all = leading::all(&apis.client, sidecars, &attempt.sidecar).await?;
+    let all = sidecar_client::all(&apis.client, sidecars, &attempt.sidecar).await?;
     let mut result = Err(TaskFailure::BackupsUnknown(
         "no sidecar has an address".to_owned(),
     ));

@@ -23,8 +23,8 @@ use tokio::time::{Instant, sleep};
 use super::api::Apis;
 use super::running_tasks::ProgressReporter;
 use crate::etcds::Cluster;
-use crate::leading::{self, LIST_TIMEOUT, SidecarClient, Sidecars};
 use crate::relay::MemberClient;
+use crate::sidecar_client::{self, LIST_TIMEOUT, SidecarClient, Sidecars};
 
 /// The timeout of inexpensive etcd requests.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -90,7 +90,7 @@ async fn backups(
     attempt: &Attempt,
     revision: Option<i64>,
 ) -> Result<Vec<Covered>, TaskFailure> {
-    let leader = leading::find(&apis.client, sidecars, &attempt.sidecar).await?;
+    let leader = sidecar_client::find(&apis.client, sidecars, &attempt.sidecar).await?;
     let Some(revision) = revision else {
         return list(&leader).await;
     };
@@ -126,7 +126,7 @@ async fn list(leader: &SidecarClient) -> Result<Vec<Covered>, TaskFailure> {
 
 /// Returns the free bytes on the volume of each pod. Older sidecars do not report them.
 async fn free_space(apis: &Apis, sidecars: &Sidecars, attempt: &Attempt) -> Vec<(String, u64)> {
-    let all = leading::all(&apis.client, sidecars, &attempt.sidecar)
+    let all = sidecar_client::all(&apis.client, sidecars, &attempt.sidecar)
         .await
         .unwrap_or_default();
     let requests = all.into_iter().map(|(pod, sidecar)| async move {

@@ -22,7 +22,7 @@ use tokio::time::sleep;
 use super::api::Apis;
 use super::restore;
 use super::running_tasks::ProgressReporter;
-use crate::leading::{self, Sidecars};
+use crate::sidecar_client::{self, Sidecars};
 use scope::{Observed, Scope};
 
 /// The timeout of the first linearizable read. An election may be in progress, so it exceeds etcd's own 7 s timeout.
@@ -258,7 +258,7 @@ impl Work<'_> {
         if !before.is_pending() {
             return before.clone();
         }
-        let all = match leading::all(&self.apis.client, self.sidecars, of).await {
+        let all = match sidecar_client::all(&self.apis.client, self.sidecars, of).await {
             Ok(all) => all,
             Err(problem) => return before.deferred(problem.to_string()),
         };

@@ -10,7 +10,7 @@ use druid_core::sidecar::relay::SidecarRequest;
 use serde::de::DeserializeOwned;
 
 use crate::etcds::Survivors;
-use crate::leading::{self, LIST_TIMEOUT, SidecarClient, Sidecars};
+use crate::sidecar_client::{self, LIST_TIMEOUT, SidecarClient, Sidecars};
 
 const DELTA_TIMEOUT: Duration = Duration::from_mins(1);
 
@@ -58,7 +58,7 @@ impl Admission<'_> {
 
     /// Queries the sidecar of every member that has a volume. A sidecar that responds also supports the restore order.
     async fn members(&self) -> Result<Vec<(&str, SidecarClient, Capacity)>, NotRestorable> {
-        let all = leading::all(self.client, self.sidecars, self.sidecar).await;
+        let all = sidecar_client::all(self.client, self.sidecars, self.sidecar).await;
         let mut all = all.map_err(|it| NotRestorable::Busy(it.to_string()))?;
         let mut members = Vec::new();
         for (member, resources) in self
@@ -81,7 +81,7 @@ impl Admission<'_> {
 
     /// Takes a delta snapshot. After a full snapshot, garbage collection could delete the deltas that the target needs.
     async fn back_up(&self) -> Result<(), TaskFailure> {
-        let leader = leading::find(self.client, self.sidecars, self.sidecar).await?;
+        let leader = sidecar_client::find(self.client, self.sidecars, self.sidecar).await?;
         leader
             .take(SnapshotRequest::Delta, DELTA_TIMEOUT)
             .await

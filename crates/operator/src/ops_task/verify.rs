@@ -12,7 +12,7 @@ use druid_core::sidecar::relay::SidecarRequest;
 
 use super::api::Apis;
 use super::running_tasks::ProgressReporter;
-use crate::leading::{self, Sidecars, TIMEOUT_MARGIN};
+use crate::sidecar_client::{self, Sidecars, TIMEOUT_MARGIN};
 
 /// Snapshot names have a resolution of one second, and a new full snapshot must sort after the one that it supersedes.
 const NAME_RESOLUTION: Duration = Duration::from_secs(1);
@@ -34,7 +34,7 @@ pub(super) async fn attempt(
     };
     let deadline = remaining + TIMEOUT_MARGIN;
     let test = async {
-        let leader = leading::find(&apis.client, sidecars, &attempt.sidecar).await?;
+        let leader = sidecar_client::find(&apis.client, sidecars, &attempt.sidecar).await?;
         // The delta snapshot makes the backup end at a revision that etcd has not compacted yet.
         let request = if takes_full_snapshot && result.snapshot.is_none() {
             report("Taking a full snapshot", &result);

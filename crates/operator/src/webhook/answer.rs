@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use druid_common::web::serve::{self, Answer, Service};
+use druid_common::web::serve::{self, ServerResponse, Service};
 use druid_core::api::names;
 use druid_core::operator::config::Protection;
 use druid_core::operator::webhook::metrics::End;
@@ -57,7 +57,7 @@ impl Service for Webhook {
     /// Exceeds the API server's idle timeout of 90 s. Closing the connection first could race with a request.
     const HEAD: Duration = Duration::from_mins(2);
 
-    async fn answer(&self, request: Request<Incoming>) -> Answer {
+    async fn answer(&self, request: Request<Incoming>) -> ServerResponse {
         let mut answer = self.handle(request).await;
         if *self.draining.borrow() {
             // Close the connection now, so that no request is in flight when the server stops.
@@ -69,7 +69,7 @@ impl Service for Webhook {
 }
 
 impl Webhook {
-    async fn handle(&self, request: Request<Incoming>) -> Answer {
+    async fn handle(&self, request: Request<Incoming>) -> ServerResponse {
         if request.uri().path() != PATH {
             return serve::text(StatusCode::NOT_FOUND, "404 page not found\n");
         }
@@ -179,7 +179,7 @@ impl Webhook {
         Ok(found.as_ref().map(ProtectedEtcd::of))
     }
 
-    fn malformed(&self, why: &str) -> Answer {
+    fn malformed(&self, why: &str) -> ServerResponse {
         self.metrics.with(|it| it.count(End::MALFORMED));
         serve::text(StatusCode::BAD_REQUEST, format!("{why}\n"))
     }
@@ -192,6 +192,6 @@ fn item(request: &AdmissionRequest) -> String {
     }
 }
 
-fn json(review: &Value) -> Answer {
+fn json(review: &Value) -> ServerResponse {
     serve::reply(StatusCode::OK, "application/json", review.to_string())
 }

@@ -6,9 +6,9 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Instant;
 
-use druid_backup::restore::data_dir::{Options, RestoreDirError, restore};
+use druid_backup::restore::data_dir::{RestoreDirError, RestoreOptions, restore};
 use druid_backup::restore::database::{Replayed, RestoreError};
-use druid_backup::restore::source::Source;
+use druid_backup::restore::source::RestoreSource;
 use druid_backup::store::location::Location;
 use druid_common::clock;
 use druid_core::backup::listing::Listing;
@@ -137,7 +137,7 @@ impl Seed {
         data: &DataDir,
     ) -> Result<Seeded, SeedError> {
         let began = Instant::now();
-        let source = Source {
+        let source = RestoreSource {
             runtime,
             location: &self.location,
             listing: &self.listing,
@@ -146,7 +146,7 @@ impl Seed {
             target: Target::Latest,
             spool,
         };
-        let options = Options::default();
+        let options = RestoreOptions::default();
         let restored = restore(&source, identity, options, data, clock::now(), &*self.ui)?;
         Ok(Seeded {
             replayed: restored.replayed,

@@ -21,7 +21,7 @@ use tokio::time::{Instant, sleep_until};
 
 use super::events::{Cause, EventKind, Events};
 use super::process::{Launch, Process, Processes, describe};
-use super::{flip, lock};
+use super::{corruption, lock};
 
 /// The time between SIGTERM and SIGKILL. It exceeds the 7 s that etcd waits for client streams. Under load, 3.5.27 can
 /// hang indefinitely after that, because `embed.Etcd.Close` waits for a serving goroutine. Killing it then is as safe
@@ -78,7 +78,7 @@ pub(crate) enum MemberError {
     #[error("{member}: {source}")]
     Flip {
         member: MemberName,
-        source: flip::FlipError,
+        source: corruption::FlipError,
     },
     /// The supervisor has stopped because the lab is shutting down.
     #[error("{member} is being torn down with the lab; start a new rehearsal")]
@@ -398,7 +398,7 @@ impl Member {
                     .extend(replies.into_iter().map(|reply| (reply, Ok(()))));
             }
             AfterExit::Flip(reply) => {
-                let flipped = flip::flip_one_value(&self.plan.data);
+                let flipped = corruption::flip_one_value(&self.plan.data);
                 self.begin(Cause::Fault);
                 let member = self.plan.name.clone();
                 let answer = flipped.map_err(|source| MemberError::Flip { member, source });

@@ -10,7 +10,7 @@ use druid_etcd::{Client, Kind};
 
 use super::{InitError, Parts};
 use crate::members::{Addresses, Found, LIVENESS_TIMEOUT, Retries};
-use crate::mounted::MemberConfig;
+use crate::mounted_config::MemberConfig;
 
 /// The timeout for changing the member list.
 const MEMBERSHIP_TIMEOUT: Duration = Duration::from_secs(10);

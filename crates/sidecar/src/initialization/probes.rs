@@ -19,7 +19,7 @@ use tokio::task::JoinSet;
 use super::join::addresses;
 use super::{InitError, Parts};
 use crate::members::{Retries, is_listening};
-use crate::mounted::MemberConfig;
+use crate::mounted_config::MemberConfig;
 use crate::parts::Backups;
 
 /// How long an unreachable backup store delays a member that can start without it.

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Mutex, PoisonError};
 
-use druid_common::web::serve::{self, Answer, Service};
+use druid_common::web::serve::{self, ServerResponse, Service};
 use druid_core::sidecar::recovery::{Instruction, Order, OrderProgress};
 use http::{Method, Request, StatusCode};
 use http_body_util::BodyExt as _;
@@ -49,7 +49,7 @@ fn merge(into: &mut Value, requested: &Value) {
 struct Api(Arc<FakeLeases>);
 
 impl Service for Api {
-    async fn answer(&self, request: Request<Incoming>) -> Answer {
+    async fn answer(&self, request: Request<Incoming>) -> ServerResponse {
         self.0.asked.fetch_add(1, Ordering::SeqCst);
         if let Some(status) = *self.0.fails.lock().unwrap() {
             return serve::text(status, "etcdserver: request timed out");

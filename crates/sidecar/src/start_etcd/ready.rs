@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use druid_common::web::serve::{self, Answer, Service};
+use druid_common::web::serve::{self, ServerResponse, Service};
 use druid_etcd::{Client, Endpoint, Error, Kind, Tls};
 use http::{Method, Request, StatusCode};
 use hyper::body::Incoming;
@@ -141,7 +141,7 @@ impl Answers {
 }
 
 impl Service for Answers {
-    async fn answer(&self, request: Request<Incoming>) -> Answer {
+    async fn answer(&self, request: Request<Incoming>) -> ServerResponse {
         match request.uri().path() {
             "/readyz" if self.probe.is_ready() => serve::empty(StatusCode::OK),
             "/readyz" => serve::empty(StatusCode::SERVICE_UNAVAILABLE),

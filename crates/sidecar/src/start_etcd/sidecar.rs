@@ -4,7 +4,7 @@
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use druid_common::web::{Answer, HttpClient, HttpError, Trust};
+use druid_common::web::{HttpClient, HttpError, HttpResponse, Trust};
 use druid_core::sidecar::handshake::{self, Handshake, Next, Status};
 use druid_core::sidecar::initialize::Mode;
 use druid_core::sidecar::marker;
@@ -132,7 +132,7 @@ impl Sidecar {
         }
     }
 
-    async fn ok(&self, path: &str, deadline: Duration) -> Result<Answer, String> {
+    async fn ok(&self, path: &str, deadline: Duration) -> Result<HttpResponse, String> {
         let url = format!("{}{path}", self.url);
         let answer = self
             .http_client

@@ -13,9 +13,9 @@ use druid_core::backup::timeline::Timeline;
 use tokio::runtime::Handle;
 use tokio::task::{JoinSet, spawn_blocking};
 
-use super::{Error, Report};
+use super::{CopyError, CopySummary};
 use crate::meter::{Channel, Meter};
-use crate::restore::carry::{self, CarryError, carry};
+use crate::restore::copy_object::{self, CopyObjectError, copy_object};
 use crate::restore::read::ReadError;
 use crate::store::StoreError;
 use crate::store::location::{Location, MAX_RECORD_BYTES};
@@ -30,8 +30,8 @@ pub async fn between(
     parallelism: usize,
     accept_loss: bool,
     progress: Channel,
-) -> Result<Report, Error> {
-    let (mut source, mut earlier) = (source.clone(), Report::default());
+) -> Result<CopySummary, CopyError> {
+    let (mut source, mut earlier) = (source.clone(), CopySummary::default());
     loop {
         let mut report = copy_listed(
             (from.clone(), &source),
@@ -65,7 +65,7 @@ async fn copy_listed(
     parallelism: usize,
     accept_loss: bool,
     progress: Channel,
-) -> Result<Report, Error> {
+) -> Result<CopySummary, CopyError> {
     let destination = to.listing().await?;
     let stores = Stores {
         source,
@@ -75,10 +75,10 @@ async fn copy_listed(
     };
     let mut plan = copying::plan(&stores, &to.prefix, limits, clock::now());
     let (from, to) = (Arc::new(from), Arc::new(to));
-    let mut report = Report {
+    let mut report = CopySummary {
         present: plan.present,
         left_out: plan.left_out,
-        ..Report::default()
+        ..CopySummary::default()
     };
     if to.store.keys().is_some() {
         skip_superseded_plaintext(&mut plan, source, &mut report);
@@ -136,7 +136,7 @@ async fn copy_listed(
 }
 
 /// Reports every object of the plan as failed, except the records that were copied.
-fn fail_remaining(plan: &Plan, from: &Location, error: &StoreError, report: &mut Report) {
+fn fail_remaining(plan: &Plan, from: &Location, error: &StoreError, report: &mut CopySummary) {
     let records = plan.records.iter().skip(report.records.len());
     let records = records
         .chain(&plan.repairs)
@@ -148,7 +148,7 @@ fn fail_remaining(plan: &Plan, from: &Location, error: &StoreError, report: &mut
 }
 
 /// A store with keys accepts no plaintext. Plaintext that a restore needs stays in the plan, so that the copy fails.
-fn skip_superseded_plaintext(plan: &mut Plan, source: &Listing, report: &mut Report) {
+fn skip_superseded_plaintext(plan: &mut Plan, source: &Listing, report: &mut CopySummary) {
     let needed: BTreeSet<_> = plaintext_in_newest_chain(source).collect();
     let before = plan.copies().count();
     for streams in [&mut plan.streams, &mut plan.other_streams] {
@@ -172,7 +172,7 @@ async fn require_unused(
     plan: &mut Plan,
     to: &Arc<Location>,
     accept_loss: bool,
-) -> Result<(), Error> {
+) -> Result<(), CopyError> {
     let mut own = own_backups(plan, to).await?;
     own.extend(plan.conflicting.iter().cloned());
     own.sort_by_key(|it| (it.name.last(), it.clone()));
@@ -198,7 +198,7 @@ async fn require_unused(
     Ok(())
 }
 
-async fn own_backups(plan: &Plan, to: &Arc<Location>) -> Result<Vec<Key>, Error> {
+async fn own_backups(plan: &Plan, to: &Arc<Location>) -> Result<Vec<Key>, CopyError> {
     let mut own = plan.own.clone();
     for object in &plan.size_mismatches {
         if is_whole(to, object).await? {
@@ -210,10 +210,10 @@ async fn own_backups(plan: &Plan, to: &Arc<Location>) -> Result<Vec<Key>, Error>
 
 /// Conflicting snapshots are deleted before the copy, or an interruption would mix two histories. Their replacement is
 /// therefore verified at the source.
-async fn require_restorable(from: &Location, source: &Listing) -> Result<(), Error> {
+async fn require_restorable(from: &Location, source: &Listing) -> Result<(), CopyError> {
     let chain = source
         .newest()
-        .map_err(|it| Error::UnrestorableSource(it.to_string()))?;
+        .map_err(|it| CopyError::UnrestorableSource(it.to_string()))?;
     for object in chain
         .deltas
         .iter()
@@ -222,7 +222,7 @@ async fn require_restorable(from: &Location, source: &Listing) -> Result<(), Err
     {
         let is_readable = from.store.keys().is_some() || !object.key.name.is_encrypted();
         if is_readable && !is_whole(from, object).await? {
-            return Err(Error::UnrestorableSource(format!(
+            return Err(CopyError::UnrestorableSource(format!(
                 "{} is corrupt",
                 object.key
             )));
@@ -231,9 +231,9 @@ async fn require_restorable(from: &Location, source: &Listing) -> Result<(), Err
     Ok(())
 }
 
-async fn is_whole(location: &Location, object: &Object) -> Result<bool, Error> {
+async fn is_whole(location: &Location, object: &Object) -> Result<bool, CopyError> {
     let (runtime, location, object) = (Handle::current(), location.clone(), object.clone());
-    Ok(spawn_blocking(move || carry::is_whole(&runtime, &location, &object)).await??)
+    Ok(spawn_blocking(move || copy_object::is_whole(&runtime, &location, &object)).await??)
 }
 
 /// Writes the objects that must precede the snapshots, and deletes those whose loss was accepted.
@@ -242,7 +242,7 @@ async fn prepare(
     from: &Location,
     to: &Location,
     newest_manifest: Option<Number>,
-    report: &mut Report,
+    report: &mut CopySummary,
 ) -> Result<(), StoreError> {
     if let Some(manifest) = &plan.manifest {
         write_manifest(manifest, to, newest_manifest).await?;
@@ -301,8 +301,8 @@ async fn copy_streams(
     to: &Arc<Location>,
     parallelism: usize,
     meter: &Arc<Meter>,
-    report: &mut Report,
-) -> Result<(), Error> {
+    report: &mut CopySummary,
+) -> Result<(), CopyError> {
     let mut running = JoinSet::new();
     let mut streams = streams.into_iter();
     loop {
@@ -332,17 +332,17 @@ fn copy_stream(
     to: &Location,
     stream: Vec<Copy>,
     meter: &Meter,
-) -> Report {
-    let mut report = Report::default();
+) -> CopySummary {
+    let mut report = CopySummary::default();
     for copy in stream {
-        match carry(runtime, from, &copy.from, to, &copy.to, meter) {
+        match copy_object(runtime, from, &copy.from, to, &copy.to, meter) {
             Ok(bytes) => {
                 report.bytes += bytes;
                 report.copied.push(copy.to.to_string());
             }
             Err(error) => {
                 report.failed.push(format!("{}: {error}", copy.from.key));
-                if let CarryError::Read(ReadError::Damaged(_)) = error {
+                if let CopyObjectError::Read(ReadError::Damaged(_)) = error {
                     report.corrupt.push(copy.from.key);
                 }
             }

@@ -8,8 +8,8 @@ use clap::ArgAction::Set;
 
 use super::target::TargetArgs;
 use crate::commands::output::Format;
-use crate::restore::data_dir::Options;
-use crate::store::at::StoreAt;
+use crate::restore::data_dir::RestoreOptions;
+use crate::store::selection::StoreSelection;
 
 /// Restore a backup into the data directory of an etcd member.
 ///
@@ -66,7 +66,7 @@ pub struct Args {
         default_missing_value = "true", action = Set, value_parser = druid_common::text::boolean, value_name = "BOOL")]
     mark_compacted: bool,
     /// TTL in seconds for leases whose TTL is not recorded in the backup.
-    #[arg(long, value_name = "SECONDS", default_value_t = Options::default().unknown_ttl)]
+    #[arg(long, value_name = "SECONDS", default_value_t = RestoreOptions::default().unknown_ttl)]
     pub(super) lease_ttl: NonZeroU32,
     /// Restore as much as possible if newer snapshots are corrupt or missing.
     #[arg(long)]
@@ -92,7 +92,7 @@ pub struct Args {
     #[command(flatten)]
     embedded: Embedded,
     #[command(flatten)]
-    pub(super) at: StoreAt,
+    pub(super) at: StoreSelection,
 }
 
 /// Flags that tune the embedded etcd of etcdbrctl. Accepted for compatibility and ignored.
@@ -125,12 +125,12 @@ impl Args {
     }
 
     /// Fails with a usage error unless the two flags of a revision bump agree.
-    pub(super) fn options(&self) -> Result<Options, &'static str> {
+    pub(super) fn options(&self) -> Result<RestoreOptions, &'static str> {
         let bump = NonZeroU64::new(self.bump_revision);
         match (bump, self.mark_compacted) {
             (Some(_), false) => Err("--bump-revision requires --mark-compacted"),
             (None, true) => Err("--mark-compacted requires a --bump-revision above 0"),
-            (Some(_), true) | (None, false) => Ok(Options {
+            (Some(_), true) | (None, false) => Ok(RestoreOptions {
                 unknown_ttl: self.lease_ttl,
                 bump,
             }),
@@ -142,7 +142,7 @@ impl Args {
         const NO_ETCD: &str = "the restore runs no etcd";
         const NO_DELTAS: &str = "a single snapshot has no deltas";
         let etcd = &self.embedded;
-        let has_ttl = self.lease_ttl != Options::default().unknown_ttl;
+        let has_ttl = self.lease_ttl != RestoreOptions::default().unknown_ttl;
         let flags = [
             (
                 "max-fetchers",

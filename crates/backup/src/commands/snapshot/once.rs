@@ -15,7 +15,7 @@ use super::endpoints::{PROBE_TIMEOUT, first_with_quorum, newest_survivor};
 use super::{Args, Error, stop};
 use crate::commands::output::{self, Format};
 use crate::commands::recipients::keep_recipients;
-use crate::snapshots::{self, Handle, Leadership, Notice};
+use crate::snapshots::{self, Leadership, Notice, SnapshotterHandle};
 
 /// The JSON output.
 #[derive(Serialize)]
@@ -104,7 +104,10 @@ pub(super) async fn delta(args: &Args, clients: &[Client]) -> Result<(), Error> 
     Ok(())
 }
 
-async fn request_delta(handle: &Handle, within: Duration) -> Result<Option<Object>, Error> {
+async fn request_delta(
+    handle: &SnapshotterHandle,
+    within: Duration,
+) -> Result<Option<Object>, Error> {
     match handle.delta(within).await {
         Answer::Taken(object) => Ok(Some(*object)),
         Answer::Nothing => Ok(None),
@@ -117,7 +120,7 @@ async fn request_delta(handle: &Handle, within: Duration) -> Result<Option<Objec
 }
 
 /// Waits until a retry has failed too. The snapshotter itself would retry until the timeout.
-async fn repeated_failure(handle: &Handle) -> Option<String> {
+async fn repeated_failure(handle: &SnapshotterHandle) -> Option<String> {
     let mut state = handle.state();
     loop {
         if let Health::Failing { why } = &state.borrow_and_update().health {

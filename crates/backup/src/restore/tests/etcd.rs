@@ -8,7 +8,7 @@ use druid_core::etcd::data_dir::InitialCluster;
 use druid_etcd::data_dir::DataDir;
 use druid_etcd::{Client, HashKv, Keys, Kind, Login, RangeOptions};
 
-use super::super::data_dir::{Options, Restored, restore};
+use super::super::data_dir::{RestoreOptions, Restored, restore};
 use super::*;
 use crate::snapshots::{self, Leadership};
 use crate::tests::options;
@@ -94,7 +94,7 @@ async fn back_up(release: Release) -> Backup {
 }
 
 /// Restores the data directory of a member without data.
-fn restored(root: &TempDir, cluster: &Cluster, node: &Node, options: Options) -> Restored {
+fn restored(root: &TempDir, cluster: &Cluster, node: &Node, options: RestoreOptions) -> Restored {
     let location = Location {
         store: Arc::new(Local::new(root.path().join("store"))),
         prefix: Prefix::parse("etcd-main").unwrap(),
@@ -103,7 +103,7 @@ fn restored(root: &TempDir, cluster: &Cluster, node: &Node, options: Options) ->
     tokio::task::block_in_place(|| {
         let runtime = tokio::runtime::Handle::current();
         let listing = runtime.block_on(location.listing()).unwrap();
-        let source = Source {
+        let source = RestoreSource {
             runtime: &runtime,
             location: &location,
             listing: &listing,
@@ -124,7 +124,12 @@ fn restored(root: &TempDir, cluster: &Cluster, node: &Node, options: Options) ->
 }
 
 /// Like [`restored`], for a [`Backup`]. Returns the revision.
-fn restored_backup(backup: &Backup, cluster: &Cluster, node: &Node, options: Options) -> i64 {
+fn restored_backup(
+    backup: &Backup,
+    cluster: &Cluster,
+    node: &Node,
+    options: RestoreOptions,
+) -> i64 {
     let result = restored(&backup.root, cluster, node, options);
     assert_eq!(result.replayed.report.leases_added, 1);
     assert_eq!(result.replayed.chain.deltas.len(), 2);
@@ -134,7 +139,7 @@ fn restored_backup(backup: &Backup, cluster: &Cluster, node: &Node, options: Opt
 async fn everything_is_there(backup: &Backup, release: Release, count: usize) {
     let mut cluster = Cluster::prepare(&vec![release; count], "http", &[]);
     for node in &cluster.nodes {
-        let revision = restored_backup(backup, &cluster, node, Options::default());
+        let revision = restored_backup(backup, &cluster, node, RestoreOptions::default());
         assert_eq!(revision, backup.hash.revision);
     }
     cluster.spawn_all();
@@ -213,9 +218,9 @@ async fn revision_bump_prevents_resuming_from_a_lost_revision() {
     let backup = back_up(Release::V3_5_27).await;
     for release in [Release::V3_4_34, Release::V3_5_27] {
         let mut cluster = Cluster::prepare(&[release], "http", &[]);
-        let options = Options {
+        let options = RestoreOptions {
             bump: 1000.try_into().ok(),
-            ..Options::default()
+            ..RestoreOptions::default()
         };
         let raised = restored_backup(&backup, &cluster, &cluster.nodes[0], options);
         assert_eq!(raised, backup.hash.revision + 1000);
@@ -257,7 +262,12 @@ async fn authentication_stays_on(release: Release) {
     task.abort();
 
     let mut cluster = Cluster::prepare(&[release], "http", &[]);
-    let result = restored(&root, &cluster, &cluster.nodes[0], Options::default());
+    let result = restored(
+        &root,
+        &cluster,
+        &cluster.nodes[0],
+        RestoreOptions::default(),
+    );
     assert_eq!(result.replayed.report.revision.get(), last);
     cluster.spawn_all();
     cluster.await_health();

@@ -9,7 +9,7 @@ use tokio::task::JoinHandle;
 
 use super::etcd::{D, TIMEOUT, always, client};
 use super::*;
-use crate::snapshots::{self, Handle, Leadership};
+use crate::snapshots::{self, Leadership, SnapshotterHandle};
 use crate::tests::options;
 
 pub(super) const WRITER: &str = "default/main";
@@ -50,7 +50,7 @@ impl Member {
     /// Starts a snapshotter, and waits until it has a full snapshot.
     pub(super) async fn back_up(&self, fixture: &Fixture) -> Snapshotter {
         let Location { store, prefix, .. } = fixture.location();
-        let options = snapshots::Options {
+        let options = snapshots::SnapshotterOptions {
             prefix,
             writer: Some(WRITER.to_owned()),
             ..options(fixture.root.path())
@@ -65,7 +65,7 @@ impl Member {
 }
 
 pub(super) struct Snapshotter {
-    handle: Handle,
+    handle: SnapshotterHandle,
     task: JoinHandle<()>,
 }
 

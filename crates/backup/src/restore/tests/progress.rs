@@ -101,7 +101,7 @@ fn abort_at_any_event_fails_the_restore_and_blames_no_snapshot() {
     for events in 0.. {
         let observer = FailAfter(Cell::new(events));
         let result = fixture.source(&fixture.listing(), Target::Latest, |source| {
-            let source = Source {
+            let source = RestoreSource {
                 loss: Loss::Accepted,
                 ..source
             };

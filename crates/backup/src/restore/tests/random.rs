@@ -13,7 +13,7 @@ use serde_json::json;
 use test_support::etcd::Release;
 use test_support::etcd_gateway;
 
-use super::super::data_dir::{self, Options};
+use super::super::data_dir::{self, RestoreOptions};
 use super::etcd::D;
 use super::member::Member;
 use super::*;
@@ -146,7 +146,7 @@ fn assert_served(fixture: &Fixture, release: Release, target: i64, expected: &[K
             data_dir::restore(
                 &source,
                 identity,
-                Options::default(),
+                RestoreOptions::default(),
                 into,
                 clock::now(),
                 &Unobserved,

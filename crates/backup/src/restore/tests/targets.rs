@@ -181,7 +181,7 @@ fn only_damage_up_to_the_delta_with_the_target_is_refused() {
         assert_eq!(nearest, [20]);
         let accepted = fixture.source(&fixture.listing(), target, |source| {
             fixture
-                .replay(&Source {
+                .replay(&RestoreSource {
                     loss: Loss::Accepted,
                     ..source
                 })

@@ -11,11 +11,11 @@ use druid_core::etcd::data_dir::InitialCluster;
 use druid_etcd::data_dir::DataDir;
 use druid_etcd::{Client, Keys};
 
-use super::super::data_dir::{Options, restore};
+use super::super::data_dir::{RestoreOptions, restore};
 use super::super::verification::RestoreTest;
 use super::etcd::{D, TIMEOUT, always, client};
 use super::*;
-use crate::snapshots::{self, Handle, Leadership};
+use crate::snapshots::{self, Leadership, SnapshotterHandle};
 use crate::tests::options;
 use test_support::etcd::{Cluster, Release};
 
@@ -24,7 +24,7 @@ struct Backed {
     cluster: Cluster,
     etcd: Client,
     root: TempDir,
-    handle: Handle,
+    handle: SnapshotterHandle,
 }
 
 impl Backed {
@@ -136,10 +136,10 @@ impl Backed {
         self.expect(Verdict::Verified, Some("HashKV")).await;
     }
 
-    async fn with_source<T>(&self, run: impl FnOnce(&Source<'_>) -> T) -> T {
+    async fn with_source<T>(&self, run: impl FnOnce(&RestoreSource<'_>) -> T) -> T {
         let test = self.prepare().await;
         tokio::task::block_in_place(|| {
-            run(&Source {
+            run(&RestoreSource {
                 runtime: &tokio::runtime::Handle::current(),
                 location: &test.location,
                 listing: &test.listing,
@@ -288,9 +288,9 @@ async fn cluster_with_a_revision_bump_equals_its_own_backup_only() {
         .member(&node.name.as_str().into(), &node.peer_url)
         .unwrap();
     let dir = DataDir::new(&node.data).unwrap();
-    let options = Options {
+    let options = RestoreOptions {
         bump: 1000.try_into().ok(),
-        ..Options::default()
+        ..RestoreOptions::default()
     };
     old.with_source(|it| {
         restore(

@@ -9,15 +9,15 @@ use druid_etcd::{Client, Keys};
 use jiff::SignedDuration;
 use tokio::task::JoinHandle;
 
-use super::super::data_dir::{Options, restore};
+use super::super::data_dir::{RestoreOptions, restore};
 use super::etcd::{D, TIMEOUT, always, client, keys};
 use super::*;
-use crate::snapshots::{self, Handle, Leadership};
+use crate::snapshots::{self, Leadership, SnapshotterHandle};
 use crate::tests::options;
 use test_support::etcd::{Cluster, Node, Release};
 
 /// Starts a snapshotter that acts as leader.
-async fn writer(etcd: &Client, root: &TempDir, name: &str) -> (Handle, JoinHandle<()>) {
+async fn writer(etcd: &Client, root: &TempDir, name: &str) -> (SnapshotterHandle, JoinHandle<()>) {
     let temporary = root.path().join(name);
     fs::create_dir_all(&temporary).unwrap();
     let mut options = options(&temporary);
@@ -51,7 +51,7 @@ async fn concurrent_writers_leave_a_complete_store() {
     let root = tempfile::tempdir().unwrap();
     let (old, old_task) = writer(&first, &root, "old").await;
     let (new, new_task) = writer(&second, &root, "new").await;
-    let both = async |handle: &Handle| {
+    let both = async |handle: &SnapshotterHandle| {
         for round in 0..4 {
             not_refused(&handle.delta(TIMEOUT).await);
             if round % 2 == 0 {
@@ -100,7 +100,7 @@ fn restored(root: &TempDir, cluster: &Cluster) -> ReadSoFar {
     };
     let runtime = tokio::runtime::Handle::current();
     let listing = runtime.block_on(location.listing()).unwrap();
-    let source = Source {
+    let source = RestoreSource {
         runtime: &runtime,
         location: &location,
         listing: &listing,
@@ -114,7 +114,7 @@ fn restored(root: &TempDir, cluster: &Cluster) -> ReadSoFar {
     let identity = whole.member(&node.name.as_str().into(), &node.peer_url);
     let dir = DataDir::new(&node.data).unwrap();
     let now = Timestamp::UNIX_EPOCH;
-    let options = Options::default();
+    let options = RestoreOptions::default();
     let result = restore(&source, &identity.unwrap(), options, &dir, now, &Unobserved);
     result.map_err(|it| it.to_string()).unwrap();
     survey::survey(&runtime, &location, &listing, root.path(), &Unobserved).unwrap()

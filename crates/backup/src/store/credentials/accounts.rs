@@ -10,7 +10,7 @@ use druid_core::text::boolean;
 
 use super::endpoint::{alibaba_region, with_scheme};
 use super::oss_account::OssAccount;
-use super::{CredentialError, Env, Fields, Secret, StoreRole, slurp, usual};
+use super::{CredentialError, Env, Fields, Secret, StoreRole, sdk_defaults, slurp};
 
 /// An account for S3 or an S3-compatible service (ECS, OCS).
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -93,7 +93,7 @@ impl S3Account {
         const OWN: &str = "AWS_APPLICATION_CREDENTIALS";
         let fields = match Fields::find(env, store_role, OWN)? {
             Some(fields) => fields,
-            None if usual::aws::is_configured(env) => return Self::usual(env),
+            None if sdk_defaults::aws::is_configured(env) => return Self::usual(env),
             None => {
                 return Err(CredentialError::NotSet(format!(
                     "{}{OWN}",
@@ -102,7 +102,7 @@ impl S3Account {
             }
         };
         let region = match fields.get("region")? {
-            None => usual::aws::region(env),
+            None => sdk_defaults::aws::region(env),
             given => given,
         };
         let region = region.map_or_else(|| fields.need("region"), Ok)?;
@@ -138,7 +138,7 @@ impl S3Account {
             region,
             path_style: match fields.get("s3ForcePathStyle")? {
                 Some(_) => Some(fields.flag("s3ForcePathStyle")?),
-                None => usual::aws::forces_path_style(env),
+                None => sdk_defaults::aws::forces_path_style(env),
             },
             insecure: fields.flag("insecureSkipVerify")?,
             trusted_ca: fields.get("trustedCaCert")?,
@@ -151,14 +151,14 @@ impl S3Account {
 
     /// Uses the default AWS credential chain.
     fn usual(env: &Env) -> Result<Self, CredentialError> {
-        let region = usual::aws::region(env);
+        let region = sdk_defaults::aws::region(env);
         Ok(Self {
             login: S3Login::Usual {
-                machine: usual::aws::allows_instance_metadata(env),
+                machine: sdk_defaults::aws::allows_instance_metadata(env),
             },
             region: region.ok_or_else(|| CredentialError::Variable("AWS_REGION".to_owned()))?,
-            endpoint: usual::aws::endpoint(env).map(|it| with_scheme(&it, "https")),
-            path_style: usual::aws::path_style(env),
+            endpoint: sdk_defaults::aws::endpoint(env).map(|it| with_scheme(&it, "https")),
+            path_style: sdk_defaults::aws::path_style(env),
             insecure: false,
             trusted_ca: None,
             sse: None,
@@ -268,7 +268,7 @@ impl AbsAccount {
     }
 
     fn usual(env: &Env) -> Option<Self> {
-        let found = usual::azure::find(env)?;
+        let found = sdk_defaults::azure::find(env)?;
         let machine = found.machine;
         let secret = |text: &str| Secret::new(text.to_owned());
         Some(Self {
@@ -322,7 +322,7 @@ impl GcsAccount {
         let beside = beside.and_then(|it| text::read(&it).ok());
         let given = endpoint.or(beside.as_deref()).map(str::trim);
         let given = given.filter(|it| !it.is_empty()).map(google_address);
-        let endpoint = given.or_else(|| usual::google::emulator(env));
+        let endpoint = given.or_else(|| sdk_defaults::google::emulator(env));
         if endpoint
             .as_ref()
             .is_some_and(|it| it.starts_with("http://"))
@@ -330,9 +330,9 @@ impl GcsAccount {
             let login = GcsLogin::None;
             return Ok(Self { login, endpoint });
         }
-        let Some(path) = path.or_else(|| usual::google::file(env)) else {
+        let Some(path) = path.or_else(|| sdk_defaults::google::file(env)) else {
             let login = GcsLogin::Machine;
-            return if usual::google::allows_instance_metadata(env) {
+            return if sdk_defaults::google::allows_instance_metadata(env) {
                 Ok(Self { login, endpoint })
             } else {
                 Err(CredentialError::Variable(variable))
@@ -434,7 +434,7 @@ impl SwiftAccount {
 
     fn of_variables(env: &Env, store_role: StoreRole) -> Result<Self, CredentialError> {
         let prefix = store_role.variables();
-        let cloud = usual::openstack::cloud(env, prefix)?;
+        let cloud = sdk_defaults::openstack::cloud(env, prefix)?;
         let name = |name: &str| format!("{prefix}{name}");
         let get = |it: &str| cloud.get(it).or_else(|| env.get(&name(it)));
         let need = |it: &str| {
@@ -492,7 +492,7 @@ impl OssAccount {
         const OWN: &str = "ALICLOUD_APPLICATION_CREDENTIALS";
         let Some(fields) = Fields::find(env, store_role, OWN)? else {
             let not_set = || CredentialError::NotSet(format!("{}{OWN}", store_role.variables()));
-            return usual::alibaba::find(env).ok_or_else(not_set);
+            return sdk_defaults::alibaba::find(env).ok_or_else(not_set);
         };
         let endpoint = with_scheme(&fields.need("storageEndpoint")?, "https");
         if is_ip(&endpoint) {

@@ -20,7 +20,7 @@ use opendal::{Buffer, HttpBody, HttpTransport};
 use super::alibaba::Signer;
 use super::causes::causes;
 use super::keystone::Keystone;
-use super::{pages, redact, refused, response_metadata};
+use super::{error_responses, pages, redact, response_metadata};
 use crate::store::ErrorKind;
 use crate::store::timeouts::Timeouts;
 
@@ -176,8 +176,8 @@ impl Transport {
             redact::without(&credentials, &body)
         };
         let (method, uri) = (request.method(), request.uri());
-        let late = || refused::late(method, uri, status, &headers, &body);
-        match refused::temporary(status, &headers, &body).or_else(late) {
+        let late = || error_responses::late(method, uri, status, &headers, &body);
+        match error_responses::temporary(status, &headers, &body).or_else(late) {
             Some(why) => Ok(AttemptOutcome::Retry(why)),
             None => Ok(AttemptOutcome::Answer(status, headers, body)),
         }
@@ -214,7 +214,7 @@ fn answer(
     body: Bytes,
     container: &str,
 ) -> Result<Response<Bytes>, ErrorKind> {
-    if let Some(kind) = refused::kind(status, &headers, &body, container, clock::now()) {
+    if let Some(kind) = error_responses::kind(status, &headers, &body, container, clock::now()) {
         return Err(kind);
     }
     let mut answer = Response::new(body);

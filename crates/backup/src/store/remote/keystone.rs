@@ -10,7 +10,7 @@ use thiserror::Error;
 use tokio::sync::Mutex;
 
 use super::causes::causes;
-use super::{redact, refused};
+use super::{error_responses, redact};
 use crate::store::ErrorKind;
 use crate::store::credentials::{IdOrName, Secret, SwiftAccount, SwiftLogin};
 
@@ -138,13 +138,14 @@ impl Keystone {
             | SwiftLogin::Application { secret, .. }) = &self.account.login;
             body = redact::without(&[secret.reveal()], &body);
         }
-        if let Some(why) = refused::temporary(status, &headers, &body) {
+        if let Some(why) = error_responses::temporary(status, &headers, &body) {
             return Err(unavailable(why));
         }
         if !status.is_success() {
             let other = || ErrorKind::Other(format!("{url} returned {status}"));
             return Err(
-                refused::kind(status, &headers, &body, "", clock::now()).unwrap_or_else(other)
+                error_responses::kind(status, &headers, &body, "", clock::now())
+                    .unwrap_or_else(other),
             );
         }
         let bad = |what: &str| {

@@ -10,9 +10,9 @@ use opendal::{Buffer, HttpTransporter};
 use reqsign_core::{Context, OsEnv, ProvideCredential, Signer};
 use reqsign_file_read_tokio::TokioFileRead;
 
+use super::error_responses::element;
 use super::http::Transport;
 use super::pages::Pages;
-use super::refused::element;
 use super::response_metadata::EXCLUDE;
 use crate::store::ErrorKind;
 

@@ -8,10 +8,14 @@ use flate2::write::GzEncoder;
 use http::header::{ACCEPT_ENCODING, CONTENT_ENCODING, HeaderValue};
 use http::{HeaderMap, StatusCode};
 
-use super::Answer;
+use super::ServerResponse;
 
 /// Builds a response, compressed if the request accepts gzip.
-pub fn reply(request: &HeaderMap, content_type: &'static str, text: impl Display) -> Answer {
+pub fn reply(
+    request: &HeaderMap,
+    content_type: &'static str,
+    text: impl Display,
+) -> ServerResponse {
     if !is_accepted(request) {
         return super::reply(StatusCode::OK, content_type, text.to_string());
     }

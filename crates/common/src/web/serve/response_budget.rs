@@ -8,7 +8,7 @@ use http::StatusCode;
 use http_body_util::{BodyExt as _, Collected, Full};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
-use super::{Answer, text};
+use super::{ServerResponse, text};
 use crate::body_budget::{ALL, SMALL, kib};
 
 /// How long a client may take to read a large response.
@@ -41,13 +41,13 @@ impl AsRef<[u8]> for BudgetedBody {
 
 impl ResponseBudget {
     /// Reserves capacity for a response, or returns status 503. Notifies `late` if the client does not read it in time.
-    pub(super) async fn hold(&self, answer: Answer, late: &Arc<Notify>) -> Answer {
+    pub(super) async fn hold(&self, answer: ServerResponse, late: &Arc<Notify>) -> ServerResponse {
         let (head, body) = answer.into_parts();
         // The body is already in memory, so this does not wait.
         let bytes = body.collect().await.map(Collected::to_bytes);
         let bytes = bytes.unwrap_or_default();
         if bytes.len() <= SMALL {
-            return Answer::from_parts(head, Full::new(bytes));
+            return ServerResponse::from_parts(head, Full::new(bytes));
         }
         let permit = Arc::clone(&self.0).acquire_many_owned(kib(bytes.len()));
         let Ok(Ok(permit)) = tokio::time::timeout(ACQUIRE_TIMEOUT, permit).await else {
@@ -67,6 +67,6 @@ impl ResponseBudget {
             _permit: permit,
             _taken: taken,
         };
-        Answer::from_parts(head, Full::new(Bytes::from_owner(held)))
+        ServerResponse::from_parts(head, Full::new(Bytes::from_owner(held)))
     }
 }

@@ -12,7 +12,7 @@ use crate::web::{HttpClient, Trust};
 struct Echo;
 
 impl Service for Echo {
-    async fn answer(&self, request: Request<Incoming>) -> Answer {
+    async fn answer(&self, request: Request<Incoming>) -> ServerResponse {
         let path = request.uri().path().to_owned();
         match path.as_str() {
             "/slow" => tokio::time::sleep(Duration::from_millis(300)).await,

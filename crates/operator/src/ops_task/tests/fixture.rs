@@ -22,8 +22,8 @@ use kube::{Client, Config};
 use serde_json::{Value, json};
 use tokio::task::JoinHandle;
 
-use crate::leading::Sidecars;
 use crate::ops_task::{Counts, Settings, run};
+use crate::sidecar_client::Sidecars;
 use crate::store::Namespaces;
 use test_support::cluster::Cluster;
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use druid_common::clock;
 use druid_common::web::serve::tls::Certificates;
-use druid_common::web::serve::{self, Answer, Service};
+use druid_common::web::serve::{self, ServerResponse, Service};
 use http::{Request, StatusCode};
 use hyper::body::Incoming;
 use serde_json::{Value, json};
@@ -137,7 +137,7 @@ impl Drop for InFlightGuard<'_> {
 }
 
 impl Service for Script {
-    async fn answer(&self, request: Request<Incoming>) -> Answer {
+    async fn answer(&self, request: Request<Incoming>) -> ServerResponse {
         let _counted = (request.method() == "POST").then(|| InFlightGuard::new(self));
         if request.uri().path() == "/healthz" {
             return serve::empty(if self.leads.load(Ordering::SeqCst) {
@@ -198,6 +198,6 @@ impl Script {
     }
 }
 
-fn json(body: &Value) -> Answer {
+fn json(body: &Value) -> ServerResponse {
     serve::reply(StatusCode::OK, "application/json", body.to_string())
 }

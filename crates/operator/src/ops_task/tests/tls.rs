@@ -17,7 +17,7 @@ use serde_json::json;
 use super::fixture::{Fixture, codes};
 use super::scripted::{Scripted, SnapshotBehavior};
 use super::sidecar::Sidecar;
-use crate::leading::Sidecars;
+use crate::sidecar_client::Sidecars;
 use test_support::etcd::free_ports;
 
 /// Returns a CA in PEM format, and the paths of a certificate for `name` and its key.

@@ -17,7 +17,7 @@ const BATCH_BYTES: usize = 8 << 20;
 const AMPLE_BYTES: u64 = 1 << 30;
 
 /// A database in which each bucket can be read once.
-pub(super) struct ConsumedFile {
+pub(super) struct ShrinkingFile {
     file: FileAt<Scratch>,
     /// The meta pages and the root bucket, which contains the small buckets.
     pinned: Vec<Range<u64>>,
@@ -26,7 +26,7 @@ pub(super) struct ConsumedFile {
     frees_pages: bool,
 }
 
-impl ConsumedFile {
+impl ShrinkingFile {
     pub(super) fn new(file: FileAt<Scratch>) -> io::Result<Self> {
         let free = VolumeSpace::of_file(file.file())?.free;
         let is_tight = free < file.size() + AMPLE_BYTES;
@@ -69,7 +69,7 @@ impl ConsumedFile {
     }
 }
 
-impl ReadAt for ConsumedFile {
+impl ReadAt for ShrinkingFile {
     type Error = io::Error;
 
     fn size(&self) -> u64 {
@@ -112,7 +112,7 @@ mod tests {
             (0..rows).for_each(|it| sink.row(&it.to_be_bytes(), &vec![7; bytes]).unwrap());
         }
         close(sink, scratch.file()).unwrap();
-        let consumed = ConsumedFile::freeing_if(true, FileAt::new(scratch).unwrap()).unwrap();
+        let consumed = ShrinkingFile::freeing_if(true, FileAt::new(scratch).unwrap()).unwrap();
         let mut intact = 0;
         let count = |row: druid_core::etcd::bolt::Row<'_>| {
             intact += usize::from(row.value == vec![7; row.value.len()]);

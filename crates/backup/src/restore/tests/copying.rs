@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 
 use super::{Fixture, History, gz};
 use crate::meter::{Channel, Meter};
-use crate::restore::carry::{CarryError, carry};
+use crate::restore::copy_object::{CopyObjectError, copy_object};
 use crate::restore::read::ReadError;
 use crate::tests::store::Failing;
 
@@ -26,7 +26,7 @@ fn large() -> Vec<u8> {
 }
 
 /// Copies a store's only object to a store that fails the given number of writes.
-fn carried(from: &Fixture, to: &Fixture, failures: i64) -> Result<u64, CarryError> {
+fn carried(from: &Fixture, to: &Fixture, failures: i64) -> Result<u64, CopyObjectError> {
     let mut destination = to.location();
     let failing = Failing::new(destination.store);
     failing.writes.store(failures, Ordering::SeqCst);
@@ -36,7 +36,7 @@ fn carried(from: &Fixture, to: &Fixture, failures: i64) -> Result<u64, CarryErro
         panic!("{listing:?}")
     };
     let handle = from.runtime.handle();
-    carry(
+    copy_object(
         handle,
         &from.location(),
         object,
@@ -65,7 +65,7 @@ fn corrupt_object_is_not_copied() {
         from.put(NAME, damaged);
         let error = carried(&from, &to, 0).unwrap_err();
         assert!(
-            matches!(error, CarryError::Read(ReadError::Damaged(_))),
+            matches!(error, CopyObjectError::Read(ReadError::Damaged(_))),
             "{error}"
         );
         assert!(fs::read_dir(to.path("")).unwrap().next().is_none());
@@ -77,7 +77,7 @@ fn destination_failure_is_not_reported_as_corruption() {
     let (from, to) = (Fixture::new(), Fixture::new());
     from.put(NAME, &large());
     let error = carried(&from, &to, 1).unwrap_err();
-    assert!(matches!(error, CarryError::Write(_)), "{error}");
+    assert!(matches!(error, CopyObjectError::Write(_)), "{error}");
     assert!(error.to_string().contains(NAME), "{error}");
     assert!(fs::read_dir(to.path("")).unwrap().next().is_none());
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use druid_common::web::{Answer, HttpClient, HttpError, Trust};
+use druid_common::web::{HttpClient, HttpError, HttpResponse, Trust};
 use druid_core::operator::etcds::{SidecarConnection, sidecar_connection};
 #[cfg(test)]
 use druid_core::operator::ops_task::ca_secret;
@@ -66,7 +66,7 @@ impl SidecarClient {
         &self,
         request: SidecarRequest,
         deadline: Duration,
-    ) -> Result<Answer, NoAnswer> {
+    ) -> Result<HttpResponse, NoAnswer> {
         match self {
             Self::Relayed(channel) => Ok(channel.request(request, deadline).await?),
             Self::Direct { http_client, base } => {
@@ -83,7 +83,7 @@ impl SidecarClient {
     }
 
     /// Queries `/snapshot/latest`, for which the sidecar lists the backup store.
-    pub(super) async fn latest(&self, deadline: Duration) -> Result<Answer, TaskFailure> {
+    pub(super) async fn latest(&self, deadline: Duration) -> Result<HttpResponse, TaskFailure> {
         Ok(self
             .request(SidecarRequest::LatestSnapshots, deadline)
             .await?)

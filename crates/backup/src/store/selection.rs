@@ -17,7 +17,7 @@ const PIPE: &str = "-";
 
 /// `STORE`, or the flags.
 #[derive(Clone, Debug, clap::Args)]
-pub struct StoreAt {
+pub struct StoreSelection {
     /// Backup store: the directory that contains v2/, `PROVIDER://CONTAINER/PREFIX`, or a snapshot file
     ///
     /// For example, /backups/etcd-main or `s3://bucket/etcd-main`. The store flags are an alternative to this argument.
@@ -33,7 +33,7 @@ pub struct StoreAt {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-pub enum StoreAtError {
+pub enum StoreSelectionError {
     #[error(
         "no backup store specified: pass a path or URL, for example /backups/etcd-main or s3://bucket/etcd-main"
     )]
@@ -57,13 +57,13 @@ pub enum StoreAtError {
     Pipe,
 }
 
-impl StoreAt {
+impl StoreSelection {
     /// Returns the equivalent store flags.
-    pub fn flags(&self) -> Result<StoreFlags, StoreAtError> {
+    pub fn flags(&self) -> Result<StoreFlags, StoreSelectionError> {
         let mut flags = self.flags.flags().with_keys(self.keys());
         match &self.store {
             Some(store) => name(store, &mut flags)?,
-            None if flags.provider.is_none() => return Err(StoreAtError::Missing),
+            None if flags.provider.is_none() => return Err(StoreSelectionError::Missing),
             None => {}
         }
         Ok(flags)
@@ -89,7 +89,7 @@ impl StoreAt {
     }
 
     /// Opens an existing store. Sends no request. Commands that only read use [`Self::read`].
-    pub fn open(&self) -> Result<Location, StoreAtError> {
+    pub fn open(&self) -> Result<Location, StoreSelectionError> {
         open_existing(&self.flags()?, self.spelled())
     }
 
@@ -141,14 +141,17 @@ pub(super) fn file_path(flags: &StoreFlags) -> Option<&Path> {
 }
 
 /// Opens a store for reading. Sends no request.
-pub fn to_read(flags: &StoreFlags) -> Result<Location, StoreAtError> {
+pub fn to_read(flags: &StoreFlags) -> Result<Location, StoreSelectionError> {
     open_existing(flags, None)
 }
 
-fn open_existing(flags: &StoreFlags, spelled: Option<&str>) -> Result<Location, StoreAtError> {
+fn open_existing(
+    flags: &StoreFlags,
+    spelled: Option<&str>,
+) -> Result<Location, StoreSelectionError> {
     if let Some(path) = file_path(flags) {
         let file = OneFile::open_with(path, flags.keys.as_ref(), &std::env::temp_dir());
-        let file = file.map_err(|why| StoreAtError::NoSnapshot {
+        let file = file.map_err(|why| StoreSelectionError::NoSnapshot {
             path: spelled.unwrap_or(&flags.container).to_owned(),
             why,
         })?;
@@ -160,12 +163,12 @@ fn open_existing(flags: &StoreFlags, spelled: Option<&str>) -> Result<Location, 
 }
 
 /// Parses `STORE` into the equivalent flags.
-pub fn name(store: &str, flags: &mut StoreFlags) -> Result<(), StoreAtError> {
+pub fn name(store: &str, flags: &mut StoreFlags) -> Result<(), StoreSelectionError> {
     if store.trim().is_empty() {
-        return Err(StoreAtError::Missing);
+        return Err(StoreSelectionError::Missing);
     }
     if store == PIPE {
-        return Err(StoreAtError::Pipe);
+        return Err(StoreSelectionError::Pipe);
     }
     let schemes = ["file://", "file:", "local://"];
     let path = schemes.iter().find_map(|it| store.strip_prefix(it));
@@ -185,14 +188,14 @@ pub fn name(store: &str, flags: &mut StoreFlags) -> Result<(), StoreAtError> {
         "ecs" => "ECS",
         "ocs" => "OCS",
         other => {
-            return Err(StoreAtError::Scheme {
+            return Err(StoreSelectionError::Scheme {
                 scheme: other.to_owned(),
             });
         }
     };
     let (container, prefix) = rest.split_once('/').unwrap_or((rest, ""));
     if container.is_empty() {
-        return Err(StoreAtError::Container {
+        return Err(StoreSelectionError::Container {
             store: store.to_owned(),
             scheme: scheme.to_owned(),
         });
@@ -218,7 +221,7 @@ mod tests {
     #[derive(clap::Parser)]
     struct Cli {
         #[command(flatten)]
-        at: StoreAt,
+        at: StoreSelection,
     }
 
     fn flags(words: &[&str]) -> Result<(String, String, String), String> {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use druid_backup::collect::Collector;
 use druid_backup::encryption::Keys;
 use druid_backup::snapshot_args::{SnapshotArgsError, parts_of};
-use druid_backup::snapshots::{Options, start};
+use druid_backup::snapshots::{SnapshotterOptions, start};
 use druid_backup::store::credentials::Env;
 use druid_backup::store::digests::Digests;
 use druid_backup::store::encrypted;
@@ -87,7 +87,7 @@ pub(super) fn services(
         tracing::info!("no backup store is configured; snapshots and restores are disabled");
         return Ok(BackupServices::default());
     };
-    let options = Options {
+    let options = SnapshotterOptions {
         writer: restorer.writer.clone(),
         ..options(args, provider, &location)?
     };
@@ -159,7 +159,7 @@ pub(crate) fn full_deadline(args: &Args) -> Duration {
     snapshot.max(args.etcd_connection_timeout.0) + read_allowance(ASSUMED_BYTES)
 }
 
-fn rpo_limit(options: &Options) -> SignedDuration {
+fn rpo_limit(options: &SnapshotterOptions) -> SignedDuration {
     let timeout = options
         .snapshot_timeout
         .try_into()
@@ -171,7 +171,11 @@ fn rpo_limit(options: &Options) -> SignedDuration {
     )
 }
 
-fn options(args: &Args, provider: Provider, location: &Location) -> Result<Options, StoredError> {
+fn options(
+    args: &Args,
+    provider: Provider,
+    location: &Location,
+) -> Result<SnapshotterOptions, StoredError> {
     let temporary = args.store.temporary().to_owned();
     let prefix = location.prefix.clone();
     let now = clock::now();

@@ -23,7 +23,7 @@ use crate::store::upload::{Sink, Upload};
 
 /// A failed copy leaves nothing at the destination.
 #[derive(Debug, Error)]
-pub enum CarryError {
+pub enum CopyObjectError {
     #[error(transparent)]
     Read(#[from] ReadError),
     #[error(transparent)]
@@ -36,14 +36,14 @@ pub enum CarryError {
 const BUFFERED_PIECES: usize = 4;
 
 /// Copies an object and returns its size. Blocks.
-pub(crate) fn carry(
+pub(crate) fn copy_object(
     runtime: &Handle,
     from: &Location,
     object: &Object,
     to: &Location,
     key: &Key,
     meter: &Meter,
-) -> Result<u64, CarryError> {
+) -> Result<u64, CopyObjectError> {
     let (mut packed, keys) = (
         read::stored(runtime, &from.store, object),
         from.store.keys(),
@@ -56,9 +56,9 @@ pub(crate) fn carry(
         let passed = pass(&mut packed, &mut upload, &pieces, meter);
         // Closing the channel signals the end of input to the verifier.
         drop(pieces);
-        let checked = checker.join().map_err(|_| CarryError::Died)?;
+        let checked = checker.join().map_err(|_| CopyObjectError::Died)?;
         // A transfer error takes precedence, because the verifier would only report truncation.
-        passed.and(checked.map_err(CarryError::Read))
+        passed.and(checked.map_err(CopyObjectError::Read))
     });
     // The upload is committed only after verification.
     match passed {
@@ -91,7 +91,7 @@ fn pass(
     upload: &mut Upload,
     pieces: &SyncSender<Vec<u8>>,
     meter: &Meter,
-) -> Result<(), CarryError> {
+) -> Result<(), CopyObjectError> {
     loop {
         let mut piece = vec![0; PIECE];
         let length = read::fill(packed, &mut piece).map_err(|it| read::classify(&it))?;
@@ -103,8 +103,8 @@ fn pass(
         upload
             .write_all(&piece)
             .map_err(|error| match store_error(&error) {
-                Some(failure) => CarryError::Write(failure.clone()),
-                None => CarryError::Died,
+                Some(failure) => CopyObjectError::Write(failure.clone()),
+                None => CopyObjectError::Died,
             })?;
         if pieces.send(piece).is_err() {
             // The verifier has stopped and reports its own error.
