@@ -1,8 +1,8 @@
 //! druid's decision logic as pure functions. This crate uses no clock, randomness, files or sockets.
 //!
 //! There are eight layers, and each may use only those before it: [`etcd`] (versions, members and their data), `api`
-//! (the custom resources), [`backup`], [`sidecar`], [`upgrade`], `operator`, `kubectl` and [`rehearse`]. The `druid`
-//! crate follows the same order and executes the decisions.
+//! (the custom resources), [`backup`], [`sidecar`], [`upgrade`], `operator`, `kubectl` and [`rehearse`]. The libraries
+//! under `crates/` execute the decisions.
 
 pub mod etcd;
 

@@ -9,6 +9,32 @@
 //!
 //! `tests/exhaustive` searches the state space of the decision. This is a separate crate so that test builds can
 //! optimize it for that search.
+//!
+//! # Rules
+//!
+//! Each rule is documented at its function. The steps of an attempt are in these modules:
+//!
+//! | Step | Module |
+//! |---|---|
+//! | Start an attempt. An acknowledgement or another target version ends a halt this way. | `attempt` |
+//! | Verify or revert the member that restarted last. | `replacement` |
+//! | Require a recent preflight. A refusal, unlike a halt, is evaluated again. | `preflight` |
+//! | Require a matching member list, no blocking alarm, healthy members and a leader. | this module |
+//! | Keep the template safe for a pod that Kubernetes recreates. | `evictions` |
+//! | Require a verified snapshot before an upgrade. | `snapshot` |
+//! | Require a data format that the target can read. | `downgrade_job` |
+//! | Restart the followers, and then the leader. | `order` |
+//!
+//! Two guards can replace the step of any rule: `withdraw_template` and `limit_restarts`.
+//!
+//! # Rollback
+//!
+//! A rollback is the same decision with the versions exchanged; the record keeps both until all members are updated. It
+//! takes no snapshot, and never restores one, because that would lose later writes.
+//!
+//! While one member runs the old version, the cluster version does not rise, and a rollback only replaces binaries.
+//! After it has risen, 3.5 rolls back to 3.4.32 or later with `next-cluster-version-compatible`. From 3.6 on, etcd's
+//! downgrade job runs first.
 
 mod attempt;
 pub mod config_keys;

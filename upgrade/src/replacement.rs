@@ -2,6 +2,9 @@
 //!
 //! A member that fails to start is reverted to its previous version; the other members keep theirs. If no revert is
 //! possible, the attempt halts. If the spec changes while the member is down, it restarts with the new template.
+//!
+//! To be verified, the member must respond, vote, catch up, accept a write that another member can read, and have the
+//! same hash as one other member.
 
 use jiff::Timestamp;
 

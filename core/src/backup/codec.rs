@@ -1,5 +1,5 @@
 //! Detects an object's compression format from its name and its first bytes, and checks that both agree. Compression
-//! itself is implemented in the `druid` crate.
+//! itself is implemented in `druid-backup`.
 //!
 //! etcd-backup-restore uses only the name. `.gz`, `.zlib` and `.Z` denote Go's standard library at its default level:
 //! RFC 1952, RFC 1950, and `compress/lzw` with LSB order and 8-bit literals (the GIF variant, not Unix `compress`).

@@ -1,4 +1,4 @@
-//! The rules for encrypted snapshots that depend only on names. The cryptography is in the `druid` crate.
+//! The rules for encrypted snapshots that depend only on names. The cryptography is in `druid-backup`.
 //!
 //! An encrypted snapshot is an age file whose only suffix is `.age`. etcd-backup-restore and earlier versions of druid
 //! list such a name and refuse to restore it. A second suffix, as in `.gz.age` or `.age.gz`, would make earlier versions

@@ -14,6 +14,8 @@
 //! Snapshots that no record claims belong to [`TimelineId::INITIAL`]. Records are written once and never changed.
 //!
 //! [`Timelines`] selects the timeline to restore, and [`super::writer`] the timeline to write.
+//!
+//! The snapshots of an abandoned timeline stay in place, because immutable buckets forbid moving them.
 
 mod set;
 mod standing;

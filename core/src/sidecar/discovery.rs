@@ -2,6 +2,9 @@
 //!
 //! A Service can lead to the old members of a recovered cluster, or to a source that has restored its backup during a
 //! move. The cluster ID does not always tell them apart, because a recovery may keep it. The responder's Lease does.
+//!
+//! The search prefers the cluster ID of the local data, and ignores a responder whose Lease has an unfollowed recovery
+//! order. Membership changes go only to the cluster that the start decision saw.
 
 use serde_json::Value;
 

@@ -11,6 +11,23 @@
 //! - Unknown is not the same as absent. An unreachable store is not an empty store, and an unreadable Lease does not
 //!   mean that the member has never run.
 //! - A new cluster is bootstrapped only if no earlier cluster can exist, or if the user has accepted the data loss.
+//!
+//! # Rules
+//!
+//! Each rule is documented at its function. These rules rely on other modules:
+//!
+//! | Rule | Evidence or action | Module |
+//! |---|---|---|
+//! | `follow_recovery_order` | The instruction in the Lease | `sidecar::recovery` |
+//! | `check_membership` | The member list to trust | `sidecar::discovery` |
+//! | `check_membership`, `wait_if_behind_store` | Volumes that were set back | `sidecar::set_back` |
+//! | `keep_intact_data` | Whether the backups continue the data | `sidecar::continuity` |
+//! | `rebuild_wal` | A new WAL for an intact database | `etcd::data_dir::rebuild` |
+//! | `wait_for_shared_cluster` | Members of another Etcd | `sidecar::shared` |
+//! | `restore_backup` | The member's own timeline, restored with a revision bump | `backup::timeline` |
+//!
+//! The sidecar writes the reason for a refusal to the member Lease. The operator copies it to the condition
+//! `AllMembersReady` and to an Event.
 
 #![allow(
     clippy::unnecessary_wraps,

@@ -1,6 +1,9 @@
 //! The I/O that all layers of druid share: the [`clock`], [`files`], HTTP ([`web`]), logging, and terminal [`output`].
 //!
 //! The feature `full` adds what requires Kubernetes or a TLS server, which a rehearsal does not need.
+//!
+//! Each module is its own entry point. Start reading at `exit` and `output`, through which commands report their
+//! results.
 
 pub mod body_budget;
 pub mod clock;

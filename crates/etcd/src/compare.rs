@@ -1,4 +1,7 @@
 //! Compares the members' data by hash. A hash reads an entire database, so one member is hashed at a time.
+//!
+//! The preflight, rolling updates, scale-in, member replacement, recovery and the scheduled comparison all use
+//! `hashes`. The leader is hashed last, a failure ends the round, and a single member is not hashed.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

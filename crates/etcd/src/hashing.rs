@@ -4,6 +4,9 @@
 //! process with access to the database file therefore computes the same hash from the file, and other processes request
 //! it from the member's sidecar. If neither is possible, etcd loads the database first, so that it blocks writes only
 //! for the computation.
+//!
+//! That fallback waits until etcd's metrics show no running hash, and loads the database with the non-blocking `Hash`
+//! call.
 
 mod live_file;
 #[cfg(test)]

@@ -4,6 +4,8 @@
 //!
 //! [`transport`] is the route-independent interface, [`observe`] queries a whole cluster, [`compare`] compares its
 //! members' data, [`data_dir`] manages a member's files, and [`shim`] starts an etcd that exits with its parent.
+//!
+//! Start reading at `Client` in this file, and continue with `transport`.
 
 mod auth_state;
 pub mod compare;

@@ -1,4 +1,9 @@
 //! `kubectl druid`: inspects and changes Etcds through the API server. `druid_core::kubectl` builds the output.
+//!
+//! The plugin connects to members directly only with `--endpoints`.
+//!
+//! The binary calls `is_plugin`, `parse` and `run`, or `complete` for shell completion. Start reading at `args.rs`,
+//! which lists the subcommands, and continue with the module of a subcommand.
 
 mod api;
 mod args;

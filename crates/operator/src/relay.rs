@@ -1,5 +1,8 @@
 //! The operator's side of the relay: calls to a member, or to its sidecar, through the member's Lease.
 //! `druid_core::sidecar::relay` describes the protocol.
+//!
+//! A lost call to a ready pod invalidates the whole observation. Otherwise the engine could restart or revert a healthy
+//! member.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;

@@ -1,5 +1,8 @@
 //! The work queue of a controller. Only one worker reconciles an object at a time, and an object that changes meanwhile
 //! is reconciled again. Each reconcile runs in a tracing span that names the controller and the object.
+//!
+//! The queue of kube-runtime is not used because it has no priorities: an Etcd with a failed member must not wait
+//! behind thousands of idle Etcds.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::time::Duration;

@@ -2,6 +2,13 @@
 //!
 //! [`Rehearsal`] drives the run, [`pass`] performs one rolling update, [`host`] and [`worker`] are the two ends of the
 //! connection to the engine process, and [`verdict`] builds the report.
+//!
+//! One process runs the members, the load and the recording. The engine is its child process, so it can be killed
+//! before or after any action, like an operator, and resumes from its record. The consistency checks do not rely on the
+//! engine's reports: they use the acknowledged writes, watch events and reads of the clients.
+//!
+//! Start reading at `run`, the entry point. `load` and `bulk` are also commands of their own. The decisions are in
+//! `druid_core::rehearse`.
 
 mod args;
 pub mod bulk;

@@ -2,6 +2,10 @@
 //!
 //! Before etcd starts, the sidecar prepares the data directory and renders the configuration. While etcd runs, it
 //! tracks leadership, takes snapshots, defragments, renews the Leases and exposes metrics.
+//!
+//! The main entry points are `run` for the sidecar, `initialize` for a single initialization, and `start_etcd` for PID
+//! 1 of the etcd container. The decisions are in `druid_core::sidecar`. Start reading at `serve`, and continue with
+//! `initialization.rs`.
 
 mod api;
 mod api_server;

@@ -1,5 +1,8 @@
 //! The upgrade engine: observe, decide, persist the record, act. All decisions come from [`decide`], so the operator
 //! and the rehearsal behave identically.
+//!
+//! An observation can be stale. Before a disruptive action, the engine therefore observes again, and acts only if that
+//! leads to the same step. A restart names the observed process, and fails on any other.
 
 use druid_common::clock;
 use druid_core::etcd::cluster::{Answered, ClusterState, Observation};

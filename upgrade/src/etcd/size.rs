@@ -1,4 +1,16 @@
 //! Extends timeouts by the size of the database.
+//!
+//! Work that grows with the database must also leave the cluster available:
+//!
+//! | Work | Limit |
+//! |---|---|
+//! | Hash comparison | One member at a time, from the database file if possible |
+//! | Hash for a restore test | Only the leader |
+//! | `Snapshot` | It blocks no write. The verification reads the backup store, not etcd. |
+//! | Scratch file on the data volume | Flushed and freed in small steps |
+//! | `Range` over all keys | Small pages, each followed by a pause |
+//! | `Defragment` | It blocks its member, so one member runs at a time, and the leader last. |
+//! | Member start and catch-up | One member at a time |
 
 use std::time::Duration;
 

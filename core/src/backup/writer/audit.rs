@@ -2,6 +2,8 @@
 //! every full snapshot and garbage collection.
 //!
 //! A former leader and the compaction Job also write to the timeline, so an unexpected snapshot is compared with etcd.
+//!
+//! Backup stores have no common locking, so a second writer is detected, not prevented.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -3,6 +3,8 @@
 //! The image vector and `spec.etcd.image` only offer images. An offer is pinned when the upgrade engine selects its
 //! version, or when the image check has accepted it as a replacement for the same version. A pin also keeps the old
 //! image available for a revert after the offer is gone.
+//!
+//! Pins are required because Kubernetes can recreate a pod from the template at any time.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,8 @@
 //! Maps StatefulSet revisions to member templates, which identifies what each pod was created from.
+//!
+//! The map is part of the operator's state, and is mirrored in `status.upgrade.revisions`. The objects that etcd-druid
+//! renders therefore need no additional label or annotation, and a takeover restarts no pod. Changes that come only
+//! from a new operator restart no member until the Etcd gets the reconcile annotation.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -3,6 +3,10 @@
 //! Members are removed one at a time, and each is removed from etcd before its pod is deleted, so the remaining members
 //! always have a quorum. No progress is stored: [`decide`] derives every step from the observed cluster. The test
 //! module `model` searches all interleavings with pod failures and spec changes.
+//!
+//! `RULES` lists the preconditions of a removal. The previous spec stays in effect until all surplus members are
+//! removed. A move uses the same decision to remove the members of the source, or the Etcd's own members if the move is
+//! reversed.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;

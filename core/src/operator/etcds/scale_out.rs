@@ -4,6 +4,9 @@
 //!   member cannot connect to a member without it, and no rolling update can fix that while the new member is unhealthy.
 //! - They get their nodes first. The scheduler treats all pods of a StatefulSet alike, so a pending new pod can take
 //!   the only node on which a recreated member can run. The StatefulSet then shrinks to the members that have run.
+//!
+//! A scale-out that does not finish gets the reason `ScaleOutStalled`, under which the CRD's rules allow lowering
+//! `replicas`. That revert is an ordinary scale-in.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -2,6 +2,11 @@
 //!
 //! Quorum then depends on both Etcds, so neither may stop, restart or evict members on its own. The condition
 //! `ClusterShared` stores the role: the end of a reconcile assesses it, and the next reconcile acts on it.
+//!
+//! A target announces itself on the Leases of a local source, and gets no pods until the source has applied its role.
+//! Any other source detects the move from the member list or through its sidecars. While the cluster is shared, the
+//! objects have no owner references, because foreground deletion would stop members before they have left. A retired
+//! source runs no pods, and its member Leases outlive it.
 
 use jiff::Timestamp;
 

@@ -1,5 +1,8 @@
 //! On-demand maintenance of a running cluster: compacts the key history, then defragments the members one at a time,
 //! and finally clears NOSPACE alarms. Every step requires all members to be healthy.
+//!
+//! The leader is defragmented last. Maintenance and rolling updates exclude each other, except that a task may end the
+//! NOSPACE alarm for which an update waits.
 
 use std::fmt;
 

@@ -2,6 +2,8 @@
 //!
 //! Some operations wait for healthy members or for a rolling update. The work that would end their wait can be queued
 //! behind them, and would then be blocked until their timeout.
+//!
+//! Tasks that have not started need no interruption: replacements and recoveries overtake them in the queue.
 
 use super::failure::TaskFailure;
 use super::inputs::{Cluster, Queue, Queued};

@@ -1,4 +1,7 @@
 //! What the operator remembers about the TLS setup of an Etcd, and how that changes the pod template.
+//!
+//! etcd reads its CAs only at start. A changed bundle therefore changes an annotation of the pod template, and the
+//! engine replaces the pods.
 
 use std::collections::{BTreeMap, BTreeSet};
 

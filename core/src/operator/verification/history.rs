@@ -1,4 +1,7 @@
 //! Records the results of restore tests, and decides when the next test is due.
+//!
+//! A task never schedules another. This module selects the next task: a scheduled test, a retry, or a test that first
+//! repairs the backup with a full snapshot.
 
 use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,8 @@
 //! Builds a database from a snapshot chain by executing the steps that `restorable` returns.
+//!
+//! The full snapshot is decompressed into a temporary file and verified. Its rows and the events of the deltas are then
+//! written into a new database. Patching the snapshot in place would save one copy, but the rewrite drops free pages
+//! and can end at any revision.
 
 use std::collections::BTreeMap;
 use std::fs::File;

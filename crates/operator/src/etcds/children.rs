@@ -1,4 +1,6 @@
 //! Creates the objects that an Etcd owns, and corrects their drift from the rendered state.
+//!
+//! An object with another owner is not changed.
 
 use druid_core::operator::render::{
     Difference, Identity, Objects, applicable, before_apply, check_ownership, stored,

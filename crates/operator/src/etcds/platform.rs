@@ -1,4 +1,7 @@
 //! Implements the upgrade engine's [`Platform`] for Kubernetes pods.
+//!
+//! A version change writes the pod template, which names the version, before the configuration. The next reconcile can
+//! therefore complete an interrupted change.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

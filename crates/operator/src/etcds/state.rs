@@ -1,4 +1,6 @@
 //! Reads and writes an Etcd together with its state ConfigMap. [`druid_core::operator::etcds::state`] has the format.
+//!
+//! The writes of the ConfigMap and of the status are both conditional on the resource version.
 
 use druid_core::api::{Etcd, EtcdStatus};
 use druid_core::operator::etcds::state::{InvalidState, State, config_map_name};

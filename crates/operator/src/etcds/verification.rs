@@ -1,4 +1,6 @@
 //! The restore test step of a reconcile. It reads tasks from the watch cache, so it makes no request between tests.
+//!
+//! A failed test is stored and reported before the task that repairs the backup is created.
 
 use druid_common::clock::now;
 use druid_common::schedule::CronSchedule;

@@ -4,6 +4,9 @@
 //! revision bump, because transactions compare revisions. The sidecar has no etcd binary, so it lets the etcd container
 //! start once, as a single member on private loopback ports, and then stops it. No client, peer or readiness probe
 //! reaches that etcd.
+//!
+//! Only a restore task with several members replays on a copy of the data, because those members must be able to
+//! restart unchanged.
 
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::PathBuf;
