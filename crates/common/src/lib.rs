@@ -16,6 +16,7 @@ pub mod kubeconfig;
 #[cfg(feature = "full")]
 pub mod logging;
 pub mod nonce;
+pub mod os;
 pub mod output;
 pub mod schedule;
 pub mod terminal;

@@ -7,8 +7,7 @@ use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
 use std::process::{Command, ExitCode};
 
-use nix::sys::prctl::set_pdeathsig;
-use nix::sys::signal::Signal;
+use druid_common::os;
 use nix::unistd::getppid;
 use thiserror::Error;
 
@@ -32,7 +31,7 @@ pub(crate) enum ShimError {
     /// The parent exited before the parent-death signal was set.
     #[error("the parent process of this etcd has exited")]
     Orphan,
-    #[error("cannot set the parent-death signal for etcd: {0}")]
+    #[error("cannot set the parent-death signal for etcd, which requires Linux: {0}")]
     Prctl(nix::Error),
     #[error("{program}: {source}")]
     Exec {
@@ -81,7 +80,7 @@ fn become_etcd(mut args: impl Iterator<Item = OsString>) -> Result<Infallible, S
         .ok_or(ShimError::Usage)?;
     let mode = args.next().ok_or(ShimError::Usage)?;
     let program = PathBuf::from(args.next().ok_or(ShimError::Usage)?);
-    set_pdeathsig(Signal::SIGKILL).map_err(ShimError::Prctl)?;
+    os::exit_with_parent().map_err(ShimError::Prctl)?;
     // Detect a parent that exited before the parent-death signal was set.
     if getppid().as_raw() != parent {
         return Err(ShimError::Orphan);

@@ -107,8 +107,7 @@ async fn start(args: &Args) -> Result<u8, StartError> {
     }
     nix::sys::stat::umask(nix::sys::stat::Mode::from_bits_truncate(0o077));
     // Reap etcd's orphans even if this process is not PID 1.
-    nix::sys::prctl::set_child_subreaper(true)
-        .map_err(|error| StartError::Process(error.into()))?;
+    druid_common::os::adopt_orphans().map_err(|error| StartError::Process(error.into()))?;
     let (stop_sender, mut asked) = mpsc::channel(8);
     listen_to_signals(stop_sender.clone()).map_err(StartError::Process)?;
     let files = Files::new(args)?;

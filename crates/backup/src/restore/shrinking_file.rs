@@ -8,8 +8,8 @@ use std::ops::Range;
 use druid_common::files::read_at::FileAt;
 use druid_common::files::scratch::Scratch;
 use druid_common::files::volume::VolumeSpace;
+use druid_common::os;
 use druid_core::etcd::bolt::{ReadAt, Reader};
-use nix::fcntl::{FallocateFlags, fallocate};
 
 /// Pages are freed in batches of this size, in which neighbors need only one system call.
 const BATCH_BYTES: usize = 8 << 20;
@@ -56,15 +56,9 @@ impl ShrinkingFile {
             }
             is_adjacent
         });
-        let mode = FallocateFlags::FALLOC_FL_PUNCH_HOLE | FallocateFlags::FALLOC_FL_KEEP_SIZE;
-        for Range { start, end } in batch {
+        for range in batch {
             // A file system without holes needs space for both files, and otherwise fails the write.
-            let _ = fallocate(
-                self.file.file(),
-                mode,
-                start.cast_signed(),
-                (end - start).cast_signed(),
-            );
+            let _ = os::punch_hole(self.file.file(), range);
         }
     }
 }

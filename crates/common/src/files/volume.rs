@@ -4,6 +4,7 @@ use std::fs::File;
 use std::io;
 use std::path::Path;
 
+use nix::libc::fsblkcnt_t;
 use nix::sys::statvfs::{Statvfs, fstatvfs, statvfs};
 
 /// The sizes are in bytes, and exclude the blocks that are reserved for root.
@@ -25,8 +26,9 @@ impl VolumeSpace {
 }
 
 impl From<Statvfs> for VolumeSpace {
+    #[allow(clippy::useless_conversion, reason = "macOS counts blocks in 32 bits")]
     fn from(volume: Statvfs) -> Self {
-        let bytes = |blocks: u64| blocks.saturating_mul(volume.fragment_size());
+        let bytes = |blocks: fsblkcnt_t| u64::from(blocks).saturating_mul(volume.fragment_size());
         let used = volume.blocks().saturating_sub(volume.blocks_free());
         Self {
             free: bytes(volume.blocks_available()),

@@ -139,7 +139,7 @@ pub(super) fn require_unlocked(dir: &Path) -> Result<(), DataDirError> {
         };
         fcntl(&file, FcntlArg::F_GETLK(&mut lock))
             .map_err(|errno| DataDirError::errno(&path, errno))?;
-        if libc::c_int::from(lock.l_type) != libc::F_UNLCK {
+        if lock.l_type != libc::F_UNLCK as libc::c_short {
             return Err(DataDirError::Locked { path });
         }
     }

@@ -7,10 +7,11 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use druid_common::files::chown;
+use druid_common::os;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use nix::errno::Errno;
-use nix::fcntl::{AT_FDCWD, FlockArg, RenameFlags, renameat2};
+use nix::fcntl::FlockArg;
 
 use super::build::StagedDataDir;
 use super::{DataDir, DataDirError, is_absent, step, sync_dir};
@@ -60,8 +61,7 @@ impl StagedDataDir {
         step();
         sync_dir(&dir.beside)?;
         step();
-        let exchange = RenameFlags::RENAME_EXCHANGE;
-        if let Err(errno) = rename(&dir.exchanged(&aside), &there, exchange) {
+        if let Err(errno) = os::exchange(&dir.exchanged(&aside), &there) {
             return Err(of_exchange(&dir, errno));
         }
         part.keep();
@@ -137,7 +137,7 @@ impl DataDir {
         let time = now.to_zoned(TimeZone::UTC).strftime("%Y%m%dT%H%M%SZ");
         for n in 1_u32.. {
             let aside = self.beside(&format!("{BEFORE}{time}-{n}"));
-            match rename(from, &aside, RenameFlags::RENAME_NOREPLACE) {
+            match os::rename_new(from, &aside) {
                 Ok(()) => return Ok(aside),
                 Err(Errno::EEXIST) => {}
                 Err(errno) => return Err(of_exchange(self, errno)),
@@ -163,10 +163,6 @@ fn order(ending: &str) -> Option<Order> {
     let well_formed = time.len() == 16 && time.bytes().enumerate().all(digit);
     let number: u32 = number.parse().ok().filter(|n| *n > 0)?;
     well_formed.then(|| (time.to_owned(), number))
-}
-
-fn rename(from: &Path, to: &Path, flags: RenameFlags) -> nix::Result<()> {
-    renameat2(AT_FDCWD, from, AT_FDCWD, to, flags)
 }
 
 fn is_not_empty(error: &io::Error) -> bool {

@@ -11,10 +11,10 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use druid_common::os;
 use druid_etcd::shim::Shim;
 use nix::errno::Errno;
 use nix::sys::signal::{Signal, kill};
-use nix::sys::wait::{Id, WaitPidFlag, waitid};
 use nix::unistd::Pid;
 use tokio::sync::watch;
 
@@ -76,8 +76,7 @@ impl Process {
                 });
                 let _ = sender.send(Ok(Arc::clone(&process)));
                 // Reaping frees the PID, so it must not race with sending a signal.
-                let flags = WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT;
-                while waitid(Id::Pid(pid), flags) == Err(Errno::EINTR) {}
+                while os::await_exit(Some(pid)) == Err(Errno::EINTR) {}
                 *lock(&process.target) = None;
                 let status = child.wait().unwrap_or_else(|_| ExitStatus::from_raw(0));
                 tell_end.send_replace(Some(status));

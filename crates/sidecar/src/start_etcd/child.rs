@@ -9,11 +9,12 @@ use std::process::{Command, Stdio};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 
+use druid_common::os;
 use druid_core::sidecar::marker::End;
 use druid_etcd::shim::Shim;
 use nix::errno::Errno;
 use nix::sys::signal::{Signal, kill};
-use nix::sys::wait::{Id, WaitPidFlag, WaitStatus, waitid, waitpid};
+use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::Pid;
 use tokio::sync::watch;
 
@@ -90,9 +91,8 @@ impl Child {
 fn reap_until(pid: Pid, target: &Mutex<Option<Pid>>) -> End {
     loop {
         // Reaping frees the process ID and must not race with `signal`, so wait first and reap under the lock.
-        let flags = WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT;
-        let dead = match waitid(Id::All, flags) {
-            Ok(status) => status.pid(),
+        let dead = match os::await_exit(None) {
+            Ok(dead) => dead,
             Err(Errno::EINTR) => continue,
             // No child is left: etcd was reaped elsewhere.
             Err(_) => return End::Signal(Signal::SIGKILL as i32),
