@@ -124,6 +124,10 @@ const MAX_COMPRESSION_THREADS: usize = 4;
 /// Applies if the limit is not positive, as in etcd-backup-restore.
 const DEFAULT_DELTA_LIMIT: u64 = 10 << 20;
 
+pub(crate) fn compression_threads() -> usize {
+    available_parallelism().map_or(1, |it| it.get().min(MAX_COMPRESSION_THREADS))
+}
+
 impl SnapshotArgs {
     /// Returns the compression for new snapshots. Reading supports every codec.
     pub(crate) fn packing(&self) -> Packing {
@@ -180,7 +184,7 @@ impl SnapshotArgs {
             schedule: self.schedule(now)?,
             prefix,
             packing: self.packing(),
-            threads: available_parallelism().map_or(1, |it| it.get().min(MAX_COMPRESSION_THREADS)),
+            threads: compression_threads(),
             temporary,
             snapshot_timeout: self.etcd_snapshot_timeout.0,
             retention: self.retention()?,

@@ -10,13 +10,11 @@ use crate::operator::ops_task::Link;
 const DATABASE_BYTES_PER_SECOND: u64 = 150_000_000;
 /// How well the benchmark's Kubernetes-like objects compress.
 const COMPRESSION_RATIO: u64 = 5;
-const BASIS: &str = "estimated at 30 MB/s for compressed and 150 MB/s for uncompressed snapshots, see BENCHMARKS.md; \
-                     excludes the new full snapshot and etcd's startup";
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Estimate {
     pub seconds: u64,
-    pub basis: &'static str,
+    pub basis: String,
 }
 
 impl Estimate {
@@ -25,9 +23,14 @@ impl Estimate {
         let bytes = chain.try_fold(0_u64, |sum, it| {
             Some(sum.saturating_add(database_bytes(it)?))
         })?;
+        let rate = DATABASE_BYTES_PER_SECOND / 1_000_000;
         Some(Self {
             seconds: bytes.div_ceil(DATABASE_BYTES_PER_SECOND).max(1),
-            basis: BASIS,
+            basis: format!(
+                "estimated at {} MB/s for compressed and {rate} MB/s for uncompressed snapshots, see BENCHMARKS.md; \
+                 excludes the new full snapshot and etcd's startup",
+                rate / COMPRESSION_RATIO
+            ),
         })
     }
 }

@@ -16,6 +16,7 @@ use super::{Args, Error};
 use crate::codec::{Packer, Packing};
 use crate::encryption::{Keyring, Keys, format};
 use crate::meter::{Channel, Meter};
+use crate::snapshot_args::compression_threads;
 
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -79,7 +80,7 @@ fn copy(
 }
 
 fn pack<W: Write>(mut stream: Snapshot, packing: Packing, out: W) -> Result<W, PipeError> {
-    let mut packer = Packer::new(packing, 1, out)?;
+    let mut packer = Packer::new(packing, compression_threads(), out)?;
     let mut trailer = Trailer::new();
     let meter = Meter::new(Channel::Stderr);
     let mut is_first = true;
