@@ -1,5 +1,5 @@
 //! Tests the module structure. In this crate, a layer uses only the layers before it, and shared modules use no layer. In
-//! all product crates, no directory has an import cycle.
+//! the libraries and the testbed, no directory has an import cycle.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -115,7 +115,7 @@ fn no_directory_has_an_import_cycle() {
         .unwrap()
         .map(|it| it.unwrap().path());
     let mut modules = 0;
-    for package in libraries.chain(["core", "upgrade"].map(|it| workspace.join(it))) {
+    for package in libraries.chain(["core", "upgrade", "testbed"].map(|it| workspace.join(it))) {
         let root = package.join("src");
         let (mut files, mut uses) = (Vec::new(), BTreeMap::<_, BTreeSet<_>>::new());
         sources(&root, &mut files);

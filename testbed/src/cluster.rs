@@ -12,6 +12,8 @@ mod kustomize;
 mod layout;
 mod name;
 mod named;
+mod namespaces;
+mod network;
 mod node;
 mod pki;
 pub mod ports;

@@ -7,7 +7,16 @@ use std::time::Duration;
 use serde_json::Value;
 
 use super::may::Health;
-use super::verdict::TaskResult;
+
+/// The last observed state of a task.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct TaskResult {
+    pub name: String,
+    pub state: String,
+    pub reason: Option<String>,
+    /// Whether the task has since been deleted.
+    pub gone: bool,
+}
 
 /// The timeout for querying a member.
 const TIMEOUT: Duration = Duration::from_millis(700);

@@ -7,6 +7,7 @@ use thiserror::Error;
 
 use druid_core::rehearse::demo::Account;
 
+use super::observed::TaskResult;
 use super::plan::{Fault, Nodes, Plan, Roll};
 use super::write_probe::ClusterId;
 
@@ -77,16 +78,6 @@ pub(crate) struct FaultResult {
     pub fault: Fault,
     /// Why the fault was skipped.
     pub skipped: Option<String>,
-}
-
-/// The last observed state of a task.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct TaskResult {
-    pub name: String,
-    pub state: String,
-    pub reason: Option<String>,
-    /// Whether the task has since been deleted.
-    pub gone: bool,
 }
 
 /// Every task observed during the run.

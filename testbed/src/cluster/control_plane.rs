@@ -11,7 +11,7 @@ use thiserror::Error;
 
 use super::kubeconfig::{AUDIT_POLICY, kubeconfig};
 use super::layout::{Layout, write_private};
-use super::node::namespaces;
+use super::namespaces;
 use super::pki::{self, PkiError};
 use super::ports;
 use super::probe;

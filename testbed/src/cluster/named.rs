@@ -12,7 +12,7 @@ use thiserror::Error;
 use super::control_plane::{ControlPlaneError, Plan, is_ready};
 use super::layout::Layout;
 use super::name::ClusterName;
-use super::node::namespaces::{Hold, Namespaces};
+use super::namespaces::{Hold, Namespaces};
 use super::node::{self, NodeError, NodeResource, Worker, machine};
 use super::process::{Identity, ProcessError};
 use super::record::{self, Kind, Process, Record, RecordError, read};

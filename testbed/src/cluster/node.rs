@@ -10,8 +10,6 @@
 pub(crate) mod cgroup;
 mod handle;
 pub(crate) mod machine;
-pub(crate) mod namespaces;
-pub(crate) mod network;
 pub(crate) mod plan;
 pub(crate) mod ready;
 mod traces;
@@ -28,6 +26,8 @@ use thiserror::Error;
 
 use super::control_plane::{self, ControlPlaneError, etcd, kubectl};
 use super::layout::Layout;
+use super::namespaces::{self, Hold, Namespaces, NamespacesError};
+use super::network::{Link, Network, NetworkError};
 use super::process::{Component, Identity, ProcessError};
 use super::site::Site;
 use super::tools::{Tools, ToolsError};
@@ -35,8 +35,6 @@ use crate::image::{self, ImageError};
 use cgroup::CgroupError;
 pub use handle::Node;
 pub use machine::NoContainerSupport;
-use namespaces::{Hold, Namespaces, NamespacesError};
-use network::{Link, Network, NetworkError};
 use plan::{PAUSE_IMAGE, Plan, Role, file};
 pub use traces::Traces;
 pub(crate) use worker::WORKERS;

@@ -10,7 +10,7 @@ use rcgen::{
 use thiserror::Error;
 
 use super::layout::{self, Layout};
-use super::node::plan::node_name;
+use super::network::node_name;
 
 /// The file stems of the keys and certificates.
 pub(crate) const API_SERVER: &str = "apiserver";

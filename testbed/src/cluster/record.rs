@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use super::layout::{Layout, write_private};
-use super::node::network::Network;
+use super::network::Network;
 use super::process::Identity;
 
 #[derive(Debug, Error)]

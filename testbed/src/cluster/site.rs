@@ -3,8 +3,8 @@
 use std::net::Ipv4Addr;
 
 use super::layout::Layout;
-use super::node::namespaces;
-use super::node::network::Network;
+use super::namespaces;
+use super::network::Network;
 
 /// The API server's port inside a node.
 pub(super) const NODE_PORT: u16 = 6443;

@@ -23,10 +23,10 @@ use age_core::format::{FileKey, Stanza};
 use aws_lc_rs::hmac;
 use thiserror::Error;
 
-use super::keys::is_recipient;
-use super::{KeyError, Keyring, Keys};
+use super::key_error::KeyError;
+pub(crate) use super::keys::MAGIC;
+use super::keys::{Keyring, Keys, is_recipient};
 
-pub(crate) const MAGIC: &[u8] = b"age-encryption.org/v1\n";
 /// Suffices for the header and the nonce with `MAX_RECIPIENTS`.
 pub(crate) const MAX_HEADER_BYTES: u64 = 16 << 10;
 

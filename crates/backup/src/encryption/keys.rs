@@ -18,7 +18,10 @@ use aws_lc_rs::hmac;
 use druid_core::backup::encryption::{KEY_FILE, MAX_RECIPIENTS};
 use druid_core::text::decode;
 
-use super::KeyError;
+use super::key_error::KeyError;
+
+/// The first line of an age file.
+pub(crate) const MAGIC: &[u8] = b"age-encryption.org/v1\n";
 
 const MAX_FILE_BYTES: u64 = 1 << 20;
 const IDENTITY_PREFIX: &str = "AGE-SECRET-KEY-";
@@ -253,7 +256,7 @@ impl KeyFile {
             let remedy = "use a file that `age-keygen -o FILE` has written";
             invalid(&self.path, format!("{why}; {remedy}"))
         };
-        if self.bytes.starts_with(super::format::MAGIC) {
+        if self.bytes.starts_with(MAGIC) {
             return Err(invalid("is itself encrypted"));
         }
         let text = decode(self.bytes.clone()).map_err(|_| invalid("is not a text file"))?;

@@ -14,10 +14,10 @@ use super::super::control_plane::kubectl;
 use super::super::layout::Layout;
 use super::super::process::Identity;
 use super::super::tools::Tools;
-use super::namespaces::Hold;
 use super::plan::file;
 use super::volumes::{Mounts, set_mounts};
 use super::{NodeError, Started, Traces, WORKERS, Worker, load_everywhere, machine, start};
+use crate::cluster::namespaces::Hold;
 
 /// A single-node cluster, or the control plane of several [`Worker`]s. It stops when it is dropped or the test process
 /// exits. After an abnormal exit, the next node to start removes the files.

@@ -11,9 +11,9 @@ use super::super::layout::{Layout, write_private};
 use super::super::pki;
 use super::super::process::Component;
 use super::super::site::NODE_PORT;
-use super::namespaces::{component, helper, seen};
-use super::network::Network;
 use super::{NoContainerSupport, NodeError, machine, volumes};
+use crate::cluster::namespaces::{component, helper, seen};
+use crate::cluster::network::{Network, node_name};
 
 pub(crate) const NODE: &str = "node-0";
 /// The pod sandbox image. It is built locally.
@@ -26,10 +26,6 @@ const NODE_MONITOR: [&str; 3] = [
     "--node-monitor-grace-period=20s",
     "--node-eviction-rate=10",
 ];
-
-pub(crate) fn node_name(index: u8) -> String {
-    format!("node-{index}")
-}
 
 /// What runs in one set of namespaces.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -10,9 +10,9 @@ use super::super::control_plane::POLL_EVERY;
 use super::super::layout::Layout;
 use super::super::probe;
 use super::super::process::last_lines;
-use super::namespaces::Namespaces;
 use super::plan::NODE;
 use super::{NodeError, Started, volumes};
+use crate::cluster::namespaces::Namespaces;
 
 /// The timeout, from the start of the kubelet. Startup takes 5 s on two idle cores.
 pub(super) const WITHIN: Duration = Duration::from_mins(3);

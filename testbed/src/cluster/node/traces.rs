@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::super::process::Identity;
 use super::cgroup;
-use super::network::interface_index;
+use crate::cluster::network::interface_index;
 
 /// The resources of one node. They can be serialized for another process.
 #[derive(Clone, Debug, Serialize, Deserialize)]

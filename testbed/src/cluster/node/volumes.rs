@@ -5,7 +5,6 @@ use serde_json::{Value, json};
 use super::super::layout::Layout;
 use super::super::probe;
 use super::super::process::Component;
-use super::plan::file;
 use super::{NodeError, Worker};
 
 pub(super) const CLASS: &str = "local";
@@ -65,7 +64,8 @@ pub(crate) fn set_mounts(
             return Ok(());
         }
         if from.exists() {
-            return std::fs::rename(&from, to).map_err(file(&from));
+            return std::fs::rename(&from, to)
+                .map_err(|source| NodeError::File { path: from, source });
         }
     }
     Err(missing())

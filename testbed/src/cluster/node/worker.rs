@@ -14,10 +14,10 @@ use std::time::{Duration, Instant};
 use super::super::control_plane::{POLL_EVERY, kubectl};
 use super::super::layout::Layout;
 use super::super::tools::Tools;
-use super::namespaces::{Namespaces, seen};
-use super::network::Network;
-use super::plan::{Role, file, node_name};
+use super::plan::{Role, file};
 use super::{NodeError, load, ready, succeeded};
+use crate::cluster::namespaces::{Namespaces, seen};
+use crate::cluster::network::{Network, node_name};
 
 /// The supported numbers of workers.
 pub(crate) const WORKERS: RangeInclusive<u8> = 2..=8;

@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use std::process::Child;
 
 use super::Worker;
-use crate::cluster::node::namespaces::{Namespaces, await_worker, seen};
-use crate::cluster::node::network::Network;
+use crate::cluster::namespaces::{Namespaces, await_worker, seen};
+use crate::cluster::network::Network;
 use crate::cluster::node::plan::{Plan, file};
 use crate::cluster::node::{NodeError, cgroup, ready};
 use crate::cluster::process::{Component, Identity};

@@ -12,10 +12,13 @@ use std::time::{Duration, Instant};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use super::super::process::Identity;
 use super::namespaces::Namespaces;
-use super::plan::node_name;
+use super::process::Identity;
 use crate::debian::search_path;
+
+pub(crate) fn node_name(index: u8) -> String {
+    format!("node-{index}")
+}
 
 const MAX_NODES: u8 = 8;
 /// Keeps packets for a removed cluster off this machine's default route. The route has the lowest priority, and is
@@ -244,7 +247,7 @@ impl Link {
     }
 }
 
-pub(super) fn interface_index(device: &str) -> std::io::Result<u32> {
+pub(crate) fn interface_index(device: &str) -> std::io::Result<u32> {
     let path = Path::new("/sys/class/net").join(device).join("ifindex");
     let text = std::fs::read_to_string(path)?;
     text.trim().parse().map_err(std::io::Error::other)

@@ -8,9 +8,9 @@ use std::time::{Duration, Instant};
 
 use thiserror::Error;
 
-use super::super::layout::{Layout, write_private};
-use super::super::process::{Component, Identity, ProcessError, last_lines};
-use super::super::tools::Tools;
+use super::layout::{Layout, write_private};
+use super::process::{Component, Identity, ProcessError, last_lines};
+use super::tools::Tools;
 use crate::debian::search_path;
 
 /// The init script, which sets up the namespaces and keeps them alive.
@@ -150,7 +150,7 @@ fn await_child(outer: &mut Child, layout: &Layout) -> Result<Identity, Namespace
 }
 
 /// Waits until a worker has set up its namespaces. `outer` is `nsenter`, whose child `unshare` starts the init process.
-pub(super) fn await_worker(
+pub(crate) fn await_worker(
     outer: &mut Child,
     layout: &Layout,
 ) -> Result<Namespaces, NamespacesError> {
