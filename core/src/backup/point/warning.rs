@@ -29,7 +29,7 @@ pub enum TimeWarning {
     )]
     Clock { object: Box<Key> },
     #[error(
-        "no delta snapshot follows revision {last}, so later revisions may have been written before the target; select a \
+        "no intact delta snapshot follows revision {last}, so later revisions may have been written before the target; select a \
          revision instead"
     )]
     NoTimestamps { last: Revision },
@@ -50,7 +50,8 @@ impl TimeWarning {
         let all = || listing.snapshots().iter();
         let is_delta = |it: &&Object| it.key.name.kind() != Kind::Full;
         let delta_with = |revision| {
-            all()
+            known
+                .usable(listing)
                 .filter(is_delta)
                 .find(|it| (first(it)..=last(it)).contains(&revision))
         };

@@ -210,6 +210,18 @@ fn full_snapshot_with_a_wrong_date_does_not_move_the_target() {
 }
 
 #[test]
+fn corrupt_delta_is_no_proof_that_its_writes_follow_the_target() {
+    let (fixture, _) = chain();
+    fixture.put(MIDDLE, b"[");
+    let replayed = fixture.restore_to(at_time(200)).unwrap().replayed;
+    let last = replayed.point.revision;
+    assert_eq!(
+        (last.get(), replayed.time_warning),
+        (20, Some(TimeWarning::NoTimestamps { last }))
+    );
+}
+
+#[test]
 fn time_after_the_last_backup_reports_the_lag() {
     let time_warning = chain()
         .0
