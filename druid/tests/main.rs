@@ -24,7 +24,6 @@ mod preflight;
 mod providers;
 mod reference;
 mod rehearse;
-mod released_stores;
 mod rendering;
 mod restore;
 mod sidecar;
@@ -36,7 +35,6 @@ mod snapshot;
 mod start_etcd;
 mod stores_commands;
 mod stores_installed;
-mod timelines;
 mod tuning;
 mod untrusted;
 

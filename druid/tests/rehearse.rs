@@ -2,55 +2,17 @@
 //! so that they do not disturb each other.
 
 use druid_core::etcd::version::Version;
-use druid_core::rehearse::report::{Outcome, Pass, Report, StepResult};
+use druid_core::rehearse::report::{Outcome, StepResult};
 use test_support::docs::{arguments, example};
-use test_support::rehearsal::{RehearsalRun, no_orphans, rehearse, rehearse_in};
-
-const OLD: Version = Version::new(3, 4, 34);
-const NEW: Version = Version::new(3, 5, 27);
+use test_support::rehearsal::{
+    ALL, NEW, OLD, RehearsalRun, no_orphans, nothing_was_lost, passed, rehearse, rehearse_in,
+};
 
 /// Runs a rehearsal command from the manual.
 fn documented(command: &str) -> RehearsalRun {
     let words = arguments(command);
     rehearse(&words.iter().skip(1).map(String::as_str).collect::<Vec<_>>())
 }
-
-/// Checks the invariants that hold under every fault.
-fn nothing_was_lost(report: &Report) {
-    assert!(report.writes.acknowledged > 50, "{:?}", report.writes);
-    assert_eq!(report.writes.lost, 0);
-    assert!(report.watch.events > 50, "{:?}", report.watch);
-    assert_eq!((report.watch.missing, report.watch.duplicated), (0, 0));
-    assert_eq!(report.linearizable, Some(true));
-    assert_eq!(report.broken_promises(), Vec::<String>::new());
-}
-
-/// Checks an upgrade, a rollback and an optional second upgrade, each restarting every member once.
-fn passed(rehearsal: &RehearsalRun, passes: &[Pass]) -> Report {
-    let report = rehearsal.report();
-    assert_eq!(
-        (report.outcome, rehearsal.code),
-        (Outcome::Passed, 0),
-        "{}",
-        rehearsal.text
-    );
-    nothing_was_lost(&report);
-    assert_eq!(report.hash_kv.equal, Some(true));
-    let directions: Vec<_> = report.rolls.iter().map(|roll| roll.direction).collect();
-    assert_eq!(directions, passes);
-    for roll in &report.rolls {
-        assert_eq!(roll.restarts, report.members.len() as u64, "{roll:?}");
-    }
-    let way = [OLD, NEW, OLD, NEW];
-    for member in &report.members {
-        assert_eq!(member.versions, &way[..=passes.len()], "{}", member.name);
-    }
-    let snapshot = report.snapshot.clone().expect("a snapshot");
-    assert!(snapshot.revision > 0 && snapshot.bytes > 0 && snapshot.sha256.len() == 64);
-    report
-}
-
-const ALL: &[Pass] = &[Pass::Upgrade, Pass::Rollback, Pass::UpgradeAgain];
 
 #[test]
 fn three_members_go_up_back_and_up_again() {
@@ -73,11 +35,6 @@ fn three_members_go_up_back_and_up_again() {
             "the page is not self-contained: {reference}"
         );
     }
-}
-
-#[test]
-fn one_member_goes_up_back_and_up_again() {
-    passed(&rehearse(&["--keys", "500", "--members", "1"]), ALL);
 }
 
 /// Returns a directory with the etcd versions after 3.5.27, named as `--etcd-dir` requires.

@@ -6,8 +6,49 @@ use std::process::{Child, Command, Stdio};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use druid_core::rehearse::report::Report;
+use druid_core::etcd::version::Version;
+use druid_core::rehearse::report::{Outcome, Pass, Report};
 use tempfile::TempDir;
+
+pub const OLD: Version = Version::new(3, 4, 34);
+pub const NEW: Version = Version::new(3, 5, 27);
+
+/// Checks the invariants that hold under every fault.
+pub fn nothing_was_lost(report: &Report) {
+    assert!(report.writes.acknowledged > 50, "{:?}", report.writes);
+    assert_eq!(report.writes.lost, 0);
+    assert!(report.watch.events > 50, "{:?}", report.watch);
+    assert_eq!((report.watch.missing, report.watch.duplicated), (0, 0));
+    assert_eq!(report.linearizable, Some(true));
+    assert_eq!(report.broken_promises(), Vec::<String>::new());
+}
+
+/// Checks an upgrade, a rollback and an optional second upgrade, each restarting every member once.
+pub fn passed(rehearsal: &RehearsalRun, passes: &[Pass]) -> Report {
+    let report = rehearsal.report();
+    assert_eq!(
+        (report.outcome, rehearsal.code),
+        (Outcome::Passed, 0),
+        "{}",
+        rehearsal.text
+    );
+    nothing_was_lost(&report);
+    assert_eq!(report.hash_kv.equal, Some(true));
+    let directions: Vec<_> = report.rolls.iter().map(|roll| roll.direction).collect();
+    assert_eq!(directions, passes);
+    for roll in &report.rolls {
+        assert_eq!(roll.restarts, report.members.len() as u64, "{roll:?}");
+    }
+    let way = [OLD, NEW, OLD, NEW];
+    for member in &report.members {
+        assert_eq!(member.versions, &way[..=passes.len()], "{}", member.name);
+    }
+    let snapshot = report.snapshot.clone().expect("a snapshot");
+    assert!(snapshot.revision > 0 && snapshot.bytes > 0 && snapshot.sha256.len() == 64);
+    report
+}
+
+pub const ALL: &[Pass] = &[Pass::Upgrade, Pass::Rollback, Pass::UpgradeAgain];
 
 static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
 

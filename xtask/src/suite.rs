@@ -2,6 +2,7 @@
 #![expect(clippy::print_stdout, reason = "the output of a developer command")]
 
 mod build;
+mod durations;
 mod group;
 mod outcome;
 mod run;
@@ -15,6 +16,13 @@ use xtask::command::{CommandError, cargo, line, succeed};
 use self::group::{Group, Tier};
 use self::outcome::Outcome;
 use crate::deny;
+
+const INSTALLS: &str = "\
+The suite installs the following when a test first requires it:
+  in $DRUID_CACHE (default: ~/.cache/druid): Kubernetes, Helm and other tools from conda-forge, and
+    object store servers from Go, npm and pip
+  as root only: Debian packages such as containerd, crun, nftables, podman, promtool and age, and a
+    blackhole route for 198.18.0.0/15, which stays until the next reboot";
 
 /// Run the test suite: formatting, dependency policy, clippy, rustdoc and the tests
 ///
@@ -33,6 +41,9 @@ pub(crate) struct Options {
     /// Also run the slow scenarios; their groups have `slow` in their name
     #[arg(long)]
     full: bool,
+    /// Omit the tests that `cargo test` runs
+    #[arg(long)]
+    after_cargo_test: bool,
 }
 
 impl Options {
@@ -51,14 +62,19 @@ impl Options {
 
 pub(crate) fn run(options: &Options) -> Result<ExitCode, Box<dyn Error>> {
     let started = Instant::now();
+    println!("{INSTALLS}\n");
     if options.words.is_empty() && !options.quick {
         static_checks()?;
     }
     let mut groups = Vec::new();
-    for binary in build::test_binaries()? {
+    for binary in build::all_binaries()? {
         groups.extend(Group::list(&binary)?);
     }
     groups.retain(|group| options.selects(group));
+    if options.after_cargo_test {
+        let covered = build::binaries(&[])?;
+        groups.retain(|group| !group.runs_by_default_in(&covered));
+    }
     let (groups, other_tiers): (Vec<_>, Vec<_>) = groups
         .into_iter()
         .partition(|group| group.tier() <= options.tier());
@@ -77,12 +93,20 @@ pub(crate) fn run(options: &Options) -> Result<ExitCode, Box<dyn Error>> {
 fn static_checks() -> Result<(), Box<dyn Error>> {
     check(&mut cargo(["fmt", "--all", "--check"]))?;
     check(&mut deny::command()?)?;
-    let mut clippy = cargo(["clippy", "--workspace", "--locked", "--all-targets"]);
-    check(clippy.args(["--", "--deny=warnings"]))?;
+    for targets in ["--all-targets", build::INTEGRATION] {
+        let mut clippy = cargo(["clippy", "--workspace", "--locked", targets]);
+        check(clippy.args(["--", "--deny=warnings"]))?;
+    }
     // `cargo xtask rehearse` builds without the default features, which no test does.
     let mut reduced = cargo(["check", "--locked", "--package=druid", "--bin=druid"]);
     check(reduced.arg("--no-default-features"))?;
-    let mut doc = cargo(["doc", "--workspace", "--locked", "--no-deps"]);
+    let mut doc = cargo([
+        "doc",
+        "--workspace",
+        "--locked",
+        "--no-deps",
+        "--document-private-items",
+    ]);
     Ok(check(doc.env("RUSTDOCFLAGS", "--deny=warnings"))?)
 }
 

@@ -33,11 +33,30 @@ struct Profile {
     test: bool,
 }
 
-pub(super) fn test_binaries() -> Result<Vec<TestBinary>, CommandError> {
+/// Selects the target that has `test = false`, which even `--all-targets` omits.
+pub(super) const INTEGRATION: &str = "--test=integration";
+
+pub(super) fn all_binaries() -> Result<Vec<TestBinary>, CommandError> {
     // A single package would enable other features of its dependencies, and cargo would compile them again.
-    let mut build = cargo(["test", "--workspace", "--locked", "--no-run"]);
-    let messages = output(build.arg("--message-format=json-render-diagnostics"))?;
-    Ok(messages.lines().filter_map(parse).collect())
+    Ok([
+        binaries(&["--workspace"])?,
+        binaries(&["--workspace", INTEGRATION])?,
+    ]
+    .concat())
+}
+
+/// Returns the binaries that `cargo test` runs with these flags.
+pub(super) fn binaries(flags: &[&str]) -> Result<Vec<TestBinary>, CommandError> {
+    let mut build = cargo([
+        "test",
+        "--locked",
+        "--no-run",
+        "--message-format=json-render-diagnostics",
+    ]);
+    Ok(output(build.args(flags))?
+        .lines()
+        .filter_map(parse)
+        .collect())
 }
 
 fn parse(message: &str) -> Option<TestBinary> {

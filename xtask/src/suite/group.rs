@@ -50,6 +50,8 @@ pub(super) enum Tier {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Kind {
     Regular,
+    /// Marked `#[ignore = "tools: ..."]`, so that `cargo test` installs nothing.
+    Tools,
     /// In a module named `timing`. The test asserts on latency or throughput, so nothing may run beside it.
     Timing,
     /// Marked `#[ignore = "slow: ..."]`.
@@ -64,8 +66,9 @@ impl Kind {
         match ignore_reason {
             Some(reason) if reason.starts_with("subprocess:") => None,
             Some(reason) if reason.starts_with("slow:") => Some(Self::Slow),
-            Some(_) => Some(Self::Manual),
-            None if has_module(test, "timing") => Some(Self::Timing),
+            Some(reason) if !reason.starts_with("tools:") => Some(Self::Manual),
+            _ if has_module(test, "timing") => Some(Self::Timing),
+            Some(_) => Some(Self::Tools),
             None => Some(Self::Regular),
         }
     }
@@ -122,10 +125,16 @@ impl Group {
     pub(super) fn name(&self) -> String {
         let suffix = match self.kind {
             Kind::Regular | Kind::Manual => "",
+            Kind::Tools => " tools",
             Kind::Timing => " timing",
             Kind::Slow => " slow",
         };
         format!("{}{suffix}", self.scope)
+    }
+
+    /// Returns whether one of the binaries runs the group's tests without `--ignored`.
+    pub(super) fn runs_by_default_in(&self, binaries: &[TestBinary]) -> bool {
+        self.kind == Kind::Regular && binaries.contains(&self.binary)
     }
 
     pub(super) fn len(&self) -> usize {
@@ -147,8 +156,8 @@ impl Group {
         match self.kind {
             Kind::Manual => Tier::Manual,
             Kind::Slow => Tier::Full,
-            Kind::Regular | Kind::Timing if requires_root => Tier::Default,
-            Kind::Regular | Kind::Timing => Tier::Quick,
+            Kind::Regular | Kind::Tools | Kind::Timing if requires_root => Tier::Default,
+            Kind::Regular | Kind::Tools | Kind::Timing => Tier::Quick,
         }
     }
 
@@ -234,9 +243,10 @@ mod tests {
             path: "/t/integration-1".into(),
         };
         let tests = "operator_node::a operator_node::alone::b kill::c kill::disk::d kill::timing::e \
-                     kill::long kill::child kill::bench";
+                     kill::long kill::child kill::bench kill::s3";
         let reasons = "test kill::long ... ignored, slow: minutes\n\
                        test kill::child ... ignored, subprocess: of c\n\
+                       test kill::s3 ... ignored, tools: a server\n\
                        test kill::bench ... ignored\n";
         let groups = Group::split(&binary, tests.split(' '), reasons);
         let found: Vec<_> = groups
@@ -245,6 +255,7 @@ mod tests {
             .collect();
         let expected = [
             ("druid kill".to_owned(), Tier::Quick, 2, 1),
+            ("druid kill tools".to_owned(), Tier::Quick, 1, 1),
             ("druid kill timing".to_owned(), Tier::Quick, 1, SLOTS),
             ("druid kill slow".to_owned(), Tier::Full, 1, 1),
             ("druid kill".to_owned(), Tier::Manual, 1, 1),

@@ -2,13 +2,14 @@
 
 use std::collections::VecDeque;
 use std::fs::{self, File};
-use std::io;
+use std::io::{self, BufRead as _, BufReader};
 use std::path::PathBuf;
 use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
 
 use xtask::root;
 
+use super::durations::TestDurations;
 use super::group::{Group, SLOTS};
 use super::outcome::{FAILURES, Outcome};
 
@@ -26,6 +27,7 @@ const START_FIRST: [&str; 10] = [
     "druid providers",
 ];
 
+const SLOWEST_TESTS: usize = 20;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const PROGRESS_INTERVAL: Duration = Duration::from_mins(1);
 
@@ -54,7 +56,7 @@ fn run_concurrently(mut groups: Vec<Group>) -> io::Result<Vec<(Group, Outcome)>>
     });
     let mut queue = VecDeque::from(groups);
     let mut running = Vec::<Running>::new();
-    let mut finished = Vec::new();
+    let (mut finished, mut durations) = (Vec::new(), Vec::new());
     let mut last_progress = Instant::now();
     while !queue.is_empty() || !running.is_empty() {
         let used: usize = running.iter().map(|it| it.group.slots()).sum();
@@ -73,10 +75,16 @@ fn run_concurrently(mut groups: Vec<Group>) -> io::Result<Vec<(Group, Outcome)>>
         }
         std::thread::sleep(POLL_INTERVAL);
         for index in (0..running.len()).rev() {
-            if running[index].child.try_wait()?.is_some() {
+            if running[index].poll()? {
+                durations.append(&mut running[index].durations.finished);
                 finished.push(running.remove(index).wait()?);
             }
         }
+    }
+    durations.sort();
+    println!("\nThe slowest tests:");
+    for (took, test) in durations.iter().rev().take(SLOWEST_TESTS) {
+        println!("{:5} s  {test}", took.as_secs());
     }
     Ok(finished)
 }
@@ -86,6 +94,10 @@ struct Running {
     child: Child,
     log: PathBuf,
     started: Instant,
+    output: BufReader<File>,
+    /// The start of a line that the process is still writing.
+    line: Vec<u8>,
+    durations: TestDurations,
 }
 
 impl Running {
@@ -105,11 +117,25 @@ impl Running {
             .stderr(output)
             .spawn()?;
         Ok(Self {
+            output: BufReader::new(File::open(&log)?),
+            line: Vec::new(),
+            durations: TestDurations::new(group.tests(), threads),
             group,
             child,
             log,
             started: Instant::now(),
         })
+    }
+
+    /// Reads the new output, and returns whether the process has exited.
+    fn poll(&mut self) -> io::Result<bool> {
+        let has_exited = self.child.try_wait()?.is_some();
+        while self.output.read_until(b'\n', &mut self.line)? > 0 && self.line.ends_with(b"\n") {
+            self.durations
+                .observe(&String::from_utf8_lossy(&self.line), self.started.elapsed());
+            self.line.clear();
+        }
+        Ok(has_exited)
     }
 
     /// Waits for the process, and prints its counts and the output of its failed tests.

@@ -172,6 +172,7 @@ const SHORT: Duration = Duration::from_millis(200);
 const LARGE: usize = (11 << 20) + 5;
 
 #[tokio::test]
+#[ignore = "tools: object store servers"]
 async fn transient_errors_are_retried() {
     let server = S3Server::start();
     let proxy = Proxy::start(&server, |seen| match seen.before {
@@ -199,6 +200,7 @@ async fn transient_errors_are_retried() {
 }
 
 #[tokio::test]
+#[ignore = "tools: object store servers"]
 async fn retries_stop_at_the_attempt_limit() {
     let server = S3Server::start();
     let proxy = Proxy::start(&server, |_| Act::Status(503)).await;
@@ -230,6 +232,7 @@ async fn retries_stop_at_the_attempt_limit() {
 }
 
 #[tokio::test]
+#[ignore = "tools: object store servers"]
 async fn denied_requests_are_not_retried() {
     let server = S3Server::start();
     let proxy = Proxy::start(&server, |_| Act::Status(403)).await;
@@ -253,6 +256,7 @@ async fn denied_requests_are_not_retried() {
 }
 
 #[tokio::test]
+#[ignore = "tools: object store servers"]
 async fn store_without_version_listing_uses_current_objects() {
     for status in [400, 403, 405, 501] {
         let server = S3Server::start();
@@ -275,6 +279,7 @@ async fn store_without_version_listing_uses_current_objects() {
 }
 
 #[tokio::test]
+#[ignore = "tools: object store servers"]
 async fn unresponsive_store_times_out() {
     let server = S3Server::start();
     let proxy = Proxy::start(&server, |_| Act::Hang).await;
@@ -302,6 +307,7 @@ async fn unresponsive_store_times_out() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "tools: object store servers"]
 async fn download_resumes_after_a_dropped_connection() {
     let server = S3Server::start();
     let content = noise(LARGE, 2);
@@ -330,6 +336,7 @@ async fn download_resumes_after_a_dropped_connection() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "tools: object store servers"]
 async fn unreadable_range_fails_the_reader_with_the_cause() {
     let server = S3Server::start();
     s3(&server, "p")
@@ -370,6 +377,7 @@ async fn unreadable_range_fails_the_reader_with_the_cause() {
 }
 
 #[tokio::test]
+#[ignore = "tools: object store servers"]
 async fn an_upload_that_fails_leaves_neither_an_object_nor_parts() {
     for fault in [Act::Status(503), Act::Status(403), Act::Hang, Act::Cut(0)] {
         let server = S3Server::start();
@@ -427,6 +435,7 @@ async fn an_upload_that_fails_leaves_neither_an_object_nor_parts() {
 }
 
 #[tokio::test]
+#[ignore = "tools: object store servers"]
 async fn dropped_upload_is_aborted() {
     let server = S3Server::start();
     let proxy = Proxy::start(&server, |_| Act::Pass).await;
@@ -464,6 +473,7 @@ async fn deleted(proxy: &Proxy) {
 }
 
 #[tokio::test]
+#[ignore = "tools: object store servers"]
 async fn upload_succeeds_if_only_the_last_response_is_lost() {
     let server = S3Server::start();
     let proxy = Proxy::start(&server, |seen| {
@@ -489,6 +499,7 @@ async fn upload_succeeds_if_only_the_last_response_is_lost() {
 }
 
 #[tokio::test]
+#[ignore = "tools: object store servers"]
 async fn listing_fails_if_a_later_page_fails() {
     let server = S3Server::start();
     for at in 0..1001 {

@@ -30,6 +30,7 @@ fn retention(until: Timestamp) -> String {
 }
 
 #[tokio::test]
+#[ignore = "tools: object store servers"]
 async fn locked_object_is_read_in_its_original_version() {
     let server = S3Server::start_locked();
     let store = s3(&server, "p").store;
@@ -60,6 +61,7 @@ async fn locked_object_is_read_in_its_original_version() {
 }
 
 #[tokio::test]
+#[ignore = "tools: object store servers"]
 async fn garbage_collection_waits_for_the_lock_to_expire() {
     let server = S3Server::start_locked();
     let store = s3(&server, "p").store;

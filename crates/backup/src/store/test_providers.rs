@@ -36,6 +36,7 @@ fn open(provider: Provider, endpoint: &str, variables: Vec<(String, String)>) ->
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "tools: object store servers"]
 async fn azure_passes_the_conformance_suite() {
     let Some(server) = AzureServer::start() else {
         return;
@@ -46,6 +47,7 @@ async fn azure_passes_the_conformance_suite() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "tools: object store servers"]
 async fn google_passes_the_conformance_suite() {
     let server = GoogleServer::start();
     let endpoint = format!("http://{}", server.address());
@@ -57,6 +59,7 @@ async fn google_passes_the_conformance_suite() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "tools: object store servers"]
 async fn swift_passes_the_conformance_suite() {
     let Some(server) = OpenStack::start() else {
         return;
@@ -77,6 +80,7 @@ async fn swift_passes_the_conformance_suite() {
 const OSS: &str = "DRUID_TEST_OSS";
 
 #[test]
+#[ignore = "tools: object store servers"]
 fn alibaba_passes_the_conformance_suite() {
     let server = AlibabaServer::start("");
     let variables = server.variables(true);

@@ -360,6 +360,7 @@ async fn local_store_passes_the_conformance_suite() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "tools: object store servers"]
 async fn s3_passes_the_conformance_suite() {
     let server = S3Server::start();
     behaves(s3(&server, "").store, USUAL).await;
@@ -367,6 +368,7 @@ async fn s3_passes_the_conformance_suite() {
 }
 
 #[tokio::test]
+#[ignore = "tools: object store servers"]
 async fn listing_excludes_sibling_prefixes() {
     let server = S3Server::start();
     let store = s3(&server, "").store;
@@ -395,6 +397,7 @@ async fn every_verb(store: &dyn Store) -> [StoreError; 4] {
 }
 
 #[tokio::test]
+#[ignore = "tools: object store servers"]
 async fn missing_bucket_is_reported() {
     let server = S3Server::start();
     let env = server.variables().into_iter().collect();
@@ -412,6 +415,7 @@ async fn missing_bucket_is_reported() {
 }
 
 #[tokio::test]
+#[ignore = "tools: object store servers"]
 async fn wrong_credentials_are_denied_at_once() {
     let server = S3Server::start();
     let env = server.variables_for(&server.url(), &format!("{S3_SECRET}x"));
@@ -431,6 +435,7 @@ async fn wrong_credentials_are_denied_at_once() {
 }
 
 #[tokio::test]
+#[ignore = "tools: object store servers"]
 async fn refused_connection_is_reported_as_unavailable() {
     let server = S3Server::start();
     let url = format!("http://{}", test_support::stores::free_address());

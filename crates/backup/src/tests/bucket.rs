@@ -7,6 +7,7 @@ use crate::store::test_faults::{Act, Proxy};
 use test_support::stores::S3Server;
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "tools: object store servers"]
 async fn unresponsive_bucket_is_reported_and_retried_without_data_loss() {
     let (server, mute) = (S3Server::start(), Arc::new(AtomicBool::new(false)));
     let is_mute = Arc::clone(&mute);

@@ -71,6 +71,7 @@ fn says(task: &Value, kind: &str) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "tools: an API server"]
 async fn task_creates_one_job_and_is_deleted_after_it() {
     let ns = TestNamespace::new("copies").await;
     let _operator = operator(&ns);
@@ -107,6 +108,7 @@ async fn task_creates_one_job_and_is_deleted_after_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "tools: an API server"]
 async fn failed_job_is_reported_and_recreated_after_deletion() {
     let ns = TestNamespace::new("copies-again").await;
     create(&ns, "copy", "Local", None).await;
@@ -126,6 +128,7 @@ async fn failed_job_is_reported_and_recreated_after_deletion() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "tools: an API server"]
 async fn rejected_job_is_reported() {
     let ns = TestNamespace::new("copies-refused").await;
     let store = json!({ "container": "same", "prefix": "p", "provider": "Local" });
@@ -143,6 +146,7 @@ async fn rejected_job_is_reported() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "tools: an API server"]
 async fn missing_secret_is_reported_and_awaited() {
     let ns = TestNamespace::new("copies-secret").await;
     create(&ns, "copy", "S3", Some("keys")).await;

@@ -48,6 +48,7 @@ impl One {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "tools: an API server"]
 async fn leadership_moves_when_the_leader_exits() {
     let cluster = Cluster::shared();
     let mut a = one(&cluster, "handed-over", "a").await;
@@ -63,6 +64,7 @@ async fn leadership_moves_when_the_leader_exits() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "tools: an API server"]
 async fn lease_of_a_killed_leader_is_acquired_after_expiry() {
     let cluster = Cluster::shared();
     let mut a = one(&cluster, "killed", "a").await;
@@ -78,6 +80,7 @@ async fn lease_of_a_killed_leader_is_acquired_after_expiry() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "tools: an API server"]
 async fn leader_stops_after_losing_its_lease() {
     let cluster = Cluster::shared();
     let mut a = one(&cluster, "taken", "a").await;
@@ -93,6 +96,7 @@ async fn leader_stops_after_losing_its_lease() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "tools: an API server"]
 async fn disconnected_leader_stops_before_its_lease_expires() {
     let cluster = Cluster::start();
     let mut a = one(&cluster, "lost", "a").await;

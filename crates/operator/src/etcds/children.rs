@@ -381,6 +381,7 @@ mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread")]
+    #[ignore = "tools: an API server"]
     async fn a_foreign_object_of_any_kind_is_left_unchanged() {
         let client = client_with(&["foreign", "free"]).await;
         let apis = Apis::new(client.clone(), "test", None);
@@ -437,6 +438,7 @@ mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread")]
+    #[ignore = "tools: an API server"]
     async fn a_stateful_set_write_requires_a_current_observation() {
         let client = client_with(&["late"]).await;
         let apis = Apis::new(client.clone(), "test", None);
@@ -468,6 +470,7 @@ mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread")]
+    #[ignore = "tools: an API server"]
     async fn drift_in_service_ports_and_selector_is_corrected() {
         let client = client_with(&[SPACE]).await;
         let apis = Apis::new(client.clone(), "test", None);

@@ -94,6 +94,7 @@ impl Member {
 const RENEWED: &str = "2026-11-24T06:07:08.123456Z";
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "tools: an API server"]
 async fn reads_and_mutations_are_relayed_and_leave_no_annotation() {
     let member = Member::new("relay-calls", RENEWED).await;
     for call in [Call::Status, Call::Defragment] {
@@ -104,6 +105,7 @@ async fn reads_and_mutations_are_relayed_and_leave_no_annotation() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "tools: an API server"]
 async fn a_response_with_an_old_nonce_is_not_accepted_and_fails_the_observation() {
     let member = Member::new("relay-stale", RENEWED).await;
     let replay = |patch: &mut Value| {
@@ -122,6 +124,7 @@ async fn a_response_with_an_old_nonce_is_not_accepted_and_fails_the_observation(
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "tools: an API server"]
 async fn a_lease_that_another_sidecar_renewed_is_not_written() {
     let member = Member::new("relay-foreign", "2026-11-24T06:06:58.000000Z").await;
     let result = member.call(Call::Status, |_| {}).await;
@@ -133,6 +136,7 @@ async fn a_lease_that_another_sidecar_renewed_is_not_written() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "tools: an API server"]
 async fn a_dropped_call_is_withdrawn() {
     let member = Member::new("relay-dropped", RENEWED).await;
     let has = async |count| while member.annotations().await.len() != count {};

@@ -87,6 +87,7 @@ where
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "tools: an API server"]
 async fn secret_is_protected_only_while_an_etcd_references_it() {
     let ns = TestNamespace::new("secrets").await;
     etcd(&ns, "one", "late").await;

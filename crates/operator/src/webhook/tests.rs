@@ -172,6 +172,7 @@ async fn until_asked(fixture: &Fixture) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "tools: an API server"]
 async fn certificates_are_renewed_without_failed_requests() {
     const NAME: &str = "rotation";
     let fixture = Fixture::new(NAME).await;
@@ -220,6 +221,7 @@ async fn certificates_are_renewed_without_failed_requests() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "tools: an API server"]
 async fn secret_and_ca_bundle_are_repaired_without_needless_writes() {
     const NAME: &str = "mended";
     let fixture = Fixture::new(NAME).await;
@@ -283,6 +285,7 @@ async fn secret_and_ca_bundle_are_repaired_without_needless_writes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "tools: an API server"]
 async fn foreign_secret_is_kept() {
     const NAME: &str = "secret-of-another";
     let fixture = Fixture::new(NAME).await;

@@ -149,6 +149,7 @@ fn bucket_requires_a_name_and_no_leading_slash_in_the_prefix() {
 }
 
 #[tokio::test]
+#[ignore = "tools: object store servers"]
 async fn rotated_credentials_are_used() {
     let server = test_support::stores::S3Server::start();
     let env: Env = server

@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 use super::namespace::{TestNamespace, a_while, condition};
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "tools: an API server"]
 async fn backlog_starts_a_job_and_its_result_is_reported() {
     let ns = TestNamespace::new("jobs").await;
     let etcd = ns.etcd("main", 1, 99).await;
@@ -72,6 +73,7 @@ async fn backlog_starts_a_job_and_its_result_is_reported() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "tools: an API server"]
 async fn new_leader_reports_the_existing_job() {
     let ns = TestNamespace::new("takeover").await;
     ns.etcd("main", 1, 100).await;
@@ -95,6 +97,7 @@ async fn new_leader_reports_the_existing_job() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "tools: an API server"]
 async fn waits_for_tasks_and_upgrades() {
     let ns = TestNamespace::new("busy").await;
     ns.etcd("rolls", 1, 100).await;
@@ -119,6 +122,7 @@ async fn waits_for_tasks_and_upgrades() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "tools: an API server"]
 async fn foreign_job_is_kept() {
     let ns = TestNamespace::new("foreign-job").await;
     ns.etcd("main", 1, 100).await;
@@ -136,6 +140,7 @@ async fn foreign_job_is_kept() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "tools: an API server"]
 async fn task_job_is_awaited_then_deleted() {
     let ns = TestNamespace::new("ofatask").await;
     ns.etcd("main", 1, 100).await;
@@ -170,6 +175,7 @@ async fn task_job_is_awaited_then_deleted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "tools: an API server"]
 async fn job_creation_failure_is_reported_and_unneeded_job_is_deleted() {
     let ns = TestNamespace::new("unmade").await;
     let store = json!({ "store": { "prefix": "p", "provider": "Local", "container": "bucket",

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use super::namespace::{TestNamespace, a_while};
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "tools: an API server"]
 async fn etcds_without_new_snapshots_cause_no_requests() {
     let ns = TestNamespace::new("quiet").await;
     for index in 0..10 {

@@ -8,6 +8,7 @@ use super::namespace::{TestNamespace, a_while};
 use crate::ops_task::tests::scripted::{Scripted, SnapshotBehavior};
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "tools: an API server"]
 async fn large_backlog_triggers_a_full_snapshot_with_retries() {
     let ns = TestNamespace::new("full").await;
     let sidecar = Scripted::new(&[
@@ -49,6 +50,7 @@ async fn large_backlog_triggers_a_full_snapshot_with_retries() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "tools: an API server"]
 async fn job_timeout_triggers_a_full_snapshot() {
     let ns = TestNamespace::new("deadline").await;
     let sidecar = Scripted::new(&[SnapshotBehavior::Takes(Duration::ZERO)]).await;
@@ -65,6 +67,7 @@ async fn job_timeout_triggers_a_full_snapshot() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "tools: an API server"]
 async fn hanging_sidecar_times_out_without_blocking_other_etcds() {
     let ns = TestNamespace::new("hangs-long").await;
     let sidecar = Scripted::new(&[SnapshotBehavior::Hangs]).await;

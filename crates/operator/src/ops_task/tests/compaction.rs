@@ -18,6 +18,7 @@ fn owner(job: &Value) -> &str {
 
 /// The test takes the place of the Job controller.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "tools: an API server"]
 async fn finished_job_is_replaced_and_running_job_is_awaited() {
     let ns = TestNamespace::new("room").await;
     let sidecar = Sidecar::plain(&[]).await;
@@ -78,6 +79,7 @@ async fn finished_job_is_replaced_and_running_job_is_awaited() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "tools: an API server"]
 async fn foreign_job_is_reported_and_kept() {
     let ns = TestNamespace::new("taken-name").await;
     ns.etcd("main", 1, 1).await;
@@ -99,6 +101,7 @@ async fn foreign_job_is_reported_and_kept() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "tools: an API server"]
 async fn job_result_is_found_without_a_leader() {
     let ns = TestNamespace::new("headless").await;
     let sidecar = Scripted::new(&[]).await;

@@ -10,6 +10,7 @@ use super::sidecar::Sidecar;
 use test_support::etcd::free_ports;
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "tools: an API server"]
 async fn unreachable_sidecar_fails_the_task_after_retries() {
     let fixture = Fixture::new("down").await;
     fixture.etcd("main", free_ports(1)[0]).await;
@@ -35,6 +36,7 @@ async fn unreachable_sidecar_fails_the_task_after_retries() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "tools: an API server"]
 async fn sidecar_that_recovers_in_time_takes_the_snapshot() {
     let mut fixture = Fixture::new("back").await;
     fixture.limits.attempts = 30;
@@ -63,6 +65,7 @@ async fn sidecar_that_recovers_in_time_takes_the_snapshot() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "tools: an API server"]
 async fn status_500_is_final_and_status_405_is_retried() {
     let fixture = Fixture::new("no").await;
     let no = Scripted::new(&[SnapshotBehavior::Says(500, "no space left")]).await;
@@ -97,6 +100,7 @@ async fn status_500_is_final_and_status_405_is_retried() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "tools: an API server"]
 async fn a_real_sidecar_that_cannot_write_makes_the_task_fail() {
     let fixture = Fixture::new("unwritable").await;
     let sidecar = Sidecar::plain(&[]).await;
@@ -114,6 +118,7 @@ async fn a_real_sidecar_that_cannot_write_makes_the_task_fail() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "tools: an API server"]
 async fn hanging_sidecar_fails_the_task_at_its_timeout() {
     let fixture = Fixture::new("hangs").await;
     let hangs = Scripted::new(&[SnapshotBehavior::Hangs]).await;
@@ -136,6 +141,7 @@ async fn hanging_sidecar_fails_the_task_at_its_timeout() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "tools: an API server"]
 async fn failed_precondition_rejects_the_task_without_a_request() {
     let fixture = Fixture::new("unfit").await;
     let sidecar = Scripted::new(&[SnapshotBehavior::Takes(Duration::ZERO)]).await;
@@ -160,6 +166,7 @@ async fn failed_precondition_rejects_the_task_without_a_request() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "tools: an API server"]
 async fn etcd_failure_with_an_unreachable_sidecar_reports_both_reasons() {
     let mut fixture = Fixture::new("outage").await;
     fixture.limits.attempts = 100;

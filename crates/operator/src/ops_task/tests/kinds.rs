@@ -6,6 +6,7 @@ use super::fixture::{Fixture, codes};
 use super::scripted::{Scripted, SnapshotBehavior};
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "tools: an API server"]
 async fn unknown_operation_is_rejected_without_blocking_the_queue() {
     let fixture = Fixture::new("unknown").await;
     let sidecar = Scripted::new(&[SnapshotBehavior::Takes(std::time::Duration::ZERO)]).await;

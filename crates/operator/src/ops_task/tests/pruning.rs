@@ -69,6 +69,7 @@ fn task(name: &str, config: &Value, annotations: &Value) -> EtcdOpsTask {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "tools: an API server"]
 async fn config_and_result_survive_etcd_druids_crds() {
     let fixture = Fixture::with_own_api_server("pruned").await;
     let sidecar = Scripted::new(&[SnapshotBehavior::Takes(Duration::ZERO)]).await;
@@ -115,6 +116,7 @@ async fn config_and_result_survive_etcd_druids_crds() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "tools: an API server"]
 async fn a_task_waits_for_a_stored_upgrade_and_ignores_annotation_edits() {
     let fixture = Fixture::new("stored-upgrade").await;
     let etcd: Etcd = serde_json::from_value(fixture.etcd("main", 1).await).unwrap();
@@ -147,6 +149,7 @@ async fn a_task_waits_for_a_stored_upgrade_and_ignores_annotation_edits() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "tools: an API server"]
 async fn a_recovery_names_the_pvc_that_the_operator_may_not_delete() {
     let mut fixture = Fixture::new("manual-pvc").await;
     let etcd = fixture.etcd("main", 1).await;

@@ -8,6 +8,7 @@ use super::fixture::Fixture;
 use super::scripted::{Scripted, SnapshotBehavior};
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "tools: an API server"]
 async fn tasks_of_one_etcd_run_in_creation_order() {
     let fixture = Fixture::new("fifo").await;
     let sidecar = Scripted::new(&[SnapshotBehavior::Takes(Duration::from_secs(1))]).await;
@@ -36,6 +37,7 @@ async fn tasks_of_one_etcd_run_in_creation_order() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "tools: an API server"]
 async fn deleting_a_waiting_task_advances_the_queue() {
     let fixture = Fixture::new("leaves").await;
     let sidecar = Scripted::new(&[SnapshotBehavior::Takes(Duration::from_secs(2))]).await;
@@ -63,6 +65,7 @@ async fn deleting_a_waiting_task_advances_the_queue() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "tools: an API server"]
 async fn tasks_of_different_etcds_run_concurrently() {
     let mut fixture = Fixture::new("many").await;
     fixture.workers = 1;

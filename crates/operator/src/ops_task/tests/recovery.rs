@@ -35,6 +35,7 @@ async fn annotations(fixture: &Fixture, name: &str) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "tools: an API server"]
 async fn deleting_the_task_releases_held_members() {
     let fixture = Fixture::new("released").await;
     let recovery = json!({ "recoverFromQuorumLoss": {} });
@@ -64,6 +65,7 @@ async fn deleting_the_task_releases_held_members() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "tools: an API server"]
 async fn concurrent_instruction_writes_conflict() {
     let fixture = Fixture::new("one-tells").await;
     fixture.etcd("main", 1).await;
@@ -98,6 +100,7 @@ async fn concurrent_instruction_writes_conflict() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "tools: an API server"]
 async fn single_member_is_rejected() {
     let fixture = Fixture::new("one-member").await;
     fixture.etcd("main", 1).await;
@@ -154,6 +157,7 @@ async fn says(fixture: &Fixture, name: &str, report: Value) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "tools: an API server"]
 async fn members_stay_held_until_the_seed_reports_that_it_has_not_started() {
     let fixture = Fixture::new("wound-up").await;
     let uid = failed(&fixture).await;

@@ -11,6 +11,7 @@ use super::scripted::{Scripted, SnapshotBehavior};
 use super::sidecar::Sidecar;
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "tools: an API server"]
 async fn snapshot_taken_during_a_restart_is_not_repeated() {
     let fixture = Fixture::new("found").await;
     // Snapshot names have second precision, so the snapshot must be from a later second than the task.
@@ -41,6 +42,7 @@ async fn snapshot_taken_during_a_restart_is_not_repeated() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "tools: an API server"]
 async fn task_survives_an_operator_crash_at_any_time() {
     let fixture = Fixture::new("dies").await;
     let sidecar = Sidecar::plain(&[]).await;
@@ -67,6 +69,7 @@ async fn task_survives_an_operator_crash_at_any_time() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "tools: an API server"]
 async fn task_finishes_despite_write_conflicts() {
     let fixture = Fixture::new("disturbed").await;
     let sidecar = Scripted::new(&[SnapshotBehavior::Takes(Duration::from_millis(700))]).await;
@@ -92,6 +95,7 @@ async fn task_finishes_despite_write_conflicts() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "tools: an API server"]
 async fn deleting_a_running_task_cancels_its_request() {
     let fixture = Fixture::new("deleted").await;
     let sidecar = Scripted::new(&[

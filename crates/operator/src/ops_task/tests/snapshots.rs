@@ -18,6 +18,7 @@ fn is_stored(sidecar: &Sidecar, snapshot: &Value) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "tools: an API server"]
 async fn full_delta_and_final_snapshots_are_taken_and_reported() {
     let fixture = Fixture::new("taken").await;
     let sidecar = Sidecar::plain(&[]).await;
@@ -97,6 +98,7 @@ async fn full_delta_and_final_snapshots_are_taken_and_reported() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "tools: an API server"]
 async fn finished_task_is_kept_for_its_ttl_without_writes() {
     let fixture = Fixture::new("kept").await;
     let sidecar = Sidecar::plain(&[]).await;

@@ -69,6 +69,7 @@ async fn secret(fixture: &Fixture, name: &str, data: &[(&str, &str)]) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "tools: an API server"]
 async fn sidecar_is_verified_with_the_ca_of_its_pods() {
     let fixture = Fixture::new("tls").await;
     let directory = tempfile::tempdir().unwrap();
@@ -166,6 +167,7 @@ async fn pod(fixture: &Fixture, name: &str, address: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "tools: an API server"]
 async fn only_the_leaders_sidecar_gets_the_request() {
     let fixture = Fixture::new("leading").await;
     let directory = tempfile::tempdir().unwrap();
@@ -223,6 +225,7 @@ async fn only_the_leaders_sidecar_gets_the_request() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "tools: an API server"]
 async fn sidecar_with_client_authentication_accepts_the_operator() {
     let fixture = Fixture::new("known").await;
     let directory = tempfile::tempdir().unwrap();
