@@ -1,7 +1,7 @@
 //! The key changes in a backup store: the decisions behind `druid history` and `druid get`. The JSON field names are
 //! API.
 //!
-//! [`Walk`] selects the deltas, [`Filter`] their events, and [`Bursts`] summarizes the deletions. [`lookup`] finds one
+//! [`Walk`] selects the deltas, [`Filter`] their events, and [`Bursts`] summarizes the deletions. [`lookup()`] finds one
 //! key in a restored database.
 
 mod bursts;

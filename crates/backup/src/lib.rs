@@ -3,6 +3,15 @@
 //!
 //! The entry points are `commands` for the command line, and `snapshots`, `restore` and `collect` (garbage collection)
 //! for the sidecar. Start reading at `store`, which all of them use. The feature `full` adds the remote stores.
+#![cfg_attr(
+    not(feature = "full"),
+    allow(
+        dead_code,
+        unused_imports,
+        unreachable_pub,
+        reason = "a rehearsal uses part of the crate"
+    )
+)]
 
 pub(crate) mod capture;
 pub mod codec;

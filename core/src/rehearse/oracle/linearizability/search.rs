@@ -17,7 +17,7 @@ pub(super) enum Outcome {
     },
 }
 
-/// A register's value, as an index into [`Search::values`]; 0 is "absent".
+/// A register's value, as an index into [`Search::observers`]; 0 is "absent".
 type Value = u32;
 
 /// The index of a determinate operation among those in flight, and its bit in `done`.
