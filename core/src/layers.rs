@@ -37,7 +37,7 @@ fn used(text: &str) -> Vec<String> {
 
 fn sources(at: &Path, all: &mut Vec<PathBuf>) {
     let name = at.file_name().unwrap().to_string_lossy();
-    if name.contains("test") || name == "simulation" {
+    if name.contains("test") {
         return;
     }
     if at.is_dir() {
@@ -119,11 +119,7 @@ fn no_directory_has_an_import_cycle() {
         let root = package.join("src");
         let (mut files, mut uses) = (Vec::new(), BTreeMap::<_, BTreeSet<_>>::new());
         sources(&root, &mut files);
-        for file in files
-            .iter()
-            .filter(|it| !it.parent().is_some_and(|it| it.ends_with("model")))
-            .filter(|it| !it.ends_with("model.rs") && !it.ends_with("examples.rs"))
-        {
+        for file in files.iter().filter(|it| !it.ends_with("examples.rs")) {
             let name = file
                 .strip_prefix(&root)
                 .unwrap()

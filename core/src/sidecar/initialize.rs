@@ -900,6 +900,7 @@ impl StartInputs {
 }
 
 #[cfg(test)]
+#[path = "../../tests/models/member_start/model.rs"]
 mod model;
 #[cfg(test)]
 mod tests;

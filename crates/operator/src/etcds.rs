@@ -39,6 +39,7 @@ mod scale_out;
 mod sharing;
 mod sidecar;
 #[cfg(test)]
+#[path = "../tests/simulation/simulation.rs"]
 mod simulation;
 mod source;
 mod state;

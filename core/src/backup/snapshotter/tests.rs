@@ -1,5 +1,6 @@
 //! Tests for `backup::snapshotter`.
 
+#[path = "../../../tests/models/snapshotter.rs"]
 mod model;
 mod rules;
 

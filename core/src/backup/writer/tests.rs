@@ -1,5 +1,6 @@
 //! Scenarios and a seeded simulation of clusters that fork a backup store or share it.
 
+#[path = "../../../tests/models/timeline_writers.rs"]
 mod world;
 
 use jiff::SignedDuration;

@@ -257,6 +257,7 @@ impl ScaleInBlocker {
 }
 
 #[cfg(test)]
+#[path = "../../../tests/models/scale_in/model.rs"]
 mod model;
 #[cfg(test)]
 mod tests;

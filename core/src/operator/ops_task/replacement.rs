@@ -8,6 +8,7 @@
 
 mod blocker;
 #[cfg(test)]
+#[path = "../../../tests/models/replacement.rs"]
 mod model;
 mod observed;
 #[cfg(test)]
