@@ -1,6 +1,8 @@
 //! The restore task: a mistake is found, rolled back under running clients, and the restore is undone.
 
 use std::collections::BTreeSet;
+use std::fs::File;
+use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
@@ -22,6 +24,7 @@ use test_support::operator::etcd::{self, Address};
 use test_support::operator::namespace::{Namespace, TASKS, enabled, text};
 use test_support::operator::writer::Writer;
 use test_support::operator::{NEW, Operator, eventually};
+use test_support::workdir::files;
 
 fn restore(ns: &Namespace, name: &str, config: &Value) {
     let confirmed = json!({ "druid.gardener.cloud/confirm-restore": "true" });
@@ -183,6 +186,30 @@ fn bad_input_stops_no_member_and_a_deleted_task_releases_them() {
             .find(|it| !it["metadata"]["deletionTimestamp"].is_null())
     });
     ns.kubectl(&["delete", TASKS, "deleted", "--timeout=180s"]);
+    await_recovered(&ns);
+    writer.finish();
+}
+
+#[test]
+#[ignore = "slow: cargo xtask test --full"]
+fn members_restart_after_a_restore_that_failed_with_its_snapshot_stored() {
+    let Some(operator) = Operator::shared() else {
+        return;
+    };
+    let _shared = Operator::share();
+    let ns = Namespace::new(operator, "restore-fails");
+    let writer = backed_up(&ns);
+    restore(&ns, "locked", &json!({ "timeline": "1" }));
+    // A shared lock, which is granted when etcd stops, fails only the last step: the swap of the data directory.
+    let locks = ["main-0", "main-1", "main-2"].map(|pod| {
+        let database = File::open(volume(&ns, pod).join("new.etcd/member/snap/db")).unwrap();
+        eventually("etcd stops", || database.try_lock_shared().ok());
+        database
+    });
+    await_end(&ns, "locked", "Failed", "ERR_RESTORE");
+    let is_bumped = |it: &PathBuf| it.to_string_lossy().contains("Full-00000000-1000");
+    assert!(files(&ns.bucket("main")).keys().any(is_bumped));
+    drop(locks);
     await_recovered(&ns);
     writer.finish();
 }
