@@ -1,4 +1,4 @@
-//! Golden tests for the output of `kubectl druid`. `UPDATE_GOLDEN=1` rewrites the files.
+//! Golden tests for the output of `kubectl druid`. `UPDATE_EXPECT=1` rewrites the files.
 #![allow(
     clippy::panic,
     clippy::unwrap_used,
@@ -29,11 +29,7 @@ fn now() -> Timestamp {
 
 fn golden(name: &str, text: &str) {
     let path = format!("{}/tests/golden/{name}", env!("CARGO_MANIFEST_DIR"));
-    if std::env::var_os("UPDATE_GOLDEN").is_some() {
-        std::fs::write(&path, text).unwrap();
-    }
-    let golden = std::fs::read_to_string(&path).unwrap_or_default();
-    assert_eq!(text, golden, "UPDATE_GOLDEN=1 rewrites {path}");
+    expect_test::expect_file![path].assert_eq(text);
 }
 
 fn etcd(name: &str, status: &Value) -> Value {

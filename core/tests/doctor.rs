@@ -1,4 +1,4 @@
-//! Tests the report of `kubectl druid doctor` for each cluster state. `UPDATE_GOLDEN=1` rewrites the golden files.
+//! Tests the report of `kubectl druid doctor` for each cluster state. `UPDATE_EXPECT=1` rewrites the golden files.
 #![allow(clippy::unwrap_used, reason = "a test that cannot read fails")]
 
 use std::collections::BTreeMap;
@@ -25,11 +25,7 @@ fn ago(seconds: i64) -> Timestamp {
 
 fn golden(name: &str, text: &str) {
     let path = format!("{}/tests/golden/{name}", env!("CARGO_MANIFEST_DIR"));
-    if std::env::var_os("UPDATE_GOLDEN").is_some() {
-        std::fs::write(&path, text).unwrap();
-    }
-    let golden = std::fs::read_to_string(&path).unwrap_or_default();
-    assert_eq!(text, golden, "UPDATE_GOLDEN=1 rewrites {path}");
+    expect_test::expect_file![path].assert_eq(text);
 }
 
 /// Compares the text and JSON output of a report with the golden files.

@@ -1,4 +1,4 @@
-//! Tests the output of `kubectl druid restore-plan`. `UPDATE_GOLDEN=1` rewrites the golden files.
+//! Tests the output of `kubectl druid restore-plan`. `UPDATE_EXPECT=1` rewrites the golden files.
 #![allow(clippy::unwrap_used, reason = "a test that cannot read fails")]
 
 use std::fmt::Write as _;
@@ -20,11 +20,7 @@ fn now() -> Timestamp {
 
 fn golden(name: &str, text: &str) {
     let path = format!("{}/tests/golden/{name}", env!("CARGO_MANIFEST_DIR"));
-    if std::env::var_os("UPDATE_GOLDEN").is_some() {
-        std::fs::write(&path, text).unwrap();
-    }
-    let golden = std::fs::read_to_string(&path).unwrap_or_default();
-    assert_eq!(text, golden, "UPDATE_GOLDEN=1 rewrites {path}");
+    expect_test::expect_file![path].assert_eq(text);
 }
 
 fn etcd(replicas: usize) -> EtcdObject {

@@ -1,4 +1,4 @@
-//! Pins the upgrade's codes, messages and remedies, and the names that are API. `UPDATE_GOLDEN=1` rewrites the golden
+//! Pins the upgrade's codes, messages and remedies, and the names that are API. `UPDATE_EXPECT=1` rewrites the golden
 //! files.
 //!
 //! `docs/reference/codes.md` is generated from these examples, so each example must be able to occur.
@@ -349,11 +349,7 @@ fn messages_match_the_golden_file() {
         Direction::Same
     ));
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/words.txt");
-    if std::env::var_os("UPDATE_GOLDEN").is_some() {
-        std::fs::write(path, &text).unwrap();
-    }
-    let golden = std::fs::read_to_string(path).unwrap_or_default();
-    assert_eq!(text, golden, "UPDATE_GOLDEN=1 rewrites {path}");
+    expect_test::expect_file![path].assert_eq(&text);
 }
 
 /// Users, scripts and stored objects depend on these names. Never remove a line from the golden file: a replaced name
@@ -401,17 +397,13 @@ fn no_api_name_is_removed() {
     assert_append_only("names.txt", &lines);
 }
 
-/// Compares with an append-only golden file. `UPDATE_GOLDEN=1` adds lines and never removes any.
+/// Compares with an append-only golden file. `UPDATE_EXPECT=1` adds lines and never removes any.
 fn assert_append_only(name: &str, lines: &BTreeSet<String>) {
     let path = format!("{}/tests/golden/{name}", env!("CARGO_MANIFEST_DIR"));
     let golden = std::fs::read_to_string(&path).unwrap_or_default();
     let golden: BTreeSet<String> = golden.lines().map(str::to_owned).collect();
     let removed: Vec<_> = golden.difference(lines).collect();
     assert!(removed.is_empty(), "removed names: {removed:?}");
-    if std::env::var_os("UPDATE_GOLDEN").is_some() {
-        let all: Vec<_> = lines.iter().map(String::as_str).collect();
-        std::fs::write(&path, all.join("\n") + "\n").unwrap();
-    } else {
-        assert_eq!(&golden, lines, "UPDATE_GOLDEN=1 adds what is new to {path}");
-    }
+    let all: Vec<_> = lines.iter().map(String::as_str).collect();
+    expect_test::expect_file![path].assert_eq(&(all.join("\n") + "\n"));
 }

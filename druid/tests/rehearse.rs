@@ -26,7 +26,8 @@ fn three_members_go_up_back_and_up_again() {
     for roll in &report.rolls {
         assert_eq!(roll.leader_changes, 1, "{roll:?}");
     }
-    assert_eq!(rehearsal.transcript(), include_str!("golden/rehearsal.txt"));
+    let golden = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/rehearsal.txt");
+    expect_test::expect_file![golden].assert_eq(&rehearsal.transcript());
     let html = rehearsal.file("report.html");
     assert!(html.contains("no acknowledged write was lost"), "{html}");
     for reference in ["src=", "href=", "url(http", "@import", "<script"] {

@@ -434,8 +434,6 @@ impl Work {
 mod tests {
     use super::*;
 
-    const GOLDEN: &str = include_str!("metrics/golden.txt");
-
     #[test]
     fn exposition_matches_golden_file() {
         let mut metrics = Metrics::new(["http://a:2379"]);
@@ -457,17 +455,11 @@ mod tests {
             started: 1_795_355_041.25,
         };
         let text = metrics.text(process);
-        if std::env::var_os("UPDATE_GOLDEN").is_some() {
-            let path = concat!(
-                env!("CARGO_MANIFEST_DIR"),
-                "/src/sidecar/metrics/golden.txt"
-            );
-            std::fs::write(path, &text).unwrap();
-        }
-        assert!(
-            text == GOLDEN,
-            "read the difference: UPDATE_GOLDEN=1\n{text}"
+        let path = concat!(
+            env!("CARGO_MANIFEST_DIR"),
+            "/src/sidecar/metrics/golden.txt"
         );
+        expect_test::expect_file![path].assert_eq(&text);
     }
 
     #[test]

@@ -1,5 +1,5 @@
 //! Golden test of every task error, because users search for the messages and programs match the codes.
-//! `UPDATE_GOLDEN=1` rewrites the file.
+//! `UPDATE_EXPECT=1` rewrites the file.
 
 use std::fmt::Write as _;
 use std::path::Path;
@@ -253,14 +253,5 @@ fn every_failure_matches_its_golden_message() {
         writeln!(text, "{code} {again}: {message}: {problem}").unwrap();
     }
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden/task-words.txt");
-    if std::env::var_os("UPDATE_GOLDEN").is_some() {
-        std::fs::write(&path, &text).unwrap();
-    }
-    let golden = std::fs::read_to_string(&path).unwrap();
-    assert_eq!(
-        text,
-        golden,
-        "{}: UPDATE_GOLDEN=1 rewrites it",
-        path.display()
-    );
+    expect_test::expect_file![path].assert_eq(&text);
 }

@@ -401,15 +401,7 @@ mod tests {
     #[test]
     fn small_report_matches_the_golden_file() {
         let page = render(&small());
-        if std::env::var_os("UPDATE_GOLDEN").is_some() {
-            std::fs::write(GOLDEN, &page).unwrap();
-        }
-        let golden = std::fs::read_to_string(GOLDEN).unwrap();
-        assert!(
-            page == golden,
-            "the page is not {GOLDEN}; if that is meant, run again with UPDATE_GOLDEN=1 and look \
-             at the difference"
-        );
+        expect_test::expect_file![GOLDEN].assert_eq(&page);
     }
 
     #[test]
