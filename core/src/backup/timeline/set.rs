@@ -201,6 +201,9 @@ impl Timelines {
 
     /// Returns whether `older` received a snapshot after `newer` had started. A delta that was sealed earlier and only
     /// uploaded later does not count.
+    ///
+    /// A snapshot compaction can add a snapshot between the listing and the record of `newer`, but is refused from then
+    /// on. A snapshot without new revisions therefore counts only if it follows the first snapshot of `newer`.
     fn was_written_after(&self, older: &Timeline, newer: &Timeline) -> bool {
         let (Some(extent), Some(record)) = (&older.extent, &newer.record) else {
             return false;
@@ -210,7 +213,13 @@ impl Timelines {
             .others
             .get(&older.id)
             .and_then(|it| Name::parse(it).ok());
+        let may_be_compaction = older.last() == before.as_ref().map(Name::last)
+            && newer
+                .extent
+                .as_ref()
+                .is_some_and(|it| extent.written.as_second() <= it.began.as_second());
         Some(position(&extent.newest)) > before.as_ref().map(position)
+            && !may_be_compaction
             && Some(extent.written.as_second()) >= self.started(newer).map(Timestamp::as_second)
     }
 

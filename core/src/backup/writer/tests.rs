@@ -7,6 +7,7 @@ use jiff::SignedDuration;
 use proptest::prelude::*;
 use proptest::test_runner::{RngAlgorithm, TestRng, TestRunner};
 
+use crate::backup::listing::Listing;
 use crate::backup::names::Prefix;
 use crate::backup::retention::{ABANDONED_RETENTION, obsolete_records};
 use crate::backup::timeline::{
@@ -432,6 +433,35 @@ fn failed_restores_do_not_compete_with_the_cluster_that_continued() {
         crate::backup::compaction::admit(world.listing().timelines(), FIRST, None, world.now)
             .unwrap();
         assert_eq!(world.restored_by_upstream(), world.clusters[0].writes);
+    }
+}
+
+#[test]
+fn compaction_during_the_start_of_a_timeline_is_no_second_writer() {
+    for (created, active) in [(105, 1), (106, 2)] {
+        let keys = [
+            "v2/Full-00000000-00000017-90".to_owned(),
+            format!("v2/Full-00000000-00000017-{created}"),
+            "timelines/2.from-18.json".to_owned(),
+            "v2/Full-00000000-00001017-105".to_owned(),
+        ];
+        let listing = Listing::read(
+            &Prefix::default(),
+            keys.iter().map(|it| (it.as_str(), Some(1))),
+        );
+        let mut restored = listing.timeline().clone();
+        restored.record = serde_json::from_value(serde_json::json!({
+            "reason": "Diverged", "parent": "1", "forkRevision": 16, "created": "1970-01-01T00:01:40Z",
+            "others": {"1": "Full-00000000-00000017-90"},
+        })).unwrap();
+        assert_eq!(
+            listing
+                .with_timelines([restored])
+                .timelines()
+                .active()
+                .len(),
+            active
+        );
     }
 }
 

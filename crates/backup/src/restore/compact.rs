@@ -1,12 +1,13 @@
 //! Snapshot compaction: merges the newest chain into one compacted full snapshot, without running etcd.
 
+use druid_common::clock;
 use druid_common::files::read_at::FileAt;
 use druid_core::backup::codec::Codec;
 use druid_core::backup::compaction::{self, NotAdmitted};
 use druid_core::backup::listing::{Object, time_of_next_full};
 use druid_core::backup::names::{Name, UnixSeconds};
 use druid_core::backup::replay::Plan;
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 use thiserror::Error;
 
 use super::data_dir::verify_database;
@@ -16,6 +17,9 @@ use super::source::RestoreSource;
 use super::upload::{self, UploadError};
 use crate::store::StoreError;
 use crate::store::encrypted::require_keys;
+
+/// Snapshots of one revision are dated a second apart. A date that is further ahead stems from a wrong clock.
+const MAX_WAIT_FOR_DATE: SignedDuration = SignedDuration::from_secs(5);
 
 /// A new full snapshot in the store.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -67,10 +71,6 @@ pub fn compact(
     }
     let (file, revision) = (FileAt::new(file).map_err(disk)?, replayed.report.revision);
     verify_database(&file, revision, progress).map_err(CompactError::ReadBack)?;
-    // A restore may have replaced the timeline during the replay.
-    let listing = runtime.block_on(location.listing())?.on(timeline.id);
-    compaction::admit(listing.timelines(), timeline.id, writer, now)?;
-    runtime.block_on(require_keys(location.store.as_ref(), &listing))?;
     // A full snapshot that was taken during the replay must stay the newest, because it may have other users and roles.
     let previous = source.listing.bases().map(|it| &it.key.name).next();
     let is_final = replayed.chain.base.key.name.is_final();
@@ -80,6 +80,17 @@ pub fn compact(
         Codec::Gzip,
         is_final,
     );
+    // A date after the admission would make the snapshot pass for that of a second writer.
+    let ahead = name.created().time().duration_since(clock::now());
+    std::thread::sleep(
+        ahead
+            .clamp(SignedDuration::ZERO, MAX_WAIT_FOR_DATE)
+            .unsigned_abs(),
+    );
+    // A restore may have replaced the timeline during the replay.
+    let listing = runtime.block_on(location.listing())?.on(timeline.id);
+    compaction::admit(listing.timelines(), timeline.id, writer, now)?;
+    runtime.block_on(require_keys(location.store.as_ref(), &listing))?;
     let is_taken =
         |it: &&Object| (it.key.name.last(), it.key.name.created()) == (revision, name.created());
     if let Some(object) = listing.bases().find(is_taken).cloned() {
