@@ -8,7 +8,6 @@ use druid_core::backup::listing::{Listing, Object};
 use druid_core::backup::names::{Key, Kind};
 use druid_core::backup::retention::{self, Clocks, Policy};
 use jiff::Timestamp;
-use tokio::runtime::Handle;
 use tokio::time::Instant;
 
 use crate::restore::copy_object::is_whole;
@@ -148,13 +147,7 @@ impl Collector {
         if let Some(known) = self.verified.get(full) {
             return Ok(*known);
         }
-        let (runtime, location, object) = (
-            Handle::current(),
-            location.allowing_unauthenticated(),
-            full.clone(),
-        );
-        let read = tokio::task::spawn_blocking(move || is_whole(&runtime, &location, &object));
-        match read.await {
+        match is_whole(location.allowing_unauthenticated(), full.clone()).await {
             Ok(Ok(is_intact)) => {
                 if !is_intact {
                     tracing::error!(object = %full.key, "full snapshot is corrupt; garbage collection keeps the earlier chain");

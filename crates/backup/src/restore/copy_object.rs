@@ -10,6 +10,7 @@ use druid_core::backup::names::{Key, Kind};
 use druid_core::etcd::snapshot_file::Trailer;
 use thiserror::Error;
 use tokio::runtime::Handle;
+use tokio::task::{JoinHandle, spawn_blocking};
 
 use super::progress::{Observer, Unobserved};
 use super::read::{self, LIMIT, PIECE, ReadError};
@@ -113,17 +114,15 @@ fn pass(
     }
 }
 
-/// Returns whether an object is intact. Blocks.
-pub(crate) fn is_whole(
-    runtime: &Handle,
-    location: &Location,
-    object: &Object,
-) -> Result<bool, ReadError> {
-    match verify(runtime, location, object, &Unobserved) {
-        Ok(()) => Ok(true),
-        Err(ReadError::Damaged(_)) => Ok(false),
-        Err(error) => Err(error),
-    }
+/// Returns whether an object is intact.
+pub(crate) fn is_whole(location: Location, object: Object) -> JoinHandle<Result<bool, ReadError>> {
+    spawn_blocking(
+        move || match verify(&Handle::current(), &location, &object, &Unobserved) {
+            Ok(()) => Ok(true),
+            Err(ReadError::Damaged(_)) => Ok(false),
+            Err(error) => Err(error),
+        },
+    )
 }
 
 /// Verifies the checksum of an object without using the disk. A full snapshot advances the current stage by its

@@ -7,15 +7,15 @@ use druid_common::{clock, units};
 use druid_core::backup::copied::{Manifest, Number};
 use druid_core::backup::copying::{self, Copy, DestinationInUse, Limits, Plan, Stores};
 use druid_core::backup::encryption::plaintext_in_newest_chain;
-use druid_core::backup::listing::{Listing, Object};
+use druid_core::backup::listing::Listing;
 use druid_core::backup::names::Key;
 use druid_core::backup::timeline::Timeline;
 use tokio::runtime::Handle;
-use tokio::task::{JoinSet, spawn_blocking};
+use tokio::task::JoinSet;
 
 use super::{CopyError, CopySummary};
 use crate::meter::{Channel, Meter};
-use crate::restore::copy_object::{self, CopyObjectError, copy_object};
+use crate::restore::copy_object::{CopyObjectError, copy_object, is_whole};
 use crate::restore::read::ReadError;
 use crate::store::StoreError;
 use crate::store::location::{Location, MAX_RECORD_BYTES};
@@ -198,10 +198,10 @@ async fn require_unused(
     Ok(())
 }
 
-async fn own_backups(plan: &Plan, to: &Arc<Location>) -> Result<Vec<Key>, CopyError> {
+async fn own_backups(plan: &Plan, to: &Location) -> Result<Vec<Key>, CopyError> {
     let mut own = plan.own.clone();
     for object in &plan.size_mismatches {
-        if is_whole(to, object).await? {
+        if is_whole(to.clone(), object.clone()).await?? {
             own.push(object.key.clone());
         }
     }
@@ -221,7 +221,7 @@ async fn require_restorable(from: &Location, source: &Listing) -> Result<(), Cop
         .chain([&chain.base])
     {
         let is_readable = from.store.keys().is_some() || !object.key.name.is_encrypted();
-        if is_readable && !is_whole(from, object).await? {
+        if is_readable && !is_whole(from.clone(), object.clone()).await?? {
             return Err(CopyError::UnrestorableSource(format!(
                 "{} is corrupt",
                 object.key
@@ -229,11 +229,6 @@ async fn require_restorable(from: &Location, source: &Listing) -> Result<(), Cop
         }
     }
     Ok(())
-}
-
-async fn is_whole(location: &Location, object: &Object) -> Result<bool, CopyError> {
-    let (runtime, location, object) = (Handle::current(), location.clone(), object.clone());
-    Ok(spawn_blocking(move || copy_object::is_whole(&runtime, &location, &object)).await??)
 }
 
 /// Writes the objects that must precede the snapshots, and deletes those whose loss was accepted.
