@@ -10,7 +10,7 @@ use jiff::SignedDuration;
 use thiserror::Error;
 
 use crate::observe::{self, Survey};
-use crate::{self as etcd, Client, Endpoint, Http, Login, Member, Tls, TlsError};
+use crate::{Client, Endpoint, Http, Login, Member, Tls, TlsError};
 
 /// Options for connecting to the members.
 #[derive(Clone, Debug, clap::Args)]
@@ -56,7 +56,7 @@ pub enum MembersError {
     )]
     Http { http: usize, grpc: usize },
     #[error("--endpoints {0}")]
-    Endpoint(#[from] etcd::Error),
+    Endpoint(#[from] crate::Error),
 }
 
 /// The clients of the members, named by endpoint.

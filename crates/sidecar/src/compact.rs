@@ -21,8 +21,8 @@ use thiserror::Error;
 use tokio::runtime::Handle;
 use tokio::time::Instant;
 
+use crate::ApiError;
 use crate::leases::Leases;
-use crate::{self as sidecar, ApiError};
 
 /// Merge the latest full snapshot and its delta snapshots into a new full snapshot.
 ///
@@ -156,7 +156,7 @@ async fn renew(leases: &Leases, name: &str, compacted: &Compacted) -> bool {
 async fn compact_latest(args: Args) -> Result<(Compacted, Leases), Error> {
     // This does not connect yet, so an unreachable API server does not prevent the compaction.
     let leases = if args.enable_snapshot_lease_renewal {
-        sidecar::leases()?
+        crate::leases()?
     } else {
         Leases::new(None)
     };
