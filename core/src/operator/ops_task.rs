@@ -34,7 +34,7 @@ use jiff::{SignedDuration, Timestamp};
 
 pub use answer::{
     Covered, Latest, Link, NotRestorable, Snapshot, SnapshotRequest, TaskOutput, chain, covered,
-    latest, newest, parse_snapshot_response, restorable, restore_check,
+    newest, parse_snapshot_response, restorable, restore_check,
 };
 pub(crate) use automatic::automatic_task;
 pub use failure::{TaskFailure, is_transient_status};
@@ -67,8 +67,6 @@ use status::Change;
 
 /// The interval at which a queued or running task is reconciled if no watch event arrives.
 const REQUEUE_INTERVAL: SignedDuration = SignedDuration::from_secs(30);
-/// The timeout for checking, after the task's deadline, whether an interrupted attempt took its snapshot.
-const LOOKUP_TIMEOUT: SignedDuration = SignedDuration::from_secs(15);
 
 /// The retry policy of a task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -148,11 +146,6 @@ pub struct Attempt {
     pub store: bool,
     /// The partial result of earlier attempts.
     pub result: TaskResult,
-    /// If set, the attempt first checks for a full snapshot newer than this time. An earlier attempt may have taken the
-    /// snapshot although its response was lost.
-    pub newer_than: Option<Timestamp>,
-    /// Whether to run the operation if no such snapshot exists. False after the task's deadline.
-    pub take: bool,
     /// The deadline of the attempt.
     pub deadline: Timestamp,
     /// The timeout of the entire task, for the error message.
@@ -408,8 +401,8 @@ impl Round<'_> {
         Some(self.next_attempt(operation.clone(), cluster, started, failed))
     }
 
-    /// Builds the next attempt. An interrupted attempt may have taken its full snapshot, so the task checks for that
-    /// snapshot even after the deadline.
+    /// Builds the next attempt. It requests its own snapshot, even if an interrupted attempt may have stored one: the date
+    /// of a snapshot comes from another clock or from a compaction, so it does not show which writes the snapshot has.
     fn next_attempt(
         &self,
         operation: Operation,
@@ -422,9 +415,7 @@ impl Round<'_> {
             started.unwrap_or_else(|| truncate_to_seconds(self.now)),
             limit,
         );
-        let newer_than = started.filter(|_| operation.is_discoverable());
-        let take = self.now < deadline;
-        if !take && newer_than.is_none() {
+        if self.now >= deadline {
             return self.end(&Change::failed(&TaskFailure::TimedOut(limit), failed));
         }
         let attempt = Attempt {
@@ -437,13 +428,7 @@ impl Round<'_> {
             sidecar: cluster.sidecar.clone(),
             store: cluster.store,
             result: self.inputs.task.result(),
-            newer_than,
-            take,
-            deadline: if take {
-                deadline
-            } else {
-                later(self.now, LOOKUP_TIMEOUT)
-            },
+            deadline,
             limit,
         };
         Decision {

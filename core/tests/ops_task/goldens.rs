@@ -293,8 +293,7 @@ fn tasks_started_by_etcd_druid_are_resumed() {
     let Some(Act::Start(attempt)) = decision.act else {
         panic!("{decision:?}");
     };
-    assert_eq!((attempt.number, attempt.take), (1, true));
-    assert_eq!(attempt.newer_than, Some(began));
+    assert_eq!(attempt.number, 1);
     assert_eq!(attempt.deadline, began + SignedDuration::from_secs(900));
 
     let over = "gate-on-ops/05-ops-full-ok/EtcdOpsTask-ops-full-ok.yaml";

@@ -9,8 +9,8 @@ use druid_core::api::{
 };
 use druid_core::backoff::Backoff;
 use druid_core::operator::ops_task::{
-    Act, Attempt, Cluster, Decision, EtcdLookup, Kind, Limits, Progress, Queue, Queued, Snapshot,
-    State, Task, TaskFailure, TaskInputs, TaskOutput, Work, decide, latest,
+    Act, Attempt, Cluster, Decision, EtcdLookup, Limits, Progress, Queue, Queued, Snapshot, State,
+    Task, TaskFailure, TaskInputs, TaskOutput, Work, decide,
 };
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time as MetaTime;
@@ -71,8 +71,8 @@ pub(crate) struct ModelState {
     pub(crate) waits: u32,
     /// Whether etcd-druid's CRD is installed, which prunes druid's additional fields.
     pub(crate) prunes: bool,
-    /// Unreported snapshots that were created in the second in which their task started.
-    pub(crate) too_early_to_tell: u32,
+    /// The number of snapshots whose response was lost.
+    pub(crate) unreported: usize,
 }
 
 /// A task in the API server.
@@ -149,7 +149,7 @@ impl ModelState {
             faults,
             waits,
             prunes: false,
-            too_early_to_tell: 0,
+            unreported: 0,
         }
     }
 
@@ -319,14 +319,14 @@ impl ModelState {
         for index in 0..self.works.len() {
             let work = std::mem::replace(&mut self.works[index], Activity::Nothing);
             match work {
-                Activity::Tries(attempt)
-                    if served && attempt.take && self.found(&attempt).is_none() =>
-                {
+                Activity::Tries(_) if served => {
                     self.serve();
-                    self.unheard(index);
+                    self.unreported += 1;
                 }
                 // The response arrived, but is lost with the process.
-                Activity::Has(_, Ok(TaskOutput::Taken(_))) => self.unheard(index),
+                Activity::Has(_, Ok(TaskOutput::Taken(_))) if !self.is_over(index) => {
+                    self.unreported += 1;
+                }
                 Activity::Nothing
                 | Activity::Tries(_)
                 | Activity::Has(..)
@@ -337,26 +337,12 @@ impl ModelState {
 
     fn serve(&mut self) -> Snapshot {
         self.snapshots.push(self.now);
-        self.newest().unwrap()
-    }
-
-    /// Counts a snapshot that cannot be attributed to the task, because names have a resolution of one second.
-    fn unheard(&mut self, index: usize) {
-        let started = self.task(index).started().unwrap();
-        let result = self.snapshots.last().unwrap();
-        if at(*result).as_second() <= started.as_second() {
-            self.too_early_to_tell += 1;
-        }
-    }
-
-    fn newest(&self) -> Option<Snapshot> {
-        let result = self.snapshots.last()?;
-        Some(Snapshot {
-            name: format!("Full-{result}"),
+        Snapshot {
+            name: format!("Full-{}", self.now),
             revision: self.snapshots.len().try_into().unwrap(),
             size: None,
             sha256: None,
-        })
+        }
     }
 
     /// Completes the running attempt with the given outcome.
@@ -365,45 +351,19 @@ impl ModelState {
             panic!("nothing is tried");
         };
         let lost = || TaskFailure::Unreached("lost".to_owned());
-        let result = if meets == AttemptFault::Nobody {
-            Err(lost())
-        } else if let Some(found) = self.found(&attempt) {
-            Ok(TaskOutput::Taken(found))
-        } else if !attempt.take {
-            Err(TaskFailure::TimedOut(attempt.limit))
-        } else {
-            match meets {
-                AttemptFault::Does => Ok(TaskOutput::Taken(self.serve())),
-                AttemptFault::DoesUnheard => {
-                    self.serve();
-                    self.unheard(index);
-                    Err(lost())
-                }
-                AttemptFault::SaysNo => Err(TaskFailure::NotTaken {
-                    status: 500,
-                    text: String::new(),
-                }),
-                AttemptFault::Nobody => Err(lost()),
+        let result = match meets {
+            AttemptFault::Does => Ok(TaskOutput::Taken(self.serve())),
+            AttemptFault::DoesUnheard => {
+                self.serve();
+                self.unreported += 1;
+                Err(lost())
             }
+            AttemptFault::SaysNo => Err(TaskFailure::NotTaken {
+                status: 500,
+                text: String::new(),
+            }),
+            AttemptFault::Nobody => Err(lost()),
         };
         self.works[index] = Activity::Has(attempt.number, result);
-    }
-
-    /// Returns the sidecar's report of its latest snapshot.
-    fn found(&self, attempt: &Attempt) -> Option<Snapshot> {
-        let since = attempt.newer_than?;
-        let (result, newest) = (self.snapshots.last()?, self.newest()?);
-        let created = Timestamp::from_second(at(*result).as_second()).unwrap();
-        let body = json!({
-            "fullSnapshot": {
-                "kind": "Full", "snapName": newest.name, "lastRevision": newest.revision,
-                "createdOn": created.to_string(), "isFinal": false,
-            },
-            "deltaSnapshots": null,
-        });
-        let Kind::Snapshot(take) = attempt.operation.kind else {
-            return None;
-        };
-        latest(take, since, 200, body.to_string().as_bytes())
     }
 }

@@ -180,17 +180,15 @@ fn ends(model: &ModelState) -> ModelState {
     panic!("it does not end: {model:?}");
 }
 
-/// If all tasks succeed, each has one snapshot. A duplicate is allowed only if the first snapshot cannot be
-/// distinguished from an older one.
+/// If all tasks succeed, each has one snapshot. A duplicate is allowed only if a response was lost.
 fn well_ended(model: &ModelState) {
     let tasks = model.objects.len();
     let end = ends(model);
     let succeeded = (0..tasks)
         .filter(|it| end.state(*it) == Some(State::Succeeded))
         .count();
-    let unknown = usize::try_from(end.too_early_to_tell).unwrap();
     if succeeded == tasks {
-        assert!(end.snapshots.len() <= succeeded + unknown, "{end:?}");
+        assert_eq!(end.snapshots.len(), succeeded + end.unreported, "{end:?}");
     }
 }
 

@@ -263,23 +263,6 @@ pub fn parse_snapshot_response(
     }
 }
 
-/// Returns the full snapshot in the response of `/snapshot/latest`, if it matches the request and was created in a
-/// later second than `since`. Snapshot names have second precision.
-pub fn latest(
-    request: SnapshotRequest,
-    since: Timestamp,
-    status: u16,
-    body: &[u8],
-) -> Option<Snapshot> {
-    if status != 200 {
-        return None;
-    }
-    let latest: Answer = serde_json::from_slice(body).ok()?;
-    let parsed = latest.full_snapshot.filter(|it| it.is_for(request))?;
-    let created: Timestamp = parsed.created_on.as_ref()?.parse().ok()?;
-    (created.as_second() > since.as_second()).then(|| parsed.snapshot())?
-}
-
 impl SnapshotAnswer {
     fn is_for(&self, request: SnapshotRequest) -> bool {
         let kind = self.kind.as_deref();

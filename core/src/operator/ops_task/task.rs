@@ -294,21 +294,6 @@ impl Operation {
             | Kind::CaRotation(_) => false,
         }
     }
-
-    /// Returns whether a retry should check the backup store for the result of an interrupted attempt. A repeated delta
-    /// snapshot is harmless, and the other operations track their own progress.
-    pub(super) fn is_discoverable(&self) -> bool {
-        match &self.kind {
-            Kind::Snapshot(SnapshotRequest::Full { .. }) => true,
-            Kind::Snapshot(SnapshotRequest::Delta)
-            | Kind::Maintenance(_)
-            | Kind::SnapshotCompaction
-            | Kind::Replacement(_)
-            | Kind::CaRotation(_)
-            | Kind::Verification { .. }
-            | Kind::Recovery(_) => false,
-        }
-    }
 }
 
 impl State {

@@ -502,8 +502,7 @@ fn recorded_failure_is_retried_after_its_delay() {
     let Some(Act::Start(attempt)) = decision.act else {
         panic!("{decision:?}");
     };
-    assert_eq!((attempt.number, attempt.take), (2, true));
-    assert_eq!(attempt.newer_than, Some(at("2026-11-24T10:20:00Z")));
+    assert_eq!(attempt.number, 2);
     assert_eq!(attempt.sidecar.port, 9090);
 
     // The process has a more precise time than the status.
@@ -545,24 +544,9 @@ fn recorded_failure_is_retried_after_its_delay() {
 }
 
 #[test]
-fn interrupted_snapshot_is_looked_up_even_after_the_deadline() {
-    let seen = etcd(|_| {});
+fn interrupted_snapshot_fails_after_the_deadline() {
     let task = in_progress("2026-11-24T09:20:00Z", &[]);
-    let decision = decided(&task, Some(&seen), &[], &Work::None);
-    let Some(Act::Start(attempt)) = decision.act else {
-        panic!("{decision:?}");
-    };
-    assert!(!attempt.take);
-    assert_eq!(attempt.newer_than, task.started());
-    assert_eq!(attempt.deadline, now() + SignedDuration::from_secs(15));
-    let late = failed(1, TaskFailure::TimedOut(attempt.limit));
-    let status = decided(&task, None, &[], &late).status.unwrap();
-    assert_eq!(status.state.as_deref(), Some("Failed"));
-
-    // A delta snapshot is simply repeated.
-    let mut delta = object(&json!({ "onDemandSnapshot": { "type": "delta" } }));
-    delta["status"] = json!({ "state": "InProgress", "startedAt": "2026-11-24T09:20:00Z" });
-    let decision = decided(&parsed(&delta), Some(&seen), &[], &Work::None);
+    let decision = decided(&task, Some(&etcd(|_| {})), &[], &Work::None);
     let status = decision.status.unwrap();
     assert_eq!(status.state.as_deref(), Some("Failed"));
     assert_eq!(decision.act, Some(Act::Release));
@@ -625,7 +609,6 @@ fn maintenance_requires_members_but_no_backups_or_readiness() {
         let Some(Act::Start(attempt)) = decision.act else {
             panic!("{decision:?}");
         };
-        assert_eq!(attempt.newer_than, None);
         let EtcdLookup::Found(cluster) = seen else {
             panic!("expected an existing Etcd");
         };
@@ -833,63 +816,6 @@ fn snapshot_response_must_match_the_request() {
     }
     let page = parse_snapshot_response(full(false), 200, b"<html>\xff");
     assert!(page.unwrap_err().to_string().contains("spec.backup.port"));
-}
-
-#[test]
-fn existing_snapshot_counts_if_newer_and_of_the_requested_type() {
-    let full = |is_final| SnapshotRequest::Full { is_final };
-    let finds = |take: SnapshotRequest, since: &str, full: &Value, status| {
-        let body = json!({ "fullSnapshot": full, "deltaSnapshots": null }).to_string();
-        latest(take, at(since), status, body.as_bytes()).is_some()
-    };
-    let message = |is_final: bool| {
-        json!({
-            "kind": "Full", "snapName": "Full-1", "lastRevision": 7, "isFinal": is_final,
-            "createdOn": "2026-11-24T10:20:30Z",
-        })
-    };
-    for (take, since, full, status, found) in [
-        (
-            full(false),
-            "2026-11-24T10:20:29Z",
-            message(false),
-            200,
-            true,
-        ),
-        (
-            full(false),
-            "2026-11-24T10:20:30Z",
-            message(false),
-            200,
-            false,
-        ),
-        (
-            full(false),
-            "2026-11-24T10:20:29Z",
-            message(false),
-            500,
-            false,
-        ),
-        (full(false), "2026-11-24T10:20:29Z", Value::Null, 200, false),
-        (
-            full(true),
-            "2026-11-24T10:20:29Z",
-            message(false),
-            200,
-            false,
-        ),
-        (full(true), "2026-11-24T10:20:29Z", message(true), 200, true),
-        (
-            full(false),
-            "2026-11-24T10:20:29Z",
-            message(true),
-            200,
-            true,
-        ),
-    ] {
-        let is = finds(take, since, &full, status);
-        assert_eq!(is, found, "{take:?} {since} {full} {status}");
-    }
 }
 
 #[test]

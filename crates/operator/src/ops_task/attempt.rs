@@ -3,15 +3,13 @@
 use std::time::Duration;
 
 use druid_common::clock::now;
-use druid_core::operator::ops_task::{
-    Attempt, Kind, SnapshotRequest, TaskFailure, TaskOutput, latest,
-};
+use druid_core::operator::ops_task::{Attempt, Kind, TaskFailure, TaskOutput};
 use tokio::time::Instant;
 
 use super::api::Apis;
 use super::running_tasks::ProgressReporter;
 use super::{compaction, maintain, recover, replace, rotate_ca, verify};
-use crate::sidecar_client::{self, LIST_TIMEOUT, Sidecars, TIMEOUT_MARGIN};
+use crate::sidecar_client::{self, Sidecars, TIMEOUT_MARGIN};
 
 /// Runs the operation until it finishes or the attempt's deadline passes.
 pub(super) async fn attempt(
@@ -24,7 +22,11 @@ pub(super) async fn attempt(
     let remaining = Duration::try_from(remaining).unwrap_or_default();
     let operation = async {
         match &attempt.operation.kind {
-            Kind::Snapshot(take) => snapshot(&apis, &sidecars, &attempt, *take, remaining).await,
+            Kind::Snapshot(take) => {
+                let leading =
+                    sidecar_client::find(&apis.client, &sidecars, &attempt.sidecar).await?;
+                leading.take(*take, remaining + TIMEOUT_MARGIN).await
+            }
             Kind::Maintenance(wanted) => {
                 let deadline = Instant::now() + remaining;
                 maintain::attempt(&apis, &sidecars, &attempt, wanted, deadline, &reporter).await
@@ -64,27 +66,4 @@ pub(super) async fn attempt(
         Ok(result) => result,
         Err(_) => Err(TaskFailure::TimedOut(attempt.limit)),
     }
-}
-
-async fn snapshot(
-    apis: &Apis,
-    sidecars: &Sidecars,
-    attempt: &Attempt,
-    take: SnapshotRequest,
-    remaining: Duration,
-) -> Result<TaskOutput, TaskFailure> {
-    let leading = sidecar_client::find(&apis.client, sidecars, &attempt.sidecar).await?;
-    if let Some(since) = attempt.newer_than {
-        let answer = leading
-            .latest(LIST_TIMEOUT.min(remaining + TIMEOUT_MARGIN))
-            .await?;
-        let status = answer.status.as_u16();
-        if let Some(snapshot) = latest(take, since, status, &answer.body) {
-            return Ok(TaskOutput::Taken(snapshot));
-        }
-    }
-    if !attempt.take {
-        return Err(TaskFailure::TimedOut(attempt.limit));
-    }
-    leading.take(take, remaining + TIMEOUT_MARGIN).await
 }

@@ -106,7 +106,7 @@ async fn job_result_is_found_without_a_leader() {
     let ns = TestNamespace::new("headless").await;
     let sidecar = Scripted::new(&[]).await;
     sidecar.leads(false);
-    sidecar.take();
+    sidecar.store_snapshot(druid_common::clock::now());
     ns.etcd("main", sidecar.port, 1).await;
     let _operator = ns.fixture.operator();
     let config = json!({ COMPACTS: {} });

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use druid_common::clock;
 use druid_core::api::EtcdOpsTask;
 use kube::api::{Patch, PatchParams};
 use serde_json::json;
@@ -12,33 +13,27 @@ use super::sidecar::Sidecar;
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "tools: an API server"]
-async fn snapshot_taken_during_a_restart_is_not_repeated() {
-    let fixture = Fixture::new("found").await;
-    // Snapshot names have second precision, so the snapshot must be from a later second than the task.
-    let late = SnapshotBehavior::TakesInSilence(Duration::from_millis(1100));
-    let sidecar = Scripted::new(&[late, SnapshotBehavior::Takes(Duration::ZERO)]).await;
+async fn resumed_task_does_not_accept_an_earlier_snapshot_with_a_later_date() {
+    let fixture = Fixture::new("skewed").await;
+    let sidecar = Scripted::new(&[
+        SnapshotBehavior::Hangs,
+        SnapshotBehavior::Takes(Duration::ZERO),
+    ])
+    .await;
+    sidecar.store_snapshot(clock::now() + Duration::from_mins(10));
+    let earlier = sidecar.newest();
     fixture.etcd("main", sidecar.port).await;
     let operator = fixture.operator();
     fixture
         .snapshot("t", "main", json!({ "type": "full" }))
         .await;
-    while sidecar.newest().is_null() {
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
-    assert_eq!(fixture.read("t").await["status"]["state"], "InProgress");
+    fixture.when("t", |_| sidecar.under_way() == 1).await;
     drop(operator);
-    while sidecar.under_way() > 0 {
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
     let _operator = fixture.operator();
     let status = fixture.state("t", "Succeeded").await;
     let taken = &status["result"]["snapshot"]["name"];
+    assert_ne!(taken, &earlier["snapName"]);
     assert_eq!(taken, &sidecar.newest()["snapName"]);
-    // The lookup may be repeated, but not the snapshot.
-    let asked = sidecar.asked();
-    let taken = asked.iter().filter(|it| *it == "POST /snapshot/full");
-    assert_eq!(taken.count(), 1, "{asked:?}");
-    assert_eq!(asked.last().unwrap(), "GET /snapshot/latest");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -62,7 +57,7 @@ async fn task_survives_an_operator_crash_at_any_time() {
         let taken = status["result"]["snapshot"]["name"].as_str().unwrap();
         let now = sidecar.fulls();
         assert!(now.iter().any(|it| it == taken), "{taken} {now:?}");
-        // There are two snapshots if the first was taken in the same second as the task started.
+        // There are two snapshots if the crash lost the response to the first.
         assert!(now.len() > fulls && now.len() <= fulls + 2, "{now:?}");
         drop(operator);
     }

@@ -18,8 +18,6 @@ use tokio::task::JoinHandle;
 pub(crate) enum SnapshotBehavior {
     /// Returns a snapshot after this delay.
     Takes(Duration),
-    /// Takes a snapshot after this delay, but never responds.
-    TakesInSilence(Duration),
     /// Never responds.
     Hangs,
     /// With this status and body.
@@ -87,9 +85,9 @@ impl Scripted {
         self.script.leads.store(so, Ordering::SeqCst);
     }
 
-    /// Records a new snapshot.
-    pub(super) fn take(&self) {
-        self.script.take();
+    /// Records a new snapshot with this date.
+    pub(super) fn store_snapshot(&self, now: jiff::Timestamp) {
+        self.script.store_snapshot(now);
     }
 
     /// Returns the method and path of every request, except leadership checks.
@@ -169,13 +167,8 @@ impl Service for Script {
         match does {
             SnapshotBehavior::Takes(after) => {
                 tokio::time::sleep(after).await;
-                self.take();
+                self.store_snapshot(clock::now());
                 json(&newest())
-            }
-            SnapshotBehavior::TakesInSilence(after) => {
-                tokio::time::sleep(after).await;
-                self.take();
-                std::future::pending().await
             }
             SnapshotBehavior::Hangs => std::future::pending().await,
             SnapshotBehavior::Says(status, body) => serve::reply(
@@ -188,8 +181,7 @@ impl Service for Script {
 }
 
 impl Script {
-    fn take(&self) {
-        let now = clock::now();
+    fn store_snapshot(&self, now: jiff::Timestamp) {
         let created = jiff::Timestamp::from_second(now.as_second()).unwrap();
         *self.newest.lock().unwrap() = json!({
             "kind": "Full", "snapName": format!("Full-{}", now.as_millisecond()),
