@@ -408,3 +408,31 @@ fn full_snapshots_authenticate_their_timeline_record() {
     );
     it.assert_restores(&format!("store {key}"), revision);
 }
+
+#[test]
+fn copy_without_the_key_deletes_no_conflicting_snapshot() {
+    let (Some(source), Some(destination)) = (Fixture::new(), Fixture::new()) else {
+        return;
+    };
+    let (_, revision) = source.back_up("full", "--encryption-key key.txt");
+    destination.0.write(10);
+    destination.back_up("full", "");
+    let (from, to) = (source.0.store(), destination.0.store());
+    let copy = format!(
+        "copy --source-storage-provider=Local --source-store-container={} --storage-provider=Local \
+         --store-container={} --accept-loss",
+        from.display(),
+        to.display()
+    );
+    let before = files(&to);
+    let output = source.druid(&copy).output().unwrap();
+    assert_eq!(output.status.code(), Some(1), "{output:?}");
+    assert!(stderr(&output).contains("--encryption-key"), "{output:?}");
+    assert!(files(&to) == before);
+
+    succeed(&mut source.druid(&format!("{copy} --encryption-key key.txt")));
+    source.assert_restores(
+        &format!("{} --encryption-key key.txt", to.display()),
+        revision,
+    );
+}

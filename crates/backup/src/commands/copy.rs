@@ -105,6 +105,11 @@ pub enum CopyError {
          another --store-prefix"
     )]
     UnrestorableSource(String),
+    #[error(
+        "the encrypted source must be verified before it replaces the backups at the destination; run `druid copy` with \
+         --encryption-key, or copy to another --store-prefix"
+    )]
+    UnverifiableSource,
     #[error(transparent)]
     Read(#[from] ReadError),
     #[error("the copy task terminated unexpectedly: {0}")]

@@ -220,8 +220,10 @@ async fn require_restorable(from: &Location, source: &Listing) -> Result<(), Cop
         .map(|it| &it.object)
         .chain([&chain.base])
     {
-        let is_readable = from.store.keys().is_some() || !object.key.name.is_encrypted();
-        if is_readable && !is_whole(from.clone(), object.clone()).await?? {
+        if from.store.keys().is_none() && object.key.name.is_encrypted() {
+            return Err(CopyError::UnverifiableSource);
+        }
+        if !is_whole(from.clone(), object.clone()).await?? {
             return Err(CopyError::UnrestorableSource(format!(
                 "{} is corrupt",
                 object.key
