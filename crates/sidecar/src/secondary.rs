@@ -91,22 +91,21 @@ impl Secondary {
             ) => CopyReport::Refused(cause(&error)),
             Err(error) => CopyReport::Failed(cause(&error)),
             Ok(report) => {
-                for key in report.corrupt {
-                    on_corrupt(key).await;
-                }
-                for why in &report.failed {
+                for failed in &report.failed {
+                    if let Some(key) = &failed.corrupt {
+                        on_corrupt(key.clone()).await;
+                    }
                     tracing::error!(
-                        why,
+                        why = failed.message,
                         store,
                         "copying a snapshot to the secondary store failed"
                     );
                 }
                 let objects = report.copied.len();
                 tracing::info!(objects, store, "copied to the secondary store");
-                report
-                    .failed
-                    .first()
-                    .map_or(CopyReport::Copied, |why| CopyReport::Failed(cause(why)))
+                report.failed.first().map_or(CopyReport::Copied, |it| {
+                    CopyReport::Failed(cause(&it.message))
+                })
             }
         }
     }
@@ -133,12 +132,15 @@ impl Secondary {
         )
         .await?;
         let (base, deltas) = source.tail();
-        let is_superseded = |key: &mut Key| deltas.iter().chain(base).all(|it| it.key != *key);
-        for key in report.corrupt.extract_if(.., is_superseded) {
-            tracing::warn!(%key, "skipped a superseded snapshot that is corrupt in the primary store");
-            report
-                .failed
-                .retain(|it| !it.starts_with(&format!("{key}: ")));
+        let is_superseded = |key: &Key| deltas.iter().chain(base).all(|it| it.key != *key);
+        for skipped in report
+            .failed
+            .extract_if(.., |it| it.corrupt.as_ref().is_some_and(is_superseded))
+        {
+            tracing::warn!(
+                why = skipped.message,
+                "skipped a superseded snapshot that is corrupt in the primary store"
+            );
         }
         Ok(report)
     }

@@ -1,21 +1,19 @@
 //! `druid copy`: copies snapshots between backup stores and verifies each object in transit.
 
+mod summary;
 mod transfer;
 
 use std::process::ExitCode;
 use std::time::Duration;
 
-use druid_common::units;
 use druid_core::backup::copying::{self, DestinationInUse, Limits, OwnTimeline, StaleSnapshots};
 use druid_core::backup::listing::Listing;
-use druid_core::backup::names::Key;
 use druid_core::duration::GoDuration;
-use druid_core::lines::Lines;
 use jiff::SignedDuration;
-use serde::Serialize;
 use thiserror::Error;
 use tokio::time::Instant;
 
+pub use summary::{CopySummary, FailedCopy};
 pub use transfer::between;
 
 use super::output::{self, Format};
@@ -116,35 +114,6 @@ pub enum CopyError {
     Died(#[from] tokio::task::JoinError),
 }
 
-/// The JSON output.
-#[derive(Debug, Default, Serialize)]
-pub struct CopySummary {
-    pub copied: Vec<String>,
-    /// The copied timeline records. The counts cover only snapshots.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    records: Vec<String>,
-    bytes: u64,
-    present: usize,
-    left_out: usize,
-    /// Each message starts with the key of the object.
-    pub failed: Vec<String>,
-    /// The failed snapshots that are corrupt at the source.
-    #[serde(skip)]
-    pub corrupt: Vec<Key>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    warning: Option<String>,
-}
-
-impl CopySummary {
-    fn warn(&mut self, warning: &str) {
-        if self.warning.as_ref().is_some_and(|it| it.contains(warning)) {
-            return;
-        }
-        let earlier = self.warning.take().map(|it| it + "; ");
-        self.warning = Some(earlier.unwrap_or_default() + warning);
-    }
-}
-
 /// Interval between checks for a final snapshot.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -154,7 +123,7 @@ pub async fn run(args: Args) -> ExitCode {
         Ok(report) => {
             match args.output {
                 Format::Json => output::json(&report),
-                Format::Text => output::say(render_text(&report)),
+                Format::Text => output::say(report.text()),
             }
             if report.failed.is_empty() {
                 ExitCode::SUCCESS
@@ -193,7 +162,7 @@ async fn copied(args: &Args) -> Result<CopySummary, CopyError> {
     )
     .await?;
     if source.snapshots().is_empty() {
-        report.warning = Some(EMPTY_SOURCE_WARNING.to_owned());
+        report.warn(EMPTY_SOURCE_WARNING);
     } else if !complete {
         let waited = args.wait_for_final_snapshot_timeout;
         report.warn(&format!(
@@ -225,26 +194,4 @@ async fn listing(from: &Location, args: &Args) -> Result<(Listing, bool), CopyEr
         };
         tokio::time::sleep(wait).await;
     }
-}
-
-fn render_text(report: &CopySummary) -> Lines {
-    let mut text = Lines::default();
-    text.add(format_args!(
-        "Copied {}, {}; {} already present, {} skipped.",
-        units::counted(report.copied.len() as u64, "object"),
-        units::bytes(report.bytes),
-        report.present,
-        report.left_out,
-    ));
-    if !report.records.is_empty() {
-        let records = units::counted(report.records.len() as u64, "timeline record");
-        text.add(format_args!("Copied {records}."));
-    }
-    if let Some(warning) = &report.warning {
-        text.add(format_args!("warning: {warning}"));
-    }
-    for failed in &report.failed {
-        text.add(format_args!("NOT COPIED: {failed}"));
-    }
-    text
 }

@@ -13,7 +13,8 @@ use druid_core::backup::timeline::Timeline;
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 
-use super::{CopyError, CopySummary};
+use super::CopyError;
+use super::summary::{CopySummary, FailedCopy};
 use crate::meter::{Channel, Meter};
 use crate::restore::copy_object::{CopyObjectError, copy_object, is_whole};
 use crate::restore::read::ReadError;
@@ -45,7 +46,7 @@ pub async fn between(
         report.copied.append(&mut earlier.copied);
         report.records.append(&mut earlier.records);
         report.bytes += earlier.bytes;
-        for warning in earlier.warning.iter().flat_map(|it| it.split("; ")) {
+        for warning in &earlier.warnings {
             report.warn(warning);
         }
         if report.failed.is_empty() {
@@ -118,13 +119,14 @@ async fn copy_listed(
         )
         .await?;
     } else {
-        report.failed.extend(plan.other_streams.iter().flatten().map(|it| {
-            format!(
-                "{}: without timeline {current}, the destination would restore an abandoned timeline; use \
-                 --accept-loss to copy it anyway",
-                it.from.key
-            )
-        }));
+        let cause = format!(
+            "without timeline {current}, the destination would restore an abandoned timeline; use --accept-loss to \
+             copy it anyway"
+        );
+        let skipped = plan.other_streams.iter().flatten();
+        report
+            .failed
+            .extend(skipped.map(|it| FailedCopy::new(&it.from.key, &cause)));
     }
     if destination.timeline().id > current {
         report.warn(&format!(
@@ -144,7 +146,7 @@ fn fail_remaining(plan: &Plan, from: &Location, error: &StoreError, report: &mut
     let keys = records.chain(plan.copies().map(|it| it.from.key.to_string()));
     report
         .failed
-        .extend(keys.map(|key| format!("{key}: {error}")));
+        .extend(keys.map(|key| FailedCopy::new(key, error)));
 }
 
 /// A store with keys accepts no plaintext. Plaintext that a restore needs stays in the plan, so that the copy fails.
@@ -259,7 +261,7 @@ async fn prepare(
             Ok(key) => report.records.push(key),
             Err(error) => report
                 .failed
-                .push(format!("{}: {error}", timeline.record_key(&from.prefix))),
+                .push(FailedCopy::new(timeline.record_key(&from.prefix), error)),
         }
     }
     Ok(())
@@ -317,7 +319,6 @@ async fn copy_streams(
         report.copied.extend(done.copied);
         report.bytes += done.bytes;
         report.failed.extend(done.failed);
-        report.corrupt.extend(done.corrupt);
     }
 }
 
@@ -338,10 +339,11 @@ fn copy_stream(
                 report.copied.push(copy.to.to_string());
             }
             Err(error) => {
-                report.failed.push(format!("{}: {error}", copy.from.key));
+                let mut failed = FailedCopy::new(&copy.from.key, &error);
                 if let CopyObjectError::Read(ReadError::Damaged(_)) = error {
-                    report.corrupt.push(copy.from.key);
+                    failed.corrupt = Some(copy.from.key);
                 }
+                report.failed.push(failed);
             }
         }
     }

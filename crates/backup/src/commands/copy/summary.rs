@@ -1,0 +1,79 @@
+//! The result of a copy, as text and as JSON.
+
+use std::fmt;
+
+use druid_common::units;
+use druid_core::backup::names::Key;
+use druid_core::lines::Lines;
+use serde::{Serialize, Serializer};
+
+#[derive(Debug, Default, Serialize)]
+pub struct CopySummary {
+    pub copied: Vec<String>,
+    /// The copied timeline records. The counts cover only snapshots.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) records: Vec<String>,
+    pub(super) bytes: u64,
+    pub(super) present: usize,
+    pub(super) left_out: usize,
+    pub failed: Vec<FailedCopy>,
+    #[serde(
+        rename = "warning",
+        serialize_with = "joined",
+        skip_serializing_if = "Vec::is_empty"
+    )]
+    pub(super) warnings: Vec<String>,
+}
+
+/// An object that was not copied. In JSON, it is its message.
+#[derive(Debug, Serialize)]
+#[serde(transparent)]
+pub struct FailedCopy {
+    pub message: String,
+    /// The snapshot, if it is corrupt at the source.
+    #[serde(skip)]
+    pub corrupt: Option<Key>,
+}
+
+impl FailedCopy {
+    pub(super) fn new(key: impl fmt::Display, cause: impl fmt::Display) -> Self {
+        Self {
+            message: format!("{key}: {cause}"),
+            corrupt: None,
+        }
+    }
+}
+
+fn joined<S: Serializer>(warnings: &[String], serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.serialize_str(&warnings.join("; "))
+}
+
+impl CopySummary {
+    pub(super) fn warn(&mut self, warning: &str) {
+        if self.warnings.iter().all(|it| it != warning) {
+            self.warnings.push(warning.to_owned());
+        }
+    }
+
+    pub(super) fn text(&self) -> Lines {
+        let mut text = Lines::default();
+        text.add(format_args!(
+            "Copied {}, {}; {} already present, {} skipped.",
+            units::counted(self.copied.len() as u64, "object"),
+            units::bytes(self.bytes),
+            self.present,
+            self.left_out,
+        ));
+        if !self.records.is_empty() {
+            let records = units::counted(self.records.len() as u64, "timeline record");
+            text.add(format_args!("Copied {records}."));
+        }
+        for warning in &self.warnings {
+            text.add(format_args!("warning: {warning}"));
+        }
+        for failed in &self.failed {
+            text.add(format_args!("NOT COPIED: {}", failed.message));
+        }
+        text
+    }
+}
