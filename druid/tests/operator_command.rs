@@ -54,8 +54,12 @@ struct Operator {
 }
 
 impl Operator {
-    /// Starts the operator with a 3 s Lease in the namespace.
     fn start(kubeconfig: &Path, namespace: &str, pod: &str) -> Self {
+        Self::elected(kubeconfig, namespace, pod, "{ enabled: true }")
+    }
+
+    /// Only for `timing` tests: on a busy machine, the operator loses such a Lease.
+    fn with_short_lease(kubeconfig: &Path, namespace: &str, pod: &str) -> Self {
         let election =
             "{ enabled: true, leaseDuration: 3s, renewDeadline: 2s, retryPeriod: 200ms }";
         Self::elected(kubeconfig, namespace, pod, election)
@@ -694,41 +698,41 @@ fn changes_during_an_api_server_outage_are_observed_afterwards() {
     assert_eq!(operator.ended(), Some(0));
 }
 
-#[test]
-fn a_leader_that_loses_the_lease_restarts_on_standby() {
-    let cluster = Cluster::shared();
-    define(&cluster);
-    cluster.kubectl(&["create", "namespace", "lost"]);
-    let mut operator = Operator::start(&cluster.kubeconfig(), "lost", "mine");
-    operator.is("ok: leader");
-    let patch = r#"{"spec":{"holderIdentity":"thief"}}"#;
-    let of = [
-        "--namespace",
-        "lost",
-        "patch",
-        "lease",
-        "druid-leader-election",
-    ];
-    cluster.kubectl(&[&of[..], &["--type=merge", "-p", patch]].concat());
-    assert!(operator.is("ok: standby") < Duration::from_secs(2));
-    assert_eq!(holder(&cluster, "lost"), "thief");
-    let log = operator.log();
-    let lost = log.iter().position(|it| it["error"].is_string()).unwrap();
-    let why = log[lost]["error"].as_str().unwrap();
-    assert!(why.contains("druid-leader-election was lost"), "{why}");
-    let starts = |it: &Value| it["message"] == "operator starting";
-    assert_eq!(log[..lost].iter().filter(|it| starts(it)).count(), 1);
-    assert_eq!(log[lost..].iter().filter(|it| starts(it)).count(), 1);
-    // The other holder stops renewing the Lease.
-    operator.is("ok: leader");
-    assert_eq!(holder(&cluster, "lost"), "mine");
-    // The process is the same, and still handles signals.
-    operator.signal(Signal::SIGTERM);
-    assert_eq!(operator.ended(), Some(0));
-}
-
 mod timing {
     use super::*;
+
+    #[test]
+    fn a_leader_that_loses_the_lease_restarts_on_standby() {
+        let cluster = Cluster::shared();
+        define(&cluster);
+        cluster.kubectl(&["create", "namespace", "lost"]);
+        let mut operator = Operator::with_short_lease(&cluster.kubeconfig(), "lost", "mine");
+        operator.is("ok: leader");
+        let patch = r#"{"spec":{"holderIdentity":"thief"}}"#;
+        let of = [
+            "--namespace",
+            "lost",
+            "patch",
+            "lease",
+            "druid-leader-election",
+        ];
+        cluster.kubectl(&[&of[..], &["--type=merge", "-p", patch]].concat());
+        assert!(operator.is("ok: standby") < Duration::from_secs(2));
+        assert_eq!(holder(&cluster, "lost"), "thief");
+        let log = operator.log();
+        let lost = log.iter().position(|it| it["error"].is_string()).unwrap();
+        let why = log[lost]["error"].as_str().unwrap();
+        assert!(why.contains("druid-leader-election was lost"), "{why}");
+        let starts = |it: &Value| it["message"] == "operator starting";
+        assert_eq!(log[..lost].iter().filter(|it| starts(it)).count(), 1);
+        assert_eq!(log[lost..].iter().filter(|it| starts(it)).count(), 1);
+        // The other holder stops renewing the Lease.
+        operator.is("ok: leader");
+        assert_eq!(holder(&cluster, "lost"), "mine");
+        // The process is the same, and still handles signals.
+        operator.signal(Signal::SIGTERM);
+        assert_eq!(operator.ended(), Some(0));
+    }
 
     #[test]
     fn one_of_two_works_and_the_other_takes_over() {
@@ -737,7 +741,7 @@ mod timing {
         cluster.kubectl(&["create", "namespace", "two"]);
         cluster.apply(&[task("two", "first")]);
         let begun = Instant::now();
-        let mut a = Operator::start(&cluster.kubeconfig(), "two", "a");
+        let mut a = Operator::with_short_lease(&cluster.kubeconfig(), "two", "a");
         a.is("ok: leader");
         let took = begun.elapsed();
         println!("leads {took:?} after the start");
@@ -745,7 +749,7 @@ mod timing {
         until_rejected(&cluster, "two", "first");
         assert_eq!(holder(&cluster, "two"), "a");
 
-        let mut b = Operator::start(&cluster.kubeconfig(), "two", "b");
+        let mut b = Operator::with_short_lease(&cluster.kubeconfig(), "two", "b");
         b.is("ok: standby");
         assert_eq!(b.get("/readyz").unwrap().0, 200);
         assert!(a.leads() && !b.leads());
@@ -760,7 +764,7 @@ mod timing {
         cluster.apply(&[task("two", "second")]);
         until_rejected(&cluster, "two", "second");
 
-        let mut c = Operator::start(&cluster.kubeconfig(), "two", "c");
+        let mut c = Operator::with_short_lease(&cluster.kubeconfig(), "two", "c");
         c.is("ok: standby");
         b.signal(Signal::SIGTERM);
         assert_eq!(b.ended(), Some(0));

@@ -48,9 +48,8 @@ impl Replica {
         let [webhook, metrics] = ports;
         let config = json!({
             "apiVersion": "config.druid.gardener.cloud/v1alpha1", "kind": "OperatorConfiguration",
-            "leaderElection": {
-                "enabled": true, "leaseDuration": "3s", "renewDeadline": "2s", "retryPeriod": "200ms",
-            },
+            // With a short Lease, a slow API server would restart the leader in the middle of a request.
+            "leaderElection": { "enabled": true, "leaseDuration": "90s", "renewDeadline": "60s" },
             "server": {
                 "metrics": { "bindAddress": "127.0.0.1", "port": metrics },
                 "webhooks": {

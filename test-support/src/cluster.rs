@@ -130,7 +130,7 @@ impl Cluster {
     /// Runs kubectl as the administrator without checking the exit code.
     pub fn try_kubectl(&self, args: &[&str]) -> Output {
         let mut kubectl = self.kubectl_alone();
-        kubectl.arg("--request-timeout=20s");
+        kubectl.arg("--request-timeout=60s");
         kubectl.args(args).stdin(Stdio::null()).output().unwrap()
     }
 

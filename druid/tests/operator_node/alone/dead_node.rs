@@ -22,12 +22,14 @@ struct Dead<'a> {
 const NAME: &str = "dead";
 
 impl<'a> Dead<'a> {
-    /// Creates the dead node and makes it the only schedulable node.
-    fn new(ns: &'a Namespace) -> Self {
+    /// Creates the dead node, and recreates the pod on it, where it never starts.
+    fn with_pod(ns: &'a Namespace, pod: &str) -> Self {
         let all = ns.list("nodes");
         let other = text(&all[0]["metadata"]["name"]);
         let dead = Self { ns, other };
         dead.ns.kubectl(&["cordon", &dead.other]);
+        // A node without a kubelet is schedulable only for its grace period, which the deletion can exceed.
+        ns.kubectl(&["delete", "pod", pod]);
         let node = json!({
             "apiVersion": "v1", "kind": "Node", "metadata": { "name": NAME },
         });
@@ -45,18 +47,13 @@ impl<'a> Dead<'a> {
             "--type=merge",
         ];
         ns.kubectl(&[&patch[..], &["--patch", &status.to_string()]].concat());
-        dead
-    }
-
-    /// Recreates a pod on the dead node, where it never starts.
-    fn takes(&self, pod: &str) {
-        self.ns.kubectl(&["delete", "pod", pod]);
         eventually("the pod is on the dead node", || {
-            let pods = self.ns.member_pods();
+            let pods = ns.member_pods();
             let pod = pods.iter().find(|it| it["metadata"]["name"] == pod)?;
             (pod["spec"]["nodeName"] == NAME).then_some(())
         });
-        self.ns.kubectl(&["uncordon", &self.other]);
+        ns.kubectl(&["uncordon", &dead.other]);
+        dead
     }
 
     /// Deletes the Node, as an administrator would after a permanent failure.
@@ -86,8 +83,7 @@ fn a_pod_on_an_unresponsive_node_fails_recovery_until_the_node_is_deleted() {
     let lost = others(&survivor);
     destroy(&ns, &lost);
     await_loss(&ns);
-    let dead = Dead::new(&ns);
-    dead.takes(lost[0]);
+    let dead = Dead::with_pod(&ns, lost[0]);
 
     recover(&ns, "early", &json!({ "scaleDownTimeout": "45s" }));
     let output = await_end(&ns, "early", "Failed", "ERR_MEMBERS_NOT_HELD");

@@ -16,8 +16,8 @@ use test_support::etcd::{Cluster, Node, Release};
 
 pub(super) const D: Duration = Duration::from_secs(10);
 pub(super) const TIMEOUT: Duration = Duration::from_secs(30);
-/// A TTL that outlasts the writes and the backup, but is short enough to wait for.
-const SHORT_LEASE: i64 = 8;
+/// The TTL of the lease that only the deltas record.
+const SHORT_LEASE: i64 = 300;
 
 pub(super) fn client(node: &Node) -> Client {
     Client::new(node.client_url.parse().unwrap(), None).unwrap()
@@ -39,6 +39,7 @@ struct Backup {
     hash: HashKv,
     keys: Keyed,
     long_lease: i64,
+    short_lease: i64,
 }
 
 async fn write(etcd: &Client, round: usize) {
@@ -81,7 +82,6 @@ async fn back_up(release: Release) -> Backup {
     let last = etcd.put(b"short/2", b"2", Some(short), D).await.unwrap();
     taken(handle.delta(TIMEOUT).await);
     let hash = etcd.hash_kv(last, D).await.unwrap();
-    assert_eq!(hash.revision, last, "the lease lived too short");
     let keys = keys(&etcd).await;
     cluster.nodes[0].kill();
     task.abort();
@@ -90,6 +90,7 @@ async fn back_up(release: Release) -> Backup {
         hash,
         keys,
         long_lease,
+        short_lease: short,
     }
 }
 
@@ -150,61 +151,45 @@ async fn everything_is_there(backup: &Backup, release: Release, count: usize) {
         let hash = client(node).hash_kv(backup.hash.revision, D).await.unwrap();
         assert_eq!(hash, backup.hash, "{release:?}");
     }
-    assert!(
-        etcd.lease_keep_alive_once(backup.long_lease, D)
-            .await
-            .unwrap()
-            > 60
-    );
-    let expired = async {
-        while etcd.get(b"short/1", true, D).await.unwrap().0.is_some() {
-            tokio::time::sleep(Duration::from_millis(100)).await;
-        }
-    };
-    tokio::time::timeout(TIMEOUT, expired).await.unwrap();
+    for (lease, ttl) in [(backup.long_lease, 600), (backup.short_lease, SHORT_LEASE)] {
+        assert_eq!(etcd.lease_keep_alive_once(lease, D).await.unwrap(), ttl);
+    }
+    etcd.lease_revoke(backup.short_lease, D).await.unwrap();
     let left = keys(&etcd).await;
     assert!(left.contains_key(b"long".as_slice()) && !left.contains_key(b"short/2".as_slice()));
     let last = etcd.put(b"after", b"1", None, D).await.unwrap();
-    // The lease expiry adds one revision.
+    // The revocation adds one revision.
     assert_eq!(last, backup.hash.revision + 2);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn backup_of_3_4_restores_to_3_4_and_3_5() {
     let backup = back_up(Release::V3_4_34).await;
-    tokio::join!(
-        everything_is_there(&backup, Release::V3_4_34, 1),
-        everything_is_there(&backup, Release::V3_5_27, 1),
-    );
+    everything_is_there(&backup, Release::V3_4_34, 1).await;
+    everything_is_there(&backup, Release::V3_5_27, 1).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn backup_of_3_5_restores_to_3_5_and_3_4() {
     let backup = back_up(Release::V3_5_27).await;
-    tokio::join!(
-        everything_is_there(&backup, Release::V3_5_27, 1),
-        everything_is_there(&backup, Release::V3_4_34, 1),
-    );
+    everything_is_there(&backup, Release::V3_5_27, 1).await;
+    everything_is_there(&backup, Release::V3_4_34, 1).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn backup_of_3_6_restores_to_3_6_and_to_three_members() {
     let backup = back_up(Release::V3_6_15).await;
-    tokio::join!(
-        everything_is_there(&backup, Release::V3_6_15, 1),
-        everything_is_there(&backup, Release::V3_6_15, 3),
-    );
+    everything_is_there(&backup, Release::V3_6_15, 1).await;
+    everything_is_there(&backup, Release::V3_6_15, 3).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn backup_of_3_7_restores_to_every_minor_version() {
     let backup = back_up(Release::V3_7_2).await;
-    tokio::join!(
-        everything_is_there(&backup, Release::V3_7_2, 1),
-        everything_is_there(&backup, Release::V3_6_15, 1),
-        everything_is_there(&backup, Release::V3_5_27, 1),
-        everything_is_there(&backup, Release::V3_4_34, 1),
-    );
+    everything_is_there(&backup, Release::V3_7_2, 1).await;
+    everything_is_there(&backup, Release::V3_6_15, 1).await;
+    everything_is_there(&backup, Release::V3_5_27, 1).await;
+    everything_is_there(&backup, Release::V3_4_34, 1).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,6 +1,6 @@
 //! Tests of the task queue of each Etcd.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use serde_json::json;
 
@@ -11,7 +11,11 @@ use super::scripted::{Scripted, SnapshotBehavior};
 #[ignore = "tools: an API server"]
 async fn tasks_of_one_etcd_run_in_creation_order() {
     let fixture = Fixture::new("fifo").await;
-    let sidecar = Scripted::new(&[SnapshotBehavior::Takes(Duration::from_secs(1))]).await;
+    let sidecar = Scripted::new(&[
+        SnapshotBehavior::Hangs,
+        SnapshotBehavior::Takes(Duration::from_secs(1)),
+    ])
+    .await;
     fixture.etcd("main", sidecar.port).await;
     let _operator = fixture.operator();
     let names = ["a", "b", "c"];
@@ -26,6 +30,7 @@ async fn tasks_of_one_etcd_run_in_creation_order() {
     let third = fixture.state("c", "Pending").await;
     let text = third["lastOperation"]["description"].as_str().unwrap();
     assert!(text.starts_with("Waiting for EtcdOpsTask b,"), "{text}");
+    sidecar.release();
     let mut began = Vec::new();
     for name in names {
         let status = fixture.state(name, "Succeeded").await;
@@ -40,7 +45,7 @@ async fn tasks_of_one_etcd_run_in_creation_order() {
 #[ignore = "tools: an API server"]
 async fn deleting_a_waiting_task_advances_the_queue() {
     let fixture = Fixture::new("leaves").await;
-    let sidecar = Scripted::new(&[SnapshotBehavior::Takes(Duration::from_secs(2))]).await;
+    let sidecar = Scripted::new(&[SnapshotBehavior::Hangs]).await;
     fixture.etcd("main", sidecar.port).await;
     let _operator = fixture.operator();
     for name in ["a", "b", "c"] {
@@ -60,6 +65,7 @@ async fn deleting_a_waiting_task_advances_the_queue() {
             text.starts_with("Waiting for EtcdOpsTask a,")
         })
         .await;
+    sidecar.release();
     fixture.state("c", "Succeeded").await;
     assert_eq!((sidecar.posts(), sidecar.at_once()), (2, 1));
 }
@@ -69,7 +75,7 @@ async fn deleting_a_waiting_task_advances_the_queue() {
 async fn tasks_of_different_etcds_run_concurrently() {
     let mut fixture = Fixture::new("many").await;
     fixture.workers = 1;
-    let slow = Scripted::new(&[SnapshotBehavior::Takes(Duration::from_secs(5))]).await;
+    let slow = Scripted::new(&[SnapshotBehavior::Hangs]).await;
     let quick = Scripted::new(&[SnapshotBehavior::Takes(Duration::ZERO)]).await;
     let etcds: Vec<String> = (0..12).map(|it| format!("slow{it}")).collect();
     for etcd in &etcds {
@@ -82,27 +88,16 @@ async fn tasks_of_different_etcds_run_concurrently() {
             .snapshot(etcd, etcd, json!({ "type": "full" }))
             .await;
     }
-    for etcd in &etcds {
-        fixture.state(etcd, "InProgress").await;
-    }
-    let began = Instant::now();
+    fixture
+        .when("slow0", |_| slow.under_way() == etcds.len())
+        .await;
     fixture
         .snapshot("quick", "quick", json!({ "type": "full" }))
         .await;
     fixture.state("quick", "Succeeded").await;
-    assert!(
-        began.elapsed() < Duration::from_secs(3),
-        "{:?}",
-        began.elapsed()
-    );
+    slow.release();
     for etcd in &etcds {
         fixture.state(etcd, "Succeeded").await;
     }
-    assert!(
-        began.elapsed() < Duration::from_secs(12),
-        "{:?}",
-        began.elapsed()
-    );
-    assert_eq!(slow.posts(), 12);
-    assert!(slow.at_once() > 8, "{}", slow.at_once());
+    assert_eq!(slow.posts(), etcds.len());
 }

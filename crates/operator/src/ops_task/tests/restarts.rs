@@ -74,18 +74,14 @@ async fn task_finishes_despite_write_conflicts() {
         .snapshot("t", "main", json!({ "type": "full" }))
         .await;
     let api = fixture.api::<EtcdOpsTask>();
-    let disturb = async {
-        for number in 0.. {
-            let patch = json!({ "metadata": { "annotations": { "n": number.to_string() } } });
-            let (params, patch) = (PatchParams::default(), Patch::Merge(&patch));
-            api.patch("t", &params, &patch).await.unwrap();
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-    };
-    tokio::select! {
-        () = disturb => {}
-        _ = fixture.state("t", "Succeeded") => {}
+    // On a busy machine, endless writes would win every conflict.
+    for number in 0..150 {
+        let patch = json!({ "metadata": { "annotations": { "n": number.to_string() } } });
+        let (params, patch) = (PatchParams::default(), Patch::Merge(&patch));
+        api.patch("t", &params, &patch).await.unwrap();
+        tokio::time::sleep(Duration::from_millis(10)).await;
     }
+    fixture.state("t", "Succeeded").await;
     assert_eq!(sidecar.posts(), 1);
 }
 

@@ -18,7 +18,7 @@ use tokio::task::JoinHandle;
 pub(crate) enum SnapshotBehavior {
     /// Returns a snapshot after this delay.
     Takes(Duration),
-    /// Never responds.
+    /// Returns a snapshot only after [`Scripted::release`].
     Hangs,
     /// With this status and body.
     Says(u16, &'static str),
@@ -32,6 +32,7 @@ struct Script {
     newest: Mutex<Value>,
     under_way: AtomicUsize,
     at_once: AtomicUsize,
+    released: watch::Sender<bool>,
 }
 
 pub(crate) struct Scripted {
@@ -69,6 +70,7 @@ impl Scripted {
             newest: Mutex::new(Value::Null),
             under_way: AtomicUsize::new(0),
             at_once: AtomicUsize::new(0),
+            released: watch::Sender::new(false),
         });
         let (stop, stopped) = watch::channel(false);
         let serving = serve::serve(listener, certificates, Arc::clone(&script), stopped);
@@ -83,6 +85,11 @@ impl Scripted {
     /// Sets whether the member is the leader.
     pub(crate) fn leads(&self, so: bool) {
         self.script.leads.store(so, Ordering::SeqCst);
+    }
+
+    /// Completes the requests that hang, and all later ones.
+    pub(super) fn release(&self) {
+        self.script.released.send_replace(true);
     }
 
     /// Records a new snapshot with this date.
@@ -170,7 +177,11 @@ impl Service for Script {
                 self.store_snapshot(clock::now());
                 json(&newest())
             }
-            SnapshotBehavior::Hangs => std::future::pending().await,
+            SnapshotBehavior::Hangs => {
+                self.released.subscribe().wait_for(|it| *it).await.unwrap();
+                self.store_snapshot(clock::now());
+                json(&newest())
+            }
             SnapshotBehavior::Says(status, body) => serve::reply(
                 StatusCode::from_u16(status).unwrap(),
                 "application/json",
