@@ -277,7 +277,7 @@ async fn prepare(
         journal.origin,
     )
     .await?;
-    tokio::time::sleep(WARM_UP).await;
+    load.warm_up(WARM_UP).await;
     let mut rehearsal = Rehearsal {
         args,
         seed,

@@ -271,6 +271,17 @@ impl Load {
             .counters(self.now(), self.shared.roster.up())
     }
 
+    /// Waits for as many writes as the writers attempt in `period`, so that a busy machine yields the same evidence.
+    pub(crate) async fn warm_up(&self, period: Duration) {
+        let spec = &self.shared.spec;
+        let writes = u64::from(spec.writers) * u64::from(spec.writes_per_second) * period.as_secs();
+        let began = Instant::now();
+        tokio::time::sleep(period).await;
+        while self.progress().acknowledged < writes && began.elapsed() < DEADLINE {
+            tokio::time::sleep(period / 20).await;
+        }
+    }
+
     /// Collects evidence without stopping the load.
     pub(crate) async fn checkpoint(&self) -> Result<Evidence, Error> {
         evidence::gather(&self.shared, None).await
