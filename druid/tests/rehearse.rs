@@ -68,6 +68,7 @@ fn there_and_back(way: &[Version], command: &str) {
 }
 
 #[test]
+#[ignore = "slow: a variant of the upgrade of three members"]
 fn three_members_go_to_3_6_and_back() {
     let etcds = later_releases();
     let directory = etcds.path().display();
@@ -91,6 +92,7 @@ fn restored_member_upgrades_through_every_minor_version_and_rolls_back() {
 }
 
 #[test]
+#[ignore = "slow: a variant of the upgrade of three members"]
 fn five_members_go_up_and_back() {
     let run = [
         "--keys",
@@ -155,6 +157,7 @@ fn the_engine_is_killed_at_every_boundary() {
 }
 
 #[test]
+#[ignore = "slow: a variant of the upgrade of three members"]
 fn a_follower_is_slow() {
     let run = [
         "--keys",
@@ -301,6 +304,7 @@ fn a_refusal_under_load_is_reported_with_its_write_gap() {
 }
 
 #[test]
+#[ignore = "slow: the engine's tests cover this refusal"]
 fn a_member_that_is_down_refuses() {
     refused("member-down", "MemberUnreachable", OLD);
 }
@@ -311,16 +315,19 @@ fn a_member_that_has_diverged_refuses() {
 }
 
 #[test]
+#[ignore = "slow: the engine's tests cover this refusal"]
 fn an_alarm_refuses() {
     refused("alarm", "AlarmActive", OLD);
 }
 
 #[test]
+#[ignore = "slow: the engine's tests cover this refusal"]
 fn authentication_refuses() {
     refused("auth", "AuthEnabled", OLD);
 }
 
 #[test]
+#[ignore = "slow: the engine's tests cover this refusal"]
 fn a_learner_refuses() {
     refused("learner", "LearnerPresent", OLD);
 }

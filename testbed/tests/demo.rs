@@ -127,8 +127,6 @@ fn the_demo_loses_nothing_restarts_each_member_once_and_leaves_nothing_behind() 
     }
     let directory = tempfile::tempdir().unwrap();
     let place = directory.path().join("report");
-    interrupted(&cluster, &place);
-
     let command = example(
         "first-cluster.md",
         "--report",
@@ -164,7 +162,18 @@ fn the_demo_loses_nothing_restarts_each_member_once_and_leaves_nothing_behind() 
         "{printed}"
     );
     leaves(&cluster, &BTreeSet::new());
-    as_somebody_elses(&cluster, directory.path());
+}
+
+#[test]
+#[ignore = "slow: two more upgrades"]
+fn the_demo_can_be_interrupted_or_use_an_external_cluster_and_the_readme_works() {
+    let cluster = Named::new("readme");
+    if !cluster.up() {
+        return;
+    }
+    let directory = tempfile::tempdir().unwrap();
+    interrupted(&cluster, &directory.path().join("report"));
+    on_an_external_cluster(&cluster, directory.path());
     first_cluster(&cluster);
 }
 
@@ -210,7 +219,7 @@ fn helm(cluster: &Named, args: &[&str]) -> String {
 }
 
 /// Runs the demo as on an external cluster: with a kubeconfig, an existing Helm release and a custom Etcd.
-fn as_somebody_elses(cluster: &Named, directory: &Path) {
+fn on_an_external_cluster(cluster: &Named, directory: &Path) {
     let kept = "operatorConfig.logging.logLevel=debug";
     let install = ["install", NAME, deploy::CHART, "--create-namespace"];
     helm(cluster, &[&install[..], &["--set", kept]].concat());

@@ -1,4 +1,4 @@
-//! A kube-apiserver stores its objects in an Etcd, through the client Service, during an upgrade and a rollback.
+//! A kube-apiserver stores its objects in an Etcd, through the client Service, while the members restart.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -13,29 +13,23 @@ use testbed::cluster::ControlPlane;
 
 use test_support::cluster::TIMEOUT;
 use test_support::operator::etcd::block;
-use test_support::operator::namespace::{Namespace, enabled};
-use test_support::operator::{NEW, OLD, Operator, eventually};
+use test_support::operator::eventually;
+use test_support::operator::namespace::Namespace;
 
 /// The name of the object that ends the watch.
 const LAST: &str = "last";
 
-#[test]
-fn an_api_server_keeps_its_watch_and_its_objects_across_an_upgrade_and_a_rollback() {
-    let Some(operator) = Operator::shared() else {
-        return;
-    };
-    let _shared = Operator::share();
-    let ns = Namespace::new(operator, "api-server");
-    ns.ready("main", &ns.spec("main"));
+/// Checks that an API server on the Etcd `main` keeps its watch and its objects while `update` runs.
+pub(super) fn serves_during(ns: &Namespace, update: impl FnOnce() + Send) {
     let directory = tempfile::tempdir().unwrap();
     let url = format!("http://{}:2379", ns.client("main"));
     let server = ControlPlane::start_with_etcd(directory.path(), url).unwrap();
     std::thread::scope(|scope| {
         let (client_ready, start) = std::sync::mpsc::channel();
-        let ns = &ns;
         let rolls = scope.spawn(move || {
             start.recv().unwrap();
-            upgrade_and_roll_back(ns);
+            let update = scope.spawn(update);
+            assert_no_second_eviction(ns, || update.is_finished());
         });
         block(async move {
             let config = server.layout().client_config().await.unwrap();
@@ -101,28 +95,23 @@ async fn write(api: &Api<ConfigMap>, is_done: impl Fn() -> bool) -> Vec<String> 
 
 /// etcd waits for the API server's watches when it stops, so its pod stays Ready for some seconds. A drain must not
 /// evict a second member in that time.
-fn upgrade_and_roll_back(ns: &Namespace) {
+fn assert_no_second_eviction(ns: &Namespace, is_done: impl Fn() -> bool) {
     let can_evict = |pod: &str| ns.operator.cluster.admin().evict(ns.name, pod, true);
     let mut refusals = 0;
-    for version in [NEW, OLD] {
-        ns.patch("main", &enabled(version == NEW));
-        ns.until("main", &format!("runs {version}"), |etcd| {
-            if let Some(stopping) = stopping_but_ready(ns) {
-                let other = if stopping == "main-0" {
-                    "main-1"
-                } else {
-                    "main-0"
-                };
-                let is_allowed = can_evict(other);
-                if stopping_but_ready(ns).as_ref() == Some(&stopping) {
-                    assert!(!is_allowed, "{other} can be evicted while {stopping} stops");
-                    refusals += 1;
-                }
+    while !is_done() {
+        if let Some(stopping) = stopping_but_ready(ns) {
+            let other = if stopping == "main-0" {
+                "main-1"
+            } else {
+                "main-0"
+            };
+            let is_allowed = can_evict(other);
+            if stopping_but_ready(ns).as_ref() == Some(&stopping) {
+                assert!(!is_allowed, "{other} can be evicted while {stopping} stops");
+                refusals += 1;
             }
-            let upgrade = &etcd["status"]["upgrade"];
-            (upgrade["to"] == version && upgrade["phase"] == "Succeeded").then_some(())
-        });
-        assert_eq!(ns.versions("main", None), [version.to_owned()].into());
+        }
+        std::thread::sleep(Duration::from_millis(200));
     }
     assert!(refusals > 0, "no pod stayed Ready while its etcd stopped");
     eventually("the budget allows an eviction again", || {

@@ -81,7 +81,7 @@ pub(crate) fn backed_up(ns: &Namespace) -> Writer {
 }
 
 #[test]
-fn plugin_and_upgrade_guides_lose_no_write() {
+fn plugin_and_upgrade_guides_lose_no_write_and_keep_an_api_server_running() {
     let Some(operator) = Operator::shared() else {
         return;
     };
@@ -90,7 +90,7 @@ fn plugin_and_upgrade_guides_lose_no_write() {
     let (writer, shell) = (backed_up(&ns), Shell::new(&ns));
     shell.follow(blocks("plugin.md"));
     ns.await_ready("main");
-    shell.follow(blocks("upgrade.md"));
+    super::api_server::serves_during(&ns, || shell.follow(blocks("upgrade.md")));
     ns.await_release("main", OLD);
     assert!(!ns.versions("main", None).contains(NEW));
     writer.finish();

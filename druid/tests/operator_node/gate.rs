@@ -7,13 +7,14 @@ use std::time::Instant;
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
 
-use test_support::operator::audit;
+use test_support::operator::audit::{self, Mark};
 use test_support::operator::etcd::Address;
 use test_support::operator::namespace::{Namespace, condition};
 use test_support::operator::writer::Writer;
 use test_support::operator::{NEW, OLD, Operator, STATUS_LAG, eventually, get};
 
 #[test]
+#[ignore = "slow: the Gardener test covers the gate, and this one adds limits on writes and latency"]
 fn the_gate_upgrades_and_rolls_back_under_load_and_an_idle_cluster_causes_no_writes() {
     let Some(operator) = Operator::shared() else {
         return;
@@ -46,13 +47,7 @@ fn the_gate_upgrades_and_rolls_back_under_load_and_an_idle_cluster_causes_no_wri
     ns.restarted_once("main", &before, since);
     assert_eq!(ns.versions("main", None), release(NEW));
     assert_eq!(condition(&ns.etcd("main"), "UpgradeComplete"), "True");
-    let only = [("main-upgrade-1-try-1".to_owned(), "Succeeded".to_owned())];
-    assert_eq!(ns.tasks(), BTreeMap::from(only));
-    assert_snapshot_intact(&ns, &upgrade["snapshot"]);
-    let verified = upgrade["snapshot"]["verifiedAt"].as_str().unwrap();
-    let went = ns.first_restart(since).unwrap();
-    let seconds = "2026-01-01T00:00:00".len();
-    assert!(verified[..seconds] <= went[..seconds], "{verified} {went}");
+    assert_snapshot_came_first(&ns, &upgrade, since);
     // An upgrade costs few writes.
     let writes = audit::of_operator(&ns.operator.cluster, since, ns.name);
     println!("{} writes", writes.len());
@@ -74,6 +69,17 @@ const WRITES: usize = 40;
 
 fn release(version: &str) -> BTreeSet<String> {
     BTreeSet::from([version.to_owned()])
+}
+
+/// Asserts that the upgrade took one snapshot, and verified it before the first restart.
+pub(super) fn assert_snapshot_came_first(ns: &Namespace, upgrade: &Value, since: Mark) {
+    let only = [("main-upgrade-1-try-1".to_owned(), "Succeeded".to_owned())];
+    assert_eq!(ns.tasks(), BTreeMap::from(only));
+    assert_snapshot_intact(ns, &upgrade["snapshot"]);
+    let verified = upgrade["snapshot"]["verifiedAt"].as_str().unwrap();
+    let went = ns.first_restart(since).unwrap();
+    let seconds = "2026-01-01T00:00:00".len();
+    assert!(verified[..seconds] <= went[..seconds], "{verified} {went}");
 }
 
 /// Asserts that the stored snapshot matches its description in the status.

@@ -201,11 +201,10 @@ fn upgrade_and_rollback_succeed_with_tls_on_all_connections() {
     assert_eq!(ns.pods("main")[&last], before[&last]);
     // The previous client certificate remains valid.
     path(&ns, "client", &clients);
-    ns.await_phase("main", 1, NEW, "Succeeded");
+    let upgraded = ns.await_phase("main", 1, NEW, "Succeeded");
     ns.restarted_once("main", &before, since);
     assert_eq!(ns.versions("main", Some(&tls)), [NEW.to_owned()].into());
-    let only = ("main-upgrade-1-try-1".to_owned(), "Succeeded".to_owned());
-    assert_eq!(ns.tasks(), [only].into());
+    super::gate::assert_snapshot_came_first(&ns, &upgraded, since);
 
     let (before, since) = (ns.pods("main"), ns.mark());
     ns.patch("main", &enabled(false));

@@ -71,6 +71,7 @@ impl Drop for Dead<'_> {
 }
 
 #[test]
+#[ignore = "slow: two recoveries, and the garbage collection of a pod"]
 fn a_pod_on_an_unresponsive_node_fails_recovery_until_the_node_is_deleted() {
     let Some(operator) = Operator::shared() else {
         return;

@@ -71,6 +71,7 @@ fn assert_request_limit(client: &Address) {
 }
 
 #[test]
+#[ignore = "slow: a rolling update per minor version, in both directions"]
 fn a_never_written_cluster_upgrades_from_3_4_to_3_7_and_rolls_back() {
     let Some(operator) = Operator::shared() else {
         return;

@@ -44,6 +44,7 @@ fn await_deletion(ns: &Namespace, etcd: &str) {
 }
 
 #[test]
+#[ignore = "slow: a variant of the move"]
 fn pruned_target_leaves_first_and_an_abandoned_target_returns_from_its_volumes() {
     joined("move-pruned", [1, 1], |ns, _| {
         let (writer, before) = (writer(ns, "main"), ns.pods("main"));

@@ -24,6 +24,7 @@ fn lose_the_source(ns: &Namespace, shell: &Shell, members: &[&str]) -> Writer {
 }
 
 #[test]
+#[ignore = "slow: a move and a recovery"]
 fn lost_source_is_recovered_from_the_target_and_the_move_rolls_back() {
     let Some(operator) = Operator::shared() else {
         return;

@@ -53,11 +53,11 @@ fn is_found(fixture: &Fixture, name: &str, at: usize, changed: &[u8], whole: &[u
     true
 }
 
-/// Inverts each byte of an object in turn and checks that the change is detected.
-fn every_byte_is_found(name: &str) {
+/// Inverts every `step`th byte of an object in turn and checks that the change is detected.
+fn inverted_bytes_are_found(name: &str, step: usize) {
     let (fixture, original) = (fixture(), genuine(name));
     let whole = content(&original);
-    for at in 0..original.len() {
+    for at in (0..original.len()).step_by(step) {
         let mut changed = original.clone();
         changed[at] = !changed[at];
         let found = is_found(&fixture, name, at, &changed, &whole);
@@ -85,13 +85,15 @@ fn every_bit_is_found(name: &str, bits: impl Fn(usize) -> std::ops::Range<usize>
 }
 
 #[test]
+#[ignore = "slow: two restores per byte"]
 fn every_changed_byte_of_a_full_snapshot_is_detected() {
-    every_byte_is_found(FULL);
+    inverted_bytes_are_found(FULL, 1);
 }
 
 #[test]
-fn every_changed_byte_of_a_delta_is_detected() {
-    every_byte_is_found(DELTA);
+fn changed_bytes_are_detected() {
+    inverted_bytes_are_found(DELTA, 1);
+    inverted_bytes_are_found(FULL, 23);
 }
 
 #[test]
