@@ -6,6 +6,7 @@ mod google;
 mod http;
 mod openstack;
 mod process;
+pub mod proxy;
 mod signed;
 mod tools;
 
@@ -16,13 +17,9 @@ use std::process::Command;
 
 use tempfile::TempDir;
 
-#[allow(unused_imports, reason = "each test file uses its part")]
 pub use alibaba::AlibabaServer;
-#[allow(unused_imports, reason = "each test file uses its part")]
 pub use azure::{AzureServer, PAGE as AZURE_PAGE};
-#[allow(unused_imports, reason = "each test file uses its part")]
 pub use google::GoogleServer;
-#[allow(unused_imports, reason = "each test file uses its part")]
 pub use openstack::{OpenStack, PAGE as SWIFT_PAGE};
 use process::Process;
 

@@ -48,7 +48,7 @@ pub use maintenance::{Backups, CompactionTarget, Maintenance, Next};
 pub use metrics::{Labels, PresentTasks, TaskMetrics};
 pub use progress::Progress;
 #[cfg(test)]
-pub(crate) use recovery::tests::two_etcds::recovery_seed;
+pub(crate) use recovery::model::two_etcds::recovery_seed;
 pub use recovery::{
     Backup, ClaimRemoval, Deletion, EtcdMembers, Joined, MemberResources, Phase, Recovery,
     RecoveryCluster, RecoveryInputs, RecoveryStep, RemovableObject, Restore, Side,

@@ -22,15 +22,7 @@ pub mod renewing;
 pub mod selection;
 mod site;
 #[cfg(test)]
-mod test_answers;
-#[cfg(test)]
-pub(crate) mod test_faults;
-#[cfg(test)]
-mod test_locked;
-#[cfg(test)]
-mod test_providers;
-#[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 pub mod timeouts;
 pub(crate) mod upload;
 

@@ -796,4 +796,5 @@ fn fmt_result(f: &mut fmt::Formatter<'_>, result: &TaskResult) -> fmt::Result {
 }
 
 #[cfg(test)]
-pub(super) mod tests;
+#[path = "../../../tests/models/recovery/model.rs"]
+pub(super) mod model;

@@ -129,4 +129,5 @@ impl Rotation {
 }
 
 #[cfg(test)]
-mod tests;
+#[path = "../../../tests/models/ca_rotation.rs"]
+mod model;

@@ -1,5 +1,10 @@
 //! Store conformance tests, run against a directory and a real S3 server.
 
+pub(crate) mod faults;
+mod object_lock;
+mod providers;
+mod responses;
+
 use std::io::{Read as _, Write as _};
 use std::ops::Range;
 use std::sync::Arc;

@@ -3,8 +3,9 @@
 use std::sync::atomic::AtomicBool;
 
 use super::*;
-use crate::store::test_faults::{Act, Proxy};
+use crate::store::tests::faults::behind;
 use test_support::stores::S3Server;
+use test_support::stores::proxy::{Act, Proxy};
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "tools: object store servers"]
@@ -19,7 +20,7 @@ async fn unresponsive_bucket_is_reported_and_retried_without_data_loss() {
         }
     })
     .await;
-    let location = proxy.location(&server, Duration::from_millis(200));
+    let location = behind(&proxy, &server, Duration::from_millis(200));
     let cluster = Cluster::start(&[Release::V3_5_27]);
     let etcd = Client::new(cluster.nodes[0].client_url.parse().unwrap(), None).unwrap();
     let root = tempfile::tempdir().unwrap();

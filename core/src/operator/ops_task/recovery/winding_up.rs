@@ -145,4 +145,5 @@ impl fmt::Display for WindUp {
 }
 
 #[cfg(test)]
-mod tests;
+#[path = "../../../../tests/models/recovery_cleanup.rs"]
+mod model;

@@ -8,12 +8,12 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinHandle;
 
-use super::ErrorKind;
-use super::credentials::Env;
-use super::flags::{Provider, StoreFlags};
-use super::location::{Location, OpenError};
-use super::tests::{body, flags, noise};
-use super::timeouts::Timeouts;
+use super::{body, flags, noise};
+use crate::store::ErrorKind;
+use crate::store::credentials::Env;
+use crate::store::flags::{Provider, StoreFlags};
+use crate::store::location::{Location, OpenError};
+use crate::store::timeouts::Timeouts;
 use druid_core::backoff::Backoff;
 
 /// A response: status, additional headers and body.

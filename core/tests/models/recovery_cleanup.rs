@@ -5,7 +5,7 @@ use std::collections::{BTreeSet, HashSet};
 
 use jiff::Timestamp;
 
-use super::super::tests::{point, restorable_to, restore, wanted};
+use super::super::model::{point, restorable_to, restore, wanted};
 use super::super::{Backup, Joined, RecoveryInputs, RecoveryStep, RemovableObject};
 use super::*;
 use crate::etcd::cluster::{Answered, ClusterState, Listed};

@@ -1,168 +1,34 @@
 //! Fault injection: a real S3 server behind a proxy that returns errors, hangs or drops connections.
 
 use std::io::Read as _;
-use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
-use tokio::task::JoinHandle;
 
-use super::flags::Provider;
-use super::location::Location;
-use super::read::{ObjectReader, store_error};
-use super::tests::{body, flags, noise, s3};
-use super::timeouts::Timeouts;
-use super::{Body, ErrorKind, Piece};
+use super::{body, flags, noise, s3};
+use crate::store::flags::Provider;
+use crate::store::location::Location;
+use crate::store::read::{ObjectReader, store_error};
+use crate::store::timeouts::Timeouts;
+use crate::store::{Body, ErrorKind, Piece};
 use druid_core::backoff::Backoff;
+use test_support::stores::proxy::{Act, Proxy};
 use test_support::stores::{S3_SECRET, S3Server};
 
-/// How the proxy handles a request.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Act {
-    /// Forwards the request to the server.
-    Pass,
-    /// Responds with this status and an empty body.
-    Status(u16),
-    /// Never responds.
-    Hang,
-    /// Forwards the request and truncates the response after this many bytes.
-    Cut(usize),
-}
-
-/// A request, such as `PUT /backups/p/a?partNumber=1...`, and the number of identical earlier requests.
-pub(crate) struct ReceivedRequest<'a> {
-    pub(crate) line: &'a str,
-    pub(crate) before: usize,
-}
-
-type Rule = Arc<dyn Fn(ReceivedRequest<'_>) -> Act + Send + Sync>;
-
-/// A proxy that records requests.
-pub(crate) struct Proxy {
-    address: SocketAddr,
-    seen: Arc<Mutex<Vec<String>>>,
-    task: JoinHandle<()>,
-}
-
-impl Proxy {
-    pub(crate) async fn start(
-        server: &S3Server,
-        rule: impl Fn(ReceivedRequest<'_>) -> Act + Send + Sync + 'static,
-    ) -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let address = listener.local_addr().unwrap();
-        let upstream = server.address();
-        let seen = Arc::new(Mutex::new(Vec::new()));
-        let log = Arc::clone(&seen);
-        let rule: Rule = Arc::new(rule);
-        let task = tokio::spawn(async move {
-            while let Ok((client, _)) = listener.accept().await {
-                let (rule, log) = (Arc::clone(&rule), Arc::clone(&log));
-                tokio::spawn(async move {
-                    // Ignore client disconnects. The tests check the recorded requests.
-                    let _ = serve(client, upstream.into(), &rule, &log).await;
-                });
-            }
-        });
-        Self {
-            address,
-            seen,
-            task,
-        }
-    }
-
-    fn seen(&self) -> Vec<String> {
-        self.seen.lock().unwrap().clone()
-    }
-
-    pub(crate) fn count(&self, wanted: impl Fn(&str) -> bool) -> usize {
-        self.seen().iter().filter(|it| wanted(it)).count()
-    }
-
-    /// Opens a store behind the proxy, with three attempts and a short backoff.
-    pub(crate) fn location(&self, server: &S3Server, deadline: Duration) -> Location {
-        let url = format!("http://{}", self.address);
-        let env = server.variables_for(&url, S3_SECRET).into_iter().collect();
-        let timeouts = Timeouts {
-            deadline,
-            tries: 3,
-            backoff: Backoff::from_millis(10, 20),
-        };
-        flags(Provider::S3, "p").open_with(&env, timeouts).unwrap()
-    }
-}
-
-impl Drop for Proxy {
-    fn drop(&mut self) {
-        self.task.abort();
-    }
-}
-
-/// Serves one request and closes the connection.
-async fn serve(
-    mut client: TcpStream,
-    upstream: SocketAddr,
-    rule: &Rule,
-    log: &Mutex<Vec<String>>,
-) -> std::io::Result<()> {
-    let mut head = Vec::new();
-    while !head.ends_with(b"\r\n\r\n") {
-        head.push(client.read_u8().await?);
-    }
-    let head = String::from_utf8_lossy(&head).into_owned();
-    let line = head
-        .lines()
-        .next()
-        .unwrap_or_default()
-        .replace(" HTTP/1.1", "");
-    let range = header(&head, "range").unwrap_or_default();
-    let line = format!("{line} {range}").trim_end().to_owned();
-    let length = header(&head, "content-length").and_then(|it| it.parse().ok());
-    let mut content = vec![0; length.unwrap_or(0)];
-    client.read_exact(&mut content).await?;
-    let before = {
-        let mut log = log.lock().unwrap();
-        let before = log.iter().filter(|it| **it == line).count();
-        log.push(line.clone());
-        before
+/// Opens a store behind the proxy, with three attempts and a short backoff.
+pub(crate) fn behind(proxy: &Proxy, server: &S3Server, deadline: Duration) -> Location {
+    let env = server
+        .variables_for(&proxy.url(), S3_SECRET)
+        .into_iter()
+        .collect();
+    let timeouts = Timeouts {
+        deadline,
+        tries: 3,
+        backoff: Backoff::from_millis(10, 20),
     };
-    let keep = match rule(ReceivedRequest {
-        line: &line,
-        before,
-    }) {
-        Act::Pass => usize::MAX,
-        Act::Cut(bytes) => bytes,
-        Act::Hang => {
-            // Wait until the client disconnects.
-            client.read_u8().await?;
-            return Ok(());
-        }
-        Act::Status(status) => {
-            let answer =
-                format!("HTTP/1.1 {status} No\r\nconnection: close\r\ncontent-length: 0\r\n\r\n");
-            return client.write_all(answer.as_bytes()).await;
-        }
-    };
-    let mut server = TcpStream::connect(upstream).await?;
-    let head = head.replacen("\r\n", "\r\nconnection: close\r\n", 1);
-    server.write_all(head.as_bytes()).await?;
-    server.write_all(&content).await?;
-    let mut answer = Vec::new();
-    server.read_to_end(&mut answer).await?;
-    client.write_all(&answer[..answer.len().min(keep)]).await?;
-    client.shutdown().await
-}
-
-fn header<'a>(head: &'a str, name: &str) -> Option<&'a str> {
-    let mut lines = head.lines().filter_map(|it| it.split_once(": "));
-    lines
-        .find(|(it, _)| it.eq_ignore_ascii_case(name))
-        .map(|(_, value)| value)
+    flags(Provider::S3, "p").open_with(&env, timeouts).unwrap()
 }
 
 const LONG: Duration = Duration::from_secs(10);
@@ -181,7 +47,7 @@ async fn transient_errors_are_retried() {
         _ => Act::Pass,
     })
     .await;
-    let store = proxy.location(&server, LONG).store;
+    let store = behind(&proxy, &server, LONG).store;
     let content = noise(LARGE, 1);
     assert_eq!(
         store.put("p/a", body(&content, true)).await.unwrap(),
@@ -204,7 +70,7 @@ async fn transient_errors_are_retried() {
 async fn retries_stop_at_the_attempt_limit() {
     let server = S3Server::start();
     let proxy = Proxy::start(&server, |_| Act::Status(503)).await;
-    let store = proxy.location(&server, LONG).store;
+    let store = behind(&proxy, &server, LONG).store;
     let start = Instant::now();
     let errors = [
         store.list("p/").await.unwrap_err(),
@@ -236,7 +102,7 @@ async fn retries_stop_at_the_attempt_limit() {
 async fn denied_requests_are_not_retried() {
     let server = S3Server::start();
     let proxy = Proxy::start(&server, |_| Act::Status(403)).await;
-    let store = proxy.location(&server, LONG).store;
+    let store = behind(&proxy, &server, LONG).store;
     let errors = [
         store.list("p/").await.unwrap_err(),
         store.head("p/a").await.unwrap_err(),
@@ -268,7 +134,7 @@ async fn store_without_version_listing_uses_current_objects() {
             }
         })
         .await;
-        let store = proxy.location(&server, LONG).store;
+        let store = behind(&proxy, &server, LONG).store;
         store.put("p/a", body(&noise(1, 1), true)).await.unwrap();
         for _ in 0..2 {
             assert_eq!(store.list("p/").await.unwrap().len(), 1, "{status}");
@@ -283,7 +149,7 @@ async fn store_without_version_listing_uses_current_objects() {
 async fn unresponsive_store_times_out() {
     let server = S3Server::start();
     let proxy = Proxy::start(&server, |_| Act::Hang).await;
-    let store = proxy.location(&server, SHORT).store;
+    let store = behind(&proxy, &server, SHORT).store;
     let start = Instant::now();
     let errors = [
         store.list("p/").await.unwrap_err(),
@@ -322,7 +188,7 @@ async fn download_resumes_after_a_dropped_connection() {
         _ => Act::Pass,
     })
     .await;
-    let store = proxy.location(&server, LONG).store;
+    let store = behind(&proxy, &server, LONG).store;
     let runtime = Handle::current();
     let read = tokio::task::spawn_blocking(move || {
         let size = Some(LARGE as u64);
@@ -352,7 +218,7 @@ async fn unreadable_range_fails_the_reader_with_the_cause() {
         }
     })
     .await;
-    let store = proxy.location(&server, LONG).store;
+    let store = behind(&proxy, &server, LONG).store;
     let runtime = Handle::current();
     let read = tokio::task::spawn_blocking(move || {
         let mut reader = ObjectReader::open(&runtime, store, "p/a".to_owned(), None);
@@ -389,7 +255,7 @@ async fn an_upload_that_fails_leaves_neither_an_object_nor_parts() {
             }
         })
         .await;
-        let location = proxy.location(&server, LONG);
+        let location = behind(&proxy, &server, LONG);
         let mut open = 0;
         let put = location.store.put("p/a", body(&noise(LARGE, 3), true));
         let watching = async {
@@ -439,7 +305,7 @@ async fn an_upload_that_fails_leaves_neither_an_object_nor_parts() {
 async fn dropped_upload_is_aborted() {
     let server = S3Server::start();
     let proxy = Proxy::start(&server, |_| Act::Pass).await;
-    let location = proxy.location(&server, LONG);
+    let location = behind(&proxy, &server, LONG);
     let (sender, pieces) = mpsc::channel(1);
     let at_most = Some(LARGE as u64);
     tokio::select! {
@@ -485,7 +351,7 @@ async fn upload_succeeds_if_only_the_last_response_is_lost() {
     })
     .await;
     let content = noise(LARGE, 5);
-    let store = proxy.location(&server, LONG).store;
+    let store = behind(&proxy, &server, LONG).store;
     let written = store.put("p/a", body(&content, true)).await;
     assert_eq!(written.unwrap(), LARGE as u64, "{:#?}", proxy.seen());
     assert!(
@@ -519,7 +385,7 @@ async fn listing_fails_if_a_later_page_fails() {
         .await;
         // The first page is long.
         let deadline = Duration::from_secs(2);
-        let error = proxy.location(&server, deadline).store.list("p/").await;
+        let error = behind(&proxy, &server, deadline).store.list("p/").await;
         let error = error.unwrap_err();
         assert!(error.is_temporary(), "{fault:?}: {error}");
         assert_eq!(proxy.seen().len(), 4, "{:#?}", proxy.seen());

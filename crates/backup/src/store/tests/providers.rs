@@ -3,10 +3,10 @@
 use std::path::PathBuf;
 use std::process::Command;
 
-use super::credentials::Env;
-use super::flags::{Provider, StoreFlags};
-use super::location::Location;
-use super::tests::{ProviderQuirks, USUAL, behaves, flags};
+use super::{ProviderQuirks, USUAL, behaves, flags};
+use crate::store::credentials::Env;
+use crate::store::flags::{Provider, StoreFlags};
+use crate::store::location::Location;
 use test_support::stores::{
     AZURE_PAGE, AlibabaServer, AzureServer, BUCKET, GoogleServer, OpenStack, SWIFT_PAGE,
 };
@@ -86,7 +86,7 @@ fn alibaba_passes_the_conformance_suite() {
     let variables = server.variables(true);
     let output = Command::new(std::env::current_exe().unwrap())
         .args(["--ignored", "--exact"])
-        .arg("store::test_providers::in_the_child_a_proxy_leads_to_alibaba")
+        .arg("store::tests::providers::in_the_child_a_proxy_leads_to_alibaba")
         .env(OSS, &variables[0].1)
         .env("HTTP_PROXY", format!("http://{}", server.address()))
         .output()

@@ -8,9 +8,9 @@ use druid_core::backup::leftovers::Parts;
 use druid_core::backup::retention::{FullSnapshotPolicy, Policy};
 use jiff::{SignedDuration, Timestamp, Unit};
 
-use super::tests::{body, noise, s3};
-use super::{ErrorKind, Store};
+use super::{body, noise, s3};
 use crate::collect::Collector;
+use crate::store::{ErrorKind, Store};
 use test_support::stores::S3Server;
 
 const OLD: &str = "p/v2/Full-00000000-00000010-1700000000.gz";
@@ -67,7 +67,7 @@ async fn garbage_collection_waits_for_the_lock_to_expire() {
     let store = s3(&server, "p").store;
     put(&*store, OLD, 1).await;
     let intact = include_bytes!(
-        "../../../../druid/tests/data/store/v2/Full-00000000-00000101-1795355041.gz"
+        "../../../../../druid/tests/data/store/v2/Full-00000000-00000101-1795355041.gz"
     );
     crate::upload::put_bytes(&*store, NEW, intact[..].into())
         .await
