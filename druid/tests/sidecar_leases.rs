@@ -46,17 +46,13 @@ impl Namespace {
     }
 
     /// Creates Leases without a holder, as the operator does.
-    fn make(&self, names: &[&str], dir: &Path) {
+    fn make(&self, names: &[&str]) {
         let lease = |name: &&str| {
             json!({"apiVersion": "coordination.k8s.io/v1", "kind": "Lease",
                 "metadata": {"name": name, "namespace": self.name}, "spec": {}})
         };
         let items: Vec<_> = names.iter().map(lease).collect();
-        let list = json!({"apiVersion": "v1", "kind": "List", "items": items});
-        let file = dir.join("leases.json");
-        fs::write(&file, list.to_string()).unwrap();
-        self.cluster
-            .kubectl(&["create", "-f", file.to_str().unwrap()]);
+        self.cluster.apply(&items);
     }
 
     /// All leases by name.
@@ -183,7 +179,7 @@ fn leases_report_the_leader_and_the_snapshot_revisions() {
     let namespace = Namespace::new("lead");
     let mut pods = three_with_one_store(&namespace);
     let all = ["a-0", "a-1", "a-2", "a-full-snap", "a-delta-snap"];
-    namespace.make(&all, pods.dir.path());
+    namespace.make(&all);
     pods.members.iter_mut().for_each(Pod::start_server);
     until("all listen", || {
         let listens = |it: &Pod| get(it.sidecar, "/healthz").is_some();
@@ -295,7 +291,7 @@ fn forbidden_or_missing_lease_is_logged_and_renewed_once_available() {
     namespace.allow("agent", "get");
     namespace.allow("agent", "patch");
     says(&["Lease forbidden/a-0 does not exist; the operator must create it"]);
-    namespace.make(&["a-0", "a-full-snap", "a-delta-snap"], &dir);
+    namespace.make(&["a-0", "a-full-snap", "a-delta-snap"]);
     says(&["member Lease renewal resumed"]);
     let last = put(member, "a", "2");
     ask(member, "/snapshot/delta");
@@ -318,7 +314,7 @@ fn api_server_outage_blocks_nothing() {
     );
     let mut pods = with_store(V3_5_27, &FLAGS);
     let dir = pods.dir.path().to_owned();
-    namespace.make(&["a-0", "a-full-snap", "a-delta-snap"], &dir);
+    namespace.make(&["a-0", "a-full-snap", "a-delta-snap"]);
     let member = &mut pods.members[0];
     member.namespace = namespace.name.to_owned();
     let cluster = &namespace.cluster;
@@ -413,7 +409,7 @@ fn compaction_renews_the_full_snapshot_lease() {
     let home = tempfile::tempdir().unwrap();
     let home = home.path();
     genuine_store(home);
-    namespace.make(&["a-full-snap", "a-delta-snap"], home);
+    namespace.make(&["a-full-snap", "a-delta-snap"]);
     let run = |command: &mut Command| {
         let output = command.output().unwrap();
         let reply = String::from_utf8(output.stderr).unwrap();

@@ -84,7 +84,7 @@ fn held_member_waits_and_then_executes_its_order_once() {
     let namespace = Namespace::new("recovery");
     let mut pods = three_with_one_store(&namespace);
     let all = ["a-0", "a-1", "a-2", "a-full-snap", "a-delta-snap"];
-    namespace.make(&all, pods.dir.path());
+    namespace.make(&all);
     pods.members.iter_mut().for_each(Pod::start);
     pods.members.iter().for_each(Pod::await_ready);
     let first = leads(&pods);
@@ -167,7 +167,7 @@ fn restore_order_restores_the_backup_and_moves_the_data_aside() {
     let namespace = Namespace::new("told-restore");
     let mut pods = three_with_one_store(&namespace);
     let all = ["a-0", "a-1", "a-2", "a-full-snap", "a-delta-snap"];
-    namespace.make(&all, pods.dir.path());
+    namespace.make(&all);
     pods.members.iter_mut().for_each(Pod::start);
     pods.members.iter().for_each(Pod::await_ready);
     let first = leads(&pods);
@@ -215,7 +215,7 @@ fn recovery_report_is_retried_until_it_is_written() {
     fs::write(dir.join("token"), cluster.token(namespace.name, "agent")).unwrap();
     let user = json!({ "tokenFile": "token" });
     member.kubeconfig = Some(kubeconfig(cluster, &dir, server, &user));
-    namespace.make(&["a-0"], &dir);
+    namespace.make(&["a-0"]);
     namespace.allow("agent", "get");
     member.start();
     member.await_ready();

@@ -116,7 +116,7 @@ fn every_kind_of_call_works_through_the_lease() {
     let namespace = Namespace::new("relay");
     let mut pods = three_with_one_store(&namespace);
     let all = ["a-0", "a-1", "a-2", "a-full-snap", "a-delta-snap"];
-    namespace.make(&all, pods.dir.path());
+    namespace.make(&all);
     pods.members.iter_mut().for_each(Pod::start_server);
     pods.members.iter_mut().for_each(Pod::start_etcd);
     pods.members.iter().for_each(Pod::await_ready);
@@ -185,7 +185,7 @@ fn without_the_watch_verb_the_lease_is_polled_and_unconfirmed_mutations_are_not_
     namespace.allow("agent", "patch");
     let mut pods = with_store(V3_5_27, &FLAGS);
     let dir = pods.dir.path().to_owned();
-    namespace.make(&["a-0", "a-full-snap", "a-delta-snap"], &dir);
+    namespace.make(&["a-0", "a-full-snap", "a-delta-snap"]);
     fs::write(dir.join("token"), cluster.token(namespace.name, "agent")).unwrap();
     let member = &mut pods.members[0];
     namespace.name.clone_into(&mut member.namespace);

@@ -25,7 +25,7 @@ impl Single {
         // etcd does not commit its database during the test.
         pods.mounted["backend-batch-interval"] = json!(3_600_000_000_000_u64);
         pods.write_mounted();
-        namespace.make(&["a-0", "a-full-snap", "a-delta-snap"], pods.dir.path());
+        namespace.make(&["a-0", "a-full-snap", "a-delta-snap"]);
         let member = &mut pods.members[0];
         let args = [format!("--etcd-wrapper-port={}", member.wrapper)];
         namespace.cluster.apply(&[json!({
