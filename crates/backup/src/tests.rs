@@ -462,7 +462,7 @@ async fn chain_is_extended_only_by_the_same_history() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "slow: writes 100,000 keys, and needs an idle machine"]
+#[ignore = "slow: writes 100,000 keys"]
 async fn mass_deletion_is_stored_as_a_delta() {
     // The deletion exceeds the usual message size.
     let it = Fixture::new(Release::V3_4_34, |_| {}).await;
@@ -475,8 +475,16 @@ async fn mass_deletion_is_stored_as_a_delta() {
             .await
             .unwrap();
     }
-    it.etcd
-        .delete(Keys::Prefix(b"/jobs/"), TIMEOUT)
+    // A busy etcd reports a timeout after 7 s, and still applies the deletion.
+    let deleted = async {
+        while let Err(error) = it.etcd.delete(Keys::Prefix(b"/jobs/"), TIMEOUT).await {
+            assert!(
+                matches!(error.kind, druid_etcd::Kind::RequestTimedOut(_)),
+                "{error}"
+            );
+        }
+    };
+    tokio::time::timeout(Duration::from_mins(2), deleted)
         .await
         .unwrap();
     let last = put(&it.etcd, "after", "1").await;
