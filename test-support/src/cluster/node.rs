@@ -1,11 +1,9 @@
 //! Helpers for a cluster that runs pods.
 
-use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
-use std::panic::Location;
 use std::path::PathBuf;
 use std::process::Stdio;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use testbed::cluster::{Node, NodeError, Traces};
@@ -20,20 +18,12 @@ const SHORTEST_PAUSE: Duration = Duration::from_millis(50);
 const LONGEST_PAUSE: Duration = Duration::from_millis(400);
 
 impl Cluster {
-    /// Returns a cluster with a node and druid's images, shared by the concurrent tests of a file. Use one namespace
-    /// per test. Startup takes 10 s, or minutes if the components must be built first. Returns `None` and prints the
-    /// reason if the machine cannot run containers.
-    #[track_caller]
+    /// Starts a cluster with a node and druid's images. Startup takes 10 s, or minutes if the components must be built
+    /// first. Returns `None` and prints the reason if the machine cannot run containers.
     pub fn node() -> Option<Arc<Self>> {
-        static BY_FILE: Mutex<BTreeMap<&str, Weak<Cluster>>> = Mutex::new(BTreeMap::new());
-        let mut all = BY_FILE.lock().unwrap_or_else(PoisonError::into_inner);
-        let shared = all.entry(Location::caller().file()).or_default();
-        shared.upgrade().or_else(|| {
-            let fresh = Arc::new(Self::start_node()?);
-            fresh.load_images(&image::RELEASES);
-            *shared = Arc::downgrade(&fresh);
-            Some(fresh)
-        })
+        let cluster = Self::start_node()?;
+        cluster.load_images(&image::RELEASES);
+        Some(Arc::new(cluster))
     }
 
     /// Loads druid's images for these etcd versions.
@@ -53,7 +43,7 @@ impl Cluster {
         std::fs::remove_file(archive).unwrap();
     }
 
-    /// Starts a dedicated node without druid's images.
+    /// Starts a node without druid's images.
     pub fn start_node() -> Option<Self> {
         match Node::start() {
             Ok(node) => Some(Self {
