@@ -8,7 +8,7 @@
 pub mod compaction;
 pub mod config;
 pub mod copy_task;
-pub mod definitions;
+pub mod crd_check;
 pub mod election;
 pub mod etcds;
 pub mod flags;

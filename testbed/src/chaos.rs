@@ -9,15 +9,15 @@
 //! differently in every run, and a step may be late or impossible. Member numbers are taken modulo the current cluster
 //! size, so they may select different members.
 //!
-//! `may` postpones faults that exceed etcd's durability guarantees. `verdict` checks the final invariants, including
+//! `fault_admission` postpones faults that exceed etcd's durability guarantees. `verdict` checks the final invariants, including
 //! that the planned faults occurred.
 #![expect(clippy::print_stdout, reason = "output of a developer command")]
 
 mod api;
 mod environment;
+mod fault_admission;
 mod faults;
 mod load;
-mod may;
 mod observed;
 mod plan;
 mod pod_logs;

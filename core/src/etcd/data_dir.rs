@@ -9,10 +9,9 @@
 //!
 //! - Writing: [`identity`] (member and cluster IDs), [`members`], [`wal`] and [`snap_file`].
 //! - Reading: [`wal_read`], [`database`], [`check`] (whether both match) and [`member_files`] (what 3.6 would find).
-//! - Repair: [`alone`] (conversion to a single-member cluster), [`rebuild`] (corrupt WAL) and [`removal_marks`] (live
+//! - Repair: [`single_member`] (conversion to a single-member cluster), [`rebuild`] (corrupt WAL) and [`removal_marks`] (live
 //!   members that are marked as removed).
 
-pub mod alone;
 pub mod check;
 pub mod database;
 pub mod identity;
@@ -21,6 +20,7 @@ pub mod members;
 mod proto;
 pub mod rebuild;
 pub mod removal_marks;
+pub mod single_member;
 pub mod snap_file;
 pub mod wal;
 pub mod wal_read;

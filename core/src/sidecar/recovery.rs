@@ -20,7 +20,7 @@ use thiserror::Error;
 
 pub use seed::{Lineage, SeedOutcome, SeedPlan};
 
-use crate::etcd::data_dir::alone::RaftState;
+use crate::etcd::data_dir::single_member::RaftState;
 use crate::etcd::member::MemberName;
 
 /// The Lease annotation that contains the [`Instruction`].

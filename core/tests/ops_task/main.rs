@@ -6,6 +6,6 @@
 )]
 
 mod goldens;
+mod messages;
 mod model;
 mod search;
-mod words;

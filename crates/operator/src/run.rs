@@ -10,7 +10,7 @@ use druid_common::web::serve;
 use druid_core::duration::GoDuration;
 use druid_core::operator::Config;
 use druid_core::operator::config::{Election, Listen};
-use druid_core::operator::definitions::DefinitionProblem;
+use druid_core::operator::crd_check::DefinitionProblem;
 use druid_core::operator::images::{ImageVector, ImageVectorError};
 use druid_core::operator::ops_task::Limits;
 use druid_core::operator::permissions::{Permission, used};

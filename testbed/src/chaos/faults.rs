@@ -16,7 +16,7 @@ use testbed::relay::Mode;
 
 use super::RunLog;
 use super::environment::{Environment, MEMBERS};
-use super::may::may;
+use super::fault_admission::may;
 use super::observed::{ETCD, Member, ObservedObjects};
 use super::plan::{Change, Fault, NodeFault, Plan, Turn};
 use super::replacement::Replacement;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use super::may::Health;
+use super::fault_admission::Health;
 
 /// The last observed state of a task.
 #[derive(Clone, Debug, PartialEq, Eq)]

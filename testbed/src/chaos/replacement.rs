@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::RunLog;
 use super::environment::Environment;
-use super::may::Health;
+use super::fault_admission::Health;
 use super::observed::{Member, ObservedObjects, is_over};
 use super::requests::task_with_config;
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use druid_core::api::{Etcd, names};
-use druid_core::operator::definitions::{COPY_TASK_CRD, NEEDED};
+use druid_core::operator::crd_check::{COPY_TASK_CRD, NEEDED};
 use druid_core::operator::images::ImageVector;
 use druid_core::operator::render::{
     BUCKETS, HostPaths, Release, RenderInputs, Settings, Spec, role_rules, stateful_set,

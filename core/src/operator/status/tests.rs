@@ -12,9 +12,9 @@ use crate::etcd::version::{Minor, Version};
 use crate::operator::etcds::scale_in::ScaleInBlocker;
 
 mod backups;
-mod lasting;
 mod live;
 mod reports;
+mod stability;
 mod stalled;
 
 fn at(second: i64) -> Timestamp {

@@ -9,10 +9,10 @@ use druid_core::backup::history::{Fingerprint, of_database};
 use druid_core::etcd::Revision;
 use druid_core::etcd::bolt::{Reader, WalkError};
 use druid_core::etcd::data_dir::ClusterId;
-use druid_core::etcd::data_dir::alone::{RaftState, raft_state};
 use druid_core::etcd::data_dir::check::newest_revision;
 use druid_core::etcd::data_dir::database::{Database, RowDamage, Rows};
 use druid_core::etcd::data_dir::members::stored;
+use druid_core::etcd::data_dir::single_member::{RaftState, raft_state};
 use druid_core::etcd::data_dir::snap_file::{self, Position, position_of_name};
 use druid_core::etcd::data_dir::wal_read::{
     End, Overview, Pending, SegmentName, Segments, Tail, WalError, begun, overview, owner, tail,

@@ -3,7 +3,7 @@
 use std::fs::OpenOptions;
 use std::os::unix::fs::FileExt as _;
 
-use druid_core::etcd::data_dir::alone::{Addition, NotAlone};
+use druid_core::etcd::data_dir::single_member::{Addition, SingleMemberError};
 use druid_core::etcd::member::MemberId;
 use nix::fcntl::FlockArg;
 use thiserror::Error;
@@ -16,7 +16,7 @@ pub enum AloneError {
     #[error("the member has no data")]
     NoData,
     #[error(transparent)]
-    Not(#[from] NotAlone),
+    Not(#[from] SingleMemberError),
     #[error(transparent)]
     RaftState(#[from] RaftStateError),
     #[error(transparent)]

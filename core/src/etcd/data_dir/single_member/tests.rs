@@ -1,4 +1,4 @@
-//! Tests for `etcd::data_dir::alone`.
+//! Tests for `etcd::data_dir::single_member`.
 
 use std::io::Cursor;
 
@@ -154,7 +154,7 @@ fn learner_is_not_converted() {
     let of =
         |log: &[u8], votes| raft_state(&one(log), start, &[stored(own, votes), stored(b, true)]);
     let learner = of(&log, false).unwrap();
-    assert_eq!(learner.alone(), Err(NotAlone::Learner(own)));
+    assert_eq!(learner.alone(), Err(SingleMemberError::Learner(own)));
     assert!(
         learner
             .alone()
