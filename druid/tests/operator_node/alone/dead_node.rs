@@ -4,9 +4,10 @@
 use serde_json::json;
 
 use crate::operator_node::recovery::{
-    await_end, await_free, await_loss, await_recovered, destroy, leader, others, recover,
+    TIMEOUT, await_end, await_free, await_loss, await_recovered, destroy, leader, others, recover,
 };
-use crate::operator_node::tasks::await_success;
+use crate::operator_node::tasks::succeeded;
+use test_support::cluster::within;
 use test_support::operator::etcd::Address;
 use test_support::operator::namespace::{Namespace, text};
 use test_support::operator::writer::Writer;
@@ -52,6 +53,8 @@ impl<'a> Dead<'a> {
             let pod = pods.iter().find(|it| it["metadata"]["name"] == pod)?;
             (pod["spec"]["nodeName"] == NAME).then_some(())
         });
+        // The scheduler would prefer the empty node for the pods that the recovery recreates.
+        ns.kubectl(&["cordon", NAME]);
         ns.kubectl(&["uncordon", &dead.other]);
         dead
     }
@@ -97,7 +100,10 @@ fn a_pod_on_an_unresponsive_node_fails_recovery_until_the_node_is_deleted() {
 
     dead.is_given_up();
     recover(&ns, "recover", &json!({}));
-    let status = await_success(&ns, "recover");
+    // Kubernetes takes more than a minute to delete the pod of a deleted Node.
+    let status = within(TIMEOUT, "the recovery succeeds", || {
+        succeeded(&ns, "recover")
+    });
     assert_eq!(
         text(&status["result"]["recoveredFrom"]),
         survivor,
