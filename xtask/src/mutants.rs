@@ -79,7 +79,7 @@ pub(crate) fn run(args: &[String]) -> Result<ExitCode, Box<dyn std::error::Error
         "--cargo-arg=profile.dev.package.druid-upgrade.opt-level=0",
         "--",
         "--lib",
-        "--test=words",
+        "--test=messages",
     ]);
     println!("== {}", command::line(&mutants));
     // Exit codes: 0 if all mutants were caught, 2 if some survived, 3 if some timed out (counted as caught).
