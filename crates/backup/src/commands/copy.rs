@@ -104,8 +104,8 @@ pub enum CopyError {
     )]
     UnrestorableSource(String),
     #[error(
-        "the encrypted source must be verified before it replaces the backups at the destination; run `druid copy` with \
-         --encryption-key, or copy to another --store-prefix"
+        "the encrypted source must be verified before it replaces the backups at the destination; set --encryption-key \
+         (spec.encryption in a new EtcdCopyBackupsTask), or copy to another --store-prefix"
     )]
     UnverifiableSource,
     #[error(transparent)]
