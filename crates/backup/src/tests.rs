@@ -462,7 +462,6 @@ async fn chain_is_extended_only_by_the_same_history() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "slow: writes 100,000 keys"]
 async fn mass_deletion_is_stored_as_a_delta() {
     // The deletion exceeds the usual message size.
     let it = Fixture::new(Release::V3_4_34, |_| {}).await;

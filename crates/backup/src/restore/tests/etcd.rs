@@ -54,6 +54,10 @@ async fn write(etcd: &Client, round: usize) {
 
 /// Backs up a cluster under write load, then kills the cluster.
 async fn back_up(release: Release) -> Backup {
+    back_up_with_lease(release, SHORT_LEASE).await
+}
+
+async fn back_up_with_lease(release: Release, ttl: i64) -> Backup {
     let mut cluster = Cluster::start(&[release]);
     let etcd = client(&cluster.nodes[0]);
     let root = tempfile::tempdir().unwrap();
@@ -76,7 +80,7 @@ async fn back_up(release: Release) -> Backup {
     taken(handle.full(false, TIMEOUT).await);
     write(&etcd, 2).await;
     taken(handle.delta(TIMEOUT).await);
-    let short = etcd.lease_grant(SHORT_LEASE, D).await.unwrap();
+    let short = etcd.lease_grant(ttl, D).await.unwrap();
     etcd.put(b"long", b"2", Some(long_lease), D).await.unwrap();
     etcd.put(b"short/1", b"1", Some(short), D).await.unwrap();
     let last = etcd.put(b"short/2", b"2", Some(short), D).await.unwrap();
@@ -160,6 +164,28 @@ async fn everything_is_there(backup: &Backup, release: Release, count: usize) {
     let last = etcd.put(b"after", b"1", None, D).await.unwrap();
     // The revocation adds one revision.
     assert_eq!(last, backup.hash.revision + 2);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn lease_from_a_delta_expires_after_the_restore() {
+    let backup = back_up_with_lease(Release::V3_5_27, 15).await;
+    let mut cluster = Cluster::prepare(&[Release::V3_5_27], "http", &[]);
+    restored_backup(
+        &backup,
+        &cluster,
+        &cluster.nodes[0],
+        RestoreOptions::default(),
+    );
+    cluster.spawn_all();
+    cluster.await_health();
+    let etcd = client(&cluster.nodes[0]);
+    let expired = async {
+        while etcd.get(b"short/1", true, D).await.unwrap().0.is_some() {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    };
+    tokio::time::timeout(2 * TIMEOUT, expired).await.unwrap();
+    assert_eq!(keys(&etcd).await.len(), backup.keys.len() - 2);
 }
 
 #[tokio::test(flavor = "multi_thread")]

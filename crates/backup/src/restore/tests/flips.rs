@@ -97,13 +97,13 @@ fn changed_bytes_are_detected() {
 }
 
 #[test]
-#[ignore = "slow: the inverted bytes cover the same positions"]
+#[ignore = "slow: two restores per flipped bit"]
 fn bit_flip_in_each_byte_of_a_full_snapshot_is_detected() {
     every_bit_is_found(FULL, |at| at % 8..at % 8 + 1);
 }
 
 #[test]
-#[ignore = "slow: the inverted bytes cover the same positions"]
+#[ignore = "slow: two restores per flipped bit"]
 fn every_bit_flip_in_a_delta_is_detected() {
     every_bit_is_found(DELTA, |_| 0..8);
 }
