@@ -60,7 +60,7 @@ pub struct Addition {
 
 /// Why a member cannot become a single-member cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-pub enum SingleMemberError {
+pub enum SingleMemberRefusal {
     /// A learner may lack acknowledged writes, and cannot vote.
     #[error("member {0} is a learner, so its data may be far behind; choose another member")]
     Learner(MemberId),
@@ -131,9 +131,9 @@ impl RaftState {
     ///
     /// # Errors
     /// Fails if the member is not a voter.
-    pub fn alone(&self) -> Result<Addition, SingleMemberError> {
+    pub fn alone(&self) -> Result<Addition, SingleMemberRefusal> {
         if !self.votes {
-            return Err(SingleMemberError::Learner(self.member));
+            return Err(SingleMemberRefusal::Learner(self.member));
         }
         let term = self.state.term.max(self.last.term);
         let mut records = Records::after(self.crc);

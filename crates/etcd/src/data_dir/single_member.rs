@@ -3,7 +3,7 @@
 use std::fs::OpenOptions;
 use std::os::unix::fs::FileExt as _;
 
-use druid_core::etcd::data_dir::single_member::{Addition, SingleMemberError};
+use druid_core::etcd::data_dir::single_member::{Addition, SingleMemberRefusal};
 use druid_core::etcd::member::MemberId;
 use nix::fcntl::FlockArg;
 use thiserror::Error;
@@ -12,11 +12,11 @@ use super::inspect::RaftStateError;
 use super::{DataDir, DataDirError, step, sync_dir, wal_dir};
 
 #[derive(Debug, Error)]
-pub enum AloneError {
+pub enum SingleMemberError {
     #[error("the member has no data")]
     NoData,
     #[error(transparent)]
-    Not(#[from] SingleMemberError),
+    Refused(#[from] SingleMemberRefusal),
     #[error(transparent)]
     RaftState(#[from] RaftStateError),
     #[error(transparent)]
@@ -25,8 +25,8 @@ pub enum AloneError {
 
 impl DataDir {
     /// Commits the entire WAL, removes all other members, and returns their IDs. etcd must be stopped. Idempotent.
-    pub fn make_alone(&self) -> Result<Vec<MemberId>, AloneError> {
-        let raft_state = self.raft_state_of()?.ok_or(AloneError::NoData)?;
+    pub fn make_alone(&self) -> Result<Vec<MemberId>, SingleMemberError> {
+        let raft_state = self.raft_state_of()?.ok_or(SingleMemberError::NoData)?;
         let addition = raft_state.alone()?;
         let _held = self.hold(FlockArg::LockExclusiveNonblock)?;
         self.add(&addition)?;

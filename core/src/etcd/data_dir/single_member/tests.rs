@@ -154,7 +154,7 @@ fn learner_is_not_converted() {
     let of =
         |log: &[u8], votes| raft_state(&one(log), start, &[stored(own, votes), stored(b, true)]);
     let learner = of(&log, false).unwrap();
-    assert_eq!(learner.alone(), Err(SingleMemberError::Learner(own)));
+    assert_eq!(learner.alone(), Err(SingleMemberRefusal::Learner(own)));
     assert!(
         learner
             .alone()
