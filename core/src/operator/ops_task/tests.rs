@@ -545,11 +545,14 @@ fn recorded_failure_is_retried_after_its_delay() {
 
 #[test]
 fn interrupted_snapshot_fails_after_the_deadline() {
-    let task = in_progress("2026-11-24T09:20:00Z", &[]);
-    let decision = decided(&task, Some(&etcd(|_| {})), &[], &Work::None);
-    let status = decision.status.unwrap();
-    assert_eq!(status.state.as_deref(), Some("Failed"));
-    assert_eq!(decision.act, Some(Act::Release));
+    for kind in ["full", "delta"] {
+        let mut task = object(&json!({ "onDemandSnapshot": { "type": kind } }));
+        task["status"] = json!({ "state": "InProgress", "startedAt": "2026-11-24T09:20:00Z" });
+        let decision = decided(&parsed(&task), Some(&etcd(|_| {})), &[], &Work::None);
+        let status = decision.status.unwrap();
+        assert_eq!(status.state.as_deref(), Some("Failed"));
+        assert_eq!(decision.act, Some(Act::Release));
+    }
 }
 
 #[test]

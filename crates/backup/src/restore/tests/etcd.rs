@@ -86,6 +86,7 @@ async fn back_up_with_lease(release: Release, ttl: i64) -> Backup {
     let last = etcd.put(b"short/2", b"2", Some(short), D).await.unwrap();
     taken(handle.delta(TIMEOUT).await);
     let hash = etcd.hash_kv(last, D).await.unwrap();
+    assert_eq!(hash.revision, last, "the lease expired during the backup");
     let keys = keys(&etcd).await;
     cluster.nodes[0].kill();
     task.abort();

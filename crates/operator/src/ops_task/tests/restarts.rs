@@ -65,28 +65,6 @@ async fn task_survives_an_operator_crash_at_any_time() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "tools: an API server"]
-async fn task_finishes_despite_write_conflicts() {
-    let fixture = Fixture::new("disturbed").await;
-    let sidecar = Scripted::new(&[SnapshotBehavior::Takes(Duration::from_millis(700))]).await;
-    fixture.etcd("main", sidecar.port).await;
-    let _operator = fixture.operator();
-    fixture
-        .snapshot("t", "main", json!({ "type": "full" }))
-        .await;
-    let api = fixture.api::<EtcdOpsTask>();
-    // On a busy machine, endless writes would win every conflict.
-    for number in 0..150 {
-        let patch = json!({ "metadata": { "annotations": { "n": number.to_string() } } });
-        let (params, patch) = (PatchParams::default(), Patch::Merge(&patch));
-        api.patch("t", &params, &patch).await.unwrap();
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
-    fixture.state("t", "Succeeded").await;
-    assert_eq!(sidecar.posts(), 1);
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "tools: an API server"]
 async fn deleting_a_running_task_cancels_its_request() {
     let fixture = Fixture::new("deleted").await;
     let sidecar = Scripted::new(&[
@@ -114,4 +92,34 @@ async fn deleting_a_running_task_cancels_its_request() {
         .snapshot("next", "main", json!({ "type": "full" }))
         .await;
     fixture.state("next", "Succeeded").await;
+}
+
+mod timing {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    #[ignore = "tools: an API server"]
+    async fn task_finishes_despite_write_conflicts() {
+        let fixture = Fixture::new("disturbed").await;
+        let sidecar = Scripted::new(&[SnapshotBehavior::Takes(Duration::from_millis(700))]).await;
+        fixture.etcd("main", sidecar.port).await;
+        let _operator = fixture.operator();
+        fixture
+            .snapshot("t", "main", json!({ "type": "full" }))
+            .await;
+        let api = fixture.api::<EtcdOpsTask>();
+        let disturb = async {
+            for number in 0.. {
+                let patch = json!({ "metadata": { "annotations": { "n": number.to_string() } } });
+                let (params, patch) = (PatchParams::default(), Patch::Merge(&patch));
+                api.patch("t", &params, &patch).await.unwrap();
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
+        };
+        tokio::select! {
+            () = disturb => {}
+            _ = fixture.state("t", "Succeeded") => {}
+        }
+        assert_eq!(sidecar.posts(), 1);
+    }
 }
