@@ -173,55 +173,6 @@ async fn until_asked(fixture: &Fixture) {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "tools: an API server"]
-async fn certificates_are_renewed_without_failed_requests() {
-    const NAME: &str = "rotation";
-    let fixture = Fixture::new(NAME).await;
-    protected(&fixture).await;
-    let replicas = [
-        replica(&fixture, NAME, 12).await,
-        replica(&fixture, NAME, 12).await,
-    ];
-    let balancer = Balancer::before(replicas.iter().map(|it| it.port).collect(), |_| true);
-    configure(&fixture, NAME, balancer.port).await;
-    until_asked(&fixture).await;
-    for replica in &replicas {
-        let mut ready = replica.ready.clone();
-        tokio::time::timeout(TIMEOUT, ready.wait_for(|it| *it))
-            .await
-            .unwrap()
-            .unwrap();
-    }
-    let mut served = [BTreeSet::new(), BTreeSet::new()];
-    let mut most = 0;
-    let began = Instant::now();
-    // Each certificate is renewed after 8 s and removed after 12 s. Cover two such cycles.
-    while began.elapsed() < Duration::from_secs(22) {
-        let reply = said(&fixture).await;
-        assert!(reply.contains("belongs to Etcd"), "{reply}");
-        let trusted = trusted(&fixture, NAME).await;
-        most = most.max(trusted.len());
-        for (replica, served) in replicas.iter().zip(&mut served) {
-            served.insert(handshake(replica.port, &trusted).await.unwrap());
-            assert!(*replica.ready.borrow());
-        }
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
-    // Both replicas serve the same certificates. Concurrent renewals yield a single certificate.
-    assert_eq!(served[0], served[1]);
-    assert!((3..=4).contains(&served[0].len()), "{}", served[0].len());
-    assert_eq!(most, 2);
-    let text = replicas[0].metrics.to_string();
-    let expires = "etcddruid_webhook_certificate_expiry_timestamp_seconds ";
-    let expires = text
-        .lines()
-        .find_map(|it| it.strip_prefix(expires))
-        .unwrap();
-    assert!(expires.parse::<i64>().unwrap() > clock::now().as_second());
-    remove(&fixture, NAME).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "tools: an API server"]
 async fn secret_and_ca_bundle_are_repaired_without_needless_writes() {
     const NAME: &str = "mended";
     let fixture = Fixture::new(NAME).await;
@@ -359,4 +310,57 @@ async fn failed_lookup_is_denied_as_a_server_error() {
     }
     let failed = "etcddruid_webhook_requests_total{decision=\"failed\",code=\"500\"} 2";
     assert!(metrics.to_string().contains(failed));
+}
+
+mod timing {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    #[ignore = "tools: an API server"]
+    async fn certificates_are_renewed_without_failed_requests() {
+        const NAME: &str = "rotation";
+        let fixture = Fixture::new(NAME).await;
+        protected(&fixture).await;
+        let replicas = [
+            replica(&fixture, NAME, 12).await,
+            replica(&fixture, NAME, 12).await,
+        ];
+        let balancer = Balancer::before(replicas.iter().map(|it| it.port).collect(), |_| true);
+        configure(&fixture, NAME, balancer.port).await;
+        until_asked(&fixture).await;
+        for replica in &replicas {
+            let mut ready = replica.ready.clone();
+            tokio::time::timeout(TIMEOUT, ready.wait_for(|it| *it))
+                .await
+                .unwrap()
+                .unwrap();
+        }
+        let mut served = [BTreeSet::new(), BTreeSet::new()];
+        let mut most = 0;
+        let began = Instant::now();
+        // Each certificate is renewed after 8 s and removed after 12 s. Cover two such cycles.
+        while began.elapsed() < Duration::from_secs(22) {
+            let reply = said(&fixture).await;
+            assert!(reply.contains("belongs to Etcd"), "{reply}");
+            let trusted = trusted(&fixture, NAME).await;
+            most = most.max(trusted.len());
+            for (replica, served) in replicas.iter().zip(&mut served) {
+                served.insert(handshake(replica.port, &trusted).await.unwrap());
+                assert!(*replica.ready.borrow());
+            }
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+        // Both replicas serve the same certificates. Concurrent renewals yield a single certificate.
+        assert_eq!(served[0], served[1]);
+        assert!((3..=4).contains(&served[0].len()), "{}", served[0].len());
+        assert_eq!(most, 2);
+        let text = replicas[0].metrics.to_string();
+        let expires = "etcddruid_webhook_certificate_expiry_timestamp_seconds ";
+        let expires = text
+            .lines()
+            .find_map(|it| it.strip_prefix(expires))
+            .unwrap();
+        assert!(expires.parse::<i64>().unwrap() > clock::now().as_second());
+        remove(&fixture, NAME).await;
+    }
 }

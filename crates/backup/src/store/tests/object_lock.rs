@@ -43,14 +43,22 @@ async fn locked_object_is_read_in_its_original_version() {
         let found = store.head(key).await.unwrap().unwrap();
         assert_eq!(found.immutable_until, Some(until));
     }
-    let before = store.list("p/").await.unwrap();
+    // This server gives a version a new modification time when it becomes noncurrent.
+    let list = async |store: &dyn Store| {
+        let mut all = store.list("p/").await.unwrap();
+        for object in &mut all {
+            object.uploaded.take().unwrap();
+        }
+        all
+    };
+    let before = list(&*store).await;
     // A writer overwrites one object, then deletes both.
     server.ask("PUT", OLD, "", &[], "forged");
     server.ask("DELETE", OLD, "", &[], "");
     server.ask("DELETE", NEW, "", &[], "");
 
     let store = s3(&server, "p").store;
-    assert_eq!(store.list("p/").await.unwrap(), before);
+    assert_eq!(list(&*store).await, before);
     for (key, seed) in [(OLD, 1), (NEW, 2)] {
         assert_eq!(store.get(key, 0..2000).await.unwrap(), noise(1000, seed));
         let found = store.head(key).await.unwrap().unwrap();
