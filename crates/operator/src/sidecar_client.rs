@@ -83,9 +83,9 @@ impl SidecarClient {
     }
 
     /// Queries `/snapshot/latest`, for which the sidecar lists the backup store.
-    pub(super) async fn latest(&self, deadline: Duration) -> Result<HttpResponse, TaskFailure> {
+    pub(super) async fn latest(&self) -> Result<HttpResponse, TaskFailure> {
         Ok(self
-            .request(SidecarRequest::LatestSnapshots, deadline)
+            .request(SidecarRequest::LatestSnapshots, LIST_TIMEOUT)
             .await?)
     }
 

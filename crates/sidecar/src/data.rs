@@ -149,9 +149,9 @@ impl parts::DataDir for OnDisk {
         Box::pin(blocking(move || member_data(&dir)))
     }
 
-    fn make_alone(&self) -> BoxFuture<'_, Result<Vec<MemberId>, String>> {
+    fn make_single_member(&self) -> BoxFuture<'_, Result<Vec<MemberId>, String>> {
         let dir = self.dir.clone();
-        Box::pin(blocking(move || dir.make_alone()))
+        Box::pin(blocking(move || dir.make_single_member()))
     }
 
     fn recovered(&self) -> BoxFuture<'_, Result<Option<Memory>, String>> {

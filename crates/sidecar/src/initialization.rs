@@ -326,7 +326,11 @@ impl Parts {
                 Ok(())
             }
             Action::Alone => {
-                let removed = self.data.make_alone().await.map_err(InitError::Data)?;
+                let removed = self
+                    .data
+                    .make_single_member()
+                    .await
+                    .map_err(InitError::Data)?;
                 tracing::warn!(?removed, "converted to a single-member cluster");
                 Ok(())
             }

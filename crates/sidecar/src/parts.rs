@@ -66,7 +66,7 @@ pub(crate) trait DataDir: fmt::Debug + Send + Sync {
     /// Returns the state of the data for a recovery report.
     fn member_data(&self) -> BoxFuture<'_, Result<MemberData, String>>;
     /// Converts the data to a single-member cluster, and returns the removed members.
-    fn make_alone(&self) -> BoxFuture<'_, Result<Vec<MemberId>, String>>;
+    fn make_single_member(&self) -> BoxFuture<'_, Result<Vec<MemberId>, String>>;
     /// Returns the last recovery order that was started or completed on the volume.
     fn recovered(&self) -> BoxFuture<'_, Result<Option<Memory>, String>>;
     fn remember(&self, memory: Memory) -> BoxFuture<'_, Result<(), String>>;

@@ -138,6 +138,7 @@ impl Secondary {
             .extract_if(.., |it| it.corrupt.as_ref().is_some_and(is_superseded))
         {
             tracing::warn!(
+                key = skipped.corrupt.map(tracing::field::display),
                 why = skipped.message,
                 "skipped a superseded snapshot that is corrupt in the primary store"
             );

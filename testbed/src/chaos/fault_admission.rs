@@ -29,7 +29,11 @@ pub(crate) enum Postponed {
 ///
 /// # Errors
 /// The fault must be postponed.
-pub(crate) fn may(fault: Fault, wanted: usize, members: &[(u32, Health)]) -> Result<(), Postponed> {
+pub(crate) fn admit(
+    fault: Fault,
+    wanted: usize,
+    members: &[(u32, Health)],
+) -> Result<(), Postponed> {
     if !fault.destroys() {
         return Ok(());
     }
@@ -56,22 +60,25 @@ mod tests {
             (1, Health::Healthy),
             (2, Health::Healthy),
         ];
-        assert_eq!(may(LOSE, 3, &healthy), Ok(()));
+        assert_eq!(admit(LOSE, 3, &healthy), Ok(()));
         let mut one = healthy;
         one[2].1 = Health::Unhealthy;
-        assert_eq!(may(LOSE, 3, &one), Err(Postponed::Unhealthy { member: 2 }));
+        assert_eq!(
+            admit(LOSE, 3, &one),
+            Err(Postponed::Unhealthy { member: 2 })
+        );
         let missing = Postponed::Missing {
             there: 3,
             wanted: 5,
         };
-        assert_eq!(may(LOSE, 5, &healthy), Err(missing));
+        assert_eq!(admit(LOSE, 5, &healthy), Err(missing));
     }
 
     #[test]
     fn non_destructive_faults_are_never_postponed() {
         let unhealthy = [(0, Health::Unhealthy)];
         for fault in [Fault::KillMember { member: 0 }, Fault::KillOperator] {
-            assert_eq!(may(fault, 3, &unhealthy), Ok(()));
+            assert_eq!(admit(fault, 3, &unhealthy), Ok(()));
         }
     }
 }

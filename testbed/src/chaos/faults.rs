@@ -16,7 +16,7 @@ use testbed::relay::Mode;
 
 use super::RunLog;
 use super::environment::{Environment, MEMBERS};
-use super::fault_admission::may;
+use super::fault_admission::admit;
 use super::observed::{ETCD, Member, ObservedObjects};
 use super::plan::{Change, Fault, NodeFault, Plan, Turn};
 use super::replacement::Replacement;
@@ -128,7 +128,7 @@ impl Faults {
         if let Some(why) = self.replacement.missing() {
             return Err(why.into());
         }
-        Ok(may(
+        Ok(admit(
             fault,
             usize::try_from(seen.replicas())?,
             &seen.health(),

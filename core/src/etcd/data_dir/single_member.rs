@@ -131,7 +131,7 @@ impl RaftState {
     ///
     /// # Errors
     /// Fails if the member is not a voter.
-    pub fn alone(&self) -> Result<Addition, SingleMemberRefusal> {
+    pub fn single_member_records(&self) -> Result<Addition, SingleMemberRefusal> {
         if !self.votes {
             return Err(SingleMemberRefusal::Learner(self.member));
         }

@@ -355,9 +355,9 @@ async fn survivor_keeps_its_entire_wal() {
         assert_eq!(raft_state.member, ids[leader]);
         let mut expected: Vec<_> = others.iter().map(|at| ids[*at]).collect();
         expected.sort_unstable();
-        assert_eq!(dir.make_alone().unwrap(), expected, "{release:?}");
+        assert_eq!(dir.make_single_member().unwrap(), expected, "{release:?}");
         // The conversion is idempotent.
-        assert_eq!(dir.make_alone().unwrap(), expected);
+        assert_eq!(dir.make_single_member().unwrap(), expected);
         cluster.restart(leader, release);
         let etcd = client(&cluster.nodes[leader]);
         let listed = etcd.member_list(D).await.unwrap();
@@ -409,13 +409,18 @@ async fn survivor_with_a_torn_wal_is_converted() {
     cluster.nodes.iter_mut().for_each(Node::kill);
     let data = &cluster.nodes[1].data;
     let dir = DataDir::new(data).unwrap();
-    let clean = dir.raft_state_of().unwrap().unwrap().alone().unwrap();
+    let clean = dir
+        .raft_state_of()
+        .unwrap()
+        .unwrap()
+        .single_member_records()
+        .unwrap();
     let segment = data.join("member/wal").join(clean.segment.to_string());
     let file = fs::OpenOptions::new().write(true).open(segment).unwrap();
     file.set_len(clean.offset).unwrap();
     file.write_all_at(&[0x55, 1, 0, 0, 0, 0, 0, 0, 8], clean.offset)
         .unwrap();
-    let removed = dir.make_alone().unwrap();
+    let removed = dir.make_single_member().unwrap();
     assert_eq!(removed.len(), 2);
     cluster.restart(1, Release::V3_5_27);
     let (found, _) = client(&cluster.nodes[1]).get(b"k", true, D).await.unwrap();

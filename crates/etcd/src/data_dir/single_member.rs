@@ -25,9 +25,9 @@ pub enum SingleMemberError {
 
 impl DataDir {
     /// Commits the entire WAL, removes all other members, and returns their IDs. etcd must be stopped. Idempotent.
-    pub fn make_alone(&self) -> Result<Vec<MemberId>, SingleMemberError> {
+    pub fn make_single_member(&self) -> Result<Vec<MemberId>, SingleMemberError> {
         let raft_state = self.raft_state_of()?.ok_or(SingleMemberError::NoData)?;
-        let addition = raft_state.alone()?;
+        let addition = raft_state.single_member_records()?;
         let _held = self.hold(FlockArg::LockExclusiveNonblock)?;
         self.add(&addition)?;
         Ok(addition.removed)

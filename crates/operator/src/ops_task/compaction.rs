@@ -19,7 +19,7 @@ use super::running_tasks::ProgressReporter;
 use crate::etcds::Cluster;
 use crate::jobs;
 use crate::request::{ApiError, with_timeout};
-use crate::sidecar_client::{self, LIST_TIMEOUT, Sidecars};
+use crate::sidecar_client::{self, Sidecars};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -107,7 +107,7 @@ async fn compacted_snapshot(
         "no sidecar has an address".to_owned(),
     ));
     for sidecar in all.into_values().flatten() {
-        let answer = sidecar.latest(LIST_TIMEOUT).await;
+        let answer = sidecar.latest().await;
         result = answer.and_then(|it| newest(began, it.status.as_u16(), &it.body));
         match &result {
             Err(problem) if problem.is_transient() => {}

@@ -24,7 +24,7 @@ use super::api::Apis;
 use super::running_tasks::ProgressReporter;
 use crate::etcds::Cluster;
 use crate::relay::MemberClient;
-use crate::sidecar_client::{self, LIST_TIMEOUT, SidecarClient, Sidecars};
+use crate::sidecar_client::{self, SidecarClient, Sidecars};
 
 /// The timeout of inexpensive etcd requests.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -120,7 +120,7 @@ async fn take_and_list(
 }
 
 async fn list(leader: &SidecarClient) -> Result<Vec<Covered>, TaskFailure> {
-    let answer = leader.latest(LIST_TIMEOUT).await?;
+    let answer = leader.latest().await?;
     covered(answer.status.as_u16(), &answer.body)
 }
 

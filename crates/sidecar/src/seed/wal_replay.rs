@@ -122,7 +122,7 @@ impl WalReplay {
             ReplayOn::SingleMember | ReplayOn::Survivor => dir.clone(),
         };
         if on != ReplayOn::SingleMember {
-            dir.make_alone()?;
+            dir.make_single_member()?;
         }
         let port = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?
             .local_addr()?

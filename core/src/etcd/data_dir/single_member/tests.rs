@@ -74,7 +74,7 @@ fn entire_wal_is_committed_and_peers_are_removed() {
     let before = raft_state(&one(&log), START, &[]).unwrap();
     assert_eq!((before.member, before.votes), (own, true));
     assert_eq!(before.last, Position { term: 4, index: 5 });
-    let added = before.alone().unwrap();
+    let added = before.single_member_records().unwrap();
     let mut others = [b, c];
     others.sort_unstable();
     assert_eq!(added.removed, others);
@@ -103,7 +103,10 @@ fn entire_wal_is_committed_and_peers_are_removed() {
 #[test]
 fn interrupted_conversion_is_repeated() {
     let (log, _) = of_three();
-    let whole = raft_state(&one(&log), START, &[]).unwrap().alone().unwrap();
+    let whole = raft_state(&one(&log), START, &[])
+        .unwrap()
+        .single_member_records()
+        .unwrap();
     for kept in 0..whole.bytes.len() {
         let cut = [&log[..], &whole.bytes[..kept]].concat();
         let seen = raft_state(&one(&cut), START, &[]).unwrap();
@@ -111,7 +114,7 @@ fn interrupted_conversion_is_repeated() {
             seen.state.commit == 3,
             "an incomplete conversion has no effect"
         );
-        let again = seen.alone().unwrap();
+        let again = seen.single_member_records().unwrap();
         let mut broken_first = cut[..usize::try_from(again.offset).unwrap()].to_vec();
         broken_first.extend(&again.bytes);
         let end = overview(&one(&broken_first)).unwrap();
@@ -140,11 +143,16 @@ fn peers_are_also_read_from_the_database() {
     assert_eq!(seen.last, start);
     let mut expected = [b, c, d];
     expected.sort_unstable();
-    assert_eq!(seen.alone().unwrap().removed, expected);
+    assert_eq!(seen.single_member_records().unwrap().removed, expected);
     // A member that was added by an unapplied entry.
     let log = with(&log, &[change_at(4, 3, 11), change_at(5, 0, 11)]);
     let seen = raft_state(&one(&log), start, &all).unwrap();
-    assert!(seen.alone().unwrap().removed.contains(&MemberId(11)));
+    assert!(
+        seen.single_member_records()
+            .unwrap()
+            .removed
+            .contains(&MemberId(11))
+    );
 }
 
 #[test]
@@ -154,10 +162,13 @@ fn learner_is_not_converted() {
     let of =
         |log: &[u8], votes| raft_state(&one(log), start, &[stored(own, votes), stored(b, true)]);
     let learner = of(&log, false).unwrap();
-    assert_eq!(learner.alone(), Err(SingleMemberRefusal::Learner(own)));
+    assert_eq!(
+        learner.single_member_records(),
+        Err(SingleMemberRefusal::Learner(own))
+    );
     assert!(
         learner
-            .alone()
+            .single_member_records()
             .unwrap_err()
             .to_string()
             .contains("is a learner")
@@ -190,7 +201,10 @@ fn raft_term_never_decreases() {
     let (log, _) = of_three();
     let state = Message::default().number(1, 9).number(2, 5).number(3, 3);
     let log = with(&log, &[(kind::STATE, state.done())]);
-    let added = raft_state(&one(&log), START, &[]).unwrap().alone().unwrap();
+    let added = raft_state(&one(&log), START, &[])
+        .unwrap()
+        .single_member_records()
+        .unwrap();
     let seen = overview(&one(&[log, added.bytes].concat())).unwrap();
     let expected = HardState {
         term: 9,
@@ -213,7 +227,7 @@ fn wals_written_by_etcd_are_parsed() {
         assert!(seen.votes);
         let log = [
             &log[..usize::try_from(seen.next.1).unwrap()],
-            &seen.alone().unwrap().bytes,
+            &seen.single_member_records().unwrap().bytes,
         ]
         .concat();
         assert_eq!(overview(&one(&log)).unwrap().end, End::Clean);

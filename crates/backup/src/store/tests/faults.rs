@@ -7,12 +7,12 @@ use std::time::{Duration, Instant};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
-use super::{body, flags, noise, s3};
+use super::{body, every_verb, flags, noise, s3};
 use crate::store::flags::Provider;
 use crate::store::location::Location;
 use crate::store::read::{ObjectReader, store_error};
 use crate::store::timeouts::Timeouts;
-use crate::store::{Body, ErrorKind, Piece};
+use crate::store::{Body, ErrorKind, Piece, Store, StoreError};
 use druid_core::backoff::Backoff;
 use test_support::stores::proxy::{Act, Proxy};
 use test_support::stores::{S3_SECRET, S3Server};
@@ -36,6 +36,12 @@ const SHORT: Duration = Duration::from_millis(200);
 
 /// Large enough for three parts.
 const LARGE: usize = (11 << 20) + 5;
+
+async fn every_request(store: &dyn Store) -> Vec<StoreError> {
+    let mut errors = Vec::from(every_verb(store).await);
+    errors.push(store.head("p/a").await.unwrap_err());
+    errors
+}
 
 #[tokio::test]
 #[ignore = "tools: object store servers"]
@@ -72,20 +78,7 @@ async fn retries_stop_at_the_attempt_limit() {
     let proxy = Proxy::start(&server, |_| Act::Status(503)).await;
     let store = behind(&proxy, &server, LONG).store;
     let start = Instant::now();
-    let errors = [
-        store.list("p/").await.unwrap_err(),
-        store.head("p/a").await.unwrap_err(),
-        store.get("p/a", 0..1).await.unwrap_err(),
-        store
-            .put("p/a", body(&noise(1, 1), true))
-            .await
-            .unwrap_err(),
-        store
-            .put("p/b", body(&noise(LARGE, 1), true))
-            .await
-            .unwrap_err(),
-        store.delete("p/a").await.unwrap_err(),
-    ];
+    let errors = every_request(&*store).await;
     for error in &errors {
         assert!(
             matches!(&error.kind, ErrorKind::Unavailable { why, tries: 3 } if why.contains("503")),
@@ -103,16 +96,7 @@ async fn denied_requests_are_not_retried() {
     let server = S3Server::start();
     let proxy = Proxy::start(&server, |_| Act::Status(403)).await;
     let store = behind(&proxy, &server, LONG).store;
-    let errors = [
-        store.list("p/").await.unwrap_err(),
-        store.head("p/a").await.unwrap_err(),
-        store.get("p/a", 0..1).await.unwrap_err(),
-        store
-            .put("p/a", body(&noise(1, 1), true))
-            .await
-            .unwrap_err(),
-        store.delete("p/a").await.unwrap_err(),
-    ];
+    let errors = every_request(&*store).await;
     for error in &errors {
         assert!(matches!(error.kind, ErrorKind::Denied(_)), "{error}");
         assert!(!error.is_temporary());
