@@ -5,6 +5,7 @@
 //! The operator is configured by a file, feature gates and deprecated flags. It reports unknown fields, malformed gates
 //! and invalid values; etcd-druid ignores the first two.
 
+pub mod arbiter;
 pub mod compaction;
 pub mod config;
 pub mod copy_task;

@@ -32,6 +32,7 @@ pub use skip_reason::SkipReason;
 
 use crate::backoff::Backoff;
 use crate::backup::timeline::REVISION_BUMP;
+use crate::operator::arbiter::Claim;
 use crate::operator::ops_task::{TaskFailure, TaskOutput};
 use outcome::LastCompaction;
 
@@ -75,8 +76,8 @@ pub struct CompactionInputs<'a> {
     /// The revisions in the snapshot Leases.
     pub backlog: &'a Backlog,
     pub job: &'a JobState,
-    /// The name of the Etcd's running task.
-    pub task: Option<&'a str>,
+    /// The activity that the arbiter makes a compaction wait for.
+    pub blocker: Option<&'a Claim>,
     pub work: &'a Work,
 }
 
@@ -220,11 +221,8 @@ fn start_if_due(
         });
     };
     let busy = || now.saturating_add(limits.busy).unwrap_or(Timestamp::MAX);
-    if backed.rolling {
-        return Decision::wait_until(SkipReason::Rolling, busy());
-    }
-    if let Some(task) = inputs.task {
-        return Decision::wait_until(SkipReason::Task(task.to_owned()), busy());
+    if let Some(blocker) = inputs.blocker {
+        return Decision::wait_until(SkipReason::Blocked(blocker.to_string()), busy());
     }
     match last.and_then(|it| it.cooldown(&act, limits, now)) {
         Some((why, until)) => Decision::wait_until(why, until),

@@ -18,8 +18,8 @@ mod job;
 mod leading;
 mod maintenance;
 mod metrics;
-mod preemption;
 mod progress;
+mod queue;
 mod recovery;
 mod recovery_blocker;
 pub mod replacement;
@@ -39,14 +39,14 @@ pub use answer::{
 pub(crate) use automatic::automatic_task;
 pub use failure::{TaskFailure, is_transient_status};
 pub use inputs::{
-    CA_VOLUME, Cluster, EtcdLookup, Queue, Queued, Sidecar, any_ca_keys, ca_certificates,
-    ca_secret, next_in_line, recovering, replaced_member, task_operating_on_members, under_way,
+    CA_VOLUME, Cluster, EtcdLookup, Sidecar, any_ca_keys, ca_certificates, ca_secret,
 };
 pub use job::{JobState, job_of_task};
 pub use leading::{SidecarRole, answering, leading, pod_addresses};
 pub use maintenance::{Backups, CompactionTarget, Maintenance, Next};
 pub use metrics::{Labels, PresentTasks, TaskMetrics};
 pub use progress::Progress;
+pub use queue::{claims, next_in_line, replaced_member};
 #[cfg(test)]
 pub(crate) use recovery::model::two_etcds::recovery_seed;
 pub use recovery::{
@@ -56,17 +56,20 @@ pub use recovery::{
 };
 pub use recovery_blocker::RecoveryBlocker;
 pub use status::TaskEvent;
-pub use task::{Kind, Operation, Owner, Purpose, Stage, State, Task};
+pub use task::{Kind, Operation, Owner, Stage, State, Task};
 pub use unsupported::Unsupported;
 pub use verification::{parse_verification, require_verified};
 
 use crate::api::{EtcdOpsTaskStatus, TaskResult};
 use crate::backoff::Backoff;
 use crate::duration::later;
+use crate::operator::arbiter::{Arbiter, Claim, Grant, Grants};
 use status::Change;
 
-/// The interval at which a queued or running task is reconciled if no watch event arrives.
+/// The interval at which a task behind another task is reconciled if no watch event arrives.
 const REQUEUE_INTERVAL: SignedDuration = SignedDuration::from_secs(30);
+/// The interval at which a task reads the stored grants, which are not watched.
+const GRANT_POLL_INTERVAL: SignedDuration = SignedDuration::from_secs(2);
 
 /// The retry policy of a task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -101,7 +104,7 @@ pub struct TaskInputs<'a> {
     /// The task's Etcd, or `None` until [`Act::FetchEtcd`] has fetched it.
     pub etcd: Option<&'a EtcdLookup>,
     /// The other tasks for the same Etcd.
-    pub others: &'a [Queued],
+    pub others: &'a [Claim],
     /// The state of the task in this process.
     pub work: &'a Work,
     /// The progress of the current attempt.
@@ -140,6 +143,8 @@ pub struct Attempt {
     /// Starts at 1.
     pub number: u32,
     pub owner: Owner,
+    /// Must be stored before the attempt starts, if the activity is disruptive.
+    pub grant: Grant,
     pub operation: Operation,
     pub sidecar: Sidecar,
     /// Whether the Etcd has a backup store.
@@ -279,7 +284,7 @@ impl Round<'_> {
         let kind = &task.wanted.as_ref().ok()?.kind;
         if !task.is_in_progress()
             || matches!(work, Work::Completed { .. })
-            || preemption::interrupted_by(kind).is_empty()
+            || !kind.activity().is_interruptible()
         {
             return None;
         }
@@ -289,7 +294,15 @@ impl Round<'_> {
         let EtcdLookup::Found(cluster) = etcd else {
             return None;
         };
-        let failure = preemption::interruption(kind, self.inputs.others, cluster)?;
+        let arbiter = cluster.arbiter(self.inputs.others, self.now);
+        let urgent = arbiter.interrupter(&task.request())?;
+        let failure = if matches!(kind, Kind::CaRotation(_)) {
+            TaskFailure::CaRotationFailed(format!(
+                "interrupted for {urgent}; create a new task, which continues the rotation"
+            ))
+        } else {
+            TaskFailure::Interrupted(urgent.to_string())
+        };
         Some(self.reject_or_fail(&failure))
     }
 
@@ -306,7 +319,7 @@ impl Round<'_> {
             self.write(&Change::step(progress))
         };
         Some(Decision {
-            requeue_at: Some(later(self.now, REQUEUE_INTERVAL)),
+            requeue_at: Some(later(self.now, GRANT_POLL_INTERVAL)),
             ..report
         })
     }
@@ -349,20 +362,24 @@ impl Round<'_> {
         }
     }
 
-    /// Keeps the task pending while another task of its Etcd runs or is ahead in the queue.
+    /// Keeps the task pending behind other tasks, without fetching the Etcd.
     fn wait_in_queue(&self) -> Option<Decision> {
-        if !self.inputs.task.waits() {
-            return None;
-        }
-        let predecessor = inputs::predecessor(self.inputs.task, self.inputs.others)?;
-        Some(Decision {
-            requeue_at: Some(later(self.now, REQUEUE_INTERVAL)),
-            ..self.write(&Change::queued(predecessor))
-        })
+        let arbiter = Arbiter::new(&Grants::default(), self.inputs.others.to_vec(), self.now);
+        let blocker = arbiter.arbitrate(&self.inputs.task.request()).err()?;
+        Some(self.wait_for(blocker, REQUEUE_INTERVAL))
     }
 
-    /// Starts the next attempt once the retry delay has passed, if the Etcd meets the operation's preconditions. A new
-    /// task other than a recovery or a replacement also waits for a rolling update or scale-in to finish.
+    fn wait_for(&self, blocker: &Claim, interval: SignedDuration) -> Decision {
+        Decision {
+            requeue_at: Some(later(self.now, interval)),
+            // The task keeps its slot after a failed status write, and the blocker may be waiting for that slot.
+            act: (*self.inputs.work == Work::Held).then_some(Act::Release),
+            ..self.write(&Change::queued(blocker))
+        }
+    }
+
+    /// Starts the next attempt once the retry delay has passed, if the Etcd meets the operation's preconditions and the
+    /// arbiter grants it.
     fn start_attempt(&self) -> Option<Decision> {
         let operation = self.inputs.task.wanted.as_ref().ok()?;
         let (started, failed) = match self.inputs.task.stage {
@@ -385,26 +402,31 @@ impl Round<'_> {
         let Some(etcd) = self.inputs.etcd else {
             return Some(act(Act::FetchEtcd));
         };
-        let cluster = match etcd.check_preconditions(operation) {
+        let cluster = match etcd.check_preconditions(operation, started.is_some()) {
             Ok(cluster) => cluster,
             Err(failure) => return Some(self.reject_or_fail(&failure)),
         };
-        if started.is_none() && cluster.rolling && !operation.bypasses_rolling_update() {
-            return Some(Decision {
-                requeue_at: Some(later(self.now, REQUEUE_INTERVAL)),
-                ..self.write(&Change::awaiting_rolling_update())
-            });
-        }
-        if cluster.rolling && matches!(operation.kind, Kind::Verification { .. }) {
+        let grant = match cluster
+            .arbiter(self.inputs.others, self.now)
+            .arbitrate(&self.inputs.task.request())
+        {
+            Ok(grant) => grant,
+            Err(blocker) => return Some(self.wait_for(blocker, GRANT_POLL_INTERVAL)),
+        };
+        if cluster.grants.is_held_by_controller(self.now)
+            && started.is_some()
+            && matches!(operation.kind, Kind::Verification { .. })
+        {
             return Some(self.reject_or_fail(&TaskFailure::Rolling));
         }
-        Some(self.next_attempt(operation.clone(), cluster, started, failed))
+        Some(self.next_attempt(grant, operation.clone(), cluster, started, failed))
     }
 
     /// Builds the next attempt. It requests its own snapshot, even if an interrupted attempt may have stored one: the date
     /// of a snapshot comes from another clock or from a compaction, so it does not show which writes the snapshot has.
     fn next_attempt(
         &self,
+        grant: Grant,
         operation: Operation,
         cluster: &Cluster,
         started: Option<Timestamp>,
@@ -420,6 +442,7 @@ impl Round<'_> {
         }
         let attempt = Attempt {
             number: failed + 1,
+            grant,
             owner: Owner {
                 name: self.inputs.task.name.clone(),
                 uid: self.inputs.task.uid.clone(),

@@ -4,9 +4,10 @@
 use std::path::{Path, PathBuf};
 
 use druid_core::api::{Etcd, EtcdOpsTask};
+use druid_core::operator::arbiter::{Activity, Claim};
 use druid_core::operator::ops_task::{
-    Act, Attempt, Cluster, EtcdLookup, Kind, Limits, Progress, Queue, Queued, Task, TaskFailure,
-    TaskInputs, TaskOutput, Work, decide, parse_snapshot_response,
+    Act, Attempt, Cluster, EtcdLookup, Kind, Limits, Progress, Task, TaskFailure, TaskInputs,
+    TaskOutput, Work, decide, parse_snapshot_response,
 };
 use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value, json};
@@ -63,7 +64,7 @@ fn answered(attempt: &Attempt, status: u16, body: &str) -> Result<TaskOutput, Ta
 }
 
 /// Runs the decision until the task finishes or waits indefinitely.
-fn play(object: &mut Value, mut cluster: EtcdLookup, others: &[Queued], meets: &[AttemptCase]) {
+fn play(object: &mut Value, mut cluster: EtcdLookup, others: &[Claim], meets: &[AttemptCase]) {
     let mut now: Timestamp = "2026-11-24T10:20:30.5Z".parse().unwrap();
     let mut meets = meets.iter();
     let (mut work, mut asked) = (Work::None, false);
@@ -253,11 +254,10 @@ fn every_status_matches_etcd_druid() {
 #[test]
 fn a_task_whose_etcd_is_busy_waits_where_etcd_druid_rejects_it() {
     let mut object = yaml(&goldens().join("specs-ops/10-ops-duplicate.yaml"));
-    let before = Queued {
-        created: "2026-11-24T10:19:00Z".parse().unwrap(),
-        name: "ops-slow-running".to_owned(),
-        queue: Queue::Running,
-        purpose: druid_core::operator::ops_task::Purpose::Snapshot,
+    let before = Claim {
+        task: Some("ops-slow-running".to_owned()),
+        is_running: true,
+        ..Claim::request(Activity::Snapshot, "2026-11-24T10:19:00Z".parse().unwrap())
     };
     play(&mut object, etcd("ops-slow", "True", true), &[before], &[]);
     let golden = goldens().join("gate-on-ops/10-ops-duplicate/EtcdOpsTask-ops-duplicate.yaml");

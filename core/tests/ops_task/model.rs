@@ -8,9 +8,10 @@ use druid_core::api::{
     OnDemandSnapshot,
 };
 use druid_core::backoff::Backoff;
+use druid_core::operator::arbiter::Claim;
 use druid_core::operator::ops_task::{
-    Act, Attempt, Cluster, Decision, EtcdLookup, Limits, Progress, Queue, Queued, Snapshot, State,
-    Task, TaskFailure, TaskInputs, TaskOutput, Work, decide,
+    Act, Attempt, Cluster, Decision, EtcdLookup, Limits, Progress, Snapshot, State, Task,
+    TaskFailure, TaskInputs, TaskOutput, Work, decide,
 };
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time as MetaTime;
@@ -202,12 +203,12 @@ impl ModelState {
         }
     }
 
-    fn others(&self, index: usize) -> Vec<Queued> {
+    fn others(&self, index: usize) -> Vec<Claim> {
         (0..self.objects.len())
             .filter(|other| *other != index && self.objects[*other].there)
-            .map(|other| {
+            .filter_map(|other| {
                 let held = !matches!(self.works[other], Activity::Nothing);
-                self.task(other).queued(held)
+                self.task(other).claim(held)
             })
             .collect()
     }
@@ -284,7 +285,7 @@ impl ModelState {
             Some(Act::Delete) => self.delete(index),
             Some(Act::Start(attempt)) => {
                 let others = self.others(index);
-                let busy = others.iter().find(|it| it.queue == Queue::Running);
+                let busy = others.iter().find(|it| it.is_running);
                 assert_eq!(busy, None, "two at once: {self:?}");
                 self.works[index] = Activity::Tries(attempt);
             }

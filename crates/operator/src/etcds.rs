@@ -4,6 +4,7 @@
 //! queries the API server and the members directly. An idle Etcd causes no requests.
 
 mod apis;
+mod arbitration;
 mod bootstrap;
 mod cache;
 mod children;
@@ -29,6 +30,7 @@ mod readiness_update;
 mod reconcile;
 mod release;
 mod removal;
+mod replicas;
 mod report;
 mod requeue;
 mod restart;

@@ -37,7 +37,6 @@ pub struct BackedUpEtcd {
     pub(super) events: u64,
     /// The number of events that triggers a full snapshot instead.
     pub(super) full_events: u64,
-    pub(super) rolling: bool,
     pub(super) hibernated: bool,
     pub(super) last: Option<LastCompaction>,
 }
@@ -69,7 +68,6 @@ impl Subject {
         Self::Backed(Box::new(BackedUpEtcd {
             events: positive(own.events_threshold, config.events),
             full_events: positive(own.full_snapshot_threshold, config.full_snapshot_events),
-            rolling: cluster.rolling,
             hibernated: spec.replicas == 0,
             last: etcd.status.as_ref().and_then(LastCompaction::of),
             snapshot_limit: limit.map_or(DEFAULT_SNAPSHOT_TIMEOUT, |it| {

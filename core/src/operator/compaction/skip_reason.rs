@@ -28,10 +28,8 @@ pub enum SkipReason {
     SnapshotRunning,
     #[error("a full snapshot is due, but the Etcd is hibernated")]
     Hibernated,
-    #[error("a rolling update or scale-in is in progress")]
-    Rolling,
-    #[error("task {0} is in progress")]
-    Task(String),
+    #[error("waiting for {0}")]
+    Blocked(String),
     #[error("the last attempt failed and will be retried after a backoff")]
     Failed,
     #[error("the snapshot Leases do not reflect the last compaction yet")]

@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 
 use super::*;
 use crate::api::Etcd;
+use crate::operator::arbiter::Activity;
 use crate::operator::config::{Compaction, Config};
 use crate::operator::ops_task::{Snapshot, TaskOutput};
 use crate::operator::render::Identity;
@@ -98,11 +99,15 @@ impl Case {
     }
 
     fn decide(&self) -> Decision {
+        let blocker = self.task.map(|it| Claim {
+            task: Some(it.to_owned()),
+            ..Claim::request(Activity::Snapshot, self.now)
+        });
         let seen = CompactionInputs {
             etcd: &subject(&self.etcd),
             backlog: &self.backlog,
             job: &self.job,
-            task: self.task,
+            blocker: blocker.as_ref(),
             work: &self.work,
         };
         decide(&seen, &Limits::default(), self.now)

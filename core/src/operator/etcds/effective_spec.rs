@@ -4,6 +4,7 @@ use serde_json::Value;
 
 use super::sharing::{Role, Stop, stop};
 use crate::api::{Etcd, EtcdSpec, EtcdStatus, annotation, names};
+use crate::operator::arbiter::Activity;
 use crate::operator::render::{Spec, SpecError, SpecErrors, check_tls_change};
 
 /// The spec that is reconciled.
@@ -89,6 +90,24 @@ impl EffectiveSpec {
         let mut previous = self.previous(known, members);
         previous.after_scale_in = Some(Box::new(self));
         previous
+    }
+
+    /// Returns the hibernation or scale-out that this spec starts. `in_set` is the StatefulSet's replica count.
+    pub fn replica_change(&self, in_set: u16) -> Option<Activity> {
+        let replicas = self.spec.running();
+        let applied = self
+            .etcd
+            .status
+            .as_ref()
+            .and_then(|it| it.observed_spec.as_ref()?["replicas"].as_u64());
+        if in_set == 0 {
+            None
+        } else if replicas == 0 {
+            Some(Activity::Hibernation)
+        } else {
+            // Pods that a started scale-out has withdrawn return unconditionally, because quorum may depend on them.
+            (replicas > in_set && applied < Some(replicas.into())).then_some(Activity::ScaleOut)
+        }
     }
 
     /// Withholds a replica count that a move does not allow, and returns why. `in_set` is the StatefulSet's count.

@@ -14,6 +14,7 @@ use std::collections::BTreeSet;
 use super::pace::Pace;
 use crate::etcd::cluster::{Answered, DeepReads, Hashes, Listed, Observation, SnapshotWork};
 use crate::etcd::member::{MemberId, MemberName};
+use crate::operator::arbiter::Claim;
 pub use crate::operator::status::scale_in_blocker::ScaleInBlocker;
 
 /// The observed cluster and its desired membership.
@@ -29,22 +30,11 @@ pub struct ScaleInInputs<'a> {
     pub leave: &'a BTreeSet<MemberName>,
     /// Whether reconciliation of the spec is suspended.
     pub suspended: bool,
-    /// The `EtcdOpsTask` that is running on the members, such as a recovery.
-    pub task: Option<RunningTask<'a>>,
-    /// Whether a rolling update has restarted members and is unfinished.
-    pub rolling: bool,
+    /// The activity that the arbiter makes the scale-in wait for.
+    pub blocker: Option<&'a Claim>,
     /// Whether a full snapshot is required before the first removal.
     pub snapshot: bool,
     pub healthy: RequiredHealth,
-}
-
-/// The name of a task that has exclusive access to the members.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum RunningTask<'a> {
-    /// A recovery or a replacement. A member that is not listed may be about to rejoin.
-    ChangesMembership(&'a str),
-    /// Blocks only removals. It waits for every pod, also for the surplus pods of a reverted scale-out.
-    Maintenance(&'a str),
 }
 
 /// How many of the remaining members must be healthy.
@@ -94,19 +84,23 @@ pub fn decide(inputs: &ScaleInInputs<'_>) -> Step {
     }
     let membership = &inputs.seen.etcd.membership;
     let is_done = matches!(membership, Answered::Known(listed) if !listed.iter().any(|it| may_be_leaving(inputs, it)));
-    match inputs.task {
-        // This takes precedence over a rolling update, which may be waiting for a re-added member. That member can join
-        // only after the scale-in is done.
-        None | Some(RunningTask::Maintenance(_)) if is_done => return Step::Done,
-        Some(RunningTask::ChangesMembership(task) | RunningTask::Maintenance(task)) => {
-            return Step::Wait(ScaleInBlocker::Task(task.to_owned()));
-        }
-        None => {}
+    // Deleting the pods of removed members disrupts nothing. An update or maintenance may be waiting for those pods.
+    if is_done
+        && inputs
+            .blocker
+            .is_none_or(|it| !it.activity.rejoins_members())
+    {
+        return Step::Done;
+    }
+    if let Some(blocker) = inputs.blocker {
+        return Step::Wait(
+            blocker
+                .task
+                .clone()
+                .map_or(ScaleInBlocker::RollingUpdate, ScaleInBlocker::Task),
+        );
     }
     let listed = match membership {
-        Answered::Known(_) | Answered::Unknown(_) if inputs.rolling => {
-            return Step::Wait(ScaleInBlocker::RollingUpdate);
-        }
         Answered::Unknown(why) => return Step::Wait(ScaleInBlocker::MembersUnknown(why.clone())),
         Answered::Known(listed) => listed,
     };

@@ -17,6 +17,7 @@ use crate::api::names::MAINTENANCE;
 use crate::api::upgrade_settings::{UPGRADE_ANNOTATION, valid_upgrade_annotation};
 use crate::api::{BootstrapStatus, Etcd, EtcdStatus, UpgradeRecord, UpgradeStatus};
 use crate::etcd::version::Version;
+use crate::operator::arbiter::Grants;
 use crate::operator::maintenance::{self, History};
 use crate::operator::render::{Identity, detach, owned_metadata};
 use crate::operator::tls::TlsState;
@@ -70,6 +71,8 @@ pub struct State {
     pub pinned_images: PinnedImages,
     #[serde(skip_serializing_if = "TlsState::is_empty")]
     pub tls: TlsState,
+    #[serde(skip_serializing_if = "Grants::is_empty")]
+    pub grants: Grants,
 }
 
 /// The content of the ConfigMap: the state, and the Etcd as the writer had read it.
@@ -185,6 +188,7 @@ impl State {
             pod_specs: self.pod_specs.clone(),
             pinned_images: self.pinned_images.clone(),
             tls: self.tls.clone(),
+            grants: self.grants.clone(),
         }
     }
 
@@ -242,11 +246,14 @@ impl Document {
 }
 
 /// Fills in the fields of `etcd` that its CRD may have pruned, for readers that never write the state.
+/// Returns the stored grants.
 /// An invalid ConfigMap changes nothing; the operator reports it in `status.lastErrors`.
-pub fn restore(etcd: &mut Etcd, config_map: Option<&ConfigMap>) {
-    if let Ok(loaded) = State::load(etcd, config_map) {
-        loaded.current.fill(etcd);
-    }
+pub fn restore(etcd: &mut Etcd, config_map: Option<&ConfigMap>) -> Grants {
+    let Ok(loaded) = State::load(etcd, config_map) else {
+        return Grants::default();
+    };
+    loaded.current.fill(etcd);
+    loaded.current.grants
 }
 
 #[cfg(test)]

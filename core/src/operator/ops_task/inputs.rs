@@ -1,24 +1,19 @@
-//! The inputs of the task decision: the Etcd, its task queue, and the connection settings of its sidecars.
+//! The inputs of the task decision: the Etcd and the connection settings of its sidecars.
 
+use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::Secret;
 
 use super::failure::TaskFailure;
-use super::task::{Kind, Operation, Purpose, Stage, Task};
+use super::task::{Kind, Operation};
 use crate::api::conditions::{self, Truth, find};
-use crate::api::{Condition, Etcd, EtcdStatus, Int32, UpgradeStatus};
+use crate::api::{Condition, Etcd};
+use crate::operator::arbiter::{Activity, Arbiter, Claim, Grants};
 use crate::operator::render::{Source, SpecError};
-use crate::operator::status::scale_in_blocker::ScaleInBlocker;
-use crate::problem::Diagnostic as _;
-use crate::upgrade::StatusPhase;
 
 /// The StatefulSet volume that contains the sidecars' CA.
 pub const CA_VOLUME: &str = "backup-restore-ca";
 const DEFAULT_SIDECAR_PORT: u16 = 8080;
-/// Phases of an upgrade in which members are restarted.
-const ROLLING_PHASES: [&str; 2] = ["Rolling", "PuttingBack"];
-/// The phase of an upgrade that resumes automatically.
-const WAITING_PHASE: &str = "Waiting";
 
 /// The result of fetching a task's Etcd.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -47,39 +42,10 @@ pub struct Cluster {
     /// The status and details of the condition `Ready`, unless it is `True`.
     not_ready: Option<(String, String)>,
     port: Result<(), i64>,
-    /// Whether a rolling update or a scale-in is in progress.
-    pub rolling: bool,
-    pub(super) needs: Needs,
+    /// Whether the condition `DatabaseSpaceAvailable` is false.
+    is_full: bool,
+    pub(super) grants: Grants,
     pub sidecar: Sidecar,
-}
-
-/// What an Etcd urgently needs, and a running task can block.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Needs {
-    /// The database is full.
-    pub(super) space: bool,
-    /// An upgrade or a hibernation waits for its snapshot.
-    pub(super) snapshot: bool,
-    /// A scale-in waits for a task, and not all pods are ready.
-    pub(super) scale_in: bool,
-}
-
-impl Needs {
-    fn of(etcd: &Etcd) -> Self {
-        let status = etcd.status.as_ref();
-        let unmet = |kind| find(status?, kind).filter(|it| it.status == Truth::False.word());
-        let phase = status.and_then(|it| it.upgrade.as_ref()?.phase.as_deref());
-        let count = |pods: Option<Int32>| pods.map_or(0, |it| it.0);
-        let awaits_task = ScaleInBlocker::Task(String::new()).code();
-        Self {
-            space: unmet(conditions::Kind::DatabaseSpaceAvailable).is_some(),
-            snapshot: phase.and_then(StatusPhase::read) == Some(StatusPhase::Snapshot)
-                || etcd.spec.replicas.0 == 0,
-            scale_in: status.is_some_and(|it| count(it.ready_replicas) < count(it.replicas))
-                && unmet(conditions::Kind::ScaleOperationComplete)
-                    .is_some_and(|it| it.reason == awaits_task),
-        }
-    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -102,34 +68,21 @@ pub struct Sidecar {
     pub addresses: Vec<String>,
 }
 
-/// Another task of the same Etcd.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Queued {
-    pub created: jiff::Timestamp,
-    pub name: String,
-    pub queue: Queue,
-    pub purpose: Purpose,
-}
-
-impl Queued {
-    /// Repairs come first. Other tasks may be waiting for a member, or for a rolling update that needs the repair.
-    fn position(&self) -> (bool, jiff::Timestamp, &str) {
-        (self.purpose != Purpose::Repair, self.created, &self.name)
-    }
-}
-
-/// The state of a task in its Etcd's queue.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Queue {
-    /// The task is waiting for the execution slot.
-    Waiting,
-    /// The task holds the execution slot.
-    Running,
-    /// The task has finished or will never run.
-    Out,
-}
-
 impl Cluster {
+    /// Adds the grants from the state ConfigMap.
+    #[must_use]
+    pub fn with_grants(self, grants: Grants) -> Self {
+        Self { grants, ..self }
+    }
+
+    pub(super) fn arbiter(&self, tasks: &[Claim], now: Timestamp) -> Arbiter {
+        let tasks = tasks.iter().map(|it| Claim {
+            is_urgent: it.is_urgent || self.is_full && it.activity == Activity::Maintenance,
+            ..it.clone()
+        });
+        Arbiter::new(&self.grants, tasks, now)
+    }
+
     pub fn of(object: &Etcd) -> Self {
         let metadata = &object.metadata;
         let name = metadata.name.clone().unwrap_or_default();
@@ -140,7 +93,6 @@ impl Cluster {
             .map_or(i64::from(DEFAULT_SIDECAR_PORT), |port| port.0);
         let number = u16::try_from(port).ok().filter(|it| *it > 0);
         let status = object.status.as_ref();
-        let upgrade = status.and_then(|it| it.upgrade.as_ref());
         let conditions = status.and_then(|it| it.conditions.as_deref());
         // An Etcd that is about to hibernate can still take a snapshot.
         let serves = status.is_some_and(|it| it.ready_replicas.is_some_and(|it| it.0 > 0));
@@ -158,8 +110,10 @@ impl Cluster {
             store: backup.store.is_some(),
             not_ready: not_ready(conditions.unwrap_or_default()),
             port: number.map(drop).ok_or(port),
-            rolling: upgrade.is_some_and(rolling) || status.is_some_and(is_scaling_in),
-            needs: Needs::of(object),
+            is_full: status
+                .and_then(|it| find(it, conditions::Kind::DatabaseSpaceAvailable))
+                .is_some_and(|it| it.status == Truth::False.word()),
+            grants: Grants::default(),
             sidecar: Sidecar {
                 namespace: metadata.namespace.clone().unwrap_or_default(),
                 etcd: name.clone(),
@@ -177,27 +131,6 @@ impl Cluster {
             name,
         }
     }
-}
-
-/// Returns whether a member may be restarted at any moment. This includes a started update that is waiting for a member
-/// to become healthy: it would resume at the same moment as a task that waits for the same member.
-fn rolling(upgrade: &UpgradeStatus) -> bool {
-    let phase = upgrade.phase.as_deref().unwrap_or_default();
-    let record = upgrade.record.as_ref();
-    let started = record.is_some_and(|it| it.touched || it.current.is_some());
-    // An upgrade restarts no member during a NOSPACE alarm, and only maintenance can end that alarm.
-    let awaits_alarm = upgrade.reason.as_deref() == Some("AlarmActive")
-        && record.is_some_and(|it| it.current.is_none());
-    ROLLING_PHASES.contains(&phase) || phase == WAITING_PHASE && started && !awaits_alarm
-}
-
-/// Returns whether members are being removed permanently.
-fn is_scaling_in(status: &EtcdStatus) -> bool {
-    let scaling = find(status, conditions::Kind::ScaleOperationComplete);
-    scaling.is_some_and(|it| {
-        it.status == "False"
-            && ["ScalingIn", "BootstrapMembersRemoval"].contains(&it.reason.as_str())
-    })
 }
 
 fn not_ready(conditions: &[Condition]) -> Option<(String, String)> {
@@ -228,6 +161,7 @@ impl EtcdLookup {
     pub(super) fn check_preconditions(
         &self,
         operation: &Operation,
+        has_started: bool,
     ) -> Result<&Cluster, TaskFailure> {
         let cluster = match self {
             Self::Missing { namespace, name } => {
@@ -262,7 +196,9 @@ impl EtcdLookup {
         if restores && cluster.shared {
             return Err(TaskFailure::Spec(SpecError::ExistingCluster));
         }
-        if restores && cluster.replicas == 0 {
+        // A requested hibernation waits for a task that has stopped the members, so that task must be able to resume.
+        let resumes = has_started && recovers;
+        if restores && cluster.replicas == 0 && !resumes {
             return Err(TaskFailure::Hibernated(name));
         }
         match cluster.lifecycle {
@@ -270,8 +206,8 @@ impl EtcdLookup {
             Lifecycle::Running | Lifecycle::Hibernated if needs_store && !cluster.store => {
                 return Err(TaskFailure::NoStore(name));
             }
-            Lifecycle::Hibernated => return Err(TaskFailure::Hibernated(name)),
-            Lifecycle::Running => {}
+            Lifecycle::Hibernated if !resumes => return Err(TaskFailure::Hibernated(name)),
+            Lifecycle::Running | Lifecycle::Hibernated => {}
         }
         if let Some((status, why)) = cluster.not_ready.clone().filter(|_| needs_ready) {
             return Err(TaskFailure::NotReady { name, status, why });
@@ -281,114 +217,6 @@ impl EtcdLookup {
         }
         Ok(cluster)
     }
-}
-
-impl Task {
-    /// Returns whether the task applies to this Etcd of its namespace. A recovery also applies to a joined Etcd.
-    fn covers(&self, etcd: &str) -> bool {
-        let joined = self
-            .status
-            .result
-            .as_ref()
-            .and_then(|it| it.joined_etcd.as_ref()?.split_once('/'));
-        self.etcd.as_deref() == Some(etcd) || joined == Some((self.namespace.as_str(), etcd))
-    }
-
-    /// Returns the task's queue entry. `held` means that this process has given the task the execution slot, which the
-    /// status may not show yet.
-    pub fn queued(&self, held: bool) -> Queued {
-        let queue = match self.stage {
-            Stage::Finished { .. } | Stage::Unreadable if !held => Queue::Out,
-            Stage::Waiting if !held && (self.deleting || self.wanted.is_err()) => Queue::Out,
-            Stage::Waiting if !held => Queue::Waiting,
-            Stage::Waiting
-            | Stage::InProgress { .. }
-            | Stage::Finished { .. }
-            | Stage::Unreadable => Queue::Running,
-        };
-        Queued {
-            created: self.created,
-            name: self.name.clone(),
-            queue,
-            purpose: self
-                .wanted
-                .as_ref()
-                .map_or(Purpose::Other, |it| Purpose::of(&it.kind)),
-        }
-    }
-}
-
-/// Returns the Etcd's running maintenance, recovery or replacement, which has exclusive access to the members.
-pub fn task_operating_on_members<'a>(
-    etcd: &str,
-    tasks: impl IntoIterator<Item = &'a Task>,
-) -> Option<&'a str> {
-    let works = |task: &&Task| {
-        let on_members = task.wanted.as_ref().is_ok_and(|it| match it.kind {
-            Kind::Maintenance(_) | Kind::Recovery(_) | Kind::Replacement(_) => true,
-            Kind::Snapshot(_)
-            | Kind::SnapshotCompaction
-            | Kind::CaRotation(_)
-            | Kind::Verification { .. } => false,
-        });
-        task.covers(etcd) && on_members && task.is_in_progress()
-    };
-    let mut all = tasks.into_iter().filter(works);
-    all.next().map(|it| it.name.as_str())
-}
-
-/// Returns the Etcd's running recovery or replacement. No other controller may touch a member meanwhile.
-pub fn recovering<'a>(etcd: &str, tasks: impl IntoIterator<Item = &'a Task>) -> Option<&'a str> {
-    let works = |task: &&Task| {
-        let replaces = matches!(&task.wanted, Ok(it) if matches!(it.kind, Kind::Replacement(_)));
-        task.covers(etcd) && (task.recovers || replaces) && task.is_in_progress()
-    };
-    let mut all = tasks.into_iter().filter(works);
-    all.next().map(|it| it.name.as_str())
-}
-
-/// Returns the pod name or member name in the Etcd's running replacement.
-pub fn replaced_member<'a>(etcd: &str, tasks: &'a [Task]) -> Option<&'a str> {
-    let mut running = tasks
-        .iter()
-        .filter(|it| it.covers(etcd) && it.is_in_progress());
-    running.find_map(|task| {
-        let Kind::Replacement(member) = &task.wanted.as_ref().ok()?.kind else {
-            return None;
-        };
-        Some(member.as_str())
-    })
-}
-
-/// Returns the task that holds the Etcd's execution slot.
-pub fn under_way<'a>(etcd: &str, tasks: impl IntoIterator<Item = &'a Task>) -> Option<&'a str> {
-    let runs = |task: &&Task| {
-        task.etcd.as_deref() == Some(etcd) && task.queued(false).queue == Queue::Running
-    };
-    let mut all = tasks.into_iter().filter(runs);
-    all.next().map(|it| it.name.as_str())
-}
-
-/// Returns the task that `task` waits for: the closest waiting task ahead of it, or else the running task.
-pub(super) fn predecessor<'a>(task: &Task, others: &'a [Queued]) -> Option<&'a Queued> {
-    let own = task.queued(false);
-    let of = |queue: Queue| others.iter().filter(move |it| it.queue == queue);
-    of(Queue::Waiting)
-        .filter(|it| it.position() < own.position())
-        .max_by_key(|it| it.position())
-        .or_else(|| of(Queue::Running).max_by_key(|it| it.position()))
-}
-
-/// Returns the tasks to reconcile when `task` leaves the queue: the head of the queue and the successor of `task`.
-pub fn next_in_line<'a>(task: &Task, others: &'a [Queued]) -> Vec<&'a Queued> {
-    let own = task.queued(false);
-    let waiting = || others.iter().filter(|it| it.queue == Queue::Waiting);
-    let first = waiting().min_by_key(|it| it.position());
-    let after = waiting()
-        .filter(|it| it.position() > own.position())
-        .min_by_key(|it| it.position());
-    let same = first == after;
-    first.into_iter().chain(after.filter(|_| !same)).collect()
 }
 
 /// Returns the name of the Secret with the sidecars' CA. It is read from the live StatefulSet, because the spec may not

@@ -19,7 +19,7 @@ use std::fmt;
 
 pub use blocker::ReplacementBlocker;
 pub use observed::{
-    Comparison, Health, MemberClaim, MemberPod, Observed, Peer, PodPhase, restarting, would_outgrow,
+    Comparison, Health, MemberClaim, MemberPod, Observed, Peer, PodPhase, would_outgrow,
 };
 
 use super::ClaimRemoval;
@@ -282,9 +282,6 @@ impl Round<'_> {
     /// the IDs of all.
     fn if_dispensable(&self, step: impl FnOnce(&Peer, &BTreeSet<MemberId>) -> Step) -> Decision {
         let seen = self.inputs.seen;
-        if let Some(other) = seen.restarting.as_ref().filter(|it| **it != seen.member) {
-            return Ok(Step::Wait(format!("the restart of {other}")));
-        }
         let serving = self.others().filter(|it| it.serves());
         if serving.clone().count() < self.quorum() {
             return Err(self.no_quorum());

@@ -4,10 +4,10 @@ use jiff::Timestamp;
 
 use super::answer::{Snapshot, TaskOutput};
 use super::failure::{TaskFailure, capitalized};
-use super::inputs::{Queue, Queued};
 use super::progress::Progress;
 use super::task::{State, Task};
 use crate::api::{EtcdOpsTaskStatus, LastError, TaskOperation, TaskResult, TaskSnapshot, Time};
+use crate::operator::arbiter::Claim;
 
 /// The maximum length of `status.lastErrors`.
 const MAX_ERRORS: usize = 3;
@@ -71,22 +71,13 @@ impl Change {
         }
     }
 
-    pub(super) fn queued(before: &Queued) -> Self {
-        let how = match before.queue {
-            Queue::Running => "which is in progress",
-            Queue::Waiting | Queue::Out => "which was created earlier",
+    pub(super) fn queued(blocker: &Claim) -> Self {
+        let how = if blocker.is_running {
+            "in progress"
+        } else {
+            "ahead in the queue"
         };
-        let description = format!("Waiting for EtcdOpsTask {}, {how}", before.name);
-        Self::new(
-            State::Pending,
-            Phase::Admit,
-            OperationProgress::InProgress,
-            description,
-        )
-    }
-
-    pub(super) fn awaiting_rolling_update() -> Self {
-        let description = "Waiting for the rolling update or scale-in to finish".to_owned();
+        let description = format!("Waiting for {blocker}, which is {how}");
         Self::new(
             State::Pending,
             Phase::Admit,

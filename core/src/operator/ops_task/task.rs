@@ -14,6 +14,7 @@ use crate::api::{
     TaskResult, Time, VerifyBackup, names,
 };
 use crate::etcd::size::MAX_ALLOWANCE;
+use crate::operator::arbiter::Activity;
 
 const DEFAULT_TTL_SECONDS: i64 = 3600;
 
@@ -38,6 +39,8 @@ pub struct Task {
     /// Whether the task has the operator's finalizer.
     pub finalizer: bool,
     pub stage: Stage,
+    /// The name of the Etcd that owns the task, if the operator has created the task.
+    pub(super) owner: Option<String>,
     pub(super) status: EtcdOpsTaskStatus,
 }
 
@@ -67,27 +70,17 @@ pub enum Kind {
     Verification { takes_full_snapshot: bool },
 }
 
-/// What a task does for its Etcd, as far as that affects its priority.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Purpose {
-    /// A quorum-loss recovery or a member replacement.
-    Repair,
-    Restore,
-    Maintenance,
-    Snapshot,
-    Other,
-}
-
-impl Purpose {
-    pub(super) fn of(kind: &Kind) -> Self {
-        match kind {
-            Kind::Recovery(recovery) if recovery.restore.is_some() => Self::Restore,
-            Kind::Recovery(_) | Kind::Replacement(_) => Self::Repair,
-            Kind::Maintenance(_) => Self::Maintenance,
-            Kind::Snapshot(_) => Self::Snapshot,
-            Kind::SnapshotCompaction | Kind::CaRotation(_) | Kind::Verification { .. } => {
-                Self::Other
-            }
+impl Kind {
+    pub(super) fn activity(&self) -> Activity {
+        match self {
+            Self::Recovery(recovery) if recovery.restore.is_some() => Activity::Restore,
+            Self::Recovery(_) => Activity::Recovery,
+            Self::Replacement(_) => Activity::Replacement,
+            Self::Maintenance(_) => Activity::Maintenance,
+            Self::Snapshot(_) => Activity::Snapshot,
+            Self::SnapshotCompaction => Activity::SnapshotCompaction,
+            Self::CaRotation(_) => Activity::CaRotation,
+            Self::Verification { .. } => Activity::RestoreTest,
         }
     }
 }
@@ -169,6 +162,7 @@ impl Task {
     }
 
     fn from_metadata(metadata: &ObjectMeta) -> Self {
+        let owners = metadata.owner_references.as_deref().unwrap_or_default();
         let finalizers = metadata.finalizers.as_deref().unwrap_or_default();
         Self {
             namespace: metadata.namespace.clone().unwrap_or_default(),
@@ -182,6 +176,10 @@ impl Task {
             deleting: metadata.deletion_timestamp.is_some(),
             finalizer: finalizers.iter().any(|it| it == names::OPS_TASK_FINALIZER),
             stage: Stage::Unreadable,
+            owner: owners
+                .iter()
+                .find(|it| it.kind == "Etcd")
+                .map(|it| it.name.clone()),
             status: EtcdOpsTaskStatus::default(),
         }
     }
@@ -277,22 +275,6 @@ impl Task {
             sum.wrapping_mul(31).wrapping_add(byte.into())
         });
         u16::try_from(sum % 1000).unwrap_or_default()
-    }
-}
-
-impl Operation {
-    /// Returns whether the operation may start during a rolling update. A recovery and a replacement must, because
-    /// the update is itself waiting for the lost members.
-    pub fn bypasses_rolling_update(&self) -> bool {
-        match &self.kind {
-            Kind::Recovery(recovery) => recovery.restore.is_none(),
-            Kind::Replacement(_) => true,
-            Kind::Snapshot(_)
-            | Kind::Maintenance(_)
-            | Kind::SnapshotCompaction
-            | Kind::Verification { .. }
-            | Kind::CaRotation(_) => false,
-        }
     }
 }
 

@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 use super::*;
 use crate::api::{Etcd, EtcdOpsTask};
 use crate::backup::Hole;
+use crate::operator::arbiter::Activity;
 
 fn at(text: &str) -> Timestamp {
     text.parse().unwrap()
@@ -61,7 +62,7 @@ fn etcd(change: impl FnOnce(&mut Value)) -> EtcdLookup {
     ))
 }
 
-fn decided(task: &Task, etcd: Option<&EtcdLookup>, others: &[Queued], work: &Work) -> Decision {
+fn decided(task: &Task, etcd: Option<&EtcdLookup>, others: &[Claim], work: &Work) -> Decision {
     let seen = TaskInputs {
         task,
         etcd,
@@ -71,6 +72,34 @@ fn decided(task: &Task, etcd: Option<&EtcdLookup>, others: &[Queued], work: &Wor
         wound_up: true,
     };
     decide(&seen, &Limits::default(), now())
+}
+
+const RUNNING: bool = true;
+const WAITING: bool = false;
+
+fn other(name: &str, created: &str, is_running: bool) -> Claim {
+    Claim {
+        task: Some(name.to_owned()),
+        is_running,
+        ..Claim::request(Activity::Snapshot, at(created))
+    }
+}
+
+fn etcd_with_grants(change: impl FnOnce(&mut Grants)) -> EtcdLookup {
+    let EtcdLookup::Found(mut cluster) = etcd(|_| {}) else {
+        unreachable!()
+    };
+    change(&mut cluster.grants);
+    EtcdLookup::Found(cluster)
+}
+
+fn updating_etcd() -> EtcdLookup {
+    etcd_with_grants(|it| {
+        let grant = Arbiter::new(it, [], now())
+            .arbitrate(&Claim::request(Activity::Update, now()))
+            .unwrap();
+        it.hold(&grant, now());
+    })
 }
 
 fn failed(number: u32, problem: TaskFailure) -> Work {
@@ -315,14 +344,6 @@ fn each_failed_precondition_has_a_code_and_cause() {
 
 #[test]
 fn tasks_wait_in_creation_order() {
-    use Queue::{Out, Running, Waiting};
-
-    let other = |name: &str, created: &str, queue| Queued {
-        created: at(created),
-        name: name.to_owned(),
-        queue,
-        purpose: Purpose::Snapshot,
-    };
     let (before, same, after) = (
         "2026-11-24T10:19:00Z",
         "2026-11-24T10:20:00Z",
@@ -330,17 +351,16 @@ fn tasks_wait_in_creation_order() {
     );
     for (others, behind) in [
         (vec![], None),
-        (vec![other("a", before, Out)], None),
-        (vec![other("a", after, Waiting)], None),
-        (vec![other("z", same, Waiting)], None),
-        (vec![other("a", same, Waiting)], Some("a")),
-        (vec![other("a", after, Running)], Some("a")),
+        (vec![other("a", after, WAITING)], None),
+        (vec![other("z", same, WAITING)], None),
+        (vec![other("a", same, WAITING)], Some("a")),
+        (vec![other("a", after, RUNNING)], Some("a")),
         (
-            vec![other("a", before, Running), other("b", before, Waiting)],
+            vec![other("a", before, RUNNING), other("b", before, WAITING)],
             Some("b"),
         ),
         (
-            vec![other("c", before, Waiting), other("b", before, Waiting)],
+            vec![other("c", before, WAITING), other("b", before, WAITING)],
             Some("c"),
         ),
     ] {
@@ -368,39 +388,22 @@ fn tasks_wait_in_creation_order() {
 
 #[test]
 fn queue_head_and_successor_are_requeued() {
-    let other = |name: &str, queue| Queued {
-        created: at("2026-11-24T10:20:00Z"),
-        name: name.to_owned(),
-        queue,
-        purpose: Purpose::Snapshot,
-    };
+    let other = |name, is_running| other(name, "2026-11-24T10:20:00Z", is_running);
     for (others, concerned) in [
         (vec![], vec![]),
-        (
-            vec![other("a", Queue::Running), other("b", Queue::Out)],
-            vec![],
-        ),
-        (
-            vec![other("b", Queue::Waiting), other("a", Queue::Waiting)],
-            vec!["a"],
-        ),
-        (
-            vec![other("z", Queue::Waiting), other("u", Queue::Waiting)],
-            vec!["u"],
-        ),
+        (vec![other("a", RUNNING)], vec![]),
+        (vec![other("b", WAITING), other("a", WAITING)], vec!["a"]),
+        (vec![other("z", WAITING), other("u", WAITING)], vec!["u"]),
         (
             vec![
-                other("z", Queue::Waiting),
-                other("u", Queue::Waiting),
-                other("a", Queue::Waiting),
+                other("z", WAITING),
+                other("u", WAITING),
+                other("a", WAITING),
             ],
             vec!["a", "u"],
         ),
     ] {
-        let names: Vec<_> = next_in_line(&parsed(&full()), &others)
-            .into_iter()
-            .map(|it| it.name.as_str())
-            .collect();
+        let names: Vec<_> = next_in_line(&parsed(&full()), &others);
         assert_eq!(names, concerned, "{others:?}");
     }
 }
@@ -413,25 +416,29 @@ fn queue_state_follows_status_and_execution_slot() {
     };
     let over = with_status(json!({ "state": "Failed" }));
     for (task, held, queue) in [
-        (parsed(&full()), false, Queue::Waiting),
-        (parsed(&full()), true, Queue::Running),
+        (parsed(&full()), false, Some(WAITING)),
+        (parsed(&full()), true, Some(RUNNING)),
         (
             with_status(json!({ "state": "Pending" })),
             false,
-            Queue::Waiting,
+            Some(WAITING),
         ),
-        (deleted(full()), false, Queue::Out),
-        (deleted(full()), true, Queue::Running),
-        (parsed(&object(&json!({}))), false, Queue::Out),
+        (deleted(full()), false, None),
+        (deleted(full()), true, Some(RUNNING)),
+        (parsed(&object(&json!({}))), false, None),
         (
             in_progress("2026-11-24T10:20:00Z", &[]),
             false,
-            Queue::Running,
+            Some(RUNNING),
         ),
-        (over.clone(), false, Queue::Out),
-        (over, true, Queue::Running),
+        (over.clone(), false, None),
+        (over, true, Some(RUNNING)),
     ] {
-        assert_eq!(task.queued(held).queue, queue, "{task:?} {held}");
+        assert_eq!(
+            task.claim(held).map(|it| it.is_running),
+            queue,
+            "{task:?} {held}"
+        );
     }
 }
 
@@ -557,7 +564,7 @@ fn interrupted_snapshot_fails_after_the_deadline() {
 
 #[test]
 fn only_new_tasks_wait_for_a_rolling_update() {
-    let rolling = etcd(|it| it["status"]["upgrade"] = json!({ "phase": "Rolling" }));
+    let rolling = updating_etcd();
     let task = parsed(&full());
     let decision = decided(&task, Some(&rolling), &[], &Work::None);
     assert_eq!(decision.status.unwrap().state.as_deref(), Some("Pending"));
@@ -565,34 +572,12 @@ fn only_new_tasks_wait_for_a_rolling_update() {
     let begun = in_progress("2026-11-24T10:20:00Z", &[]);
     let decision = decided(&begun, Some(&rolling), &[], &Work::None);
     assert!(matches!(decision.act, Some(Act::Start(_))));
-    let snapshot = etcd(|it| it["status"]["upgrade"] = json!({ "phase": "Snapshot" }));
-    let decision = decided(&task, Some(&snapshot), &[], &Work::None);
-    assert!(matches!(decision.act, Some(Act::Start(_))));
-}
-
-#[test]
-fn waiting_rolling_update_blocks_tasks_once_started() {
-    let task = parsed(&full());
-    let waiting = |phase: &str, change: fn(&mut Value)| {
-        let seen = etcd(|it| {
-            let moment = "2026-11-24T10:00:00Z";
-            let mut record = json!({
-                "attempt": 1, "from": "3.4.34", "to": "3.5.27", "phase": "Rolling",
-                "started": moment, "snapshot": { "tries": 0, "failures": 0, "state": "Missing" },
-                "touched": false, "members": [],
-            });
-            change(&mut record);
-            it["status"]["upgrade"] = json!({ "phase": phase, "record": record });
-        });
-        decided(&task, Some(&seen), &[], &Work::None).act.is_none()
+    let late = Task {
+        created: at("2026-11-24T10:18:00Z"),
+        ..task
     };
-    let touched = |it: &mut Value| it["touched"] = json!(true);
-    assert!(waiting("Waiting", touched));
-    // The update is waiting before its first restart.
-    assert!(!waiting("Waiting", |_| ()));
-    // The update resumes only manually, and a started task then has priority.
-    assert!(!waiting("Paused", touched));
-    assert!(!waiting("Blocked", touched));
+    let decision = decided(&late, Some(&rolling), &[], &Work::None);
+    assert!(matches!(decision.act, Some(Act::Start(_))));
 }
 
 fn maintenance(status: Value) -> Task {
@@ -620,7 +605,7 @@ fn maintenance_requires_members_but_no_backups_or_readiness() {
     let hibernates = etcd(|it| it["spec"]["replicas"] = json!(0));
     let decision = decided(&maintenance(json!({})), Some(&hibernates), &[], &Work::None);
     assert_eq!(decision.status.unwrap().state.as_deref(), Some("Rejected"));
-    let rolling = etcd(|it| it["status"]["upgrade"] = json!({ "phase": "Rolling" }));
+    let rolling = updating_etcd();
     let decision = decided(&maintenance(json!({})), Some(&rolling), &[], &Work::None);
     assert_eq!(decision.act, None);
 }
@@ -706,16 +691,21 @@ fn maintenance_result_is_summarized() {
 }
 
 #[test]
-fn finds_the_task_that_operates_on_members() {
-    let begun = || maintenance(json!({ "state": "InProgress" }));
-    assert_eq!(task_operating_on_members("e", &[begun()]), Some("t"));
-    assert_eq!(task_operating_on_members("other", &[begun()]), None);
-    let others = [
-        maintenance(json!({})),
-        maintenance(json!({ "state": "Succeeded" })),
-        in_progress("2026-11-24T10:20:00Z", &[]),
-    ];
-    assert_eq!(task_operating_on_members("e", &others), None);
+fn only_unfinished_tasks_of_the_etcd_have_a_claim() {
+    let tasks = ["InProgress", "Pending", "Succeeded", "Failed"]
+        .map(|it| maintenance(json!({ "state": it })));
+    let found: Vec<_> = claims("e", &tasks)
+        .iter()
+        .map(|it| (it.activity, it.is_running))
+        .collect();
+    assert_eq!(
+        found,
+        [
+            (Activity::Maintenance, RUNNING),
+            (Activity::Maintenance, WAITING)
+        ]
+    );
+    assert_eq!(claims("other", &tasks), []);
 }
 
 #[test]
@@ -980,30 +970,6 @@ fn cleanup_waits_are_reported() {
 }
 
 #[test]
-fn finds_the_running_recovery() {
-    let of = |config: Value, state: &str| {
-        let object = json!({
-            "apiVersion": "druid.gardener.cloud/v1alpha1", "kind": "EtcdOpsTask",
-            "metadata": { "name": "r", "namespace": "n", "uid": "u" },
-            "spec": { "etcdName": "e", "config": config },
-            "status": { "state": state, "startedAt": "2026-11-24T10:00:00Z" },
-        });
-        Task::of(&serde_json::from_value(object).unwrap())
-    };
-    let recovery = || json!({ "recoverFromQuorumLoss": {} });
-    let snapshot = json!({ "onDemandSnapshot": { "type": "full" } });
-    assert_eq!(recovering("e", &[of(recovery(), "InProgress")]), Some("r"));
-    assert_eq!(recovering("x", &[of(recovery(), "InProgress")]), None);
-    for other in [
-        of(recovery(), "Pending"),
-        of(recovery(), "Failed"),
-        of(snapshot, "InProgress"),
-    ] {
-        assert_eq!(recovering("e", &[other]), None);
-    }
-}
-
-#[test]
 fn test_restore_responses_are_classified() {
     let why = restorable(404, b"404 page not found\n").unwrap_err();
     assert!(why.to_string().contains("spec.backup.image"), "{why}");
@@ -1086,16 +1052,19 @@ fn existing_and_cancelled_tasks_are_counted() {
     assert_eq!(text.matches("# TYPE").count(), 4, "{text}");
 }
 
-/// Returns the error with which a running task ends, if it does. `waiting` is the config of a queued task.
+/// Returns the error with which a running task ends, if it does. `waiting` is the config of a queued task, with
+/// its owners.
 fn interruption(running: &Value, waiting: &Value, etcd: &EtcdLookup) -> Option<String> {
+    let owners = waiting["ownerReferences"].clone();
     let (mut running, mut waiting) = (object(running), object(waiting));
+    waiting["metadata"]["ownerReferences"] = owners;
     running["status"] = json!({ "state": "InProgress", "startedAt": "2026-11-24T10:20:00Z" });
     waiting["metadata"]["name"] = json!("z");
     waiting["metadata"]["annotations"] = json!({
         crate::api::names::CONFIRM_RECOVERY: "true", crate::api::names::CONFIRM_RESTORE: "true",
     });
-    let others = [parsed(&waiting).queued(false)];
-    assert_eq!(others[0].queue, Queue::Waiting);
+    let others = claims("e", [&parsed(&waiting)]);
+    assert!(!others[0].is_running);
     let decision = decided(&parsed(&running), Some(etcd), &others, &Work::Running);
     let status = decision.status?;
     assert_eq!(
@@ -1103,16 +1072,6 @@ fn interruption(running: &Value, waiting: &Value, etcd: &EtcdLookup) -> Option<S
         (Some(Act::Release), Some("Failed"))
     );
     Some(status.last_errors?.pop()?.description)
-}
-
-/// Returns an Etcd with five pods, of which `ready` are ready, and with a condition that is false.
-fn etcd_with_unmet(kind: &str, reason: &str, ready: u16) -> EtcdLookup {
-    etcd(|it| {
-        it["status"] = json!({ "replicas": 5, "readyReplicas": ready, "conditions": [{
-            "type": kind, "status": "False", "reason": reason, "message": "",
-            "lastTransitionTime": "", "lastUpdateTime": "",
-        }] });
-    })
 }
 
 #[test]
@@ -1125,29 +1084,50 @@ fn a_running_attempt_is_interrupted_only_for_urgent_work() {
     let restore = json!({ "restore": { "revision": 7 } });
     let snapshot = json!({ "onDemandSnapshot": { "type": "full" } });
     let healthy = etcd(|_| {});
-    let upgrading = etcd(|it| it["status"]["upgrade"] = json!({ "phase": "Snapshot" }));
-    let hibernating = etcd(|it| it["spec"]["replicas"] = json!(0));
-    let is_full = etcd_with_unmet("DatabaseSpaceAvailable", "", 5);
-    let reverting = etcd_with_unmet("ScaleOperationComplete", "TaskAtWork", 4);
-    let scaling_in = etcd_with_unmet("ScaleOperationComplete", "TaskAtWork", 5);
-    let scaling_out = etcd_with_unmet("ScaleOperationComplete", "ScaleOutStalled", 4);
+    let compact = json!({ "onDemandSnapshotCompaction": {} });
+    let mut awaited = snapshot.clone();
+    awaited["ownerReferences"] =
+        json!([{ "apiVersion": "v1", "kind": "Etcd", "name": "e", "uid": "u" }]);
+    let is_full = etcd(|it| {
+        it["status"]["conditions"][0]["type"] = json!("DatabaseSpaceAvailable");
+        it["status"]["conditions"][0]["status"] = json!("False");
+    });
+    let requests = |activity, is_urgent, minutes| {
+        let request = Claim {
+            is_urgent,
+            ..Claim::request(activity, now() - SignedDuration::from_mins(minutes))
+        };
+        etcd_with_grants(|it| it.set_waiting(Some(request), now()))
+    };
+    let reverting = requests(Activity::ScaleIn, true, 0);
+    let scaling_in = requests(Activity::ScaleIn, false, 0);
+    let scaling_out = requests(Activity::ScaleOut, false, 9);
+    let hibernating = requests(Activity::Hibernation, false, 1);
+    let late = requests(Activity::Hibernation, false, 2);
     let task = Some("interrupted for EtcdOpsTask z;");
     for (running, waiting, etcd, expected) in [
         (&defragment, &replace, &healthy, task),
         (&defragment, &recover, &healthy, task),
-        (&defragment, &snapshot, &upgrading, None),
-        (&defragment, &snapshot, &reverting, Some("for a scale-in;")),
+        (&defragment, &awaited, &healthy, None),
+        (
+            &defragment,
+            &snapshot,
+            &reverting,
+            Some("for the scale-in;"),
+        ),
         (&defragment, &snapshot, &scaling_in, None),
         (&defragment, &snapshot, &scaling_out, None),
         (&rotate, &replace, &healthy, task),
         (&rotate, &restore, &healthy, task),
         (&rotate, &snapshot, &healthy, None),
-        (&rotate, &snapshot, &upgrading, task),
-        (&rotate, &snapshot, &hibernating, task),
+        (&rotate, &awaited, &healthy, task),
+        (&restore, &snapshot, &hibernating, None),
+        (&restore, &snapshot, &late, Some("for the hibernation;")),
+        (&compact, &restore, &healthy, task),
         (&rotate, &defragment, &healthy, None),
         (&rotate, &defragment, &is_full, task),
         (&verify, &replace, &healthy, task),
-        (&verify, &snapshot, &upgrading, task),
+        (&verify, &awaited, &healthy, task),
         (&verify, &snapshot, &healthy, None),
         (&snapshot, &replace, &healthy, None),
         (&replace, &recover, &reverting, None),
@@ -1165,7 +1145,7 @@ fn a_running_attempt_is_interrupted_only_for_urgent_work() {
 fn a_waiting_repair_ends_the_retries_of_maintenance_and_runs_next() {
     let mut repair = object(&json!({ "replaceMember": { "member": "e-0" } }));
     repair["metadata"]["name"] = json!("z");
-    let repair = [parsed(&repair).queued(false)];
+    let repair = [parsed(&repair).claim(false).unwrap()];
     let started = json!({ "state": "InProgress", "startedAt": "2026-11-24T10:20:00Z" });
     let (task, found) = (maintenance(started), etcd(|_| {}));
     let work = Work::Failed {
@@ -1179,9 +1159,12 @@ fn a_waiting_repair_ends_the_retries_of_maintenance_and_runs_next() {
     );
 
     let older = parsed(&full());
-    assert_eq!(inputs::predecessor(&older, &repair), Some(&repair[0]));
     assert_eq!(
-        next_in_line(&task, &[older.queued(false), repair[0].clone()])[0].name,
+        decided(&older, Some(&found), &repair, &Work::None).act,
+        None
+    );
+    assert_eq!(
+        next_in_line(&task, &[older.claim(false).unwrap(), repair[0].clone()])[0],
         "z"
     );
 }

@@ -2,7 +2,8 @@
 
 use super::*;
 use crate::api::EtcdOpsTask;
-use crate::operator::ops_task::{NotRestorable, Task, recovering, restore_check};
+use crate::operator::arbiter::Activity;
+use crate::operator::ops_task::{NotRestorable, Task, restore_check};
 
 fn current(holds: &[MemberData], backup: Backup, lineage: Lineage) -> ModelState {
     ModelState {
@@ -167,13 +168,12 @@ fn restore_needs_its_own_confirmation_and_excludes_rolling_updates() {
         task("recovery", "Pending").wanted,
         Err(Unsupported::RestoreUnconfirmed)
     );
-    assert!(
-        !task("restore", "Pending")
-            .wanted
-            .unwrap()
-            .bypasses_rolling_update()
-    );
-    assert_eq!(recovering("m", &[task("restore", "InProgress")]), Some("t"));
+    for state in ["Pending", "InProgress"] {
+        assert_eq!(
+            task("restore", state).claim(false).unwrap().activity,
+            Activity::Restore
+        );
+    }
 }
 
 #[test]

@@ -289,8 +289,7 @@ impl ModelState {
             stay: &stay.map(name).collect(),
             leave: &leave.map(name).collect(),
             suspended: false,
-            task: None,
-            rolling: false,
+            blocker: None,
             snapshot: false,
             healthy: RequiredHealth::All,
         });

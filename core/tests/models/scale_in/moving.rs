@@ -288,8 +288,7 @@ impl<const N: usize> Move<N> {
             stay: &stay.map(name).collect(),
             leave: &leave.map(name).collect(),
             suspended: false,
-            task: None,
-            rolling: false,
+            blocker: None,
             snapshot: false,
             healthy: if self.has(Guard::Majority) {
                 RequiredHealth::Majority

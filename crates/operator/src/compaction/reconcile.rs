@@ -5,11 +5,12 @@ use std::time::Duration;
 use druid_common::clock::now;
 use druid_core::api::Etcd;
 use druid_core::duration::GoDuration;
+use druid_core::operator::arbiter::{Activity, Arbiter, Claim};
 use druid_core::operator::compaction::{
     Act, BackedUpEtcd, Backlog, CompactionInputs, Conclusion, Decision, JobState, Notice, Revision,
     Subject, Work, decide, put,
 };
-use druid_core::operator::ops_task::{TaskFailure, under_way};
+use druid_core::operator::ops_task::{TaskFailure, claims};
 use druid_core::operator::render::{Identity, Settings as Render};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::batch::v1::Job;
@@ -33,7 +34,7 @@ const RECHECK_AFTER: Duration = Duration::from_secs(1);
 struct CompactionState {
     backlog: Backlog,
     job: JobState,
-    task: Option<String>,
+    blocker: Option<Claim>,
     work: Work,
 }
 
@@ -61,7 +62,7 @@ async fn try_reconcile(context: &Context, key: &ObjectKey) -> Result<Next, ApiEr
     let mut inputs = context.cached_state(key, &of);
     let mut decision = context.decide(&subject, &inputs);
     if matches!(decision, Decision::Act(_)) {
-        inputs = Box::pin(context.live_state(key, &of)).await?;
+        inputs = Box::pin(context.live_state(key, &etcd, &of)).await?;
         decision = context.decide(&subject, &inputs);
     }
     context.update_metrics(key, &subject, &inputs);
@@ -92,7 +93,7 @@ impl Context {
             etcd: subject,
             backlog: &inputs.backlog,
             job: &inputs.job,
-            task: inputs.task.as_deref(),
+            blocker: inputs.blocker.as_ref(),
             work: &inputs.work,
         };
         decide(&seen, &self.settings.limits, now())
@@ -116,7 +117,7 @@ impl Context {
         CompactionState {
             backlog: self.watches.backlog(of),
             job: self.watches.job(of),
-            task: None,
+            blocker: None,
             work: self.snapshot_requests.of(key, &of.uid),
         }
     }
@@ -125,8 +126,10 @@ impl Context {
     async fn live_state(
         &self,
         key: &ObjectKey,
+        etcd: &Etcd,
         of: &Identity,
     ) -> Result<CompactionState, ApiError> {
+        let grants = self.apis.grants(etcd).await?;
         let leases: Api<Lease> = Api::namespaced(self.apis.client.clone(), &of.namespace);
         let (full, delta) = (of.full_snapshot_lease(), of.delta_snapshot_lease());
         let (full, delta, job, tasks) = tokio::try_join!(
@@ -135,6 +138,7 @@ impl Context {
             self.job(key, of),
             self.apis.tasks(&of.namespace),
         )?;
+        let arbiter = Arbiter::new(&grants, claims(&of.name, &tasks), now());
         let revision = |lease: Option<Lease>| lease.as_ref().map_or(Revision::None, Revision::of);
         Ok(CompactionState {
             backlog: Backlog {
@@ -143,7 +147,10 @@ impl Context {
                 delta: revision(delta),
             },
             job,
-            task: under_way(&of.name, &tasks).map(str::to_owned),
+            blocker: arbiter
+                .arbitrate(&Claim::request(Activity::SnapshotCompaction, now()))
+                .err()
+                .cloned(),
             work: self.snapshot_requests.of(key, &of.uid),
         })
     }

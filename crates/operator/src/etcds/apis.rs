@@ -4,6 +4,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use druid_common::clock::now;
 use druid_core::api::{Etcd, EtcdOpsTask, EtcdStatus};
+use druid_core::operator::arbiter::Grants;
 use druid_core::operator::etcds::state;
 use druid_core::operator::ops_task::Task;
 use druid_core::operator::render::owner_labels;
@@ -26,6 +27,7 @@ use kube::{Client, Resource, ResourceExt as _};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
+use super::state::StoredGrant;
 use crate::events::EventRecorder;
 use crate::merge_patch::changes;
 use crate::object_key::ObjectKey;
@@ -97,6 +99,15 @@ impl Apis {
             state::restore(etcd, self.state_config_map(key).await?.as_ref());
         }
         Ok(found)
+    }
+
+    pub(crate) async fn grants(&self, etcd: &Etcd) -> Result<Grants, ApiError> {
+        let stored = self
+            .state_config_map(&ObjectKey::of(&etcd.metadata))
+            .await?;
+        Ok(state::State::load(etcd, stored.as_ref())
+            .map(|it| it.current.grants)
+            .unwrap_or_default())
     }
 
     pub(super) async fn state_config_map(
@@ -336,7 +347,12 @@ impl Apis {
     }
 
     /// Deletes a pod. Returns `false` if it is gone, and fails with a conflict if it has changed since it was read.
-    pub(super) async fn delete_pod(&self, pod: &Pod) -> Result<bool, ApiError> {
+    pub(super) async fn delete_pod(&self, pod: &Pod, _: &StoredGrant) -> Result<bool, ApiError> {
+        self.delete_nonvoting_pod(pod).await
+    }
+
+    /// Like [`Self::delete_pod`], for a pod that is certainly not part of the quorum.
+    pub(super) async fn delete_nonvoting_pod(&self, pod: &Pod) -> Result<bool, ApiError> {
         let as_seen = Preconditions {
             uid: pod.metadata.uid.clone(),
             resource_version: pod.metadata.resource_version.clone(),

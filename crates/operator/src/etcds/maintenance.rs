@@ -5,7 +5,7 @@ use druid_core::api::EtcdOpsTask;
 use druid_core::api::conditions::{Kind, Truth, find};
 use druid_core::operator::etcds::is_progressing;
 use druid_core::operator::maintenance::{Assessment, Blocker, Plan, Reports, Settings};
-use druid_core::operator::ops_task::{Cluster, Task};
+use druid_core::operator::ops_task::Task;
 use druid_core::operator::render::SpecError;
 use druid_core::sidecar::maintenance::{LeaseAnnotation, SpaceReport};
 use druid_core::sidecar::shared::Shared;
@@ -95,7 +95,10 @@ impl Reconcile<'_> {
             (!spec.has_pods(), Blocker::ExternalMembers),
             (spec.suspended, Blocker::Suspended),
             (!spec.source.is_empty() || is_shared, Blocker::Moving),
-            (Cluster::of(etcd).rolling, Blocker::Updating),
+            (
+                self.state.current.grants.is_held_by_controller(now()),
+                Blocker::Updating,
+            ),
             // An upgrade waits for the end of a NOSPACE alarm, so the cure must not wait for the upgrade.
             (
                 is_updating && !reports.has_nospace_alarm(),

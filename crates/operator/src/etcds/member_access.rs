@@ -1,5 +1,6 @@
 //! Access to the members of an Etcd for tasks and compaction.
 
+mod grant;
 pub(super) mod replacement;
 mod rotation;
 
@@ -7,10 +8,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use druid_common::clock::now;
 use druid_core::api;
+use druid_core::etcd::cluster::Answer;
 use druid_core::etcd::cluster::ClusterState;
 use druid_core::etcd::member::MemberName;
 use druid_core::operator::compaction;
 use druid_core::operator::etcds::effective_spec;
+use druid_core::operator::etcds::in_place::budget::is_restarting;
 use druid_core::operator::ops_task::{
     self, Deletion, MemberResources, Owner, Sidecar, TaskFailure,
 };
@@ -65,16 +68,23 @@ impl Cluster {
     /// Queries the members, and returns their clients and the cluster state.
     ///
     /// # Errors
-    /// Fails if the Etcd or its objects cannot be read, or during a rolling update.
+    /// Fails if the Etcd or its objects cannot be read.
     pub(crate) async fn ask(
         &mut self,
     ) -> Result<(Vec<(MemberName, MemberClient)>, ClusterState), TaskFailure> {
         let etcd = self.etcd().await?;
-        if ops_task::Cluster::of(&etcd).rolling {
-            return Err(TaskFailure::Rolling);
-        }
         let (spec, objects) = self.objects(&etcd).await?;
-        Box::pin(self.reach(&spec, &objects, false)).await
+        let (members, mut seen) = Box::pin(self.reach(&spec, &objects, false)).await?;
+        // An interrupted update may have patched a pod whose etcd has not stopped yet.
+        for ordinal in (0..spec.replicas)
+            .filter(|it| objects.pods.get(&spec.pod(*it)).is_some_and(is_restarting))
+        {
+            seen.members.insert(
+                MemberName(spec.member(ordinal)),
+                Answer::Silent("its pod is restarting".to_owned()),
+            );
+        }
+        Ok((members, seen))
     }
 
     /// Queries the members that have an address. Falls back to the relay if none responds directly although one may be
@@ -177,7 +187,10 @@ impl Cluster {
             .await
             .map_err(|error| failed(&error))?;
         let others = tasks.iter().filter(|it| it.recovers && it.uid != uid);
-        Ok(ops_task::recovering(&self.key.name, others).map(str::to_owned))
+        Ok(ops_task::claims(&self.key.name, others)
+            .into_iter()
+            .find(|it| it.is_running)
+            .and_then(|it| it.task))
     }
 
     /// Writes recovery instructions into the member Leases, or removes them. `found` is the observation that the
@@ -311,7 +324,12 @@ impl Cluster {
         ))
         .await;
         let objects = objects.map_err(|error| failed(&error))?;
-        Ok((found.with_all_members(objects.replicas()).spec, objects))
+        let mut found = found.with_all_members(objects.replicas());
+        // An approved hibernation or scale-out may be waiting for this task.
+        if found.replica_change(objects.replicas()).is_some() {
+            found.spec.replicas = objects.replicas();
+        }
+        Ok((found.spec, objects))
     }
 }
 

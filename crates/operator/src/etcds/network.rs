@@ -23,6 +23,7 @@ use tracing::Instrument as _;
 
 use super::hash_routes::HashRoutes;
 use super::sidecar::{self, EtcdSidecars};
+use super::state::StoredGrant;
 use crate::relay::{MemberClient, Timer};
 
 /// The timeout of one call to a member.
@@ -99,6 +100,7 @@ impl Network {
         &self,
         through: &MemberClient,
         member: MemberId,
+        _: &StoredGrant,
     ) -> Result<(), Error> {
         match self.over(through.relay.is_some()) {
             Self::Real => call(through, Call::RemoveMember(member), DEADLINE).await,

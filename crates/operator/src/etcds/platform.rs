@@ -14,6 +14,7 @@ use druid_core::etcd::cluster::{
 use druid_core::etcd::member::MemberName;
 use druid_core::etcd::member_files::MemberFiles;
 use druid_core::etcd::version::Version;
+use druid_core::operator::arbiter::Grant;
 use druid_core::operator::etcds::{
     etcd_restarts, snapshot_task, snapshot_timeout, snapshot_work, task_name,
 };
@@ -37,6 +38,7 @@ use crate::sidecar_client::Sidecars;
 /// The upgrade engine's platform for the duration of one reconcile.
 pub(super) struct PodPlatform<'a, 'b> {
     pub(super) reconcile: &'a mut Reconcile<'b>,
+    pub(super) grant: &'a Grant,
     pub(super) progress: &'a mut Progress,
     /// The version whose images are checked.
     pub(super) target: Version,
@@ -108,7 +110,7 @@ impl Platform for PodPlatform<'_, '_> {
     }
 
     async fn act(&mut self, act: &Act) -> Result<(), ReconcileError> {
-        self.reconcile.act(act, self.progress).await
+        self.reconcile.act(act, self.grant, self.progress).await
     }
 }
 
@@ -152,7 +154,7 @@ impl Reconcile<'_> {
         })
     }
 
-    fn processes(&self) -> BTreeMap<MemberName, Process> {
+    pub(super) fn processes(&self) -> BTreeMap<MemberName, Process> {
         self.observed.objects.processes(
             &self.desired.spec,
             &self.observed.survey.etcd,
@@ -210,7 +212,12 @@ impl Reconcile<'_> {
         Err(ReconcileError::Unobserved(why))
     }
 
-    async fn act(&mut self, act: &Act, progress: &mut Progress) -> Result<(), ReconcileError> {
+    async fn act(
+        &mut self,
+        act: &Act,
+        grant: &Grant,
+        progress: &mut Progress,
+    ) -> Result<(), ReconcileError> {
         if let Act::SetTemplate(version) = act
             && let Err(why) = self.pin_selected_image(*version)
         {
@@ -224,11 +231,11 @@ impl Reconcile<'_> {
             return Ok(());
         }
         self.measure_write_gap();
-        self.write_status(progress).await?;
-        // A task stores its start and then reads the record. With the opposite order here, one sees the other.
-        if matches!(act, Act::Restart { .. }) && self.is_blocked_by_task(true, progress).await? {
-            return Err(ReconcileError::TaskStarted);
+        // The snapshot is a task, which would wait for the grant. Other actions store the grant together with the record.
+        if !matches!(act, Act::TakeSnapshot(_) | Act::VerifySnapshot(_)) {
+            self.state.current.grants.hold(grant, now());
         }
+        self.write_status(progress).await?;
         tracing::info!(
             namespace = self.key.namespace,
             name = self.key.name,
@@ -271,7 +278,10 @@ impl Reconcile<'_> {
             Act::Restart {
                 member,
                 incarnation,
-            } => Box::pin(self.restart(member, *incarnation)).await?,
+            } => {
+                let grant = self.store_grant(grant).await?;
+                Box::pin(self.restart(member, *incarnation, &grant)).await?;
+            }
         }
         Ok(())
     }

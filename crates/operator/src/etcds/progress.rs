@@ -1,6 +1,7 @@
 //! The progress of a reconcile. Each step takes a [`Progress`] and returns the next; the status is derived from the
 //! last.
 
+use druid_core::operator::arbiter::Grant;
 use druid_core::operator::etcds::DeferredScaleOut;
 use druid_core::operator::etcds::sharing::Sharing;
 use druid_core::operator::maintenance::Assessment;
@@ -12,6 +13,7 @@ use druid_core::operator::tls::Handshakes;
 use druid_core::operator::verification::Report;
 use druid_core::upgrade::{Step, UpgradeSummary};
 
+use super::arbitration::Verdicts;
 use crate::object_key::ObjectKey;
 
 /// The results and blockers of the steps so far.
@@ -19,6 +21,11 @@ use crate::object_key::ObjectKey;
 pub(super) struct Progress {
     /// Set while a scale-in is in progress or blocked.
     pub(super) scale_in: Option<ScaleIn>,
+    /// Whether the scale-in has only the objects of removed members left to delete.
+    pub(super) has_removed_members: bool,
+    pub(super) verdicts: Verdicts,
+    /// The grant to store before the StatefulSet's replica count changes.
+    pub(super) replica_grant: Option<Grant>,
     /// Set while new members wait for an update of the existing ones.
     pub(super) deferred_scale_out: Option<DeferredScaleOut>,
     /// Whether all objects match the current generation of the Etcd.

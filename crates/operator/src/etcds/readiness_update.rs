@@ -48,14 +48,17 @@ impl Reconcile<'_> {
             Some(ReadinessStep::Restart(_)) if spec.upgrade.paused => {
                 progress.waiting_for = wait("the update is paused");
             }
-            Some(ReadinessStep::Restart(_)) if self.is_blocked_by_task(false, progress).await? => {}
             Some(ReadinessStep::Restart(pod)) => {
+                let Some(grant) = self.request_update(progress).await? else {
+                    return Ok(ReadinessUpdate::InProgress);
+                };
                 let (pod, action) = (pod.clone(), format!("replacing pod {}", pod.name_any()));
                 progress.waiting_for = wait(&action);
                 // The write fails if another operator has taken over since the observation.
                 self.write_status(progress).await?;
+                let grant = self.store_grant(&grant).await?;
                 let (apis, etcd) = (&self.context.apis, &self.desired.etcd);
-                if apis.delete_pod(&pod).await? {
+                if apis.delete_pod(&pod, &grant).await? {
                     let message = format!("{SUMMARY}; {action}");
                     let (namespace, name) = (&self.key.namespace, &self.key.name);
                     tracing::info!(namespace, name, "{message}");

@@ -21,15 +21,17 @@ use druid_core::operator::status::operation::{Code, Component, Failure};
 use serde_json::json;
 use thiserror::Error;
 
+use super::arbitration::release_ended_task;
 use super::cache::ReconcileCache;
 use super::children::Outdated;
 use super::cluster_objects::{cluster_objects, revision};
 use super::members::ReachableMembers;
 use super::observed::ObservedCluster;
-use super::progress::{Progress, WaitingFor};
+use super::progress::Progress;
 use super::removal::{prepare_deletion, remove};
+use super::replicas::ReplicaInputs;
 use super::state::{StateError, StateStore};
-use super::{Context, bootstrap, hibernation, invalid_spec, scale_out};
+use super::{Context, bootstrap, invalid_spec};
 use crate::object_key::ObjectKey;
 use crate::request::ApiError;
 use crate::workqueue::Next;
@@ -44,8 +46,6 @@ pub(super) enum ReconcileError {
     Api(#[from] ApiError),
     #[error("the StatefulSet controller has not observed the latest pod template")]
     Behind,
-    #[error("an EtcdOpsTask has started on the members")]
-    TaskStarted,
     #[error(transparent)]
     Outdated(#[from] Outdated),
     #[error(transparent)]
@@ -85,7 +85,6 @@ impl ReconcileError {
             Self::State(_) => (Code::Get(Component::ConfigMap), "the operator's state"),
             Self::Api(_)
             | Self::Behind
-            | Self::TaskStarted
             | Self::Outdated(_)
             | Self::Json(_)
             | Self::Unobserved(_) => return None,
@@ -127,9 +126,7 @@ pub(super) async fn reconcile(context: &Context, key: &ObjectKey) -> Next {
             tracing::debug!(%error, namespace = key.namespace, name = key.name, "write conflict; retrying");
             Next::RequeueAfter(Duration::ZERO)
         }
-        Err(ReconcileError::Behind | ReconcileError::TaskStarted) => {
-            Next::RequeueAfter(Duration::from_millis(100))
-        }
+        Err(ReconcileError::Behind) => Next::RequeueAfter(Duration::from_millis(100)),
         Err(error) => {
             context.metrics.reconciled(true);
             tracing::warn!(%error, namespace = key.namespace, name = key.name, "reconcile failed");
@@ -258,24 +255,16 @@ pub(super) struct Reconcile<'a> {
 }
 
 impl<'a> Reconcile<'a> {
-    /// Observes the cluster, and determines the effective spec. The replica count stays unchanged while a scale-in, a
-    /// scale-out or a hibernation has to wait.
+    /// Observes the cluster, and determines the effective spec.
     async fn begin(
         context: &'a Context,
         key: &'a ObjectKey,
-        mut desired: EffectiveSpec,
-        state: StateStore,
+        desired: EffectiveSpec,
+        mut state: StateStore,
         cache: &'a mut ReconcileCache,
     ) -> Result<(Self, Progress), ReconcileError> {
         let objects = cluster_objects(&context.apis, key, &desired.spec).await?;
-        let withheld = desired.limit_for_move(objects.replicas()).map(String::from);
-        let mut desired = desired.with_all_members(objects.replicas());
-        let limited = bootstrap::limit_to_first_member(&context.apis, key, &mut desired);
-        Box::pin(limited).await?;
-        let hibernation_blocker = hibernation::await_snapshot(context, &desired, &objects).await?;
-        if hibernation_blocker.is_some() {
-            (desired.spec.replicas, desired.newest) = (objects.replicas(), false);
-        }
+        release_ended_task(&context.apis, key, &mut state.current.grants).await?;
         let upgrade = desired
             .etcd
             .status
@@ -292,20 +281,14 @@ impl<'a> Reconcile<'a> {
                 .filter_map(revision)
                 .chain(objects.update_revision()),
         );
-        let deferred_scale_out = if scale_out::adds_members(&desired, &objects) {
-            let (apis, template) = (
-                &context.apis,
-                revisions.template_hash(&state.current.tls.template_spec(&desired.etcd))?,
-            );
-            let deferred =
-                scale_out::deferred(apis, key, &desired, &objects, &revisions, &template);
-            Box::pin(deferred).await?
-        } else {
-            None
+        let replicas = ReplicaInputs {
+            context,
+            key,
+            objects: &objects,
+            revisions: &revisions,
+            state: &state.current,
         };
-        if let Some(deferred) = deferred_scale_out {
-            (desired.spec.replicas, desired.newest) = (deferred.replicas, false);
-        }
+        let (desired, progress) = Box::pin(replicas.plan(desired)).await?;
         let mut reconcile = Self {
             context,
             key,
@@ -324,15 +307,13 @@ impl<'a> Reconcile<'a> {
         reconcile.template = reconcile.template()?;
         reconcile.note_approval();
         let progress = Progress {
-            waiting_for: hibernation_blocker.or(withheld).map(WaitingFor::Others),
-            deferred_scale_out,
             handshakes: reconcile.handshakes(),
             conflict: reconcile
                 .cache
                 .conflicts
                 .as_ref()
                 .and_then(|it| it.failure()),
-            ..Progress::default()
+            ..progress
         };
         Ok((reconcile, progress))
     }
@@ -349,6 +330,7 @@ impl<'a> Reconcile<'a> {
         };
         let mut progress = Box::pin(self.roll(progress)).await?;
         progress.conflict = None;
+        self.settle_grants(&progress);
         let mut leases = self.context.apis.leases(self.key).await?;
         Box::pin(self.fence_replaced_members(&leases)).await?;
         if Box::pin(self.assess_sharing(&leases, &mut progress)).await? {

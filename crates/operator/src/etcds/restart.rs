@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use druid_common::clock::now;
 use druid_core::etcd::cluster::Answered;
 use druid_core::etcd::member::MemberName;
+use druid_core::operator::arbiter::Grant;
 use druid_core::operator::etcds::image_check::Verdict;
 use druid_core::operator::etcds::in_place::{
     self, Fallback, Patchability, Patched, config, template_of,
@@ -19,7 +20,8 @@ use kube::api::PatchParams;
 
 use super::cache::Prepared;
 use super::cluster_objects::revision;
-use super::reconcile::Reconcile;
+use super::reconcile::{Reconcile, ReconcileError};
+use super::state::StoredGrant;
 use crate::request::ApiError;
 
 /// How long a checked image is assumed to stay on its node.
@@ -135,7 +137,12 @@ impl Reconcile<'_> {
     }
 
     /// Restarts a member, provided that it still has the observed incarnation.
-    pub(super) async fn restart(&self, member: &MemberName, seen: u64) -> Result<(), ApiError> {
+    pub(super) async fn restart(
+        &self,
+        member: &MemberName,
+        seen: u64,
+        grant: &StoredGrant,
+    ) -> Result<(), ApiError> {
         let Some(pod) = self.pod_of(member).filter(|it| incarnation(it) == seen) else {
             return Ok(());
         };
@@ -149,11 +156,11 @@ impl Reconcile<'_> {
                 .or_else(|it| fallback_if_rejected(it).map(Some))?,
             Some(Patchability::Never(why)) => Some(why.clone()),
             Some(Patchability::Pending(_)) | None => {
-                return self.context.apis.delete_pod(pod).await.map(drop);
+                return self.context.apis.delete_pod(pod, grant).await.map(drop);
             }
         };
         match fallback {
-            Some(why) => self.replace(pod, &why).await,
+            Some(why) => self.replace(pod, &why, grant).await,
             None => Ok(()),
         }
     }
@@ -182,18 +189,28 @@ impl Reconcile<'_> {
     }
 
     /// Replaces the member's pod if kubelet has not acted on the patch in time.
-    pub(super) async fn replace_overdue(&self, member: &MemberName) -> Result<(), ApiError> {
-        match self
+    pub(super) async fn replace_overdue(
+        &mut self,
+        member: &MemberName,
+        grant: &Grant,
+    ) -> Result<(), ReconcileError> {
+        let overdue = self
             .pod_of(member)
-            .filter(|it| Patched::of(it).is_overdue(it, now()))
-        {
-            Some(pod) => self.replace(pod, &Fallback::NotRestarted).await,
-            None => Ok(()),
+            .filter(|it| Patched::of(it).is_overdue(it, now()));
+        if let Some(pod) = overdue.cloned() {
+            let grant = self.store_grant(grant).await?;
+            self.replace(&pod, &Fallback::NotRestarted, &grant).await?;
         }
+        Ok(())
     }
 
-    async fn replace(&self, pod: &Pod, why: &Fallback) -> Result<(), ApiError> {
-        if self.context.apis.delete_pod(pod).await? {
+    async fn replace(
+        &self,
+        pod: &Pod,
+        why: &Fallback,
+        grant: &StoredGrant,
+    ) -> Result<(), ApiError> {
+        if self.context.apis.delete_pod(pod, grant).await? {
             let (name, code, remedy) = (pod.name_any(), why.code(), why.remedy());
             let message = format!(
                 "{name} is not upgraded in place ({code}): {why}; to upgrade in place, {remedy}"

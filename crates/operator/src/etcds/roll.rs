@@ -7,11 +7,11 @@ use druid_core::etcd::cluster::{Answer, ImageCheck};
 use druid_core::etcd::member::MemberName;
 use druid_core::etcd::member_template::MemberTemplate;
 use druid_core::etcd::version::{Direction, Version};
+use druid_core::operator::arbiter::Grant;
 use druid_core::operator::etcds::{
     Pace, ReadinessUpdate, RollInputs, RollPlan, UpgradeProgress, is_progressing, stranded,
     with_snapshot_timeout,
 };
-use druid_core::operator::ops_task::{recovering, task_operating_on_members};
 use druid_core::operator::rollout::{Permit, Turn};
 use druid_core::upgrade::member_files::Repair;
 use druid_core::upgrade::refusal::Refusal;
@@ -164,7 +164,7 @@ impl Reconcile<'_> {
         for pod in objects.pods.values() {
             if cluster_objects::revision(pod) != newest && pod.metadata.deletion_timestamp.is_none()
             {
-                self.context.apis.delete_pod(pod).await?;
+                self.context.apis.delete_nonvoting_pod(pod).await?;
             }
         }
         Ok(())
@@ -258,16 +258,13 @@ impl Reconcile<'_> {
         record: Record,
         progress: &mut Progress,
     ) -> Result<(), ReconcileError> {
-        // A restart in progress waits only for a recovery or a replacement. A new restart waits for any task that acts
-        // on the members.
-        let is_replacing = record.current.is_some();
-        if self.is_blocked_by_task(is_replacing, progress).await? {
-            if !is_replacing {
+        let Some(grant) = self.request_update(progress).await? else {
+            if record.current.is_none() {
                 self.context.release_upgrade_slot(self.key);
             }
             return Ok(());
-        }
-        match Box::pin(self.run_rounds(want, record, progress)).await {
+        };
+        match Box::pin(self.run_rounds(&grant, want, record, progress)).await {
             Err(error @ ReconcileError::Unobserved(_)) => {
                 progress.waiting_for = Some(WaitingFor::Others(error.to_string()));
                 Ok(())
@@ -279,6 +276,7 @@ impl Reconcile<'_> {
     /// Runs up to [`MAX_ROUNDS`] rounds of the engine, unless a cached refusal is still valid.
     async fn run_rounds(
         &mut self,
+        grant: &Grant,
         want: &DesiredState,
         mut record: Record,
         progress: &mut Progress,
@@ -300,6 +298,7 @@ impl Reconcile<'_> {
             let step = engine::round(
                 &mut PodPlatform {
                     reconcile: self,
+                    grant,
                     progress,
                     target: want.target.version,
                 },
@@ -308,7 +307,7 @@ impl Reconcile<'_> {
                 &needs,
             )
             .await?;
-            let again = Box::pin(self.follow_up(&step, &record, attempt)).await?;
+            let again = Box::pin(self.follow_up(grant, &step, &record, attempt)).await?;
             if let Step::Observe(needs) = &step {
                 self.cache.needs.clone_from(needs);
             }
@@ -345,6 +344,7 @@ impl Reconcile<'_> {
     /// Does the Kubernetes work that a step is waiting for. Returns whether the next round can start at once.
     async fn follow_up(
         &mut self,
+        grant: &Grant,
         step: &Step,
         record: &Record,
         attempt_before: u32,
@@ -380,7 +380,7 @@ impl Reconcile<'_> {
                 why: WaitReason::NotStarted { member, .. },
                 ..
             }) => {
-                self.replace_overdue(member).await?;
+                self.replace_overdue(member, grant).await?;
                 Ok(false)
             }
             Step::Done => {
@@ -453,25 +453,6 @@ impl Reconcile<'_> {
         })
     }
 
-    /// Returns whether a running task blocks member restarts, and records that in `progress`. With `is_replacing`, only
-    /// a recovery or a member replacement blocks them.
-    pub(super) async fn is_blocked_by_task(
-        &self,
-        is_replacing: bool,
-        progress: &mut Progress,
-    ) -> Result<bool, ReconcileError> {
-        let tasks = self.context.apis.tasks(&self.key.namespace).await?;
-        let task = if is_replacing {
-            recovering(&self.key.name, &tasks)
-        } else {
-            task_operating_on_members(&self.key.name, &tasks)
-        };
-        let Some(task) = task else { return Ok(false) };
-        let why = format!("EtcdOpsTask {task} is running on the members");
-        progress.waiting_for = Some(WaitingFor::Others(why));
-        Ok(true)
-    }
-
     /// Deletes pods that cannot pull an image which the template no longer uses. A change of images alone starts no
     /// rolling update, so nothing else would replace these pods.
     async fn replace_stranded(&self, progress: &mut Progress) -> Result<(), ReconcileError> {
@@ -481,7 +462,7 @@ impl Reconcile<'_> {
             .values()
             .filter(|it| cluster_objects::revision(it) != objects.update_revision());
         let all: Vec<_> = old.filter(|it| stranded(it)).cloned().collect();
-        if all.is_empty() || self.is_blocked_by_task(true, progress).await? {
+        if all.is_empty() || self.request_update(progress).await?.is_none() {
             return Ok(());
         }
         for pod in &all {
@@ -490,7 +471,7 @@ impl Reconcile<'_> {
                 pod = pod.name_any(),
                 "replacing a pod that cannot pull an outdated image"
             );
-            self.context.apis.delete_pod(pod).await?;
+            self.context.apis.delete_nonvoting_pod(pod).await?;
         }
         Ok(())
     }

@@ -4,14 +4,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow::{self, Break, Continue};
 
+use druid_common::clock::now;
 use druid_core::api::{self, MAX_MEMBERS};
 use druid_core::etcd::cluster::{Answer, Answered, Listed, Observation};
 use druid_core::etcd::member::{MemberId, MemberName};
+use druid_core::operator::arbiter::{Activity, Claim, Grant};
+use druid_core::operator::etcds::ready;
 use druid_core::operator::etcds::scale_in::{
-    RequiredHealth, RunningTask, ScaleInBlocker, ScaleInInputs, Step, decide,
+    RequiredHealth, ScaleInBlocker, ScaleInInputs, Step, decide,
 };
 use druid_core::operator::etcds::{Pace, Placement, snapshot_task};
-use druid_core::operator::ops_task::{Task, recovering, task_operating_on_members};
 use druid_core::operator::render::Spec;
 use druid_core::operator::status::{ScaleIn, is_scale_out_reason};
 use druid_core::sidecar::lease::Membership;
@@ -22,9 +24,11 @@ use k8s_openapi::api::coordination::v1::Lease;
 use kube::ResourceExt as _;
 use kube::api::ApiResource;
 
+use super::arbitration::task_claims;
 use super::progress::Progress;
 use super::reconcile::{Reconcile, ReconcileError};
 use super::scale_out::scaling_reason;
+use super::state::StoredGrant;
 use crate::relay::MemberClient;
 use crate::workqueue::Next;
 
@@ -37,6 +41,7 @@ impl Reconcile<'_> {
         let Some(pace) = self.advance_scale_in(&mut progress).await? else {
             return Ok(Continue(progress));
         };
+        self.settle_grants(&progress);
         self.report(&progress).await?;
         let wait = pace.after().unwrap_or_default();
         Ok(Break(Next::RequeueAfter(wait.unsigned_abs())))
@@ -64,7 +69,8 @@ impl Reconcile<'_> {
         if !is_requested || hibernates || self.observed.objects.set.is_none() {
             return Ok(None);
         }
-        let (step, clients) = match self.decide_scale_in(members).await {
+        let verdict = self.request_scale_in(members, progress).await?;
+        let (step, clients) = match self.decide_scale_in(members, verdict.as_ref().err()).await {
             Err(error @ ReconcileError::Unobserved(_)) => {
                 let unknown = ScaleInBlocker::MembersUnknown(error.to_string());
                 (Step::Wait(unknown), Vec::new())
@@ -97,14 +103,28 @@ impl Reconcile<'_> {
                 self.write_status(progress).await?;
                 return Ok(Some(Pace::Soon));
             }
-            Step::Compare => return Ok(Some(Pace::Soon)),
-            Step::MoveLeader { from, to } => {
-                self.move_leader(&clients, &from, &to).await;
-                return Ok(Some(Pace::Soon));
+            Step::Compare | Step::MoveLeader { .. } | Step::Remove(_) => {
+                if let Ok(grant) = &verdict {
+                    return self.disrupt(step, &clients, grant).await;
+                }
             }
-            Step::Remove(member) => return self.remove(&member, &clients).await,
         }
         Ok(None)
+    }
+
+    async fn disrupt(
+        &mut self,
+        step: Step,
+        clients: &Members<MemberClient>,
+        grant: &Grant,
+    ) -> Result<Option<Pace>, ReconcileError> {
+        let grant = self.store_grant(grant).await?;
+        match step {
+            Step::Remove(member) => return self.remove(&member, clients, &grant).await,
+            Step::MoveLeader { from, to } => self.move_leader(clients, &from, &to).await,
+            Step::Done | Step::Wait(_) | Step::TakeSnapshot | Step::Compare => {}
+        }
+        Ok(Some(Pace::Soon))
     }
 
     fn snapshot_name(&self) -> String {
@@ -144,22 +164,14 @@ impl Reconcile<'_> {
     async fn decide_scale_in(
         &mut self,
         members: u16,
+        blocker: Option<&Claim>,
     ) -> Result<(Step, Vec<(MemberName, MemberClient)>), ReconcileError> {
         let name = self.snapshot_name();
         let mut seen = self.observation(&name, &Needs::Nothing).await?;
         let mut clients = Box::pin(self.with_source(&mut seen)).await;
         self.name_unstarted_members(&mut seen);
-        let tasks = self.context.apis.tasks(&self.key.namespace).await?;
-        let recovery = self.task_changing_membership(&tasks).await?;
-        let maintenance =
-            task_operating_on_members(&self.key.name, &tasks).map(RunningTask::Maintenance);
-        let task = recovery
-            .as_deref()
-            .map(RunningTask::ChangesMembership)
-            .or(maintenance);
         let (stay, leave) = self.partition_members(members);
         clients.sort_by_key(|(name, _)| (!stay.contains(name), seen.problem(name).is_some()));
-        let rolling = self.is_update_unfinished();
         let newest = self.desired.after_scale_in.as_deref().map(|it| &it.spec);
         // In a shared cluster the leader's sidecar, which takes snapshots, may belong to the source.
         let snapshot =
@@ -183,8 +195,7 @@ impl Reconcile<'_> {
                 stay: &stay,
                 leave: &leave,
                 suspended,
-                task,
-                rolling,
+                blocker,
                 snapshot,
                 healthy,
             })
@@ -206,22 +217,41 @@ impl Reconcile<'_> {
         Ok((next(&seen), clients))
     }
 
-    /// Returns the running recovery or replacement. A recovery of a source in another namespace shows only in the
-    /// Leases. The order to join does not count, because a lost member keeps it after the recovery.
-    async fn task_changing_membership(
+    async fn request_scale_in(
         &self,
-        tasks: &[Task],
-    ) -> Result<Option<String>, ReconcileError> {
-        let task = recovering(&self.key.name, tasks).map(str::to_owned);
-        if task.is_some() || self.desired.spec.source.is_empty() {
-            return Ok(task);
+        members: u16,
+        progress: &mut Progress,
+    ) -> Result<Result<Grant, Claim>, ReconcileError> {
+        let (spec, pods) = (&self.desired.spec, &self.observed.objects.pods);
+        let running = |activity, task| Claim {
+            task,
+            is_running: true,
+            ..Claim::request(activity, now())
+        };
+        let mut claims = task_claims(&self.context.apis, self.key).await?;
+        if self.is_update_unfinished() {
+            claims.push(running(Activity::StoppedUpdate, None));
         }
-        let leases = self.member_leases().await?.into_values();
-        let mut instructions =
-            leases.filter_map(|it| Instruction::in_annotations(Some(it.annotations())).ok()?);
-        Ok(instructions
-            .find(|it| it.order != Order::Join)
-            .map(|it| format!("with UID {}", it.task)))
+        // A recovery of a source in another namespace shows only in the Leases. The order to join does not count,
+        // because a lost member keeps it after the recovery.
+        if !spec.source.is_empty() {
+            let leases = self.member_leases().await?.into_values();
+            let mut instructions =
+                leases.filter_map(|it| Instruction::in_annotations(Some(it.annotations())).ok()?);
+            let recovery = instructions.find(|it| it.order != Order::Join);
+            claims.extend(
+                recovery
+                    .map(|it| running(Activity::Recovery, Some(format!("with UID {}", it.task)))),
+            );
+        }
+        let is_urgent =
+            (members..spec.replicas).any(|it| !pods.get(&spec.pod(it)).is_some_and(ready));
+        Ok(progress.verdicts.request(
+            Activity::ScaleIn,
+            is_urgent,
+            &self.state.current.grants,
+            claims,
+        ))
     }
 
     /// Identifies members by their peer URLs if they have never started, because etcd lists those without a name.
@@ -261,6 +291,7 @@ impl Reconcile<'_> {
         &self,
         member: &Listed,
         clients: &Members<MemberClient>,
+        grant: &StoredGrant,
     ) -> Result<Option<Pace>, ReconcileError> {
         let leases = self.member_leases().await?;
         match leases.values().find(|it| it.name_any() == member.name.0) {
@@ -286,7 +317,7 @@ impl Reconcile<'_> {
             "removing member"
         );
         // The next reconcile observes the result. etcd rejects a removal shortly after members have connected.
-        let removed = self.context.network.remove(client, member.id).await;
+        let removed = self.context.network.remove(client, member.id, grant).await;
         Ok(Some(match removed {
             Ok(()) => Pace::Soon,
             Err(error) => {
@@ -312,6 +343,7 @@ impl Reconcile<'_> {
         members: u16,
         progress: &mut Progress,
     ) -> Result<Option<Pace>, ReconcileError> {
+        progress.has_removed_members = self.desired.after_scale_in.is_none();
         let leases = self.member_leases().await?;
         let gone = leases.range(members..).map(|(_, it)| it);
         // If the scale-in was briefly reverted, a member with an unmarked Lease may be about to rejoin.

@@ -2,7 +2,9 @@
 //!
 //! The writes of the ConfigMap and of the status are both conditional on the resource version.
 
+use druid_common::clock::now;
 use druid_core::api::{Etcd, EtcdStatus};
+use druid_core::operator::arbiter::Grant;
 use druid_core::operator::etcds::state::{InvalidState, State, config_map_name};
 use druid_core::operator::render::{Identity, NotOwned, check_ownership};
 use kube::api::ObjectMeta;
@@ -27,6 +29,9 @@ pub(super) enum StateError {
     #[error("the Etcd has changed since it was read")]
     Outdated,
 }
+
+/// Proof that the ConfigMap holds a grant. Restarting or removing a member requires it.
+pub(super) struct StoredGrant(());
 
 /// The state of one Etcd during a reconcile.
 #[derive(Debug)]
@@ -96,7 +101,39 @@ impl StateStore {
         etcd: &Etcd,
         status: &EtcdStatus,
     ) -> Result<Etcd, StateError> {
-        let state = self.current.updated(etcd, Some(status));
+        let as_stored = self.write_state(apis, identity, etcd, Some(status)).await?;
+        Ok(apis.write_status(&as_stored, status).await?)
+    }
+
+    /// Stores a grant. Fails with a conflict if the ConfigMap has changed since the arbiter read it.
+    pub(super) async fn store_grant(
+        &mut self,
+        apis: &Apis,
+        etcd: &Etcd,
+        grant: &Grant,
+    ) -> Result<StoredGrant, StateError> {
+        self.current.grants.hold(grant, now());
+        if self.current.grants != self.stored.grants {
+            let ObjectKey { namespace, name } = ObjectKey::of(&etcd.metadata);
+            let identity = Identity {
+                name,
+                namespace,
+                uid: etcd.metadata.uid.clone().unwrap_or_default(),
+            };
+            Box::pin(self.write_state(apis, &identity, etcd, etcd.status.as_ref())).await?;
+        }
+        Ok(StoredGrant(()))
+    }
+
+    /// Returns `etcd` with the status that the API server has.
+    async fn write_state(
+        &mut self,
+        apis: &Apis,
+        identity: &Identity,
+        etcd: &Etcd,
+        status: Option<&EtcdStatus>,
+    ) -> Result<Etcd, StateError> {
+        let state = self.current.updated(etcd, status);
         let as_stored = Etcd {
             status: self.stored_status.clone(),
             ..etcd.clone()
@@ -113,6 +150,6 @@ impl StateStore {
             self.stored = state.clone();
         }
         self.current = state;
-        Ok(apis.write_status(&as_stored, status).await?)
+        Ok(as_stored)
     }
 }

@@ -211,6 +211,9 @@ impl Reconcile<'_> {
                 !(is_blocked && it.component == Component::ConfigMap && self.is_changing_tls())
             })
             .collect();
+        if let Some(grant) = progress.replica_grant.as_ref().filter(|_| !is_blocked) {
+            self.store_grant(grant).await?;
+        }
         let apis = &self.context.apis;
         // Only the first reconcile assumes that no object exists. An interrupted reconcile may have created some.
         if !is_blocked && is_new && self.observed.objects.set.is_none() {

@@ -305,7 +305,7 @@ impl CachedObject for WatchedLease {
     }
 }
 
-/// The state of a restore test, or of another task that an Etcd owns.
+/// The state of a task. A change can start or end a wait of its Etcd.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct WatchedTask {
     etcd: Box<str>,
@@ -325,13 +325,8 @@ impl CachedObject for WatchedTask {
 
     fn of(object: Self::Object) -> Option<(ObjectKey, Self)> {
         let task = object.0.ok()?;
-        let owners = task.owner_references();
         let restore_test = Run::of(&task).map(Box::new);
-        let etcd = if restore_test.is_some() {
-            task.spec.etcd_name.as_deref()?
-        } else {
-            owners.iter().find(|it| it.kind == "Etcd")?.name.as_str()
-        };
+        let etcd = task.spec.etcd_name.as_deref()?;
         let state = task.status.as_ref().and_then(|it| it.state.as_deref());
         let watched = Self {
             etcd: etcd.into(),

@@ -68,8 +68,8 @@ impl Apis {
                 let name = state::config_map_name(name);
                 let stored =
                     with_timeout("get the state ConfigMap", config_maps.get_opt(&name)).await?;
-                state::restore(&mut etcd, stored.as_ref());
-                Ok(EtcdLookup::Found(Cluster::of(&etcd)))
+                let grants = state::restore(&mut etcd, stored.as_ref());
+                Ok(EtcdLookup::Found(Cluster::of(&etcd).with_grants(grants)))
             }
             Ok(DeserializeGuard(Err(invalid))) => Ok(EtcdLookup::Unreadable(invalid.error)),
             Err(error) => match error.status() {

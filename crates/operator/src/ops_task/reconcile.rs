@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use druid_common::clock::now;
 use druid_core::operator::ops_task::{
-    Act, Decision, EtcdLookup, Kind, State, Task, TaskEvent, TaskInputs, decide,
+    Act, Attempt, Decision, EtcdLookup, Kind, State, Task, TaskEvent, TaskInputs, decide,
 };
 use jiff::{SignedDuration, Timestamp};
 use kube::runtime::reflector::{ObjectRef, Store};
@@ -15,11 +15,12 @@ use super::attempt::attempt;
 use super::running_tasks::{AbortGuard, RunningTasks, key};
 use super::watches::{others, parse, successors};
 use super::{Object, Settings, wind_up};
+use crate::etcds::Cluster;
 use crate::object_key::ObjectKey;
 use crate::request::ApiError;
 use crate::workqueue::Next;
 
-/// The requeue delay after another task has taken the execution slot.
+/// The requeue delay after another activity has taken the execution slot or the grant.
 const SLOT_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The interval between the cleanup steps of a recovery.
 const CLEANUP_INTERVAL: Duration = Duration::from_secs(1);
@@ -53,7 +54,7 @@ impl Context {
     fn decide(&self, task: &Task, etcd: Option<&EtcdLookup>, now: Timestamp) -> Decision {
         let others: Vec<_> = others(task, &self.tasks)
             .iter()
-            .map(|it| it.queued(self.running_tasks.holds(&it.uid)))
+            .filter_map(|it| it.claim(self.running_tasks.holds(&it.uid)))
             .collect();
         let inputs = TaskInputs {
             task,
@@ -99,7 +100,9 @@ async fn execute(
     decision: Decision,
     context: &Context,
 ) -> Result<Next, ApiError> {
-    if matches!(decision.act, Some(Act::Start(_))) && !context.running_tasks.hold(task) {
+    if let Some(Act::Start(attempt)) = &decision.act
+        && !acquire(task, attempt, context).await?
+    {
         return Ok(Next::RequeueAfter(SLOT_RETRY_DELAY));
     }
     if let Some(status) = &decision.status {
@@ -142,6 +145,17 @@ async fn execute(
         Some(at) => Next::RequeueAfter(time_until(at)),
         None => Next::AwaitChange,
     })
+}
+
+/// Takes the execution slot, which excludes other tasks, and stores the grant, which excludes the Etcd controller.
+async fn acquire(task: &Task, attempt: &Attempt, context: &Context) -> Result<bool, ApiError> {
+    let has_slot = context.running_tasks.hold(task);
+    if !has_slot || !attempt.grant.claim().activity.is_disruptive() {
+        return Ok(has_slot);
+    }
+    Cluster::new(context.apis.client.clone(), &attempt.sidecar)
+        .store_grant(&attempt.grant)
+        .await
 }
 
 async fn wind_up(object: &Object, task: &Task, context: &Context) -> Next {

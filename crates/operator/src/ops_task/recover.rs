@@ -135,6 +135,9 @@ impl Work<'_> {
         let task = &self.attempt.owner.uid;
         self.scope.read().await?;
         self.scope.own.existing()?;
+        if self.scope.is_hibernated() {
+            return Err(TaskFailure::Hibernated(self.attempt.sidecar.etcd.clone()));
+        }
         let is_admission = result.recovered_from.is_none() && !self.scope.is_instructed(task);
         let timeout = if self.phase.is_none() {
             self.scope.discover(self.apis, is_admission).await?;
@@ -220,8 +223,6 @@ impl Work<'_> {
             (self.backup, self.other_backup) = (own, other);
             return Ok(());
         };
-        // A rolling update may have started together with the task.
-        Box::pin(self.scope.own.cluster.ask()).await?;
         let admission = restore::Admission {
             client: &self.apis.client,
             sidecars: self.sidecars,

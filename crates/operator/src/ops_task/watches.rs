@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use druid_core::operator::ops_task::{Queue, Task, next_in_line};
+use druid_core::operator::ops_task::{Task, next_in_line};
 use futures_util::StreamExt as _;
 use kube::api::Api;
 use kube::runtime::reflector::{self, Store};
@@ -48,14 +48,14 @@ fn affected_tasks(
         Event::Apply(object) => {
             let task = parse(object);
             let mut keys = vec![ObjectKey::of(object.meta())];
-            match task.queued(false).queue {
-                Queue::Out => keys.extend(successors(&task, store)),
+            match task.claim(false) {
+                None => keys.extend(successors(&task, store)),
                 // The running task may have to yield to this one.
-                Queue::Waiting => {
+                Some(claim) if !claim.is_running => {
                     let others = others(&task, store);
                     keys.extend(others.iter().filter(|it| it.is_in_progress()).map(key));
                 }
-                Queue::Running => {}
+                Some(_) => {}
             }
             keys
         }
@@ -81,9 +81,9 @@ fn affected_tasks(
 /// Returns the tasks that may start, or get a new predecessor, when `task` leaves the queue.
 pub(super) fn successors(task: &Task, store: &Store<Object>) -> Vec<ObjectKey> {
     let others = others(task, store);
-    let queued: Vec<_> = others.iter().map(|it| it.queued(false)).collect();
+    let queued: Vec<_> = others.iter().filter_map(|it| it.claim(false)).collect();
     let successors = next_in_line(task, &queued).into_iter();
-    successors.map(|it| key(task).sibling(&it.name)).collect()
+    successors.map(|it| key(task).sibling(it)).collect()
 }
 
 /// Returns the other tasks of the same Etcd.

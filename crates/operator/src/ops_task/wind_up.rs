@@ -70,33 +70,45 @@ async fn finish_cleanup(
     scope: &Scope,
 ) -> Result<bool, TaskFailure> {
     for namespace in scope.namespaces() {
-        release_former_members(apis, namespace, task).await?;
+        let api: Api<Lease> = Api::namespaced(apis.client.clone(), namespace);
+        for lease in blocked_members(&api, task).await? {
+            // Only the seed's next pod can report whether a new cluster exists.
+            if scope.is_hibernated() {
+                report_cleanup(
+                    apis,
+                    object,
+                    task,
+                    Some("the Etcd to resume from hibernation"),
+                )
+                .await?;
+                return Ok(false);
+            }
+            // The instruction of a former member would take effect after a later scale-out.
+            let removal = Instruction::patch(None, lease.metadata.resource_version.as_deref());
+            let (name, params, patch) = (
+                lease.name_any(),
+                PatchParams::default(),
+                Patch::Merge(&removal),
+            );
+            with_timeout("change a Lease", api.patch(&name, &params, &patch))
+                .await
+                .map_err(|error| failed(&error))?;
+        }
     }
     report_cleanup(apis, object, task, None).await?;
     Ok(true)
 }
 
-/// Removes hold and seed instructions from the Leases of former members. They would otherwise take effect after a later
-/// scale-out.
-async fn release_former_members(
-    apis: &Apis,
-    namespace: &str,
-    task: &Task,
-) -> Result<(), TaskFailure> {
-    let api: Api<Lease> = Api::namespaced(apis.client.clone(), namespace);
+/// Returns the Leases that have a hold or seed instruction of the task.
+async fn blocked_members(api: &Api<Lease>, task: &Task) -> Result<Vec<Lease>, TaskFailure> {
     let leases = with_timeout("list the Leases", api.list(&ListParams::default())).await;
-    for lease in leases.map_err(|error| failed(&error))?.items {
-        let objects = MemberResources::of(None, None, Some(&lease));
-        let instruction = objects.instruction_of(&task.uid).map(|it| it.order);
-        if instruction.is_some_and(|it| it == Order::Hold || it.creates_cluster()) {
-            let removal = Instruction::patch(None, objects.version.as_deref());
-            let (params, patch) = (PatchParams::default(), Patch::Merge(&removal));
-            let name = lease.name_any();
-            let patched = with_timeout("change a Lease", api.patch(&name, &params, &patch));
-            patched.await.map_err(|error| failed(&error))?;
-        }
-    }
-    Ok(())
+    let mut leases = leases.map_err(|error| failed(&error))?.items;
+    leases.retain(|lease| {
+        let objects = MemberResources::of(None, None, Some(lease));
+        let order = objects.instruction_of(&task.uid).map(|it| it.order);
+        order.is_some_and(|it| it == Order::Hold || it.creates_cluster())
+    });
+    Ok(leases)
 }
 
 fn failed(error: &ApiError) -> TaskFailure {

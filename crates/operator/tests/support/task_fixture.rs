@@ -6,10 +6,14 @@ use std::num::NonZeroU16;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use druid_common::clock::now;
 use druid_core::api::{Etcd, EtcdOpsTask, Kind};
 use druid_core::backoff::Backoff;
 use druid_core::duration::GoDuration;
+use druid_core::operator::arbiter::{Activity, Arbiter, Claim};
+use druid_core::operator::etcds::state::State;
 use druid_core::operator::ops_task::Limits;
+use druid_core::operator::render::Identity;
 use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::Namespace;
 use k8s_openapi::api::events::v1::Event;
@@ -166,6 +170,26 @@ impl Fixture {
         let created = api.create(&PostParams::default(), &object).await.unwrap();
         self.ready(name, "True").await;
         serde_json::to_value(created).unwrap()
+    }
+
+    /// Stores the grant of a rolling update, which the status does not show.
+    pub(crate) async fn start_update(&self, name: &str) {
+        let etcd = self.api::<Etcd>().get(name).await.unwrap();
+        let identity = Identity {
+            name: name.to_owned(),
+            namespace: self.namespace.clone(),
+            uid: etcd.metadata.uid.clone().unwrap(),
+        };
+        let mut state = State::default();
+        let grant = Arbiter::new(&state.grants, [], now())
+            .arbitrate(&Claim::request(Activity::Update, now()))
+            .unwrap();
+        state.grants.hold(&grant, now());
+        let config_map = state.config_map(&identity, &etcd).unwrap();
+        self.api()
+            .create(&PostParams::default(), &config_map)
+            .await
+            .unwrap();
     }
 
     pub(super) async fn ready(&self, name: &str, status: &str) {

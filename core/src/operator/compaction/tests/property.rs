@@ -30,7 +30,6 @@ proptest! {
         events in 0_u64..400,
         job in any_job(),
         task in proptest::option::of(Just("t")),
-        rolling in any::<bool>(),
         last in proptest::option::of((
             any::<bool>(),
             prop_oneof![Just("None"), Just("DeadlineExceeded"), Just("ErrorTriggeringFullSnapshot")],
@@ -39,12 +38,9 @@ proptest! {
         )),
         asked in any::<bool>(),
     ) {
-        let mut object = last.map_or_else(etcd, |(succeeded, reason, since, updated)| {
+        let object = last.map_or_else(etcd, |(succeeded, reason, since, updated)| {
             after(if succeeded { "True" } else { "False" }, reason, since, updated)
         });
-        if rolling {
-            object["status"]["upgrade"] = json!({ "phase": "Rolling" });
-        }
         let case = Case {
             job: job.clone(),
             task,
@@ -54,14 +50,14 @@ proptest! {
         match case.decide() {
             Decision::Act(Act::CreateJob { .. }) => {
                 prop_assert_eq!(job, JobState::None);
-                prop_assert!(task.is_none() && !rolling && !asked);
+                prop_assert!(task.is_none() && !asked);
             }
             Decision::Act(Act::TakeFullSnapshot) => {
                 prop_assert!(job == JobState::None || job == left());
-                prop_assert!(task.is_none() && !rolling && !asked);
+                prop_assert!(task.is_none() && !asked);
             }
             Decision::Act(Act::DeleteJob { .. }) if job == left() => {
-                prop_assert!(task.is_none() && !rolling && !asked && (100..300).contains(&events));
+                prop_assert!(task.is_none() && !asked && (100..300).contains(&events));
             }
             Decision::Act(Act::DeleteJob { .. } | Act::Conclude(_) | Act::ConcludeJob { .. }) => {
                 let over = matches!(job, JobState::Ended { .. });

@@ -139,23 +139,12 @@ fn finished_task_job_is_deleted_when_its_name_is_needed() {
         task: Some("t"),
         ..left(100)
     };
-    assert_eq!(busy.why().0, "task t is in progress");
+    assert_eq!(busy.why().0, "waiting for EtcdOpsTask t");
 }
 
 #[test]
-fn waits_for_rolling_updates_and_tasks() {
+fn waits_for_the_arbiter() {
     let soon = Some(at(30));
-    for phase in ["Rolling", "PuttingBack"] {
-        let rolling = with(&etcd(), "/status", json!({ "upgrade": { "phase": phase } }));
-        let why = Case::of(rolling, 100).why();
-        assert_eq!(
-            why,
-            (
-                "a rolling update or scale-in is in progress".to_owned(),
-                soon
-            )
-        );
-    }
     let task = |events| Case {
         task: Some("t"),
         ..Case::new(events)
@@ -163,7 +152,7 @@ fn waits_for_rolling_updates_and_tasks() {
     for events in [100, 300] {
         assert_eq!(
             task(events).why(),
-            ("task t is in progress".to_owned(), soon)
+            ("waiting for EtcdOpsTask t".to_owned(), soon)
         );
     }
     assert_eq!(task(99).why().1, None, "nothing is due");

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::etcd::cluster::AlarmKind;
+use crate::operator::arbiter::Activity;
 use crate::problem::Diagnostic as _;
 use druid_upgrade::examples::{self, Changed as _, OLD, name};
 
@@ -34,8 +35,7 @@ fn next(seen: &Observation, stay: &[u64]) -> Step {
         stay: &stay.into_iter().map(name).collect(),
         leave: &leave.into_iter().map(name).collect(),
         suspended: false,
-        task: None,
-        rolling: false,
+        blocker: None,
         snapshot: true,
         healthy: RequiredHealth::All,
     })
@@ -131,13 +131,19 @@ fn a_removal_waits_for_its_checks_and_for_other_operations() {
         stay: &stay,
         leave: &leave,
         suspended: false,
-        task: None,
-        rolling: false,
+        blocker: None,
         snapshot: false,
         healthy: RequiredHealth::All,
     };
     assert_eq!(blocker_code(decide(&inputs)), "NoMajorityLeft");
-    inputs.rolling = true;
+    let claim = |activity, task: Option<&str>| Claim {
+        task: task.map(str::to_owned),
+        ..Claim::request(activity, jiff::Timestamp::UNIX_EPOCH)
+    };
+    let update = claim(Activity::Update, None);
+    let maintenance = claim(Activity::Maintenance, Some("defragment"));
+    let recovery = claim(Activity::Recovery, Some("recover"));
+    inputs.blocker = Some(&update);
     assert_eq!(blocker_code(decide(&inputs)), "PodsChange");
     let nobody_leaves = ScaleInInputs {
         leave: &BTreeSet::new(),
@@ -146,16 +152,13 @@ fn a_removal_waits_for_its_checks_and_for_other_operations() {
     assert_eq!(decide(&nobody_leaves), Step::Done);
     let during = |task| {
         decide(&ScaleInInputs {
-            task: Some(task),
+            blocker: Some(task),
             ..nobody_leaves
         })
     };
-    assert_eq!(during(RunningTask::Maintenance("defragment")), Step::Done);
-    assert_eq!(
-        blocker_code(during(RunningTask::ChangesMembership("recover"))),
-        "TaskAtWork"
-    );
-    inputs.task = Some(RunningTask::Maintenance("defragment"));
+    assert_eq!(during(&maintenance), Step::Done);
+    assert_eq!(blocker_code(during(&recovery)), "TaskAtWork");
+    inputs.blocker = Some(&maintenance);
     assert_eq!(blocker_code(decide(&inputs)), "TaskAtWork");
     inputs.suspended = true;
     assert_eq!(blocker_code(decide(&inputs)), "Suspended");

@@ -5,15 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 
-use crate::api::Etcd;
 use crate::etcd::cluster::{Answer, Answered, Hashes, Status};
 use crate::etcd::member::{MemberId, MemberName};
 use crate::etcd::version::Minor;
 
 /// After the grace period, a running kubelet removes a pod within this time.
 const TERMINATION_MARGIN: SignedDuration = SignedDuration::from_secs(10);
-/// A restart that the upgrade engine has recorded shows in the pod within this time.
-const RESTART_DELAY: SignedDuration = SignedDuration::from_secs(30);
 
 /// One observation. It must be read in the order `peers`, `pod`, `claim`: if the old PVC still exists afterwards, then
 /// neither the listed member nor a scheduled pod can be the replacement.
@@ -27,8 +24,6 @@ pub struct Observed {
     pub corrupt: Vec<MemberId>,
     pub pod: Option<MemberPod>,
     pub claim: Option<MemberClaim>,
-    /// The member whose restart may be in flight.
-    pub restarting: Option<MemberName>,
     /// The version of new pods, if only this member keeps the cluster version that low.
     pub last_on_version: Option<Minor>,
 }
@@ -191,15 +186,6 @@ impl Comparison {
         };
         Self { compared, agreeing }
     }
-}
-
-/// Returns the member whose restart the upgrade engine has just recorded. The record alone is no reason to wait: it
-/// stays until all members respond, including the dead one.
-pub fn restarting(etcd: &Etcd, now: Timestamp) -> Option<MemberName> {
-    let record = etcd.status.as_ref()?.upgrade.as_ref()?.record.as_ref()?;
-    let current = record.current.as_ref()?;
-    (now.duration_since(current.since.at()?) < RESTART_DELAY)
-        .then(|| MemberName(current.member.clone()))
 }
 
 /// Returns whether the `remaining` members would raise the cluster version above `template`, the version of new pods.

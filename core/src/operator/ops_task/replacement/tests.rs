@@ -4,8 +4,8 @@ use serde_json::{Value, json};
 
 use super::*;
 use crate::etcd::cluster::Hashes;
-use crate::operator::ops_task::inputs::predecessor;
-use crate::operator::ops_task::{Task, recovering};
+use crate::operator::arbiter::{Activity, Arbiter, Claim, Grants};
+use crate::operator::ops_task::Task;
 
 pub(super) fn peer(number: u64, health: Health) -> Peer {
     Peer {
@@ -41,7 +41,6 @@ pub(super) fn observed(peers: Vec<Peer>) -> Observed {
         corrupt: Vec::new(),
         pod: Some(pod(0, PodPhase::Scheduled)),
         claim: Some(claim(0, false)),
-        restarting: None,
         last_on_version: None,
     }
 }
@@ -123,21 +122,6 @@ fn admission_requires_a_quorum_of_other_members_with_identical_data() {
 }
 
 #[test]
-fn only_the_restart_of_another_member_delays_the_removal() {
-    let mut seen = cluster("dLf");
-    seen.restarting = Some("m-2".into());
-    assert!(matches!(
-        step(&seen, Some(&pinned("0")), &[]),
-        Ok(Step::Wait(_))
-    ));
-    seen.restarting = Some("m-0".into());
-    assert!(matches!(
-        step(&seen, Some(&pinned("0")), &[]),
-        Ok(Step::Remove { .. })
-    ));
-}
-
-#[test]
 fn a_queued_duplicate_does_not_replace_the_replacement() {
     let mut seen = cluster("fLf");
     seen.claim.as_mut().unwrap().is_newer_than_task = true;
@@ -185,11 +169,26 @@ fn a_replacement_overtakes_waiting_tasks_and_stops_the_engine() {
             json!({ "onDemandSnapshot": { "type": "full" } }),
             state,
         )
-        .queued(false)
     };
     let replacement = |state| task("b", json!({ "replaceMember": { "member": "m-0" } }), state);
-    assert!(predecessor(&replacement("Pending"), &[snapshot("Pending")]).is_none());
-    assert!(predecessor(&replacement("Pending"), &[snapshot("InProgress")]).is_some());
-    assert_eq!(recovering("m", &[replacement("InProgress")]), Some("b"));
-    assert_eq!(recovering("m", &[replacement("Pending")]), None);
+    let now = jiff::Timestamp::UNIX_EPOCH;
+    let waits = |request: Claim, other: Task| {
+        Arbiter::new(&Grants::default(), other.claim(false), now)
+            .arbitrate(&request)
+            .is_err()
+    };
+    assert!(!waits(
+        replacement("Pending").request(),
+        snapshot("Pending")
+    ));
+    assert!(waits(
+        replacement("Pending").request(),
+        snapshot("InProgress")
+    ));
+    for state in ["Pending", "InProgress"] {
+        assert!(waits(
+            Claim::request(Activity::Update, now),
+            replacement(state)
+        ));
+    }
 }

@@ -2,6 +2,7 @@
 
 use druid_core::api::{Etcd, EtcdOpsTask};
 use k8s_openapi::api::batch::v1::Job;
+use k8s_openapi::api::core::v1::ConfigMap;
 use serde_json::{Value, json};
 
 use super::namespace::{TestNamespace, a_while, condition};
@@ -102,8 +103,7 @@ async fn waits_for_tasks_and_upgrades() {
     let ns = TestNamespace::new("busy").await;
     ns.etcd("rolls", 1, 100).await;
     ns.etcd("works", 1, 100).await;
-    let phase = |phase: &str| json!({ "upgrade": { "phase": phase } });
-    ns.patch_status::<Etcd>("rolls", phase("Rolling")).await;
+    ns.fixture.start_update("rolls").await;
     ns.fixture
         .snapshot("task", "works", json!({ "type": "full" }))
         .await;
@@ -114,7 +114,11 @@ async fn waits_for_tasks_and_upgrades() {
     let _operator = ns.operator();
     a_while().await;
     assert_eq!(ns.fixture.requests("create", "/jobs"), 0);
-    ns.patch_status::<Etcd>("rolls", phase("Succeeded")).await;
+    ns.fixture
+        .api::<ConfigMap>()
+        .delete("rolls-druid-state", &<_>::default())
+        .await
+        .unwrap();
     ns.patch_status::<EtcdOpsTask>("task", state("Succeeded"))
         .await;
     ns.job("rolls", &Value::Null).await;

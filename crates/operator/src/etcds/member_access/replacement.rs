@@ -11,8 +11,7 @@ use druid_core::etcd::member::MemberName;
 use druid_core::etcd::version::Minor;
 use druid_core::operator::etcds::RevisionHistory;
 use druid_core::operator::ops_task::replacement::{
-    Health, MemberClaim, MemberPod, Observed, Peer, PodPhase, ReplacementBlocker, restarting,
-    would_outgrow,
+    Health, MemberClaim, MemberPod, Observed, Peer, PodPhase, ReplacementBlocker, would_outgrow,
 };
 use druid_core::operator::ops_task::{Owner, Task, TaskFailure};
 use druid_core::operator::render::Spec;
@@ -106,7 +105,6 @@ impl Cluster {
             corrupt: corrupt.map(|it| it.member).collect(),
             pod: pod.as_ref().map(|it| MemberPod::of(it, now())),
             claim: claim.as_ref().map(|it| MemberClaim::of(it, task_created)),
-            restarting: restarting(&object, now()),
             last_on_version,
         };
         Ok(Ok(ReplacementSurvey {

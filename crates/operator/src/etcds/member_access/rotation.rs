@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use druid_common::clock::now;
 use druid_core::api::conditions::{Kind, Truth, find};
-use druid_core::operator::ops_task::{self, TaskFailure};
+use druid_core::operator::ops_task::TaskFailure;
 use druid_core::operator::render::Spec;
 use k8s_openapi::api::core::v1::Pod;
 
@@ -16,12 +17,17 @@ impl Cluster {
     ) -> Result<(Spec, Option<BTreeMap<String, Pod>>), TaskFailure> {
         let etcd = self.etcd().await?;
         let (spec, objects) = self.objects(&etcd).await?;
+        let grants = self
+            .apis
+            .grants(&etcd)
+            .await
+            .map_err(|it| super::failed(&it))?;
         let updated = etcd
             .status
             .as_ref()
             .and_then(|it| find(it, Kind::AllMembersUpdated));
         let is_updated = updated.is_some_and(|it| it.status == Truth::True.word())
-            && !ops_task::Cluster::of(&etcd).rolling;
+            && !grants.is_held_by_controller(now());
         Ok((spec, is_updated.then_some(objects.pods)))
     }
 }

@@ -125,6 +125,12 @@ impl Scope {
         }
     }
 
+    /// Returns whether the last read found the task's Etcd, but no member in any Etcd.
+    pub(in crate::ops_task) fn is_hibernated(&self) -> bool {
+        let mut found = self.handles().filter_map(|it| it.found.as_ref());
+        self.own.found.is_some() && found.all(|it| it.resources.is_empty())
+    }
+
     /// Returns whether the last read found an instruction of the task.
     pub(in crate::ops_task) fn is_instructed(&self, task: &str) -> bool {
         let found = self.handles().filter_map(|it| it.found.as_ref());

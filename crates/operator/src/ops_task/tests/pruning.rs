@@ -2,11 +2,9 @@
 
 use std::time::Duration;
 
-use druid_core::api::Etcd;
 use druid_core::api::{EtcdOpsTask, Kind, names};
-use druid_core::operator::etcds::state::State;
 use druid_core::operator::ops_task::Task;
-use druid_core::operator::render::{Identity, owner_labels};
+use druid_core::operator::render::owner_labels;
 use kube::api::{Patch, PatchParams, PostParams};
 use serde_json::{Value, json};
 
@@ -119,17 +117,8 @@ async fn config_and_result_survive_etcd_druids_crds() {
 #[ignore = "tools: an API server"]
 async fn a_task_waits_for_a_stored_upgrade_and_ignores_annotation_edits() {
     let fixture = Fixture::new("stored-upgrade").await;
-    let etcd: Etcd = serde_json::from_value(fixture.etcd("main", 1).await).unwrap();
-    let identity = Identity {
-        name: "main".to_owned(),
-        namespace: fixture.namespace.clone(),
-        uid: etcd.metadata.uid.clone().unwrap(),
-    };
-    let rolling = serde_json::from_value(json!({ "upgrade": { "phase": "Rolling" } })).unwrap();
-    let state = State::default().updated(&etcd, Some(&rolling));
-    let config_map = state.config_map(&identity, &etcd).unwrap();
-    let params = PostParams::default();
-    fixture.api().create(&params, &config_map).await.unwrap();
+    fixture.etcd("main", 1).await;
+    fixture.start_update("main").await;
     let _operator = fixture.operator();
     let maintenance = json!({ names::TASK_CONFIG: MAINTENANCE });
     fixture.annotated_task("waits", &maintenance).await;
@@ -141,7 +130,6 @@ async fn a_task_waits_for_a_stored_upgrade_and_ignores_annotation_edits() {
     let edit = Patch::Merge(json!({ "metadata": { "annotations": recovery } }));
     let (tasks, params) = (fixture.api::<EtcdOpsTask>(), PatchParams::default());
     tasks.patch("waits", &params, &edit).await.unwrap();
-    // A recovery would not wait for the upgrade.
     tokio::time::sleep(Duration::from_secs(1)).await;
     fixture.state("waits", "Pending").await;
     let task = Task::of(&fixture.restored("waits").await);

@@ -1,0 +1,152 @@
+//! The Etcd controller's requests to the arbiter, [`druid_core::operator::arbiter`].
+
+use druid_common::clock::now;
+use druid_core::etcd::cluster::Process;
+use druid_core::operator::arbiter::{Activity, Arbiter, Claim, Grant, Grants, update_keeps_grant};
+use druid_core::operator::etcds::scale_in::ScaleInBlocker;
+use druid_core::operator::ops_task::claims;
+
+use super::apis::Apis;
+use super::progress::{Progress, WaitingFor};
+use super::reconcile::{Reconcile, ReconcileError};
+use super::state::StoredGrant;
+use crate::object_key::ObjectKey;
+use crate::request::ApiError;
+
+/// Releases the grant of a task that has ended. Makes no request unless a task holds the grant.
+pub(super) async fn release_ended_task(
+    apis: &Apis,
+    key: &ObjectKey,
+    grants: &mut Grants,
+) -> Result<(), ApiError> {
+    if grants.holder().is_some_and(|it| it.task.is_some()) {
+        grants.release_if_ended(&task_claims(apis, key).await?, now());
+    }
+    Ok(())
+}
+
+pub(super) async fn task_claims(apis: &Apis, key: &ObjectKey) -> Result<Vec<Claim>, ApiError> {
+    Ok(claims(&key.name, &apis.tasks(&key.namespace).await?))
+}
+
+/// The arbiter's decisions during one reconcile.
+#[derive(Default)]
+pub(super) struct Verdicts {
+    granted: Vec<Grant>,
+    denied: Vec<Activity>,
+    /// The first denied request that interrupts its blocker.
+    interrupting: Option<Claim>,
+}
+
+impl Verdicts {
+    /// Returns the grant, or the claim that the activity waits for.
+    pub(super) fn request(
+        &mut self,
+        activity: Activity,
+        is_urgent: bool,
+        grants: &Grants,
+        claims: Vec<Claim>,
+    ) -> Result<Grant, Claim> {
+        let request = grants.request(activity, is_urgent, now());
+        match Arbiter::new(grants, claims, now()).arbitrate(&request) {
+            Ok(grant) => {
+                self.granted.push(grant.clone());
+                Ok(grant)
+            }
+            Err(blocker) => {
+                self.denied.push(activity);
+                if request.will_interrupt(blocker) {
+                    self.interrupting.get_or_insert(request);
+                }
+                Err(blocker.clone())
+            }
+        }
+    }
+
+    pub(super) fn grant(&self, activity: Activity) -> Option<&Grant> {
+        let grant = self
+            .granted
+            .iter()
+            .find(|it| it.claim().activity == activity);
+        grant.filter(|_| !self.denied.contains(&activity))
+    }
+}
+
+impl Reconcile<'_> {
+    /// Requests the grant for a rolling update. If the update has to wait, `progress` gets the reason.
+    pub(super) async fn request_update(
+        &self,
+        progress: &mut Progress,
+    ) -> Result<Option<Grant>, ApiError> {
+        let is_down =
+            |it: &Process| matches!(it, Process::Failing { .. } | Process::NotStarted { .. });
+        let is_urgent = self.processes().values().any(is_down);
+        let tasks = task_claims(&self.context.apis, self.key).await?;
+        let verdict = progress.verdicts.request(
+            Activity::Update,
+            is_urgent,
+            &self.state.current.grants,
+            tasks,
+        );
+        if let Err(blocker) = &verdict {
+            progress.waiting_for = Some(WaitingFor::Others(format!(
+                "the rolling update waits for {blocker}"
+            )));
+        }
+        Ok(verdict.ok())
+    }
+
+    pub(super) async fn store_grant(
+        &mut self,
+        grant: &Grant,
+    ) -> Result<StoredGrant, ReconcileError> {
+        Ok(self
+            .state
+            .store_grant(&self.context.apis, &self.desired.etcd, grant)
+            .await?)
+    }
+
+    /// Renews or releases the controller's grant at the end of a reconcile. The status write stores the result.
+    pub(super) fn settle_grants(&mut self, progress: &Progress) {
+        let verdicts = &progress.verdicts;
+        let held = self
+            .state
+            .current
+            .grants
+            .holder()
+            .filter(|it| it.task.is_none())
+            .map(|it| it.activity);
+        // A restart in progress has no grant after an interruption, or if an older operator has started it.
+        let is_restarting =
+            progress.step.is_some() && self.current_record().is_ok_and(|it| it.current.is_some());
+        let active = held.or(is_restarting.then_some(Activity::Update));
+        let kept =
+            active.filter(|it| !verdicts.denied.contains(it) && self.continues(*it, progress));
+        let grants = &mut self.state.current.grants;
+        grants.set_waiting(verdicts.interrupting.clone(), now());
+        // An update that could not observe the members lets its grant expire.
+        let renewed = kept.filter(|it| *it != Activity::Update || progress.step.is_some());
+        if let Some(grant) = renewed.and_then(|it| verdicts.grant(it)) {
+            grants.hold(grant, now());
+        } else if held.is_some() && kept.is_none() {
+            grants.release();
+        }
+    }
+
+    /// Returns whether the activity continues by itself.
+    fn continues(&self, activity: Activity, progress: &Progress) -> bool {
+        if activity == Activity::ScaleIn {
+            let waits = progress.scale_in.as_ref().map(|it| &it.waits);
+            return !progress.has_removed_members
+                && matches!(waits, Some(None | Some(ScaleInBlocker::Comparing(_))));
+        }
+        let is_observing = progress.verdicts.grant(activity).is_some()
+            || self.observed.objects.update_revision().is_none();
+        activity == Activity::Update
+            && progress.failures.is_empty()
+            && progress
+                .step
+                .as_ref()
+                .map_or(is_observing, update_keeps_grant)
+    }
+}
