@@ -6,6 +6,7 @@
 mod conditions;
 mod history;
 mod reports;
+mod scheduled;
 mod settings;
 #[cfg(test)]
 mod tests;
@@ -13,4 +14,5 @@ mod tests;
 pub use conditions::{Assessment, diverged_pods};
 pub use history::{Blocker, History, Plan};
 pub use reports::Reports;
+pub use scheduled::{is_scheduled_task, scheduled_task};
 pub use settings::{Settings, valid_annotation};

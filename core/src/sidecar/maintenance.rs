@@ -34,6 +34,20 @@ pub trait LeaseAnnotation: Serialize + DeserializeOwned {
     }
 }
 
+/// A sidecar's request to run its scheduled defragmentation as a task. The operator accepts it by removing it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct DefragmentRequest {
+    /// The scheduled time, in seconds since the epoch.
+    pub slot: u64,
+    /// The timeout for one member.
+    pub timeout_seconds: u64,
+}
+
+impl LeaseAnnotation for DefragmentRequest {
+    const NAME: &'static str = "druid.gardener.cloud/defragment-request";
+}
+
 /// The operator's settings for a sidecar. The annotation is absent while they are the defaults.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]

@@ -101,7 +101,12 @@ impl Client {
             }
         }
         // A member may serve HTTP on another port only.
-        while self.http.is_hashing(deadline).await.unwrap_or(false) {
+        while self
+            .http
+            .is_serving(&["Hash"], deadline)
+            .await
+            .unwrap_or(false)
+        {
             sleep(BUSY_INTERVAL).await;
         }
         self.read_database(deadline).await?;

@@ -147,14 +147,22 @@ impl Http {
         Ok(both.map(|(ended, started)| Compactions { ended, started }))
     }
 
-    /// Returns whether the member is computing a hash. etcd continues such a call after its caller has given up.
-    pub(super) async fn is_hashing(&self, deadline: Duration) -> Result<bool, Error> {
+    /// Returns whether the member is serving a gRPC method with one of these prefixes. etcd continues a hash after its
+    /// caller has given up.
+    pub(super) async fn is_serving(
+        &self,
+        methods: &[&str],
+        deadline: Duration,
+    ) -> Result<bool, Error> {
         let (_, body) = self.get("GET /metrics", "/metrics", deadline).await?;
         let text = String::from_utf8_lossy(&body);
         let count = |name: &str| -> f64 {
-            let series = text
-                .lines()
-                .filter(|it| it.starts_with(name) && it.contains("grpc_method=\"Hash"));
+            let series = text.lines().filter(|it| {
+                it.starts_with(name)
+                    && methods
+                        .iter()
+                        .any(|method| it.contains(&format!("grpc_method=\"{method}")))
+            });
             series
                 .filter_map(|it| it.rsplit(' ').next()?.parse::<f64>().ok())
                 .sum()

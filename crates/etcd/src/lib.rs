@@ -10,6 +10,7 @@
 mod auth_state;
 pub mod compare;
 pub mod data_dir;
+pub mod defragment;
 pub mod endpoint;
 mod error;
 pub mod etcdctl;

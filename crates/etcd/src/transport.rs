@@ -140,7 +140,7 @@ async fn execute(client: &Client, call: Call, deadline: Duration) -> Result<Repl
         Call::MoveLeader(to) => Reply::Done(client.move_leader(to, deadline).await?),
         Call::RemoveMember(id) => Reply::Done(client.member_remove(id, deadline).await?),
         Call::Compact(revision) => Reply::Done(client.compact(revision, true, deadline).await?),
-        Call::Defragment => Reply::Done(client.defragment(deadline).await?),
+        Call::Defragment => Reply::Done(client.defragment_unless_read(deadline).await?),
         Call::Disarm(member) => Reply::Done(client.alarm_disarm(member, deadline).await?),
         Call::DisarmCorrupt(member) => {
             Reply::Done(client.alarm_disarm_corrupt(member, deadline).await?)

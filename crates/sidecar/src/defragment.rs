@@ -1,16 +1,24 @@
-//! Scheduled defragmentation of the cluster. Only the leader's sidecar starts a round.
+//! Scheduled defragmentation of the cluster. Only the leader's sidecar starts a round, and it leaves the round to the
+//! operator if possible.
 
+mod request;
+
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use druid_common::clock;
+use druid_common::files::volume::VolumeSpace;
 use druid_common::schedule::Cron;
 use druid_core::etcd::cluster::ClusterState;
 use druid_core::etcd::member::MemberName;
 use druid_core::sidecar::defragment::{
     Answered, DefragmentScope, Next, Round, may_continue, require_healthy, require_same_version,
 };
+use druid_core::sidecar::maintenance::DefragmentRequest;
+use druid_core::sidecar::recovery::test_restore::{CAPACITY_ROUTE, Capacity};
 use druid_etcd::Client;
+use druid_etcd::defragment::{DefragmentError, defragment};
 use druid_etcd::observe;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
@@ -18,8 +26,11 @@ use thiserror::Error;
 use tokio::sync::watch;
 
 use super::clients::Clients;
+use super::delegate::Delegate;
 use super::leadership::Leadership;
 use super::metrics::SharedMetrics;
+
+pub(super) use request::OperatorRequests;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// The poll interval while the members learn of a new leader.
@@ -62,7 +73,11 @@ impl Schedule {
 
 #[derive(Debug)]
 pub(crate) struct Defragmenter {
-    pub(crate) clients: Arc<Clients>,
+    pub(crate) sidecars: Arc<Delegate>,
+    /// `None` if the member has no Lease.
+    pub(crate) operator: Option<OperatorRequests>,
+    /// The data directory of the local member.
+    pub(crate) data_dir: PathBuf,
     pub(crate) metrics: SharedMetrics,
     pub(crate) schedule: Schedule,
     /// The timeout for one member.
@@ -81,15 +96,25 @@ impl Defragmenter {
             };
             sleep_until(slot).await;
             if *leadership.borrow() == Leadership::Leads {
-                self.round(&leadership).await;
+                self.round(slot, &leadership).await;
             }
         }
     }
 
-    async fn round(&self, leadership: &watch::Receiver<Leadership>) {
+    async fn round(&self, slot: Timestamp, leadership: &watch::Receiver<Leadership>) {
         let mut round = Round::new(DefragmentScope::Worthwhile);
+        let mut operator = self.operator.as_ref();
         for _ in 0..MAX_ATTEMPTS {
-            match self.continue_round(&mut round).await {
+            let attempt = async {
+                if let Some(requests) = operator
+                    && self.leave_to_operator(requests, slot, &round).await?
+                {
+                    return Ok(());
+                }
+                operator = None;
+                self.continue_round(&mut round).await
+            };
+            match attempt.await {
                 Ok(()) => return,
                 Err(why) => tracing::warn!(why, "defragmentation postponed"),
             }
@@ -102,13 +127,39 @@ impl Defragmenter {
         tracing::error!("defragmentation abandoned until the next scheduled run");
     }
 
+    /// Returns whether this sidecar has nothing left to do. A cluster without free pages causes no request.
+    async fn leave_to_operator(
+        &self,
+        operator: &OperatorRequests,
+        slot: Timestamp,
+        round: &Round,
+    ) -> Result<bool, String> {
+        let (_, seen) = healthy_cluster(&self.sidecars.clients).await?;
+        let answered: Vec<_> = seen.answers().map(|(_, it)| it.into()).collect();
+        let request = DefragmentRequest {
+            slot: slot.as_second().unsigned_abs(),
+            timeout_seconds: self.deadline.as_secs(),
+        };
+        Ok(round.next(&answered) == Next::Finished || operator.is_accepted(request).await)
+    }
+
+    /// Returns the free bytes on the volume of another member, if its sidecar reports them.
+    async fn free_space_of(&self, member: &Client) -> Option<u64> {
+        let (http, base) = self.sidecars.at(member.endpoint().as_str()).ok()?;
+        let answer = http
+            .get(&format!("{base}{CAPACITY_ROUTE}"), REQUEST_TIMEOUT)
+            .await
+            .ok()?;
+        Some(serde_json::from_slice::<Capacity>(&answer.body).ok()?.free)
+    }
+
     /// Defragments the remaining members, and stops at the first error.
     async fn continue_round(&self, round: &mut Round) -> Result<(), String> {
         loop {
             let members = self.healthy_members().await?;
             let answered: Vec<_> = members.iter().map(|(it, _)| it.clone()).collect();
             let next = round.next(&answered);
-            let own = self.clients.local().status(REQUEST_TIMEOUT).await;
+            let own = self.sidecars.clients.local().status(REQUEST_TIMEOUT).await;
             let own = own.map_err(|error| error.to_string())?.id;
             if !may_continue(own, next, &answered) {
                 return Err("this member is no longer the leader".to_owned());
@@ -127,11 +178,14 @@ impl Defragmenter {
                 self.wait_for_leader().await;
                 continue;
             }
+            let free = if id == own {
+                VolumeSpace::at(&self.data_dir).ok().map(|it| it.free)
+            } else {
+                self.free_space_of(&client).await
+            };
             let began = Instant::now();
-            let done = client.defragment(self.deadline).await;
-            let endpoint = client.endpoint().as_str();
-            self.metrics
-                .with(|it| it.defragmented(endpoint, done.is_ok(), began.elapsed()));
+            let done = defragment(&client, before.in_use, free, self.deadline).await;
+            record(&self.metrics, &client, done.as_ref().err(), began);
             done.map_err(|error| error.to_string())?;
             round.done(id);
             tracing::info!(
@@ -152,7 +206,7 @@ impl Defragmenter {
     /// Returns the status and client of every member. Fails if a member is unhealthy, because a task or another sidecar
     /// may be defragmenting it.
     async fn healthy_members(&self) -> Result<Vec<(Answered, Client)>, String> {
-        let (members, seen) = healthy_cluster(&self.clients).await?;
+        let (members, seen) = healthy_cluster(&self.sidecars.clients).await?;
         for (name, client) in members.iter().filter(|_| members.len() > 1) {
             let started = client
                 .http()
@@ -171,6 +225,20 @@ impl Defragmenter {
             Some((Answered::from(status), client))
         };
         Ok(members.into_iter().filter_map(answered).collect())
+    }
+}
+
+/// Counts a defragmentation in the metrics, unless it was only postponed.
+pub(super) fn record(
+    metrics: &SharedMetrics,
+    member: &Client,
+    error: Option<&DefragmentError>,
+    began: Instant,
+) {
+    if !matches!(error, Some(DefragmentError::OpenRead)) {
+        metrics.with(|it| {
+            it.defragmented(member.endpoint().as_str(), error.is_none(), began.elapsed())
+        });
     }
 }
 
@@ -278,7 +346,15 @@ mod tests {
         };
         let metrics = SharedMetrics::new([]);
         let mut defragmenter = Defragmenter {
-            clients: Arc::clone(&clients),
+            sidecars: Arc::new(Delegate {
+                clients: Arc::clone(&clients),
+                port: 1,
+                certificate: None,
+                own: None,
+                deadline: D,
+            }),
+            operator: None,
+            data_dir: std::env::temp_dir(),
             metrics: metrics.clone(),
             schedule: Schedule::parse("0 0 * * *").unwrap(),
             deadline: D,

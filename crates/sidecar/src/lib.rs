@@ -389,7 +389,14 @@ impl Shared {
     ) {
         let clients = || Arc::clone(&self.clients);
         let defragmenter = Defragmenter {
-            clients: clients(),
+            sidecars: Arc::clone(sidecars),
+            operator: args
+                .enable_member_lease_renewal
+                .then(|| defragment::OperatorRequests {
+                    leases: Arc::clone(&self.leases),
+                    source: self.source.clone(),
+                }),
+            data_dir: args.data_dir.clone(),
             metrics: self.metrics.clone(),
             schedule,
             deadline: args.etcd_defrag_timeout.0,

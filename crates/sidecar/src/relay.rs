@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use druid_common::nonce::nonce;
+use druid_core::etcd::call::Call;
 use druid_core::sidecar::relay::{
     Action, Annotations, Nonce, Operation, Request, Responder, Response, SidecarRequest,
 };
@@ -138,7 +139,12 @@ impl Worker {
         let deadline = request.timeout;
         match request.operation {
             Operation::Etcd(call) => {
-                let reply = self.api.clients.local().execute(call, deadline).await;
+                let (local, began) = (self.api.clients.local(), std::time::Instant::now());
+                let reply = local.execute(call, deadline).await;
+                if call == Call::Defragment {
+                    let error = reply.clone().err().map(Into::into);
+                    super::defragment::record(&self.api.metrics, &local, error.as_ref(), began);
+                }
                 Response::Done(json!(reply.map_err(|error| error.kind)))
             }
             Operation::Sidecar(request) => timeout(deadline, self.route(&request))

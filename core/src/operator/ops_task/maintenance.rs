@@ -1,8 +1,7 @@
 //! On-demand maintenance of a running cluster: compacts the key history, then defragments the members one at a time,
 //! and finally clears NOSPACE alarms. Every step requires all members to be healthy.
 //!
-//! The leader is defragmented last. Maintenance and rolling updates exclude each other, except that a task may end the
-//! NOSPACE alarm for which an update waits.
+//! The leader is defragmented last.
 
 use std::fmt;
 
@@ -224,35 +223,6 @@ fn has_quota_headroom(cluster: &ClusterState) -> bool {
     cluster
         .answers()
         .all(|(_, it)| has_headroom(it.db_size, it.quota.unwrap_or_default()))
-}
-
-impl Next {
-    /// Checks that a member's volume has room for the copy that a defragmentation writes. `free` has the free bytes of
-    /// each pod whose sidecar reports them.
-    pub fn require_volume_space(
-        &self,
-        cluster: &ClusterState,
-        free: &[(String, u64)],
-    ) -> Result<(), TaskFailure> {
-        let Self::Defragment(name) = self else {
-            return Ok(());
-        };
-        let status = cluster.members.get(name).and_then(|it| it.status());
-        let needed = status.map_or(0, |it| it.db_size_in_use);
-        // A member's name is the name of its pod, after an optional prefix.
-        match free
-            .iter()
-            .find(|(pod, free)| name.0.ends_with(pod) && *free < needed)
-        {
-            None => Ok(()),
-            Some((_, free)) => Err(TaskFailure::Step {
-                step: self.to_string(),
-                why: format!(
-                    "the new file needs {needed} bytes, but {free} are free; raise spec.storageCapacity"
-                ),
-            }),
-        }
-    }
 }
 
 impl TaskResult {

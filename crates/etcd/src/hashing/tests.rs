@@ -100,9 +100,9 @@ async fn etcd_loads_its_database_before_it_replaces_an_unusable_hasher() {
 async fn hash_that_runs_in_etcd_is_detected() {
     let cluster = Cluster::start(&[Release::V3_4_34]);
     let etcd = filled(&cluster.nodes[0]).await;
-    assert_eq!(etcd.http.is_hashing(D).await, Ok(false));
+    assert_eq!(etcd.http.is_serving(&["Hash"], D).await, Ok(false));
     let hashes = (0..8).map(|_| async { while etcd.hash_kv(0, D).await.is_ok() {} });
-    let detected = async { while !etcd.http.is_hashing(D).await.unwrap() {} };
+    let detected = async { while !etcd.http.is_serving(&["Hash"], D).await.unwrap() {} };
     tokio::select! {
         _ = futures_util::future::join_all(hashes) => panic!("HashKV failed"),
         detected = timeout(D, detected) => detected.unwrap(),

@@ -1,7 +1,8 @@
-//! Adjusts the disruption budget for an in-place restart, a move or scaling. No state is stored: the sync restores the
-//! usual budget afterwards, also after a crash.
+//! Adjusts the disruption budget for an in-place restart, maintenance, a move or scaling. The sync restores the usual
+//! budget afterwards, also after a crash.
 
 use druid_common::clock::now;
+use druid_core::operator::arbiter::Activity;
 use druid_core::operator::etcds::budget::{min_available, possible_voters};
 use druid_core::operator::etcds::in_place::budget;
 use druid_core::operator::render::Objects;
@@ -37,12 +38,19 @@ impl Reconcile<'_> {
 
     /// Returns `minAvailable` of the budget, if it must stay tightened.
     fn tightened_budget(&self) -> Option<i32> {
+        // A pod stays ready during the first seconds of a defragmentation.
         let is_needed = self
-            .observed
-            .objects
-            .pods
-            .values()
-            .any(budget::is_restarting);
+            .state
+            .current
+            .grants
+            .holder()
+            .is_some_and(|it| it.activity == Activity::Maintenance)
+            || self
+                .observed
+                .objects
+                .pods
+                .values()
+                .any(budget::is_restarting);
         budget::min_available(&self.desired.spec).filter(|_| is_needed || self.is_patch_due())
     }
 

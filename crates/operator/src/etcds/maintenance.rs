@@ -4,10 +4,12 @@ use druid_common::clock::now;
 use druid_core::api::EtcdOpsTask;
 use druid_core::api::conditions::{Kind, Truth, find};
 use druid_core::operator::etcds::is_progressing;
-use druid_core::operator::maintenance::{Assessment, Blocker, Plan, Reports, Settings};
+use druid_core::operator::maintenance::{
+    Assessment, Blocker, Plan, Reports, Settings, scheduled_task,
+};
 use druid_core::operator::ops_task::Task;
 use druid_core::operator::render::SpecError;
-use druid_core::sidecar::maintenance::{LeaseAnnotation, SpaceReport};
+use druid_core::sidecar::maintenance::{DefragmentRequest, LeaseAnnotation, SpaceReport};
 use druid_core::sidecar::shared::Shared;
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::ResourceExt as _;
@@ -33,6 +35,7 @@ impl Reconcile<'_> {
         let mut result = self.follow_maintenance_task(leases).await;
         let reports = Reports::of(&self.desired.spec, leases);
         let blocker = self.maintenance_blocker(leases, &reports, progress);
+        let scheduled = self.accept_defragment_request(leases).await;
         self.state.current.maintenance.observe(&reports);
         let mut plan = self
             .state
@@ -51,10 +54,35 @@ impl Reconcile<'_> {
             .annotate_members(leases, history.monitor_settings(&settings))
             .await;
         progress.maintenance = Assessment::new(&self.key.name, history, &reports, plan, now());
-        if let Err(error) = result.and(configured) {
+        if let Err(error) = result.and(configured).and(scheduled) {
             tracing::warn!(%error, "automatic maintenance failed; retrying");
             progress.maintenance.retry(now());
         }
+    }
+
+    /// A task cannot reach externally managed members, so their sidecar keeps its schedule. During a move, a task would
+    /// check the health of only some members, so the run is skipped.
+    async fn accept_defragment_request(&self, leases: &mut [Lease]) -> Result<(), ApiError> {
+        let spec = &self.desired.spec;
+        let mut of_members = leases
+            .iter()
+            .filter(|lease| spec.members().any(|it| it == lease.name_any()));
+        let request = of_members.find_map(|it| DefragmentRequest::read(it.annotations()));
+        let Some(request) = request.filter(|_| spec.has_pods()) else {
+            return Ok(());
+        };
+        if self.role().is_shared() {
+            tracing::info!(
+                namespace = self.key.namespace,
+                name = self.key.name,
+                "scheduled defragmentation skipped during a move"
+            );
+        } else {
+            self.create_owned_task(scheduled_task(spec, request))
+                .await?;
+        }
+        self.annotate_members::<DefragmentRequest>(leases, None)
+            .await
     }
 
     async fn follow_maintenance_task(&mut self, leases: &mut [Lease]) -> Result<(), ApiError> {

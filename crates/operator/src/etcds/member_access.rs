@@ -65,6 +65,11 @@ impl Cluster {
         }
     }
 
+    /// Calls the members through their Leases, for as long as that works.
+    pub(crate) fn prefer_relay(&mut self) {
+        self.is_blocked = true;
+    }
+
     /// Queries the members, and returns their clients and the cluster state.
     ///
     /// # Errors

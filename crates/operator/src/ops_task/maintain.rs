@@ -9,12 +9,14 @@ use druid_core::api::TaskResult;
 use druid_core::etcd::call::Call;
 use druid_core::etcd::cluster::{Answer, ClusterState};
 use druid_core::etcd::member::MemberName;
+use druid_core::operator::maintenance::is_scheduled_task;
 use druid_core::operator::ops_task::{
     Attempt, Backups, Covered, Maintenance, Next, Progress, SnapshotRequest, TaskFailure,
     TaskOutput, covered, restore_check,
 };
 use druid_core::sidecar::recovery::test_restore::Capacity;
 use druid_core::sidecar::relay::SidecarRequest;
+use druid_etcd::defragment::{DefragmentError, defragment};
 use druid_etcd::transport::call;
 use druid_etcd::{self as etcd, Compactions, Kind};
 use futures_util::future::join_all;
@@ -31,6 +33,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How long one attempt waits for unhealthy members before each step.
 const HEALTH_TIMEOUT: Duration = Duration::from_mins(1);
+const OPEN_READ_INTERVAL: Duration = Duration::from_secs(2);
 const DELTA_TIMEOUT: Duration = Duration::from_mins(1);
 /// How long the members may take to free the compacted revisions.
 const COMPACTION_TIMEOUT: Duration = Duration::from_mins(5);
@@ -68,6 +71,13 @@ pub(super) async fn attempt(
     } else {
         Backups::None
     };
+    if wanted.defragment {
+        Box::pin(cluster.await_tight_budget()).await?;
+    }
+    // The sidecars export the metrics of scheduled defragmentation, so they make the calls.
+    if is_scheduled_task(&attempt.sidecar.etcd, &attempt.owner.name) {
+        cluster.prefer_relay();
+    }
     let mut work = Work {
         cluster,
         free: Box::pin(free_space(apis, sidecars, attempt)).await,
@@ -159,7 +169,7 @@ pub(super) struct Work<'a, P, T> {
 impl<P: MemberSource, T: Fn(Progress)> Work<'_, P, T> {
     /// Executes steps until the maintenance finishes or a step fails.
     pub(super) async fn run(&mut self) -> Result<(), TaskFailure> {
-        let mut since = Instant::now();
+        let (mut since, mut postponed) = (Instant::now(), None);
         loop {
             let (members, state) = self.cluster.observe().await?;
             let next = self.wanted.next(&self.result, &state, &self.backups, now());
@@ -174,22 +184,31 @@ impl<P: MemberSource, T: Fn(Progress)> Work<'_, P, T> {
             if next == Next::Finished {
                 return Ok(());
             }
-            next.require_volume_space(&state, &self.free)?;
-            tracing::info!("{next}");
-            self.report(&next);
-            let done = self.step(&next, &members, &state).await;
-            done.map_err(|error| TaskFailure::Step {
-                step: next.to_string(),
-                why: error.to_string(),
-            })?;
-            self.report(&next);
+            if postponed.as_ref() != Some(&next) {
+                tracing::info!("{next}");
+                self.report(&next);
+            }
+            match self.step(&next, &members, &state).await {
+                Ok(()) => self.report(&next),
+                Err(why @ DefragmentError::OpenRead) => {
+                    self.report(format_args!("{next}: waiting, because {why}"));
+                    postponed = Some(next);
+                    sleep(OPEN_READ_INTERVAL).await;
+                }
+                Err(error) => {
+                    return Err(TaskFailure::Step {
+                        step: next.to_string(),
+                        why: error.to_string(),
+                    });
+                }
+            }
             since = Instant::now();
         }
     }
 
-    fn report(&self, next: &Next) {
+    fn report(&self, step: impl std::fmt::Display) {
         (self.reporter)(Progress {
-            step: next.to_string(),
+            step: step.to_string(),
             result: self.result.clone(),
         });
     }
@@ -199,7 +218,7 @@ impl<P: MemberSource, T: Fn(Progress)> Work<'_, P, T> {
         next: &Next,
         members: &[(MemberName, MemberClient)],
         state: &ClusterState,
-    ) -> Result<(), etcd::Error> {
+    ) -> Result<(), DefragmentError> {
         let lookup = |wanted: &MemberName| {
             let client = members.iter().find(|(name, _)| name == wanted);
             let status = state.members.get(wanted).and_then(|it| it.status());
@@ -222,7 +241,7 @@ impl<P: MemberSource, T: Fn(Progress)> Work<'_, P, T> {
                     Ok(()) => self.await_compaction(members, &before).await,
                     // The history is already compacted to this revision or beyond.
                     Err(error) if matches!(error.kind, Kind::Compacted(_)) => {}
-                    Err(error) => return Err(error),
+                    Err(error) => return Err(error.into()),
                 }
                 self.result.compacted(*revision);
             }
@@ -233,11 +252,20 @@ impl<P: MemberSource, T: Fn(Progress)> Work<'_, P, T> {
             }
             Next::Defragment(name) => {
                 if let Some((client, status)) = lookup(name) {
-                    call::<()>(client, Call::Defragment, self.remaining()).await?;
+                    // A member's name is the name of its pod, after an optional prefix.
+                    let free = self
+                        .free
+                        .iter()
+                        .find(|(pod, _)| name.0.ends_with(pod))
+                        .map(|it| it.1);
+                    defragment(client, status.db_size_in_use, free, self.remaining()).await?;
                     let after = match call(client, Call::Status, REQUEST_TIMEOUT).await? {
                         Answer::Status(after) => after,
                         Answer::Silent(why) => {
-                            return Err(client.direct.error("Status", Kind::Unavailable(why)));
+                            return Err(client
+                                .direct
+                                .error("Status", Kind::Unavailable(why))
+                                .into());
                         }
                     };
                     self.result

@@ -230,17 +230,6 @@ fn mixed_versions_are_defragmented_only_to_end_nospace() {
 }
 
 #[test]
-fn defragmentation_needs_room_on_the_volume_of_its_member() {
-    let free = [("e-0".to_owned(), 9 << 20), ("e-1".to_owned(), 10 << 20)];
-    let fits = |name| {
-        Next::Defragment(of(name))
-            .require_volume_space(&well_seen(), &free)
-            .is_ok()
-    };
-    assert_eq!(["e-0", "e-1", "e-2"].map(fits), [false, true, true]);
-}
-
-#[test]
 fn backs_up_before_compacting_only_if_space_is_short() {
     assert_eq!(COMPACT.revision_to_back_up(&well_seen()), None);
     for short in [
