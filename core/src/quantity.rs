@@ -65,6 +65,11 @@ impl Quantity {
         }
     }
 
+    /// Returns the value in billionths.
+    pub fn nanos(self) -> i128 {
+        self.nanos
+    }
+
     /// Returns the value as an integer, rounded away from zero.
     pub fn value(self) -> i64 {
         let whole = self.nanos / NANOS;

@@ -371,7 +371,7 @@ spec:
                         format: int64
                         type: integer
                       resources:
-                        description: "Resource requests of the compaction Job. Limits are ignored. Default: 600m CPU and 3Gi memory."
+                        description: "Compute resources of the compaction Job. Default: requests of 600m CPU and 3Gi memory, at most the limits."
                         properties:
                           claims:
                             items:

@@ -123,7 +123,7 @@ pub struct Backup {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct SnapshotCompaction {
-    /// Resource requests of the compaction Job. Limits are ignored. Default: 600m CPU and 3Gi memory.
+    /// Compute resources of the compaction Job. Default: requests of 600m CPU and 3Gi memory, at most the limits.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub resources: Option<ResourceRequirements>,
     /// Number of revisions since the last full snapshot that starts a compaction Job. Default: the operator's

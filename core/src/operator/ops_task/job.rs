@@ -12,6 +12,8 @@ use crate::operator::jobs::{self, JobPurpose};
 /// because that controller may have been disabled since it created the Job.
 const REPORT_TIMEOUT: SignedDuration = SignedDuration::from_mins(1);
 
+const POD_TIMEOUT: SignedDuration = SignedDuration::from_secs(15);
+
 /// The state of the compaction Job, from the perspective of one task.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum JobState {
@@ -24,6 +26,8 @@ pub enum JobState {
     Obsolete {
         uid: String,
     },
+    /// The Job has had no pod for [`POD_TIMEOUT`].
+    WithoutPod,
     Running,
     Complete {
         began: Timestamp,
@@ -45,6 +49,20 @@ pub fn job_of_task(mut job: Job, owner: &Owner) -> Job {
     job
 }
 
+fn lacks_pod(job: &Job, now: Timestamp) -> bool {
+    let Some(status) = &job.status else {
+        return false;
+    };
+    let is_due = status
+        .start_time
+        .as_ref()
+        .is_some_and(|it| now.duration_since(it.0) >= POD_TIMEOUT);
+    is_due
+        && [status.active, status.succeeded, status.failed]
+            .iter()
+            .all(|it| it.unwrap_or(0) == 0)
+}
+
 impl JobState {
     /// Classifies a Job. The tasks of an Etcd run one at a time, so a finished Job of another task is already reported.
     pub fn of(job: &Job, owner: &Owner, now: Timestamp) -> Self {
@@ -55,6 +73,7 @@ impl JobState {
             return Self::of_another(job, now);
         }
         match jobs::outcome(job) {
+            None if lacks_pod(job, now) => Self::WithoutPod,
             None => Self::Running,
             Some(ended) if ended.complete => Self::Complete {
                 began: jobs::start_time(job).unwrap_or(now),

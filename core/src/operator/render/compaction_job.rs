@@ -2,10 +2,8 @@
 
 use k8s_openapi::api::batch::v1::{Job, JobSpec};
 use k8s_openapi::api::core::v1::{
-    Container, EmptyDirVolumeSource, PodSpec, PodTemplateSpec, ResourceRequirements, Volume,
-    VolumeMount,
+    Container, EmptyDirVolumeSource, PodSpec, PodTemplateSpec, Volume, VolumeMount,
 };
-use k8s_openapi::apimachinery::pkg::api::resource::Quantity as Written;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use super::eviction::mark_evictable;
@@ -82,9 +80,6 @@ pub fn compaction_job(spec: &Spec, inputs: &RenderInputs<'_>) -> Result<Option<J
 }
 
 fn container(spec: &Spec, pods: &Pods, store: &Store, inputs: &RenderInputs<'_>) -> Container {
-    let compaction = &pods.compaction;
-    let requests = [("cpu", compaction.cpu), ("memory", compaction.memory)];
-    let requests = requests.map(|(name, it)| (name.to_owned(), Written(it.to_string())));
     let mut mounts = vec![mount(WORKSPACE, "/var/etcd/data")];
     mounts.extend(store_mount(store, pods));
     let mut container = Container {
@@ -93,10 +88,7 @@ fn container(spec: &Spec, pods: &Pods, store: &Store, inputs: &RenderInputs<'_>)
         image: Some(sidecar::image(pods, inputs.live_images)),
         image_pull_policy: Some("IfNotPresent".to_owned()),
         name: "compact-backup".to_owned(),
-        resources: Some(ResourceRequirements {
-            requests: Some(requests.into()),
-            ..ResourceRequirements::default()
-        }),
+        resources: Some(pods.compaction.resources.clone()),
         security_context: Some(security::of_container(pods.user)),
         volume_mounts: Some(mounts),
         ..Container::default()

@@ -95,7 +95,7 @@ const JOB: &str = "Job";
 const ROLE: &str = "Role";
 const SET: &str = "StatefulSet";
 
-pub const FIELDS: [Deviation; 37] = [
+pub const FIELDS: [Deviation; 38] = [
     // With etcd-druid, a Job's pod counts as a member, which allows one eviction too many.
     added(
         BUDGET,
@@ -234,6 +234,12 @@ pub const FIELDS: [Deviation; 37] = [
         JOB,
         "/spec/template/spec/volumes",
         r#"[{"emptyDir":{},"name":"home"}]"#,
+    ),
+    // etcd-druid ignores the limits, so a `ResourceQuota` on limits rejects the pod.
+    added(
+        JOB,
+        "/spec/template/spec/containers/*/resources/limits",
+        ANY,
     ),
     // etcd-druid runs the compaction Job as the image's default user.
     added(JOB, "/spec/template/spec/securityContext/fsGroup", ANY),

@@ -278,10 +278,9 @@ pub enum GarbageCollection {
 }
 
 /// The resource requests and thresholds of snapshot compaction.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct Compaction {
-    pub cpu: Quantity,
-    pub memory: Quantity,
+    pub resources: ResourceRequirements,
     /// Overrides the operator's `eventsThreshold`.
     pub events_threshold: Option<i64>,
     /// Overrides the operator's `triggerFullSnapshotThreshold`.

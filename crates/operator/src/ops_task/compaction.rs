@@ -84,6 +84,11 @@ pub(super) async fn attempt(
             Some(JobState::Deleting) => {
                 step = format!("Waiting for Job {name}, which is being deleted");
             }
+            Some(JobState::WithoutPod) => {
+                step = format!(
+                    "Job {name} has no pod; check its Events for an exceeded ResourceQuota"
+                );
+            }
             Some(JobState::Running) => {}
         }
         reporter.progress(Progress {
