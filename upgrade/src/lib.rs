@@ -314,8 +314,7 @@ impl Round<'_> {
             .then(|| self.wait(WaitReason::Paused))
     }
 
-    /// Requires one listed member per process, and no active alarm. NOSPACE blocks only an upgrade: a rollback must
-    /// remain possible, and raising the quota requires a restart.
+    /// Requires one listed member per process, and no blocking alarm.
     fn require_membership_and_no_alarm(&mut self) -> Option<Step> {
         let expected = self.seen.processes.len();
         match &self.seen.etcd.membership {
@@ -336,16 +335,25 @@ impl Round<'_> {
             }
             Answered::Known(alarms) => alarms,
         };
-        let is_upgrade = self.record.direction() == Direction::Upgrade;
         if alarms.iter().any(|alarm| alarm.kind == AlarmKind::Corrupt) {
             return Some(self.halt(Halt::Corrupt));
         }
-        let blocks = |kind: AlarmKind| is_upgrade || kind != AlarmKind::NoSpace;
+        let blocks = |kind: AlarmKind| kind != AlarmKind::NoSpace || !self.tolerates_nospace();
         let alarm = alarms
             .iter()
             .map(|alarm| alarm.kind)
             .find(|kind| blocks(*kind))?;
         Some(self.wait(WaitReason::AlarmActive(alarm)))
+    }
+
+    /// A rollback must remain possible under NOSPACE, and raising the quota requires a restart. In a half-finished
+    /// upgrade, a changed spec reaches the remaining members only together with the new version.
+    fn tolerates_nospace(&self) -> bool {
+        let record = &self.record;
+        record.direction() != Direction::Upgrade
+            || record.continues_unfinished_attempt()
+                && record.from.template != record.to.template
+                && self.any_member_runs_target()
     }
 
     /// Waits until all members are healthy, unless restarting the unhealthy member cannot cost the quorum.

@@ -97,9 +97,16 @@ pub fn evaluate(
     check_membership(etcd, &mut found);
     check_leader(etcd, reads, &mut found);
     check_raft_lag(etcd, &mut found);
-    check_alarms(direction, etcd, &mut found);
+    // Only the start of an upgrade needs free space. Once a member is upgraded, a larger quota can reach the others only
+    // with their upgrade, so a refusal would block its own remedy.
+    let is_halfway =
+        request.allowed_mixed.is_some() && etcd.answers().any(|(_, it)| it.version == request.to);
+    let needs_space = direction == Direction::Upgrade && !is_halfway;
+    check_alarms(needs_space, etcd, &mut found);
     check_hashes(&reads.hashes, &mut found);
-    check_quota(request, direction, etcd, &mut found);
+    if needs_space {
+        check_quota(etcd, &mut found);
+    }
     check_auth(direction, &reads.auth, &mut found);
     check_downgrade_job(etcd, reads, &mut found);
     check_probe_write(reads, &mut found);
@@ -331,8 +338,8 @@ fn check_raft_lag(etcd: &ClusterState, found: &mut Preflight) {
     }
 }
 
-/// NOSPACE blocks only an upgrade: etcd starts under that alarm, and raising the quota requires a restart.
-fn check_alarms(direction: Direction, etcd: &ClusterState, found: &mut Preflight) {
+/// etcd starts under a NOSPACE alarm, and raising the quota requires a restart.
+fn check_alarms(needs_space: bool, etcd: &ClusterState, found: &mut Preflight) {
     let raised = match &etcd.alarms {
         Answered::Known(raised) => raised,
         Answered::Unknown(why) => {
@@ -345,12 +352,10 @@ fn check_alarms(direction: Direction, etcd: &ClusterState, found: &mut Preflight
             member: alarm.member,
             kind: alarm.kind,
         };
-        match (direction, alarm.kind) {
-            (Direction::Downgrade | Direction::Same, AlarmKind::NoSpace) => {
-                found.warnings.push(refusal.to_string());
-            }
-            (Direction::Upgrade, AlarmKind::NoSpace)
-            | (_, AlarmKind::Corrupt | AlarmKind::Unknown) => found.refusals.push(refusal),
+        if alarm.kind == AlarmKind::NoSpace && !needs_space {
+            found.warnings.push(refusal.to_string());
+        } else {
+            found.refusals.push(refusal);
         }
     }
     let warnings = etcd.answers().flat_map(|(name, status)| {
@@ -378,19 +383,7 @@ fn check_hashes(hashes: &Hashes, found: &mut Preflight) {
     }
 }
 
-/// Only the start of an upgrade needs headroom. Once a member is upgraded, a larger quota can reach the others only
-/// with their upgrade, so a refusal would block its own remedy.
-fn check_quota(
-    request: &PreflightRequest,
-    direction: Direction,
-    etcd: &ClusterState,
-    found: &mut Preflight,
-) {
-    let is_halfway =
-        request.allowed_mixed.is_some() && etcd.answers().any(|(_, it)| it.version == request.to);
-    if direction != Direction::Upgrade || is_halfway {
-        return;
-    }
+fn check_quota(etcd: &ClusterState, found: &mut Preflight) {
     for (name, status) in etcd.answers() {
         match status.quota {
             None => found

@@ -929,3 +929,28 @@ fn single_member_restarts_directly() {
     );
     assert!(matches!(alone.etcd.members[&name(1)], Answer::Status(_)));
 }
+
+#[test]
+fn a_changed_spec_continues_a_half_finished_upgrade_under_nospace() {
+    let (old, new) = (of(OLD, "a"), of(NEW, "a"));
+    let mut seen = all(&old);
+    seen.with_template(3, &new, 2);
+    seen.alarm(AlarmKind::NoSpace);
+    let record = Record {
+        touched: true,
+        cleared: Some(NOW),
+        ..between(&old, &new)
+    };
+    assert_eq!(
+        why(&step(&wants(NEW, "a"), &record, &seen)).code(),
+        "AlarmActive"
+    );
+    let raised = decide(&wants(NEW, "b"), &record, &seen, NOW);
+    assert_eq!(raised.step, Step::Observe(Needs::Preflight));
+    let cleared = Record {
+        cleared: Some(NOW),
+        ..raised.record
+    };
+    let next = step(&wants(NEW, "b"), &cleared, &seen);
+    assert!(matches!(next, Step::Act(_)), "{next:?}");
+}
