@@ -80,7 +80,7 @@ impl Reconcile<'_> {
     ) -> Result<Option<Grant>, ApiError> {
         let is_down =
             |it: &Process| matches!(it, Process::Failing { .. } | Process::NotStarted { .. });
-        let is_urgent = self.processes().values().any(is_down);
+        let is_urgent = self.processes_with_refusals().await?.values().any(is_down);
         let tasks = task_claims(&self.context.apis, self.key).await?;
         let verdict = progress.verdicts.request(
             Activity::Update,

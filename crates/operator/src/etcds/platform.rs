@@ -15,15 +15,18 @@ use druid_core::etcd::member::MemberName;
 use druid_core::etcd::member_files::MemberFiles;
 use druid_core::etcd::version::Version;
 use druid_core::operator::arbiter::Grant;
+use druid_core::operator::etcds::ready;
 use druid_core::operator::etcds::{
     etcd_restarts, snapshot_task, snapshot_timeout, snapshot_work, task_name,
 };
 use druid_core::operator::ops_task::Cluster;
 use druid_core::operator::status::operation::Component;
+use druid_core::sidecar::lease::START;
 use druid_core::upgrade::{Act, Decision, Needs, Record, SnapshotTask, member_files, summarize};
 use druid_etcd::observe::{Members, Survey};
 use druid_upgrade_engine::checks::Subject;
 use druid_upgrade_engine::engine::Platform;
+use kube::ResourceExt as _;
 
 use super::cache::UnwrittenRecord;
 use super::children;
@@ -33,6 +36,7 @@ use super::progress::Progress;
 use super::reconcile::{Reconcile, ReconcileError};
 use super::sidecar::EtcdSidecars;
 use crate::relay::MemberClient;
+use crate::request::ApiError;
 use crate::sidecar_client::Sidecars;
 
 /// The upgrade engine's platform for the duration of one reconcile.
@@ -144,7 +148,7 @@ impl Reconcile<'_> {
         let work = self.snapshot_work(snapshot).await?;
         Ok(Observation {
             template: self.template.clone(),
-            processes: self.processes(),
+            processes: self.processes_with_refusals().await?,
             etcd: survey.etcd,
             snapshot_name: snapshot.to_owned(),
             snapshot: work,
@@ -154,7 +158,7 @@ impl Reconcile<'_> {
         })
     }
 
-    pub(super) fn processes(&self) -> BTreeMap<MemberName, Process> {
+    fn processes(&self) -> BTreeMap<MemberName, Process> {
         self.observed.objects.processes(
             &self.desired.spec,
             &self.observed.survey.etcd,
@@ -162,6 +166,40 @@ impl Reconcile<'_> {
             &self.template,
             self.context.limits.exits,
         )
+    }
+
+    /// A pod whose sidecar refuses to start etcd looks like a hung member, which might vote. It counts as not started
+    /// if its spec is outdated, so that it gets the corrected spec. An updated pod keeps its start timeout.
+    pub(super) async fn processes_with_refusals(
+        &self,
+    ) -> Result<BTreeMap<MemberName, Process>, ApiError> {
+        let mut all = self.processes();
+        let is_silent = |name: &MemberName| {
+            self.observed.survey.etcd.answers().all(|it| it.0 != name)
+                && self
+                    .pod_of(name)
+                    .is_some_and(|it| !ready(it) && it.metadata.deletion_timestamp.is_none())
+        };
+        for (name, process) in &mut all {
+            if let Process::Running {
+                incarnation,
+                member_template,
+            } = process
+                && member_template.template != self.template.template
+                && is_silent(name)
+            {
+                let leases = self.context.apis.leases(self.key).await?;
+                let lease = leases.iter().find(|it| it.name_any() == name.0);
+                if let Some(why) = lease.and_then(|it| it.annotations().get(START)) {
+                    *process = Process::NotStarted {
+                        incarnation: *incarnation,
+                        member_template: member_template.clone(),
+                        why: why.clone(),
+                    };
+                }
+            }
+        }
+        Ok(all)
     }
 
     /// The engine and a scale-in share one comparison, so they never hash at the same time.
