@@ -364,14 +364,6 @@ async fn local_store_passes_the_conformance_suite() {
     assert!(home.path().join("default.bkp/m/v2/00001").is_file());
 }
 
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "tools: object store servers"]
-async fn s3_passes_the_conformance_suite() {
-    let server = S3Server::start();
-    behaves(s3(&server, "").store, USUAL).await;
-    assert_eq!(server.open_uploads(), [""; 0].map(std::path::PathBuf::from));
-}
-
 #[tokio::test]
 #[ignore = "tools: object store servers"]
 async fn listing_excludes_sibling_prefixes() {
@@ -456,5 +448,18 @@ async fn refused_connection_is_reported_as_unavailable() {
             matches!(&error.kind, ErrorKind::Unavailable { why, tries: 5 } if why.contains("refused")),
             "{error}"
         );
+    }
+}
+
+mod timing {
+    use super::*;
+
+    /// A busy server can store a part after the abort of its upload.
+    #[tokio::test(flavor = "multi_thread")]
+    #[ignore = "tools: object store servers"]
+    async fn s3_passes_the_conformance_suite() {
+        let server = S3Server::start();
+        behaves(s3(&server, "").store, USUAL).await;
+        assert_eq!(server.open_uploads(), [""; 0].map(std::path::PathBuf::from));
     }
 }
