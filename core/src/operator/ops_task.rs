@@ -456,6 +456,8 @@ impl Round<'_> {
         };
         Decision {
             act: Some(Act::Start(Box::new(attempt))),
+            // A resumed attempt may not change the status, so no watch event follows.
+            requeue_at: Some(later(self.now, GRANT_POLL_INTERVAL)),
             ..self.write(&Change::started(failed))
         }
     }

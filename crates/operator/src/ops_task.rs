@@ -15,6 +15,9 @@ mod restore;
 mod rotate_ca;
 mod running_tasks;
 #[cfg(test)]
+#[path = "../tests/simulation/task_controller.rs"]
+pub(super) mod simulation;
+#[cfg(test)]
 pub(super) mod tests;
 mod verify;
 mod watches;
@@ -115,6 +118,7 @@ pub(crate) async fn run(client: Client, settings: Settings, shutdown: impl Futur
     let tasks = super::store::api(&client, settings.namespace.as_deref());
     let apis = Apis::new(client, &settings);
     let context = Arc::new(Context::new(
+        attempt::PodExecutor(settings.sidecars.clone()),
         apis,
         settings,
         store.clone(),

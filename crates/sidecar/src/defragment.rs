@@ -237,7 +237,7 @@ pub(super) fn record(
 ) {
     if !matches!(error, Some(DefragmentError::OpenRead)) {
         metrics.with(|it| {
-            it.defragmented(member.endpoint().as_str(), error.is_none(), began.elapsed())
+            it.defragmented(member.endpoint().as_str(), error.is_none(), began.elapsed());
         });
     }
 }
@@ -308,6 +308,16 @@ mod tests {
         Arc::new(Clients::new(local, urls, druid_etcd::Tls::default(), None).unwrap())
     }
 
+    fn without_sidecars(clients: &Arc<Clients>) -> Arc<Delegate> {
+        Arc::new(Delegate {
+            clients: Arc::clone(clients),
+            port: 1,
+            certificate: None,
+            own: None,
+            deadline: D,
+        })
+    }
+
     /// Makes the local member the leader.
     async fn lead(clients: &Clients) {
         let own = clients.local().status(D).await.unwrap();
@@ -346,13 +356,7 @@ mod tests {
         };
         let metrics = SharedMetrics::new([]);
         let mut defragmenter = Defragmenter {
-            sidecars: Arc::new(Delegate {
-                clients: Arc::clone(&clients),
-                port: 1,
-                certificate: None,
-                own: None,
-                deadline: D,
-            }),
+            sidecars: without_sidecars(&clients),
             operator: None,
             data_dir: std::env::temp_dir(),
             metrics: metrics.clone(),

@@ -27,7 +27,6 @@ use kube::{Client, Resource, ResourceExt as _};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use super::state::StoredGrant;
 use crate::events::EventRecorder;
 use crate::merge_patch::changes;
 use crate::object_key::ObjectKey;
@@ -347,12 +346,8 @@ impl Apis {
     }
 
     /// Deletes a pod. Returns `false` if it is gone, and fails with a conflict if it has changed since it was read.
-    pub(super) async fn delete_pod(&self, pod: &Pod, _: &StoredGrant) -> Result<bool, ApiError> {
-        self.delete_nonvoting_pod(pod).await
-    }
-
-    /// Like [`Self::delete_pod`], for a pod that is certainly not part of the quorum.
-    pub(super) async fn delete_nonvoting_pod(&self, pod: &Pod) -> Result<bool, ApiError> {
+    /// The pod of a member that may vote is deleted through its grant instead.
+    pub(super) async fn delete_pod_unchecked(&self, pod: &Pod) -> Result<bool, ApiError> {
         let as_seen = Preconditions {
             uid: pod.metadata.uid.clone(),
             resource_version: pod.metadata.resource_version.clone(),

@@ -38,7 +38,7 @@ impl Reconcile<'_> {
             if (responds || is_serving(pod))
                 && pod.metadata.deletion_timestamp.is_none()
                 && unfollowed_order(&serde_json::to_value(lease)?) == Some(Order::Join)
-                && apis.delete_nonvoting_pod(pod).await?
+                && apis.delete_pod_unchecked(pod).await?
             {
                 let note = format!(
                     "Deleted the pod of {member}, which ran on data that a recovery has replaced"

@@ -58,7 +58,7 @@ impl Reconcile<'_> {
                 self.write_status(progress).await?;
                 let grant = self.store_grant(&grant).await?;
                 let (apis, etcd) = (&self.context.apis, &self.desired.etcd);
-                if apis.delete_pod(&pod, &grant).await? {
+                if grant.delete_pod(apis, &pod).await? {
                     let message = format!("{SUMMARY}; {action}");
                     let (namespace, name) = (&self.key.namespace, &self.key.name);
                     tracing::info!(namespace, name, "{message}");

@@ -156,7 +156,7 @@ impl Reconcile<'_> {
                 .or_else(|it| fallback_if_rejected(it).map(Some))?,
             Some(Patchability::Never(why)) => Some(why.clone()),
             Some(Patchability::Pending(_)) | None => {
-                return self.context.apis.delete_pod(pod, grant).await.map(drop);
+                return grant.delete_pod(&self.context.apis, pod).await.map(drop);
             }
         };
         match fallback {
@@ -210,7 +210,7 @@ impl Reconcile<'_> {
         why: &Fallback,
         grant: &StoredGrant,
     ) -> Result<(), ApiError> {
-        if self.context.apis.delete_pod(pod, grant).await? {
+        if grant.delete_pod(&self.context.apis, pod).await? {
             let (name, code, remedy) = (pod.name_any(), why.code(), why.remedy());
             let message = format!(
                 "{name} is not upgraded in place ({code}): {why}; to upgrade in place, {remedy}"

@@ -164,7 +164,7 @@ impl Reconcile<'_> {
         for pod in objects.pods.values() {
             if cluster_objects::revision(pod) != newest && pod.metadata.deletion_timestamp.is_none()
             {
-                self.context.apis.delete_nonvoting_pod(pod).await?;
+                self.context.apis.delete_pod_unchecked(pod).await?;
             }
         }
         Ok(())
@@ -471,7 +471,7 @@ impl Reconcile<'_> {
                 pod = pod.name_any(),
                 "replacing a pod that cannot pull an outdated image"
             );
-            self.context.apis.delete_nonvoting_pod(pod).await?;
+            self.context.apis.delete_pod_unchecked(pod).await?;
         }
         Ok(())
     }

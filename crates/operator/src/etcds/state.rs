@@ -7,6 +7,7 @@ use druid_core::api::{Etcd, EtcdStatus};
 use druid_core::operator::arbiter::Grant;
 use druid_core::operator::etcds::state::{InvalidState, State, config_map_name};
 use druid_core::operator::render::{Identity, NotOwned, check_ownership};
+use k8s_openapi::api::core::v1::Pod;
 use kube::api::ObjectMeta;
 use thiserror::Error;
 
@@ -32,6 +33,13 @@ pub(super) enum StateError {
 
 /// Proof that the ConfigMap holds a grant. Restarting or removing a member requires it.
 pub(super) struct StoredGrant(());
+
+impl StoredGrant {
+    /// Deletes the pod of a member. Returns whether the pod existed.
+    pub(super) async fn delete_pod(&self, apis: &Apis, pod: &Pod) -> Result<bool, ApiError> {
+        apis.delete_pod_unchecked(pod).await
+    }
+}
 
 /// The state of one Etcd during a reconcile.
 #[derive(Debug)]

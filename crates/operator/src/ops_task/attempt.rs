@@ -3,21 +3,48 @@
 use std::time::Duration;
 
 use druid_common::clock::now;
-use druid_core::operator::ops_task::{Attempt, Kind, TaskFailure, TaskOutput};
+use druid_core::operator::ops_task::{Attempt, Kind, Task, TaskFailure, TaskOutput};
 use tokio::time::Instant;
 
 use super::api::Apis;
+use super::reconcile::Executor;
 use super::running_tasks::ProgressReporter;
-use super::{compaction, maintain, recover, replace, rotate_ca, verify};
+use super::{Object, compaction, maintain, recover, replace, rotate_ca, verify, wind_up};
 use crate::sidecar_client::{self, Sidecars, TIMEOUT_MARGIN};
 
+/// Executes tasks on the pods of their Etcd.
+pub(super) struct PodExecutor(pub(super) Sidecars);
+
+impl Executor for PodExecutor {
+    fn attempt(
+        &self,
+        apis: Apis,
+        attempt: Attempt,
+        reporter: ProgressReporter,
+    ) -> impl Future<Output = Result<TaskOutput, TaskFailure>> + Send + 'static {
+        run(apis, self.0.clone(), attempt, reporter)
+    }
+
+    async fn wind_up(
+        &self,
+        apis: &Apis,
+        object: &Object,
+        task: &Task,
+    ) -> Result<bool, TaskFailure> {
+        Box::pin(wind_up::step(apis, object, task)).await
+    }
+}
+
 /// Runs the operation until it finishes or the attempt's deadline passes.
-pub(super) async fn attempt(
+async fn run(
     apis: Apis,
     sidecars: Sidecars,
-    attempt: Attempt,
+    mut attempt: Attempt,
     reporter: ProgressReporter,
 ) -> Result<TaskOutput, TaskFailure> {
+    if let Kind::Recovery(recovery) = &mut attempt.operation.kind {
+        recovery.claim_removal = apis.claim_removal(&attempt.sidecar.namespace).await;
+    }
     let remaining = attempt.deadline.duration_since(now());
     let remaining = Duration::try_from(remaining).unwrap_or_default();
     let operation = async {

@@ -18,7 +18,7 @@ use druid_core::sidecar::recovery::test_restore::Capacity;
 use druid_core::sidecar::relay::SidecarRequest;
 use druid_etcd::defragment::{DefragmentError, defragment};
 use druid_etcd::transport::call;
-use druid_etcd::{self as etcd, Compactions, Kind};
+use druid_etcd::{Compactions, Kind};
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 

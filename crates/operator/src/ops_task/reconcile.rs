@@ -5,16 +5,16 @@ use std::time::Duration;
 
 use druid_common::clock::now;
 use druid_core::operator::ops_task::{
-    Act, Attempt, Decision, EtcdLookup, Kind, State, Task, TaskEvent, TaskInputs, decide,
+    Act, Attempt, Decision, EtcdLookup, State, Task, TaskEvent, TaskFailure, TaskInputs,
+    TaskOutput, decide,
 };
 use jiff::{SignedDuration, Timestamp};
 use kube::runtime::reflector::{ObjectRef, Store};
 
 use super::api::Apis;
-use super::attempt::attempt;
-use super::running_tasks::{AbortGuard, RunningTasks, key};
+use super::running_tasks::{AbortGuard, ProgressReporter, RunningTasks, key};
 use super::watches::{others, parse, successors};
-use super::{Object, Settings, wind_up};
+use super::{Object, Settings};
 use crate::etcds::Cluster;
 use crate::object_key::ObjectKey;
 use crate::request::ApiError;
@@ -26,8 +26,28 @@ const SLOT_RETRY_DELAY: Duration = Duration::from_secs(1);
 const CLEANUP_INTERVAL: Duration = Duration::from_secs(1);
 const CLEANUP_RETRY_DELAY: Duration = Duration::from_secs(5);
 
+/// The work of tasks on the members.
+pub(super) trait Executor {
+    /// Runs one attempt. Dropping the future cancels the attempt.
+    fn attempt(
+        &self,
+        apis: Apis,
+        attempt: Attempt,
+        reporter: ProgressReporter,
+    ) -> impl Future<Output = Result<TaskOutput, TaskFailure>> + Send + 'static;
+
+    /// Executes one cleanup step of a recovery. Returns whether the cleanup is complete.
+    fn wind_up(
+        &self,
+        apis: &Apis,
+        object: &Object,
+        task: &Task,
+    ) -> impl Future<Output = Result<bool, TaskFailure>> + Send;
+}
+
 /// The state shared by all reconciles.
-pub(super) struct Context {
+pub(super) struct Context<E> {
+    executor: E,
     apis: Apis,
     settings: Settings,
     tasks: Store<Object>,
@@ -35,14 +55,16 @@ pub(super) struct Context {
     _abort_guard: AbortGuard,
 }
 
-impl Context {
+impl<E> Context<E> {
     pub(super) fn new(
+        executor: E,
         apis: Apis,
         settings: Settings,
         tasks: Store<Object>,
         running_tasks: Arc<RunningTasks>,
     ) -> Self {
         Self {
+            executor,
             apis,
             settings,
             tasks,
@@ -69,7 +91,7 @@ impl Context {
 }
 
 /// Reconciles the cached version of a task.
-pub(super) async fn reconcile(context: &Context, key: &ObjectKey) -> Next {
+pub(super) async fn reconcile(context: &Context<impl Executor>, key: &ObjectKey) -> Next {
     let Some(object) = context
         .tasks
         .get(&ObjectRef::new(&key.name).within(&key.namespace))
@@ -83,7 +105,10 @@ pub(super) async fn reconcile(context: &Context, key: &ObjectKey) -> Next {
     }
 }
 
-async fn try_reconcile(object: &Object, context: &Context) -> Result<Next, ApiError> {
+async fn try_reconcile(
+    object: &Object,
+    context: &Context<impl Executor>,
+) -> Result<Next, ApiError> {
     let task = parse(object);
     let mut decision = context.decide(&task, None, now());
     if decision.act == Some(Act::FetchEtcd) {
@@ -98,7 +123,7 @@ async fn execute(
     object: &Object,
     task: &Task,
     decision: Decision,
-    context: &Context,
+    context: &Context<impl Executor>,
 ) -> Result<Next, ApiError> {
     if let Some(Act::Start(attempt)) = &decision.act
         && !acquire(task, attempt, context).await?
@@ -115,13 +140,13 @@ async fn execute(
         Some(Act::RemoveFinalizer) => context.apis.remove_finalizer(object).await?,
         Some(Act::WindUp) => return Ok(Box::pin(wind_up(object, task, context)).await),
         Some(Act::Delete) => context.apis.delete(object).await?,
-        Some(Act::Start(mut parameters)) => {
-            if let Kind::Recovery(recovery) = &mut parameters.operation.kind {
-                recovery.claim_removal = context.apis.claim_removal(&task.namespace).await;
-            }
-            let (apis, sidecars) = (context.apis.clone(), context.settings.sidecars.clone());
-            let number = parameters.number;
-            let work = |sender| attempt(apis, sidecars, *parameters, sender);
+        Some(Act::Start(attempt)) => {
+            let number = attempt.number;
+            let work = |reporter| {
+                context
+                    .executor
+                    .attempt(context.apis.clone(), *attempt, reporter)
+            };
             context.running_tasks.start(task, number, work);
         }
         Some(Act::MarkRecorded) => {
@@ -148,7 +173,11 @@ async fn execute(
 }
 
 /// Takes the execution slot, which excludes other tasks, and stores the grant, which excludes the Etcd controller.
-async fn acquire(task: &Task, attempt: &Attempt, context: &Context) -> Result<bool, ApiError> {
+async fn acquire(
+    task: &Task,
+    attempt: &Attempt,
+    context: &Context<impl Executor>,
+) -> Result<bool, ApiError> {
     let has_slot = context.running_tasks.hold(task);
     if !has_slot || !attempt.grant.claim().activity.is_disruptive() {
         return Ok(has_slot);
@@ -158,8 +187,8 @@ async fn acquire(task: &Task, attempt: &Attempt, context: &Context) -> Result<bo
         .await
 }
 
-async fn wind_up(object: &Object, task: &Task, context: &Context) -> Next {
-    match Box::pin(wind_up::step(&context.apis, object, task)).await {
+async fn wind_up(object: &Object, task: &Task, context: &Context<impl Executor>) -> Next {
+    match Box::pin(context.executor.wind_up(&context.apis, object, task)).await {
         Ok(true) => {
             context.running_tasks.wound_up(task);
             context.running_tasks.wake([key(task)]);
@@ -174,7 +203,12 @@ async fn wind_up(object: &Object, task: &Task, context: &Context) -> Next {
     }
 }
 
-async fn publish_event(object: &Object, task: &Task, event: &TaskEvent, context: &Context) {
+async fn publish_event(
+    object: &Object,
+    task: &Task,
+    event: &TaskEvent,
+    context: &Context<impl Executor>,
+) {
     let state = event.state.map_or("Cancelled", State::word);
     tracing::info!(
         namespace = task.namespace,

@@ -39,7 +39,7 @@ pub(super) async fn watch(
     }
 }
 
-fn affected_tasks(
+pub(super) fn affected_tasks(
     event: &Event<Object>,
     store: &Store<Object>,
     running_tasks: &RunningTasks,

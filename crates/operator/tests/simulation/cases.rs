@@ -1,5 +1,6 @@
 //! Scripted regression tests. Each case fails if its fix is removed.
 
+mod arbitration;
 mod bootstrap;
 mod fence;
 mod gardener;
@@ -471,8 +472,7 @@ fn a_paused_upgrade_releases_its_slot() {
 #[test]
 fn queued_snapshot_is_not_reported_as_failed() {
     case(true, async |it| {
-        let until = it.now + seconds(600);
-        it.cluster().snapshots_from = until;
+        it.perform(Action::Busy(600));
         it.perform(Action::Upgrade(0, true));
         it.wait(500).await;
         let upgrade = it.get("etcds", "a")["status"]["upgrade"].clone();
@@ -560,8 +560,7 @@ fn a_manually_changed_member_that_stays_down_upgrades_no_other() {
 #[test]
 fn a_snapshot_is_taken_before_hibernation() {
     case(true, async |it| {
-        let until = it.now + seconds(20);
-        it.cluster().snapshots_from = until;
+        it.perform(Action::Busy(20));
         it.perform(Action::Sleep(0));
         it.wait(15).await;
         assert_eq!(it.versions("a"), [BASE; 3]);

@@ -1,5 +1,6 @@
 //! Simulates Kubernetes and etcd: pod creation, member startup, leader election, the cluster version and snapshots.
 
+mod attempts;
 mod kubelet;
 mod registry;
 pub(super) mod relay;
@@ -126,8 +127,11 @@ pub(super) struct FakeCluster {
     reading: Vec<(Timestamp, watch::Sender<SnapshotWork>, SnapshotWork, String)>,
     /// The earliest time at which volumes are mounted.
     pub(super) volumes_from: Timestamp,
-    /// The earliest time at which snapshots start.
-    pub(super) snapshots_from: Timestamp,
+    /// The earliest time at which the tasks of users finish.
+    pub(super) tasks_from: Timestamp,
+    pub(super) attempts: Vec<attempts::RunningAttempt>,
+    /// No grant can stop the request that a stalled operator has already decided on.
+    pub(super) is_former_leader_acting: bool,
     /// When authentication was enabled.
     pub(super) auth: Option<Timestamp>,
     /// Etcds whose template changed without requiring a restart: by a takeover from etcd-druid, or by scaling.
@@ -174,7 +178,9 @@ impl FakeCluster {
             reads: BTreeMap::new(),
             reading: Vec::new(),
             volumes_from: now,
-            snapshots_from: now,
+            tasks_from: now,
+            attempts: Vec::new(),
+            is_former_leader_acting: false,
             auth: None,
             older_pods_stay: BTreeSet::new(),
             restart_began: BTreeMap::new(),
@@ -219,6 +225,7 @@ impl FakeCluster {
         let Some((etcd, _)) = pod.rsplit_once('-') else {
             return;
         };
+        self.check_exclusive(etcd, &format!("{pod} is restarted"));
         let others = self.listed(etcd).into_iter().filter(|it| it != pod);
         let away: Vec<_> = others.filter(|it| !self.stays_up(it)).collect();
         if self.stays_up(pod) && !away.is_empty() && !stale {
@@ -231,6 +238,19 @@ impl FakeCluster {
             self.breaks(format!("{pod} is restarted into a pull that does not end"));
         }
         self.restart_began.entry(pod.to_owned()).or_insert(self.now);
+    }
+
+    /// Called before the operator writes a StatefulSet. Only the start of a hibernation or a scale-out needs a grant.
+    pub(super) fn check_replicas(&mut self, etcd: &str, set: &Value) {
+        let before = self
+            .server
+            .get("statefulsets", etcd)
+            .and_then(|it| it["spec"]["replicas"].as_u64());
+        if let Some((before @ 1.., after)) = before.zip(set["spec"]["replicas"].as_u64())
+            && (after == 0 || after > before && !self.has_limited_nodes(etcd))
+        {
+            self.check_exclusive(etcd, &format!("{etcd} scales from {before} to {after}"));
+        }
     }
 
     /// Checks that reported success is real. Called after each status write.
@@ -310,10 +330,7 @@ impl FakeCluster {
             .flat_map(|it| [it.mounted, it.up, it.restarts_at.unwrap_or(it.up)]);
         let pods = self.server.all("pods").filter_map(|(_, it)| leaves(it));
         let reading = self.reading.iter().map(|it| it.0);
-        let tasks = self
-            .server
-            .all("etcdopstasks")
-            .filter_map(|(_, it)| self.task_due(it));
+        let tasks = self.attempts.iter().map(|it| it.due);
         let all = members.chain(pods).chain(reading).chain(tasks);
         all.filter(|it| *it > self.now).min()
     }
@@ -337,7 +354,7 @@ impl FakeCluster {
         self.restart_patched();
         self.show_pods();
         self.elect();
-        self.tasks();
+        self.finish_attempts();
         let now = self.now;
         let (done, rest) = std::mem::take(&mut self.reading)
             .into_iter()
@@ -621,49 +638,6 @@ impl FakeCluster {
         image > Some(BASE) || !(phase.is_null() || phase == "Succeeded")
     }
 
-    fn task_due(&self, task: &Value) -> Option<Timestamp> {
-        let created: Timestamp = task["metadata"]["creationTimestamp"]
-            .as_str()?
-            .parse()
-            .ok()?;
-        let begins = created.max(self.snapshots_from);
-        match task["status"]["state"].as_str() {
-            None => Some(self.now + millis(1)),
-            Some("Pending") => Some(begins),
-            Some("InProgress") => Some(begins + millis(400)),
-            Some(_) => None,
-        }
-    }
-
-    fn tasks(&mut self) {
-        let now = self.now;
-        let tasks: Vec<_> = self
-            .server
-            .all("etcdopstasks")
-            .filter(|(_, it)| self.task_due(it).is_some())
-            .map(|(name, it)| (name.clone(), it.clone()))
-            .collect();
-        for (name, task) in tasks {
-            let created = task["metadata"]["creationTimestamp"]
-                .as_str()
-                .and_then(|it| it.parse().ok());
-            let begins = created.unwrap_or(now).max(self.snapshots_from);
-            let status = if now < begins {
-                json!({ "state": "Pending" })
-            } else if now < begins + millis(400) {
-                json!({ "state": "InProgress" })
-            } else if self.any_sidecar_has("--store-prefix=broken") {
-                json!({ "state": "Failed" })
-            } else {
-                json!({ "state": "Succeeded", "result": {
-                    "snapshot": { "name": format!("Full-{name}"), "revision": self.revision() },
-                } })
-            };
-            self.server
-                .edit("etcdopstasks", &name, now, |it| it["status"] = status);
-        }
-    }
-
     fn revision(&self) -> i64 {
         self.now.as_second() - 1_700_000_000
     }
@@ -862,6 +836,7 @@ impl Members {
         let Some((pod, etcd)) = found.map(|(pod, it)| (pod.clone(), it.etcd.clone())) else {
             return;
         };
+        cluster.check_exclusive(&etcd, &format!("{pod} is removed"));
         if !cluster.is_marked_as_leaving(&pod) {
             cluster.breaks(format!("{pod} is removed, and may join again"));
         }

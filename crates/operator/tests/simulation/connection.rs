@@ -149,6 +149,9 @@ impl ApiConnection {
                 let write = format!("{method} {kind}/{name} {}", request.body);
                 super::trace(cluster.now, format_args!("{write}"));
                 state.writes.push(write);
+                if kind == "statefulsets" {
+                    cluster.check_replicas(name, &request.body);
+                }
                 if kind == "pods" && (*method == Method::DELETE || patches_images) {
                     cluster.check_restart(name);
                 }

@@ -30,8 +30,6 @@ pub(super) struct Server {
     pub(super) conflicting: Vec<(http::Method, &'static str)>,
     /// The tolerations that a mutating webhook sets whenever a StatefulSet is applied.
     pub(super) webhook_tolerations: Option<Value>,
-    /// A task that appears when the operator records the restart of a member.
-    pub(super) racing_task: Option<Value>,
 }
 
 #[derive(Debug)]
@@ -156,10 +154,6 @@ impl Server {
 
     /// Handles any request other than GET.
     pub(super) fn write(&mut self, request: Request, now: Timestamp) -> Result<Value, Rejection> {
-        let records_restart = request.body["status"]["upgrade"]["record"]["current"].is_object();
-        if let Some(task) = self.racing_task.take_if(|_| records_restart) {
-            self.put(("etcdopstasks".to_owned(), "racing".to_owned()), task, now);
-        }
         let Request { kind, body, .. } = request;
         if kind == "events" {
             self.events.push(body["message"].to_string());
@@ -288,6 +282,7 @@ impl Server {
         }
         let silent = before.is_some_and(|before| match key.0.as_str() {
             "leases" => true,
+            "etcdopstasks" => before["status"]["state"] == object["status"]["state"],
             "etcds" => {
                 before["spec"] == object["spec"]
                     && before["metadata"]["annotations"] == object["metadata"]["annotations"]
@@ -319,10 +314,9 @@ impl Server {
             return;
         }
         let part_of = object["metadata"]["labels"]["app.kubernetes.io/part-of"].as_str();
-        let owner = object["metadata"]["ownerReferences"][0]["name"].as_str();
         let etcd = match key.0.as_str() {
             "etcds" => Some(key.1.as_str()),
-            "etcdopstasks" => owner,
+            "etcdopstasks" => object["spec"]["etcdName"].as_str(),
             _ => part_of,
         };
         self.changed.extend(etcd.map(str::to_owned));

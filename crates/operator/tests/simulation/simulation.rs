@@ -1,4 +1,4 @@
-//! Seeded simulation of the whole Etcd controller against an in-memory API server. Faults include lost watches, a crash
+//! Seeded simulation of the Etcd and task controllers against a fake API server. Faults include lost watches, a crash
 //! after any write, conflicts, rejected requests, slow volumes, user edits and deletions at any moment, hibernation and
 //! resumption, and two operators during a failover.
 //!
@@ -10,6 +10,7 @@ mod cases;
 mod cluster;
 mod connection;
 mod image_faults;
+mod overlaps;
 mod server;
 
 use std::cell::Cell;
@@ -19,6 +20,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use druid_common::clock::SIMULATED;
 use druid_core::api::upgrade_settings::UPGRADE_ANNOTATION;
+use druid_core::operator::arbiter::Activity;
 use druid_core::operator::config::EtcdController;
 use druid_core::operator::etcds::Releases;
 use druid_core::operator::gates::Gates;
@@ -41,6 +43,7 @@ use self::image_faults::ImageAction;
 use super::network::Network;
 use super::{Context, Settings, reconcile, requeue};
 use crate::object_key::ObjectKey;
+use crate::ops_task::simulation::TaskController;
 use crate::workqueue::{self, BACKOFF, Next};
 
 /// The Etcds and their member counts. Only one upgrade may run at a time.
@@ -58,6 +61,8 @@ const NOT_IN_GARDENER_ROLE: [(Method, &str); 5] = [
     (Method::PATCH, "persistentvolumeclaims"),
     (Method::DELETE, "persistentvolumeclaims"),
 ];
+
+const TASK_PREFIX: &str = "task/";
 
 /// A search stops after this many failed seeds.
 const ENOUGH_FAILURES: u32 = 5;
@@ -99,8 +104,11 @@ enum Action {
     Fail(usize, u16),
     /// Delays volumes for this many seconds.
     SlowVolumes(u16),
-    /// Delays all snapshots for this long.
+    /// Occupies the task queue of every Etcd for this long.
     Busy(u16),
+    Task(usize, Activity),
+    /// Scales out to five members.
+    ScaleOut(usize),
     /// Enables authentication, which blocks upgrades.
     Auth,
     /// Enables the gate with a rollout of two waves, this Etcd first, and this soak time in seconds.
@@ -259,8 +267,10 @@ type Reconciling = Pin<Box<dyn Future<Output = Next>>>;
 /// One operator process.
 struct Operator {
     context: Arc<Context>,
+    tasks: TaskController,
     changes: workqueue::Receiver,
     connection: Arc<ApiConnection>,
+    /// The next reconcile of each Etcd, and of each task under [`TASK_PREFIX`].
     due: BTreeMap<String, Timestamp>,
     /// The Etcds with a watch event since their last reconcile.
     changed: BTreeSet<String>,
@@ -322,6 +332,7 @@ impl Operator {
         context.limits.snapshot = SignedDuration::from_mins(1);
         Self {
             context: Arc::new(context),
+            tasks: task_controller(cluster, &connection),
             changes,
             connection,
             due: ETCDS.map(|(etcd, _)| (etcd.to_owned(), now)).into(),
@@ -331,9 +342,27 @@ impl Operator {
     }
 
     fn reconcile(&self, etcd: &str) -> Reconciling {
+        if let Some(task) = etcd.strip_prefix(TASK_PREFIX) {
+            return Box::pin(self.tasks.reconcile(object_key(task)));
+        }
         let (context, key) = (Arc::clone(&self.context), object_key(etcd));
         Box::pin(async move { reconcile::reconcile(&context, &key).await })
     }
+}
+
+/// The attempts of the previous operator end with its process.
+fn task_controller(
+    cluster: &Arc<Mutex<FakeCluster>>,
+    connection: &Arc<ApiConnection>,
+) -> TaskController {
+    let cluster = Arc::clone(cluster);
+    cluster.lock().unwrap().attempts.clear();
+    TaskController::new(
+        connection::client(connection),
+        move |attempt, completion| {
+            cluster.lock().unwrap().start_attempt(attempt, completion);
+        },
+    )
 }
 
 fn object_key(etcd: &str) -> ObjectKey {
@@ -477,7 +506,9 @@ impl Simulation {
                     .fail(&format!("{}-{member}", etcd(of)), until);
             }
             Action::SlowVolumes(long) => self.cluster().volumes_from = now + seconds(long),
-            Action::Busy(long) => self.cluster().snapshots_from = now + seconds(long),
+            Action::Busy(long) => self.occupy_task_queues(long),
+            Action::Task(of, activity) => drop(self.cluster().create_task(etcd(of), activity)),
+            Action::ScaleOut(of) => self.scale(of, 5),
             Action::Node(fault) => self.cluster().node = fault,
             Action::Rollout(first, pause) => self.roll_out(first, pause),
             Action::Auth => self.cluster().auth = Some(now),
@@ -497,6 +528,13 @@ impl Simulation {
                 let pod = format!("{}-{member}", etcd(of));
                 self.cluster().sidecars.faults.insert(pod, fault);
             }
+        }
+    }
+
+    fn occupy_task_queues(&self, long: u16) {
+        self.cluster().tasks_from = self.now + seconds(long);
+        for (etcd, _) in ETCDS {
+            self.cluster().create_task(etcd, Activity::Snapshot);
         }
     }
 
@@ -592,7 +630,7 @@ impl Simulation {
             .denied
             .retain(|it| it.1 != "persistentvolumeclaims");
         cluster.node = Node::Well;
-        (cluster.volumes_from, cluster.snapshots_from) = (self.now, self.now);
+        (cluster.volumes_from, cluster.tasks_from) = (self.now, self.now);
         drop(cluster);
         self.operator.connection.end_faults();
         self.watch_outage = self.now;
@@ -602,6 +640,7 @@ impl Simulation {
     async fn advance(&mut self, until: Timestamp) -> Result<(), String> {
         // Apply the effects of the latest writes first.
         self.cluster().advance(self.now);
+        tokio::task::yield_now().await;
         self.deliver_watch_events();
         let next = self.cluster().next();
         let due = self.operator.due.values().min().copied();
@@ -614,12 +653,15 @@ impl Simulation {
         self.now = next.unwrap_or(until).clamp(self.now, until);
         SIMULATED.set(Some(self.now));
         self.cluster().advance(self.now);
+        tokio::task::yield_now().await;
         self.deliver_watch_events();
         self.old_leader_acts().await;
         let due = self.operator.due.iter().filter(|(_, at)| **at <= self.now);
         let due: Vec<String> = due.map(|(etcd, _)| etcd.clone()).collect();
         for etcd in due {
             self.reconcile(&etcd).await;
+            // A canceled attempt stops when the runtime gets control.
+            tokio::task::yield_now().await;
         }
         self.check()
     }
@@ -645,6 +687,12 @@ impl Simulation {
         while let Ok(change) = self.operator.changes.try_recv() {
             changed.insert(change.key.name);
         }
+        let cluster = self.cluster.lock().unwrap();
+        let tasks = self
+            .operator
+            .tasks
+            .watch(&cluster.server.all("etcdopstasks").collect::<Vec<_>>());
+        changed.extend(tasks.iter().map(|it| format!("{TASK_PREFIX}{it}")));
         for etcd in changed {
             self.operator.changed.insert(etcd.clone());
             let at = self.now + SignedDuration::from_millis(20);
@@ -722,11 +770,14 @@ impl Simulation {
             self.old_leader.take_if(|it| it.2 <= self.now)
         {
             connection.wake(more);
+            self.cluster().is_former_leader_acting = true;
             tokio::select! {
                 biased;
                 _ = reconciling => {}
                 _ = connection.stops() => {}
             }
+            tokio::task::yield_now().await;
+            self.cluster().is_former_leader_acting = false;
         }
     }
 
@@ -768,6 +819,11 @@ impl Simulation {
     /// Returns how the final state differs from the desired state.
     fn open(&self) -> Option<String> {
         let cluster = self.cluster();
+        for (name, task) in cluster.server.all("etcdopstasks") {
+            if let None | Some("Pending" | "InProgress") = task["status"]["state"].as_str() {
+                return Some(format!("{name} is unfinished: {}", task["status"]));
+            }
+        }
         for (etcd, replicas) in ETCDS {
             let object = cluster.server.get("etcds", etcd)?;
             let status = &object["status"];
@@ -827,7 +883,7 @@ async fn play(seed: u64, events: &[Event]) -> Result<u32, String> {
         it.perform(*action);
     }
     // Slow volumes and snapshots may exceed the usual timeout.
-    let slow = |it: &FakeCluster| it.volumes_from.max(it.snapshots_from);
+    let slow = |it: &FakeCluster| it.volumes_from.max(it.tasks_from);
     let end_faults = (at + seconds(90)).max(slow(&it.cluster()) + seconds(30));
     while it.now < end_faults {
         it.advance(end_faults).await?;

@@ -79,26 +79,6 @@ async fn swift_passes_the_conformance_suite() {
 /// The variable that passes the credentials path to the child process of the Alibaba test.
 const OSS: &str = "DRUID_TEST_OSS";
 
-#[test]
-#[ignore = "tools: object store servers"]
-fn alibaba_passes_the_conformance_suite() {
-    let server = AlibabaServer::start("");
-    let variables = server.variables(true);
-    let output = Command::new(std::env::current_exe().unwrap())
-        .args(["--ignored", "--exact"])
-        .arg("store::tests::providers::in_the_child_a_proxy_leads_to_alibaba")
-        .env(OSS, &variables[0].1)
-        .env("HTTP_PROXY", format!("http://{}", server.address()))
-        .output()
-        .unwrap();
-    let message = String::from_utf8_lossy(&output.stdout);
-    assert!(
-        output.status.success() && message.contains("1 passed"),
-        "{message}"
-    );
-    assert_eq!(server.s3.open_uploads(), Vec::<PathBuf>::new());
-}
-
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "subprocess: run by the test above, which has a server"]
 async fn in_the_child_a_proxy_leads_to_alibaba() {
@@ -106,4 +86,29 @@ async fn in_the_child_a_proxy_leads_to_alibaba() {
     let variable = "ALICLOUD_APPLICATION_CREDENTIALS".to_owned();
     let location = open(Provider::Oss, "", vec![(variable, credentials)]);
     behaves(location.store, USUAL).await;
+}
+
+/// A busy server can store a part after the abort of its upload.
+mod timing {
+    use super::*;
+
+    #[test]
+    #[ignore = "tools: object store servers"]
+    fn alibaba_passes_the_conformance_suite() {
+        let server = AlibabaServer::start("");
+        let variables = server.variables(true);
+        let output = Command::new(std::env::current_exe().unwrap())
+            .args(["--ignored", "--exact"])
+            .arg("store::tests::providers::in_the_child_a_proxy_leads_to_alibaba")
+            .env(OSS, &variables[0].1)
+            .env("HTTP_PROXY", format!("http://{}", server.address()))
+            .output()
+            .unwrap();
+        let message = String::from_utf8_lossy(&output.stdout);
+        assert!(
+            output.status.success() && message.contains("1 passed"),
+            "{message}"
+        );
+        assert_eq!(server.s3.open_uploads(), Vec::<PathBuf>::new());
+    }
 }

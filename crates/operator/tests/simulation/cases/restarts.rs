@@ -17,32 +17,6 @@ async fn step(it: &mut Simulation) {
 }
 
 #[test]
-fn a_replacement_that_starts_during_a_reconcile_postpones_the_restart() {
-    case(true, async |it| {
-        let images =
-            |it: &Simulation| ["a-0", "a-1", "a-2"].map(|pod| it.get("pods", pod)["spec"].take());
-        let before = images(it);
-        it.cluster().server.racing_task = Some(json!({
-            "apiVersion": "druid.gardener.cloud/v1alpha1", "kind": "EtcdOpsTask", "metadata": { "name": "racing" },
-            "spec": { "etcdName": "a", "config": { "replaceMember": { "member": "a-0" } } },
-            "status": { "state": "InProgress" },
-        }));
-        it.perform(Action::Upgrade(0, true));
-        let deadline = it.now + seconds(60);
-        while it.cluster().server.racing_task.is_some() {
-            assert!(it.now < deadline, "no restart was recorded");
-            step(it).await;
-        }
-        it.advance(it.now + SignedDuration::from_millis(250))
-            .await
-            .unwrap();
-        assert_eq!(images(it), before);
-        it.wait(90).await;
-        assert_eq!(it.versions("a"), [NEXT; 3]);
-    });
-}
-
-#[test]
 fn a_member_on_a_second_node_causes_one_warning_for_each_local_store() {
     case(true, async |it| {
         let warnings = |it: &Simulation| {

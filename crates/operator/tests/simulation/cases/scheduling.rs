@@ -7,7 +7,7 @@ use super::case;
 
 impl Simulation {
     /// Scales `a` out to five members on this many nodes.
-    async fn stall_scale_out(&mut self, nodes: u16) {
+    pub(super) async fn stall_scale_out(&mut self, nodes: u16) {
         self.cluster().limit_nodes("a", nodes);
         self.scale(0, 5);
         self.wait(20).await;
@@ -21,7 +21,7 @@ impl Simulation {
         (0..5).filter(|it| cluster.up(&format!("a-{it}"))).collect()
     }
 
-    async fn assert_reverted(&mut self) {
+    pub(super) async fn assert_reverted(&mut self) {
         self.wait(60).await;
         assert_eq!(self.running(), [0, 1, 2], "{}", self.operation("a"));
         assert_eq!(self.cluster().listed("a").len(), 3);
