@@ -5,6 +5,7 @@ use jiff::SignedDuration;
 
 use super::inputs::StatusInputs;
 use super::members::{Member, State, live_state};
+use super::scaling::is_scaling_out;
 use super::timing::Timing;
 use crate::api::conditions::{Finding, Kind, Truth, find};
 use crate::duration::later;
@@ -60,7 +61,12 @@ fn had_reason(inputs: &StatusInputs, reason: &str) -> bool {
 }
 
 fn by_leases(inputs: &StatusInputs, members: &[Member]) -> Finding {
-    let all = usize::from(inputs.replicas);
+    // New members join as learners, and renew their Leases once they run.
+    let all = if is_scaling_out(inputs) {
+        members.len()
+    } else {
+        usize::from(inputs.replicas)
+    };
     let quorum = all / 2 + 1;
     let down = members
         .iter()

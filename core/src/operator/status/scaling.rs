@@ -21,6 +21,13 @@ pub fn is_scale_out_reason(reason: &str) -> bool {
     [SCALING_OUT, STALLED].contains(&reason)
 }
 
+/// Returns whether members are being added to a running cluster.
+pub(super) fn is_scaling_out(inputs: &StatusInputs) -> bool {
+    let before = find(&inputs.previous, Kind::ScaleOperationComplete);
+    before.is_some_and(|it| is_scale_out_reason(&it.reason))
+        || matches!(&inputs.stateful_set, Lookup::Found(set) if (1..inputs.replicas).contains(&set.wanted))
+}
+
 /// Returns the new condition, or `None` to leave it unchanged. The API server rejects conflicting replica changes while
 /// the reason is `ScalingOut` or `ScalingIn`. A stalled scale-out and a blocked scale-in have other reasons, so that
 /// the user can revert them, also with etcd-druid's CRDs.
