@@ -34,7 +34,11 @@ impl Reconcile<'_> {
         });
         let mut result = self.follow_maintenance_task(leases).await;
         let reports = Reports::of(&self.desired.spec, leases);
-        let blocker = self.maintenance_blocker(leases, &reports, progress);
+        // A stopped upgrade leaves different versions, which allow a defragmentation only under NOSPACE.
+        let awaits_update = self.is_update_unfinished() && !reports.has_nospace_alarm();
+        let blocker = self
+            .maintenance_blocker(leases, &reports, progress)
+            .or(awaits_update.then_some(Blocker::Updating));
         let scheduled = self.accept_defragment_request(leases).await;
         self.state.current.maintenance.observe(&reports);
         let mut plan = self
@@ -107,11 +111,10 @@ impl Reconcile<'_> {
         progress: &Progress,
     ) -> Option<Blocker> {
         let (etcd, spec) = (&self.desired.etcd, &self.desired.spec);
-        let is_updating = self.is_update_unfinished()
-            || progress
-                .step
-                .as_ref()
-                .is_some_and(|it| is_progressing(it, false));
+        let is_updating = progress
+            .step
+            .as_ref()
+            .is_some_and(|it| is_progressing(it, false));
         let all_ready = etcd
             .status
             .as_ref()

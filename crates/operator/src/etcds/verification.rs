@@ -74,7 +74,6 @@ impl Reconcile<'_> {
         let is_blocked = self
             .maintenance_blocker(leases, &reports, progress)
             .is_some()
-            || self.is_update_unfinished()
             || due.takes_full_snapshot && reports.minority().is_some()
             || runs.iter().any(|it| !it.is_finished());
         if is_blocked {

@@ -194,3 +194,27 @@ fn a_corrected_spec_reaches_members_whose_sidecars_refuse_to_start() {
         });
     }
 }
+
+#[test]
+fn scheduled_restore_tests_continue_during_a_held_upgrade() {
+    case(true, async |it| {
+        it.edit(0, |it| {
+            it["spec"]["upgrade"] = json!({ "enabled": true, "holdLast": true });
+        });
+        it.wait(30).await;
+        it.edit(0, |it| {
+            it["spec"]["backup"]["verificationSchedule"] = json!("* * * * *");
+        });
+        it.wait(150).await;
+        assert_eq!(
+            it.get("etcds", "a")["status"]["upgrade"]["reason"],
+            "HeldLast"
+        );
+        let cluster = it.cluster();
+        let mut tasks = cluster.server.all("etcdopstasks").map(|it| it.1);
+        assert!(
+            tasks.any(|it| it["spec"]["config"]["verifyBackup"].is_object()
+                && it["status"]["state"] == "Succeeded")
+        );
+    });
+}
