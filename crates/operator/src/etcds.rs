@@ -47,6 +47,7 @@ mod source;
 mod state;
 mod sync;
 mod tls;
+mod verdicts;
 mod verification;
 mod wal_replay;
 mod watches;

@@ -21,7 +21,6 @@ use druid_core::operator::status::operation::{Code, Component, Failure};
 use serde_json::json;
 use thiserror::Error;
 
-use super::arbitration::release_ended_task;
 use super::cache::ReconcileCache;
 use super::children::Outdated;
 use super::cluster_objects::{cluster_objects, revision};
@@ -31,6 +30,7 @@ use super::progress::Progress;
 use super::removal::{prepare_deletion, remove};
 use super::replicas::ReplicaInputs;
 use super::state::{StateError, StateStore};
+use super::verdicts::release_ended_task;
 use super::{Context, bootstrap, invalid_spec};
 use crate::object_key::ObjectKey;
 use crate::request::ApiError;

@@ -5,10 +5,10 @@ use druid_core::operator::arbiter::Claim;
 use druid_core::operator::etcds::state::State;
 use druid_core::operator::etcds::{EffectiveSpec, RevisionHistory};
 
-use super::arbitration::task_claims;
 use super::cluster_objects::ClusterObjects;
 use super::progress::{Progress, WaitingFor};
-use super::reconcile::ReconcileError;
+use super::state::StateError;
+use super::verdicts::task_claims;
 use super::{Context, bootstrap, hibernation, scale_out};
 use crate::object_key::ObjectKey;
 
@@ -25,7 +25,7 @@ impl ReplicaInputs<'_> {
     pub(super) async fn plan(
         &self,
         mut desired: EffectiveSpec,
-    ) -> Result<(EffectiveSpec, Progress), ReconcileError> {
+    ) -> Result<(EffectiveSpec, Progress), StateError> {
         let Self {
             context,
             key,
@@ -62,7 +62,7 @@ impl ReplicaInputs<'_> {
         &self,
         desired: &EffectiveSpec,
         progress: &mut Progress,
-    ) -> Result<Option<String>, ReconcileError> {
+    ) -> Result<Option<String>, StateError> {
         let change = desired.replica_change(self.objects.replicas());
         let Some(activity) = change.filter(|_| desired.applies && !desired.spec.suspended) else {
             return Ok(None);

@@ -24,11 +24,11 @@ use k8s_openapi::api::coordination::v1::Lease;
 use kube::ResourceExt as _;
 use kube::api::ApiResource;
 
-use super::arbitration::task_claims;
 use super::progress::Progress;
 use super::reconcile::{Reconcile, ReconcileError};
 use super::scale_out::scaling_reason;
 use super::state::StoredGrant;
+use super::verdicts::task_claims;
 use crate::relay::MemberClient;
 use crate::workqueue::Next;
 
