@@ -80,7 +80,7 @@ use crate::store::{Namespaces, Store};
 use crate::workqueue::{self, Urgency};
 use cache::ReconcileCache;
 use in_sync::InSync;
-use network::Network;
+use network::{Network, PodNetwork};
 use rollout::Rollout;
 use watches::{WatchedEtcd, WatchedTask};
 
@@ -128,7 +128,7 @@ struct Context {
     permissions: Permissions,
     caches: Mutex<HashMap<ObjectKey, Box<ReconcileCache>>>,
     in_sync: InSync,
-    network: Network,
+    network: Box<dyn Network>,
     /// The timeouts and retry limits of an upgrade.
     limits: Limits,
     /// Limits the number of concurrent version changes.
@@ -149,7 +149,7 @@ impl Context {
         client: Client,
         settings: Settings,
         releases: Releases,
-        network: Network,
+        network: Box<dyn Network>,
         queue: workqueue::Sender,
     ) -> Self {
         let max_upgrades = usize::try_from(settings.config.max_upgrades).unwrap_or(usize::MAX);
@@ -270,7 +270,7 @@ pub(crate) async fn run(
             return;
         }
     };
-    let context = Context::new(client, settings, releases, Network::Real, queue);
+    let context = Context::new(client, settings, releases, Box::new(PodNetwork), queue);
     tokio::select! {
         () = reconcile_all(Arc::new(context), changes) => {}
         () = shutdown => {}

@@ -7,6 +7,7 @@
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use async_trait::async_trait;
 use druid_common::nonce::nonce;
 use druid_common::web::HttpResponse;
 use druid_core::etcd::call::Call;
@@ -62,22 +63,18 @@ pub(super) enum RelayError {
 }
 
 /// Lets time pass between two reads of a Lease.
-#[derive(Clone, Debug, Default)]
-pub(super) enum Timer {
-    #[default]
-    Real,
-    /// Runs the simulated sidecars instead of sleeping.
-    #[cfg(test)]
-    Simulated(tests::Hook),
+#[async_trait]
+pub(super) trait Timer: std::fmt::Debug + Send + Sync {
+    async fn sleep(&self, pause: Duration);
 }
 
-impl Timer {
+#[derive(Debug)]
+pub(super) struct SystemTimer;
+
+#[async_trait]
+impl Timer for SystemTimer {
     async fn sleep(&self, pause: Duration) {
-        match self {
-            Self::Real => tokio::time::sleep(pause).await,
-            #[cfg(test)]
-            Self::Simulated(hook) => hook.0(pause),
-        }
+        tokio::time::sleep(pause).await;
     }
 }
 
@@ -101,7 +98,7 @@ fn has_running_sidecar(pod: &Pod) -> bool {
 #[derive(Debug)]
 pub(super) struct Relay {
     api: Api<Lease>,
-    timer: Timer,
+    timer: Arc<dyn Timer>,
     leases: Vec<Lease>,
     failure: Arc<OnceLock<String>>,
 }
@@ -112,7 +109,7 @@ impl Relay {
         client: &kube::Client,
         namespace: &str,
         etcd: &str,
-        timer: Timer,
+        timer: Arc<dyn Timer>,
     ) -> Result<Self, ApiError> {
         let labels = owner_labels(etcd);
         let labels: Vec<_> = labels.iter().map(|(k, v)| format!("{k}={v}")).collect();
@@ -166,7 +163,7 @@ impl Relay {
 #[derive(Clone, Debug)]
 pub(super) struct Channel {
     api: Api<Lease>,
-    timer: Timer,
+    timer: Arc<dyn Timer>,
     lease: String,
     unavailable: Option<RelayError>,
     /// Where a lost call is recorded, if the member is serving.
@@ -361,4 +358,4 @@ impl Transport for MemberClient {
 }
 
 #[cfg(test)]
-pub(super) mod tests;
+mod tests;

@@ -284,7 +284,7 @@ fn tasks(
         host_paths: bounds.host_paths.clone(),
         instance: myself.pod.clone(),
         metrics_wait: GoDuration(metrics_wait.unwrap_or_default().unsigned_abs()),
-        sidecars: Sidecars::Pods,
+        sidecars: Sidecars::pods(),
         metrics,
     }
 }
@@ -302,7 +302,7 @@ fn compaction_of(
         namespaces: bounds.namespaces.clone(),
         host_paths: bounds.host_paths.clone(),
         instance: myself.pod.clone(),
-        sidecars: Sidecars::Pods,
+        sidecars: Sidecars::pods(),
         metrics,
     })
 }

@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
+use async_trait::async_trait;
 use druid_common::web::{HttpClient, HttpError, HttpResponse, Trust};
 use druid_core::operator::etcds::{SidecarConnection, sidecar_connection};
-#[cfg(test)]
-use druid_core::operator::ops_task::ca_secret;
 use druid_core::operator::ops_task::{
     Sidecar, SidecarRole, SnapshotRequest, TaskFailure, TaskOutput, any_ca_keys, ca_certificates,
     leading, parse_snapshot_response, pod_addresses,
@@ -24,7 +24,7 @@ use k8s_openapi::api::core::v1::{Pod, Secret};
 use kube::Client;
 use kube::api::{Api, ListParams};
 
-use super::relay::{Channel, Relay, RelayError, Timer};
+use super::relay::{Channel, Relay, RelayError, SystemTimer};
 use super::request::{ApiError, with_timeout};
 
 /// The timeout for listing the latest snapshots.
@@ -38,14 +38,42 @@ const ROUTE_PROBE: Duration = Duration::from_millis(1500);
 
 /// How to locate the sidecars of an Etcd.
 #[derive(Clone, Debug)]
-pub(crate) enum Sidecars {
-    /// In the Etcd's pods, which have to be listed first.
-    Pods,
-    /// From a recently read StatefulSet and its pods.
-    Observed(Box<StatefulSet>, Vec<Pod>),
-    /// From local ports, keyed by namespace and Etcd.
-    #[cfg(test)]
-    Loopback(super::ops_task::tests::Ports),
+pub(crate) struct Sidecars(pub(crate) Arc<dyn Locator>);
+
+/// The direct route to each sidecar, as its pod was created, and the pods.
+pub(crate) type Located = ((HttpClient, Bases), Vec<Pod>);
+
+#[async_trait]
+pub(crate) trait Locator: std::fmt::Debug + Send + Sync {
+    async fn locate(&self, client: &Client, sidecar: &Sidecar) -> Result<Located, TaskFailure>;
+}
+
+/// Uses a recently read StatefulSet and its pods, or else reads them.
+#[derive(Debug)]
+struct InPods(Option<(StatefulSet, Vec<Pod>)>);
+
+#[async_trait]
+impl Locator for InPods {
+    async fn locate(&self, client: &Client, sidecar: &Sidecar) -> Result<Located, TaskFailure> {
+        let (set, pods) = match self.0.clone() {
+            Some(observed) => observed,
+            None => (
+                stateful_set(client, &sidecar.namespace, &sidecar.etcd).await?,
+                pods(client, sidecar).await?,
+            ),
+        };
+        Ok((in_pods(client, sidecar, &set, &pods).await?, pods))
+    }
+}
+
+impl Sidecars {
+    pub(crate) fn pods() -> Self {
+        Self(Arc::new(InPods(None)))
+    }
+
+    pub(crate) fn observed(set: Option<StatefulSet>, pods: Vec<Pod>) -> Self {
+        Self(Arc::new(InPods(set.map(|it| (it, pods)))))
+    }
 }
 
 /// One sidecar, over the route that reaches it.
@@ -151,7 +179,7 @@ pub(super) async fn all(
     sidecars: &Sidecars,
     sidecar: &Sidecar,
 ) -> Result<SidecarClients, TaskFailure> {
-    let ((http_client, bases), pods) = addresses(client, sidecars, sidecar).await?;
+    let ((http_client, bases), pods) = sidecars.0.locate(client, sidecar).await?;
     let direct = |base| SidecarClient::Direct {
         http_client: http_client.clone(),
         base,
@@ -161,7 +189,13 @@ pub(super) async fn all(
     if pods.is_empty() || is_any_reachable(&all).await {
         return Ok(all);
     }
-    let relay = Relay::open(client, &sidecar.namespace, &sidecar.etcd, Timer::Real).await;
+    let relay = Relay::open(
+        client,
+        &sidecar.namespace,
+        &sidecar.etcd,
+        Arc::new(SystemTimer),
+    )
+    .await;
     let relay = relay.map_err(|error| refused("Leases", &error, TaskFailure::Unreached))?;
     for pod in &pods {
         let channel = relay.channel(pod);
@@ -187,39 +221,6 @@ async fn is_any_reachable(all: &SidecarClients) -> bool {
     false
 }
 
-/// Returns the direct route to each sidecar, as its pod was created, and the pods.
-async fn addresses(
-    client: &Client,
-    sidecars: &Sidecars,
-    sidecar: &Sidecar,
-) -> Result<((HttpClient, Bases), Vec<Pod>), TaskFailure> {
-    match sidecars {
-        Sidecars::Pods => {
-            let set = stateful_set(client, &sidecar.namespace, &sidecar.etcd).await?;
-            let pods = pods(client, sidecar).await?;
-            Ok((in_pods(client, sidecar, &set, &pods).await?, pods))
-        }
-        Sidecars::Observed(set, pods) => {
-            Ok((in_pods(client, sidecar, set, pods).await?, pods.clone()))
-        }
-        #[cfg(test)]
-        Sidecars::Loopback(ports) => {
-            let (namespace, etcd) = (&sidecar.namespace, &sidecar.etcd);
-            let (scheme, cas) = match sidecar.ca_keys {
-                Some(_) => {
-                    let set = stateful_set(client, namespace, etcd).await?;
-                    ("https", BTreeSet::from([ca_secret(&set)?]))
-                }
-                None => ("http", BTreeSet::new()),
-            };
-            let addresses = ports.of(namespace, etcd).into_iter();
-            let bases = addresses.map(|(pod, at)| (pod, at.map(|at| format!("{scheme}://{at}"))));
-            let http_client = client_trusting(client, sidecar, &cas, None).await?;
-            Ok(((http_client, bases.collect()), Vec::new()))
-        }
-    }
-}
-
 async fn role(sidecar: Option<&SidecarClient>) -> SidecarRole {
     let Some(sidecar) = sidecar else {
         return SidecarRole::Unknown("its pod has no address".to_owned());
@@ -233,7 +234,7 @@ async fn role(sidecar: Option<&SidecarClient>) -> SidecarRole {
     }
 }
 
-async fn stateful_set(
+pub(crate) async fn stateful_set(
     client: &Client,
     namespace: &str,
     etcd: &str,
@@ -317,7 +318,7 @@ async fn at_addresses(
 }
 
 /// Returns a client that trusts the CAs in the Secrets `cas`. `own` names the Secret of the client certificate.
-async fn client_trusting(
+pub(crate) async fn client_trusting(
     client: &Client,
     sidecar: &Sidecar,
     cas: &BTreeSet<String>,

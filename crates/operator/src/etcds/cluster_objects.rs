@@ -150,7 +150,7 @@ impl ClusterObjects {
     /// Queries the members. A member whose pod receives no traffic counts as not ready, whatever it reports.
     pub(super) async fn survey(
         &self,
-        network: &Network,
+        network: &dyn Network,
         spec: &Spec,
         reached: &ReachableMembers,
     ) -> Survey {
@@ -185,7 +185,7 @@ impl ClusterObjects {
     /// is lost, all members count as silent: a partial survey would report a healthy member as down.
     pub(super) async fn survey_through_relay(
         &self,
-        network: &Network,
+        network: &dyn Network,
         client: &kube::Client,
         spec: &Spec,
         clients: &mut Clients,

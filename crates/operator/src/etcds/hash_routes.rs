@@ -37,7 +37,7 @@ impl HashRoutes {
         if is_small || members.iter().all(|(_, it)| it.relay.is_some()) {
             return;
         }
-        let mut sidecars = match sidecar_client::all(&self.client, &Sidecars::Pods, &self.sidecar)
+        let mut sidecars = match sidecar_client::all(&self.client, &Sidecars::pods(), &self.sidecar)
             .await
         {
             Ok(sidecars) => sidecars,

@@ -30,7 +30,7 @@ use super::apis::Apis;
 use super::cluster_objects::{self, ClusterObjects};
 use super::hash_routes::HashRoutes;
 use super::members::{self, Clients};
-use super::network::Network;
+use super::network::PodNetwork;
 use crate::object_key::ObjectKey;
 use crate::relay::{MemberClient, is_serving};
 
@@ -100,7 +100,7 @@ impl Cluster {
         objects: &ClusterObjects,
         has_fresh_lease: bool,
     ) -> Result<(Vec<(MemberName, MemberClient)>, ClusterState), TaskFailure> {
-        let (namespace, network) = (&spec.identity.namespace, &Network::Real);
+        let (namespace, network) = (&spec.identity.namespace, &PodNetwork);
         let certificates =
             members::certificates(&self.apis, namespace, objects.pods.values()).await;
         let may_serve = has_fresh_lease || objects.pods.values().any(is_serving);

@@ -1,7 +1,10 @@
-//! Calls to members and their sidecars, which tests can replace with a simulation.
+//! Calls to members and their sidecars.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use async_trait::async_trait;
+use druid_core::api::TaskSnapshot;
 use druid_core::etcd::call::Call;
 use druid_core::etcd::cluster::{
     Answered, ClusterState, Hashes, PreflightReads, SnapshotWork, Verifier,
@@ -17,166 +20,199 @@ use druid_etcd::{Error, compare};
 use druid_upgrade_engine::checks::Reads;
 use druid_upgrade_engine::downgrade_job::set_downgrade_job;
 use druid_upgrade_engine::repair::repair;
-use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 use tracing::Instrument as _;
 
 use super::hash_routes::HashRoutes;
 use super::sidecar::{self, EtcdSidecars};
 use super::state::StoredGrant;
-use crate::relay::{MemberClient, Timer};
+use crate::relay::{MemberClient, SystemTimer, Timer};
 
 /// The timeout of one call to a member.
 const DEADLINE: Duration = Duration::from_millis(1500);
 
 type Members = [(MemberName, MemberClient)];
 
-pub(super) enum Network {
-    Real,
-    #[cfg(test)]
-    Simulated(super::simulation::Members),
-}
-
-fn is_relayed(members: &Members) -> bool {
-    members.iter().any(|(_, it)| it.relay.is_some())
-}
-
-impl Network {
-    /// Relayed calls run the real code even in a simulation, whose sidecars respond through its API server.
-    fn over(&self, is_relayed: bool) -> &Self {
-        if is_relayed { &Self::Real } else { self }
-    }
-
+#[async_trait]
+pub(super) trait Network: Send + Sync {
     /// Returns how a relayed call waits for its response.
-    pub(super) fn timer(&self) -> Timer {
-        match self {
-            Self::Real => Timer::Real,
-            #[cfg(test)]
-            Self::Simulated(it) => Timer::Simulated(it.relay_hook()),
-        }
-    }
+    fn timer(&self) -> Arc<dyn Timer>;
 
     /// Queries the status of all members.
-    pub(super) async fn survey(&self, members: &Members) -> Survey {
-        match self.over(is_relayed(members)) {
-            Self::Real => observe::survey(members, DEADLINE).await,
-            #[cfg(test)]
-            Self::Simulated(it) => it.survey(members),
-        }
-    }
+    async fn survey(&self, members: &Members) -> Survey;
 
     /// Writes the probe key, and confirms that every voter has applied the write.
-    pub(super) async fn write_probe(&self, members: &Members, seen: &ClusterState) -> Answered<()> {
-        match self.over(is_relayed(members)) {
-            Self::Real => observe::write_probe(members, seen, DEADLINE).await,
-            #[cfg(test)]
-            Self::Simulated(it) => it.write_probe(),
-        }
-    }
+    async fn write_probe(&self, members: &Members, seen: &ClusterState) -> Answered<()>;
 
-    /// Transfers leadership.
-    pub(super) async fn move_leader(&self, from: &MemberClient, to: MemberId) -> Result<(), Error> {
-        match self.over(from.relay.is_some()) {
-            Self::Real => call(from, Call::MoveLeader(to), DEADLINE).await,
-            #[cfg(test)]
-            Self::Simulated(it) => {
-                it.move_leader(to);
-                Ok(())
-            }
-        }
-    }
+    /// Writes the probe key through one member, and reads it from another.
+    async fn write_through(
+        &self,
+        member: &MemberName,
+        members: &Members,
+        seen: &ClusterState,
+    ) -> Answered<()>;
 
-    /// Makes the sidecars check at once which member is the leader.
-    pub(super) async fn refresh_leadership(&self, sidecars: &EtcdSidecars<'_>, pods: &[String]) {
-        match self {
-            Self::Real => sidecar::refresh_leadership(sidecars, pods).await,
-            #[cfg(test)]
-            Self::Simulated(_) => {}
-        }
-    }
+    async fn preflight(&self, members: &Members, survey: &Survey, hashes: Hashes)
+    -> PreflightReads;
+
+    /// Compares the data of all members, or of a restarted member and one other.
+    fn compare(
+        &self,
+        reads: &PodReads<'_>,
+        restarted: Option<MemberName>,
+        progress: Box<dyn Fn(String) + Send + Sync>,
+    ) -> BoxFuture<'static, Hashes>;
+
+    async fn move_leader(&self, from: &MemberClient, to: MemberId) -> Result<(), Error>;
 
     /// Removes `member` from the cluster by a call to `through`.
-    pub(super) async fn remove(
+    async fn remove(
+        &self,
+        through: &MemberClient,
+        member: MemberId,
+        grant: &StoredGrant,
+    ) -> Result<(), Error>;
+
+    /// Starts etcd's downgrade job, or cancels it.
+    async fn set_downgrade_job(&self, members: &Members, to: Option<Minor>);
+
+    async fn repair(&self, what: &Repair, members: &Members) -> Result<(), String>;
+
+    /// Makes the sidecars check at once which member is the leader.
+    async fn refresh_leadership(&self, sidecars: &EtcdSidecars<'_>, pods: &[String]);
+
+    /// Has the sidecar in each pod inspect its member's data directory.
+    async fn member_files(
+        &self,
+        sidecars: &EtcdSidecars<'_>,
+        pods: &[String],
+    ) -> Vec<Answered<MemberFiles>>;
+
+    /// Returns the etcd configuration that is mounted in each pod.
+    async fn mounted_configs(
+        &self,
+        sidecars: &EtcdSidecars<'_>,
+        pods: &[String],
+    ) -> Vec<Answered<String>>;
+
+    /// Checks whether the leader's sidecar supports snapshot verification.
+    async fn verifier(&self, sidecars: &EtcdSidecars<'_>) -> Answered<Verifier>;
+
+    /// Verifies a snapshot in the background. Dropping the receiver cancels the verification.
+    fn verify(
+        &self,
+        client: &kube::Client,
+        sidecars: Sidecar,
+        snapshot: TaskSnapshot,
+        timeout: Duration,
+    ) -> watch::Receiver<SnapshotWork>;
+}
+
+/// Calls the pods, directly or through their Leases.
+pub(super) struct PodNetwork;
+
+#[async_trait]
+impl Network for PodNetwork {
+    fn timer(&self) -> Arc<dyn Timer> {
+        Arc::new(SystemTimer)
+    }
+
+    async fn survey(&self, members: &Members) -> Survey {
+        observe::survey(members, DEADLINE).await
+    }
+
+    async fn write_probe(&self, members: &Members, seen: &ClusterState) -> Answered<()> {
+        observe::write_probe(members, seen, DEADLINE).await
+    }
+
+    async fn write_through(
+        &self,
+        member: &MemberName,
+        members: &Members,
+        seen: &ClusterState,
+    ) -> Answered<()> {
+        observe::write_through(member, members, seen, DEADLINE).await
+    }
+
+    async fn preflight(
+        &self,
+        members: &Members,
+        survey: &Survey,
+        hashes: Hashes,
+    ) -> PreflightReads {
+        observe::deep(members, survey, hashes, DEADLINE, false).await
+    }
+
+    fn compare(
+        &self,
+        reads: &PodReads<'_>,
+        restarted: Option<MemberName>,
+        progress: Box<dyn Fn(String) + Send + Sync>,
+    ) -> BoxFuture<'static, Hashes> {
+        let (mut members, seen, routes) = (
+            reads.members.to_vec(),
+            reads.seen().clone(),
+            reads.routes.clone(),
+        );
+        Box::pin(async move {
+            routes.apply(&mut members, &seen).await;
+            compare::hashes(&members, &seen, restarted.as_ref(), &progress).await
+        })
+    }
+
+    async fn move_leader(&self, from: &MemberClient, to: MemberId) -> Result<(), Error> {
+        call(from, Call::MoveLeader(to), DEADLINE).await
+    }
+
+    async fn remove(
         &self,
         through: &MemberClient,
         member: MemberId,
         _: &StoredGrant,
     ) -> Result<(), Error> {
-        match self.over(through.relay.is_some()) {
-            Self::Real => call(through, Call::RemoveMember(member), DEADLINE).await,
-            #[cfg(test)]
-            Self::Simulated(it) => {
-                it.remove(member);
-                Ok(())
-            }
-        }
+        call(through, Call::RemoveMember(member), DEADLINE).await
     }
 
-    /// Starts etcd's downgrade job, or cancels it.
-    pub(super) async fn set_downgrade_job(&self, members: &Members, to: Option<Minor>) {
-        match self.over(is_relayed(members)) {
-            Self::Real => set_downgrade_job(members, to).await,
-            #[cfg(test)]
-            Self::Simulated(it) => it.set_downgrade_job(members, to),
-        }
+    async fn set_downgrade_job(&self, members: &Members, to: Option<Minor>) {
+        set_downgrade_job(members, to).await;
     }
 
-    /// Has the sidecar in each pod inspect its member's data directory.
-    pub(super) async fn member_files(
+    async fn repair(&self, what: &Repair, members: &Members) -> Result<(), String> {
+        repair(what, members).await
+    }
+
+    async fn refresh_leadership(&self, sidecars: &EtcdSidecars<'_>, pods: &[String]) {
+        sidecar::refresh_leadership(sidecars, pods).await;
+    }
+
+    async fn member_files(
         &self,
         sidecars: &EtcdSidecars<'_>,
         pods: &[String],
     ) -> Vec<Answered<MemberFiles>> {
-        match self {
-            Self::Real => sidecar::member_files(sidecars, pods).await,
-            #[cfg(test)]
-            Self::Simulated(it) => it.member_files(pods),
-        }
+        sidecar::member_files(sidecars, pods).await
     }
 
-    /// Returns the etcd configuration that is mounted in each pod.
-    pub(super) async fn mounted_configs(
+    async fn mounted_configs(
         &self,
         sidecars: &EtcdSidecars<'_>,
         pods: &[String],
     ) -> Vec<Answered<String>> {
-        match self {
-            Self::Real => sidecar::mounted_configs(sidecars, pods).await,
-            #[cfg(test)]
-            Self::Simulated(it) => it.mounted_configs(pods),
-        }
+        sidecar::mounted_configs(sidecars, pods).await
     }
 
-    pub(super) async fn repair(&self, what: &Repair, members: &Members) -> Result<(), String> {
-        match self {
-            Self::Real => repair(what, members).await,
-            #[cfg(test)]
-            Self::Simulated(it) => it.repair(what),
-        }
+    async fn verifier(&self, sidecars: &EtcdSidecars<'_>) -> Answered<Verifier> {
+        sidecar::verifier(sidecars.client, &sidecars.at, &sidecars.sidecar).await
     }
 
-    /// Checks whether the leader's sidecar supports snapshot verification.
-    pub(super) async fn verifier(&self, sidecars: &EtcdSidecars<'_>) -> Answered<Verifier> {
-        match self {
-            Self::Real => sidecar::verifier(sidecars.client, &sidecars.at, &sidecars.sidecar).await,
-            #[cfg(test)]
-            Self::Simulated(it) => Answered::Known(it.verifier()),
-        }
-    }
-
-    /// Verifies a snapshot in the background. Dropping the receiver cancels the verification.
-    pub(super) fn verify(
+    fn verify(
         &self,
         client: &kube::Client,
         sidecars: Sidecar,
-        snapshot: druid_core::api::TaskSnapshot,
+        snapshot: TaskSnapshot,
         timeout: Duration,
     ) -> watch::Receiver<SnapshotWork> {
-        match self {
-            Self::Real => {}
-            #[cfg(test)]
-            Self::Simulated(it) => return it.verify(&snapshot),
-        }
         let (sender, receiver) = watch::channel(SnapshotWork::Verifying);
         let client = client.clone();
         let verification = async move {
@@ -193,16 +229,10 @@ impl Network {
 
 /// The reads of one observation of an Etcd.
 pub(super) struct PodReads<'a> {
-    pub(super) network: &'a Network,
+    pub(super) network: &'a dyn Network,
     pub(super) members: &'a Members,
     pub(super) survey: &'a Survey,
     pub(super) routes: HashRoutes,
-}
-
-impl PodReads<'_> {
-    fn network(&self) -> &Network {
-        self.network.over(is_relayed(self.members))
-    }
 }
 
 impl Reads for PodReads<'_> {
@@ -211,23 +241,15 @@ impl Reads for PodReads<'_> {
     }
 
     async fn preflight(&self, hashes: Hashes) -> PreflightReads {
-        match self.network() {
-            Network::Real => {
-                observe::deep(self.members, self.survey, hashes, DEADLINE, false).await
-            }
-            #[cfg(test)]
-            Network::Simulated(it) => it.deep(self.members, hashes),
-        }
+        self.network
+            .preflight(self.members, self.survey, hashes)
+            .await
     }
 
     async fn write_through(&self, member: &MemberName) -> Answered<()> {
-        match self.network() {
-            Network::Real => {
-                observe::write_through(member, self.members, self.seen(), DEADLINE).await
-            }
-            #[cfg(test)]
-            Network::Simulated(_) => Answered::Known(()),
-        }
+        self.network
+            .write_through(member, self.members, self.seen())
+            .await
     }
 
     fn compare(
@@ -235,19 +257,6 @@ impl Reads for PodReads<'_> {
         restarted: Option<MemberName>,
         progress: impl Fn(String) + Send + Sync + 'static,
     ) -> impl Future<Output = Hashes> + Send + 'static {
-        let (mut members, seen, routes) = (
-            self.members.to_vec(),
-            self.seen().clone(),
-            self.routes.clone(),
-        );
-        match self.network() {
-            Network::Real => async move {
-                routes.apply(&mut members, &seen).await;
-                compare::hashes(&members, &seen, restarted.as_ref(), &progress).await
-            }
-            .boxed(),
-            #[cfg(test)]
-            Network::Simulated(_) => async { Hashes::Equal { revision: 1 } }.boxed(),
-        }
+        self.network.compare(self, restarted, Box::new(progress))
     }
 }

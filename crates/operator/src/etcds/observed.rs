@@ -51,7 +51,7 @@ impl ObservedCluster {
         if self.is_relayed || !self.is_unreachable() || !is_any_serving {
             return Ok(());
         }
-        let (network, client) = (&context.network, &context.apis.client);
+        let (network, client) = (&*context.network, &context.apis.client);
         let relayed = self.objects.survey_through_relay(
             network,
             client,
@@ -87,7 +87,7 @@ impl ObservedCluster {
         let certificates = certificates(apis, namespace, objects.pods.values()).await;
         let mut relayed = None;
         if cache.clients.relay.take().is_some() {
-            let (network, clients) = (&context.network, &mut cache.clients);
+            let (network, clients) = (&*context.network, &mut cache.clients);
             let survey =
                 objects.survey_through_relay(network, &apis.client, spec, clients, &certificates);
             // If the Leases cannot be listed, the direct route is tried, and the next fallback reports the error.
@@ -106,7 +106,7 @@ impl ObservedCluster {
             if let Some(gap) = &cache.write_gap {
                 gap.follow(reached.members.clone());
             }
-            objects.survey(&context.network, spec, &reached).await
+            objects.survey(&*context.network, spec, &reached).await
         };
         Self {
             survey,

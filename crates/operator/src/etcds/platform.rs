@@ -211,7 +211,7 @@ impl Reconcile<'_> {
     ) -> DeepReads {
         let sidecar = Cluster::of(&self.desired.etcd).sidecar;
         let reads = PodReads {
-            network: &self.context.network,
+            network: &*self.context.network,
             members,
             survey,
             routes: HashRoutes::new(&self.context.apis.client, sidecar, &self.desired.spec),
@@ -348,10 +348,9 @@ impl Reconcile<'_> {
     pub(super) fn sidecars(&self) -> EtcdSidecars<'_> {
         let objects = &self.observed.objects;
         let pods = objects.pods.values().cloned().collect();
-        let observed = |set| Sidecars::Observed(Box::new(set), pods);
         EtcdSidecars {
             client: &self.context.apis.client,
-            at: objects.set.clone().map_or(Sidecars::Pods, observed),
+            at: Sidecars::observed(objects.set.clone(), pods),
             sidecar: Cluster::of(&self.desired.etcd).sidecar,
         }
     }

@@ -143,7 +143,7 @@ pub(super) async fn verify(
 ) -> SnapshotWork {
     match read(
         client,
-        &Sidecars::Pods,
+        &Sidecars::pods(),
         sidecar,
         &snapshot.name,
         BUSY_RETRY_INTERVAL,
@@ -278,7 +278,7 @@ mod tests {
         let (client, sidecar) = target();
         let scripted = Scripted::new(&[does]).await;
         scripted.leads(leads);
-        let sidecars = Sidecars::Loopback(Ports::one("n", "e", scripted.port));
+        let sidecars = Ports::one("n", "e", scripted.port);
         verifier(&client, &sidecars, &sidecar).await
     }
 
@@ -289,7 +289,7 @@ mod tests {
         let read_again = r#"{"lastRevision":7,"sizeBytes":1,"sha256":"ab"}"#;
         does.push(SnapshotBehavior::Says(200, read_again));
         let scripted = Scripted::new(&does).await;
-        let sidecars = Sidecars::Loopback(Ports::one("n", "e", scripted.port));
+        let sidecars = Ports::one("n", "e", scripted.port);
         let read = read(
             &client,
             &sidecars,

@@ -1,23 +1,11 @@
 //! Tests for `operator::relay`.
 
-use std::fmt;
-
 use druid_core::sidecar::relay::{Action, Annotations, PREFIX, Responder};
 use kube::api::PostParams;
 use serde_json::json;
 
 use super::*;
 use crate::ops_task::tests::fixture::Fixture;
-
-/// What a simulation does instead of sleeping.
-#[derive(Clone)]
-pub(crate) struct Hook(pub(crate) Arc<dyn Fn(Duration) + Send + Sync>);
-
-impl fmt::Debug for Hook {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Hook")
-    }
-}
 
 /// The relay to one ready member whose Lease is in a real API server. The test plays its sidecar.
 struct Member {
@@ -51,7 +39,7 @@ impl Member {
                 "containerStatuses": [container("etcd"), container(SIDECAR_CONTAINER)],
             },
         });
-        let relay = Relay::open(&fixture.client, namespace, "main", Timer::Real);
+        let relay = Relay::open(&fixture.client, namespace, "main", Arc::new(SystemTimer));
         let relay = relay.await.unwrap();
         Self {
             channel: relay.channel(&serde_json::from_value(pod).unwrap()),

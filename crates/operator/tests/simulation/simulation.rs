@@ -10,6 +10,7 @@ mod cases;
 mod cluster;
 mod connection;
 mod image_faults;
+mod network;
 mod overlaps;
 mod server;
 
@@ -34,13 +35,12 @@ use rand::seq::IteratorRandom as _;
 use rand::{Rng as _, SeedableRng as _};
 use serde_json::{Value, json};
 
-pub(super) use self::cluster::Members;
+use self::cluster::Members;
 use self::cluster::relay::SidecarFault;
 use self::cluster::{FakeCluster, Node};
 use self::connection::ApiConnection;
 pub(super) use self::connection::secrets;
 use self::image_faults::ImageAction;
-use super::network::Network;
 use super::{Context, Settings, reconcile, requeue};
 use crate::object_key::ObjectKey;
 use crate::ops_task::simulation::TaskController;
@@ -324,7 +324,7 @@ impl Operator {
             metrics: <_>::default(),
             permissions: <_>::default(),
         };
-        let network = Network::Simulated(Members(Arc::clone(cluster)));
+        let network = Box::new(Members(Arc::clone(cluster)));
         let client = connection::client(&connection);
         let releases = Releases::new(&images).unwrap();
         let now = cluster.lock().unwrap().now;

@@ -68,7 +68,7 @@ impl TaskController {
             instance: None,
             metrics_wait: GoDuration::seconds(0),
             host_paths: <_>::default(),
-            sidecars: Sidecars::Pods,
+            sidecars: Sidecars::pods(),
             metrics: <_>::default(),
         };
         let ((store, writer), (wake, changes)) = (reflector::store(), workqueue::channel());

@@ -1,7 +1,6 @@
 //! A test namespace on a real API server, with task controllers that watch it.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use std::num::NonZeroU16;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -12,7 +11,7 @@ use druid_core::backoff::Backoff;
 use druid_core::duration::GoDuration;
 use druid_core::operator::arbiter::{Activity, Arbiter, Claim};
 use druid_core::operator::etcds::state::State;
-use druid_core::operator::ops_task::Limits;
+use druid_core::operator::ops_task::{Limits, Sidecar, TaskFailure, ca_secret};
 use druid_core::operator::render::Identity;
 use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::Namespace;
@@ -27,7 +26,7 @@ use serde_json::{Value, json};
 use tokio::task::JoinHandle;
 
 use crate::ops_task::{Counts, Settings, run};
-use crate::sidecar_client::Sidecars;
+use crate::sidecar_client::{Located, Locator, Sidecars, client_trusting, stateful_set};
 use crate::store::Namespaces;
 use test_support::cluster::Cluster;
 
@@ -40,16 +39,37 @@ pub(crate) struct Ports(Arc<Mutex<BTreeMap<(String, String), u16>>>);
 
 impl Ports {
     /// Registers a single sidecar.
-    pub(crate) fn one(namespace: &str, etcd: &str, port: u16) -> Self {
+    pub(crate) fn one(namespace: &str, etcd: &str, port: u16) -> Sidecars {
         let key = (namespace.to_owned(), etcd.to_owned());
-        Self(Arc::new(Mutex::new(BTreeMap::from([(key, port)]))))
+        Sidecars(Arc::new(Self(Arc::new(Mutex::new(BTreeMap::from([(
+            key, port,
+        )]))))))
     }
+}
 
-    pub(crate) fn of(&self, namespace: &str, etcd: &str) -> BTreeMap<String, Option<SocketAddr>> {
-        let ports = self.0.lock().unwrap();
-        let port = ports.get(&(namespace.to_owned(), etcd.to_owned()));
-        let at = SocketAddr::from(([127, 0, 0, 1], *port.unwrap()));
-        BTreeMap::from([(format!("{etcd}-0"), Some(at))])
+#[async_trait::async_trait]
+impl Locator for Ports {
+    async fn locate(&self, client: &Client, sidecar: &Sidecar) -> Result<Located, TaskFailure> {
+        let (namespace, etcd) = (&sidecar.namespace, &sidecar.etcd);
+        let (scheme, cas) = match sidecar.ca_keys {
+            Some(_) => (
+                "https",
+                [ca_secret(&stateful_set(client, namespace, etcd).await?)?].into(),
+            ),
+            None => ("http", [].into()),
+        };
+        let port = self.0.lock().unwrap()[&(namespace.clone(), etcd.clone())];
+        let bases = [(
+            format!("{etcd}-0"),
+            Some(format!("{scheme}://127.0.0.1:{port}")),
+        )];
+        Ok((
+            (
+                client_trusting(client, sidecar, &cas, None).await?,
+                bases.into(),
+            ),
+            Vec::new(),
+        ))
     }
 }
 
@@ -117,7 +137,7 @@ impl Fixture {
     }
 
     pub(crate) fn sidecars(&self) -> Sidecars {
-        Sidecars::Loopback(self.ports.clone())
+        Sidecars(Arc::new(self.ports.clone()))
     }
 
     pub(super) fn operator(&self) -> Operator {

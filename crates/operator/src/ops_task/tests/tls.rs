@@ -195,7 +195,7 @@ async fn only_the_leaders_sidecar_gets_the_request() {
     stateful_set(&fixture, own).await;
     pod(&fixture, "main-0", "127.0.0.2").await;
     pod(&fixture, "main-1", "127.0.0.3").await;
-    let _operator = fixture.operator_that_finds(Sidecars::Pods);
+    let _operator = fixture.operator_that_finds(Sidecars::pods());
     for name in ["one", "two", "three"] {
         fixture
             .snapshot(name, "main", json!({ "type": "full" }))
@@ -284,7 +284,7 @@ async fn sidecar_with_client_authentication_accepts_the_operator() {
     ];
     stateful_set(&fixture, json!(volumes)).await;
     pod(&fixture, "main-0", "127.0.0.2").await;
-    let _operator = fixture.operator_that_finds(Sidecars::Pods);
+    let _operator = fixture.operator_that_finds(Sidecars::pods());
     fixture
         .snapshot("one", "main", json!({ "type": "full" }))
         .await;

@@ -2,7 +2,6 @@
 //! real ones; only the execution of a call is simulated.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::time::Duration;
 
 use druid_core::etcd::call::Call;
@@ -14,7 +13,7 @@ use druid_etcd::{HashKv, Kind, Member};
 use serde_json::{Value, json};
 
 use super::{FakeCluster, Members};
-use crate::relay::tests::Hook;
+use crate::relay::Timer;
 
 /// How a sidecar misbehaves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -86,13 +85,21 @@ impl FakeCluster {
     }
 }
 
-impl Members {
-    /// Runs the sidecars whenever the operator waits for a response.
-    pub(in super::super::super) fn relay_hook(&self) -> Hook {
-        let members = self.clone();
-        Hook(Arc::new(move |pause| members.run_sidecars(pause)))
+/// Runs the sidecars whenever the operator waits for a response.
+#[async_trait::async_trait]
+impl Timer for Members {
+    async fn sleep(&self, pause: Duration) {
+        self.run_sidecars(pause);
     }
+}
 
+impl std::fmt::Debug for Members {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Members")
+    }
+}
+
+impl Members {
     fn run_sidecars(&self, pause: Duration) {
         let mut cluster = self.cluster();
         cluster.sidecars.clock += pause;
