@@ -13,6 +13,7 @@ mod recover;
 mod replace;
 mod restore;
 mod rotate_ca;
+mod runner;
 mod running_tasks;
 #[cfg(test)]
 #[path = "../tests/simulation/task_controller.rs"]

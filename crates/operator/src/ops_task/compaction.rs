@@ -12,16 +12,14 @@ use druid_core::operator::render::Settings;
 use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::Job;
 use kube::api::{Api, PostParams};
-use tokio::time::sleep;
 
 use super::api::Apis;
+use super::runner::{Operation, Outcome, run};
 use super::running_tasks::ProgressReporter;
 use crate::etcds::Cluster;
 use crate::jobs;
 use crate::request::{ApiError, with_timeout};
 use crate::sidecar_client::{self, Sidecars};
-
-const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs one attempt. If the task's Job already exists, for example after an operator restart, it is reused.
 pub(super) async fn attempt(
@@ -37,15 +35,42 @@ pub(super) async fn attempt(
         ..Settings::default()
     };
     let job = cluster.compaction_job(&settings, apis.host_paths.clone());
-    let job = job.await?;
-    let job = job_of_task(job, &attempt.owner);
-    let name = job.metadata.name.clone().unwrap_or_default();
-    let api: Api<Job> = Api::namespaced(apis.client.clone(), &attempt.sidecar.namespace);
-    let unknown = |error: ApiError| TaskFailure::JobUnknown {
-        job: name.clone(),
-        why: error.to_string(),
-    };
-    loop {
+    let job = &job_of_task(job.await?, &attempt.owner);
+    run(&mut Work {
+        apis,
+        sidecars,
+        attempt,
+        reporter,
+        job,
+    })
+    .await
+}
+
+struct Work<'a> {
+    apis: &'a Apis,
+    sidecars: &'a Sidecars,
+    attempt: &'a Attempt,
+    reporter: &'a ProgressReporter,
+    job: &'a Job,
+}
+
+impl Operation for Work<'_> {
+    const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+    async fn step(&mut self) -> Result<Outcome, TaskFailure> {
+        let Self {
+            apis,
+            sidecars,
+            attempt,
+            reporter,
+            job,
+        } = *self;
+        let name = job.metadata.name.clone().unwrap_or_default();
+        let api: Api<Job> = Api::namespaced(apis.client.clone(), &attempt.sidecar.namespace);
+        let unknown = |error: ApiError| TaskFailure::JobUnknown {
+            job: name.clone(),
+            why: error.to_string(),
+        };
         let found = with_timeout("get the Job", api.get_opt(&name)).await;
         let state = found
             .map_err(unknown)?
@@ -54,7 +79,7 @@ pub(super) async fn attempt(
         match state {
             None => {
                 let params = PostParams::default();
-                let created = with_timeout("create the Job", api.create(&params, &job)).await;
+                let created = with_timeout("create the Job", api.create(&params, job)).await;
                 match created {
                     Ok(_) => {}
                     // The Job was created concurrently. The next iteration checks its owner.
@@ -72,7 +97,7 @@ pub(super) async fn attempt(
             }
             Some(JobState::Complete { began }) => {
                 let compacted = compacted_snapshot(apis, sidecars, attempt, began).await;
-                return compacted.map(TaskOutput::Compacted);
+                return Ok(Outcome::Finished(TaskOutput::Compacted(compacted?)));
             }
             Some(JobState::Obsolete { uid }) => {
                 jobs::delete(&api, &name, &uid).await.map_err(unknown)?;
@@ -95,7 +120,7 @@ pub(super) async fn attempt(
             step,
             result: TaskResult::default(),
         });
-        sleep(POLL_INTERVAL).await;
+        Ok(Outcome::Waiting)
     }
 }
 

@@ -23,6 +23,7 @@ use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 
 use super::api::Apis;
+use super::runner::{Operation, Outcome, run};
 use super::running_tasks::ProgressReporter;
 use crate::etcds::Cluster;
 use crate::relay::MemberClient;
@@ -33,7 +34,6 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How long one attempt waits for unhealthy members before each step.
 const HEALTH_TIMEOUT: Duration = Duration::from_mins(1);
-const OPEN_READ_INTERVAL: Duration = Duration::from_secs(2);
 const DELTA_TIMEOUT: Duration = Duration::from_mins(1);
 /// How long the members may take to free the compacted revisions.
 const COMPACTION_TIMEOUT: Duration = Duration::from_mins(5);
@@ -86,10 +86,10 @@ pub(super) async fn attempt(
         result: attempt.result.clone(),
         deadline,
         timeout: HEALTH_TIMEOUT,
+        postponed: None,
         reporter: |progress| reporter.progress(progress),
     };
-    work.run().await?;
-    Ok(TaskOutput::Maintained(Box::new(work.result)))
+    run(&mut work).await
 }
 
 /// Lists the latest snapshots, after an attempt to back up `revision`. A delta snapshot usually suffices, but not if
@@ -162,50 +162,56 @@ pub(super) struct Work<'a, P, T> {
     pub(super) deadline: Instant,
     /// How long to wait for unhealthy members.
     pub(super) timeout: Duration,
+    /// The step that waits for a snapshot or a hash to end.
+    pub(super) postponed: Option<Next>,
     /// Called before and after each step.
     pub(super) reporter: T,
 }
 
-impl<P: MemberSource, T: Fn(Progress)> Work<'_, P, T> {
-    /// Executes steps until the maintenance finishes or a step fails.
-    pub(super) async fn run(&mut self) -> Result<(), TaskFailure> {
-        let (mut since, mut postponed) = (Instant::now(), None);
-        loop {
-            let (members, state) = self.cluster.observe().await?;
-            let next = self.wanted.next(&self.result, &state, &self.backups, now());
-            let next = match next {
-                Ok(next) => next,
-                Err(TaskFailure::Unhealthy(_)) if since.elapsed() < self.timeout => {
-                    sleep(POLL_INTERVAL).await;
-                    continue;
-                }
-                Err(problem) => return Err(problem),
-            };
-            if next == Next::Finished {
-                return Ok(());
-            }
-            if postponed.as_ref() != Some(&next) {
-                tracing::info!("{next}");
+impl<P: MemberSource, T: Fn(Progress)> Operation for Work<'_, P, T> {
+    const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+    async fn step(&mut self) -> Result<Outcome, TaskFailure> {
+        let (members, state) = self.cluster.observe().await?;
+        let next = self
+            .wanted
+            .next(&self.result, &state, &self.backups, now())?;
+        if next == Next::Finished {
+            return Ok(Outcome::Finished(TaskOutput::Maintained(Box::new(
+                self.result.clone(),
+            ))));
+        }
+        if self.postponed.take().as_ref() != Some(&next) {
+            tracing::info!("{next}");
+            self.report(&next);
+        }
+        match self.execute(&next, &members, &state).await {
+            Ok(()) => {
                 self.report(&next);
+                Ok(Outcome::Acted)
             }
-            match self.step(&next, &members, &state).await {
-                Ok(()) => self.report(&next),
-                Err(why @ DefragmentError::OpenRead) => {
-                    self.report(format_args!("{next}: waiting, because {why}"));
-                    postponed = Some(next);
-                    sleep(OPEN_READ_INTERVAL).await;
-                }
-                Err(error) => {
-                    return Err(TaskFailure::Step {
-                        step: next.to_string(),
-                        why: error.to_string(),
-                    });
-                }
+            Err(why @ DefragmentError::OpenRead) => {
+                self.report(format_args!("{next}: waiting, because {why}"));
+                self.postponed = Some(next);
+                Ok(Outcome::Waiting)
             }
-            since = Instant::now();
+            Err(error) => Err(TaskFailure::Step {
+                step: next.to_string(),
+                why: error.to_string(),
+            }),
         }
     }
 
+    fn on_failure(&mut self, failure: &TaskFailure) -> Duration {
+        let TaskFailure::Unhealthy(why) = failure else {
+            return Duration::ZERO;
+        };
+        self.report(format_args!("Waiting for healthy members: {why}"));
+        self.timeout
+    }
+}
+
+impl<P: MemberSource, T: Fn(Progress)> Work<'_, P, T> {
     fn report(&self, step: impl std::fmt::Display) {
         (self.reporter)(Progress {
             step: step.to_string(),
@@ -213,7 +219,7 @@ impl<P: MemberSource, T: Fn(Progress)> Work<'_, P, T> {
         });
     }
 
-    async fn step(
+    async fn execute(
         &mut self,
         next: &Next,
         members: &[(MemberName, MemberClient)],

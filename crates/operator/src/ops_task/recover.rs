@@ -17,10 +17,10 @@ use druid_core::operator::ops_task::{
 use druid_core::sidecar::relay::SidecarRequest;
 use druid_etcd::compare;
 use jiff::Timestamp;
-use tokio::time::sleep;
 
 use super::api::Apis;
 use super::restore;
+use super::runner::{Operation, Outcome, run};
 use super::running_tasks::ProgressReporter;
 use crate::sidecar_client::{self, Sidecars};
 use scope::{Observed, Scope};
@@ -29,8 +29,8 @@ use scope::{Observed, Scope};
 const FIRST_READ_TIMEOUT: Duration = Duration::from_secs(8);
 /// The timeout of later linearizable reads.
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
-const MAX_CONSECUTIVE_FAILURES: u32 = 20;
+/// How long one attempt retries transient failures.
+const RETRY_PERIOD: Duration = Duration::from_mins(1);
 
 /// Runs one attempt, resuming from the state in the member Leases.
 pub(super) async fn attempt(
@@ -58,19 +58,7 @@ pub(super) async fn attempt(
         phase: None,
         hashes: None,
     };
-    let mut failures = 0;
-    loop {
-        match Box::pin(work.step()).await {
-            Ok(Some(done)) => return Ok(done),
-            Ok(None) => failures = 0,
-            Err(problem) if problem.is_transient() && failures < MAX_CONSECUTIVE_FAILURES => {
-                tracing::warn!(trouble = %problem, "recovery step failed; retrying");
-                failures += 1;
-                sleep(POLL_INTERVAL).await;
-            }
-            Err(problem) => return Err(problem),
-        }
-    }
+    run(&mut work).await
 }
 
 struct Work<'a> {
@@ -88,9 +76,10 @@ struct Work<'a> {
     hashes: Option<Hashes>,
 }
 
-impl Work<'_> {
-    /// Observes, decides and acts once. Returns the output when the recovery has finished.
-    async fn step(&mut self) -> Result<Option<TaskOutput>, TaskFailure> {
+impl Operation for Work<'_> {
+    const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+    async fn step(&mut self) -> Result<Outcome, TaskFailure> {
         let owner = &self.attempt.owner;
         let result = self.scope.own.cluster.result(owner).await?;
         let result = result.ok_or_else(|| TaskFailure::Object {
@@ -113,8 +102,15 @@ impl Work<'_> {
             ran: &self.ran,
             hashes: hashes.as_ref(),
         })?;
+        let deferred = self
+            .deferred_test()
+            .filter(|_| next == RecoveryStep::VerifyBackup);
+        let is_waiting = deferred.is_some() || matches!(next, RecoveryStep::Wait(_));
         let mut progress = Progress {
-            step: next.to_string(),
+            step: deferred.map_or_else(
+                || next.to_string(),
+                |why| format!("{next}; retrying, because {why}"),
+            ),
             result: result.clone(),
         };
         if let RecoveryStep::Record(result) = &next {
@@ -122,13 +118,30 @@ impl Work<'_> {
         }
         self.reporter.progress(progress);
         if next == RecoveryStep::Finished {
-            return Ok(Some(TaskOutput::Recovered(Box::new(result))));
+            return Ok(Outcome::Finished(TaskOutput::Recovered(Box::new(result))));
         }
-        if !matches!(next, RecoveryStep::Wait(_)) {
+        if !is_waiting {
             tracing::info!(etcd = self.attempt.sidecar.etcd, "{next}");
         }
-        Box::pin(self.act(next, &cluster)).await?;
-        Ok(None)
+        Box::pin(self.act(next, &cluster)).await
+    }
+
+    fn on_failure(&mut self, failure: &TaskFailure) -> Duration {
+        if !failure.is_transient() {
+            return Duration::ZERO;
+        }
+        tracing::warn!(trouble = %failure, "recovery step failed; retrying");
+        RETRY_PERIOD
+    }
+}
+
+impl Work<'_> {
+    /// Returns why the last test restore could not start.
+    fn deferred_test(&self) -> Option<&str> {
+        match (&self.backup, &self.other_backup) {
+            (Backup::Deferred { why, .. }, _) | (_, Backup::Deferred { why, .. }) => Some(why),
+            _ => None,
+        }
     }
 
     async fn observe(&mut self, result: &TaskResult) -> Result<Observed, TaskFailure> {
@@ -178,9 +191,14 @@ impl Work<'_> {
         &mut self,
         next: RecoveryStep,
         cluster: &RecoveryCluster<'_>,
-    ) -> Result<(), TaskFailure> {
+    ) -> Result<Outcome, TaskFailure> {
         match next {
-            RecoveryStep::VerifyBackup => self.verify_backups(!cluster.serving.is_empty()).await?,
+            RecoveryStep::VerifyBackup => {
+                self.verify_backups(!cluster.serving.is_empty()).await?;
+                if self.deferred_test().is_some() {
+                    return Ok(Outcome::Waiting);
+                }
+            }
             RecoveryStep::Instruct(all) => self.scope.instruct(&all).await?,
             RecoveryStep::Delete(all) => {
                 for what in &all {
@@ -207,16 +225,13 @@ impl Work<'_> {
                 self.hashes = Some(compare::hashes(&members, cluster.etcd, None, &progress).await);
             }
             // The reconcile loop writes the reported result to the status, where a later step reads it.
-            RecoveryStep::Record(_) | RecoveryStep::Wait(_) => sleep(POLL_INTERVAL).await,
+            RecoveryStep::Record(_) | RecoveryStep::Wait(_) => return Ok(Outcome::Waiting),
             RecoveryStep::Finished => {}
         }
-        Ok(())
+        Ok(Outcome::Acted)
     }
 
     async fn verify_backups(&mut self, serves: bool) -> Result<(), TaskFailure> {
-        if self.backup != Backup::NotChecked {
-            sleep(POLL_INTERVAL).await;
-        }
         let Some(wanted) = &self.recovery.restore else {
             let own = Box::pin(self.test_restore(&self.attempt.sidecar, &self.backup));
             let (own, other) = tokio::join!(own, Box::pin(self.test_other_backup()));

@@ -16,13 +16,13 @@ use druid_core::operator::ops_task::{Attempt, ClaimRemoval, Progress, TaskFailur
 use druid_etcd::compare;
 use druid_etcd::transport::call;
 use kube::api::DeleteParams;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use super::api::Apis;
+use super::runner::{Operation, Outcome, run};
 use super::running_tasks::ProgressReporter;
 use crate::etcds::{Cluster, ReplacementSurvey};
 
-const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// The minimum time for which a comparison of the data stays valid.
 const COMPARISON_TTL: Duration = Duration::from_mins(1);
@@ -51,8 +51,7 @@ pub(super) async fn attempt(
         task_deadline: Instant::now() + remaining,
         allowance: Duration::ZERO,
     };
-    Box::pin(work.run()).await?;
-    Ok(TaskOutput::Replaced(Box::new(work.result)))
+    run(&mut work).await
 }
 
 struct Work<'a> {
@@ -71,35 +70,39 @@ struct Work<'a> {
     allowance: Duration,
 }
 
-impl Work<'_> {
-    async fn run(&mut self) -> Result<(), TaskFailure> {
-        let mut unblocked_at = Instant::now();
-        loop {
-            let started = Instant::now();
-            let step = Box::pin(self.advance()).await;
-            let blocked_for = unblocked_at.elapsed();
-            match step {
-                Ok(Step::Defer(_)) if blocked_for < EXECUTION_GRACE => {}
-                Ok(Step::Defer(result) | Step::Finished(result)) => {
-                    self.result.replacement = Some(Box::new(result));
-                    return Ok(());
-                }
-                // The time of a comparison does not count as blocked.
-                Ok(Step::Compare(_)) => {
-                    unblocked_at += started.elapsed();
-                    continue;
-                }
-                Ok(_) => unblocked_at = Instant::now(),
-                Err(failure) if blocked_for < grace(&failure) => {
-                    self.report(format!("Retrying: {failure}"));
-                    self.comparison = None;
-                }
-                Err(failure) => return Err(failure),
-            }
-            sleep(POLL_INTERVAL).await;
-        }
+impl Operation for Work<'_> {
+    const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+    async fn step(&mut self) -> Result<Outcome, TaskFailure> {
+        let step = Box::pin(self.advance()).await?;
+        let output = |it| {
+            TaskOutput::Replaced(Box::new(TaskResult {
+                replacement: Some(Box::new(it)),
+                ..self.result.clone()
+            }))
+        };
+        Ok(match step {
+            Step::Finished(result) => Outcome::Finished(output(result)),
+            Step::Defer(result) => Outcome::Blocked(EXECUTION_GRACE, Ok(output(result))),
+            Step::Compare(_) => Outcome::Read,
+            Step::Pin(_)
+            | Step::MoveLeader { .. }
+            | Step::Remove { .. }
+            | Step::Delete { .. }
+            | Step::ForceDeletePod
+            | Step::Disarm { .. }
+            | Step::Wait(_) => Outcome::Waiting,
+        })
     }
 
+    fn on_failure(&mut self, failure: &TaskFailure) -> Duration {
+        self.report(format!("Retrying: {failure}"));
+        self.comparison = None;
+        grace(failure)
+    }
+}
+
+impl Work<'_> {
     /// The members are hashed before and after the replacement, and the new member receives the database.
     fn check_deadline(&mut self, etcd: &ClusterState) -> Result<(), TaskFailure> {
         let bytes = etcd

@@ -12,15 +12,15 @@ use druid_core::operator::render::Spec;
 use druid_core::operator::tls::rotation::{Phase, Step};
 use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::Pod;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::timeout;
 
 use super::api::Apis;
+use super::runner::{Operation, Outcome, run};
 use super::running_tasks::ProgressReporter;
 use crate::etcds::Cluster;
 use crate::tls::handshake::Prober;
 use crate::tls::secrets::ManagedSecrets;
 
-const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// How long the members may fail the first check before the task is rejected.
 const ADMISSION_GRACE: Duration = Duration::from_mins(1);
 /// The attempt ends this long before its deadline, so that its error can name what it was waiting for.
@@ -42,14 +42,11 @@ pub(super) async fn attempt(
         attempt,
         client_wait,
         reporter,
+        cluster: Cluster::new(apis.client.clone(), &attempt.sidecar),
         phase: None,
         step: String::new(),
     };
-    let ended = timeout(
-        remaining.saturating_sub(DEADLINE_MARGIN),
-        Box::pin(work.run()),
-    )
-    .await;
+    let ended = timeout(remaining.saturating_sub(DEADLINE_MARGIN), run(&mut work)).await;
     ended.unwrap_or_else(|_| Err(work.failure(&format!("timed out ({})", work.step))))
 }
 
@@ -58,53 +55,52 @@ struct Work<'a> {
     attempt: &'a Attempt,
     client_wait: SignedDuration,
     reporter: &'a ProgressReporter,
+    cluster: Cluster,
     /// `None` until the CA Secret has been read.
     phase: Option<Phase>,
     step: String,
 }
 
-impl Work<'_> {
-    async fn run(&mut self) -> Result<TaskOutput, TaskFailure> {
-        let (cluster, started) = (
-            Cluster::new(self.apis.client.clone(), &self.attempt.sidecar),
-            Instant::now(),
-        );
-        loop {
-            let step = match cluster.updated_pods().await {
-                Ok((spec, _)) if spec.managed_tls.is_none() => {
-                    let why = "the Etcd does not use spec.tls.managed; rotate your own CAs in their Secrets (docs/tls.md)";
-                    return Err(TaskFailure::CaRotationRefused(why.to_owned()));
-                }
-                Ok((spec, _)) if spec.replicas == 0 => {
-                    return Err(self.failure("the Etcd is hibernated"));
-                }
-                Ok((spec, pods)) => Box::pin(self.advance(&spec, pods)).await,
-                Err(failure) if failure.is_transient() => Err(failure.into()),
-                Err(failure) => return Err(failure),
-            };
-            let detail = match step {
-                Ok(Step::Done) => return Ok(TaskOutput::CaRotated),
-                Ok(Step::Advance(_)) => continue,
-                Ok(Step::AwaitClients(until)) => format!(
-                    "applications have until {} to reload their Secret",
-                    Time::seconds(until).0
-                ),
-                Err(why)
-                    if self.phase <= Some(Phase::Stable) && started.elapsed() > ADMISSION_GRACE =>
-                {
-                    return Err(self.failure(&why.to_string()));
-                }
-                Err(why) => why.to_string(),
-            };
-            self.step = format!("{}: {detail}", self.phase.unwrap_or_default().description());
-            self.reporter.progress(Progress {
-                step: self.step.clone(),
-                ..Progress::default()
-            });
-            sleep(POLL_INTERVAL).await;
-        }
-    }
+impl Operation for Work<'_> {
+    const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
+    async fn step(&mut self) -> Result<Outcome, TaskFailure> {
+        let step = match self.cluster.updated_pods().await {
+            Ok((spec, _)) if spec.managed_tls.is_none() => {
+                let why = "the Etcd does not use spec.tls.managed; rotate your own CAs in their Secrets (docs/tls.md)";
+                return Err(TaskFailure::CaRotationRefused(why.to_owned()));
+            }
+            Ok((spec, _)) if spec.replicas == 0 => {
+                return Err(self.failure("the Etcd is hibernated"));
+            }
+            Ok((spec, pods)) => Box::pin(self.advance(&spec, pods)).await,
+            Err(failure) if failure.is_transient() => Err(failure.into()),
+            Err(failure) => return Err(failure),
+        };
+        let is_refused = step.is_err() && self.phase <= Some(Phase::Stable);
+        let detail = match step {
+            Ok(Step::Done) => return Ok(Outcome::Finished(TaskOutput::CaRotated)),
+            Ok(Step::Advance(_)) => return Ok(Outcome::Acted),
+            Ok(Step::AwaitClients(until)) => format!(
+                "applications have until {} to reload their Secret",
+                Time::seconds(until).0
+            ),
+            Err(why) => why.to_string(),
+        };
+        self.step = format!("{}: {detail}", self.phase.unwrap_or_default().description());
+        self.reporter.progress(Progress {
+            step: self.step.clone(),
+            ..Progress::default()
+        });
+        Ok(if is_refused {
+            Outcome::Blocked(ADMISSION_GRACE, Err(self.failure(&detail)))
+        } else {
+            Outcome::Waiting
+        })
+    }
+}
+
+impl Work<'_> {
     /// Executes the next step, and returns it.
     async fn advance(
         &mut self,

@@ -43,7 +43,7 @@ impl MemberSource for Fixed {
     }
 }
 
-/// Returns the reported steps, without duplicates.
+/// Returns the reported steps, without duplicates and waits.
 async fn maintained(
     target: Fixed,
     wanted: &Maintenance,
@@ -59,11 +59,13 @@ async fn maintained(
         result,
         deadline: Instant::now() + Duration::from_mins(2),
         timeout,
+        postponed: None,
         reporter: |progress: Progress| reported.borrow_mut().push(progress.step),
     };
-    let done = work.run().await;
+    let done = run(&mut work).await.map(drop);
     let result = work.result;
     let mut reported = reported.into_inner();
+    reported.retain(|it| !it.starts_with("Waiting for healthy members"));
     reported.dedup();
     (done, result, reported)
 }
