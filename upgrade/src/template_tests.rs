@@ -951,6 +951,15 @@ fn a_changed_spec_continues_a_half_finished_upgrade_under_nospace() {
         cleared: Some(NOW),
         ..raised.record
     };
-    let next = step(&wants(NEW, "b"), &cleared, &seen);
-    assert!(matches!(next, Step::Act(_)), "{next:?}");
+    let next = decide(
+        &DesiredState {
+            snapshot: false,
+            ..wants(NEW, "b")
+        },
+        &cleared,
+        &seen,
+        NOW,
+    );
+    assert_eq!(next.step, Step::Act(Act::SetTemplate(NEW)));
+    assert_eq!(crate::wal_replay::member_to_probe(&next, &seen), None);
 }

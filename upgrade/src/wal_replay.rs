@@ -10,7 +10,9 @@ use jiff::Timestamp;
 
 use super::refusal::Refusal;
 use super::{Act, Decision, Limits, MemberProblem, Record, Step, Wait, WaitReason};
-use crate::etcd::cluster::{Answered, ClusterState, ForcedSnapshots, Observation, PreflightReads};
+use crate::etcd::cluster::{
+    AlarmKind, Answered, ClusterState, ForcedSnapshots, Observation, PreflightReads,
+};
 use crate::etcd::member::MemberName;
 use crate::etcd::version::{Minor, Version};
 
@@ -33,6 +35,11 @@ pub fn reaches_3_7(from: Version, to: Version) -> bool {
 /// Returns a 3.4 member that the decided action can start on 3.5, in which case the cluster must apply a write first.
 /// Rollbacks, reverts and same-version updates never depend on a write.
 pub fn member_to_probe<'a>(decision: &Decision, seen: &'a Observation) -> Option<&'a MemberName> {
+    // No write can succeed, and the restart may apply the quota that ends the alarm. 3.5 ignores a false removal mark,
+    // the sidecar clears it at the next start, and the preflight for 3.6 checks that.
+    if seen.etcd.has_alarm(AlarmKind::NoSpace) {
+        return None;
+    }
     let Decision { record, step } = decision;
     let starts_as = |name: &MemberName| {
         if let Step::Act(Act::SetTemplate(version)) = step {
