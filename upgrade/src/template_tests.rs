@@ -961,5 +961,5 @@ fn a_changed_spec_continues_a_half_finished_upgrade_under_nospace() {
         NOW,
     );
     assert_eq!(next.step, Step::Act(Act::SetTemplate(NEW)));
-    assert_eq!(crate::wal_replay::member_to_probe(&next, &seen), None);
+    assert_eq!(wal_replay::member_to_probe(&next, &seen), None);
 }

@@ -3,10 +3,10 @@
 //! An activity that can stop a member stores its [`Grant`] in the state ConfigMap before it acts. The write is
 //! conditional on the version that the decision was based on, so only one of two concurrent requests succeeds.
 //!
-//! No grant is taken from its holder, which may have a request in flight. An interrupted holder stops and releases the
-//! grant, and only then does the waiting activity get it.
+//! An interrupted holder releases the grant itself, and only then does the waiting activity get it.
 //!
-//! A grant excludes other activities, but no failure. Every activity still checks the health of the members.
+//! A grant excludes neither failures nor a call that etcd is still executing, such as the defragmentation of a canceled
+//! task. Every activity therefore also checks the health of the members.
 
 mod grants;
 mod table;
@@ -48,6 +48,7 @@ pub struct Grant(Claim);
 #[derive(Clone, Debug)]
 pub struct Arbiter {
     claims: Vec<Claim>,
+    expired: Option<Claim>,
     now: Timestamp,
 }
 
@@ -61,6 +62,7 @@ impl Arbiter {
         });
         Self {
             claims: claims.chain(grants.of_controller(now).cloned()).collect(),
+            expired: grants.expired(now).cloned(),
             now,
         }
     }
@@ -70,14 +72,19 @@ impl Arbiter {
     /// # Errors
     /// Returns the claim that the request waits for.
     pub fn arbitrate(&self, request: &Claim) -> Result<Grant, &Claim> {
+        let expired = self
+            .expired
+            .iter()
+            .filter(|it| !request.interrupts(it, self.now));
         let running = self
             .others(request)
+            .chain(expired)
             .filter(|it| it.is_running && request.waits_for(it, self.now));
         let running = running.min_by_key(|it| it.activity);
         let blocker = match request.task {
             Some(_) if request.is_running => None,
             Some(_) => self.predecessor(request).or(running),
-            None => running.or_else(|| self.interrupter(request)),
+            None => running.or_else(|| self.interrupter(request).filter(|it| self.is_next(it))),
         };
         blocker.map_or_else(|| Ok(Grant(request.clone())), Err)
     }
@@ -88,6 +95,14 @@ impl Arbiter {
             .others(running)
             .filter(|it| !it.is_running && it.interrupts(running, self.now));
         all.min_by_key(|it| it.position())
+    }
+
+    /// Returns whether no running task delays this task. Until then, an update can still revert a failed member.
+    fn is_next(&self, task: &Claim) -> bool {
+        let mut running = self
+            .others(task)
+            .filter(|it| it.is_running && it.task.is_some());
+        running.all(|it| task.interrupts(it, self.now))
     }
 
     /// Returns the closest waiting task ahead in the queue.

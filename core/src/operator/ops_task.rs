@@ -413,7 +413,7 @@ impl Round<'_> {
             Ok(grant) => grant,
             Err(blocker) => return Some(self.wait_for(blocker, GRANT_POLL_INTERVAL)),
         };
-        if cluster.grants.is_held_by_controller(self.now)
+        if cluster.grants.is_held_by_controller()
             && started.is_some()
             && matches!(operation.kind, Kind::Verification { .. })
         {

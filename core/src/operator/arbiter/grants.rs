@@ -1,14 +1,16 @@
 //! The arbiter's part of the state ConfigMap.
 //!
-//! An entry expires unless it is renewed, so a failing reconcile cannot block a recovery. A task needs no renewal,
-//! because its status shows that it runs. For the same reason, a task that an older operator started needs no entry.
+//! An entry expires unless it is renewed, so a failing reconcile cannot block a repair. Other activities still wait for
+//! the release, because the operator may only have been down. A task needs no renewal, because its status shows that it
+//! runs. For the same reason, a task that an older operator started needs no entry.
 
 use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use super::{Activity, Claim, Grant};
+use crate::api::UpgradeStatus;
 use crate::duration::later;
-use crate::upgrade::{Step, WaitReason};
+use crate::upgrade::{StatusPhase, Step, WaitReason};
 
 /// An entry is renewed after half of this time. The other half outlasts any request that its holder has in flight.
 const TTL: SignedDuration = SignedDuration::from_mins(2);
@@ -42,8 +44,29 @@ impl Grants {
     }
 
     /// Returns whether the Etcd controller is restarting, removing or adding members.
-    pub fn is_held_by_controller(&self, now: Timestamp) -> bool {
-        self.of_controller(now).any(|it| it.is_running)
+    pub fn is_held_by_controller(&self) -> bool {
+        self.holder().is_some_and(|it| it.task.is_none())
+    }
+
+    /// Returns the Etcd controller's grant, if it has expired.
+    pub fn expired(&self, now: Timestamp) -> Option<&Claim> {
+        let held = self.holder.as_ref()?;
+        (held.claim.task.is_none() && now >= held.until).then_some(&held.claim)
+    }
+
+    /// Returns the grants of an operator that stored none. An update that was restarting members gets an expired grant.
+    pub(crate) fn migrated(upgrade: Option<&UpgradeStatus>) -> Self {
+        let phase = upgrade.and_then(|it| StatusPhase::read(it.phase.as_deref()?));
+        let until = Timestamp::UNIX_EPOCH;
+        let claim = Claim {
+            is_running: true,
+            ..Claim::request(Activity::Update, until)
+        };
+        Self {
+            holder: matches!(phase, Some(StatusPhase::Rolling | StatusPhase::PuttingBack))
+                .then(|| Box::new(Entry { claim, until })),
+            waiting: None,
+        }
     }
 
     pub(super) fn of_controller(&self, now: Timestamp) -> impl Iterator<Item = &Claim> {

@@ -16,7 +16,7 @@ pub enum Activity {
     RestoreTest,
     /// A rotation only changes Secrets. Its restarts are rolling updates.
     CaRotation,
-    /// An upgrade, a rollback or a spec change. Urgent while a member crash-loops or cannot start.
+    /// An upgrade, a rollback or a spec change. Urgent while a member is down and the update may fix it.
     Update,
     /// Urgent while a surplus pod is not ready, as in the revert of a stalled scale-out.
     ScaleIn,

@@ -94,19 +94,21 @@ fn no_two_activities_interrupt_each_other() {
 }
 
 #[test]
-fn a_grant_of_the_controller_expires_unless_it_is_renewed() {
+fn a_grant_of_the_controller_expires_for_repairs_unless_it_is_renewed() {
     let update = Claim::request(Update, at(0));
-    let restore = Claim {
-        task: Some("t".to_owned()),
-        ..Claim::request(Restore, at(0))
-    };
-    let waits = |grants: &Grants, second| {
+    let blocks = |activity, grants: &Grants, second| {
+        let task = Claim {
+            task: Some("t".to_owned()),
+            ..Claim::request(activity, at(0))
+        };
         Arbiter::new(grants, [], at(second))
-            .arbitrate(&restore)
+            .arbitrate(&task)
             .is_err()
     };
+    let waits = |grants: &Grants, second| blocks(Recovery, grants, second);
     let mut grants = held_by(&update);
     assert!(waits(&grants, 119) && !waits(&grants, 120));
+    assert!(blocks(Restore, &grants, 120));
     grants.hold(&Grant(update.clone()), at(59));
     assert_eq!(grants, held_by(&update));
     grants.hold(&Grant(update), at(60));

@@ -128,7 +128,8 @@ impl Placement<'_> {
         self.pods.get(&self.spec.pod(ordinal))
     }
 
-    fn has_run(&self, ordinal: u16) -> bool {
+    /// Returns whether the member with this ordinal has ever served.
+    pub fn has_run(&self, ordinal: u16) -> bool {
         let name = Some(self.spec.member(ordinal));
         let lease = self.leases.iter().find(|it| it.metadata.name == name);
         let holder = lease.and_then(|it| it.spec.as_ref()?.holder_identity.as_ref());

@@ -84,6 +84,9 @@ struct Document {
     /// The record in the status before this write. A status that still has this record is behind the ConfigMap.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     replaced_record: Option<UpgradeRecord>,
+    /// False if the writer was a version without an arbiter.
+    #[serde(default)]
+    has_grants: bool,
     state: State,
 }
 
@@ -121,7 +124,10 @@ impl State {
         let own = |it: &Document| etcd.metadata.uid.as_ref() == Some(&it.etcd_uid);
         let Some(document) = document.filter(own) else {
             return Ok(Loaded {
-                current: mirror,
+                current: Self {
+                    grants: Grants::migrated(mirror.upgrade.as_ref()),
+                    ..mirror
+                },
                 ..Loaded::default()
             });
         };
@@ -135,6 +141,9 @@ impl State {
             current.observed_generation = mirror.observed_generation;
             current.observed_spec = mirror.observed_spec;
             current.approved_version = None;
+        }
+        if !document.has_grants || has_newer_record {
+            current.grants = Grants::migrated(current.upgrade.as_ref());
         }
         current.bootstrap = current.bootstrap.or(mirror.bootstrap);
         let is_later = Some(document.etcd_generation) > etcd.metadata.generation;
@@ -203,6 +212,7 @@ impl State {
             etcd_uid: identity.uid.clone(),
             etcd_generation: etcd.metadata.generation.unwrap_or_default(),
             replaced_record: upgrade.and_then(|it| it.record.clone()),
+            has_grants: true,
             state: self.clone(),
         };
         let mut metadata = owned_metadata(identity, config_map_name(&identity.name), COMPONENT);

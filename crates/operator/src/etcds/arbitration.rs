@@ -3,6 +3,7 @@
 use druid_common::clock::now;
 use druid_core::etcd::cluster::Process;
 use druid_core::operator::arbiter::{Activity, Grant, update_keeps_grant};
+use druid_core::operator::etcds::ready;
 use druid_core::operator::etcds::scale_in::ScaleInBlocker;
 
 use super::progress::{Progress, WaitingFor};
@@ -19,7 +20,9 @@ impl Reconcile<'_> {
     ) -> Result<Option<Grant>, ApiError> {
         let is_down =
             |it: &Process| matches!(it, Process::Failing { .. } | Process::NotStarted { .. });
-        let is_urgent = self.processes_with_refusals().await?.values().any(is_down);
+        let restarted = self.current_record().ok().and_then(|it| it.current);
+        let is_urgent = restarted.is_some_and(|it| !self.pod_of(&it.member).is_some_and(ready))
+            || self.processes_with_refusals().await?.values().any(is_down);
         let tasks = task_claims(&self.context.apis, self.key).await?;
         let verdict = progress.verdicts.request(
             Activity::Update,
@@ -58,7 +61,11 @@ impl Reconcile<'_> {
         // A restart in progress has no grant after an interruption, or if an older operator has started it.
         let is_restarting =
             progress.step.is_some() && self.current_record().is_ok_and(|it| it.current.is_some());
-        let active = held.or(is_restarting.then_some(Activity::Update));
+        let is_scaling_in = verdicts.grant(Activity::ScaleIn).is_some()
+            && self.continues(Activity::ScaleIn, progress);
+        let active = held
+            .or(is_scaling_in.then_some(Activity::ScaleIn))
+            .or(is_restarting.then_some(Activity::Update));
         let kept =
             active.filter(|it| !verdicts.denied.contains(it) && self.continues(*it, progress));
         let grants = &mut self.state.current.grants;
@@ -67,7 +74,7 @@ impl Reconcile<'_> {
         let renewed = kept.filter(|it| *it != Activity::Update || progress.step.is_some());
         if let Some(grant) = renewed.and_then(|it| verdicts.grant(it)) {
             grants.hold(grant, now());
-        } else if held.is_some() && kept.is_none() {
+        } else if held.is_some() && (kept.is_none() || grants.expired(now()).is_some()) {
             grants.release();
         }
     }

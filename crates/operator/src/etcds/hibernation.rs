@@ -10,13 +10,20 @@ use super::Context;
 use super::cluster_objects::ClusterObjects;
 use crate::request::ApiError;
 
-/// Starts the snapshot if the configuration requires one, and returns why hibernation has to wait. The snapshot is
+/// Why hibernation has to wait.
+pub(super) struct AwaitedSnapshot {
+    pub(super) message: String,
+    pub(super) has_failed: bool,
+}
+
+/// Starts the snapshot if the configuration requires one, unless `may_start` is false. The snapshot is
 /// skipped if no member is ready to take it.
 pub(super) async fn await_snapshot(
     context: &Context,
     desired: &EffectiveSpec,
     objects: &ClusterObjects,
-) -> Result<Option<String>, ApiError> {
+    may_start: bool,
+) -> Result<Option<AwaitedSnapshot>, ApiError> {
     let (apis, identity) = (&context.apis, &desired.spec.identity);
     let needs_snapshot = context.config.snapshot_before_hibernation && desired.spec.has_store;
     let is_hibernating = desired.applies && desired.spec.running() == 0 && objects.replicas() > 0;
@@ -27,9 +34,11 @@ pub(super) async fn await_snapshot(
     let name = format!("sleep-{generation}");
     let task = task_name(&identity.name, &name);
     let found = apis.task(&identity.namespace, &task).await?;
-    let why = match snapshot_work(found.as_ref(), &identity.uid).0 {
+    let work = snapshot_work(found.as_ref(), &identity.uid).0;
+    let has_failed = matches!(work, SnapshotWork::Failed(_) | SnapshotWork::Rejected(_));
+    let why = match work {
         SnapshotWork::Taken => return Ok(None),
-        SnapshotWork::Absent => {
+        SnapshotWork::Absent if may_start => {
             let timeout = snapshot_timeout(&desired.spec) + read_allowance(ASSUMED_BYTES);
             apis.create_task(&snapshot_task(identity, &name, timeout))
                 .await?;
@@ -38,11 +47,15 @@ pub(super) async fn await_snapshot(
         SnapshotWork::Failed(why) | SnapshotWork::Rejected(why) => {
             format!("failed ({why}); delete EtcdOpsTask {task} to retry")
         }
-        SnapshotWork::Queued(_)
+        SnapshotWork::Absent
+        | SnapshotWork::Queued(_)
         | SnapshotWork::Taking
         | SnapshotWork::Verifying
         | SnapshotWork::Verified { .. }
         | SnapshotWork::Damaged(_) => "is in progress".to_owned(),
     };
-    Ok(Some(format!("the snapshot before hibernation {why}")))
+    Ok(Some(AwaitedSnapshot {
+        message: format!("the snapshot before hibernation {why}"),
+        has_failed,
+    }))
 }

@@ -127,7 +127,7 @@ impl Reconcile<'_> {
             (spec.suspended, Blocker::Suspended),
             (!spec.source.is_empty() || is_shared, Blocker::Moving),
             (
-                self.state.current.grants.is_held_by_controller(now()),
+                self.state.current.grants.is_held_by_controller(),
                 Blocker::Updating,
             ),
             // An upgrade waits for the end of a NOSPACE alarm, so the cure must not wait for the upgrade.

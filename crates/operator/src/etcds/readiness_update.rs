@@ -44,7 +44,10 @@ impl Reconcile<'_> {
         match readiness_step(&members, &self.template, lease_age, now()) {
             None => return Ok(ReadinessUpdate::NotApplicable),
             Some(ReadinessStep::Done) => return Ok(ReadinessUpdate::Done),
-            Some(ReadinessStep::Wait(why)) => progress.waiting_for = wait(&why),
+            Some(ReadinessStep::Wait(why)) => {
+                self.request_update(progress).await?;
+                progress.waiting_for = wait(&why);
+            }
             Some(ReadinessStep::Restart(_)) if spec.upgrade.paused => {
                 progress.waiting_for = wait("the update is paused");
             }

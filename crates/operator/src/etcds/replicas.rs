@@ -68,22 +68,27 @@ impl ReplicaInputs<'_> {
             return Ok(None);
         };
         let tasks = task_claims(&self.context.apis, self.key).await?;
-        Ok(
-            match progress
-                .verdicts
-                .request(activity, false, &self.state.grants, tasks)
-            {
-                Ok(grant) => {
-                    let snapshot =
-                        hibernation::await_snapshot(self.context, desired, self.objects).await?;
-                    progress.replica_grant = snapshot.is_none().then_some(grant);
-                    snapshot
-                }
-                Err(blocker) => Some(format!(
-                    "{} waits for {blocker}",
-                    Claim::request(activity, now())
-                )),
-            },
-        )
+        let verdict = progress
+            .verdicts
+            .request(activity, false, &self.state.grants, tasks);
+        let snapshot =
+            hibernation::await_snapshot(self.context, desired, self.objects, verdict.is_ok())
+                .await?;
+        Ok(match (verdict, snapshot) {
+            (Ok(grant), None) => {
+                progress.replica_grant = Some(grant);
+                None
+            }
+            (Ok(_), Some(snapshot)) => Some(snapshot.message),
+            // The hibernation could not proceed after an interruption, and the task may be fixing the cause.
+            (Err(_), Some(snapshot)) if snapshot.has_failed => {
+                progress.verdicts.interrupting = None;
+                Some(snapshot.message)
+            }
+            (Err(blocker), _) => Some(format!(
+                "{} waits for {blocker}",
+                Claim::request(activity, now())
+            )),
+        })
     }
 }

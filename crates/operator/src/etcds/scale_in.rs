@@ -223,6 +223,7 @@ impl Reconcile<'_> {
         progress: &mut Progress,
     ) -> Result<Result<Grant, Claim>, ReconcileError> {
         let (spec, pods) = (&self.desired.spec, &self.observed.objects.pods);
+        let leases: Vec<_> = self.member_leases().await?.into_values().collect();
         let running = |activity, task| Claim {
             task,
             is_running: true,
@@ -235,17 +236,32 @@ impl Reconcile<'_> {
         // A recovery of a source in another namespace shows only in the Leases. The order to join does not count,
         // because a lost member keeps it after the recovery.
         if !spec.source.is_empty() {
-            let leases = self.member_leases().await?.into_values();
-            let mut instructions =
-                leases.filter_map(|it| Instruction::in_annotations(Some(it.annotations())).ok()?);
+            let mut instructions = leases
+                .iter()
+                .filter_map(|it| Instruction::in_annotations(Some(it.annotations())).ok()?);
             let recovery = instructions.find(|it| it.order != Order::Join);
             claims.extend(
                 recovery
                     .map(|it| running(Activity::Recovery, Some(format!("with UID {}", it.task)))),
             );
         }
-        let is_urgent =
-            (members..spec.replicas).any(|it| !pods.get(&spec.pod(it)).is_some_and(ready));
+        // Between two versions, a surplus member may be the one that keeps the cluster version low.
+        let is_mixed = self.is_update_unfinished()
+            && self.current_record().map_or(true, |it| {
+                it.mixed.is_some() || it.from.version != it.to.version
+            });
+        let placement = Placement {
+            spec,
+            pods,
+            leases: &leases,
+        };
+        let is_urgent = (members..spec.replicas).any(|it| {
+            if is_mixed {
+                !placement.has_run(it)
+            } else {
+                !pods.get(&spec.pod(it)).is_some_and(ready)
+            }
+        });
         Ok(progress.verdicts.request(
             Activity::ScaleIn,
             is_urgent,

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use druid_common::clock::now;
 use druid_core::api::conditions::{Kind, Truth, find};
 use druid_core::operator::ops_task::TaskFailure;
 use druid_core::operator::render::Spec;
@@ -27,7 +26,7 @@ impl Cluster {
             .as_ref()
             .and_then(|it| find(it, Kind::AllMembersUpdated));
         let is_updated = updated.is_some_and(|it| it.status == Truth::True.word())
-            && !grants.is_held_by_controller(now());
+            && !grants.is_held_by_controller();
         Ok((spec, is_updated.then_some(objects.pods)))
     }
 }

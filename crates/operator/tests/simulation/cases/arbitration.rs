@@ -218,3 +218,68 @@ fn scheduled_restore_tests_continue_during_a_held_upgrade() {
         );
     });
 }
+
+#[test]
+fn a_scale_in_never_ends_a_held_upgrade() {
+    case(true, async |it| {
+        it.edit(0, |it| {
+            it["spec"]["upgrade"] = json!({ "enabled": true, "holdLast": true });
+        });
+        it.wait(30).await;
+        it.scale(0, 1);
+        it.perform(Action::Fail(0, 1));
+        it.wait(90).await;
+        assert_eq!(
+            it.condition("a", "ScaleOperationComplete")["reason"],
+            "PodsChange"
+        );
+        assert_eq!(it.cluster().listed("a").len(), 3);
+    });
+}
+
+#[test]
+fn a_task_waits_for_an_update_of_an_operator_that_stored_no_grant() {
+    case(true, async |it| {
+        it.stall_update().await;
+        let task = it.run_task(Activity::Restore, 0).await;
+        it.cluster()
+            .server
+            .edit("configmaps", "a-druid-state", it.now, |it| {
+                let text = &mut it["data"]["state.json"];
+                let mut document: serde_json::Value =
+                    serde_json::from_str(text.as_str().unwrap()).unwrap();
+                document
+                    .as_object_mut()
+                    .unwrap()
+                    .remove("hasGrants")
+                    .unwrap();
+                document["state"]
+                    .as_object_mut()
+                    .unwrap()
+                    .remove("grants")
+                    .unwrap();
+                *text = json!(document.to_string());
+            });
+        it.restart();
+        it.deliver_watch_events();
+        it.operator.reconcile(&format!("{TASK_PREFIX}{task}")).await;
+        it.wait(5).await;
+        it.assert_task(&task, "Pending", "Waiting for the rolling update");
+    });
+}
+
+#[test]
+fn a_hibernation_whose_snapshot_has_failed_interrupts_no_repair() {
+    case(true, async |it| {
+        it.edit(0, |it| {
+            it["spec"]["backup"]["store"]["prefix"] = json!("broken");
+        });
+        it.wait(30).await;
+        it.scale(0, 0);
+        it.wait(10).await;
+        let task = it.run_task(Activity::Replacement, 150).await;
+        it.wait(160).await;
+        it.assert_task(&task, "Succeeded", "");
+        assert_eq!(it.versions("a").len(), 3);
+    });
+}
