@@ -44,6 +44,13 @@ pub struct DefragmentRequest {
     pub timeout_seconds: u64,
 }
 
+impl DefragmentRequest {
+    /// Returns the patch that removes the request from this version of the Lease.
+    pub fn removal(version: Option<&str>) -> Value {
+        json!({"metadata": {"resourceVersion": version, "annotations": {(Self::NAME): null}}})
+    }
+}
+
 impl LeaseAnnotation for DefragmentRequest {
     const NAME: &'static str = "druid.gardener.cloud/defragment-request";
 }

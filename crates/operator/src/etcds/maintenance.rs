@@ -5,7 +5,7 @@ use druid_core::api::EtcdOpsTask;
 use druid_core::api::conditions::{Kind, Truth, find};
 use druid_core::operator::etcds::is_progressing;
 use druid_core::operator::maintenance::{
-    Assessment, Blocker, Plan, Reports, Settings, scheduled_task,
+    Assessment, Blocker, Plan, Reports, Settings, is_scheduled_task, scheduled_task,
 };
 use druid_core::operator::ops_task::Task;
 use druid_core::operator::render::SpecError;
@@ -17,6 +17,7 @@ use kube::api::ApiResource;
 
 use super::progress::Progress;
 use super::reconcile::Reconcile;
+use super::verdicts::task_claims;
 use crate::request::ApiError;
 
 impl Reconcile<'_> {
@@ -66,27 +67,36 @@ impl Reconcile<'_> {
 
     /// A task cannot reach externally managed members, so their sidecar keeps its schedule. During a move, a task would
     /// check the health of only some members, so the run is skipped.
-    async fn accept_defragment_request(&self, leases: &mut [Lease]) -> Result<(), ApiError> {
-        let spec = &self.desired.spec;
-        let mut of_members = leases
+    async fn accept_defragment_request(&self, leases: &[Lease]) -> Result<(), ApiError> {
+        let (spec, apis) = (&self.desired.spec, &self.context.apis);
+        let (namespace, name) = (&self.key.namespace, &self.key.name);
+        let found = leases
             .iter()
-            .filter(|lease| spec.members().any(|it| it == lease.name_any()));
-        let request = of_members.find_map(|it| DefragmentRequest::read(it.annotations()));
-        let Some(request) = request.filter(|_| spec.has_pods()) else {
+            .find_map(|it| Some((it, DefragmentRequest::read(it.annotations())?)));
+        let Some((lease, request)) = found.filter(|_| spec.has_pods()) else {
             return Ok(());
         };
-        if self.role().is_shared() {
+        let mut tasks = task_claims(apis, self.key)
+            .await?
+            .into_iter()
+            .filter_map(|it| it.task);
+        let removal = DefragmentRequest::removal(lease.metadata.resource_version.as_deref());
+        apis.change(
+            namespace,
+            &ApiResource::erase::<Lease>(&()),
+            &lease.name_any(),
+            &removal,
+        )
+        .await?;
+        if self.role().is_shared() || tasks.any(|it| is_scheduled_task(name, &it)) {
             tracing::info!(
-                namespace = self.key.namespace,
-                name = self.key.name,
-                "scheduled defragmentation skipped during a move"
+                namespace,
+                name,
+                "scheduled defragmentation skipped during a move or the previous run"
             );
-        } else {
-            self.create_owned_task(scheduled_task(spec, request))
-                .await?;
+            return Ok(());
         }
-        self.annotate_members::<DefragmentRequest>(leases, None)
-            .await
+        self.create_owned_task(scheduled_task(spec, request)).await
     }
 
     async fn follow_maintenance_task(&mut self, leases: &mut [Lease]) -> Result<(), ApiError> {

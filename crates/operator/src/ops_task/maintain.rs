@@ -34,6 +34,8 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How long one attempt waits for unhealthy members before each step.
 const HEALTH_TIMEOUT: Duration = Duration::from_mins(1);
+/// An upload can take minutes, and each relayed call writes a Lease.
+const OPEN_READ_DELAY: Duration = Duration::from_secs(15);
 const DELTA_TIMEOUT: Duration = Duration::from_mins(1);
 /// How long the members may take to free the compacted revisions.
 const COMPACTION_TIMEOUT: Duration = Duration::from_mins(5);
@@ -193,6 +195,7 @@ impl<P: MemberSource, T: Fn(Progress)> Operation for Work<'_, P, T> {
             Err(why @ DefragmentError::OpenRead) => {
                 self.report(format_args!("{next}: waiting, because {why}"));
                 self.postponed = Some(next);
+                sleep(OPEN_READ_DELAY).await;
                 Ok(Outcome::Waiting)
             }
             Err(error) => Err(TaskFailure::Step {

@@ -23,38 +23,41 @@ pub(crate) struct OperatorRequests {
 }
 
 impl OperatorRequests {
-    /// Publishes the request in the member Lease, and withdraws it unless the operator accepts it in time.
+    /// Publishes the request in the member Lease, and withdraws it unless the operator accepts it in time. Both sides
+    /// remove the request conditionally, so only one of them defragments.
     pub(super) async fn is_accepted(&self, request: DefragmentRequest) -> bool {
         let (Some(api), Ok(config)) = (self.leases.api(), self.source.member_config()) else {
             return false;
         };
-        let name = &config.name.0;
-        let publish = async |request: Option<DefragmentRequest>| {
-            let patched = api
-                .patch(name, &DefragmentRequest::patch(request.as_ref()), DEADLINE)
-                .await;
-            patched
-                .inspect_err(
-                    |error| tracing::warn!(%error, "writing the defragmentation request failed"),
-                )
-                .is_ok()
-        };
-        let (started, mut is_published) = (Instant::now(), false);
-        while started.elapsed() < ACCEPT_TIMEOUT {
-            if !is_published {
-                is_published = publish(Some(request)).await;
-            } else if let Ok(lease) = api.lease(name, DEADLINE).await
-                && lease["metadata"]["annotations"][DefragmentRequest::NAME].is_null()
-            {
-                tracing::info!("the operator has accepted the scheduled defragmentation");
-                return true;
+        let (name, started) = (&config.name.0, Instant::now());
+        while let Err(error) = api
+            .patch(name, &DefragmentRequest::patch(Some(&request)), DEADLINE)
+            .await
+        {
+            tracing::warn!(%error, "writing the defragmentation request failed");
+            if started.elapsed() > ACCEPT_TIMEOUT {
+                return false;
             }
             sleep(POLL_INTERVAL).await;
         }
-        publish(None).await;
-        tracing::info!(
-            "no operator has accepted the scheduled defragmentation; the sidecar runs it"
-        );
-        false
+        loop {
+            sleep(POLL_INTERVAL).await;
+            let Ok(lease) = api.lease(name, DEADLINE).await else {
+                continue;
+            };
+            if lease["metadata"]["annotations"][DefragmentRequest::NAME].is_null() {
+                tracing::info!("the operator has accepted the scheduled defragmentation");
+                return true;
+            }
+            let removal = DefragmentRequest::removal(lease["metadata"]["resourceVersion"].as_str());
+            if started.elapsed() > ACCEPT_TIMEOUT
+                && api.patch(name, &removal, DEADLINE).await.is_ok()
+            {
+                tracing::info!(
+                    "no operator has accepted the scheduled defragmentation; the sidecar runs it"
+                );
+                return false;
+            }
+        }
     }
 }
