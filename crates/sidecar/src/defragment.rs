@@ -1,7 +1,7 @@
 //! Scheduled defragmentation of the cluster. Only the leader's sidecar starts a round, and it leaves the round to the
 //! operator if possible.
 
-mod request;
+pub(crate) mod request;
 
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use assert_cmd::cargo::cargo_bin;
 use serde_json::{Value, json};
+use test_support::operator::get;
 
 use crate::operator_node::copies;
 use crate::operator_node::tasks::{await_success, create};
@@ -108,6 +109,53 @@ fn defragmentation_under_load_reclaims_space_with_one_election() {
     ns.await_ready("main");
     let revision = is_healthy(&ns);
     is_restorable(&ns, revision);
+}
+
+#[test]
+fn scheduled_defragmentation_runs_as_a_task_and_counts_in_the_sidecars_metrics() {
+    let Some(operator) = Operator::shared() else {
+        return;
+    };
+    let _shared = Operator::share();
+    let ns = Namespace::new(operator, "scheduled-defrag");
+    let mut spec = ns.single("main");
+    spec["backup"] = json!({});
+    spec["etcd"]["defragmentationSchedule"] = json!("* * * * *");
+    ns.ready("main", &spec);
+    let address = Address::plain(ns.client("main"));
+    let put =
+        |value: &str| etcd::block(async { eventually_put(&address.channel(), "key", value).await });
+    for _ in 0..40 {
+        put(&"x".repeat(100 << 10));
+    }
+    create(
+        &ns,
+        "compact",
+        &json!({ "onDemandMaintenance": { "etcdCompaction": true } }),
+    );
+    await_success(&ns, "compact");
+    // etcd updates the size in use only when it commits a write.
+    let task = eventually("the schedule causes a task", || {
+        put("tick");
+        ns.tasks()
+            .into_keys()
+            .find(|it| it.starts_with("main-scheduled-defrag-"))
+    });
+    let status = await_success(&ns, &task);
+    assert!(
+        status["result"]["reclaimedBytes"].as_i64() > Some(1 << 20),
+        "{status:#}"
+    );
+    let metrics = eventually("the sidecar responds", || {
+        get(ns.operator.cluster.pod(ns.name, "main-0"), 8080, "/metrics")
+    });
+    let mut counts = metrics
+        .lines()
+        .filter(|it| it.starts_with("etcdbr_defragmentation_duration_seconds_count"));
+    assert!(
+        counts.any(|it| it.contains("succeeded=\"true\"") && it.ends_with(" 1")),
+        "{metrics}"
+    );
 }
 
 /// Checks `kubectl druid restore-plan`, which queries the sidecar through the API server.

@@ -167,6 +167,18 @@ mod tests {
     }
 
     #[test]
+    fn a_job_that_gets_no_pod_is_reported() {
+        let mut job = job("EtcdOpsTask", "u", &json!([]));
+        job.status.as_mut().unwrap().start_time = Some(Time(Timestamp::UNIX_EPOCH));
+        assert_eq!(
+            [14, 15].map(|it| seen(&job, it)),
+            [JobState::Running, JobState::WithoutPod]
+        );
+        job.status.as_mut().unwrap().active = Some(1);
+        assert_eq!(seen(&job, 15), JobState::Running);
+    }
+
+    #[test]
     fn job_result_counts_only_for_its_owner() {
         let mine = |conditions: Value| job("EtcdOpsTask", "u", &conditions);
         for (job, expected) in [

@@ -9,12 +9,13 @@ use std::time::Duration;
 use druid_core::sidecar::maintenance::{DefragmentRequest, LeaseAnnotation as _};
 use tokio::time::{Instant, sleep};
 
+use crate::api_server::ApiServer;
 use crate::leases::{DEADLINE, Leases};
 use crate::mounted_config::Source;
 
 /// Outlasts a failover of the operator, and its backlog when many Etcds have the same schedule.
 const ACCEPT_TIMEOUT: Duration = Duration::from_mins(10);
-const POLL_INTERVAL: Duration = Duration::from_secs(10);
+const POLLS: u32 = 60;
 
 #[derive(Debug)]
 pub(crate) struct OperatorRequests {
@@ -23,41 +24,48 @@ pub(crate) struct OperatorRequests {
 }
 
 impl OperatorRequests {
-    /// Publishes the request in the member Lease, and withdraws it unless the operator accepts it in time. Both sides
-    /// remove the request conditionally, so only one of them defragments.
     pub(super) async fn is_accepted(&self, request: DefragmentRequest) -> bool {
         let (Some(api), Ok(config)) = (self.leases.api(), self.source.member_config()) else {
             return false;
         };
-        let (name, started) = (&config.name.0, Instant::now());
-        while let Err(error) = api
-            .patch(name, &DefragmentRequest::patch(Some(&request)), DEADLINE)
-            .await
-        {
-            tracing::warn!(%error, "writing the defragmentation request failed");
-            if started.elapsed() > ACCEPT_TIMEOUT {
-                return false;
-            }
-            sleep(POLL_INTERVAL).await;
+        hand_over(api, &config.name.0, request, ACCEPT_TIMEOUT).await
+    }
+}
+
+/// Publishes the request in the member Lease, and withdraws it unless the operator accepts it in time. Both sides
+/// remove the request conditionally, so only one of them defragments.
+pub(crate) async fn hand_over(
+    api: &ApiServer,
+    name: &str,
+    request: DefragmentRequest,
+    timeout: Duration,
+) -> bool {
+    let started = Instant::now();
+    while let Err(error) = api
+        .patch(name, &DefragmentRequest::patch(Some(&request)), DEADLINE)
+        .await
+    {
+        tracing::warn!(%error, "writing the defragmentation request failed");
+        if started.elapsed() > timeout {
+            return false;
         }
-        loop {
-            sleep(POLL_INTERVAL).await;
-            let Ok(lease) = api.lease(name, DEADLINE).await else {
-                continue;
-            };
-            if lease["metadata"]["annotations"][DefragmentRequest::NAME].is_null() {
-                tracing::info!("the operator has accepted the scheduled defragmentation");
-                return true;
-            }
-            let removal = DefragmentRequest::removal(lease["metadata"]["resourceVersion"].as_str());
-            if started.elapsed() > ACCEPT_TIMEOUT
-                && api.patch(name, &removal, DEADLINE).await.is_ok()
-            {
-                tracing::info!(
-                    "no operator has accepted the scheduled defragmentation; the sidecar runs it"
-                );
-                return false;
-            }
+        sleep(timeout / POLLS).await;
+    }
+    loop {
+        sleep(timeout / POLLS).await;
+        let Ok(lease) = api.lease(name, DEADLINE).await else {
+            continue;
+        };
+        if lease["metadata"]["annotations"][DefragmentRequest::NAME].is_null() {
+            tracing::info!("the operator has accepted the scheduled defragmentation");
+            return true;
+        }
+        let removal = DefragmentRequest::removal(lease["metadata"]["resourceVersion"].as_str());
+        if started.elapsed() > timeout && api.patch(name, &removal, DEADLINE).await.is_ok() {
+            tracing::info!(
+                "no operator has accepted the scheduled defragmentation; the sidecar runs it"
+            );
+            return false;
         }
     }
 }

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Mutex, PoisonError};
 
 use druid_common::web::serve::{self, ServerResponse, Service};
+use druid_core::sidecar::maintenance::{DefragmentRequest, LeaseAnnotation as _};
 use druid_core::sidecar::recovery::{Instruction, Order, OrderProgress};
 use http::{Method, Request, StatusCode};
 use http_body_util::BodyExt as _;
@@ -15,6 +16,7 @@ use serde_json::{Value, json};
 use tokio::net::TcpListener;
 
 use super::*;
+use crate::defragment::request::hand_over;
 
 #[derive(Debug, Default)]
 struct FakeLeases {
@@ -235,4 +237,36 @@ async fn forbidden_lease_of_another_etcd_does_not_discredit_its_member() {
         *keeper.fails.lock().unwrap() = failure;
         assert_eq!(leases.responder(&"m".into()).await, expected);
     }
+}
+
+#[tokio::test]
+async fn a_defragmentation_request_is_withdrawn_unless_an_operator_accepts_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let (leases, server, _stop) = api(dir.path(), &[("a-0", json!({}))]).await;
+    let request = DefragmentRequest {
+        slot: 7,
+        timeout_seconds: 60,
+    };
+    let is_accepted = |seconds| {
+        hand_over(
+            leases.api().unwrap(),
+            "a-0",
+            request,
+            Duration::from_secs(seconds),
+        )
+    };
+    let is_published =
+        || server.of("a-0")["metadata"]["annotations"][DefragmentRequest::NAME].is_string();
+    assert!(!is_accepted(0).await && !is_published());
+    let operator = async {
+        while !is_published() {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+        server
+            .leases
+            .lock()
+            .unwrap()
+            .insert("a-0".to_owned(), json!({}));
+    };
+    assert!(tokio::join!(is_accepted(30), operator).0);
 }

@@ -192,3 +192,28 @@ async fn members_stay_held_until_the_seed_reports_that_it_has_not_started() {
         assert_eq!(all, json!({ "a.user/own": "x" }), "{free}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "tools: an API server"]
+async fn instructions_outlast_a_hibernation() {
+    let fixture = Fixture::new("hibernated-recovery").await;
+    failed(&fixture).await;
+    let hibernate = Patch::Merge(json!({ "spec": { "replicas": 0 } }));
+    fixture
+        .api::<Etcd>()
+        .patch("main", &PatchParams::default(), &hibernate)
+        .await
+        .unwrap();
+    fixture.delete("recover").await;
+    let _operator = fixture.operator();
+    fixture
+        .when("recover", |it| {
+            it["status"]
+                .to_string()
+                .contains("to resume from hibernation")
+        })
+        .await;
+    for member in ["main-0", "main-1", "main-2"] {
+        assert!(annotations(&fixture, member).await[INSTRUCTION].is_string());
+    }
+}
