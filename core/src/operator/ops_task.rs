@@ -66,7 +66,7 @@ use crate::duration::later;
 use crate::operator::arbiter::{Arbiter, Claim, Grant, Grants};
 use status::Change;
 
-/// The interval at which a task behind another task is reconciled if no watch event arrives.
+/// The interval at which a queued or running task is reconciled if no watch event arrives.
 const REQUEUE_INTERVAL: SignedDuration = SignedDuration::from_secs(30);
 /// The interval at which a task reads the stored grants, which are not watched.
 const GRANT_POLL_INTERVAL: SignedDuration = SignedDuration::from_secs(2);
@@ -319,9 +319,18 @@ impl Round<'_> {
             self.write(&Change::step(progress))
         };
         Some(Decision {
-            requeue_at: Some(later(self.now, GRANT_POLL_INTERVAL)),
+            requeue_at: self
+                .next_interruption_check()
+                .or(Some(later(self.now, REQUEUE_INTERVAL))),
             ..report
         })
+    }
+
+    fn next_interruption_check(&self) -> Option<Timestamp> {
+        let activity = self.inputs.task.request().activity;
+        activity
+            .is_interruptible()
+            .then(|| later(self.now, GRANT_POLL_INTERVAL))
     }
 
     /// Records the result of an attempt. A transient failure is retried if attempts and time remain.
@@ -457,7 +466,7 @@ impl Round<'_> {
         Decision {
             act: Some(Act::Start(Box::new(attempt))),
             // A resumed attempt may not change the status, so no watch event follows.
-            requeue_at: Some(later(self.now, GRANT_POLL_INTERVAL)),
+            requeue_at: self.next_interruption_check(),
             ..self.write(&Change::started(failed))
         }
     }
