@@ -36,6 +36,8 @@ pub struct RollInputs<'a> {
     pub template: &'a MemberTemplate,
     /// What each existing pod was created from.
     pub pods: &'a [MemberTemplate],
+    /// Whether a pod crash-loops. No preflight can pass then.
+    pub has_failing_pod: bool,
     /// The last attempt.
     pub record: &'a Record,
     /// What the status last reported about that attempt.
@@ -153,6 +155,7 @@ impl RollInputs<'_> {
             SLOW_STEP
         };
         self.permit != Permit::Roll
+            || self.has_failing_pod
             || phase == Some(StatusPhase::Refused)
             || deadline.is_some_and(|it| now.duration_since(it) > grace)
     }

@@ -158,7 +158,7 @@ impl Reconcile<'_> {
         })
     }
 
-    fn processes(&self) -> BTreeMap<MemberName, Process> {
+    pub(super) fn processes(&self) -> BTreeMap<MemberName, Process> {
         self.observed.objects.processes(
             &self.desired.spec,
             &self.observed.survey.etcd,

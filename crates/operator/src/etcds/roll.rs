@@ -3,7 +3,7 @@
 
 use druid_common::clock::now;
 use druid_core::api::{self, names};
-use druid_core::etcd::cluster::{Answer, ImageCheck};
+use druid_core::etcd::cluster::{Answer, ImageCheck, Process};
 use druid_core::etcd::member::MemberName;
 use druid_core::etcd::member_template::MemberTemplate;
 use druid_core::etcd::version::{Direction, Version};
@@ -242,6 +242,10 @@ impl Reconcile<'_> {
                 && objects.replicas() == spec.replicas,
             template: &self.template,
             pods: &self.templates_of_pods().collect::<Vec<_>>(),
+            has_failing_pod: self
+                .processes()
+                .values()
+                .any(|it| matches!(it, Process::Failing { .. })),
             record,
             status: status.and_then(|it| it.upgrade.as_ref()),
             acknowledged: self.acknowledged(),

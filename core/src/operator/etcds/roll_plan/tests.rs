@@ -19,6 +19,7 @@ struct Case {
     spec: Spec,
     role: Role,
     pods: Vec<MemberTemplate>,
+    has_failing_pod: bool,
     record: Record,
     status: UpgradeStatus,
     acknowledged: u32,
@@ -55,6 +56,7 @@ fn plan(changes: &[fn(&mut Case)]) -> RollPlan {
         spec: Spec::parse(&serde_json::from_value(etcd).unwrap()).unwrap(),
         role: Role::Alone,
         pods: vec![template(BASE, "old"); 3],
+        has_failing_pod: false,
         record: Record {
             attempt: 1,
             from: template(BASE, "old"),
@@ -76,6 +78,7 @@ fn plan(changes: &[fn(&mut Case)]) -> RollPlan {
         is_applied: true,
         template: &template(BASE, "new"),
         pods: &case.pods,
+        has_failing_pod: case.has_failing_pod,
         record: &case.record,
         status: Some(&case.status),
         acknowledged: case.acknowledged,
@@ -95,8 +98,9 @@ fn a_spec_change_overtakes_only_a_blocked_and_untouched_upgrade() {
     let waiting = |it: &mut Case| it.status.phase = Some("Waiting".to_owned());
     assert_eq!(plan(&[overdue]), UPGRADE);
     assert_eq!(plan(&[overdue, waiting]), RollPlan::UpdateSpec);
-    let blockers: [fn(&mut Case); 3] = [
+    let blockers: [fn(&mut Case); 4] = [
         Case::refuse,
+        |it| it.has_failing_pod = true,
         |it| it.status.waiting_until = Some(Time::seconds(NOW - SLOW_STEP)),
         |it| it.permit = Permit::Nothing,
     ];
