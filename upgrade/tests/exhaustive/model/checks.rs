@@ -76,13 +76,20 @@ impl ModelState {
         if audit.began_diverged && requires_equal_data {
             return violation("the members' data differs");
         }
-        if cluster.alarm && is_upgrade {
+        if cluster.alarm && is_upgrade && !self.may_raise_quota(m) {
             return violation("an alarm is active");
         }
         if !audit.faults && audit.restarts[m] > 0 {
             return violation("repeated without a fault");
         }
         self.check_policy(m, want)
+    }
+
+    /// In a half-finished upgrade, a changed spec can reach a member only together with the new version.
+    fn may_raise_quota(&self, m: usize) -> bool {
+        let (members, template) = (&self.cluster.members, self.cluster.template);
+        members[m].pod.template != template.template
+            && members.iter().any(|it| it.pod.version == template.version)
     }
 
     /// Checks `hold_last` and `pause_after`, which apply only to version changes.
