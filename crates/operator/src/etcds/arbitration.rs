@@ -81,6 +81,9 @@ impl Reconcile<'_> {
 
     /// Returns whether the activity continues by itself.
     fn continues(&self, activity: Activity, progress: &Progress) -> bool {
+        if !progress.failures.is_empty() {
+            return false;
+        }
         if activity == Activity::ScaleIn {
             let waits = progress.scale_in.as_ref().map(|it| &it.waits);
             return !progress.has_removed_members
@@ -89,7 +92,6 @@ impl Reconcile<'_> {
         let is_observing = progress.verdicts.grant(activity).is_some()
             || self.observed.objects.update_revision().is_none();
         activity == Activity::Update
-            && progress.failures.is_empty()
             && progress
                 .step
                 .as_ref()
