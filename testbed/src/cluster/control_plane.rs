@@ -19,8 +19,8 @@ use super::process::{Component, ProcessError, last_lines};
 use super::site::{NODE_PORT, Site};
 use super::tools::{Tools, ToolsError};
 
-/// Startup takes 5 s on two idle cores.
-const READY_WITHIN: Duration = Duration::from_secs(90);
+/// Startup takes 5 s on two idle cores, and over 90 s beside the containers of a busy node.
+const READY_WITHIN: Duration = Duration::from_mins(4);
 pub(crate) const POLL_EVERY: Duration = Duration::from_millis(300);
 /// The time that a component has to exit after its stdin is closed.
 const ENDED_WITHIN: Duration = Duration::from_secs(5);
