@@ -60,7 +60,7 @@ const TABLE: [[Relation; 13]; 13] = {
         [W,  W,  W,  W,  W,  W,  W,  W,  W,  W,  R,  R,  R ], // SnapshotCompaction
         [W,  W,  W,  W,  W,  W,  W,  W,  W,  W,  R,  R,  R ], // RestoreTest
         [W,  W,  W,  W,  W,  W,  W,  W,  W,  W,  R,  R,  R ], // CaRotation
-        // The Etcd controller runs its activities in sequence, so they need not exclude each other.
+        // The Etcd controller runs its activities in sequence, so most pairs of them need no exclusion.
         [W,  W,  W,  IU, R,  R,  R,  R,  R,  R,  R,  R,  R ], // Update
         [W,  W,  W,  IU, R,  R,  R,  R,  W,  R,  R,  R,  RU], // ScaleIn
         [W,  W,  W,  W,  R,  R,  R,  R,  W,  R,  R,  R,  R ], // ScaleOut
