@@ -3,55 +3,22 @@
 //! The watches (`watches.rs`) cache only enough of each object to detect that its Etcd needs a reconcile. A reconcile
 //! queries the API server and the members directly. An idle Etcd causes no requests.
 
+mod act;
 mod apis;
-mod arbitration;
-mod bootstrap;
 mod cache;
-mod children;
-mod claims;
-mod cluster_objects;
-mod disruption_budget;
-mod fence;
-mod hash_routes;
-mod hibernation;
-mod images;
 mod in_sync;
-mod invalid_spec;
-mod local_store;
-mod maintenance;
 mod member_access;
 mod members;
-mod metrics;
-mod network;
-mod observed;
-mod platform;
+mod observe;
+mod plan;
 mod progress;
-mod readiness_update;
 mod reconcile;
-mod release;
-mod removal;
-mod replicas;
 mod report;
-mod requeue;
-mod restart;
-mod roll;
-mod rollout;
-mod scale_in;
-mod scale_out;
-mod sharing;
-mod sidecar;
 #[cfg(test)]
 #[path = "../tests/simulation/simulation.rs"]
 mod simulation;
-mod source;
 mod state;
-mod sync;
-mod tls;
-mod verdicts;
-mod verification;
-mod wal_replay;
 mod watches;
-mod write_gap;
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -72,7 +39,7 @@ use kube::Client;
 pub(super) use apis::{Apis, warning};
 pub(super) use member_access::replacement::ReplacementSurvey;
 pub(super) use member_access::{Cluster, Survivors};
-pub(crate) use metrics::Counts;
+pub(crate) use report::status::metrics::Counts;
 
 use crate::object_key::ObjectKey;
 use crate::permissions::Permissions;
@@ -80,8 +47,9 @@ use crate::store::{Namespaces, Store};
 use crate::workqueue::{self, Urgency};
 use cache::ReconcileCache;
 use in_sync::InSync;
-use network::{Network, PodNetwork};
-use rollout::Rollout;
+use members::network::{Network, PodNetwork};
+use plan::rollout::Rollout;
+use report::requeue;
 use watches::{WatchedEtcd, WatchedTask};
 
 /// The source of Events. etcd-druid uses the same name.

@@ -1,5 +1,7 @@
 //! The in-memory state of an Etcd between reconciles.
 
+use std::collections::BTreeMap;
+
 use druid_core::api;
 use druid_core::etcd::cluster::{ForcedSnapshots, Listed};
 use druid_core::operator::etcds::image_check::Verdict;
@@ -8,10 +10,9 @@ use druid_core::operator::etcds::{Conflicts, RevisionHistory};
 use druid_core::upgrade::{DesiredState, Needs, Record, Step, UpgradeSummary};
 use druid_upgrade_engine::checks::Checks;
 use jiff::Timestamp;
-use std::collections::BTreeMap;
 
-use super::members::Clients;
-use super::write_gap::WriteGap;
+use super::members::clients::Clients;
+use super::members::write_gap::WriteGap;
 
 /// Losing this cache is always safe. Every Etcd has one, so large fields that are usually absent are boxed.
 #[derive(Debug, Default)]

@@ -8,8 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use druid_common::clock::now;
 use druid_core::api;
-use druid_core::etcd::cluster::Answer;
-use druid_core::etcd::cluster::ClusterState;
+use druid_core::etcd::cluster::{Answer, ClusterState};
 use druid_core::etcd::member::MemberName;
 use druid_core::operator::compaction;
 use druid_core::operator::etcds::effective_spec;
@@ -27,10 +26,10 @@ use kube::ResourceExt as _;
 use kube::api::{ApiResource, DynamicObject};
 
 use super::apis::Apis;
-use super::cluster_objects::{self, ClusterObjects};
-use super::hash_routes::HashRoutes;
-use super::members::{self, Clients};
-use super::network::PodNetwork;
+use super::members::clients::{self, Clients};
+use super::members::hash_routes::HashRoutes;
+use super::members::network::PodNetwork;
+use super::observe::objects::{self, ClusterObjects};
 use crate::object_key::ObjectKey;
 use crate::relay::{MemberClient, is_serving};
 
@@ -322,12 +321,7 @@ impl Cluster {
         // The members run the last approved spec.
         let found = effective_spec(etcd, false);
         let found = found.map_err(|it| TaskFailure::EtcdUnreadable(it.to_string()))?;
-        let objects = Box::pin(cluster_objects::cluster_objects(
-            &self.apis,
-            &self.key,
-            &found.spec,
-        ))
-        .await;
+        let objects = Box::pin(objects::cluster_objects(&self.apis, &self.key, &found.spec)).await;
         let objects = objects.map_err(|error| failed(&error))?;
         let mut found = found.with_all_members(objects.replicas());
         // An approved hibernation or scale-out may be waiting for this task.

@@ -13,7 +13,7 @@ use druid_core::operator::tls::Handshakes;
 use druid_core::operator::verification::Report;
 use druid_core::upgrade::{Step, UpgradeSummary};
 
-use super::verdicts::Verdicts;
+use super::plan::verdicts::Verdicts;
 use crate::object_key::ObjectKey;
 
 /// The results and blockers of the steps so far.

@@ -21,17 +21,19 @@ use druid_core::operator::status::operation::{Code, Component, Failure};
 use serde_json::json;
 use thiserror::Error;
 
+use super::Context;
+use super::act::children::Outdated;
+use super::act::removal::{prepare_deletion, remove};
 use super::cache::ReconcileCache;
-use super::children::Outdated;
-use super::cluster_objects::{cluster_objects, revision};
-use super::members::ReachableMembers;
-use super::observed::ObservedCluster;
+use super::members::clients::ReachableMembers;
+use super::observe::cluster::ObservedCluster;
+use super::observe::objects::{cluster_objects, revision};
+use super::plan::bootstrap;
+use super::plan::replicas::ReplicaInputs;
+use super::plan::verdicts::release_ended_task;
 use super::progress::Progress;
-use super::removal::{prepare_deletion, remove};
-use super::replicas::ReplicaInputs;
+use super::report::failures;
 use super::state::{StateError, StateStore};
-use super::verdicts::release_ended_task;
-use super::{Context, bootstrap, invalid_spec};
 use crate::object_key::ObjectKey;
 use crate::request::ApiError;
 use crate::workqueue::Next;
@@ -80,7 +82,7 @@ impl ReconcileError {
     fn failure(&self) -> Option<Failure> {
         let (code, message) = match self {
             Self::Api(error) if error.status() == Some(403) => {
-                return Some(invalid_spec::forbidden(self.to_string()));
+                return Some(failures::forbidden(self.to_string()));
             }
             Self::State(_) => (Code::Get(Component::ConfigMap), "the operator's state"),
             Self::Api(_)
@@ -131,7 +133,7 @@ pub(super) async fn reconcile(context: &Context, key: &ObjectKey) -> Next {
             context.metrics.reconciled(true);
             tracing::warn!(%error, namespace = key.namespace, name = key.name, "reconcile failed");
             if let Some(failure) = endless_conflict.or_else(|| error.failure()) {
-                Box::pin(invalid_spec::report_failure(context, key, failure)).await;
+                Box::pin(failures::report_failure(context, key, failure)).await;
             }
             Next::Failed
         }
@@ -192,12 +194,12 @@ async fn try_reconcile(
     ))
     .await?
     {
-        invalid_spec::report_invalid(context, &etcd, &problems).await?;
+        failures::report_invalid(context, &etcd, &problems).await?;
         return Ok(Some(Next::RequeueAfter(REFUSED_BOOTSTRAP_RETRY)));
     }
     match effective_spec(&etcd, approved) {
         Err(problems) => {
-            let next = invalid_spec::report_invalid(context, &etcd, &problems).await;
+            let next = failures::report_invalid(context, &etcd, &problems).await;
             Ok(Some(next?))
         }
         Ok(desired) => {

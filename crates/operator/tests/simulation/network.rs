@@ -20,8 +20,8 @@ use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 
 use super::cluster::Members;
-use crate::etcds::network::{Network, PodNetwork, PodReads};
-use crate::etcds::sidecar::EtcdSidecars;
+use crate::etcds::members::network::{Network, PodNetwork, PodReads};
+use crate::etcds::members::sidecar::EtcdSidecars;
 use crate::etcds::state::StoredGrant;
 use crate::relay::{MemberClient, Timer};
 

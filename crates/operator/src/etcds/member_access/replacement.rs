@@ -24,8 +24,8 @@ use kube::ResourceExt as _;
 use kube::api::{Api, DeleteParams, Preconditions};
 
 use super::{Cluster, failed};
-use crate::etcds::cluster_objects::ClusterObjects;
-use crate::etcds::members::client_tls;
+use crate::etcds::members::clients::client_tls;
+use crate::etcds::observe::objects::ClusterObjects;
 use crate::relay::{MemberClient, is_serving};
 use crate::request::{ApiError, ignore_not_found, with_timeout};
 

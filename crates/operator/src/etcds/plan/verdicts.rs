@@ -1,0 +1,68 @@
+//! Requests to the arbiter, [`druid_core::operator::arbiter`], and its verdicts.
+
+use druid_common::clock::now;
+use druid_core::operator::arbiter::{Activity, Arbiter, Claim, Grant, Grants};
+use druid_core::operator::ops_task::claims;
+
+use crate::etcds::apis::Apis;
+use crate::object_key::ObjectKey;
+use crate::request::ApiError;
+
+/// Releases the grant of a task that has ended. Makes no request unless a task holds the grant.
+pub(crate) async fn release_ended_task(
+    apis: &Apis,
+    key: &ObjectKey,
+    grants: &mut Grants,
+) -> Result<(), ApiError> {
+    if grants.holder().is_some_and(|it| it.task.is_some()) {
+        grants.release_if_ended(&task_claims(apis, key).await?, now());
+    }
+    Ok(())
+}
+
+pub(crate) async fn task_claims(apis: &Apis, key: &ObjectKey) -> Result<Vec<Claim>, ApiError> {
+    Ok(claims(&key.name, &apis.tasks(&key.namespace).await?))
+}
+
+/// The arbiter's decisions during one reconcile.
+#[derive(Default)]
+pub(crate) struct Verdicts {
+    granted: Vec<Grant>,
+    pub(crate) denied: Vec<Activity>,
+    /// The first denied request that interrupts its blocker.
+    pub(crate) interrupting: Option<Claim>,
+}
+
+impl Verdicts {
+    /// Returns the grant, or the claim that the activity waits for.
+    pub(crate) fn request(
+        &mut self,
+        activity: Activity,
+        is_urgent: bool,
+        grants: &Grants,
+        claims: Vec<Claim>,
+    ) -> Result<Grant, Claim> {
+        let request = grants.request(activity, is_urgent, now());
+        match Arbiter::new(grants, claims, now()).arbitrate(&request) {
+            Ok(grant) => {
+                self.granted.push(grant.clone());
+                Ok(grant)
+            }
+            Err(blocker) => {
+                self.denied.push(activity);
+                if request.will_interrupt(blocker) {
+                    self.interrupting.get_or_insert(request);
+                }
+                Err(blocker.clone())
+            }
+        }
+    }
+
+    pub(crate) fn grant(&self, activity: Activity) -> Option<&Grant> {
+        let grant = self
+            .granted
+            .iter()
+            .find(|it| it.claim().activity == activity);
+        grant.filter(|_| !self.denied.contains(&activity))
+    }
+}
