@@ -6,6 +6,7 @@
 mod act;
 mod apis;
 mod cache;
+mod error;
 mod in_sync;
 mod member_access;
 mod members;
@@ -39,7 +40,7 @@ use kube::Client;
 pub(super) use apis::{Apis, warning};
 pub(super) use member_access::replacement::ReplacementSurvey;
 pub(super) use member_access::{Cluster, Survivors};
-pub(crate) use report::status::metrics::Counts;
+pub(crate) use report::metrics::Counts;
 
 use crate::object_key::ObjectKey;
 use crate::permissions::Permissions;

@@ -15,4 +15,5 @@ pub(super) mod sync;
 pub(super) mod tls;
 pub(super) mod update;
 pub(super) mod verification;
+pub(super) mod volumes;
 pub(super) mod wal_replay;

@@ -65,6 +65,15 @@ impl ReconcileCache {
             .filter(|it| it.base.as_ref() == stored)
     }
 
+    /// Returns the revisions that belong to the latest record.
+    pub(super) fn revisions(&self, etcd: &api::Etcd) -> RevisionHistory {
+        let upgrade = etcd.status.as_ref().and_then(|it| it.upgrade.as_ref());
+        self.unwritten_record(etcd).map_or_else(
+            || RevisionHistory::read(upgrade.and_then(|it| it.revisions.as_deref())),
+            |it| it.revisions.clone(),
+        )
+    }
+
     /// Clears the cache if it belongs to an Etcd with another UID.
     pub(super) fn reset_unless_for(&mut self, uid: Option<&String>) {
         if self.uid.as_ref() != uid {

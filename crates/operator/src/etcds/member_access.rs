@@ -26,10 +26,10 @@ use kube::ResourceExt as _;
 use kube::api::{ApiResource, DynamicObject};
 
 use super::apis::Apis;
-use super::members::clients::{self, Clients};
+use super::members::clients::{Clients, certificates};
 use super::members::hash_routes::HashRoutes;
 use super::members::network::PodNetwork;
-use super::observe::objects::{self, ClusterObjects};
+use super::observe::objects::{ClusterObjects, cluster_objects};
 use crate::object_key::ObjectKey;
 use crate::relay::{MemberClient, is_serving};
 
@@ -100,8 +100,7 @@ impl Cluster {
         has_fresh_lease: bool,
     ) -> Result<(Vec<(MemberName, MemberClient)>, ClusterState), TaskFailure> {
         let (namespace, network) = (&spec.identity.namespace, &PodNetwork);
-        let certificates =
-            members::certificates(&self.apis, namespace, objects.pods.values()).await;
+        let certificates = certificates(&self.apis, namespace, objects.pods.values()).await;
         let may_serve = has_fresh_lease || objects.pods.values().any(is_serving);
         self.clients.relay = None;
         if !(self.is_blocked && may_serve) {
@@ -321,7 +320,7 @@ impl Cluster {
         // The members run the last approved spec.
         let found = effective_spec(etcd, false);
         let found = found.map_err(|it| TaskFailure::EtcdUnreadable(it.to_string()))?;
-        let objects = Box::pin(objects::cluster_objects(&self.apis, &self.key, &found.spec)).await;
+        let objects = Box::pin(cluster_objects(&self.apis, &self.key, &found.spec)).await;
         let objects = objects.map_err(|error| failed(&error))?;
         let mut found = found.with_all_members(objects.replicas());
         // An approved hibernation or scale-out may be waiting for this task.

@@ -2,4 +2,6 @@
 
 pub(super) mod claims;
 pub(super) mod cluster;
+pub(super) mod engine_inputs;
 pub(super) mod objects;
+pub(super) mod view;

@@ -1,5 +1,4 @@
-//! The progress of a reconcile. Each step takes a [`Progress`] and returns the next; the status is derived from the
-//! last.
+//! The results of a reconcile's steps, from which the status is derived.
 
 use druid_core::operator::arbiter::Grant;
 use druid_core::operator::etcds::DeferredScaleOut;

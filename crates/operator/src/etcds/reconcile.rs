@@ -1,103 +1,51 @@
-//! One reconcile of one Etcd.
+//! One reconcile of one Etcd: observe, plan, act, report.
 //!
-//! [`reconcile`] is the entry point, and turns errors into retries. [`Reconcile::begin`] observes the cluster and
-//! selects the spec to apply. [`Reconcile::run`] then scales in, applies the Etcd's objects, runs the rolling update
-//! and writes the status. Each of these steps has its own module.
+//! [`reconcile`] is the entry point, and turns errors into retries. [`observe_and_plan`] and [`act_and_report`] list the
+//! steps in their order.
 //!
 //! A reconcile can stop after any write. The next reconcile continues from what it observes.
 
-use std::ops::ControlFlow::{Break, Continue};
 use std::time::Duration;
 
 use druid_core::api::{self, names};
 use druid_core::etcd::member_template::MemberTemplate;
-use druid_core::etcd::version::Version;
 use druid_core::operator::etcds::sharing::Stop;
-use druid_core::operator::etcds::{
-    EffectiveSpec, RevisionHistory, effective_spec, is_reconcile_requested,
-};
-use druid_core::operator::render::HostPaths;
-use druid_core::operator::status::operation::{Code, Component, Failure};
+use druid_core::operator::etcds::{EffectiveSpec, effective_spec};
 use serde_json::json;
-use thiserror::Error;
 
 use super::Context;
-use super::act::children::Outdated;
+use super::act::fence::fence_replaced_members;
+use super::act::maintenance::maintain;
 use super::act::removal::{prepare_deletion, remove};
+use super::act::scale_in::advance_scale_in;
+use super::act::sharing::assess_sharing;
+use super::act::sync::sync_objects;
+use super::act::update::update_members;
+use super::act::verification::test_restores;
 use super::cache::ReconcileCache;
-use super::members::clients::ReachableMembers;
+use super::error::ReconcileError;
 use super::observe::cluster::ObservedCluster;
 use super::observe::objects::{cluster_objects, revision};
+use super::observe::view::EtcdView;
 use super::plan::bootstrap;
+use super::plan::grants::settled_grants;
 use super::plan::replicas::ReplicaInputs;
 use super::plan::verdicts::release_ended_task;
+use super::plan::version::{
+    current_template, has_bootstrap_failed, read_inherited_version, target_version,
+};
 use super::progress::Progress;
 use super::report::failures;
-use super::state::{StateError, StateStore};
+use super::report::local_store::warn_about_local_store;
+use super::report::requeue::requeue;
+use super::report::status::{acknowledge_request, report_status, write_status};
+use super::state::StateStore;
 use crate::object_key::ObjectKey;
 use crate::request::ApiError;
 use crate::workqueue::Next;
 
 /// No watch reports that the cause of a refused bootstrap, such as a PVC, is gone.
 const REFUSED_BOOTSTRAP_RETRY: Duration = Duration::from_secs(30);
-
-/// Why a reconcile ended early.
-#[derive(Debug, Error)]
-pub(super) enum ReconcileError {
-    #[error(transparent)]
-    Api(#[from] ApiError),
-    #[error("the StatefulSet controller has not observed the latest pod template")]
-    Behind,
-    #[error(transparent)]
-    Outdated(#[from] Outdated),
-    #[error(transparent)]
-    Json(#[from] serde_json::Error),
-    #[error(transparent)]
-    State(StateError),
-    /// A relayed call to a serving member was lost, so the observation is no evidence about that member.
-    #[error("the operator cannot reach the members directly, and {0}")]
-    Unobserved(String),
-}
-
-impl From<StateError> for ReconcileError {
-    fn from(error: StateError) -> Self {
-        match error {
-            StateError::Api(error) => Self::Api(error),
-            StateError::Json(error) => Self::Json(error),
-            StateError::Invalid(_) | StateError::NotOwned(..) | StateError::Outdated => {
-                Self::State(error)
-            }
-        }
-    }
-}
-
-impl ReconcileError {
-    /// Returns whether an object changed between the read and the write.
-    fn is_conflict(&self) -> bool {
-        matches!(self, Self::Api(error) if error.status() == Some(409))
-            || matches!(self, Self::Outdated(_) | Self::State(StateError::Outdated))
-    }
-
-    /// Returns the entry for `status.lastErrors`, if retries alone cannot fix this error.
-    fn failure(&self) -> Option<Failure> {
-        let (code, message) = match self {
-            Self::Api(error) if error.status() == Some(403) => {
-                return Some(failures::forbidden(self.to_string()));
-            }
-            Self::State(_) => (Code::Get(Component::ConfigMap), "the operator's state"),
-            Self::Api(_)
-            | Self::Behind
-            | Self::Outdated(_)
-            | Self::Json(_)
-            | Self::Unobserved(_) => return None,
-        };
-        Some(Failure {
-            code,
-            message: message.to_owned(),
-            cause: self.to_string(),
-        })
-    }
-}
 
 /// Reconciles an Etcd once, and returns when to reconcile it again. The Etcd's cache survives an error.
 pub(super) async fn reconcile(context: &Context, key: &ObjectKey) -> Next {
@@ -203,11 +151,102 @@ async fn try_reconcile(
             Ok(Some(next?))
         }
         Ok(desired) => {
-            let (mut reconcile, progress) =
-                Box::pin(Reconcile::begin(context, key, desired, state, cache)).await?;
-            Box::pin(reconcile.run(progress, is_new)).await.map(Some)
+            let (mut view, progress) =
+                Box::pin(observe_and_plan(context, key, desired, state, cache)).await?;
+            let next = Box::pin(act_and_report(&mut view, progress, is_new)).await?;
+            Ok(Some(next))
         }
     }
+}
+
+/// Observes the cluster, and selects the replica count and the etcd version.
+async fn observe_and_plan<'a>(
+    context: &'a Context,
+    key: &'a ObjectKey,
+    desired: EffectiveSpec,
+    mut state: StateStore,
+    cache: &'a mut ReconcileCache,
+) -> Result<(EtcdView<'a>, Progress), ReconcileError> {
+    let apis = &context.apis;
+    let objects = cluster_objects(apis, key, &desired.spec).await?;
+    release_ended_task(apis, key, &mut state.current.grants).await?;
+    let mut revisions = cache.revisions(&desired.etcd);
+    let of_pods = objects.pods.values().filter_map(revision);
+    revisions.forget_if_foreign(of_pods.chain(objects.update_revision()));
+
+    // The replica count determines which members are queried.
+    let replicas = ReplicaInputs {
+        context,
+        key,
+        objects: &objects,
+        revisions: &revisions,
+        state: &state.current,
+    };
+    let (desired, mut progress) = Box::pin(replicas.plan(desired)).await?;
+    let observed = ObservedCluster::of(context, &desired.spec, objects, cache).await;
+    progress.conflict = cache.conflicts.as_ref().and_then(|it| it.failure());
+    let mut view = EtcdView {
+        context,
+        apis,
+        key,
+        cache,
+        desired,
+        state,
+        observed,
+        host_paths: context.host_paths.clone(),
+        revisions,
+        template: MemberTemplate::plain(context.releases.base.0),
+        inherited_version: None,
+        is_bootstrapping_again: false,
+    };
+    progress.handshakes = view.handshakes();
+
+    view.inherited_version = read_inherited_version(&view).await?;
+    view.is_bootstrapping_again = has_bootstrap_failed(&view).await?;
+    view.template = current_template(&view)?;
+    // The target stays approved after the reconcile annotation is removed.
+    view.state.current.approved_version = Some(target_version(&view));
+    Ok((view, progress))
+}
+
+async fn act_and_report(
+    view: &mut EtcdView<'_>,
+    mut progress: Progress,
+    is_new: bool,
+) -> Result<Next, ReconcileError> {
+    // Nothing else changes while a member is being removed.
+    if let Some(pace) = Box::pin(advance_scale_in(view, &mut progress)).await? {
+        view.state.current.grants = settled_grants(view, &progress);
+        report_status(view, view.leases().await?, &progress).await?;
+        let delay = pace.after().unwrap_or_default();
+        return Ok(Next::RequeueAfter(delay.unsigned_abs()));
+    }
+    let synced = Box::pin(sync_objects(view, &mut progress, is_new)).await?;
+    if synced.is_break() {
+        return Ok(Next::RequeueAfter(Duration::ZERO));
+    }
+    Box::pin(update_members(view, &mut progress)).await?;
+    progress.conflict = None;
+    view.state.current.grants = settled_grants(view, &progress);
+
+    let mut leases = view.leases().await?;
+    Box::pin(fence_replaced_members(view, &leases)).await?;
+    progress.sharing = Box::pin(assess_sharing(view, &leases)).await?;
+    // All earlier steps depend on the role in a move.
+    if progress.sharing.iter().any(|it| it.role != view.role()) {
+        write_status(view, &progress).await?;
+        return Ok(Next::RequeueAfter(Duration::ZERO));
+    }
+    let (step, errors) = (progress.step.as_ref(), &mut progress.spec_errors);
+    (view.state.current.maintenance, progress.maintenance) =
+        Box::pin(maintain(view, &mut leases, step, errors)).await;
+    (view.state.current.verification, progress.verification) =
+        Box::pin(test_restores(view, &leases, step, errors)).await;
+
+    view.cache.is_local_store_reported = Box::pin(warn_about_local_store(view)).await;
+    let reported = report_status(view, leases, &progress).await?;
+    acknowledge_request(view, &progress).await?;
+    Ok(requeue(view, &progress, reported))
 }
 
 async fn report_aborted_reconcile(context: &Context, etcd: &api::Etcd) {
@@ -234,178 +273,4 @@ async fn with_finalizer(context: &Context, etcd: api::Etcd) -> Result<api::Etcd,
     finalizers.push(names::FINALIZER.to_owned());
     let metadata = json!({ "finalizers": finalizers });
     context.apis.write_metadata(&etcd, metadata).await
-}
-
-/// The desired and observed state of an Etcd during one reconcile.
-pub(super) struct Reconcile<'a> {
-    pub(super) context: &'a Context,
-    pub(super) key: &'a ObjectKey,
-    pub(super) cache: &'a mut ReconcileCache,
-    /// The Etcd as it was last read or written, with the effective spec.
-    pub(super) desired: EffectiveSpec,
-    pub(super) state: StateStore,
-    pub(super) observed: ObservedCluster,
-    /// The host path of the Local backup store, once the Secrets have been read.
-    pub(super) host_paths: HostPaths,
-    pub(super) revisions: RevisionHistory,
-    /// The template of the newest revision.
-    pub(super) template: MemberTemplate,
-    /// During a takeover, the etcd version that etcd-druid's objects show.
-    pub(super) inherited_version: Option<Version>,
-    /// Whether no member ever started, and the Etcd is to be created with another version.
-    pub(super) is_bootstrapping_again: bool,
-}
-
-impl<'a> Reconcile<'a> {
-    /// Observes the cluster, and determines the effective spec.
-    async fn begin(
-        context: &'a Context,
-        key: &'a ObjectKey,
-        desired: EffectiveSpec,
-        mut state: StateStore,
-        cache: &'a mut ReconcileCache,
-    ) -> Result<(Self, Progress), ReconcileError> {
-        let objects = cluster_objects(&context.apis, key, &desired.spec).await?;
-        release_ended_task(&context.apis, key, &mut state.current.grants).await?;
-        let upgrade = desired
-            .etcd
-            .status
-            .as_ref()
-            .and_then(|it| it.upgrade.as_ref());
-        let mut revisions = cache.unwritten_record(&desired.etcd).map_or_else(
-            || RevisionHistory::read(upgrade.and_then(|it| it.revisions.as_deref())),
-            |it| it.revisions.clone(),
-        );
-        revisions.forget_if_foreign(
-            objects
-                .pods
-                .values()
-                .filter_map(revision)
-                .chain(objects.update_revision()),
-        );
-        let replicas = ReplicaInputs {
-            context,
-            key,
-            objects: &objects,
-            revisions: &revisions,
-            state: &state.current,
-        };
-        let (desired, progress) = Box::pin(replicas.plan(desired)).await?;
-        let mut reconcile = Self {
-            context,
-            key,
-            observed: ObservedCluster::of(context, &desired.spec, objects, cache).await,
-            cache,
-            host_paths: context.host_paths.clone(),
-            revisions,
-            template: MemberTemplate::plain(context.releases.base.0),
-            inherited_version: None,
-            is_bootstrapping_again: false,
-            desired,
-            state,
-        };
-        reconcile.inherited_version = reconcile.read_inherited_version().await?;
-        reconcile.detect_failed_bootstrap().await?;
-        reconcile.template = reconcile.template()?;
-        reconcile.note_approval();
-        let progress = Progress {
-            handshakes: reconcile.handshakes(),
-            conflict: reconcile
-                .cache
-                .conflicts
-                .as_ref()
-                .and_then(|it| it.failure()),
-            ..progress
-        };
-        Ok((reconcile, progress))
-    }
-
-    /// Scales in, applies the Etcd's objects, runs the rolling update and maintenance, and writes the status.
-    async fn run(&mut self, progress: Progress, is_new: bool) -> Result<Next, ReconcileError> {
-        let progress = match Box::pin(self.scale_in(progress)).await? {
-            Continue(progress) => progress,
-            Break(next) => return Ok(next),
-        };
-        let progress = match Box::pin(self.sync(progress, is_new)).await? {
-            Continue(progress) => progress,
-            Break(next) => return Ok(next),
-        };
-        let mut progress = Box::pin(self.roll(progress)).await?;
-        progress.conflict = None;
-        self.settle_grants(&progress);
-        let mut leases = self.context.apis.leases(self.key).await?;
-        Box::pin(self.fence_replaced_members(&leases)).await?;
-        if Box::pin(self.assess_sharing(&leases, &mut progress)).await? {
-            return Ok(Next::RequeueAfter(Duration::ZERO));
-        }
-        Box::pin(self.maintain(&mut leases, &mut progress)).await;
-        Box::pin(self.test_restores(&leases, &mut progress)).await;
-        let reported = self.report_with(leases, &progress).await?;
-        self.acknowledge_request(&progress).await?;
-        Ok(self.requeue(&progress, reported))
-    }
-
-    /// Reads the objects and queries the members again.
-    pub(super) async fn observe_again(&mut self) -> Result<(), ReconcileError> {
-        let spec = &self.desired.spec;
-        let objects = cluster_objects(&self.context.apis, self.key, spec).await?;
-        self.observed = ObservedCluster::of(self.context, spec, objects, self.cache).await;
-        Ok(())
-    }
-
-    pub(super) fn members(&mut self) -> ReachableMembers {
-        let ObservedCluster {
-            objects,
-            certificates,
-            ..
-        } = &self.observed;
-        self.cache
-            .clients
-            .of(&self.desired.spec, &objects.pods, certificates)
-    }
-
-    /// Continues with the Etcd that a write returned, which has the new resource version. The effective spec is kept.
-    pub(super) fn refresh_etcd(&mut self, mut etcd: api::Etcd) {
-        self.state.fill(&mut etcd);
-        std::mem::swap(&mut etcd.spec, &mut self.desired.etcd.spec);
-        self.desired.etcd = etcd;
-    }
-
-    /// Removes the reconcile annotation once the requested spec has been applied.
-    async fn acknowledge_request(&mut self, progress: &Progress) -> Result<(), ReconcileError> {
-        if !progress.is_spec_applied || !is_reconcile_requested(&self.desired.etcd) {
-            return Ok(());
-        }
-        // Whether the rewritten template restarts members is known once the StatefulSet's controller has seen it.
-        let objects = &self.observed.objects;
-        if objects.update_revision().is_none() && !objects.pods.is_empty() {
-            return Ok(());
-        }
-        // Status writes are batched during a rolling update. The approval must be stored before its annotation is
-        // removed.
-        self.write_status(progress).await?;
-        let annotations = self
-            .desired
-            .etcd
-            .metadata
-            .annotations
-            .clone()
-            .unwrap_or_default();
-        let requests = [names::OPERATION, names::LEGACY_OPERATION]
-            .into_iter()
-            .filter(|it| {
-                annotations
-                    .get(*it)
-                    .is_some_and(|it| it == names::OPERATION_RECONCILE)
-            });
-        let gone: serde_json::Map<_, _> = requests
-            .map(|it| (it.to_owned(), serde_json::Value::Null))
-            .collect();
-        let metadata = json!({ "annotations": gone });
-        let apis = &self.context.apis;
-        let written = apis.write_metadata(&self.desired.etcd, metadata).await?;
-        self.refresh_etcd(written);
-        self.cache.rewritten = None;
-        Ok(())
-    }
 }

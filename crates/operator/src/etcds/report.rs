@@ -1,7 +1,9 @@
 //! Phase 4 of a reconcile: writes the status, Events and metrics, and schedules the next reconcile.
 
 pub(super) mod failures;
+pub(super) mod inputs;
 pub(super) mod local_store;
 pub(super) mod metrics;
+pub(super) mod outcome;
 pub(super) mod requeue;
 pub(super) mod status;

@@ -9,50 +9,41 @@ use druid_core::sidecar::fence::unfollowed_order;
 use druid_core::sidecar::recovery::{INSTRUCTION, Order};
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::ResourceExt as _;
-use kube::runtime::events::EventType;
 
-use crate::etcds::reconcile::{Reconcile, ReconcileError};
+use crate::etcds::error::ReconcileError;
+use crate::etcds::observe::view::EtcdView;
 use crate::relay::is_serving;
 
-impl Reconcile<'_> {
-    /// `leases` must be newer than the observation of the members. A member that has just joined would otherwise lack
-    /// its report.
-    pub(crate) async fn fence_replaced_members(
-        &self,
-        leases: &[Lease],
-    ) -> Result<(), ReconcileError> {
-        let (spec, apis) = (&self.desired.spec, &self.context.apis);
-        for ordinal in 0..spec.replicas {
-            let member = MemberName(spec.member(ordinal));
-            let lease = leases
-                .iter()
-                .find(|it| it.annotations().contains_key(INSTRUCTION) && it.name_any() == member.0);
-            let Some((lease, pod)) = lease.zip(self.observed.objects.pods.get(&spec.pod(ordinal)))
-            else {
-                continue;
-            };
-            let responds = matches!(
-                self.observed.survey.etcd.members.get(&member),
-                Some(Answer::Status(_))
+/// `leases` must be newer than the observation of the members. A member that has just joined would otherwise lack
+/// its report.
+pub(crate) async fn fence_replaced_members(
+    view: &EtcdView<'_>,
+    leases: &[Lease],
+) -> Result<(), ReconcileError> {
+    let (spec, apis) = (&view.desired.spec, view.apis);
+    for ordinal in 0..spec.replicas {
+        let member = MemberName(spec.member(ordinal));
+        let lease = leases
+            .iter()
+            .find(|it| it.annotations().contains_key(INSTRUCTION) && it.name_any() == member.0);
+        let Some((lease, pod)) = lease.zip(view.observed.objects.pods.get(&spec.pod(ordinal)))
+        else {
+            continue;
+        };
+        let responds = matches!(
+            view.observed.survey.etcd.members.get(&member),
+            Some(Answer::Status(_))
+        );
+        if (responds || is_serving(pod))
+            && pod.metadata.deletion_timestamp.is_none()
+            && unfollowed_order(&serde_json::to_value(lease)?) == Some(Order::Join)
+            && apis.delete_pod_unchecked(pod).await?
+        {
+            let note = format!(
+                "Deleted the pod of {member}, which ran on data that a recovery has replaced"
             );
-            if (responds || is_serving(pod))
-                && pod.metadata.deletion_timestamp.is_none()
-                && unfollowed_order(&serde_json::to_value(lease)?) == Some(Order::Join)
-                && apis.delete_pod_unchecked(pod).await?
-            {
-                let note = format!(
-                    "Deleted the pod of {member}, which ran on data that a recovery has replaced"
-                );
-                apis.report(
-                    &self.desired.etcd,
-                    "Fence",
-                    EventType::Warning,
-                    "MemberFenced",
-                    &note,
-                )
-                .await;
-            }
+            view.warn("Fence", "MemberFenced", &note).await;
         }
-        Ok(())
     }
+    Ok(())
 }

@@ -11,8 +11,10 @@ use druid_core::operator::etcds::{self, RevisionHistory, manually_changed_templa
 use druid_core::operator::render::{Spec, check_ownership};
 use druid_core::operator::tls::peer_stage::PeerStage;
 use druid_core::quantity::Quantity;
+use druid_core::sidecar::lease::Membership;
 use druid_etcd::observe::Survey;
 use k8s_openapi::api::apps::v1::StatefulSet;
+use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
 
@@ -232,6 +234,11 @@ impl ClusterObjects {
             Err("its pod is not yet an endpoint of the client Service".to_owned())
         }
     }
+}
+
+/// Returns whether a Lease marks its member as leaving or removed.
+pub(crate) fn is_leaving(lease: &Lease) -> bool {
+    Membership::of(lease.annotations()) != Membership::Stays
 }
 
 #[cfg(test)]

@@ -2,99 +2,95 @@
 
 use druid_common::clock::now;
 use druid_core::etcd::cluster::Process;
-use druid_core::operator::arbiter::{Activity, Grant, update_keeps_grant};
+use druid_core::operator::arbiter::{Activity, Grant, Grants, update_keeps_grant};
 use druid_core::operator::etcds::ready;
 use druid_core::operator::etcds::scale_in::ScaleInBlocker;
 
 use super::verdicts::task_claims;
+use crate::etcds::error::ReconcileError;
+use crate::etcds::observe::engine_inputs::processes_with_refusals;
+use crate::etcds::observe::view::EtcdView;
 use crate::etcds::progress::{Progress, WaitingFor};
-use crate::etcds::reconcile::{Reconcile, ReconcileError};
 use crate::etcds::state::StoredGrant;
 use crate::request::ApiError;
 
-impl Reconcile<'_> {
-    /// Requests the grant for a rolling update. If the update has to wait, `progress` gets the reason.
-    pub(crate) async fn request_update(
-        &self,
-        progress: &mut Progress,
-    ) -> Result<Option<Grant>, ApiError> {
-        let is_down =
-            |it: &Process| matches!(it, Process::Failing { .. } | Process::NotStarted { .. });
-        let restarted = self.current_record().ok().and_then(|it| it.current);
-        let is_urgent = restarted.is_some_and(|it| !self.pod_of(&it.member).is_some_and(ready))
-            || self.processes_with_refusals().await?.values().any(is_down);
-        let tasks = task_claims(&self.context.apis, self.key).await?;
-        let verdict = progress.verdicts.request(
-            Activity::Update,
-            is_urgent,
-            &self.state.current.grants,
-            tasks,
-        );
-        if let Err(blocker) = &verdict {
-            progress.waiting_for = Some(WaitingFor::Others(format!(
-                "the rolling update waits for {blocker}"
-            )));
-        }
-        Ok(verdict.ok())
+/// Requests the grant for a rolling update. If the update has to wait, `progress` gets the reason.
+pub(crate) async fn request_update(
+    view: &EtcdView<'_>,
+    progress: &mut Progress,
+) -> Result<Option<Grant>, ApiError> {
+    let is_down = |it: &Process| matches!(it, Process::Failing { .. } | Process::NotStarted { .. });
+    let restarted = view.current_record().ok().and_then(|it| it.current);
+    let is_urgent = restarted.is_some_and(|it| !view.pod_of(&it.member).is_some_and(ready))
+        || processes_with_refusals(view).await?.values().any(is_down);
+    let tasks = task_claims(view.apis, view.key).await?;
+    let verdict = progress.verdicts.request(
+        Activity::Update,
+        is_urgent,
+        &view.state.current.grants,
+        tasks,
+    );
+    if let Err(blocker) = &verdict {
+        progress.waiting_for = Some(WaitingFor::Others(format!(
+            "the rolling update waits for {blocker}"
+        )));
     }
+    Ok(verdict.ok())
+}
 
-    pub(crate) async fn store_grant(
-        &mut self,
-        grant: &Grant,
-    ) -> Result<StoredGrant, ReconcileError> {
-        Ok(self
-            .state
-            .store_grant(&self.context.apis, &self.desired.etcd, grant)
-            .await?)
-    }
+pub(crate) async fn store_grant(
+    view: &mut EtcdView<'_>,
+    grant: &Grant,
+) -> Result<StoredGrant, ReconcileError> {
+    Ok(view
+        .state
+        .store_grant(view.apis, &view.desired.etcd, grant)
+        .await?)
+}
 
-    /// Renews or releases the controller's grant at the end of a reconcile. The status write stores the result.
-    pub(crate) fn settle_grants(&mut self, progress: &Progress) {
-        let verdicts = &progress.verdicts;
-        let held = self
-            .state
-            .current
-            .grants
-            .holder()
-            .filter(|it| it.task.is_none())
-            .map(|it| it.activity);
-        // A restart in progress has no grant after an interruption, or if an older operator has started it.
-        let is_restarting =
-            progress.step.is_some() && self.current_record().is_ok_and(|it| it.current.is_some());
-        let is_scaling_in = verdicts.grant(Activity::ScaleIn).is_some()
-            && self.continues(Activity::ScaleIn, progress);
-        let active = held
-            .or(is_scaling_in.then_some(Activity::ScaleIn))
-            .or(is_restarting.then_some(Activity::Update));
-        let kept =
-            active.filter(|it| !verdicts.denied.contains(it) && self.continues(*it, progress));
-        let grants = &mut self.state.current.grants;
-        grants.set_waiting(verdicts.interrupting.clone(), now());
-        // An update that could not observe the members lets its grant expire.
-        let renewed = kept.filter(|it| *it != Activity::Update || progress.step.is_some());
-        if let Some(grant) = renewed.and_then(|it| verdicts.grant(it)) {
-            grants.hold(grant, now());
-        } else if held.is_some() && (kept.is_none() || grants.expired(now()).is_some()) {
-            grants.release();
-        }
+/// Renews or releases the controller's grant at the end of a reconcile. The status write stores the result.
+pub(crate) fn settled_grants(view: &EtcdView<'_>, progress: &Progress) -> Grants {
+    let mut grants = view.state.current.grants.clone();
+    let verdicts = &progress.verdicts;
+    let held = grants
+        .holder()
+        .filter(|it| it.task.is_none())
+        .map(|it| it.activity);
+    // A restart in progress has no grant after an interruption, or if an older operator has started it.
+    let is_restarting =
+        progress.step.is_some() && view.current_record().is_ok_and(|it| it.current.is_some());
+    let is_scaling_in =
+        verdicts.grant(Activity::ScaleIn).is_some() && continues(view, Activity::ScaleIn, progress);
+    let active = held
+        .or(is_scaling_in.then_some(Activity::ScaleIn))
+        .or(is_restarting.then_some(Activity::Update));
+    let kept = active.filter(|it| !verdicts.denied.contains(it) && continues(view, *it, progress));
+    grants.set_waiting(verdicts.interrupting.clone(), now());
+    // An update that could not observe the members lets its grant expire.
+    let renewed = kept.filter(|it| *it != Activity::Update || progress.step.is_some());
+    if let Some(grant) = renewed.and_then(|it| verdicts.grant(it)) {
+        grants.hold(grant, now());
+    } else if held.is_some() && (kept.is_none() || grants.expired(now()).is_some()) {
+        grants.release();
     }
+    grants
+}
 
-    /// Returns whether the activity continues by itself.
-    fn continues(&self, activity: Activity, progress: &Progress) -> bool {
-        if !progress.failures.is_empty() {
-            return false;
-        }
-        if activity == Activity::ScaleIn {
-            let waits = progress.scale_in.as_ref().map(|it| &it.waits);
-            return !progress.has_removed_members
-                && matches!(waits, Some(None | Some(ScaleInBlocker::Comparing(_))));
-        }
-        let is_observing = progress.verdicts.grant(activity).is_some()
-            || self.observed.objects.update_revision().is_none();
-        activity == Activity::Update
-            && progress
-                .step
-                .as_ref()
-                .map_or(is_observing, update_keeps_grant)
+/// Returns whether the activity continues by itself.
+fn continues(view: &EtcdView<'_>, activity: Activity, progress: &Progress) -> bool {
+    if !progress.failures.is_empty() {
+        return false;
     }
+    if activity == Activity::ScaleIn {
+        let waits = progress.scale_in.as_ref().map(|it| &it.waits);
+        return !progress.has_removed_members
+            && matches!(waits, Some(None | Some(ScaleInBlocker::Comparing(_))));
+    }
+    let is_observing = progress.verdicts.grant(activity).is_some()
+        || view.observed.objects.update_revision().is_none();
+    activity == Activity::Update
+        && progress
+            .step
+            .as_ref()
+            .map_or(is_observing, update_keeps_grant)
 }

@@ -1,233 +1,198 @@
-//! Determines the current and the target etcd version, and tracks the template that each pod was created from.
+//! Determines the current and the target etcd version.
 
 use druid_core::etcd::member_template::{MemberTemplate, TemplateHash};
-use druid_core::etcd::version::Version;
+use druid_core::etcd::version::{Direction, Version};
 use druid_core::operator::etcds::{
-    Approval, Catalog, TargetInputs, VersionTarget, is_reconcile_requested, pod_spec_hash,
+    Approval, TargetInputs, VersionTarget, is_reconcile_requested, ready, registered_members,
+    stranded,
 };
+use druid_core::operator::rollout::{Permit, Turn};
 use druid_core::problem::Diagnostic as _;
+use druid_core::upgrade::{Phase, Record};
 
-use crate::etcds::Context;
-use crate::etcds::observe::objects;
+use crate::etcds::error::ReconcileError;
+use crate::etcds::observe::view::EtcdView;
 use crate::etcds::progress::Progress;
-use crate::etcds::reconcile::{Reconcile, ReconcileError};
+use crate::request::ApiError;
 
-impl Reconcile<'_> {
-    pub(crate) fn catalog(&self) -> Catalog<'_> {
-        let pods = self.desired.spec.pods.as_ref().ok();
-        Catalog {
-            releases: &self.context.releases,
-            custom: pods.and_then(|it| it.etcd_image.as_deref()),
-            pinned: &self.state.current.pinned_images,
-        }
+fn approval(view: &EtcdView<'_>) -> Approval {
+    let (config, rollout) = (&view.context.config, &view.context.rollout);
+    let etcd = &view.desired.etcd;
+    if is_reconcile_requested(etcd) || rollout.as_ref().is_some_and(|it| it.governs(etcd)) {
+        Approval::Granted
+    } else if !config.auto_reconcile {
+        Approval::Manual
+    } else if rollout.is_some() {
+        Approval::OutsideRollout
+    } else {
+        Approval::Automatic
     }
+}
 
-    fn approval(&self) -> Approval {
-        let (
-            Context {
-                config, rollout, ..
-            },
-            etcd,
-        ) = (self.context, &self.desired.etcd);
-        if is_reconcile_requested(etcd) || rollout.as_ref().is_some_and(|it| it.governs(etcd)) {
-            Approval::Granted
-        } else if !config.auto_reconcile {
-            Approval::Manual
-        } else if rollout.is_some() {
-            Approval::OutsideRollout
+fn version_target(view: &EtcdView<'_>) -> VersionTarget {
+    let record = view.current_record().ok();
+    view.catalog().target(&TargetInputs {
+        settings: view.spec().upgrade,
+        minor: view.context.config.etcd_version,
+        gates: view.context.gates,
+        approval: approval(view),
+        last_approved: view.state.current.approved_version,
+        template: known_version(view),
+        record: record.as_ref(),
+    })
+}
+
+/// Returns the final target, which can be several upgrades away.
+pub(crate) fn target_version(view: &EtcdView<'_>) -> Version {
+    version_target(view).approved
+}
+
+/// Returns the version in the operator's configuration, if that version waits for the reconcile annotation.
+pub(crate) fn unapproved_version(view: &EtcdView<'_>) -> Option<Version> {
+    let target = version_target(view);
+    (target.configured != target.approved).then_some(target.configured)
+}
+
+/// Reads the etcd version from etcd-druid's objects, if nothing else shows it.
+pub(crate) async fn read_inherited_version(
+    view: &EtcdView<'_>,
+) -> Result<Option<Version>, ReconcileError> {
+    let is_unknown = view.revisions.is_empty() && known_version(view).is_none();
+    let set = view.stateful_set();
+    let Some(set) = set.filter(|_| is_unknown && view.catalog().custom.is_none()) else {
+        return Ok(None);
+    };
+    let name = view.spec().identity.config_map();
+    let config = view.apis.config_map(&view.key.namespace, &name).await?;
+    Ok(config.and_then(|it| view.context.releases.rendered_by_etcd_druid(set, &it)))
+}
+
+/// Returns the version in the pod template. Only the engine changes it once members have started.
+pub(crate) fn template_version(view: &EtcdView<'_>) -> Version {
+    let Some(known) = known_version(view) else {
+        return target_version(view);
+    };
+    if view.spec().addresses.is_empty() {
+        return known;
+    }
+    // The engine cannot restart externally managed members, so their template follows the feature gate at once.
+    let target = target_version(view);
+    let is_gated = known.max(target).minor <= view.context.releases.next.0.minor;
+    if is_gated || view.catalog().custom.is_some() {
+        target
+    } else {
+        known
+    }
+}
+
+/// Returns the version in the pod template, or `None` if there is no evidence of it.
+fn known_version(view: &EtcdView<'_>) -> Option<Version> {
+    if view.is_bootstrapping_again {
+        return None;
+    }
+    let (set, running) = (view.stateful_set(), running_versions(view));
+    view.catalog()
+        .template_version(set, &view.revisions, &running)
+}
+
+/// Refuses to create pods of a guessed version.
+pub(crate) fn check_version(view: &EtcdView<'_>, progress: &mut Progress) {
+    let releases = &view.context.releases;
+    let is_guess = |requested: Option<Version>| {
+        let is_decided = view.catalog().custom.is_some() || view.is_bootstrapping_again;
+        !is_decided && requested.is_none_or(|it| it > releases.next.0)
+    };
+    let set = &view.observed.objects.set;
+    let why = match (known_version(view), version_target(view).requested, set) {
+        (Some(_), Err(problem), _) => return progress.spec_errors.push(problem),
+        (None, Err(problem), _) => problem.with_remedy(),
+        (None, Ok(requested), Some(set)) if is_guess(requested) => {
+            releases.unknown(set).to_string()
+        }
+        (_, Ok(_), _) => return,
+    };
+    progress.refuse(view.key, [why]);
+}
+
+pub(crate) fn running_versions(view: &EtcdView<'_>) -> Vec<Version> {
+    let answers = view.observed.survey.etcd.answers();
+    let mut versions: Vec<_> = answers.map(|(_, status)| status.version).collect();
+    if versions.is_empty() {
+        versions.extend(view.inherited_version);
+    }
+    versions
+}
+
+/// Returns the template of the update revision, as far as it is known before the spec is applied.
+pub(crate) fn current_template(view: &EtcdView<'_>) -> Result<MemberTemplate, ReconcileError> {
+    let known = view
+        .observed
+        .objects
+        .update_revision()
+        .and_then(|it| view.revisions.0.get(it));
+    let observed = view.status().and_then(|it| it.observed_generation);
+    let template = match known {
+        Some(member_template) => member_template.template.clone(),
+        // After a takeover, the StatefulSet matches the spec only if this generation was reconciled.
+        None if observed == view.desired.etcd.metadata.generation => {
+            view.revisions.template_hash(&view.template_spec())?
+        }
+        None => TemplateHash("unknown".to_owned()),
+    };
+    Ok(MemberTemplate {
+        version: template_version(view),
+        template,
+    })
+}
+
+/// Returns the target of the next rolling update.
+pub(crate) fn next_version(view: &EtcdView<'_>, record: &Record) -> Version {
+    view.catalog()
+        .next_version(template_version(view), target_version(view), record)
+}
+
+/// Returns what the rollout permits for this Etcd.
+pub(crate) fn permit(view: &EtcdView<'_>, record: &Record) -> Permit {
+    let rollout = view
+        .context
+        .rollout
+        .as_ref()
+        .filter(|it| it.governs(&view.desired.etcd));
+    rollout.map_or(Permit::Roll, |it| {
+        // The rollout reads `status.upgrade` of all Etcds. Without it, waves and limits would not hold.
+        let turn = if view.state.is_pruned() {
+            Turn::Later
         } else {
-            Approval::Automatic
-        }
-    }
-
-    fn target(&self) -> VersionTarget {
-        let record = self.current_record().ok();
-        self.catalog().target(&TargetInputs {
-            settings: self.desired.spec.upgrade,
-            minor: self.context.config.etcd_version,
-            gates: self.context.gates,
-            approval: self.approval(),
-            last_approved: self.state.current.approved_version,
-            template: self.known_version(),
-            record: record.as_ref(),
-        })
-    }
-
-    /// Returns the final target, which can be several upgrades away.
-    pub(crate) fn target_version(&self) -> Version {
-        self.target().approved
-    }
-
-    /// Remembers the target, which stays approved after the reconcile annotation is removed.
-    pub(crate) fn note_approval(&mut self) {
-        self.state.current.approved_version = Some(self.target_version());
-    }
-
-    /// Returns the version in the operator's configuration, if that version waits for the reconcile annotation.
-    pub(crate) fn unapproved_version(&self) -> Option<Version> {
-        let target = self.target();
-        (target.configured != target.approved).then_some(target.configured)
-    }
-
-    /// Reads the etcd version from etcd-druid's objects, if nothing else shows it.
-    pub(crate) async fn read_inherited_version(&self) -> Result<Option<Version>, ReconcileError> {
-        let is_unknown = self.revisions.is_empty() && self.known_version().is_none();
-        let set = self.observed.objects.set.as_ref();
-        let Some(set) = set.filter(|_| is_unknown && self.catalog().custom.is_none()) else {
-            return Ok(None);
+            it.turn(view.key)
         };
-        let name = self.desired.spec.identity.config_map();
-        let config = self
-            .context
-            .apis
-            .config_map(&self.key.namespace, &name)
-            .await?;
-        Ok(config.and_then(|it| self.context.releases.rendered_by_etcd_druid(set, &it)))
-    }
+        turn.permit(record, template_version(view), next_version(view, record))
+    })
+}
 
-    /// Returns the version in the pod template. Only the engine changes it once members have started.
-    pub(crate) fn template_version(&self) -> Version {
-        let Some(known) = self.known_version() else {
-            return self.target_version();
-        };
-        if self.desired.spec.addresses.is_empty() {
-            return known;
-        }
-        // The engine cannot restart externally managed members, so their template follows the feature gate at once.
-        let target = self.target_version();
-        let is_gated = known.max(target).minor <= self.context.releases.next.0.minor;
-        if is_gated || self.catalog().custom.is_some() {
-            target
-        } else {
-            known
-        }
-    }
+/// Returns the target version, if the Etcd is waiting for its turn in the rollout.
+pub(crate) fn pending_version(view: &EtcdView<'_>) -> Option<Version> {
+    let record = view.current_record().ok()?;
+    (permit(view, &record) != Permit::Roll).then(|| target_version(view))
+}
 
-    /// Returns the version in the pod template, or `None` if there is no evidence of it.
-    pub(crate) fn known_version(&self) -> Option<Version> {
-        if self.is_bootstrapping_again {
-            return None;
-        }
-        let (set, running) = (self.observed.objects.set.as_ref(), self.running_versions());
-        self.catalog()
-            .template_version(set, &self.revisions, &running)
-    }
+/// Returns whether an approved version change is unfinished and is not waiting for its turn in a rollout.
+pub(crate) fn is_changing_version(view: &EtcdView<'_>) -> bool {
+    let is_unfinished = |it: Record| it.phase != Phase::Done && it.direction() != Direction::Same;
+    let differs = template_version(view) != target_version(view);
+    view.spec().running() > 0
+        && pending_version(view).is_none()
+        && (differs || view.current_record().is_ok_and(is_unfinished))
+}
 
-    /// Refuses to create pods of a guessed version.
-    pub(crate) fn check_version(&self, progress: &mut Progress) {
-        let releases = &self.context.releases;
-        let is_guess = |requested: Option<Version>| {
-            let is_decided = self.catalog().custom.is_some() || self.is_bootstrapping_again;
-            !is_decided && requested.is_none_or(|it| it > releases.next.0)
-        };
-        let set = &self.observed.objects.set;
-        let why = match (self.known_version(), self.target().requested, set) {
-            (Some(_), Err(problem), _) => return progress.spec_errors.push(problem),
-            (None, Err(problem), _) => problem.with_remedy(),
-            (None, Ok(requested), Some(set)) if is_guess(requested) => {
-                releases.unknown(set).to_string()
-            }
-            (_, Ok(_), _) => return,
-        };
-        progress.refuse(self.key, [why]);
-    }
-
-    fn running_versions(&self) -> Vec<Version> {
-        let answers = self.observed.survey.etcd.answers();
-        let mut versions: Vec<_> = answers.map(|(_, status)| status.version).collect();
-        if versions.is_empty() {
-            versions.extend(self.inherited_version);
-        }
-        versions
-    }
-
-    /// Returns the template of the update revision, as far as it is known before the spec is applied.
-    pub(crate) fn template(&self) -> Result<MemberTemplate, ReconcileError> {
-        let known = self
-            .observed
-            .objects
-            .update_revision()
-            .and_then(|it| self.revisions.0.get(it));
-        let observed = self
-            .desired
-            .etcd
-            .status
-            .as_ref()
-            .and_then(|it| it.observed_generation);
-        let template = match known {
-            Some(member_template) => member_template.template.clone(),
-            // After a takeover, the StatefulSet matches the spec only if this generation was reconciled.
-            None if observed == self.desired.etcd.metadata.generation => {
-                self.revisions.template_hash(&self.template_spec())?
-            }
-            None => TemplateHash("unknown".to_owned()),
-        };
-        Ok(MemberTemplate {
-            version: self.template_version(),
-            template,
-        })
-    }
-
-    /// Records the template of the pods of a cluster that is taken over, before the StatefulSet changes.
-    pub(crate) async fn adopt(&mut self, progress: &Progress) -> Result<(), ReconcileError> {
-        let Some(newest) = self.observed.objects.update_revision().map(str::to_owned) else {
-            return Ok(());
-        };
-        if !self.revisions.is_empty() || self.observed.objects.pods.is_empty() {
-            return Ok(());
-        }
-        let mut member_template = self.template.clone();
-        if let Some(runs) = self.running_versions().into_iter().max() {
-            member_template.version = runs;
-        }
-        let pods = self
-            .observed
-            .objects
-            .pods
-            .values()
-            .filter_map(objects::revision);
-        self.revisions.note(&newest, member_template, pods);
-        self.write_status(progress).await
-    }
-
-    /// On a requested reconcile, changes the template if a pod lacks images or placement that the StatefulSet has.
-    /// Without a request those changes restart no member.
-    pub(crate) fn restart_outdated_pods(&mut self) -> Result<(), ReconcileError> {
-        let objects = &self.observed.objects;
-        let Some(newest) = objects.update_revision() else {
-            return Ok(());
-        };
-        let pod_specs = &self.state.current.pod_specs;
-        let of_pods = objects.pods.values().filter_map(objects::revision);
-        if is_reconcile_requested(&self.desired.etcd)
-            && self.revisions.hides_changes(newest, pod_specs, of_pods)
-        {
-            self.template.template = self.revisions.restart_hash(&self.template_spec())?;
-            self.note_revision();
-        }
-        Ok(())
-    }
-
-    /// Records the template of the update revision, and drops revisions and pinned images that are no longer used.
-    pub(crate) fn note_revision(&mut self) {
-        if let Some(newest) = self.observed.objects.update_revision().map(str::to_owned) {
-            let pods = self
-                .observed
-                .objects
-                .pods
-                .values()
-                .filter_map(objects::revision);
-            self.revisions.note(&newest, self.template.clone(), pods);
-            // The fingerprints change together with the revisions, so that they cause no write of their own.
-            let set = self.observed.objects.set.as_ref();
-            let hash = set.and_then(|it| pod_spec_hash(it).ok());
-            let pod_specs = &mut self.state.current.pod_specs;
-            pod_specs.extend(hash.map(|it| (newest, it)));
-            pod_specs.retain(|revision, _| self.revisions.0.contains_key(revision));
-            if let Ok(record) = self.current_record() {
-                let pinned = &mut self.state.current.pinned_images;
-                pinned.retain_used(&self.revisions, &record);
-            }
-        }
-    }
+/// An Etcd starts over if no member ever ran, because the image cannot be pulled, and its version is no
+/// longer offered. The engine cannot correct such a mistyped tag: its preflight needs running members.
+pub(crate) async fn has_bootstrap_failed(view: &EtcdView<'_>) -> Result<bool, ApiError> {
+    let pods = &view.observed.objects.pods;
+    let is_stuck = pods.values().any(stranded)
+        && !pods.values().any(ready)
+        && view.stored_record().is_none()
+        && view.catalog().offered(template_version(view)).is_none();
+    // The source store may need another etcd version than the one that was first specified.
+    let is_restoring = view.spec().bootstrap.is_some() && !pods.values().any(ready);
+    Ok((is_stuck || is_restoring) && registered_members(view.spec(), &view.leases().await?) == 0)
 }

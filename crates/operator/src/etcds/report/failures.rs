@@ -37,15 +37,6 @@ pub(crate) async fn report_failure(context: &Context, key: &ObjectKey, failure: 
     }
 }
 
-/// Returns the failure for a denied request. `cause` names the verb and the resource.
-pub(crate) fn forbidden(cause: String) -> Failure {
-    Failure {
-        code: Code::Forbidden,
-        message: "a request of the operator is forbidden; check the RBAC permissions of its ServiceAccount".to_owned(),
-        cause,
-    }
-}
-
 async fn write_failures(
     context: &Context,
     etcd: &api::Etcd,

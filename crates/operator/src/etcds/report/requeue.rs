@@ -12,13 +12,14 @@ use druid_core::upgrade::Step;
 use druid_upgrade_engine::checks::Checks;
 use jiff::{SignedDuration, Timestamp};
 
+use super::outcome::{outcome, spec_errors};
 use super::status::Reported;
 use crate::etcds::Context;
 use crate::etcds::cache::Idle;
 use crate::etcds::members::clients::Clients;
+use crate::etcds::observe::view::EtcdView;
 use crate::etcds::plan::scale_out::scaling_reason;
 use crate::etcds::progress::{Progress, WaitingFor};
-use crate::etcds::reconcile::Reconcile;
 use crate::object_key::ObjectKey;
 use crate::workqueue::Next;
 
@@ -46,139 +47,126 @@ pub(crate) fn stay_idle(
         .then(|| Next::RequeueAfter(wait.unsigned_abs() + Duration::from_millis(1)))
 }
 
-impl Reconcile<'_> {
-    /// Returns whether the status reports all desired members as ready.
-    fn is_healthy(&self) -> bool {
-        self.desired.spec.replicas == 0
-            || !self.desired.spec.runtime_components
-            || self.readiness().0
-    }
+/// Returns whether the status reports all desired members as ready.
+fn is_healthy(view: &EtcdView<'_>) -> bool {
+    view.spec().replicas == 0 || !view.spec().runtime_components || readiness(view).0
+}
 
-    /// A recent change of readiness makes another change likely.
-    fn has_changed_recently(&self) -> bool {
-        let since = self.readiness().1;
-        since.is_none_or(|since| now().duration_since(since) < RECENT_CHANGE)
-    }
+/// A recent change of readiness makes another change likely.
+fn has_changed_recently(view: &EtcdView<'_>) -> bool {
+    let since = readiness(view).1;
+    since.is_none_or(|since| now().duration_since(since) < RECENT_CHANGE)
+}
 
-    /// Returns whether `AllMembersReady` is true, and its last transition time.
-    fn readiness(&self) -> (bool, Option<Timestamp>) {
-        let status = self.desired.etcd.status.as_ref();
-        let condition = status.and_then(|it| find(it, Kind::AllMembersReady));
-        let since = condition.and_then(|it| it.last_transition_time.0.parse().ok());
-        (condition.is_some_and(|it| it.status == "True"), since)
-    }
+/// Returns whether `AllMembersReady` is true, and its last transition time.
+fn readiness(view: &EtcdView<'_>) -> (bool, Option<Timestamp>) {
+    let status = view.status();
+    let condition = status.and_then(|it| find(it, Kind::AllMembersReady));
+    let since = condition.and_then(|it| it.last_transition_time.0.parse().ok());
+    (condition.is_some_and(|it| it.status == "True"), since)
+}
 
-    fn pace(&self, progress: &Progress) -> Pace {
-        let serving = self.observed.objects.pods.values().filter(|it| ready(it));
-        let mut pace = match &progress.step {
-            None => Pace::Idle,
-            Some(step) if serving.count() < self.desired.spec.replicas.into() => {
-                Pace::with_unready_pod(step)
-            }
-            Some(step) => Pace::of(step),
-        };
-        if !progress.failures.is_empty()
-            || matches!(progress.waiting_for, Some(WaitingFor::Others(_)))
-        {
-            pace = pace.or(Pace::Seldom);
-        }
-        // No watch reports the end of the update that a scale-out waits for.
-        if progress.deferred_scale_out.is_some() && progress.step == Some(Step::Done) {
-            pace = pace.or(Pace::Soon);
-        }
-        // New pods are withdrawn when a member has been unscheduled for some time.
-        if scaling_reason(&self.desired.etcd).is_some() || progress.deferred_scale_out.is_some() {
-            pace = pace.or(Pace::Seldom);
-        }
-        // No watch reports that kubelet has refreshed a certificate.
-        if !self.observed.objects.pods.is_empty()
-            && self
-                .desired
-                .etcd
-                .status
-                .as_ref()
-                .is_some_and(Handshakes::are_failing)
-        {
-            pace = pace.or(Pace::Seldom);
-        }
-        // No watch reports what the other Etcd of a move does.
-        if self.role().is_shared() && self.desired.spec.replicas > 0 {
-            pace = pace.or(Pace::Seldom);
-        }
-        if progress.image_check.is_some() {
-            pace = pace.or(Pace::Often);
-        }
-        if self.spec_errors(progress).next().is_some() {
-            pace = pace.or(Pace::Rarely);
-        }
-        if let Some(scale_in) = &progress.scale_in {
-            pace = pace.or(scale_in
-                .waits
-                .as_ref()
-                .map_or(Pace::Often, ScaleInBlocker::pace));
-        }
-        let is_settled = match self.outcome(progress) {
-            Outcome::Succeeded | Outcome::Approved(_) => true,
-            // An Etcd is queued when its turn comes, and spec errors are handled above.
-            Outcome::Waiting(_) => matches!(progress.waiting_for, Some(WaitingFor::Turn(_))),
-            Outcome::Failed(_) => progress.failures.is_empty() && progress.shown.is_none(),
-            Outcome::Processing(_) => false,
-        };
-        if !(is_settled && self.is_healthy()) && progress.step.is_none() {
-            pace = pace.or(if self.has_changed_recently() {
-                Pace::Often
-            } else {
-                Pace::Seldom
-            });
-        }
-        pace
+fn pace(view: &EtcdView<'_>, progress: &Progress) -> Pace {
+    let serving = view.pods().filter(|it| ready(it));
+    let mut pace = match &progress.step {
+        None => Pace::Idle,
+        Some(step) if serving.count() < view.spec().replicas.into() => Pace::with_unready_pod(step),
+        Some(step) => Pace::of(step),
+    };
+    if !progress.failures.is_empty() || matches!(progress.waiting_for, Some(WaitingFor::Others(_)))
+    {
+        pace = pace.or(Pace::Seldom);
     }
-
-    pub(crate) fn requeue(&mut self, progress: &Progress, reported: Reported) -> Next {
-        let Reported {
-            writing,
-            until,
-            idle_until,
-        } = reported;
-        let pace = self.pace(progress);
-        // If no step is pending, the StatefulSet controller may be lagging.
-        if progress
-            .step
+    // No watch reports the end of the update that a scale-out waits for.
+    if progress.deferred_scale_out.is_some() && progress.step == Some(Step::Done) {
+        pace = pace.or(Pace::Soon);
+    }
+    // New pods are withdrawn when a member has been unscheduled for some time.
+    if scaling_reason(&view.desired.etcd).is_some() || progress.deferred_scale_out.is_some() {
+        pace = pace.or(Pace::Seldom);
+    }
+    // No watch reports that kubelet has refreshed a certificate.
+    if !view.observed.objects.pods.is_empty() && view.status().is_some_and(Handshakes::are_failing)
+    {
+        pace = pace.or(Pace::Seldom);
+    }
+    // No watch reports what the other Etcd of a move does.
+    if view.role().is_shared() && view.spec().replicas > 0 {
+        pace = pace.or(Pace::Seldom);
+    }
+    if progress.image_check.is_some() {
+        pace = pace.or(Pace::Often);
+    }
+    if spec_errors(view, progress).next().is_some() {
+        pace = pace.or(Pace::Rarely);
+    }
+    if let Some(scale_in) = &progress.scale_in {
+        pace = pace.or(scale_in
+            .waits
             .as_ref()
-            .map_or(pace != Pace::Often, |it| !is_progressing(it, false))
-        {
-            // An outage stops the upgrade, and is measured to its end.
-            let is_unfinished = progress.step.as_ref().is_some_and(|it| *it != Step::Done);
-            self.cache
-                .write_gap
-                .take_if(|it| !(is_unfinished && it.is_open()));
-        }
-        let is_rolling = progress.step.is_some() && matches!(pace, Pace::Soon | Pace::Often);
-        if !is_rolling {
-            self.cache.clients = Clients::default();
-        }
-        let idle = pace == Pace::Idle && !matches!(writing, StatusWrite::At(_));
-        if idle {
-            self.cache.image_checks.clear();
-            self.cache.checks = Checks::default();
-        }
-        self.cache.idle = idle.then(|| Idle {
-            leases: self.desired.spec.members().collect(),
-            until: idle_until,
+            .map_or(Pace::Often, ScaleInBlocker::pace));
+    }
+    let is_settled = match outcome(view, progress) {
+        Outcome::Succeeded | Outcome::Approved(_) => true,
+        // An Etcd is queued when its turn comes, and spec errors are handled above.
+        Outcome::Waiting(_) => matches!(progress.waiting_for, Some(WaitingFor::Turn(_))),
+        Outcome::Failed(_) => progress.failures.is_empty() && progress.shown.is_none(),
+        Outcome::Processing(_) => false,
+    };
+    if !(is_settled && is_healthy(view)) && progress.step.is_none() {
+        pace = pace.or(if has_changed_recently(view) {
+            Pace::Often
+        } else {
+            Pace::Seldom
         });
-        let at = match writing {
-            StatusWrite::At(at) => Some(until.map_or(at, |until| until.min(at))),
-            StatusWrite::Nothing | StatusWrite::Now => until,
-        };
-        let timed = at.map(|at| {
-            let wait = at.duration_since(now()).max(SignedDuration::from_millis(1));
-            wait.unsigned_abs() + Duration::from_millis(1)
-        });
-        let paced = pace.after().map(SignedDuration::unsigned_abs);
-        match (timed, paced) {
-            (None, None) => Next::AwaitChange,
-            (Some(one), None) | (None, Some(one)) => Next::RequeueAfter(one),
-            (Some(one), Some(other)) => Next::RequeueAfter(one.min(other)),
-        }
+    }
+    pace
+}
+
+pub(crate) fn requeue(view: &mut EtcdView<'_>, progress: &Progress, reported: Reported) -> Next {
+    let Reported {
+        writing,
+        until,
+        idle_until,
+    } = reported;
+    let pace = pace(view, progress);
+    // If no step is pending, the StatefulSet controller may be lagging.
+    if progress
+        .step
+        .as_ref()
+        .map_or(pace != Pace::Often, |it| !is_progressing(it, false))
+    {
+        // An outage stops the upgrade, and is measured to its end.
+        let is_unfinished = progress.step.as_ref().is_some_and(|it| *it != Step::Done);
+        view.cache
+            .write_gap
+            .take_if(|it| !(is_unfinished && it.is_open()));
+    }
+    let is_rolling = progress.step.is_some() && matches!(pace, Pace::Soon | Pace::Often);
+    if !is_rolling {
+        view.cache.clients = Clients::default();
+    }
+    let idle = pace == Pace::Idle && !matches!(writing, StatusWrite::At(_));
+    if idle {
+        view.cache.image_checks.clear();
+        view.cache.checks = Checks::default();
+    }
+    view.cache.idle = idle.then(|| Idle {
+        leases: view.spec().members().collect(),
+        until: idle_until,
+    });
+    let at = match writing {
+        StatusWrite::At(at) => Some(until.map_or(at, |until| until.min(at))),
+        StatusWrite::Nothing | StatusWrite::Now => until,
+    };
+    let timed = at.map(|at| {
+        let wait = at.duration_since(now()).max(SignedDuration::from_millis(1));
+        wait.unsigned_abs() + Duration::from_millis(1)
+    });
+    let paced = pace.after().map(SignedDuration::unsigned_abs);
+    match (timed, paced) {
+        (None, None) => Next::AwaitChange,
+        (Some(one), None) | (None, Some(one)) => Next::RequeueAfter(one),
+        (Some(one), Some(other)) => Next::RequeueAfter(one.min(other)),
     }
 }

@@ -1,0 +1,75 @@
+//! The errors that end a reconcile early.
+
+use druid_core::operator::status::operation::{Code, Component, Failure};
+use thiserror::Error;
+
+use super::act::children::Outdated;
+use super::state::StateError;
+use crate::request::ApiError;
+
+/// Why a reconcile ended early.
+#[derive(Debug, Error)]
+pub(crate) enum ReconcileError {
+    #[error(transparent)]
+    Api(#[from] ApiError),
+    #[error("the StatefulSet controller has not observed the latest pod template")]
+    Behind,
+    #[error(transparent)]
+    Outdated(#[from] Outdated),
+    #[error(transparent)]
+    Json(#[from] serde_json::Error),
+    #[error(transparent)]
+    State(StateError),
+    /// A relayed call to a serving member was lost, so the observation is no evidence about that member.
+    #[error("the operator cannot reach the members directly, and {0}")]
+    Unobserved(String),
+}
+
+impl From<StateError> for ReconcileError {
+    fn from(error: StateError) -> Self {
+        match error {
+            StateError::Api(error) => Self::Api(error),
+            StateError::Json(error) => Self::Json(error),
+            StateError::Invalid(_) | StateError::NotOwned(..) | StateError::Outdated => {
+                Self::State(error)
+            }
+        }
+    }
+}
+
+impl ReconcileError {
+    /// Returns whether an object changed between the read and the write.
+    pub(super) fn is_conflict(&self) -> bool {
+        matches!(self, Self::Api(error) if error.status() == Some(409))
+            || matches!(self, Self::Outdated(_) | Self::State(StateError::Outdated))
+    }
+
+    /// Returns the entry for `status.lastErrors`, if retries alone cannot fix this error.
+    pub(super) fn failure(&self) -> Option<Failure> {
+        let (code, message) = match self {
+            Self::Api(error) if error.status() == Some(403) => {
+                return Some(forbidden(self.to_string()));
+            }
+            Self::State(_) => (Code::Get(Component::ConfigMap), "the operator's state"),
+            Self::Api(_)
+            | Self::Behind
+            | Self::Outdated(_)
+            | Self::Json(_)
+            | Self::Unobserved(_) => return None,
+        };
+        Some(Failure {
+            code,
+            message: message.to_owned(),
+            cause: self.to_string(),
+        })
+    }
+}
+
+/// Returns the failure for a denied request. `cause` names the verb and the resource.
+pub(crate) fn forbidden(cause: String) -> Failure {
+    Failure {
+        code: Code::Forbidden,
+        message: "a request of the operator is forbidden; check the RBAC permissions of its ServiceAccount".to_owned(),
+        cause,
+    }
+}

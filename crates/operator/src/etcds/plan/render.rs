@@ -1,0 +1,55 @@
+//! Renders the Etcd's objects.
+
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+
+use druid_core::etcd::version::Version;
+use druid_core::operator::etcds::NoImage;
+use druid_core::operator::render::{self, Objects, RenderInputs};
+
+use crate::etcds::observe::view::EtcdView;
+
+pub(crate) fn render_inputs<'a>(view: &'a EtcdView<'_>, version: Version) -> RenderInputs<'a> {
+    let releases = &view.context.releases;
+    let release = releases.release_for(version);
+    RenderInputs {
+        release,
+        images: &releases.of(release).1,
+        live_images: &releases.of(release).1,
+        settings: &view.context.render,
+        host_paths: &view.host_paths,
+    }
+}
+
+/// Renders the Etcd's objects with the pinned image of a version.
+pub(crate) fn rendered(view: &EtcdView<'_>, version: Version) -> Result<Objects, NoImage> {
+    let spec = view.spec().with_etcd_image(view.catalog().image(version)?);
+    let mut objects = render::objects(&spec, &render_inputs(view, version));
+    if view.role().is_shared() {
+        objects.detach();
+    }
+    Ok(objects)
+}
+
+/// Returns a fingerprint of all render inputs and of the observed StatefulSet.
+pub(crate) fn render_fingerprint(view: &EtcdView<'_>, version: Version, budget: i32) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    let set = view.observed.objects.set.iter().map(|it| &it.metadata);
+    for it in set.chain([&view.desired.etcd.metadata]) {
+        (&it.uid, it.generation, &it.labels, &it.annotations).hash(&mut hasher);
+        it.owner_references.as_ref().map(Vec::len).hash(&mut hasher);
+    }
+    // The generation is not enough: the effective spec can be the previous one, or include members that are
+    // leaving.
+    (
+        view.desired.newest,
+        view.spec().replicas,
+        view.spec().source.dropped.len(),
+        view.spec().bootstrap.is_some(),
+    )
+        .hash(&mut hasher);
+    let image = view.catalog().image(version).ok();
+    (version, image, &view.host_paths.by_secret).hash(&mut hasher);
+    (budget, view.role()).hash(&mut hasher);
+    view.state.current.tls.annotations().hash(&mut hasher);
+    hasher.finish()
+}

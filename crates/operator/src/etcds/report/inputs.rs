@@ -1,0 +1,175 @@
+//! Converts the observed objects into the inputs of the status.
+
+use std::collections::BTreeMap;
+
+use druid_common::clock::now;
+use druid_common::schedule::CronSchedule;
+use druid_core::backup::snapshotter::Schedule;
+use druid_core::etcd::cluster::Answered;
+use druid_core::etcd::member::MemberName;
+use druid_core::operator::etcds::{Process, process};
+use druid_core::operator::render::has_source_store;
+use druid_core::operator::status::{
+    Backup, BackupPlan, Lookup, MemberLease, Pod, SnapshotLease, StatefulSet, StatusInputs,
+};
+use druid_core::sidecar::backup_report::{RestoreReport, standing};
+use druid_core::sidecar::lease::START;
+use jiff::SignedDuration;
+use k8s_openapi::api::coordination::v1::Lease;
+use kube::ResourceExt as _;
+
+use crate::etcds::observe::objects::revision;
+use crate::etcds::observe::view::EtcdView;
+use crate::etcds::plan::version::is_changing_version;
+use crate::etcds::progress::Progress;
+
+/// The default of the sidecar's `--etcd-snapshot-timeout`.
+const DEFAULT_SNAPSHOT_TIMEOUT: SignedDuration = SignedDuration::from_mins(15);
+
+pub(crate) fn status_inputs(
+    view: &EtcdView<'_>,
+    leases: &[Lease],
+    progress: &Progress,
+) -> StatusInputs {
+    let (spec, replicas) = (&view.desired.spec, remaining_members(view));
+    let find = |name: &str| leases.iter().find(|it| it.name_any() == name);
+    let members = (0..replicas).filter_map(|ordinal| {
+        let name = spec.member(ordinal);
+        let known = member_lease(find(&name)?);
+        Some((MemberName(name), known))
+    });
+    let snapshot = |name: String| {
+        let lease = find(&name)?;
+        let renewed = lease.spec.as_ref().and_then(|it| it.renew_time.as_ref());
+        Some(SnapshotLease {
+            created: lease.creation_timestamp()?.0,
+            renewed: renewed.map(|it| it.0),
+        })
+    };
+    let sidecar = spec.pods.as_ref().ok().map(|it| &it.sidecar);
+    let duration = |it: druid_core::duration::GoDuration| {
+        SignedDuration::try_from(it.0).unwrap_or(SignedDuration::MAX)
+    };
+    let schedule = sidecar.and_then(|it| it.full_snapshot_schedule.as_deref());
+    let schedule = schedule.and_then(|it| CronSchedule::parse(it, now()).ok());
+    let plan = BackupPlan {
+        delta_period: sidecar
+            .and_then(|it| it.delta_snapshot_period)
+            .map(duration),
+        schedule: schedule.as_ref().map(|it| it as &dyn Schedule),
+        timeout: sidecar
+            .and_then(|it| it.snapshot_timeout)
+            .map_or(DEFAULT_SNAPSHOT_TIMEOUT, duration),
+    };
+    let store = spec.pods.as_ref().ok().and_then(|it| it.store.as_ref());
+    let backup = store.map(|_| {
+        let full = snapshot(spec.identity.full_snapshot_lease());
+        Backup::new(&plan, full, snapshot(spec.identity.delta_snapshot_lease()))
+    });
+    // A Lease outlives its pod by a minute, so Leases alone decide only for members that the operator does not
+    // query.
+    let objects = &view.observed.objects;
+    let is_surveyed = !objects.pods.is_empty() || spec.has_pods() && !objects.has_orphans;
+    StatusInputs {
+        namespace: view.key.namespace.clone(),
+        name: view.key.name.clone(),
+        generation: view.desired.etcd.metadata.generation.unwrap_or_default(),
+        replicas,
+        scale_in: progress.scale_in.clone(),
+        member_prefix: spec.member_prefix.clone(),
+        addresses: spec.addresses.clone(),
+        source: spec.source.kept.clone(),
+        held: start_blocker(view, progress),
+        bootstrap_pending: progress.deferred_scale_out.is_some()
+            || objects.pods.values().any(has_source_store),
+        version_change_pending: is_changing_version(view),
+        runtime_components: spec.runtime_components,
+        backup,
+        leases: members.collect(),
+        stateful_set: stateful_set_inputs(view),
+        pods: pod_inputs(view),
+        claims: view.observed.claims.clone(),
+        live: is_surveyed.then(|| view.observed.survey.etcd.clone()),
+        thresholds: view.context.config.thresholds,
+        previous: view.desired.etcd.status.clone().unwrap_or_default(),
+    }
+}
+
+/// Returns the number of members, excluding those that a scale-in has already removed.
+fn remaining_members(view: &EtcdView<'_>) -> u16 {
+    let all = view.spec().replicas;
+    let membership = &view.observed.survey.etcd.membership;
+    let (Some(newest), Answered::Known(listed)) = (&view.desired.after_scale_in, membership) else {
+        return all;
+    };
+    let stays = newest.spec.replicas;
+    let is_listed = |it: &u16| listed.iter().any(|at| at.name.0 == view.spec().member(*it));
+    (stays..all)
+        .rev()
+        .find(is_listed)
+        .map_or(stays, |it| it + 1)
+}
+
+/// Returns what blocks the members from joining the source cluster, or from restoring the source store.
+fn start_blocker(view: &EtcdView<'_>, progress: &Progress) -> Option<String> {
+    let remedy = if view.spec().source.is_empty() {
+        "check its log"
+    } else {
+        "check that the peers on both sides can reach and trust each other"
+    };
+    let failure_of = |(name, pod)| match process(Some(pod), view.template.clone(), 1) {
+        Process::Failing { last_words, .. } => {
+            Some(format!("{name} is failing ({last_words}); {remedy}"))
+        }
+        Process::Absent | Process::NotStarted { .. } | Process::Running { .. } => None,
+    };
+    let refused = progress.failures.first().map(|it| it.cause.clone());
+    refused.or_else(|| view.observed.objects.pods.iter().find_map(failure_of))
+}
+
+fn stateful_set_inputs(view: &EtcdView<'_>) -> Lookup<StatefulSet> {
+    let Some(set) = &view.observed.objects.set else {
+        return Lookup::Missing;
+    };
+    let status = set.status.clone().unwrap_or_default();
+    let count = |it: Option<i32>| u16::try_from(it.unwrap_or_default()).unwrap_or_default();
+    let same =
+        |(name, member_template): (&String, &druid_core::etcd::member_template::MemberTemplate)| {
+            (*member_template == view.template).then(|| name.clone())
+        };
+    Lookup::Found(StatefulSet {
+        generation: set.metadata.generation.unwrap_or_default(),
+        observed_generation: status.observed_generation.unwrap_or_default(),
+        wanted: view.observed.objects.replicas(),
+        existing: count(Some(status.replicas)),
+        ready: count(status.ready_replicas),
+        update_revision: status.update_revision.unwrap_or_default(),
+        good_revisions: view.revisions.0.iter().filter_map(same).collect(),
+    })
+}
+
+fn pod_inputs(view: &EtcdView<'_>) -> BTreeMap<String, Pod> {
+    let all = view.observed.objects.pods.iter().map(|(name, pod)| {
+        let conditions = pod.status.as_ref().and_then(|it| it.conditions.as_ref());
+        let mut conditions = conditions.into_iter().flatten();
+        let known = Pod {
+            revision: revision(pod).map(str::to_owned),
+            is_scheduled: pod.spec.as_ref().is_some_and(|it| it.node_name.is_some()),
+            containers_ready: conditions
+                .any(|it| it.type_ == "ContainersReady" && it.status == "True"),
+        };
+        (name.clone(), known)
+    });
+    all.collect()
+}
+
+fn member_lease(lease: &Lease) -> MemberLease {
+    let (annotations, spec) = (lease.annotations(), lease.spec.clone().unwrap_or_default());
+    MemberLease {
+        start: annotations.get(START).cloned(),
+        standing: standing(annotations),
+        restore: RestoreReport::of(annotations),
+        holder: spec.holder_identity,
+        renewed: spec.renew_time.map(|it| it.0),
+    }
+}
