@@ -12,9 +12,11 @@
 
 mod answer;
 mod automatic;
+mod ca_rotation;
+mod compaction;
 mod failure;
 mod inputs;
-mod job;
+mod kind;
 mod leading;
 mod maintenance;
 mod metrics;
@@ -23,6 +25,7 @@ mod queue;
 mod recovery;
 mod recovery_blocker;
 pub mod replacement;
+mod snapshot;
 mod status;
 mod task;
 #[cfg(test)]
@@ -37,11 +40,12 @@ pub use answer::{
     newest, parse_snapshot_response, restorable, restore_check,
 };
 pub(crate) use automatic::automatic_task;
+pub use compaction::{JobState, job_of_task};
 pub use failure::{TaskFailure, is_transient_status};
 pub use inputs::{
     CA_VOLUME, Cluster, EtcdLookup, Sidecar, any_ca_keys, ca_certificates, ca_secret,
 };
-pub use job::{JobState, job_of_task};
+pub use kind::{Kind, Operation};
 pub use leading::{SidecarRole, answering, leading, pod_addresses};
 pub use maintenance::{Backups, CompactionTarget, Maintenance, Next};
 pub use metrics::{Labels, PresentTasks, TaskMetrics};
@@ -56,7 +60,7 @@ pub use recovery::{
 };
 pub use recovery_blocker::RecoveryBlocker;
 pub use status::TaskEvent;
-pub use task::{Kind, Operation, Owner, Stage, State, Task};
+pub use task::{Owner, Stage, State, Task};
 pub use unsupported::Unsupported;
 pub use verification::{parse_verification, require_verified};
 
@@ -284,7 +288,7 @@ impl Round<'_> {
         let kind = &task.wanted.as_ref().ok()?.kind;
         if !task.is_in_progress()
             || matches!(work, Work::Completed { .. })
-            || !kind.activity().is_interruptible()
+            || !kind.policy().activity.is_interruptible()
         {
             return None;
         }

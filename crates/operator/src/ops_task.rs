@@ -6,13 +6,13 @@
 
 mod api;
 mod attempt;
+mod ca_rotation;
 mod compaction;
-mod maintain;
+mod maintenance;
 mod reconcile;
-mod recover;
-mod replace;
+mod recovery;
+mod replacement;
 mod restore;
-mod rotate_ca;
 mod runner;
 mod running_tasks;
 #[cfg(test)]
@@ -20,7 +20,7 @@ mod running_tasks;
 pub(super) mod simulation;
 #[cfg(test)]
 pub(super) mod tests;
-mod verify;
+mod verification;
 mod watches;
 mod wind_up;
 

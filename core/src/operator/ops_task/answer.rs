@@ -23,14 +23,10 @@ pub enum TaskOutput {
     Taken(Snapshot),
     /// No delta snapshot was needed, because nothing has changed since the last snapshot.
     Skipped,
-    Maintained(Box<TaskResult>),
     /// Snapshot compaction produced this full snapshot.
     Compacted(Snapshot),
-    Recovered(Box<TaskResult>),
-    Replaced(Box<TaskResult>),
-    CaRotated,
-    /// A restore test has verified the backup.
-    Verified(Box<TaskResult>),
+    /// The summary and the result of any other operation.
+    Done(String, Box<TaskResult>),
 }
 
 /// A snapshot in the backup store.

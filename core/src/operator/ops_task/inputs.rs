@@ -5,7 +5,7 @@ use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::Secret;
 
 use super::failure::TaskFailure;
-use super::task::{Kind, Operation};
+use super::kind::{Kind, Operation, Requirement};
 use crate::api::conditions::{self, Truth, find};
 use crate::api::{Condition, Etcd};
 use crate::operator::arbiter::{Activity, Arbiter, Claim, Grants};
@@ -180,25 +180,19 @@ impl EtcdLookup {
             Self::Found(cluster) => cluster,
         };
         let name = cluster.name.clone();
-        // Maintenance checks member health itself and needs no backups. Snapshot compaction needs only the backup store
-        // and a sidecar that reports the result.
-        let (needs_store, needs_ready) = match &operation.kind {
-            Kind::Snapshot(_) | Kind::Verification { .. } => (true, true),
-            Kind::SnapshotCompaction => (true, false),
-            Kind::Maintenance(_) | Kind::Replacement(_) | Kind::CaRotation(_) => (false, false),
-            Kind::Recovery(recovery) => (recovery.restore.is_some(), false),
-        };
-        let recovers = matches!(operation.kind, Kind::Recovery(_));
-        let restores = recovers && needs_store;
-        if (recovers || !needs_store) && !cluster.sidecar.addresses.is_empty() {
+        let policy = operation.kind.policy();
+        let requires = |it| policy.requires.contains(&it);
+        let (needs_store, needs_ready) =
+            (requires(Requirement::Store), requires(Requirement::Ready));
+        if requires(Requirement::Pods) && !cluster.sidecar.addresses.is_empty() {
             return Err(TaskFailure::Spec(SpecError::ExternalMembers));
         }
-        if restores && cluster.shared {
+        if requires(Requirement::NoMove) && cluster.shared {
             return Err(TaskFailure::Spec(SpecError::ExistingCluster));
         }
         // A requested hibernation waits for a task that has stopped the members, so that task must be able to resume.
-        let resumes = has_started && recovers;
-        if restores && cluster.replicas == 0 && !resumes {
+        let resumes = has_started && matches!(operation.kind, Kind::Recovery(_));
+        if policy.activity == Activity::Restore && cluster.replicas == 0 && !resumes {
             return Err(TaskFailure::Hibernated(name));
         }
         match cluster.lifecycle {

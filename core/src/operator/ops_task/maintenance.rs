@@ -9,13 +9,27 @@ use jiff::{SignedDuration, Timestamp};
 
 use super::answer::Covered;
 use super::failure::{TaskFailure, capitalized};
+use super::kind::{Kind, Operation, Parsed, Policy, Requirement, seconds};
 use super::unsupported::Unsupported;
 use crate::api::{OnDemandMaintenance, TaskMember, TaskResult};
 use crate::duration::GoDuration;
 use crate::etcd::cluster::{AlarmKind, Answered, ClusterState};
 use crate::etcd::member::{MemberId, MemberName};
+use crate::operator::arbiter::Activity;
 use crate::sidecar::defragment::{self, DefragmentBlocker, DefragmentScope, Round};
 use crate::sidecar::maintenance::has_headroom;
+
+pub(super) const POLICY: Policy = Policy {
+    activity: Activity::Maintenance,
+    requires: &[Requirement::Pods],
+};
+
+pub(super) fn parse(config: &OnDemandMaintenance) -> Parsed {
+    Ok(Operation {
+        kind: Kind::Maintenance(Maintenance::of(config)?),
+        limit: seconds(config.timeout_seconds, 900),
+    })
+}
 
 /// A validated `onDemandMaintenance` config.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -252,7 +266,7 @@ impl TaskResult {
     }
 
     /// Summarizes a maintenance result in one sentence.
-    pub(super) fn maintenance_summary(&self) -> String {
+    pub fn maintenance_summary(&self) -> String {
         let mut parts = Vec::new();
         if let Some(revision) = self.compacted_revision {
             parts.push(format!("compacted up to revision {revision}"));

@@ -1,6 +1,7 @@
 //! The claims that tasks have on their Etcd.
 
-use super::task::{Kind, Stage, Task};
+use super::kind::Kind;
+use super::task::{Stage, Task};
 use crate::operator::arbiter::{Activity, Claim};
 
 impl Task {
@@ -30,7 +31,7 @@ impl Task {
         let activity = self
             .wanted
             .as_ref()
-            .map_or(Activity::Recovery, |it| it.kind.activity());
+            .map_or(Activity::Recovery, |it| it.kind.policy().activity);
         Claim {
             activity,
             task: Some(self.name.clone()),

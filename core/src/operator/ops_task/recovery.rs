@@ -24,7 +24,7 @@ mod backup;
 mod joined;
 mod member_resources;
 mod outcome;
-mod restore;
+pub(super) mod restore;
 mod source;
 mod winding_up;
 
@@ -39,17 +39,35 @@ pub use member_resources::{MemberResources, RemovableObject};
 pub use restore::Restore;
 pub use winding_up::{WindUp, wind_up};
 
+use super::kind::{Kind, Operation, Parsed, Policy, Requirement};
 use super::recovery_blocker::RecoveryBlocker;
 use super::unsupported::Unsupported;
-use crate::api::{RecoverFromQuorumLoss, RecoveryTimeouts, TaskResult};
+use crate::api::{RecoverFromQuorumLoss, RecoveryTimeouts, TaskResult, names};
 use crate::duration::GoDuration;
 use crate::etcd::cluster::{Answer, Answered, ClusterState, Hashes};
 use crate::etcd::member::MemberName;
 use crate::etcd::size::{MAX_ALLOWANCE, read_allowance};
+use crate::operator::arbiter::Activity;
 use crate::sidecar::recovery::{Instruction, Order, OrderProgress};
 use member_resources::uid;
 use outcome::seed_result;
 use source::select_seed;
+
+pub(super) const POLICY: Policy = Policy {
+    activity: Activity::Recovery,
+    requires: &[Requirement::Pods],
+};
+
+pub(super) fn parse(config: &RecoverFromQuorumLoss, confirms: impl Fn(&str) -> bool) -> Parsed {
+    let recovery = Recovery::of(config)?;
+    if !confirms(names::CONFIRM_RECOVERY) {
+        return Err(Unsupported::Unconfirmed);
+    }
+    Ok(Operation {
+        limit: recovery.limit(),
+        kind: Kind::Recovery(recovery),
+    })
+}
 
 /// The timeout of a test restore, sized for the largest backup.
 pub const TEST_RESTORE_TIMEOUT: SignedDuration = SignedDuration::from_mins(30);

@@ -23,9 +23,24 @@ pub use observed::{
 };
 
 use super::ClaimRemoval;
-use crate::api::{ReplacementResult, TaskResult, names};
+use super::kind::{Kind, Operation, Policy, Requirement, seconds};
+use crate::api::{ReplaceMember, ReplacementResult, TaskResult, names};
 use crate::etcd::cluster::Answered;
 use crate::etcd::member::{MemberId, MemberName};
+use crate::etcd::size::MAX_ALLOWANCE;
+use crate::operator::arbiter::Activity;
+
+pub(super) const POLICY: Policy = Policy {
+    activity: Activity::Replacement,
+    requires: &[Requirement::Pods],
+};
+
+pub(super) fn parse(config: &ReplaceMember) -> Operation {
+    Operation {
+        kind: Kind::Replacement(config.member.clone()),
+        limit: seconds(config.timeout_seconds, 900) + MAX_ALLOWANCE.try_into().unwrap_or_default(),
+    }
+}
 
 #[derive(Clone, Copy, Debug)]
 pub struct ReplacementInputs<'a> {
@@ -369,7 +384,7 @@ impl fmt::Display for Step {
 
 impl TaskResult {
     /// Summarizes a replacement.
-    pub(super) fn replacement_summary(&self) -> String {
+    pub fn replacement_summary(&self) -> String {
         let result = self.replacement.clone().unwrap_or_default();
         let member = &result.member;
         let mut parts = vec![match &result.join_blocked_by {

@@ -132,23 +132,7 @@ impl Change {
                 "Snapshots compacted into one full snapshot".to_owned(),
                 Some(result(snapshot)),
             ),
-            TaskOutput::Maintained(result) => {
-                (result.maintenance_summary(), Some(result.as_ref().clone()))
-            }
-            TaskOutput::CaRotated => ("Rotated the client and peer CAs".to_owned(), None),
-            TaskOutput::Verified(result) => {
-                let message = result
-                    .verification
-                    .as_ref()
-                    .map(|it| capitalized(&it.message));
-                (message.unwrap_or_default(), Some(result.as_ref().clone()))
-            }
-            TaskOutput::Replaced(result) => {
-                (result.replacement_summary(), Some(result.as_ref().clone()))
-            }
-            TaskOutput::Recovered(result) => {
-                (result.recovery_summary(), Some(result.as_ref().clone()))
-            }
+            TaskOutput::Done(summary, result) => (summary.clone(), Some(result.as_ref().clone())),
         };
         Self {
             result: result.filter(|it| *it != TaskResult::default()),

@@ -5,16 +5,9 @@ use std::fmt;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
-use super::answer::SnapshotRequest;
-use super::maintenance::Maintenance;
-use super::recovery::Recovery;
+use super::kind::{Operation, parse_operation, seconds};
 use super::unsupported::Unsupported;
-use crate::api::{
-    EtcdOpsTask, EtcdOpsTaskConfig, EtcdOpsTaskStatus, Int32, OnDemandSnapshot, RotateCa,
-    TaskResult, Time, VerifyBackup, names,
-};
-use crate::etcd::size::MAX_ALLOWANCE;
-use crate::operator::arbiter::Activity;
+use crate::api::{EtcdOpsTask, EtcdOpsTaskStatus, TaskResult, Time, names};
 
 const DEFAULT_TTL_SECONDS: i64 = 3600;
 
@@ -41,48 +34,8 @@ pub struct Task {
     pub stage: Stage,
     /// The name of the Etcd that owns the task, if the operator has created the task.
     pub(super) owner: Option<String>,
+    pub(super) field: Option<&'static str>,
     pub(super) status: EtcdOpsTaskStatus,
-}
-
-/// A validated `spec.config`.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Operation {
-    pub kind: Kind,
-    /// The timeout across all attempts.
-    pub limit: SignedDuration,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Kind {
-    /// Takes a full or delta snapshot.
-    Snapshot(SnapshotRequest),
-    /// Compacts the key history, defragments the members, or both.
-    Maintenance(Maintenance),
-    /// Merges the latest full snapshot and its delta snapshots.
-    SnapshotCompaction,
-    /// Recovers from quorum loss, or restores an earlier state.
-    Recovery(Recovery),
-    /// Replaces the member with this pod name or member name.
-    Replacement(String),
-    /// Replaces the managed CAs, and gives clients this long to load each change.
-    CaRotation(SignedDuration),
-    /// Runs a restore test.
-    Verification { takes_full_snapshot: bool },
-}
-
-impl Kind {
-    pub(super) fn activity(&self) -> Activity {
-        match self {
-            Self::Recovery(recovery) if recovery.restore.is_some() => Activity::Restore,
-            Self::Recovery(_) => Activity::Recovery,
-            Self::Replacement(_) => Activity::Replacement,
-            Self::Maintenance(_) => Activity::Maintenance,
-            Self::Snapshot(_) => Activity::Snapshot,
-            Self::SnapshotCompaction => Activity::SnapshotCompaction,
-            Self::CaRotation(_) => Activity::CaRotation,
-            Self::Verification { .. } => Activity::RestoreTest,
-        }
-    }
 }
 
 /// Identifies a task in owner references and recovery instructions.
@@ -131,19 +84,20 @@ impl Task {
         let created = created(&object.metadata);
         let etcd = object.spec.etcd_name.clone().filter(|it| !it.is_empty());
         let stage = stage(&status, created);
-        let wanted = match (&etcd, config) {
+        let parsed = match (&etcd, config) {
             (Some(etcd), Ok(config)) => {
                 let namespace = object.metadata.namespace.as_deref().unwrap_or_default();
                 let confirms =
                     |annotation: &str| is_confirmed(&object.metadata, &stage, annotation);
-                parse_operation(&config, &format!("{namespace}/{etcd}"), confirms)
+                parse_operation(config, &format!("{namespace}/{etcd}"), confirms)
             }
             (Some(_), Err(invalid)) => Err(invalid.into()),
             (None, _) => Err(Unsupported::NoEtcd),
         };
         Self {
             etcd,
-            wanted,
+            field: parsed.as_ref().ok().map(|it| it.0),
+            wanted: parsed.and_then(|it| it.1),
             ttl: seconds(object.spec.ttl_seconds_after_finished, DEFAULT_TTL_SECONDS),
             recovers: object.spec.config.recover_from_quorum_loss.is_some()
                 || object.spec.config.restore.is_some(),
@@ -170,6 +124,7 @@ impl Task {
             uid: metadata.uid.clone().unwrap_or_default(),
             created: created(metadata),
             etcd: None,
+            field: None,
             wanted: Err(Unsupported::Unknown),
             recovers: false,
             ttl: SignedDuration::from_secs(DEFAULT_TTL_SECONDS),
@@ -208,65 +163,7 @@ impl Task {
 
     /// Returns the name of the `spec.config` field, for the metric label `type`.
     pub fn kind(&self) -> &'static str {
-        match &self.wanted {
-            Ok(Operation {
-                kind: Kind::Snapshot(_),
-                ..
-            })
-            | Err(Unsupported::SnapshotType(_) | Unsupported::FinalDelta) => "onDemandSnapshot",
-            Ok(Operation {
-                kind: Kind::SnapshotCompaction,
-                ..
-            }) => "onDemandSnapshotCompaction",
-            Ok(Operation {
-                kind: Kind::Replacement(_),
-                ..
-            }) => "replaceMember",
-            Ok(Operation {
-                kind: Kind::CaRotation(_),
-                ..
-            }) => "rotateCA",
-            Ok(Operation {
-                kind: Kind::Verification { .. },
-                ..
-            }) => "verifyBackup",
-            Ok(Operation {
-                kind: Kind::Maintenance(_),
-                ..
-            })
-            | Err(
-                Unsupported::NoMaintenance
-                | Unsupported::NoCompaction(_)
-                | Unsupported::TwoTargets
-                | Unsupported::Target { .. },
-            ) => "onDemandMaintenance",
-            Ok(Operation {
-                kind:
-                    Kind::Recovery(Recovery {
-                        restore: Some(_), ..
-                    }),
-                ..
-            })
-            | Err(
-                Unsupported::RestoreTarget
-                | Unsupported::RestoreField { .. }
-                | Unsupported::RestoreUnconfirmed,
-            ) => "restore",
-            Ok(Operation {
-                kind: Kind::Recovery(_),
-                ..
-            })
-            | Err(Unsupported::InvalidTimeout { .. } | Unsupported::Unconfirmed) => {
-                "recoverFromQuorumLoss"
-            }
-            Err(
-                Unsupported::Unreadable(_)
-                | Unsupported::Unknown
-                | Unsupported::Annotation(_)
-                | Unsupported::Several
-                | Unsupported::NoEtcd,
-            ) => "unknown",
-        }
+        self.field.unwrap_or("unknown")
     }
 
     /// Returns a jitter value from 0 to 999, derived from the UID.
@@ -322,128 +219,11 @@ fn created(metadata: &ObjectMeta) -> Timestamp {
     created.map_or(Timestamp::UNIX_EPOCH, |it| it.0)
 }
 
-/// Converts seconds to a duration. A stored value that is not positive selects the default.
-fn seconds(number: Int32, default: i64) -> SignedDuration {
-    SignedDuration::from_secs(if number.0 > 0 { number.0 } else { default })
-}
-
 /// Returns whether a task is confirmed. Removing the annotation does not affect a task that has started.
 fn is_confirmed(metadata: &ObjectMeta, stage: &Stage, annotation: &str) -> bool {
     let annotations = metadata.annotations.as_ref();
     let confirmed = annotations.and_then(|it| it.get(annotation));
     *stage != Stage::Waiting || confirmed.is_some_and(|it| it == "true")
-}
-
-fn parse_operation(
-    config: &EtcdOpsTaskConfig,
-    etcd: &str,
-    confirms: impl Fn(&str) -> bool,
-) -> Result<Operation, Unsupported> {
-    let EtcdOpsTaskConfig {
-        on_demand_snapshot,
-        on_demand_maintenance,
-        recover_from_quorum_loss,
-        on_demand_snapshot_compaction,
-        restore,
-        replace_member,
-        rotate_ca,
-        verify_backup,
-    } = config;
-    let snapshot = on_demand_snapshot.as_ref().map(parse_snapshot);
-    let maintenance = on_demand_maintenance.as_ref().map(|config| {
-        Ok(Operation {
-            kind: Kind::Maintenance(Maintenance::of(config)?),
-            limit: seconds(config.timeout_seconds, 900),
-        })
-    });
-    let compaction = on_demand_snapshot_compaction.as_ref().map(|config| {
-        Ok(Operation {
-            kind: Kind::SnapshotCompaction,
-            limit: seconds(config.timeout_seconds, 10_800),
-        })
-    });
-    let recovery = recover_from_quorum_loss.as_ref().map(|config| {
-        let recovery = Recovery::of(config)?;
-        if !confirms(names::CONFIRM_RECOVERY) {
-            return Err(Unsupported::Unconfirmed);
-        }
-        let limit = recovery.limit();
-        let kind = Kind::Recovery(recovery);
-        Ok(Operation { kind, limit })
-    });
-    let restore = restore.as_ref().map(|config| {
-        let recovery = Recovery::of_restore(config, etcd)?;
-        if !confirms(names::CONFIRM_RESTORE) {
-            return Err(Unsupported::RestoreUnconfirmed);
-        }
-        Ok(Operation {
-            limit: recovery.limit(),
-            kind: Kind::Recovery(recovery),
-        })
-    });
-    let replacement = replace_member.as_ref().map(|config| {
-        Ok(Operation {
-            kind: Kind::Replacement(config.member.clone()),
-            limit: seconds(config.timeout_seconds, 900)
-                + MAX_ALLOWANCE.try_into().unwrap_or_default(),
-        })
-    });
-    let all = [
-        snapshot,
-        maintenance,
-        compaction,
-        recovery,
-        restore,
-        replacement,
-        rotate_ca.as_ref().map(parse_ca_rotation).map(Ok),
-        verify_backup.as_ref().map(parse_verification).map(Ok),
-    ];
-    let mut operations = all.into_iter().flatten();
-    match (operations.next(), operations.next()) {
-        (Some(one), None) => one,
-        (None, _) => Err(Unsupported::Unknown),
-        (Some(_), Some(_)) => Err(Unsupported::Several),
-    }
-}
-
-fn parse_verification(config: &VerifyBackup) -> Operation {
-    Operation {
-        kind: Kind::Verification {
-            takes_full_snapshot: config.take_full_snapshot == Some(true),
-        },
-        limit: seconds(
-            config.timeout_seconds,
-            VerifyBackup::DEFAULT_TIMEOUT_SECONDS,
-        ),
-    }
-}
-
-fn parse_ca_rotation(config: &RotateCa) -> Operation {
-    let wait = seconds(config.client_wait_seconds, 0);
-    Operation {
-        kind: Kind::CaRotation(wait),
-        limit: seconds(config.timeout_seconds, 1800).saturating_add(wait.saturating_mul(2)),
-    }
-}
-
-fn parse_snapshot(snapshot: &OnDemandSnapshot) -> Result<Operation, Unsupported> {
-    let is_final = snapshot.is_final.unwrap_or(false);
-    let (request, limit) = match snapshot.kind.as_str() {
-        "full" => (
-            SnapshotRequest::Full { is_final },
-            seconds(snapshot.timeout_seconds_full, 900),
-        ),
-        "delta" if is_final => return Err(Unsupported::FinalDelta),
-        "delta" => (
-            SnapshotRequest::Delta,
-            seconds(snapshot.timeout_seconds_delta, 60),
-        ),
-        other => return Err(Unsupported::SnapshotType(other.to_owned())),
-    };
-    Ok(Operation {
-        kind: Kind::Snapshot(request),
-        limit,
-    })
 }
 
 /// Derives the stage from the status. An unknown state counts as not started.

@@ -670,7 +670,10 @@ fn maintenance_result_is_summarized() {
     let ended = |result: &TaskResult| {
         let work = Work::Completed {
             attempt: 1,
-            result: Ok(TaskOutput::Maintained(Box::new(result.clone()))),
+            result: Ok(TaskOutput::Done(
+                result.maintenance_summary(),
+                Box::new(result.clone()),
+            )),
         };
         let status = decided(&task, None, &[], &work).status.unwrap();
         assert_eq!(status.state.as_deref(), Some("Succeeded"));

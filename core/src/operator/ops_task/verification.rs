@@ -1,9 +1,35 @@
 //! Evaluates the sidecar's response to a restore test.
 
 use super::answer::quoted;
-use super::failure::TaskFailure;
-use crate::api::VerificationResult;
+use super::failure::{TaskFailure, capitalized};
+use super::kind::{Kind, Operation, Policy, Requirement, seconds};
+use crate::api::{TaskResult, VerificationResult, VerifyBackup};
 use crate::backup::verification::{Cause, Verdict};
+use crate::operator::arbiter::Activity;
+
+pub(super) const POLICY: Policy = Policy {
+    activity: Activity::RestoreTest,
+    requires: &[Requirement::Store, Requirement::Ready],
+};
+
+pub(super) fn parse(config: &VerifyBackup) -> Operation {
+    Operation {
+        kind: Kind::Verification {
+            takes_full_snapshot: config.take_full_snapshot == Some(true),
+        },
+        limit: seconds(
+            config.timeout_seconds,
+            VerifyBackup::DEFAULT_TIMEOUT_SECONDS,
+        ),
+    }
+}
+
+impl TaskResult {
+    pub fn verification_summary(&self) -> String {
+        let verification = self.verification.as_ref();
+        verification.map_or_else(String::new, |it| capitalized(&it.message))
+    }
+}
 
 /// Parses the response of `/backup/verify`. `taken` is the revision of the snapshot that the task
 /// took first, which the test must have reached.

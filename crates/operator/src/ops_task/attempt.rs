@@ -8,9 +8,12 @@ use tokio::time::Instant;
 
 use super::api::Apis;
 use super::reconcile::Executor;
+use super::runner::TaskContext;
 use super::running_tasks::ProgressReporter;
-use super::{Object, compaction, maintain, recover, replace, rotate_ca, verify, wind_up};
-use crate::sidecar_client::{self, Sidecars, TIMEOUT_MARGIN};
+use super::{
+    Object, ca_rotation, compaction, maintenance, recovery, replacement, verification, wind_up,
+};
+use crate::sidecar_client::Sidecars;
 
 /// Executes tasks on the pods of their Etcd.
 pub(super) struct PodExecutor(pub(super) Sidecars);
@@ -22,7 +25,15 @@ impl Executor for PodExecutor {
         attempt: Attempt,
         reporter: ProgressReporter,
     ) -> impl Future<Output = Result<TaskOutput, TaskFailure>> + Send + 'static {
-        run(apis, self.0.clone(), attempt, reporter)
+        let remaining = Duration::try_from(attempt.deadline.duration_since(now()));
+        let task = TaskContext {
+            apis,
+            sidecars: self.0.clone(),
+            attempt,
+            reporter,
+            deadline: Instant::now() + remaining.unwrap_or_default(),
+        };
+        async move { task.within_deadline(Box::pin(execute(&task))).await }
     }
 
     async fn wind_up(
@@ -35,62 +46,19 @@ impl Executor for PodExecutor {
     }
 }
 
-/// Runs the operation until it finishes or the attempt's deadline passes.
-async fn run(
-    apis: Apis,
-    sidecars: Sidecars,
-    mut attempt: Attempt,
-    reporter: ProgressReporter,
-) -> Result<TaskOutput, TaskFailure> {
-    if let Kind::Recovery(recovery) = &mut attempt.operation.kind {
-        recovery.claim_removal = apis.claim_removal(&attempt.sidecar.namespace).await;
-    }
-    let remaining = attempt.deadline.duration_since(now());
-    let remaining = Duration::try_from(remaining).unwrap_or_default();
-    let operation = async {
-        match &attempt.operation.kind {
-            Kind::Snapshot(take) => {
-                let leading =
-                    sidecar_client::find(&apis.client, &sidecars, &attempt.sidecar).await?;
-                leading.take(*take, remaining + TIMEOUT_MARGIN).await
-            }
-            Kind::Maintenance(wanted) => {
-                let deadline = Instant::now() + remaining;
-                maintain::attempt(&apis, &sidecars, &attempt, wanted, deadline, &reporter).await
-            }
-            Kind::Recovery(wanted) => {
-                Box::pin(recover::attempt(
-                    &apis, &sidecars, &attempt, wanted, &reporter,
-                ))
-                .await
-            }
-            Kind::Replacement(member) => {
-                Box::pin(replace::attempt(
-                    &apis, &attempt, member, remaining, &reporter,
-                ))
-                .await
-            }
-            Kind::CaRotation(wait) => {
-                Box::pin(rotate_ca::attempt(
-                    &apis, &attempt, *wait, remaining, &reporter,
-                ))
-                .await
-            }
-            Kind::Verification {
-                takes_full_snapshot: full,
-            } => {
-                Box::pin(verify::attempt(
-                    &apis, &sidecars, &attempt, *full, remaining, &reporter,
-                ))
-                .await
-            }
-            Kind::SnapshotCompaction => {
-                Box::pin(compaction::attempt(&apis, &sidecars, &attempt, &reporter)).await
-            }
+async fn execute(task: &TaskContext) -> Result<TaskOutput, TaskFailure> {
+    match &task.attempt.operation.kind {
+        Kind::Snapshot(request) => {
+            let leader = task.leading_sidecar().await?;
+            leader.take(*request, task.request_timeout()).await
         }
-    };
-    match tokio::time::timeout(remaining, operation).await {
-        Ok(result) => result,
-        Err(_) => Err(TaskFailure::TimedOut(attempt.limit)),
+        Kind::Maintenance(wanted) => Box::pin(maintenance::attempt(task, wanted)).await,
+        Kind::SnapshotCompaction => Box::pin(compaction::attempt(task)).await,
+        Kind::Recovery(wanted) => Box::pin(recovery::attempt(task, wanted.clone())).await,
+        Kind::Replacement(member) => Box::pin(replacement::attempt(task, member)).await,
+        Kind::CaRotation(wait) => Box::pin(ca_rotation::attempt(task, *wait)).await,
+        Kind::Verification {
+            takes_full_snapshot,
+        } => Box::pin(verification::attempt(task, *takes_full_snapshot)).await,
     }
 }

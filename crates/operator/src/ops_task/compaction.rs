@@ -6,51 +6,32 @@ use druid_common::clock::now;
 use druid_core::api::TaskResult;
 use druid_core::duration::GoDuration;
 use druid_core::operator::ops_task::{
-    Attempt, JobState, Progress, Snapshot, TaskFailure, TaskOutput, job_of_task, newest,
+    JobState, Snapshot, TaskFailure, TaskOutput, job_of_task, newest,
 };
 use druid_core::operator::render::Settings;
 use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::Job;
 use kube::api::{Api, PostParams};
 
-use super::api::Apis;
-use super::runner::{Operation, Outcome, run};
-use super::running_tasks::ProgressReporter;
-use crate::etcds::Cluster;
+use super::runner::{Operation, Outcome, TaskContext, run};
 use crate::jobs;
 use crate::request::{ApiError, with_timeout};
-use crate::sidecar_client::{self, Sidecars};
 
 /// Runs one attempt. If the task's Job already exists, for example after an operator restart, it is reused.
-pub(super) async fn attempt(
-    apis: &Apis,
-    sidecars: &Sidecars,
-    attempt: &Attempt,
-    reporter: &ProgressReporter,
-) -> Result<TaskOutput, TaskFailure> {
-    let cluster = Cluster::new(apis.client.clone(), &attempt.sidecar);
+pub(super) async fn attempt(task: &TaskContext) -> Result<TaskOutput, TaskFailure> {
+    let cluster = task.cluster();
     let settings = Settings {
-        compaction_deadline: GoDuration(attempt.limit.unsigned_abs()),
-        metrics_scrape_wait: apis.metrics_wait,
+        compaction_deadline: GoDuration(task.attempt.limit.unsigned_abs()),
+        metrics_scrape_wait: task.apis.metrics_wait,
         ..Settings::default()
     };
-    let job = cluster.compaction_job(&settings, apis.host_paths.clone());
-    let job = &job_of_task(job.await?, &attempt.owner);
-    run(&mut Work {
-        apis,
-        sidecars,
-        attempt,
-        reporter,
-        job,
-    })
-    .await
+    let job = cluster.compaction_job(&settings, task.apis.host_paths.clone());
+    let job = &job_of_task(job.await?, &task.attempt.owner);
+    run(&mut Work { task, job }).await
 }
 
 struct Work<'a> {
-    apis: &'a Apis,
-    sidecars: &'a Sidecars,
-    attempt: &'a Attempt,
-    reporter: &'a ProgressReporter,
+    task: &'a TaskContext,
     job: &'a Job,
 }
 
@@ -58,15 +39,10 @@ impl Operation for Work<'_> {
     const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
     async fn step(&mut self) -> Result<Outcome, TaskFailure> {
-        let Self {
-            apis,
-            sidecars,
-            attempt,
-            reporter,
-            job,
-        } = *self;
+        let Self { task, job } = *self;
         let name = job.metadata.name.clone().unwrap_or_default();
-        let api: Api<Job> = Api::namespaced(apis.client.clone(), &attempt.sidecar.namespace);
+        let api: Api<Job> =
+            Api::namespaced(task.apis.client.clone(), &task.attempt.sidecar.namespace);
         let unknown = |error: ApiError| TaskFailure::JobUnknown {
             job: name.clone(),
             why: error.to_string(),
@@ -74,7 +50,7 @@ impl Operation for Work<'_> {
         let found = with_timeout("get the Job", api.get_opt(&name)).await;
         let state = found
             .map_err(unknown)?
-            .map(|it| JobState::of(&it, &attempt.owner, now()));
+            .map(|it| JobState::of(&it, &task.attempt.owner, now()));
         let mut step = format!("Job {name} is compacting the snapshots");
         match state {
             None => {
@@ -91,12 +67,12 @@ impl Operation for Work<'_> {
             Some(JobState::Failed(why)) => {
                 return Err(TaskFailure::JobFailed {
                     job: name,
-                    namespace: attempt.sidecar.namespace.clone(),
+                    namespace: task.attempt.sidecar.namespace.clone(),
                     why,
                 });
             }
             Some(JobState::Complete { began }) => {
-                let compacted = compacted_snapshot(apis, sidecars, attempt, began).await;
+                let compacted = compacted_snapshot(task, began).await;
                 return Ok(Outcome::Finished(TaskOutput::Compacted(compacted?)));
             }
             Some(JobState::Obsolete { uid }) => {
@@ -116,23 +92,15 @@ impl Operation for Work<'_> {
             }
             Some(JobState::Running) => {}
         }
-        reporter.progress(Progress {
-            step,
-            result: TaskResult::default(),
-        });
+        task.report(step, &TaskResult::default());
         Ok(Outcome::Waiting)
     }
 }
 
 /// Returns the Job's snapshot from the first sidecar that can list the backup store. No leader is required, because the
 /// Job does not use etcd.
-async fn compacted_snapshot(
-    apis: &Apis,
-    sidecars: &Sidecars,
-    attempt: &Attempt,
-    began: Timestamp,
-) -> Result<Snapshot, TaskFailure> {
-    let all = sidecar_client::all(&apis.client, sidecars, &attempt.sidecar).await?;
+async fn compacted_snapshot(task: &TaskContext, began: Timestamp) -> Result<Snapshot, TaskFailure> {
+    let all = task.sidecars_of(&task.attempt.sidecar).await?;
     let mut result = Err(TaskFailure::BackupsUnknown(
         "no sidecar has an address".to_owned(),
     ));

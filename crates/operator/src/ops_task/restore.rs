@@ -3,21 +3,20 @@
 use std::time::Duration;
 
 use druid_core::operator::ops_task::{
-    NotRestorable, Sidecar, SnapshotRequest, TEST_RESTORE_TIMEOUT, TaskFailure, restore_check,
+    NotRestorable, SnapshotRequest, TEST_RESTORE_TIMEOUT, TaskFailure, restore_check,
 };
 use druid_core::sidecar::recovery::test_restore::{Capacity, RestoreSize, RestoreTarget, Tested};
 use druid_core::sidecar::relay::SidecarRequest;
 use serde::de::DeserializeOwned;
 
+use super::runner::TaskContext;
 use crate::etcds::Survivors;
-use crate::sidecar_client::{self, LIST_TIMEOUT, SidecarClient, Sidecars};
+use crate::sidecar_client::{LIST_TIMEOUT, SidecarClient};
 
 const DELTA_TIMEOUT: Duration = Duration::from_mins(1);
 
 pub(super) struct Admission<'a> {
-    pub(super) client: &'a kube::Client,
-    pub(super) sidecars: &'a Sidecars,
-    pub(super) sidecar: &'a Sidecar,
+    pub(super) task: &'a TaskContext,
     pub(super) found: &'a Survivors,
     /// Whether the cluster has quorum.
     pub(super) serves: bool,
@@ -31,10 +30,11 @@ impl Admission<'_> {
             let why = "all PVCs have lost their volumes; delete the PVCs and their pods";
             return Err(NotRestorable::Unknown(why.to_owned()));
         };
+        let namespace = &self.task.attempt.sidecar.namespace;
         let require_space = |size| {
             members.iter().try_for_each(|(pod, _, capacity)| {
                 let fits = capacity.require_space(size);
-                fits.map_err(|it| NotRestorable::Unknown(it.of_pod(&self.sidecar.namespace, pod)))
+                fits.map_err(|it| NotRestorable::Unknown(it.of_pod(namespace, pod)))
             })
         };
         // The test restore must not fill the volume of a running member.
@@ -58,7 +58,7 @@ impl Admission<'_> {
 
     /// Queries the sidecar of every member that has a volume. A sidecar that responds also supports the restore order.
     async fn members(&self) -> Result<Vec<(&str, SidecarClient, Capacity)>, NotRestorable> {
-        let all = sidecar_client::all(self.client, self.sidecars, self.sidecar).await;
+        let all = self.task.sidecars_of(&self.task.attempt.sidecar).await;
         let mut all = all.map_err(|it| NotRestorable::Busy(it.to_string()))?;
         let mut members = Vec::new();
         for (member, resources) in self
@@ -81,7 +81,7 @@ impl Admission<'_> {
 
     /// Takes a delta snapshot. After a full snapshot, garbage collection could delete the deltas that the target needs.
     async fn back_up(&self) -> Result<(), TaskFailure> {
-        let leader = sidecar_client::find(self.client, self.sidecars, self.sidecar).await?;
+        let leader = self.task.leading_sidecar().await?;
         leader
             .take(SnapshotRequest::Delta, DELTA_TIMEOUT)
             .await

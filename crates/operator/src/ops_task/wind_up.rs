@@ -11,7 +11,7 @@ use kube::api::{Api, ListParams, Patch, PatchParams};
 
 use super::Object;
 use super::api::Apis;
-use super::recover::scope::Scope;
+use super::recovery::scope::Scope;
 use crate::request::{ApiError, with_timeout};
 
 /// The timeout of a linearizable read.

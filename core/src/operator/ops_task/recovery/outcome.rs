@@ -72,7 +72,7 @@ pub(super) fn seed_result(
 
 impl TaskResult {
     /// Summarizes a recovery result in one sentence.
-    pub(in crate::operator::ops_task) fn recovery_summary(&self) -> String {
+    pub fn recovery_summary(&self) -> String {
         let started = self.recovered_revision.unwrap_or_default();
         let bump = match self.source_revision {
             Some(_) => format!("the revision was bumped to {started}"),

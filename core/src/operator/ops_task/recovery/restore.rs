@@ -14,13 +14,35 @@ use super::source::{highest_revision, select_restore_seed};
 use super::{
     Backup, MIN_TEST_RESTORES, Recovery, RecoveryBlocker, RecoveryInputs, RecoveryStep, Unsupported,
 };
-use crate::api::{RestoreConfig, RestoreResult, TaskResult};
+use crate::api::{RestoreConfig, RestoreResult, TaskResult, names};
 use crate::backup::point::{Point, Target};
 use crate::etcd::Revision;
 use crate::etcd::cluster::Answer;
 use crate::lines::excerpt;
+use crate::operator::arbiter::Activity;
+use crate::operator::ops_task::kind::{Kind, Operation, Parsed, Policy, Requirement};
 use crate::sidecar::recovery::test_restore::RestoreTarget;
 use crate::sidecar::recovery::{Instruction, Order, SeedOutcome, SeedPlan};
+
+pub(in super::super) const POLICY: Policy = Policy {
+    activity: Activity::Restore,
+    requires: &[Requirement::Store, Requirement::Pods, Requirement::NoMove],
+};
+
+pub(in super::super) fn parse(
+    config: &RestoreConfig,
+    etcd: &str,
+    confirms: impl Fn(&str) -> bool,
+) -> Parsed {
+    let recovery = Recovery::of_restore(config, etcd)?;
+    if !confirms(names::CONFIRM_RESTORE) {
+        return Err(Unsupported::RestoreUnconfirmed);
+    }
+    Ok(Operation {
+        limit: recovery.limit(),
+        kind: Kind::Recovery(recovery),
+    })
+}
 
 const MAX_WARNING_CHARS: usize = 1000;
 

@@ -115,7 +115,7 @@ impl FakeCluster {
         } else if needs_all && !pods.all(|it| self.up(it.0)) {
             return None;
         } else if activity != Activity::Snapshot {
-            Ok(TaskOutput::Maintained(Box::default()))
+            Ok(TaskOutput::Done("Done".to_owned(), Box::default()))
         } else if self.any_sidecar_has("--store-prefix=broken") {
             Err(TaskFailure::Request("the store is broken".to_owned()))
         } else {

@@ -12,15 +12,13 @@ use druid_core::etcd::size::{MAX_ALLOWANCE, read_allowance};
 use druid_core::operator::ops_task::replacement::{
     Comparison, ReplacementBlocker, ReplacementInputs, Step, decide,
 };
-use druid_core::operator::ops_task::{Attempt, ClaimRemoval, Progress, TaskFailure, TaskOutput};
+use druid_core::operator::ops_task::{ClaimRemoval, TaskFailure, TaskOutput};
 use druid_etcd::compare;
 use druid_etcd::transport::call;
 use kube::api::DeleteParams;
 use tokio::time::Instant;
 
-use super::api::Apis;
-use super::runner::{Operation, Outcome, run};
-use super::running_tasks::ProgressReporter;
+use super::runner::{Operation, Outcome, TaskContext, run};
 use crate::etcds::{Cluster, ReplacementSurvey};
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
@@ -32,32 +30,26 @@ const ADMISSION_GRACE: Duration = Duration::from_secs(15);
 const EXECUTION_GRACE: Duration = Duration::from_mins(1);
 
 /// Runs one attempt, resuming from the task's status.
-pub(super) async fn attempt(
-    apis: &Apis,
-    attempt: &Attempt,
-    member: &str,
-    remaining: Duration,
-    reporter: &ProgressReporter,
-) -> Result<TaskOutput, TaskFailure> {
+pub(super) async fn attempt(task: &TaskContext, member: &str) -> Result<TaskOutput, TaskFailure> {
     let mut work = Work {
-        attempt,
+        task,
         member,
-        reporter,
-        cluster: Cluster::new(apis.client.clone(), &attempt.sidecar),
-        claim_removal: apis.claim_removal(&attempt.sidecar.namespace).await,
-        result: attempt.result.clone(),
+        cluster: task.cluster(),
+        claim_removal: task
+            .apis
+            .claim_removal(&task.attempt.sidecar.namespace)
+            .await,
+        result: task.attempt.result.clone(),
         comparison: None,
         awaited: "the members to respond".to_owned(),
-        task_deadline: Instant::now() + remaining,
         allowance: Duration::ZERO,
     };
     run(&mut work).await
 }
 
 struct Work<'a> {
-    attempt: &'a Attempt,
+    task: &'a TaskContext,
     member: &'a str,
-    reporter: &'a ProgressReporter,
     cluster: Cluster,
     claim_removal: ClaimRemoval,
     /// The result as it is reported. Decisions use the stored result instead.
@@ -65,8 +57,7 @@ struct Work<'a> {
     /// The last comparison, and when it expires.
     comparison: Option<(Instant, Comparison)>,
     awaited: String,
-    /// It includes [`MAX_ALLOWANCE`], of which only `allowance` may be used.
-    task_deadline: Instant,
+    /// The task's deadline includes [`MAX_ALLOWANCE`], of which only this much may be used.
     allowance: Duration,
 }
 
@@ -76,10 +67,9 @@ impl Operation for Work<'_> {
     async fn step(&mut self) -> Result<Outcome, TaskFailure> {
         let step = Box::pin(self.advance()).await?;
         let output = |it| {
-            TaskOutput::Replaced(Box::new(TaskResult {
-                replacement: Some(Box::new(it)),
-                ..self.result.clone()
-            }))
+            let mut result = Box::new(self.result.clone());
+            result.replacement = Some(Box::new(it));
+            TaskOutput::Done(result.replacement_summary(), result)
         };
         Ok(match step {
             Step::Finished(result) => Outcome::Finished(output(result)),
@@ -110,7 +100,7 @@ impl Work<'_> {
             .unwrap_or_default()
             .saturating_mul(etcd.members.len() as u64);
         self.allowance = self.allowance.max(2 * read_allowance(bytes));
-        if Instant::now() + MAX_ALLOWANCE > self.task_deadline + self.allowance {
+        if Instant::now() + MAX_ALLOWANCE > self.task.deadline + self.allowance {
             return Err(self.failure(ReplacementBlocker::TimedOut(self.awaited.clone())));
         }
         Ok(())
@@ -118,7 +108,7 @@ impl Work<'_> {
 
     /// Observes once, and returns the last step that it has executed.
     async fn advance(&mut self) -> Result<Step, TaskFailure> {
-        let task = self.cluster.running_task(&self.attempt.owner).await?;
+        let task = self.cluster.running_task(&self.task.attempt.owner).await?;
         let pinned = task.result().replacement;
         let survey = Box::pin(
             self.cluster
@@ -139,7 +129,7 @@ impl Work<'_> {
             let step = step.map_err(|it| self.failure(it))?;
             if !matches!(step, Step::Wait(_) | Step::Defer(_)) {
                 tracing::info!(
-                    etcd = self.attempt.sidecar.etcd,
+                    etcd = self.task.attempt.sidecar.etcd,
                     member = self.member,
                     "{step}"
                 );
@@ -211,8 +201,7 @@ impl Work<'_> {
     }
 
     fn report(&self, step: String) {
-        let result = self.result.clone();
-        self.reporter.progress(Progress { step, result });
+        self.task.report(step, &self.result);
     }
 
     fn failure(&self, blocker: ReplacementBlocker) -> TaskFailure {

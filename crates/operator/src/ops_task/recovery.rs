@@ -11,19 +11,16 @@ use druid_core::api::TaskResult;
 use druid_core::etcd::cluster::Hashes;
 use druid_core::etcd::member::MemberName;
 use druid_core::operator::ops_task::{
-    Attempt, Backup, EtcdLookup, NotRestorable, Phase, Progress, Recovery, RecoveryCluster,
-    RecoveryInputs, RecoveryStep, Sidecar, TEST_RESTORE_TIMEOUT, TaskFailure, TaskOutput,
+    Backup, EtcdLookup, NotRestorable, Phase, Progress, Recovery, RecoveryCluster, RecoveryInputs,
+    RecoveryStep, Sidecar, TEST_RESTORE_TIMEOUT, TaskFailure, TaskOutput,
 };
 use druid_core::sidecar::relay::SidecarRequest;
 use druid_etcd::compare;
 use jiff::Timestamp;
-
-use super::api::Apis;
-use super::restore;
-use super::runner::{Operation, Outcome, run};
-use super::running_tasks::ProgressReporter;
-use crate::sidecar_client::{self, Sidecars};
 use scope::{Observed, Scope};
+
+use super::restore;
+use super::runner::{Operation, Outcome, TaskContext, run};
 
 /// The timeout of the first linearizable read. An election may be in progress, so it exceeds etcd's own 7 s timeout.
 const FIRST_READ_TIMEOUT: Duration = Duration::from_secs(8);
@@ -34,23 +31,19 @@ const RETRY_PERIOD: Duration = Duration::from_mins(1);
 
 /// Runs one attempt, resuming from the state in the member Leases.
 pub(super) async fn attempt(
-    apis: &Apis,
-    sidecars: &Sidecars,
-    attempt: &Attempt,
-    recovery: &Recovery,
-    reporter: &ProgressReporter,
+    task: &TaskContext,
+    mut recovery: Recovery,
 ) -> Result<TaskOutput, TaskFailure> {
+    let (apis, sidecar) = (&task.apis, &task.attempt.sidecar);
+    recovery.claim_removal = apis.claim_removal(&sidecar.namespace).await;
     let mut work = Work {
-        apis,
-        sidecars,
-        attempt,
+        task,
         recovery,
-        reporter,
         scope: Scope::recorded(
             apis,
-            &attempt.sidecar.namespace,
-            &attempt.sidecar.etcd,
-            &attempt.result,
+            &sidecar.namespace,
+            &sidecar.etcd,
+            &task.attempt.result,
         ),
         backup: Backup::NotChecked,
         other_backup: Backup::None,
@@ -62,11 +55,8 @@ pub(super) async fn attempt(
 }
 
 struct Work<'a> {
-    apis: &'a Apis,
-    sidecars: &'a Sidecars,
-    attempt: &'a Attempt,
-    recovery: &'a Recovery,
-    reporter: &'a ProgressReporter,
+    task: &'a TaskContext,
+    recovery: Recovery,
     scope: Scope,
     backup: Backup,
     other_backup: Backup,
@@ -80,7 +70,7 @@ impl Operation for Work<'_> {
     const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
     async fn step(&mut self) -> Result<Outcome, TaskFailure> {
-        let owner = &self.attempt.owner;
+        let owner = &self.task.attempt.owner;
         let result = self.scope.own.cluster.result(owner).await?;
         let result = result.ok_or_else(|| TaskFailure::Object {
             what: format!("reading EtcdOpsTask {}", owner.name),
@@ -93,9 +83,10 @@ impl Operation for Work<'_> {
         }
         self.ran.extend(cluster.running().cloned());
         let hashes = self.hashes.take();
+        let since = self.since(cluster.phase());
         let next = self.recovery.next(&RecoveryInputs {
             cluster,
-            since: self.since(cluster.phase()),
+            since,
             now: now(),
             backup: &self.backup,
             other_backup: &self.other_backup,
@@ -116,12 +107,13 @@ impl Operation for Work<'_> {
         if let RecoveryStep::Record(result) = &next {
             progress.result = result.as_ref().clone();
         }
-        self.reporter.progress(progress);
+        self.task.reporter.progress(progress);
         if next == RecoveryStep::Finished {
-            return Ok(Outcome::Finished(TaskOutput::Recovered(Box::new(result))));
+            let output = TaskOutput::Done(result.recovery_summary(), Box::new(result));
+            return Ok(Outcome::Finished(output));
         }
         if !is_waiting {
-            tracing::info!(etcd = self.attempt.sidecar.etcd, "{next}");
+            tracing::info!(etcd = self.task.attempt.sidecar.etcd, "{next}");
         }
         Box::pin(self.act(next, &cluster)).await
     }
@@ -145,15 +137,17 @@ impl Work<'_> {
     }
 
     async fn observe(&mut self, result: &TaskResult) -> Result<Observed, TaskFailure> {
-        let task = &self.attempt.owner.uid;
+        let task = &self.task.attempt.owner.uid;
         self.scope.read().await?;
         self.scope.own.existing()?;
         if self.scope.is_hibernated() {
-            return Err(TaskFailure::Hibernated(self.attempt.sidecar.etcd.clone()));
+            return Err(TaskFailure::Hibernated(
+                self.task.attempt.sidecar.etcd.clone(),
+            ));
         }
         let is_admission = result.recovered_from.is_none() && !self.scope.is_instructed(task);
         let timeout = if self.phase.is_none() {
-            self.scope.discover(self.apis, is_admission).await?;
+            self.scope.discover(&self.task.apis, is_admission).await?;
             FIRST_READ_TIMEOUT
         } else {
             READ_TIMEOUT
@@ -168,9 +162,11 @@ impl Work<'_> {
     /// Completes the preconditions and the initial state, which depend on whether the Etcd is joined with another.
     fn start(&mut self, cluster: &RecoveryCluster<'_>) -> Result<(), TaskFailure> {
         if self.recovery.is_needless(cluster) {
-            return Err(TaskFailure::OneMember(self.attempt.sidecar.etcd.clone()));
+            return Err(TaskFailure::OneMember(
+                self.task.attempt.sidecar.etcd.clone(),
+            ));
         }
-        self.backup = Backup::initial(self.attempt.store, cluster);
+        self.backup = Backup::initial(self.task.attempt.store, cluster);
         self.other_backup = Backup::initial(self.scope.other.is_some(), cluster);
         Ok(())
     }
@@ -217,10 +213,8 @@ impl Work<'_> {
                     cluster.resources.contains_key(name) && !cluster.cannot_join(name)
                 });
                 let progress = |it| {
-                    self.reporter.progress(Progress {
-                        step: format!("{}: {it}", RecoveryStep::Compare),
-                        result: cluster.result.clone(),
-                    });
+                    let step = format!("{}: {it}", RecoveryStep::Compare);
+                    self.task.report(step, cluster.result);
                 };
                 self.hashes = Some(compare::hashes(&members, cluster.etcd, None, &progress).await);
             }
@@ -233,15 +227,13 @@ impl Work<'_> {
 
     async fn verify_backups(&mut self, serves: bool) -> Result<(), TaskFailure> {
         let Some(wanted) = &self.recovery.restore else {
-            let own = Box::pin(self.test_restore(&self.attempt.sidecar, &self.backup));
+            let own = Box::pin(self.test_restore(&self.task.attempt.sidecar, &self.backup));
             let (own, other) = tokio::join!(own, Box::pin(self.test_other_backup()));
             (self.backup, self.other_backup) = (own, other);
             return Ok(());
         };
         let admission = restore::Admission {
-            client: &self.apis.client,
-            sidecars: self.sidecars,
-            sidecar: &self.attempt.sidecar,
+            task: self.task,
             found: self.scope.own.existing()?,
             serves,
         };
@@ -259,7 +251,12 @@ impl Work<'_> {
         let Some(other) = self.scope.other.as_ref().filter(|_| before.is_pending()) else {
             return before.clone();
         };
-        match self.apis.etcd(&other.key.namespace, &other.key.name).await {
+        match self
+            .task
+            .apis
+            .etcd(&other.key.namespace, &other.key.name)
+            .await
+        {
             Ok(EtcdLookup::Found(etcd)) if etcd.store => {
                 self.test_restore(&etcd.sidecar, before).await
             }
@@ -274,7 +271,7 @@ impl Work<'_> {
         if !before.is_pending() {
             return before.clone();
         }
-        let all = match sidecar_client::all(&self.apis.client, self.sidecars, of).await {
+        let all = match self.task.sidecars_of(of).await {
             Ok(all) => all,
             Err(problem) => return before.deferred(problem.to_string()),
         };

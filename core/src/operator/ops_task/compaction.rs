@@ -4,9 +4,24 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 
+use super::kind::{Kind, Operation, Policy, Requirement, seconds};
 use super::task::Owner;
-use crate::api::names;
+use crate::api::{OnDemandSnapshotCompaction, names};
+use crate::operator::arbiter::Activity;
 use crate::operator::jobs::{self, JobPurpose};
+
+/// The Job does not use etcd, so the Etcd need not be ready.
+pub(super) const POLICY: Policy = Policy {
+    activity: Activity::SnapshotCompaction,
+    requires: &[Requirement::Store],
+};
+
+pub(super) fn parse(config: &OnDemandSnapshotCompaction) -> Operation {
+    Operation {
+        kind: Kind::SnapshotCompaction,
+        limit: seconds(config.timeout_seconds, 10_800),
+    }
+}
 
 /// How long a finished Job of the Etcd is kept so that the compaction controller can report it. The wait is bounded,
 /// because that controller may have been disabled since it created the Job.

@@ -2,42 +2,29 @@
 
 use std::time::Duration;
 
-use druid_core::api::{TaskResult, TaskSnapshot};
+use druid_core::api::TaskSnapshot;
 use druid_core::backup::verification::{Cause, Verdict};
 use druid_core::operator::ops_task::{
-    Attempt, Progress, SnapshotRequest, TaskFailure, TaskOutput, parse_verification,
-    require_verified,
+    SnapshotRequest, TaskFailure, TaskOutput, parse_verification, require_verified,
 };
 use druid_core::sidecar::relay::SidecarRequest;
 
-use super::api::Apis;
-use super::running_tasks::ProgressReporter;
-use crate::sidecar_client::{self, Sidecars, TIMEOUT_MARGIN};
+use super::runner::TaskContext;
 
 /// Snapshot names have a resolution of one second, and a new full snapshot must sort after the one that it supersedes.
 const NAME_RESOLUTION: Duration = Duration::from_secs(1);
 
 pub(super) async fn attempt(
-    apis: &Apis,
-    sidecars: &Sidecars,
-    attempt: &Attempt,
+    task: &TaskContext,
     takes_full_snapshot: bool,
-    remaining: Duration,
-    reporter: &ProgressReporter,
 ) -> Result<TaskOutput, TaskFailure> {
-    let mut result = attempt.result.clone();
-    let report = |step: &str, result: &TaskResult| {
-        reporter.progress(Progress {
-            step: step.to_owned(),
-            result: result.clone(),
-        });
-    };
-    let deadline = remaining + TIMEOUT_MARGIN;
+    let mut result = task.attempt.result.clone();
+    let deadline = task.request_timeout();
     let test = async {
-        let leader = sidecar_client::find(&apis.client, sidecars, &attempt.sidecar).await?;
+        let leader = task.leading_sidecar().await?;
         // The delta snapshot makes the backup end at a revision that etcd has not compacted yet.
         let request = if takes_full_snapshot && result.snapshot.is_none() {
-            report("Taking a full snapshot", &result);
+            task.report("Taking a full snapshot", &result);
             tokio::time::sleep(NAME_RESOLUTION).await;
             SnapshotRequest::Full { is_final: false }
         } else {
@@ -56,7 +43,7 @@ pub(super) async fn attempt(
                 });
             }
         }
-        report(
+        task.report(
             "Restoring the backup and comparing it with the cluster",
             &result,
         );
@@ -80,6 +67,6 @@ pub(super) async fn attempt(
         ),
     };
     result.verification = Some(Box::new(verification));
-    report("", &result);
-    outcome.map(|()| TaskOutput::Verified(Box::new(result)))
+    task.report("", &result);
+    outcome.map(|()| TaskOutput::Done(result.verification_summary(), Box::new(result)))
 }

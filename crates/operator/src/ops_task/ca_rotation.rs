@@ -5,18 +5,16 @@ use std::error::Error;
 use std::time::Duration;
 
 use druid_common::clock::now;
-use druid_core::api::{ManagedSecret, Time};
+use druid_core::api::{ManagedSecret, TaskResult, Time};
 use druid_core::operator::etcds::{endpoint, ready};
-use druid_core::operator::ops_task::{Attempt, Progress, TaskFailure, TaskOutput};
+use druid_core::operator::ops_task::{TaskFailure, TaskOutput};
 use druid_core::operator::render::Spec;
 use druid_core::operator::tls::rotation::{Phase, Step};
 use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::Pod;
-use tokio::time::timeout;
+use tokio::time::timeout_at;
 
-use super::api::Apis;
-use super::runner::{Operation, Outcome, run};
-use super::running_tasks::ProgressReporter;
+use super::runner::{Operation, Outcome, TaskContext, run};
 use crate::etcds::Cluster;
 use crate::tls::handshake::Prober;
 use crate::tls::secrets::ManagedSecrets;
@@ -31,30 +29,23 @@ type Blocker = Box<dyn Error + Send + Sync>;
 
 /// Runs one attempt, resuming from the CA Secret.
 pub(super) async fn attempt(
-    apis: &Apis,
-    attempt: &Attempt,
+    task: &TaskContext,
     client_wait: SignedDuration,
-    remaining: Duration,
-    reporter: &ProgressReporter,
 ) -> Result<TaskOutput, TaskFailure> {
     let mut work = Work {
-        apis,
-        attempt,
+        task,
         client_wait,
-        reporter,
-        cluster: Cluster::new(apis.client.clone(), &attempt.sidecar),
+        cluster: task.cluster(),
         phase: None,
         step: String::new(),
     };
-    let ended = timeout(remaining.saturating_sub(DEADLINE_MARGIN), run(&mut work)).await;
+    let ended = timeout_at(task.deadline - DEADLINE_MARGIN, run(&mut work)).await;
     ended.unwrap_or_else(|_| Err(work.failure(&format!("timed out ({})", work.step))))
 }
 
 struct Work<'a> {
-    apis: &'a Apis,
-    attempt: &'a Attempt,
+    task: &'a TaskContext,
     client_wait: SignedDuration,
-    reporter: &'a ProgressReporter,
     cluster: Cluster,
     /// `None` until the CA Secret has been read.
     phase: Option<Phase>,
@@ -79,7 +70,10 @@ impl Operation for Work<'_> {
         };
         let is_refused = step.is_err() && self.phase <= Some(Phase::Stable);
         let detail = match step {
-            Ok(Step::Done) => return Ok(Outcome::Finished(TaskOutput::CaRotated)),
+            Ok(Step::Done) => {
+                let summary = "Rotated the client and peer CAs".to_owned();
+                return Ok(Outcome::Finished(TaskOutput::Done(summary, Box::default())));
+            }
             Ok(Step::Advance(_)) => return Ok(Outcome::Acted),
             Ok(Step::AwaitClients(until)) => format!(
                 "applications have until {} to reload their Secret",
@@ -88,10 +82,7 @@ impl Operation for Work<'_> {
             Err(why) => why.to_string(),
         };
         self.step = format!("{}: {detail}", self.phase.unwrap_or_default().description());
-        self.reporter.progress(Progress {
-            step: self.step.clone(),
-            ..Progress::default()
-        });
+        self.task.report(&self.step, &TaskResult::default());
         Ok(if is_refused {
             Outcome::Blocked(ADMISSION_GRACE, Err(self.failure(&detail)))
         } else {
@@ -107,10 +98,10 @@ impl Work<'_> {
         spec: &Spec,
         pods: Option<BTreeMap<String, Pod>>,
     ) -> Result<Step, Blocker> {
-        let mut secrets = ManagedSecrets::read(&self.apis.client, &spec.identity).await?;
+        let mut secrets = ManagedSecrets::read(&self.task.apis.client, &spec.identity).await?;
         let rotation = secrets.rotation()?;
         self.phase = Some(rotation.phase);
-        let step = rotation.step(&self.attempt.owner.uid, self.client_wait, now());
+        let step = rotation.step(&self.task.attempt.owner.uid, self.client_wait, now());
         if let Step::Advance(next) = &step {
             let dns_names = spec.managed_tls.as_deref().unwrap_or_default();
             if rotation.phase != Phase::Stable && !secrets.outdated(dns_names, now())?.is_empty() {

@@ -11,8 +11,8 @@ use druid_core::etcd::cluster::{Answer, ClusterState};
 use druid_core::etcd::member::MemberName;
 use druid_core::operator::maintenance::is_scheduled_task;
 use druid_core::operator::ops_task::{
-    Attempt, Backups, Covered, Maintenance, Next, Progress, SnapshotRequest, TaskFailure,
-    TaskOutput, covered, restore_check,
+    Backups, Covered, Maintenance, Next, Progress, SnapshotRequest, TaskFailure, TaskOutput,
+    covered, restore_check,
 };
 use druid_core::sidecar::recovery::test_restore::Capacity;
 use druid_core::sidecar::relay::SidecarRequest;
@@ -22,12 +22,10 @@ use druid_etcd::{Compactions, Kind};
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 
-use super::api::Apis;
-use super::runner::{Operation, Outcome, run};
-use super::running_tasks::ProgressReporter;
+use super::runner::{Operation, Outcome, TaskContext, run};
 use crate::etcds::Cluster;
 use crate::relay::MemberClient;
-use crate::sidecar_client::{self, SidecarClient, Sidecars};
+use crate::sidecar_client::SidecarClient;
 
 /// The timeout of inexpensive etcd requests.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -58,18 +56,14 @@ impl MemberSource for Cluster {
 
 /// Runs one attempt.
 pub(super) async fn attempt(
-    apis: &Apis,
-    sidecars: &Sidecars,
-    attempt: &Attempt,
+    task: &TaskContext,
     wanted: &Maintenance,
-    deadline: Instant,
-    reporter: &ProgressReporter,
 ) -> Result<TaskOutput, TaskFailure> {
-    let compacts = wanted.compact.is_some() && attempt.result.compacted_revision.is_none();
-    let mut cluster = Cluster::new(apis.client.clone(), &attempt.sidecar);
-    let backups = if attempt.store && compacts {
+    let compacts = wanted.compact.is_some() && task.attempt.result.compacted_revision.is_none();
+    let mut cluster = task.cluster();
+    let backups = if task.attempt.store && compacts {
         let revision = wanted.revision_to_back_up(&cluster.ask().await?.1);
-        Backups::Covering(Box::pin(backups(apis, sidecars, attempt, revision)).await?)
+        Backups::Covering(Box::pin(backups(task, revision)).await?)
     } else {
         Backups::None
     };
@@ -77,32 +71,27 @@ pub(super) async fn attempt(
         Box::pin(cluster.await_tight_budget()).await?;
     }
     // The sidecars export the metrics of scheduled defragmentation, so they make the calls.
-    if is_scheduled_task(&attempt.sidecar.etcd, &attempt.owner.name) {
+    if is_scheduled_task(&task.attempt.sidecar.etcd, &task.attempt.owner.name) {
         cluster.prefer_relay();
     }
     let mut work = Work {
         cluster,
-        free: Box::pin(free_space(apis, sidecars, attempt)).await,
+        free: Box::pin(free_space(task)).await,
         wanted,
         backups,
-        result: attempt.result.clone(),
-        deadline,
+        result: task.attempt.result.clone(),
+        deadline: task.deadline,
         timeout: HEALTH_TIMEOUT,
         postponed: None,
-        reporter: |progress| reporter.progress(progress),
+        reporter: |progress| task.reporter.progress(progress),
     };
     run(&mut work).await
 }
 
 /// Lists the latest snapshots, after an attempt to back up `revision`. A delta snapshot usually suffices, but not if
 /// deltas are disabled, or the chain has a gap or is too long for the relay.
-async fn backups(
-    apis: &Apis,
-    sidecars: &Sidecars,
-    attempt: &Attempt,
-    revision: Option<i64>,
-) -> Result<Vec<Covered>, TaskFailure> {
-    let leader = sidecar_client::find(&apis.client, sidecars, &attempt.sidecar).await?;
+async fn backups(task: &TaskContext, revision: Option<i64>) -> Result<Vec<Covered>, TaskFailure> {
+    let leader = task.leading_sidecar().await?;
     let Some(revision) = revision else {
         return list(&leader).await;
     };
@@ -114,7 +103,7 @@ async fn backups(
     take_and_list(
         &leader,
         SnapshotRequest::Full { is_final: false },
-        attempt.limit.unsigned_abs() / 2,
+        task.attempt.limit.unsigned_abs() / 2,
     )
     .await
 }
@@ -137,8 +126,9 @@ async fn list(leader: &SidecarClient) -> Result<Vec<Covered>, TaskFailure> {
 }
 
 /// Returns the free bytes on the volume of each pod. Older sidecars do not report them.
-async fn free_space(apis: &Apis, sidecars: &Sidecars, attempt: &Attempt) -> Vec<(String, u64)> {
-    let all = sidecar_client::all(&apis.client, sidecars, &attempt.sidecar)
+async fn free_space(task: &TaskContext) -> Vec<(String, u64)> {
+    let all = task
+        .sidecars_of(&task.attempt.sidecar)
         .await
         .unwrap_or_default();
     let requests = all.into_iter().map(|(pod, sidecar)| async move {
@@ -179,9 +169,9 @@ impl<P: MemberSource, T: Fn(Progress)> Operation for Work<'_, P, T> {
             .wanted
             .next(&self.result, &state, &self.backups, now())?;
         if next == Next::Finished {
-            return Ok(Outcome::Finished(TaskOutput::Maintained(Box::new(
-                self.result.clone(),
-            ))));
+            let result = Box::new(self.result.clone());
+            let output = TaskOutput::Done(result.maintenance_summary(), result);
+            return Ok(Outcome::Finished(output));
         }
         if self.postponed.take().as_ref() != Some(&next) {
             tracing::info!("{next}");
@@ -195,8 +185,7 @@ impl<P: MemberSource, T: Fn(Progress)> Operation for Work<'_, P, T> {
             Err(why @ DefragmentError::OpenRead) => {
                 self.report(format_args!("{next}: waiting, because {why}"));
                 self.postponed = Some(next);
-                sleep(OPEN_READ_DELAY).await;
-                Ok(Outcome::Waiting)
+                Ok(Outcome::Postponed(OPEN_READ_DELAY))
             }
             Err(error) => Err(TaskFailure::Step {
                 step: next.to_string(),
