@@ -72,10 +72,8 @@ impl Arbiter {
     /// # Errors
     /// Returns the claim that the request waits for.
     pub fn arbitrate(&self, request: &Claim) -> Result<Grant, &Claim> {
-        let expired = self
-            .expired
-            .iter()
-            .filter(|it| !request.interrupts(it, self.now));
+        let is_patient = !request.activity.is_repair() && !request.is_late(self.now);
+        let expired = self.expired.iter().filter(|_| is_patient);
         let running = self
             .others(request)
             .chain(expired)

@@ -1,8 +1,8 @@
 //! The arbiter's part of the state ConfigMap.
 //!
-//! An entry expires unless it is renewed, so a failing reconcile cannot block a repair. Other activities still wait for
-//! the release, because the operator may only have been down. A task needs no renewal, because its status shows that it
-//! runs. For the same reason, a task that an older operator started needs no entry.
+//! An entry expires unless it is renewed, so a failing reconcile cannot block a repair. Other activities wait for the
+//! release until they are late, because the operator may only have been down. A task needs no renewal, because its
+//! status shows that it runs. For the same reason, a task that an older operator started needs no entry.
 
 use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};

@@ -99,7 +99,7 @@ fn a_grant_of_the_controller_expires_for_repairs_unless_it_is_renewed() {
     let blocks = |activity, grants: &Grants, second| {
         let task = Claim {
             task: Some("t".to_owned()),
-            ..Claim::request(activity, at(0))
+            ..Claim::request(activity, at(100))
         };
         Arbiter::new(grants, [], at(second))
             .arbitrate(&task)
@@ -108,7 +108,10 @@ fn a_grant_of_the_controller_expires_for_repairs_unless_it_is_renewed() {
     let waits = |grants: &Grants, second| blocks(Recovery, grants, second);
     let mut grants = held_by(&update);
     assert!(waits(&grants, 119) && !waits(&grants, 120));
-    assert!(blocks(Restore, &grants, 120));
+    assert!(blocks(Restore, &grants, 219) && !blocks(Restore, &grants, 220));
+    for activity in OF_CONTROLLER {
+        assert!(!waits(&held_by(&Claim::request(activity, at(0))), 120));
+    }
     grants.hold(&Grant(update.clone()), at(59));
     assert_eq!(grants, held_by(&update));
     grants.hold(&Grant(update), at(60));

@@ -53,8 +53,12 @@ pub(crate) async fn hand_over(
     }
     loop {
         sleep(timeout / POLLS).await;
-        let Ok(lease) = api.lease(name, DEADLINE).await else {
-            continue;
+        let lease = match api.lease(name, DEADLINE).await {
+            Ok(lease) => lease,
+            Err(error) => {
+                tracing::warn!(%error, "reading the defragmentation request failed; retrying");
+                continue;
+            }
         };
         if lease["metadata"]["annotations"][DefragmentRequest::NAME].is_null() {
             tracing::info!("the operator has accepted the scheduled defragmentation");
