@@ -52,10 +52,25 @@ pub enum CompactionTarget {
 /// The revisions that a cluster's backups cover.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Backups {
-    /// The Etcd has no backup store.
+    /// The Etcd has no backup store, or the store fails during a NOSPACE alarm.
     None,
     /// The last revision of each snapshot in the latest chain.
     Covering(Vec<Covered>),
+}
+
+impl Backups {
+    /// Evaluates the listing after the attempts to back up `cluster`. Under NOSPACE, a failing store must not prolong the
+    /// outage. The compaction then discards only old values, and the sidecar continues with a full snapshot.
+    pub fn after_snapshots(
+        listed: Result<Vec<Covered>, TaskFailure>,
+        cluster: &ClusterState,
+    ) -> Result<Self, TaskFailure> {
+        let newest = listed.iter().flatten().map(|it| it.revision).max();
+        if cluster.has_alarm(AlarmKind::NoSpace) && newest < Some(cluster.revision()) {
+            return Ok(Self::None);
+        }
+        listed.map(Self::Covering)
+    }
 }
 
 /// The next maintenance step.

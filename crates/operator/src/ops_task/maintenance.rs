@@ -62,8 +62,7 @@ pub(super) async fn attempt(
     let compacts = wanted.compact.is_some() && task.attempt.result.compacted_revision.is_none();
     let mut cluster = task.cluster();
     let backups = if task.attempt.store && compacts {
-        let revision = wanted.revision_to_back_up(&cluster.ask().await?.1);
-        Backups::Covering(Box::pin(backups(task, revision)).await?)
+        Box::pin(backups(task, wanted, &cluster.ask().await?.1)).await?
     } else {
         Backups::None
     };
@@ -88,24 +87,36 @@ pub(super) async fn attempt(
     run(&mut work).await
 }
 
-/// Lists the latest snapshots, after an attempt to back up `revision`. A delta snapshot usually suffices, but not if
-/// deltas are disabled, or the chain has a gap or is too long for the relay.
-async fn backups(task: &TaskContext, revision: Option<i64>) -> Result<Vec<Covered>, TaskFailure> {
+/// Lists the latest snapshots, after an attempt to back up the cluster if space is short. A delta snapshot usually
+/// suffices, but not if deltas are disabled, or the chain has a gap or is too long for the relay.
+async fn backups(
+    task: &TaskContext,
+    wanted: &Maintenance,
+    cluster: &ClusterState,
+) -> Result<Backups, TaskFailure> {
     let leader = task.leading_sidecar().await?;
-    let Some(revision) = revision else {
-        return list(&leader).await;
+    let Some(revision) = wanted.revision_to_back_up(cluster) else {
+        return list(&leader).await.map(Backups::Covering);
     };
-    if let Ok(all) = take_and_list(&leader, SnapshotRequest::Delta, DELTA_TIMEOUT).await
-        && all.iter().any(|it| it.revision >= revision)
-    {
-        return Ok(all);
+    task.report(
+        "Taking a snapshot before the compaction",
+        &task.attempt.result,
+    );
+    let mut listed = take_and_list(&leader, SnapshotRequest::Delta, DELTA_TIMEOUT).await;
+    if listed.iter().flatten().all(|it| it.revision < revision) {
+        let full = SnapshotRequest::Full { is_final: false };
+        let timeout = cluster.read_allowance() + DELTA_TIMEOUT;
+        listed = take_and_list(&leader, full, timeout.min(task.request_timeout() / 2)).await;
     }
-    take_and_list(
-        &leader,
-        SnapshotRequest::Full { is_final: false },
-        task.attempt.limit.unsigned_abs() / 2,
-    )
-    .await
+    let backups = Backups::after_snapshots(listed, cluster)?;
+    if backups == Backups::None {
+        tracing::warn!(
+            etcd = task.attempt.sidecar.etcd,
+            revision,
+            "the backup store fails under NOSPACE; compacting history that has no backup"
+        );
+    }
+    Ok(backups)
 }
 
 /// A failed snapshot is no error, because compacting what is already backed up may free enough.

@@ -376,3 +376,30 @@ fn sidecar_skips_defragmentation_during_an_upgrade() {
     let why = require_same_version(&rolled).unwrap_err().to_string();
     assert!(why.contains("3.4.34 and 3.5.27"), "{why}");
 }
+
+#[test]
+fn a_failing_store_limits_the_compaction_unless_writes_are_blocked() {
+    let mut full = well_seen();
+    full.alarms = Answered::Known(vec![Alarm {
+        member: MemberId(1),
+        kind: AlarmKind::NoSpace,
+    }]);
+    let up_to = |revision| {
+        Ok(vec![Covered {
+            revision,
+            at: at(NOW),
+        }])
+    };
+    let denied = Err(TaskFailure::BackupsUnknown("denied".to_owned()));
+    for (listed, cluster, expected) in [
+        (denied.clone(), well_seen(), None),
+        (up_to(90), well_seen(), Some(90)),
+        (denied, full.clone(), Some(100)),
+        (up_to(90), full.clone(), Some(100)),
+        (up_to(101), full, None),
+    ] {
+        let step = Backups::after_snapshots(listed, &cluster)
+            .and_then(|it| COMPACT.next(&TaskResult::default(), &cluster, &it, at(NOW)));
+        assert_eq!(step.ok(), expected.map(Next::Compact));
+    }
+}
