@@ -3,11 +3,11 @@
 //! that an eviction has moved to a broken version is reverted like one that the engine restarted.
 
 use super::refusal::Refusal;
-use super::{Act, Halt, MemberPhase, Phase, Replacement, Round, SnapshotState, Step, WaitReason};
+use super::{Act, Halt, MemberPhase, Phase, Replacement, Round, Step, WaitReason};
 use crate::etcd::cluster::{ImageCheck, Process};
 use crate::etcd::member::MemberName;
 use crate::etcd::member_template::TemplateHash;
-use crate::etcd::version::{Direction, Version};
+use crate::etcd::version::{Direction, Version, can_join};
 
 impl Round<'_> {
     /// Refuses the attempt if the image check has failed.
@@ -53,27 +53,39 @@ impl Round<'_> {
         is_running.then_some(Step::Act(Act::SetTemplate(old)))
     }
 
-    /// Returns the template to the target if the last old member was lost during a hold that has now ended. The cluster
-    /// version rises when that member is replaced, so its successor could not join on the old version.
-    pub(super) fn restore_withdrawn_template(&mut self) -> Option<Step> {
-        let (record, policy, etcd) = (&self.record, &self.want.policy, &self.seen.etcd);
-        let is_upgraded = |name| record.members.get(name) == Some(&MemberPhase::Replaced);
-        let others_are_upgraded = etcd.leader().is_some()
-            && etcd.answers().count() + 1 == self.seen.processes.len()
-            && etcd
-                .answers()
-                .all(|(name, it)| it.version == record.to.version && is_upgraded(name));
-        let may_upgrade = record.direction() == Direction::Upgrade
-            && !policy.hold_last
-            && policy.pause_after.is_none()
-            && self.seen.images == ImageCheck::NoObjection
-            && (!self.want.snapshot
-                || matches!(record.snapshot.state, SnapshotState::Verified { .. }));
-        if others_are_upgraded && may_upgrade {
-            self.update_template()
+    /// The cluster version rises while the last old member is out of the member list, which it leaves when it is replaced
+    /// or loses its volume. If that member cannot join on its version, it gets the version of the others, whatever the
+    /// target, a hold or a halt. It has no data that a preflight or a snapshot could protect.
+    pub(super) fn follow_cluster_version(&mut self) -> Option<Step> {
+        let etcd = &self.seen.etcd;
+        let new = etcd.members.get(etcd.leader()?)?.status()?.version;
+        let has_risen = etcd.answers().all(|(_, it)| {
+            it.version == new && it.cluster_version == Some(new.minor) && it.downgrade.is_none()
+        });
+        let is_excluded = |name: &MemberName| {
+            etcd.answers().all(|it| it.0 != name)
+                && self.created_on(name).is_some_and(|it| !can_join(it, new))
+        };
+        let (member, process) = self
+            .seen
+            .processes
+            .iter()
+            .find(|it| has_risen && is_excluded(it.0))?;
+        let (Process::Running { incarnation, .. }
+        | Process::NotStarted { incarnation, .. }
+        | Process::Failing { incarnation, .. }) = *process
+        else {
+            return None;
+        };
+        self.record.current.take_if(|it| it.member == *member);
+        Some(Step::Act(if self.seen.template.version == new {
+            Act::Restart {
+                member: member.clone(),
+                incarnation,
+            }
         } else {
-            None
-        }
+            Act::SetTemplate(new)
+        }))
     }
 
     /// Treats a member that fails on the target as the current replacement, although the engine has not restarted it.

@@ -128,6 +128,7 @@ impl Round<'_> {
     /// of all earlier rules.
     const RULES: [fn(&mut Self) -> Option<Step>; 22] = [
         // Finish the work in progress, and recover from failures.
+        Self::follow_cluster_version,
         Self::revert_failed_members,
         Self::stay_halted,
         Self::await_replacement,
@@ -138,7 +139,6 @@ impl Round<'_> {
         // Check that another member may restart.
         Self::require_preflight,
         Self::wait_if_paused,
-        Self::restore_withdrawn_template,
         Self::require_membership_and_no_alarm,
         Self::require_healthy_members,
         Self::require_leader,

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use jiff::{SignedDuration, Timestamp};
 
 use super::*;
-use crate::etcd::cluster::{Answer, Hashes, Listed, Process, SnapshotWork, Verifier};
+use crate::etcd::cluster::{Hashes, Listed, Process, SnapshotWork, Verifier};
 use crate::etcd::member::MemberId;
 use crate::etcd::member_template::{MemberTemplate, TemplateHash};
 use crate::etcd::version::Version;
@@ -717,23 +717,33 @@ fn policy_pauses_and_holds_the_upgrade() {
 }
 
 #[test]
-fn template_returns_to_the_target_if_the_held_member_is_lost() {
-    let (mut seen, mut record) = (seen(OLD), ready(OLD, NEW));
-    let names: Vec<_> = seen.processes.keys().cloned().collect();
-    for (number, name) in (1..=2).zip(&names) {
-        seen.runs(number, NEW, 2);
-        record.members.insert(name.clone(), MemberPhase::Replaced);
+fn a_member_that_cannot_join_on_its_version_follows_the_cluster_version() {
+    let (v3_5, v3_6) = (Version::new(3, 5, 34), Version::new(3, 6, 15));
+    for (old, new, cluster, follows) in [
+        (v3_5, v3_6, v3_6, true),
+        (v3_5, v3_6, v3_5, false),
+        (OLD, NEW, NEW, false),
+    ] {
+        let mut seen = seen(old);
+        for number in 1..=2 {
+            seen.runs(number, new, 2);
+            seen.status(number).cluster_version = Some(cluster.minor);
+        }
+        seen.runs(3, old, 7);
+        seen.silent(3);
+        for (from, to) in [(old, new), (new, old)] {
+            let (mut want, record) = (want(to), ready(from, to));
+            want.policy.hold_last = true;
+            let restart = Act::Restart {
+                member: name(3),
+                incarnation: 7,
+            };
+            for (template, act) in [(old, Act::SetTemplate(new)), (new, restart)] {
+                seen.template = MemberTemplate::plain(template);
+                assert_eq!(step(&want, &record, &seen) == Step::Act(act), follows);
+            }
+        }
     }
-    seen.etcd
-        .members
-        .insert(names[2].clone(), Answer::Silent("timed out".to_owned()));
-    let mut want = want(NEW);
-    assert_eq!(
-        step(&want, &record, &seen),
-        Step::Act(Act::SetTemplate(NEW))
-    );
-    want.policy.hold_last = true;
-    assert!(matches!(step(&want, &record, &seen), Step::Wait(_)));
 }
 
 #[test]

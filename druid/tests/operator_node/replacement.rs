@@ -157,8 +157,14 @@ fn an_upgrade_completes_after_its_held_member_is_replaced() {
         .unwrap();
     freeze(&ns, &held);
     replace(&ns, "early", &held);
-    assert!(await_end(&ns, "early", "Rejected", REFUSED).contains("holdLast"));
+    await_success(&ns, "early");
+    ns.until("main", "holds the new member", |it| {
+        (it["status"]["upgrade"]["reason"] == "HeldLast").then_some(())
+    });
+    assert!(!ns.pods("main")[&held].image.contains(NEW));
+    writer.await_more();
 
+    freeze(&ns, &held);
     hold(false);
     ns.await_refusal("main", &held);
     create(

@@ -215,6 +215,12 @@ pub fn requires_downgrade_job(from: Minor, to: Minor) -> bool {
     hops.any(|hop| hop.from == from && hop.to == to && hop.downgrade_job)
 }
 
+/// Returns whether a member on `version` can start in a cluster whose cluster version follows from `others`.
+pub fn can_join(version: Version, others: Version) -> bool {
+    version.minor >= others.minor
+        || step(others, version).is_ok() && !requires_downgrade_job(others.minor, version.minor)
+}
+
 /// A range of patch versions with a critical bug, such as data loss or corruption.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct KnownBad {

@@ -19,7 +19,7 @@ use std::fmt;
 
 pub use blocker::ReplacementBlocker;
 pub use observed::{
-    Comparison, Health, MemberClaim, MemberPod, Observed, Peer, PodPhase, would_outgrow,
+    Comparison, Health, MemberClaim, MemberPod, Observed, Peer, PodPhase, VersionLimit,
 };
 
 use super::ClaimRemoval;
@@ -223,17 +223,22 @@ impl Round<'_> {
             volume_kept: self.old_claim(pinned).map(|_| true),
             ..pinned.clone()
         };
+        let is_discarding = self.discarded_claim(pinned).is_some();
+        if self.inputs.seen.version_limit == Some(VersionLimit::Exceeded)
+            && !is_discarding
+            && !self.listed.is_some_and(Peer::responds)
+        {
+            return Ok(Step::Finished(result));
+        }
         let Some(new) = self.listed else {
             // etcd adds no member while a voter is disconnected or another learner exists.
             let blocker = self.others().find(|it| !it.responds() || !it.is_configured);
             result.join_blocked_by = blocker.map(|it| it.name.0.clone());
-            return Ok(
-                if blocker.is_some() && self.discarded_claim(pinned).is_none() {
-                    Step::Defer(result)
-                } else {
-                    Step::Wait(self.awaited(pinned))
-                },
-            );
+            return Ok(if blocker.is_some() && !is_discarding {
+                Step::Defer(result)
+            } else {
+                Step::Wait(self.awaited(pinned))
+            });
         };
         if !new.serves() {
             return Ok(Step::Wait(format!(
@@ -309,7 +314,7 @@ impl Round<'_> {
                 return Err(ReplacementBlocker::Moving(foreign.name.clone()));
             }
         }
-        if let Some(version) = seen.last_on_version {
+        if let Some(VersionLimit::Held(version)) = seen.version_limit {
             return Err(ReplacementBlocker::LastOnVersion(version));
         }
         let agreeing = match self.agreeing(self.others()) {
@@ -388,6 +393,9 @@ impl TaskResult {
         let result = self.replacement.clone().unwrap_or_default();
         let member = &result.member;
         let mut parts = vec![match &result.join_blocked_by {
+            None if result.new_member_id.is_none() => format!(
+                "Member {member} was removed; its replacement joins on the etcd version of the other members"
+            ),
             None => format!("Member {member} was replaced"),
             Some(blocker) => format!(
                 "Member {member} was removed, but {blocker} blocks the join of its replacement; if {blocker} is \

@@ -57,6 +57,42 @@ fn upgrade_to_3_6_and_rollback_lose_no_write() {
     ns.operator.install(false);
 }
 
+#[test]
+#[ignore = "slow: a variant of the upgrade"]
+fn a_rollback_from_3_6_finishes_after_the_last_old_member_is_replaced() {
+    let Some(operator) = Operator::shared() else {
+        return;
+    };
+    let _alone = Operator::alone();
+    install_with_versions(&operator, &LATER[..2]);
+    let ns = Namespace::new(operator, "last-old-member");
+    let mut spec = ns.spec("main");
+    spec["upgrade"]["version"] = json!("3.5");
+    ns.ready("main", &spec);
+    let writer = Writer::start(Address::plain(ns.client("main")));
+    let request = |version: &str, holds: bool| {
+        let upgrade = json!({ "version": version, "holdLast": holds });
+        ns.patch("main", &json!({ "spec": { "upgrade": upgrade } }));
+    };
+    request("3.6", true);
+    ns.until("main", "holds the last member", |it| {
+        (it["status"]["upgrade"]["reason"] == "HeldLast").then_some(())
+    });
+    let mut pods = ns.pods("main").into_iter();
+    let (held, _) = pods.find(|it| it.1.image.contains(LATER[0])).unwrap();
+    ns.signal_etcd(&held, nix::sys::signal::Signal::SIGSTOP);
+    let shell = Shell::new(&ns);
+    let replace = format!("kubectl druid replace main {held} --wait --timeout 3m");
+    shell.run(&format!("({replace} 2>&1 || true) | grep holdLast"), 0);
+
+    request("3.5", false);
+    shell.run(&replace, 0);
+    ns.await_release("main", LATER[0]);
+    writer.await_more();
+    writer.finish();
+    ns.operator.install(false);
+}
+
 /// Checks that etcd rejects a value that its default `max-request-bytes` allows.
 fn assert_request_limit(client: &Address) {
     let value = "x".repeat(100_000);

@@ -44,8 +44,8 @@ pub enum ReplacementBlocker {
     )]
     Moving(MemberName),
     #[error(
-        "this is the last member on etcd {0}: without it the cluster version rises, and a new pod on {0} could not \
-         join; let the upgrade continue (unset spec.upgrade.holdLast and paused), then create a new task"
+        "this is the last member on etcd {0}: without it the cluster version rises, and a rollback needs etcd's \
+         downgrade job; to accept that, unset spec.upgrade.holdLast and paused, then create a new task"
     )]
     LastOnVersion(Minor),
     #[error("cannot compare the members' data ({0}); check the etcd logs, and create a new task")]

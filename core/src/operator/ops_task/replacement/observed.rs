@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 
 use crate::etcd::cluster::{Answer, Answered, Hashes, Status};
 use crate::etcd::member::{MemberId, MemberName};
-use crate::etcd::version::Minor;
+use crate::etcd::version::{Minor, Version, can_join};
 
 /// After the grace period, a running kubelet removes a pod within this time.
 const TERMINATION_MARGIN: SignedDuration = SignedDuration::from_secs(10);
@@ -24,8 +24,16 @@ pub struct Observed {
     pub corrupt: Vec<MemberId>,
     pub pod: Option<MemberPod>,
     pub claim: Option<MemberClaim>,
-    /// The version of new pods, if only this member keeps the cluster version that low.
-    pub last_on_version: Option<Minor>,
+    pub version_limit: Option<VersionLimit>,
+}
+
+/// The other members run a version whose cluster a new pod cannot join.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum VersionLimit {
+    /// Only this member keeps the cluster version this low, and the user has held or paused the upgrade.
+    Held(Minor),
+    /// The cluster version has risen. The upgrade engine changes the version of new pods once the task has ended.
+    Exceeded,
 }
 
 /// An entry of the member list.
@@ -188,11 +196,19 @@ impl Comparison {
     }
 }
 
-/// Returns whether the `remaining` members would raise the cluster version above `template`, the version of new pods.
-pub fn would_outgrow<'a>(template: Minor, mut remaining: impl Iterator<Item = &'a Status>) -> bool {
-    remaining.all(|it| {
-        it.version.minor > template
-            && it.cluster_version <= Some(template)
-            && it.downgrade.is_none()
-    })
+impl VersionLimit {
+    /// `template` is the version of new pods, and `others` are the members that stay.
+    pub fn of(template: Version, others: &[&Status], is_held: bool) -> Option<Self> {
+        let excludes = |it: &&Status| !can_join(template, it.version) && it.downgrade.is_none();
+        if !others.iter().all(excludes) {
+            None
+        } else if others
+            .iter()
+            .any(|it| it.cluster_version > Some(template.minor))
+        {
+            Some(Self::Exceeded)
+        } else {
+            is_held.then_some(Self::Held(template.minor))
+        }
+    }
 }

@@ -41,7 +41,7 @@ pub(super) fn observed(peers: Vec<Peer>) -> Observed {
         corrupt: Vec::new(),
         pod: Some(pod(0, PodPhase::Scheduled)),
         claim: Some(claim(0, false)),
-        last_on_version: None,
+        version_limit: None,
     }
 }
 
@@ -190,5 +190,29 @@ fn a_replacement_overtakes_waiting_tasks_and_stops_the_engine() {
             Claim::request(Activity::Update, now),
             replacement(state)
         ));
+    }
+}
+
+#[test]
+fn only_a_hold_keeps_the_last_old_member_from_being_replaced() {
+    use druid_upgrade::examples;
+    for (template, others, cluster_version, is_held, expected) in [
+        ("3.4.34", "3.5.27", "3.4", true, "Ok(Pin"),
+        ("3.5.34", "3.6.15", "3.5", true, "Err(LastOnVersion"),
+        ("3.5.34", "3.6.15", "3.5", false, "Ok(Pin"),
+        ("3.5.34", "3.6.15", "3.6", true, "Ok(Pin"),
+    ] {
+        let etcd = examples::seen(others.parse().unwrap()).etcd;
+        let mut status = etcd.answers().next().unwrap().1.clone();
+        status.cluster_version = cluster_version.parse().ok();
+        let mut seen = cluster("dLf");
+        seen.version_limit = VersionLimit::of(template.parse().unwrap(), &[&status], is_held);
+        let found = format!("{:?}", step(&seen, None, &[]));
+        assert!(found.starts_with(expected), "{template}: {found}");
+        let last = step(&seen, Some(&pinned("gone")), &[]);
+        assert_eq!(
+            matches!(last, Ok(Step::Finished(_))),
+            cluster_version == "3.6"
+        );
     }
 }

@@ -8,10 +8,10 @@ use druid_core::api;
 use druid_core::etcd::call::Call;
 use druid_core::etcd::cluster::{AlarmKind, Answered, ClusterState};
 use druid_core::etcd::member::MemberName;
-use druid_core::etcd::version::Minor;
+use druid_core::etcd::version::Version;
 use druid_core::operator::etcds::RevisionHistory;
 use druid_core::operator::ops_task::replacement::{
-    Health, MemberClaim, MemberPod, Observed, Peer, PodPhase, ReplacementBlocker, would_outgrow,
+    Health, MemberClaim, MemberPod, Observed, Peer, PodPhase, ReplacementBlocker, VersionLimit,
 };
 use druid_core::operator::ops_task::{Owner, Task, TaskFailure};
 use druid_core::operator::render::Spec;
@@ -96,16 +96,18 @@ impl Cluster {
         let claim = claim.map_err(|error| failed(&error))?;
 
         let corrupt = alarms.iter().filter(|it| it.kind == AlarmKind::Corrupt);
-        let remaining = etcd.answers().filter(|it| *it.0 != member).map(|it| it.1);
-        let last_on_version =
-            template_version(&object, &objects).filter(|it| would_outgrow(*it, remaining));
+        let others = etcd.answers().filter(|it| *it.0 != member);
+        let others: Vec<_> = others.map(|it| it.1).collect();
+        let is_held = spec.upgrade.hold_last || spec.upgrade.paused;
+        let version_limit = template_version(&object, &objects)
+            .and_then(|it| VersionLimit::of(it, &others, is_held));
         let seen = Observed {
             member,
             peers,
             corrupt: corrupt.map(|it| it.member).collect(),
             pod: pod.as_ref().map(|it| MemberPod::of(it, now())),
             claim: claim.as_ref().map(|it| MemberClaim::of(it, task_created)),
-            last_on_version,
+            version_limit,
         };
         Ok(Ok(ReplacementSurvey {
             seen,
@@ -247,8 +249,8 @@ fn peer(member: &Member, spec: &Spec, objects: &ClusterObjects, etcd: &ClusterSt
 }
 
 /// Returns the etcd version of new pods.
-fn template_version(etcd: &api::Etcd, objects: &ClusterObjects) -> Option<Minor> {
+fn template_version(etcd: &api::Etcd, objects: &ClusterObjects) -> Option<Version> {
     let upgrade = etcd.status.as_ref()?.upgrade.as_ref()?;
     let revisions = RevisionHistory::read(upgrade.revisions.as_deref());
-    Some(revisions.0.get(objects.update_revision()?)?.version.minor)
+    Some(revisions.0.get(objects.update_revision()?)?.version)
 }
