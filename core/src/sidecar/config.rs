@@ -121,6 +121,14 @@ impl MountedConfig {
         listed.iter().map(|it| &it.name).find(is_unknown).cloned()
     }
 
+    /// Returns another member in `initial-cluster` that the running cluster does not list.
+    pub fn unlisted_peer(&self, member: &MemberName, listed: &[Listed]) -> Option<MemberName> {
+        let mut names = self.founders.iter().map(|it| &it.0);
+        names
+            .find(|name| *name != member && listed.iter().all(|it| it.name != **name))
+            .cloned()
+    }
+
     /// Returns the other members with the URLs of their pods.
     pub fn others(
         &self,

@@ -82,6 +82,8 @@ pub struct StartInputs {
     pub origin: Origin,
     /// A member of the running cluster that `initial-cluster` does not list.
     pub unknown_member: Option<MemberName>,
+    /// Another member in `initial-cluster` that the running cluster does not list.
+    pub unlisted_peer: Option<MemberName>,
     /// How thoroughly the data directory is validated.
     pub mode: Mode,
     /// `--accept-empty-store`: the user allows a single member that has lost its data to start empty.
@@ -644,9 +646,15 @@ fn rejoin_running_cluster(inputs: &StartInputs) -> Result<Option<Decision>, Prob
 
 /// Joins the cluster, or waits if the cluster has a member that `initial-cluster` does not list. That keeps out a
 /// member that was removed after its cluster moved to another Etcd, even if its Lease was recreated.
+///
+/// A member that was replaced during a move may join. It has no data, and the move has removed none of its peers.
 fn join_if_members_known(inputs: &StartInputs) -> Decision {
+    let is_replacement = inputs.data == Data::Absent
+        && inputs.sharing.shared.is_some()
+        && inputs.is_multi_member
+        && inputs.unlisted_peer.is_none();
     match inputs.unknown_member.clone() {
-        Some(member) if !inputs.sharing.is_rejoining => {
+        Some(member) if !inputs.sharing.is_rejoining && !is_replacement => {
             Decision::Wait(Wait::UnknownMember { member })
         }
         Some(_) | None => Decision::Do(Action::Join),

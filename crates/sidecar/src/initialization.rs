@@ -313,6 +313,7 @@ impl Parts {
                 origin @ (Origin::New | Origin::Existing | Origin::SourceStore) => origin,
             },
             unknown_member: None,
+            unlisted_peer: None,
             mode,
             accept_empty_store: self.accept_empty_store,
         })

@@ -231,8 +231,12 @@ impl Round<'_> {
             return Ok(Step::Finished(result));
         }
         let Some(new) = self.listed else {
-            // etcd adds no member while a voter is disconnected or another learner exists.
-            let blocker = self.others().find(|it| !it.responds() || !it.is_configured);
+            // etcd adds no member while a voter is disconnected or another learner exists. During a move, a member
+            // with data assumes that the end of the move has removed it.
+            let has_data = result.volume_kept.is_some();
+            let blocker = self
+                .others()
+                .find(|it| !it.responds() || !it.is_configured && has_data);
             result.join_blocked_by = blocker.map(|it| it.name.0.clone());
             return Ok(if blocker.is_some() && !is_discarding {
                 Step::Defer(result)
@@ -399,7 +403,8 @@ impl TaskResult {
             None => format!("Member {member} was replaced"),
             Some(blocker) => format!(
                 "Member {member} was removed, but {blocker} blocks the join of its replacement; if {blocker} is \
-                 down, start or replace it; if it belongs to another Etcd, finish or reverse the move"
+                 down, start or replace it; if it belongs to another Etcd, delete the PVC and the pod of {member}, or end \
+                 the move"
             ),
         }];
         if result.volume_kept == Some(true) {

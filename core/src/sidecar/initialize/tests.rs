@@ -38,6 +38,7 @@ pub(super) fn inputs() -> StartInputs {
         sharing: Sharing::default(),
         origin: Origin::New,
         unknown_member: None,
+        unlisted_peer: None,
         mode: Mode::Full,
         accept_empty_store: false,
     }
@@ -756,5 +757,24 @@ fn snapshot_leases_stand_in_for_the_store_only_to_keep_current_data() {
             }),
             expected
         );
+    }
+}
+
+#[test]
+fn a_replaced_source_member_joins_until_the_move_removes_one_of_its_peers() {
+    let mut replaced = StartInputs {
+        cluster: Cluster::NotListed,
+        is_multi_member: true,
+        unknown_member: Some("next-0".into()),
+        ..inputs()
+    };
+    replaced.sharing.shared = Some(Shared::default());
+    let joins = |it: &StartInputs| decide(it) == Ok(Decision::Do(Action::Join));
+    for data in all_data() {
+        replaced.data = data;
+        replaced.unlisted_peer = None;
+        assert_eq!(joins(&replaced), replaced.data == Data::Absent);
+        replaced.unlisted_peer = Some("main-2".into());
+        assert!(!joins(&replaced));
     }
 }

@@ -241,6 +241,7 @@ impl<const N: usize> ModelState<N> {
             is_multi_member: self.followed > 1,
             origin: start::Origin::New,
             unknown_member: None,
+            unlisted_peer: None,
             sharing: crate::sidecar::shared::Sharing::default(),
             mode: start::Mode::Full,
             accept_empty_store: false,

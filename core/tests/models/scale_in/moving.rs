@@ -172,6 +172,9 @@ impl<const N: usize> Move<N> {
             let unknown = self
                 .target()
                 .find(|it| self.model.members[*it].role != MemberRole::None);
+            inputs.unlisted_peer = (0..self.sources)
+                .find(|it| *it != at && self.model.members[*it].role == MemberRole::None)
+                .map(name);
             inputs.unknown_member = unknown
                 .filter(|_| self.has(Guard::UnknownMembers))
                 .map(name);

@@ -146,6 +146,8 @@ impl Parts {
             match self.members.discover(search, &at, retries).await {
                 Some(response) => {
                     let status = self.status_in(&response, config, owner).await?;
+                    inputs.unlisted_peer =
+                        config.file.unlisted_peer(&config.name, &response.members);
                     (
                         status,
                         config

@@ -210,3 +210,19 @@ fn wrong_retirement_is_undone_and_namespace_deletion_does_not_wait_for_a_move() 
         await_deletion(ns, "next");
     });
 }
+
+#[test]
+#[ignore = "slow: a variant of the move"]
+fn a_dead_source_member_is_replaced_during_the_move() {
+    joined("move-replace", [3, 1], |ns, shell| {
+        let writer = writer(ns, "next");
+        ns.signal_etcd("main-1", Signal::SIGSTOP);
+        shell.run(
+            "kubectl druid replace main main-1 --wait --timeout 3m | grep 'was replaced'",
+            0,
+        );
+        shell.run("kubectl druid move main next --finish", 0);
+        writer.await_more();
+        writer.finish();
+    });
+}

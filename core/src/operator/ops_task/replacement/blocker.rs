@@ -40,7 +40,7 @@ pub enum ReplacementBlocker {
     )]
     PeerDown(MemberName),
     #[error(
-        "{0} of another Etcd has joined this cluster, so a new member could not join; finish or reverse the move first"
+        "{0} of another Etcd has joined this cluster, so only a dead member can be replaced; finish or reverse the move first"
     )]
     Moving(MemberName),
     #[error(

@@ -43,7 +43,7 @@ pub struct Peer {
     /// The name, also of a member that has never started.
     pub name: MemberName,
     pub learner: bool,
-    /// Whether this Etcd's configuration lists the member. If it does not, no new member of this Etcd can start.
+    /// Whether this Etcd's configuration lists the member.
     pub is_configured: bool,
     pub health: Health,
 }
