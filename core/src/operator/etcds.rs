@@ -37,7 +37,7 @@ pub use super::images::{BASE, NEXT};
 pub use super::pods::{has_address, ready};
 pub use approval::{Approval, TargetInputs, VersionTarget};
 pub use catalog::{Catalog, NoImage};
-pub use claims::{Growth, claim_warning, growth, is_bound, unscheduled_claims};
+pub use claims::{Growth, LeftoverClaim, claim_warning, growth, is_bound, unscheduled_claims};
 pub use conflicts::Conflicts;
 pub use connection::{ClientTls, Connection, SidecarConnection, connection, sidecar_connection};
 pub use effective_spec::{

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Event, PersistentVolumeClaim, Pod};
 use serde_json::{Value, json};
 
@@ -23,6 +24,35 @@ pub fn unscheduled_claims<'a>(pods: impl IntoIterator<Item = &'a Pod>) -> BTreeS
 pub fn is_bound(claim: &PersistentVolumeClaim) -> bool {
     let phase = claim.status.as_ref().and_then(|it| it.phase.as_deref());
     phase == Some("Bound")
+}
+
+/// A PVC that an earlier pod of a new member has bound to a node or zone, which another member may occupy now.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LeftoverClaim {
+    /// The current scale-out has created the PVC, so no member has ever used it.
+    Unused,
+    /// The PVC is older, and may have data that the retention policy keeps.
+    Retained,
+}
+
+impl LeftoverClaim {
+    /// `pod` is pending, and its member has not started in the scale-out that began at `started`.
+    pub fn of(claim: &PersistentVolumeClaim, pod: &Pod, started: Timestamp) -> Option<Self> {
+        /// The StatefulSet controller creates a PVC just before its first pod.
+        const SAME_SYNC: SignedDuration = SignedDuration::from_secs(5);
+        let created = claim.metadata.creation_timestamp.as_ref()?.0;
+        let lead = pod
+            .metadata
+            .creation_timestamp
+            .as_ref()?
+            .0
+            .duration_since(created);
+        (is_bound(claim) && lead > SAME_SYNC).then_some(if created >= started {
+            Self::Unused
+        } else {
+            Self::Retained
+        })
+    }
 }
 
 /// How a PVC's size compares with the requested size.

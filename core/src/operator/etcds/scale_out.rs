@@ -18,6 +18,7 @@ use k8s_openapi::api::core::v1::Pod;
 use super::scale_in::RequiredHealth;
 use super::{ready, registered_members};
 use crate::api::{annotation, names};
+use crate::etcd::cluster::Listed;
 use crate::etcd::member_template::TemplateHash;
 use crate::operator::render::Spec;
 
@@ -178,6 +179,16 @@ impl Placement<'_> {
             target: spec.replicas,
             cause,
         })
+    }
+
+    /// Returns the pending pod of a new member that has never started.
+    pub fn pending_new_pod(&self, ordinal: u16, listed: &[Listed], now: Timestamp) -> Option<&Pod> {
+        let pod = self.pod(ordinal).filter(|it| !is_scheduled(it))?;
+        let age = now.duration_since(pod.metadata.creation_timestamp.as_ref()?.0);
+        let is_listed = listed
+            .iter()
+            .any(|it| it.name.0 == self.spec.member(ordinal));
+        (age >= SCHEDULING_GRACE && !is_listed && !self.has_run(ordinal)).then_some(pod)
     }
 
     /// Returns how many of the `remaining` members a scale-in requires to be healthy.

@@ -492,6 +492,9 @@ impl FakeCluster {
             let claim =
                 json!({ "metadata": {}, "spec": claim["spec"], "status": { "phase": "Bound" } });
             self.server.put(key, claim, now);
+            if let Some(scheduler) = &mut self.scheduler {
+                scheduler.volumes.remove(pod);
+            }
         }
     }
 

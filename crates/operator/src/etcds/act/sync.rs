@@ -19,7 +19,7 @@ use super::children::{self, Owner};
 use super::images::{admit_replacement_image, pin_template_image};
 use super::source::check_source;
 use super::tls::{follow_ca_bundles, is_changing_tls, issue_certificates, stage_peer_tls};
-use super::volumes::expand_volumes;
+use super::volumes::{delete_leftover_claims, expand_volumes};
 use crate::etcds::error::ReconcileError;
 use crate::etcds::observe::objects::{cluster_objects, revision};
 use crate::etcds::observe::view::EtcdView;
@@ -27,7 +27,7 @@ use crate::etcds::plan::budget::{desired_min_available, with_min_available};
 use crate::etcds::plan::grants::store_grant;
 use crate::etcds::plan::render::{render_fingerprint, rendered};
 use crate::etcds::plan::version::{check_version, running_versions, template_version};
-use crate::etcds::progress::Progress;
+use crate::etcds::progress::{Progress, WaitingFor};
 use crate::etcds::report::status::write_status;
 
 /// Which objects were applied.
@@ -102,6 +102,9 @@ pub(crate) async fn sync_objects(
         view.note_revision();
         restart_outdated_pods(view)?;
         progress.spec_errors.extend(expand_volumes(view).await?);
+        if let Some(remedy) = Box::pin(delete_leftover_claims(view)).await? {
+            progress.waiting_for = Some(WaitingFor::Others(remedy));
+        }
     }
     Ok(Continue(()))
 }

@@ -1,13 +1,18 @@
 //! Changes the PVCs of an Etcd.
 
-use druid_core::operator::etcds::{Growth, growth};
+use druid_common::clock::now;
+use druid_core::api::conditions::{Kind, find};
+use druid_core::etcd::cluster::Answered;
+use druid_core::operator::etcds::{Growth, LeftoverClaim, Placement, growth};
 use druid_core::operator::render::SpecError;
+use druid_core::operator::status::is_scale_out_reason;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::ResourceExt;
 use kube::api::ApiResource;
 
 use crate::etcds::error::ReconcileError;
 use crate::etcds::observe::view::EtcdView;
+use crate::request::ApiError;
 
 /// Expands the PVCs directly, because a StatefulSet's volume claim template is immutable. Returns an error for each
 /// PVC that cannot be resized.
@@ -58,4 +63,46 @@ pub(crate) async fn expand_volumes(
     }
     view.cache.volumes = complete.then_some(key);
     Ok(problems)
+}
+
+/// Deletes the unused PVCs that keep the pods of a scale-out pending. Returns the remedy if the user has to do that.
+pub(crate) async fn delete_leftover_claims(
+    view: &EtcdView<'_>,
+) -> Result<Option<String>, ApiError> {
+    let (apis, spec, objects) = (view.apis, view.spec(), &view.observed.objects);
+    let scaling = view
+        .status()
+        .and_then(|it| find(it, Kind::ScaleOperationComplete));
+    let scaling = scaling.filter(|it| is_scale_out_reason(&it.reason));
+    let started = scaling.and_then(|it| it.last_transition_time.at());
+    let (Some(started), Answered::Known(listed)) = (started, &view.observed.survey.etcd.membership)
+    else {
+        return Ok(None);
+    };
+    let (pods, leases) = (&objects.pods, &view.leases().await?);
+    let placement = Placement { spec, pods, leases };
+    for ordinal in 0..spec.replicas {
+        let pod = placement.pending_new_pod(ordinal, listed, now());
+        let Some((pod, name)) = pod.zip(objects.claim_of(&spec.pod(ordinal))) else {
+            continue;
+        };
+        let Some(claim) = apis.claim(&view.key.namespace, &name).await? else {
+            continue;
+        };
+        let deleted = match LeftoverClaim::of(&claim, pod, started) {
+            None => continue,
+            Some(LeftoverClaim::Retained) => false,
+            Some(LeftoverClaim::Unused) => apis.delete(&claim).await.is_ok(),
+        };
+        if !deleted {
+            let pod = spec.pod(ordinal);
+            return Ok(Some(format!(
+                "pod {pod} is pending, and PVC {name} may tie it to an occupied node; if so, delete the PVC and the pod"
+            )));
+        }
+        apis.delete(pod).await?;
+        let note = format!("Deleted the unused PVC {name} of a pending new member");
+        view.notify("Scale", "UnusedClaimDeleted", &note).await;
+    }
+    Ok(None)
 }

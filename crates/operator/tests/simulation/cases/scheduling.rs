@@ -78,3 +78,16 @@ fn a_revert_frees_a_node_although_a_new_member_has_joined() {
         it.assert_reverted().await;
     });
 }
+
+#[test]
+fn the_status_names_a_blocking_pvc_that_the_operator_may_not_delete() {
+    case(true, async |it| {
+        it.perform(Action::GardenerRole);
+        it.stall_scale_out(3).await;
+        it.perform(Action::DeletePod(0, 1));
+        it.wait(50).await;
+        assert!(it.operation("a").to_string().contains("PVC a-a-"));
+        it.scale(0, 3);
+        it.assert_reverted().await;
+    });
+}

@@ -12,12 +12,16 @@ pub(in super::super) struct Scheduler {
     etcd: String,
     nodes: u16,
     /// The node of each pod's volume.
-    volumes: BTreeMap<String, u16>,
+    pub(super) volumes: BTreeMap<String, u16>,
 }
 
 impl FakeCluster {
     /// Confines an Etcd to this many nodes. Each existing member is on the node with its ordinal.
     pub(in super::super) fn limit_nodes(&mut self, etcd: &str, nodes: u16) {
+        if let Some(scheduler) = &mut self.scheduler {
+            scheduler.nodes = nodes;
+            return;
+        }
         let volumes = self.listed(etcd).into_iter();
         self.scheduler = Some(Scheduler {
             etcd: etcd.to_owned(),
