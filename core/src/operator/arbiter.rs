@@ -25,6 +25,9 @@ use table::Relation;
 /// The longest wait of the activities that the table marks as `…Late`.
 const WAIT_LIMIT: SignedDuration = SignedDuration::from_mins(2);
 
+/// Starts the status message of an update that other work blocks. The rollout reads it from `status.lastOperation`.
+pub const UPDATE_WAITS: &str = "the rolling update waits";
+
 /// An activity that is running, or is waiting to run. The field names are a stored format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]

@@ -12,6 +12,7 @@ use crate::api::upgrade_settings::upgrade_settings;
 use crate::api::{Etcd, EtcdStatus, Time, UpgradeHistory, UpgradeStatus, names};
 use crate::duration::later;
 use crate::etcd::version::Version;
+use crate::operator::arbiter::UPDATE_WAITS;
 use crate::operator::images::{BASE, NEXT};
 use crate::upgrade::{StatusPhase, WaitReason};
 
@@ -19,7 +20,9 @@ use crate::upgrade::{StatusPhase, WaitReason};
 const NOT_READY_LIMIT: SignedDuration = SignedDuration::from_mins(1);
 /// An Etcd that has its turn is reported once `status.lastOperation` has not changed for this long.
 const STALL_LIMIT: SignedDuration = SignedDuration::from_mins(2);
-/// It is also reported after this many snapshot requests that neither succeeded nor failed.
+/// It gives up its turn once other work on the Etcd has blocked its upgrade for this long.
+const BLOCKED_LIMIT: SignedDuration = SignedDuration::from_mins(10);
+/// It does so at once after this many snapshot requests that neither succeeded nor failed.
 const REJECTED_SNAPSHOTS_LIMIT: i64 = 10;
 
 /// The target version according to the operator's configuration.
@@ -358,9 +361,10 @@ impl Facts<'_> {
         let not_ready = self
             .not_ready()
             .map(|(since, why)| (later(since, NOT_READY_LIMIT), why));
+        let wait = self.blocked().or(wait);
         if self.is_rolling() {
             wait.map(|(at, why)| (at, State::Failed(why)))
-        } else if self.is_upgrading() {
+        } else if self.is_upgrading() || self.blocked().is_some() {
             wait.or(not_ready)
                 .map(|(at, why)| (at, State::Refused(why)))
         } else {
@@ -368,10 +372,8 @@ impl Facts<'_> {
         }
     }
 
-    /// Covers the waits without a deadline, such as for an `EtcdOpsTask`.
-    fn stall(&self) -> Option<(Timestamp, String)> {
-        let operation = self.status.last_operation.as_ref();
-        let operation = operation.filter(|_| self.upgrade.pending_version.is_none())?;
+    /// Limits the waits that have no deadline. Each stays in the status after the Etcd has lost its turn.
+    fn blocked(&self) -> Option<(Timestamp, String)> {
         // A rejected snapshot is requested again under a new name, which looks like progress.
         if let Some(record) = &self.upgrade.record
             && record.snapshot.state != "Verified"
@@ -386,6 +388,18 @@ impl Facts<'_> {
                 "its snapshot requests are rejected".to_owned(),
             ));
         }
+        let operation = self.status.last_operation.as_ref()?;
+        let is_blocked = operation.description.contains(UPDATE_WAITS)
+            || self.upgrade.reason.as_deref() == Some("SnapshotQueued");
+        let at = later(operation.last_update_time.at()?, BLOCKED_LIMIT);
+        is_blocked.then(|| (at, operation.description.clone()))
+    }
+
+    /// When the lack of progress is reported.
+    fn stall(&self) -> Option<(Timestamp, String)> {
+        let operation = self.status.last_operation.as_ref();
+        let operation = operation.filter(|_| self.upgrade.pending_version.is_none())?;
+
         let at = later(operation.last_update_time.at()?, STALL_LIMIT);
         Some((at, operation.description.clone()))
     }

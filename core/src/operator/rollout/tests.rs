@@ -236,3 +236,37 @@ fn failed_wave_stops_a_fleet_of_ten_thousand() {
         );
     }
 }
+
+#[test]
+fn an_etcd_that_other_work_blocks_gives_up_its_turn() {
+    let policy = json!({ "waves": [{ "name": "all", "atATime": 1 }], "stop": { "failures": 2 } });
+    let policy = self::policy(&policy).unwrap();
+    let target = Target {
+        series: "3.5.34".parse().ok(),
+        auto_reconcile: true,
+        gate: None,
+    };
+    let waiting = |description: &str| {
+        let mut etcd = without_history("3.4.34", "Upgrade");
+        etcd["status"]["upgrade"]["pendingVersion"] = json!("3.5.34");
+        etcd["status"]["lastOperation"] = json!({
+            "type": "Reconcile", "state": "Processing", "runID": "", "description": description,
+            "lastUpdateTime": "2026-02-01T00:00:00Z",
+        });
+        Entry::of(&serde_json::from_value(etcd).unwrap(), &policy, target)
+    };
+    let fleet = BTreeMap::from([
+        (
+            "a",
+            waiting("the rolling update waits for EtcdOpsTask restore"),
+        ),
+        ("b", waiting("the Etcd waits for its turn in the rollout")),
+    ]);
+    for (now, turns) in [
+        ("2026-02-01T00:09Z", [Turn::Now, Turn::Soon]),
+        ("2026-02-01T00:11Z", [Turn::Soon, Turn::Now]),
+    ] {
+        let schedule = Schedule::of(&policy, &fleet, 1, at(now));
+        assert_eq!([schedule.turns["a"], schedule.turns["b"]], turns);
+    }
+}

@@ -6,7 +6,7 @@ use druid_core::api::names;
 use druid_core::etcd::cluster::{ImageCheck, Process};
 use druid_core::etcd::member_template::MemberTemplate;
 use druid_core::etcd::version::Version;
-use druid_core::operator::arbiter::Grant;
+use druid_core::operator::arbiter::{Grant, UPDATE_WAITS};
 use druid_core::operator::etcds::{
     Pace, ReadinessUpdate, RollInputs, RollPlan, UpgradeProgress, is_progressing, stranded,
     with_snapshot_timeout,
@@ -115,7 +115,8 @@ async fn roll_to_next_version(
         let readiness = Box::pin(update_on_readiness(view, progress)).await?;
         plan = plan_update(view, &record, Some(readiness), progress);
     }
-    if !matches!(plan, RollPlan::ChangeVersion(_) | RollPlan::Prepare(_)) {
+    let is_restarting = matches!(plan, RollPlan::Prepare(_)) && record.current.is_some();
+    if !matches!(plan, RollPlan::ChangeVersion(_)) && !is_restarting {
         view.context.release_upgrade_slot(view.key);
     }
     let mut wait = |what| {
@@ -126,8 +127,9 @@ async fn roll_to_next_version(
         RollPlan::Hold | RollPlan::TryReadinessUpdate => return Ok(()),
         RollPlan::UpToDate => return replace_stranded(view, progress).await,
         RollPlan::WaitForMove => {
-            let why = "the rolling update waits until the source cluster's members have been removed, or the move is rolled back";
-            return wait(WaitingFor::Others(why.to_owned()));
+            let why =
+                "until the source cluster's members have been removed, or the move is rolled back";
+            return wait(WaitingFor::Others(format!("{UPDATE_WAITS} {why}")));
         }
         RollPlan::WaitForRollout => {
             let why = "the Etcd waits for its turn in the rollout (kubectl druid upgrade plan)";
@@ -196,7 +198,7 @@ async fn run_engine(
     };
     match Box::pin(run_rounds(view, &grant, want, record, progress)).await {
         Err(error @ ReconcileError::Unobserved(_)) => {
-            progress.waiting_for = Some(WaitingFor::Others(error.to_string()));
+            progress.waiting_for = Some(WaitingFor::Others(format!("{UPDATE_WAITS}: {error}")));
             Ok(())
         }
         result => result,

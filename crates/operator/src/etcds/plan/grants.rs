@@ -2,7 +2,7 @@
 
 use druid_common::clock::now;
 use druid_core::etcd::cluster::Process;
-use druid_core::operator::arbiter::{Activity, Grant, Grants, update_keeps_grant};
+use druid_core::operator::arbiter::{Activity, Grant, Grants, UPDATE_WAITS, update_keeps_grant};
 use druid_core::operator::etcds::ready;
 use druid_core::operator::etcds::scale_in::ScaleInBlocker;
 
@@ -31,9 +31,7 @@ pub(crate) async fn request_update(
         tasks,
     );
     if let Err(blocker) = &verdict {
-        progress.waiting_for = Some(WaitingFor::Others(format!(
-            "the rolling update waits for {blocker}"
-        )));
+        progress.waiting_for = Some(WaitingFor::Others(format!("{UPDATE_WAITS} for {blocker}")));
     }
     Ok(verdict.ok())
 }
