@@ -49,7 +49,7 @@ pub(crate) async fn update_on_readiness(
             request_update(view, progress).await?;
             progress.waiting_for = wait(&why);
         }
-        Some(ReadinessStep::Restart(_)) if spec.upgrade.paused => {
+        Some(ReadinessStep::Restart(_)) if view.is_paused(view.template.version) => {
             progress.waiting_for = wait("the update is paused");
         }
         Some(ReadinessStep::Restart(pod)) => {

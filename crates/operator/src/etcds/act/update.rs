@@ -47,7 +47,7 @@ fn desired_state(
         },
         snapshot: view.spec().takes_snapshot_first(),
         policy: Policy {
-            paused: view.spec().upgrade.paused,
+            paused: view.is_paused(version),
             pause_after,
             hold_last: view.spec().upgrade.hold_last,
         },

@@ -82,6 +82,13 @@ impl EtcdView<'_> {
         self.observed.objects.pods.get(&self.spec().pod(ordinal))
     }
 
+    /// A pause does not apply to the restart that completes a clone.
+    pub(crate) fn is_paused(&self, target: Version) -> bool {
+        let is_cloning = target == self.template.version
+            && self.desired.etcd.bootstrap_phase() == Some(api::BootstrapPhase::Starting);
+        self.spec().upgrade.paused && !is_cloning
+    }
+
     /// Lists the Leases on every call, because several decisions need Leases that are newer than the member list.
     pub(crate) async fn leases(&self) -> Result<Vec<Lease>, ApiError> {
         self.apis.leases(self.key).await

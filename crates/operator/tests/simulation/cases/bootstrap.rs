@@ -245,3 +245,12 @@ fn an_existing_etcd_ignores_the_field() {
         }
     });
 }
+
+#[test]
+fn a_clone_completes_although_its_upgrades_are_paused() {
+    case(true, async |it| {
+        it.create_clone(|spec| spec["upgrade"]["paused"] = json!(true));
+        it.wait(5).await;
+        it.await_clone(3).await;
+    });
+}
