@@ -4,7 +4,7 @@
 
 use druid_common::clock::now;
 use druid_core::api::{Etcd, EtcdStatus};
-use druid_core::operator::arbiter::Grant;
+use druid_core::operator::arbiter::{Grant, Grants};
 use druid_core::operator::etcds::state::{InvalidState, State, config_map_name};
 use druid_core::operator::render::{Identity, NotOwned, check_ownership};
 use k8s_openapi::api::core::v1::Pod;
@@ -17,7 +17,7 @@ use crate::request::ApiError;
 
 /// Why the state of an Etcd cannot be used.
 #[derive(Debug, Error)]
-pub(super) enum StateError {
+pub(crate) enum StateError {
     #[error(transparent)]
     Api(#[from] ApiError),
     #[error(transparent)]
@@ -81,6 +81,10 @@ impl StateStore {
     pub(super) fn fill(&mut self, etcd: &mut Etcd) {
         self.stored_status.clone_from(&etcd.status);
         self.current.fill(etcd);
+    }
+
+    pub(super) fn stored_grants(&self) -> &Grants {
+        &self.stored.grants
     }
 
     /// Returns whether the ConfigMap holds the state that goes with `status`.

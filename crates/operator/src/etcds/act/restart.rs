@@ -7,18 +7,15 @@ use druid_core::etcd::cluster::Answered;
 use druid_core::etcd::member::MemberName;
 use druid_core::operator::arbiter::Grant;
 use druid_core::operator::etcds::image_check::Verdict;
-use druid_core::operator::etcds::in_place::{
-    self, Fallback, Patchability, Patched, budget, config,
-};
+use druid_core::operator::etcds::in_place::{self, Fallback, Patchability, Patched, config};
 use druid_core::operator::etcds::{incarnation, ready};
 use druid_core::problem::Diagnostic as _;
 use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::Pod;
-use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use kube::ResourceExt as _;
-use kube::api::{ApiResource, PatchParams};
-use serde_json::json;
+use kube::api::PatchParams;
 
+use super::budget::tighten_budget;
 use super::images::node_verdict;
 use crate::etcds::cache::Prepared;
 use crate::etcds::error::ReconcileError;
@@ -195,23 +192,6 @@ async fn replace_pod(
         view.notify("Upgrade", "PodReplaced", &message).await;
     }
     Ok(())
-}
-
-/// Must precede the patch of the pod. It takes effect at once: the API server refuses evictions until the
-/// disruption controller has seen the new generation.
-async fn tighten_budget(view: &EtcdView<'_>) -> Result<(), ApiError> {
-    let Some(min_available) = budget::min_available(&view.desired.spec) else {
-        return Ok(());
-    };
-    view.context.in_sync.forget(view.key);
-    let kind = ApiResource::erase::<PodDisruptionBudget>(&());
-    let patch = json!({ "spec": { "minAvailable": min_available } });
-    let (namespace, name) = (&view.key.namespace, &view.key.name);
-    let current = view.apis.child(namespace, &kind, name).await?;
-    if current.is_some_and(|it| it.data["spec"]["minAvailable"] == min_available) {
-        return Ok(());
-    }
-    view.apis.change(namespace, &kind, name, &patch).await
 }
 
 /// Converts a permanent rejection by the API server into a fallback. Transient errors remain errors.

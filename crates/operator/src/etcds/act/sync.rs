@@ -15,6 +15,7 @@ use druid_core::operator::status::operation::Component;
 use druid_core::problem::Diagnostic;
 use kube::ResourceExt;
 
+use super::budget::follow_disruptions;
 use super::children::{self, Owner};
 use super::images::{admit_replacement_image, pin_template_image};
 use super::source::check_source;
@@ -47,6 +48,7 @@ pub(crate) async fn sync_objects(
     is_new: bool,
 ) -> Result<ControlFlow<()>, ReconcileError> {
     if !view.desired.applies || view.spec().suspended {
+        Box::pin(follow_disruptions(view)).await?;
         return Ok(Continue(()));
     }
     adopt(view, progress).await?;

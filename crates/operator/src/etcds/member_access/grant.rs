@@ -33,7 +33,7 @@ impl Cluster {
         }
     }
 
-    /// Waits until the Etcd controller has tightened the budget. The wait is bounded, because a suspended or failing
+    /// Waits until the Etcd controller has tightened the budget. The wait is bounded, because a failing
     /// reconcile must not prolong a NOSPACE alarm.
     pub(crate) async fn await_tight_budget(&self) -> Result<(), TaskFailure> {
         let (spec, _) = self.objects(&self.etcd().await?).await?;

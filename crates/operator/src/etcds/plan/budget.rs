@@ -1,4 +1,4 @@
-//! Adjusts the disruption budget for an in-place restart, maintenance, a move or scaling. The sync restores the usual
+//! Selects the disruption budget for an in-place restart, maintenance, a move or scaling. The sync restores the usual
 //! budget afterwards, also after a crash.
 
 use druid_common::clock::now;
@@ -22,7 +22,8 @@ fn tightened_budget(view: &EtcdView<'_>) -> Option<i32> {
         .holder()
         .is_some_and(|it| it.activity == Activity::Maintenance)
         || view.pods().any(budget::is_restarting);
-    budget::min_available(&view.desired.spec).filter(|_| is_needed || is_patch_due(view))
+    budget::min_available(&view.desired.spec)
+        .filter(|_| is_needed || !view.spec().suspended && is_patch_due(view))
 }
 
 fn is_patch_due(view: &EtcdView<'_>) -> bool {

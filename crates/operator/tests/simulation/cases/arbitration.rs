@@ -1,5 +1,6 @@
 //! Activities that wait for, or interrupt, each other.
 
+use druid_core::api::names;
 use druid_core::operator::arbiter::Activity;
 use druid_core::operator::etcds::{BASE, NEXT};
 use druid_core::sidecar::lease::START;
@@ -282,4 +283,32 @@ fn a_hibernation_whose_snapshot_has_failed_interrupts_no_repair() {
         it.assert_task(&task, "Succeeded", "");
         assert_eq!(it.versions("a").len(), 3);
     });
+}
+
+#[test]
+fn the_budget_follows_disruptions_while_reconciliation_is_suspended() {
+    for interrupts_upgrade in [false, true] {
+        case(true, async |it| {
+            let budget = |it: &Simulation| {
+                it.get("poddisruptionbudgets", "a")["spec"]["minAvailable"].take()
+            };
+            let suspend = |it: &mut Simulation, annotations: serde_json::Value| {
+                it.edit(0, |it| it["metadata"]["annotations"] = annotations);
+            };
+            let deadline = it.now + seconds(30);
+            it.perform(Action::Upgrade(0, interrupts_upgrade));
+            while interrupts_upgrade && budget(it) == 2 {
+                assert!(it.now < deadline);
+                it.advance(deadline).await.unwrap();
+            }
+            suspend(it, json!({ names::SUSPEND_RECONCILE: "" }));
+            it.wait(10).await;
+            assert_eq!(budget(it), 2);
+            it.run_task(Activity::Maintenance, 10).await;
+            assert_eq!(budget(it), 3);
+            it.wait(15).await;
+            assert_eq!(budget(it), 2);
+            suspend(it, json!({}));
+        });
+    }
 }
