@@ -52,7 +52,7 @@ pub use processes::{
 pub use readiness_update::{MemberObjects, ReadinessStep, readiness_step};
 pub use releases::{Releases, UnknownRelease, template_image};
 pub use revisions::{MemberTemplate, RevisionHistory};
-pub use roll_plan::{ReadinessUpdate, RollInputs, RollPlan};
+pub use roll_plan::{ReadinessUpdate, RollInputs, RollPlan, needs_spec_now};
 pub use scale_out::{DeferredScaleOut, Placement, ScaleOutInputs, defer_scale_out};
 pub use snapshot::{
     SNAPSHOT_TASK_TTL_SECONDS, snapshot_task, snapshot_timeout, snapshot_work, task_name,

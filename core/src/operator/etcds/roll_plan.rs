@@ -4,7 +4,8 @@ use jiff::{SignedDuration, Timestamp};
 
 use super::sharing::Role;
 use crate::api::UpgradeStatus;
-use crate::etcd::member_template::MemberTemplate;
+use crate::etcd::cluster::Process;
+use crate::etcd::member_template::{MemberTemplate, TemplateHash};
 use crate::etcd::version::{Direction, Version};
 use crate::operator::render::Spec;
 use crate::operator::rollout::Permit;
@@ -159,6 +160,33 @@ impl RollInputs<'_> {
             || phase == Some(StatusPhase::Refused)
             || deadline.is_some_and(|it| now.duration_since(it) > grace)
     }
+}
+
+/// Returns whether a member that does not respond gets the current spec although the update is blocked. That spec may
+/// be the fix for the blocker, and the template is always safe for a recreated pod. The member gets a later version
+/// this way only to regain the quorum.
+pub fn needs_spec_now(
+    process: &Process,
+    template: &MemberTemplate,
+    spec: &Spec,
+    has_leader: bool,
+) -> bool {
+    let (Process::Failing {
+        member_template: old,
+        ..
+    }
+    | Process::NotStarted {
+        member_template: old,
+        ..
+    }) = process
+    else {
+        return false;
+    };
+    let may_upgrade = !has_leader && !spec.upgrade.hold_last;
+    !spec.upgrade.paused
+        && old.template != template.template
+        && old.template != TemplateHash::manually_changed()
+        && (old.version >= template.version || may_upgrade)
 }
 
 #[cfg(test)]

@@ -219,13 +219,26 @@ impl FakeCluster {
         }
     }
 
+    /// Makes a member crash until its pod is replaced.
+    pub(super) fn crash_loop(&mut self, pod: &str) {
+        let member = self.members.get_mut(pod).unwrap();
+        (member.failure, member.shown) = (Some("CrashLoopBackOff"), None);
+    }
+
     /// Checks that a restart is safe. Called before the operator deletes a pod or patches its images.
     pub(super) fn check_restart(&mut self, pod: &str) {
         let stale = self.now.duration_since(self.asked) > millis(500);
         let Some((etcd, _)) = pod.rsplit_once('-') else {
             return;
         };
-        self.check_exclusive(etcd, &format!("{pod} is restarted"));
+        // The restart of a member that cannot start is no disruption.
+        if self
+            .members
+            .get(pod)
+            .is_none_or(|it| it.failure.is_none() && it.mounted <= self.now)
+        {
+            self.check_exclusive(etcd, &format!("{pod} is restarted"));
+        }
         let others = self.listed(etcd).into_iter().filter(|it| it != pod);
         let away: Vec<_> = others.filter(|it| !self.stays_up(it)).collect();
         if self.stays_up(pod) && !away.is_empty() && !stale {

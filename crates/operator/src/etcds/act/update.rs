@@ -5,10 +5,10 @@ use druid_common::clock::now;
 use druid_core::api::names;
 use druid_core::etcd::cluster::{ImageCheck, Process};
 use druid_core::etcd::member_template::MemberTemplate;
-use druid_core::etcd::version::Version;
+use druid_core::etcd::version::{Direction, Version};
 use druid_core::operator::arbiter::{Grant, UPDATE_WAITS};
 use druid_core::operator::etcds::{
-    Pace, ReadinessUpdate, RollInputs, RollPlan, UpgradeProgress, is_progressing, stranded,
+    Pace, ReadinessUpdate, RollInputs, RollPlan, UpgradeProgress, is_progressing,
     with_snapshot_timeout,
 };
 use druid_core::upgrade::member_files::{self, Repair};
@@ -18,13 +18,14 @@ use druid_upgrade_engine::engine;
 use kube::ResourceExt as _;
 use serde_json::json;
 
+use super::broken_pods::{replace_broken_pods, replace_restoring_pod, replace_stranded};
 use super::images::{advance_image_check, image_check};
 use super::platform::PodPlatform;
 use super::readiness_update::update_on_readiness;
 use super::restart::{prepare, preparing, replace_overdue};
 use crate::etcds::cache::{Prepared, Refused};
 use crate::etcds::error::ReconcileError;
-use crate::etcds::observe::objects::revision;
+use crate::etcds::observe::engine_inputs::processes_with_refusals;
 use crate::etcds::observe::view::EtcdView;
 use crate::etcds::plan::grants::request_update;
 use crate::etcds::plan::version::{next_version, permit, target_version, template_version};
@@ -75,24 +76,6 @@ pub(crate) async fn update_members(
     // The next step of a longer path starts at once, so that the status never reports success in between.
     if progress.step == Some(Step::Done) && template_version(view) != target_version(view) {
         Box::pin(roll_to_next_version(view, progress)).await?;
-    }
-    Ok(())
-}
-
-/// Applies a corrected spec to a member that has never run. The engine would wait for that member to be healthy.
-async fn replace_restoring_pod(
-    view: &EtcdView<'_>,
-    progress: &Progress,
-) -> Result<(), ReconcileError> {
-    let objects = &view.observed.objects;
-    let newest = objects.update_revision();
-    if newest.is_none() || !progress.failures.is_empty() || view.spec().suspended {
-        return Ok(());
-    }
-    for pod in objects.pods.values() {
-        if revision(pod) != newest && pod.metadata.deletion_timestamp.is_none() {
-            view.apis.delete_pod_unchecked(pod).await?;
-        }
     }
     Ok(())
 }
@@ -194,7 +177,8 @@ async fn run_engine(
         if record.current.is_none() {
             view.context.release_upgrade_slot(view.key);
         }
-        return Ok(());
+        // The sidecars may be following the orders of the task, so their refusals to start etcd do not count.
+        return replace_broken_pods(view, view.processes()).await;
     };
     match Box::pin(run_rounds(view, &grant, want, record, progress)).await {
         Err(error @ ReconcileError::Unobserved(_)) => {
@@ -239,6 +223,12 @@ async fn run_rounds(
             &needs,
         )
         .await?;
+        if record.direction() != Direction::Same && matches!(step, Step::Wait(_) | Step::Refuse(_))
+        {
+            let mut others = processes_with_refusals(view).await?;
+            others.retain(|name, _| record.current.iter().all(|it| it.member != *name));
+            Box::pin(replace_broken_pods(view, others)).await?;
+        }
         let again = Box::pin(follow_up(view, grant, &step, &record, attempt)).await?;
         if let Step::Observe(needs) = &step {
             view.cache.needs.clone_from(needs);
@@ -345,32 +335,6 @@ async fn repair(view: &mut EtcdView<'_>, refusals: &[Refusal]) -> Result<(), Rec
         if let (Repair::RaftSnapshot, Some(done)) = (&it, &mut view.cache.wal_preparation) {
             done.forced_snapshots.count(true);
         }
-    }
-    Ok(())
-}
-
-/// Deletes pods that cannot pull an image which the template no longer uses. A change of images alone starts no
-/// rolling update, so nothing else would replace these pods.
-async fn replace_stranded(
-    view: &EtcdView<'_>,
-    progress: &mut Progress,
-) -> Result<(), ReconcileError> {
-    let objects = &view.observed.objects;
-    let old = objects
-        .pods
-        .values()
-        .filter(|it| revision(it) != objects.update_revision());
-    let all: Vec<_> = old.filter(|it| stranded(it)).cloned().collect();
-    if all.is_empty() || request_update(view, progress).await?.is_none() {
-        return Ok(());
-    }
-    for pod in &all {
-        tracing::info!(
-            namespace = view.key.namespace,
-            pod = pod.name_any(),
-            "replacing a pod that cannot pull an outdated image"
-        );
-        view.apis.delete_pod_unchecked(pod).await?;
     }
     Ok(())
 }

@@ -312,3 +312,40 @@ fn the_budget_follows_disruptions_while_reconciliation_is_suspended() {
         });
     }
 }
+
+#[test]
+fn a_corrected_spec_reaches_a_crashing_member_during_a_repair() {
+    case(true, async |it| {
+        let task = it.run_task(Activity::Replacement, 100).await;
+        it.cluster().crash_loop("a-0");
+        it.wait(10).await;
+        assert!(!it.cluster().up("a-0"));
+        it.perform(Action::Edit(0));
+        it.wait(20).await;
+        assert!(it.cluster().up("a-0"));
+        it.assert_task(&task, "InProgress", "");
+    });
+}
+
+#[test]
+fn a_corrected_spec_reaches_crashing_members_on_two_versions() {
+    case(true, async |it| {
+        let pods = ["a-0", "a-1", "a-2"];
+        it.edit(0, |it| {
+            it["spec"]["upgrade"] = json!({ "enabled": true, "holdLast": true });
+        });
+        it.wait(30).await;
+        for pod in pods {
+            it.cluster().crash_loop(pod);
+        }
+        it.wait(10).await;
+        assert!(pods.iter().all(|pod| !it.cluster().up(pod)));
+        it.perform(Action::Edit(0));
+        it.wait(90).await;
+        assert!(
+            pods.iter().all(|pod| it.cluster().up(pod)),
+            "{}",
+            it.operation("a")
+        );
+    });
+}
