@@ -14,6 +14,7 @@
 #![expect(clippy::print_stdout, reason = "output of a developer command")]
 
 mod api;
+mod client_tls;
 mod environment;
 mod fault_admission;
 mod faults;
@@ -236,8 +237,7 @@ fn execute(
         Nodes::Three => 60,
     });
     let outcome = environment.create(plan).and_then(|()| {
-        let dns = environment.node.address();
-        let load = Load::start(&environment.druid, rate, plan.seed, now(), dns, directory)?;
+        let load = Load::start(&environment, rate, plan.seed, now(), directory)?;
         let mut run = Run::new(plan, &mut environment, load, interrupted, log, result)?;
         let injected = match options.scenario {
             Some(scenario) => scenario.play(&mut run),

@@ -9,11 +9,13 @@ use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
 use serde_json::{Value, json};
+use tempfile::TempDir;
 use testbed::cluster::{Node, Worker};
 use testbed::deploy::{self, Build};
 use testbed::{debian, image};
 
 use super::api::Api;
+use super::client_tls::ClientTls;
 use super::observed::{ETCD, Member, NAMESPACE, ObservedObjects};
 use super::plan::{Fault, Nodes, Plan};
 use super::pod_logs::PodLogs;
@@ -35,6 +37,7 @@ const POD_LOGS: &str = "var/log/pods";
 const BALLAST: &str = "ballast";
 /// The backup store prefix.
 pub(super) const PREFIX: &str = "chaos--main";
+const BACKUP_KEY: &str = include_str!("../../../druid/tests/data/keys/key.txt");
 /// The library that skews the clock, and its Debian package.
 const FAKE_CLOCK: (&str, &str) = ("faketime/libfaketime.so.1", "libfaketime");
 /// The clock directory on the node and in the operator's container.
@@ -59,6 +62,10 @@ pub(super) struct Environment {
     /// The druid binary on the host.
     pub(super) druid: PathBuf,
     pub(super) pod_logs: PodLogs,
+    /// The backup key, and the files of the client Secret.
+    pub(super) keys: TempDir,
+    /// Set once the Etcd has been created.
+    pub(super) tls: Option<ClientTls>,
     api: Api,
 }
 
@@ -95,6 +102,8 @@ impl Environment {
             store,
             druid,
             pod_logs,
+            keys: tempfile::tempdir()?,
+            tls: None,
             api,
         })
     }
@@ -122,7 +131,21 @@ impl Environment {
             self.await_operator()?;
         }
         self.apply(&self.etcd(plan.nodes))?;
-        self.await_members()
+        self.await_members()?;
+        self.fetch_keys()
+    }
+
+    fn fetch_keys(&mut self) -> Result<(), Box<dyn Error>> {
+        let (directory, secret) = (self.keys.path(), format!("secret/{ETCD}-client-tls"));
+        std::fs::write(directory.join("key.txt"), BACKUP_KEY)?;
+        for name in ["ca.crt", "tls.crt", "tls.key"] {
+            let template = format!("--template={{{{index .data {name:?} | base64decode}}}}");
+            let pem = self.kubectl(&["get", &secret, &template])?;
+            std::fs::write(directory.join(name), pem)?;
+        }
+        let server = format!("{ETCD}-client.{NAMESPACE}.svc");
+        self.tls = Some(ClientTls::read(directory, server)?);
+        Ok(())
     }
 
     /// Returns the node that a member's pod is scheduled on.
@@ -288,6 +311,7 @@ impl Environment {
             etcd: custom("etcds")?.pop().ok_or("the Etcd is missing")?,
             tasks: custom("etcdopstasks")?,
             pods: self.api.list("/api/v1/pods")?,
+            tls: self.tls.clone(),
         })
     }
 
@@ -322,16 +346,23 @@ impl Environment {
                 "stringData": fields,
             }),
             json!({
+                "apiVersion": "v1", "kind": "Secret",
+                "metadata": { "name": "backup-key", "namespace": NAMESPACE },
+                "stringData": { "key.txt": BACKUP_KEY },
+            }),
+            json!({
                 "apiVersion": "druid.gardener.cloud/v1alpha1", "kind": "Etcd",
                 "metadata": { "name": ETCD, "namespace": NAMESPACE },
                 "spec": {
                     "replicas": MEMBERS,
                     "labels": { "app": ETCD },
                     "etcd": {},
+                    "tls": { "managed": true },
                     "schedulingConstraints": constraints,
                     "backup": {
                         "deltaSnapshotPeriod": "20s",
                         "garbageCollectionPeriod": "2m",
+                        "encryption": { "secretRef": { "name": "backup-key" } },
                         "store": {
                             "provider": "S3",
                             "container": BUCKET,
@@ -372,6 +403,8 @@ impl Environment {
         let mut druid = Command::new(&self.druid);
         druid
             .args([command, &format!("s3://{BUCKET}/{PREFIX}")])
+            .arg("--encryption-key")
+            .arg(self.keys.path().join("key.txt"))
             .env("AWS_APPLICATION_CREDENTIALS", self.store.credentials()?)
             .stdin(Stdio::null());
         Ok(druid)

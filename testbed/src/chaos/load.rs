@@ -2,7 +2,6 @@
 
 use std::error::Error;
 use std::io::{BufRead as _, BufReader, Write as _};
-use std::net::Ipv4Addr;
 use std::path::Path;
 use std::process::{Child, ChildStdin, Command, Stdio};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, TryRecvError, channel};
@@ -11,7 +10,7 @@ use std::time::Duration;
 use druid_core::rehearse::demo::{Account, LoadRequest, LoadResponse};
 use jiff::Timestamp;
 
-use super::environment::MEMBERS;
+use super::environment::{Environment, MEMBERS};
 use super::observed::{ETCD, NAMESPACE};
 
 const START_TIMEOUT: Duration = Duration::from_mins(1);
@@ -30,24 +29,28 @@ pub(super) struct Load {
 impl Load {
     /// Starts the load generator against the initial members.
     pub(super) fn start(
-        druid: &Path,
+        environment: &Environment,
         writes_per_second: u32,
         seed: u64,
         origin: Timestamp,
-        names: Ipv4Addr,
+
         directory: &Path,
     ) -> Result<Self, Box<dyn Error>> {
+        let names = environment.node.address();
         let resolv = directory.join("resolv.conf");
         std::fs::write(&resolv, format!("nameserver {names}\noptions ndots:1\n"))?;
         let url = |it: u32| {
-            format!("{ETCD}-{it}=http://{ETCD}-{it}.{ETCD}-peer.{NAMESPACE}.svc.cluster.local:2379")
+            format!(
+                "{ETCD}-{it}=https://{ETCD}-{it}.{ETCD}-peer.{NAMESPACE}.svc.cluster.local:2379"
+            )
         };
         let members: Vec<_> = (0..MEMBERS).map(url).collect();
         let mut child = Command::new("unshare")
             .args(["--mount", "--", "sh", "-ec", WITH_NAMES, "sh"])
             .arg(&resolv)
-            .arg(druid)
-            .arg("load")
+            .arg(&environment.druid)
+            .args(["load", "--certificates"])
+            .arg(environment.keys.path())
             .arg(format!("--members={}", members.join(",")))
             .arg(format!("--seed={seed}"))
             .arg(format!("--writes-per-second={writes_per_second}"))

@@ -1,11 +1,12 @@
 //! The observed cluster state, from the API server and from the members.
 
-use std::io::{BufRead as _, BufReader, Write as _};
+use std::io::{BufRead as _, BufReader, Read, Write};
 use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::time::Duration;
 
 use serde_json::Value;
 
+use super::client_tls::ClientTls;
 use super::fault_admission::Health;
 
 /// The last observed state of a task.
@@ -30,6 +31,7 @@ pub(super) struct ObservedObjects {
     pub(super) etcd: Value,
     pub(super) tasks: Vec<Value>,
     pub(super) pods: Vec<Value>,
+    pub(super) tls: Option<ClientTls>,
 }
 
 /// A member's pod.
@@ -103,10 +105,14 @@ impl ObservedObjects {
         self.pods.iter().filter(its).map(uid).collect()
     }
 
+    fn ask(&self, member: &Member) -> Option<Answer> {
+        ask(self.tls.as_ref()?.http1(connect(member.ip?)?)?)
+    }
+
     /// Queries each member's health directly.
     pub(super) fn health(&self) -> Vec<(u32, Health)> {
         let members = self.members();
-        let answers: Vec<_> = members.iter().map(|it| it.ip.and_then(ask)).collect();
+        let answers: Vec<_> = members.iter().map(|it| self.ask(it)).collect();
         let applied = answers.iter().flatten().map(|it| it.applied);
         let farthest = applied.fold(0.0, f64::max);
         let judged = members.iter().zip(&answers).map(|(member, answer)| {
@@ -125,7 +131,7 @@ impl ObservedObjects {
 
     /// Queries the members for the leader.
     pub(super) fn leader(&self) -> Option<Member> {
-        let leads = |member: &Member| member.ip.and_then(ask).is_some_and(|it| it.is_leader);
+        let leads = |member: &Member| self.ask(member).is_some_and(|it| it.is_leader);
         self.members().into_iter().find(leads)
     }
 
@@ -210,12 +216,15 @@ struct Answer {
     applied: f64,
 }
 
-/// Reads the status from the metrics, because etcd has no JSON gateway when started with a configuration file.
-fn ask(ip: IpAddr) -> Option<Answer> {
-    let address = SocketAddr::new(ip, CLIENT_PORT);
-    let mut stream = TcpStream::connect_timeout(&address, TIMEOUT).ok()?;
+fn connect(ip: IpAddr) -> Option<TcpStream> {
+    let stream = TcpStream::connect_timeout(&SocketAddr::new(ip, CLIENT_PORT), TIMEOUT).ok()?;
     stream.set_read_timeout(Some(TIMEOUT)).ok()?;
-    write!(stream, "GET /metrics HTTP/1.0\r\nHost: {address}\r\n\r\n").ok()?;
+    Some(stream)
+}
+
+/// Reads the status from the metrics, because etcd has no JSON gateway when started with a configuration file.
+fn ask(mut stream: impl Read + Write) -> Option<Answer> {
+    write!(stream, "GET /metrics HTTP/1.0\r\nHost: {ETCD}\r\n\r\n").ok()?;
     let mut all = std::collections::BTreeMap::new();
     for line in BufReader::new(stream).lines().map_while(Result::ok) {
         if let Some((name, value)) = line.split_once(' ') {
@@ -302,7 +311,7 @@ mod tests {
             };
             let start = std::time::Instant::now();
             let answer = loop {
-                match ask(ip.parse().unwrap()) {
+                match connect(ip.parse().unwrap()).and_then(ask) {
                     Some(answer) if answer.has_leader => break answer,
                     _ => assert!(start.elapsed() < Duration::from_secs(20)),
                 }
@@ -317,6 +326,7 @@ mod tests {
         let seen = ObservedObjects {
             etcd: json!({ "spec": { "replicas": 3 } }),
             tasks: Vec::new(),
+            tls: None,
             pods: vec![pod("main-2"), pod("main-0"), pod("load")],
         };
         assert_eq!(seen.member(5).unwrap().uid, "main-2");

@@ -263,6 +263,7 @@ pub(crate) enum Task {
     CompactAndDefragment,
     /// The snapshots are compacted by a Job.
     CompactSnapshots,
+    RestoreTest,
 }
 
 impl fmt::Display for Task {
@@ -271,6 +272,7 @@ impl fmt::Display for Task {
             Self::FullSnapshot => "full snapshot",
             Self::DeltaSnapshot => "delta snapshot",
             Self::Defragment => "defragmentation",
+            Self::RestoreTest => "restore test",
             Self::CompactAndDefragment => "compaction and defragmentation",
             Self::CompactSnapshots => "snapshot compaction",
         })
@@ -370,7 +372,8 @@ impl Plan {
     }
 }
 
-const ALL_TASKS: [Task; 5] = [
+const ALL_TASKS: [Task; 6] = [
+    Task::RestoreTest,
     Task::FullSnapshot,
     Task::DeltaSnapshot,
     Task::Defragment,

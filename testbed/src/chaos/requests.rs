@@ -193,7 +193,12 @@ impl Tasks {
                 // The task may already exist if an earlier response was lost.
                 if environment.apply(&[object(*task, name)]).is_ok() {
                     log.say(&format!("created: {name}, a {task}"));
-                    self.state = State::Asked((*task, name.clone()), Instant::now());
+                    // Tasks come in pairs, so that they overlap.
+                    self.state = if self.created % 2 == 1 {
+                        State::Resting(Instant::now())
+                    } else {
+                        State::Asked((*task, name.clone()), Instant::now())
+                    };
                 }
             }
             State::Asked((task, name), since) => {
@@ -223,6 +228,7 @@ pub(super) fn object(task: Task, name: &str) -> Value {
         Task::CompactAndDefragment => json!({ "onDemandMaintenance": {
             "etcdCompaction": true, "compactionAge": "30s", "etcdDefragmentation": true,
         } }),
+        Task::RestoreTest => json!({ "verifyBackup": {} }),
         Task::CompactSnapshots => json!({ "onDemandSnapshotCompaction": {} }),
     };
     task_with_config(name, &config)

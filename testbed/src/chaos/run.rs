@@ -50,12 +50,13 @@ impl<'a> Run<'a> {
         log: &'a mut RunLog,
         result: &'a mut RunResult,
     ) -> Result<Self, Box<dyn Error>> {
+        let tls = environment.tls.clone().ok_or("the Etcd is missing")?;
         let mut run = Self {
             seen: ObservedObjects::default(),
             environment,
             log,
             result,
-            probe: WriteProbe::start()?,
+            probe: WriteProbe::start(tls)?,
             rolls: Rolls::new(plan),
             faults: Faults::new(plan),
             tasks: Tasks::new(plan),

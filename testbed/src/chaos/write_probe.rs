@@ -19,6 +19,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use prost::Message;
 use tokio::net::TcpStream;
 
+use super::client_tls::ClientTls;
 use super::observed::{CLIENT_PORT, Member};
 
 /// The interval between writes, and their timeout.
@@ -68,13 +69,13 @@ impl State {
 pub(super) struct WriteProbe(Arc<Mutex<State>>);
 
 impl WriteProbe {
-    pub(super) fn start() -> std::io::Result<Self> {
+    pub(super) fn start(tls: ClientTls) -> std::io::Result<Self> {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()?;
         let state = Arc::default();
         let shared = Arc::downgrade(&state);
-        std::thread::spawn(move || runtime.block_on(probe(&shared)));
+        std::thread::spawn(move || runtime.block_on(probe(&shared, &tls)));
         Ok(Self(state))
     }
 
@@ -107,13 +108,13 @@ fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
     state.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-async fn probe(state: &Weak<Mutex<State>>) {
+async fn probe(state: &Weak<Mutex<State>>, tls: &ClientTls) {
     while let Some(state) = state.upgrade() {
         let sent = Instant::now();
         let addresses = lock(&state).addresses.clone();
         let writes = addresses
             .values()
-            .map(|ip| tokio::time::timeout(PERIOD, put(*ip)));
+            .map(|ip| tokio::time::timeout(PERIOD, put(*ip, tls)));
         let responses = addresses.keys().zip(join_all(writes).await);
         let acknowledged =
             responses.filter_map(|(ordinal, response)| Some((*ordinal, response.ok()??)));
@@ -122,11 +123,12 @@ async fn probe(state: &Weak<Mutex<State>>) {
     }
 }
 
-async fn put(ip: IpAddr) -> Option<ResponseHeader> {
-    let stream = TokioIo::new(TcpStream::connect((ip, CLIENT_PORT)).await.ok()?);
+async fn put(ip: IpAddr, tls: &ClientTls) -> Option<ResponseHeader> {
+    let stream = TcpStream::connect((ip, CLIENT_PORT)).await.ok()?;
+    let stream = TokioIo::new(tls.http2(stream).await?);
     let (mut sender, connection) = http2::handshake(TokioExecutor::new(), stream).await.ok()?;
     tokio::spawn(connection);
-    let request = Request::post(format!("http://{ip}:{CLIENT_PORT}/etcdserverpb.KV/Put"))
+    let request = Request::post(format!("https://{ip}:{CLIENT_PORT}/etcdserverpb.KV/Put"))
         .header(CONTENT_TYPE, "application/grpc")
         .body(Full::new(Bytes::from_static(PUT)));
     let response = sender.send_request(request.ok()?).await.ok()?;

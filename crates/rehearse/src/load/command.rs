@@ -3,6 +3,7 @@
 //! exits on request or when stdin closes.
 
 use std::io::Write as _;
+use std::path::PathBuf;
 use std::process::ExitCode;
 use std::str::FromStr;
 use std::time::{Duration, Instant};
@@ -37,6 +38,9 @@ pub struct Args {
     /// Timestamp that reported times are relative to
     #[arg(long)]
     origin: Timestamp,
+    /// Directory with `ca.crt`, `tls.crt` and `tls.key`, for members that use TLS
+    #[arg(long)]
+    certificates: Option<PathBuf>,
     #[command(flatten)]
     rate: Rate,
 }
@@ -79,6 +83,8 @@ pub(super) enum LoadError {
     Load(#[from] super::Error),
     #[error(transparent)]
     Client(#[from] etcd::Error),
+    #[error(transparent)]
+    Tls(#[from] etcd::TlsError),
     #[error("invalid request on stdin: {0}")]
     Question(#[from] serde_json::Error),
     #[error("request out of order: start or stop is missing or was repeated")]
@@ -199,8 +205,14 @@ async fn answer(args: Args) -> Result<(), LoadError> {
 
 impl Running {
     async fn start(args: &Args) -> Result<Self, LoadError> {
+        let [ca, cert, key] = ["ca.crt", "tls.crt", "tls.key"]
+            .map(|name| Some(args.certificates.as_ref()?.join(name)));
+        let tls = etcd::Tls { ca, cert, key }.read()?;
         let client = |it: &NamedEndpoint| -> Result<_, etcd::Error> {
-            Ok((it.name.clone(), Client::new(it.endpoint.clone(), None)?))
+            Ok((
+                it.name.clone(),
+                Client::new(it.endpoint.clone(), tls.as_ref())?,
+            ))
         };
         let members: Vec<_> = args.members.iter().map(client).collect::<Result<_, _>>()?;
         let age = clock::now().duration_since(args.origin);
