@@ -12,7 +12,6 @@ mod member_access;
 mod members;
 mod observe;
 mod plan;
-mod progress;
 mod reconcile;
 mod report;
 #[cfg(test)]

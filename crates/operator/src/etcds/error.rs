@@ -3,7 +3,6 @@
 use druid_core::operator::status::operation::{Code, Component, Failure};
 use thiserror::Error;
 
-use super::act::children::Outdated;
 use super::state::StateError;
 use crate::request::ApiError;
 
@@ -73,3 +72,9 @@ pub(crate) fn forbidden(cause: String) -> Failure {
         cause,
     }
 }
+
+/// The StatefulSet has changed since it was observed, so the write is skipped. A late write by a former leader would
+/// otherwise revert the etcd version or the replica count.
+#[derive(Debug, Error, PartialEq, Eq)]
+#[error("the StatefulSet has changed since it was read")]
+pub(crate) struct Outdated;

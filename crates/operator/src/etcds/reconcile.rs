@@ -29,12 +29,12 @@ use super::observe::objects::{cluster_objects, revision};
 use super::observe::view::EtcdView;
 use super::plan::bootstrap;
 use super::plan::grants::settled_grants;
+use super::plan::progress::Progress;
 use super::plan::replicas::ReplicaInputs;
 use super::plan::verdicts::release_ended_task;
 use super::plan::version::{
     current_template, has_bootstrap_failed, read_inherited_version, target_version,
 };
-use super::progress::Progress;
 use super::report::failures;
 use super::report::local_store::warn_about_local_store;
 use super::report::requeue::requeue;

@@ -11,7 +11,7 @@ use crate::etcds::error::ReconcileError;
 use crate::etcds::observe::objects::revision;
 use crate::etcds::observe::view::EtcdView;
 use crate::etcds::plan::grants::request_update;
-use crate::etcds::progress::Progress;
+use crate::etcds::plan::progress::Progress;
 use crate::relay::is_serving;
 
 /// Applies a corrected spec to a member that has never run. The engine would wait for that member to be healthy.

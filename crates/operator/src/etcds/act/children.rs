@@ -16,9 +16,9 @@ use kube::api::{ApiResource, DynamicObject, ObjectMeta};
 use kube::{Resource, ResourceExt as _};
 use serde::Serialize;
 use serde_json::Value;
-use thiserror::Error;
 
 use crate::etcds::apis::{Apis, MANAGER};
+use crate::etcds::error::Outdated;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Child {
@@ -123,12 +123,6 @@ pub(crate) struct Owner<'a> {
     pub(crate) etcd: &'a Identity,
     pub(crate) set: Option<&'a StatefulSet>,
 }
-
-/// The StatefulSet has changed since it was observed, so the write is skipped. A late write by a former leader would
-/// otherwise revert the etcd version or the replica count.
-#[derive(Debug, Error, PartialEq, Eq)]
-#[error("the StatefulSet has changed since it was read")]
-pub(crate) struct Outdated;
 
 /// Applies all objects in stages, and stops after a stage that fails. Returns the failures.
 pub(crate) async fn sync(

@@ -16,8 +16,8 @@ use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
 
 use crate::etcds::observe::view::EtcdView;
+use crate::etcds::plan::progress::Progress;
 use crate::etcds::plan::render::render_inputs;
-use crate::etcds::progress::Progress;
 use crate::request::ApiError;
 
 /// Pins the image that the StatefulSet already has, if its version has no pin.

@@ -10,7 +10,7 @@ use kube::ResourceExt as _;
 use crate::etcds::error::ReconcileError;
 use crate::etcds::observe::view::EtcdView;
 use crate::etcds::plan::grants::{request_update, store_grant};
-use crate::etcds::progress::{Progress, WaitingFor};
+use crate::etcds::plan::progress::{Progress, WaitingFor};
 use crate::etcds::report::status::write_status;
 
 const SUMMARY: &str =

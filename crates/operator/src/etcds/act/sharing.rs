@@ -17,7 +17,7 @@ use serde_json::Value;
 
 use crate::etcds::error::ReconcileError;
 use crate::etcds::observe::view::EtcdView;
-use crate::etcds::progress::Progress;
+use crate::etcds::plan::progress::Progress;
 use crate::etcds::report::status::write_status;
 use crate::object_key::ObjectKey;
 use crate::request::{ApiError, with_timeout};

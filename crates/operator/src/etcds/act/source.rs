@@ -17,7 +17,7 @@ use super::sharing::{announce, delete_retired_leases, local_source};
 use crate::etcds::error::ReconcileError;
 use crate::etcds::members::clients::client_tls;
 use crate::etcds::observe::view::EtcdView;
-use crate::etcds::progress::Progress;
+use crate::etcds::plan::progress::Progress;
 use crate::etcds::report::status::write_status;
 use crate::relay::MemberClient;
 

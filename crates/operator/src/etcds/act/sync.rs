@@ -26,9 +26,9 @@ use crate::etcds::observe::objects::{cluster_objects, revision};
 use crate::etcds::observe::view::EtcdView;
 use crate::etcds::plan::budget::{desired_min_available, with_min_available};
 use crate::etcds::plan::grants::store_grant;
+use crate::etcds::plan::progress::{Progress, WaitingFor};
 use crate::etcds::plan::render::{render_fingerprint, rendered};
 use crate::etcds::plan::version::{check_version, running_versions, template_version};
-use crate::etcds::progress::{Progress, WaitingFor};
 use crate::etcds::report::status::write_status;
 
 /// Which objects were applied.

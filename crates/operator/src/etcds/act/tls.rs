@@ -15,7 +15,7 @@ use kube::ResourceExt as _;
 
 use crate::etcds::error::ReconcileError;
 use crate::etcds::observe::view::EtcdView;
-use crate::etcds::progress::Progress;
+use crate::etcds::plan::progress::Progress;
 use crate::tls::bundle::Bundle;
 use crate::tls::secrets::{ManagedSecrets, SecretsError};
 use crate::tls::value;

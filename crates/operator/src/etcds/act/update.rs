@@ -28,8 +28,8 @@ use crate::etcds::error::ReconcileError;
 use crate::etcds::observe::engine_inputs::processes_with_refusals;
 use crate::etcds::observe::view::EtcdView;
 use crate::etcds::plan::grants::request_update;
+use crate::etcds::plan::progress::{Progress, WaitingFor};
 use crate::etcds::plan::version::{next_version, permit, target_version, template_version};
-use crate::etcds::progress::{Progress, WaitingFor};
 
 /// Limits the engine's rounds per reconcile, so that the status stays current.
 const MAX_ROUNDS: usize = 6;

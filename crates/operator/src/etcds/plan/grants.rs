@@ -6,11 +6,11 @@ use druid_core::operator::arbiter::{Activity, Grant, Grants, UPDATE_WAITS, updat
 use druid_core::operator::etcds::ready;
 use druid_core::operator::etcds::scale_in::ScaleInBlocker;
 
+use super::progress::{Progress, WaitingFor};
 use super::verdicts::task_claims;
 use crate::etcds::error::ReconcileError;
 use crate::etcds::observe::engine_inputs::processes_with_refusals;
 use crate::etcds::observe::view::EtcdView;
-use crate::etcds::progress::{Progress, WaitingFor};
 use crate::etcds::state::StoredGrant;
 use crate::request::ApiError;
 

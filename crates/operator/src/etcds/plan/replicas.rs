@@ -5,11 +5,11 @@ use druid_core::operator::arbiter::Claim;
 use druid_core::operator::etcds::state::State;
 use druid_core::operator::etcds::{EffectiveSpec, RevisionHistory};
 
+use super::progress::{Progress, WaitingFor};
 use super::verdicts::task_claims;
 use super::{bootstrap, hibernation, scale_out};
 use crate::etcds::Context;
 use crate::etcds::observe::objects::ClusterObjects;
-use crate::etcds::progress::{Progress, WaitingFor};
 use crate::etcds::state::StateError;
 use crate::object_key::ObjectKey;
 

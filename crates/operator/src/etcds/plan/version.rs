@@ -10,9 +10,9 @@ use druid_core::operator::rollout::{Permit, Turn};
 use druid_core::problem::Diagnostic as _;
 use druid_core::upgrade::{Phase, Record};
 
+use super::progress::Progress;
 use crate::etcds::error::ReconcileError;
 use crate::etcds::observe::view::EtcdView;
-use crate::etcds::progress::Progress;
 use crate::request::ApiError;
 
 fn approval(view: &EtcdView<'_>) -> Approval {

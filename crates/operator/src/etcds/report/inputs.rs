@@ -20,8 +20,8 @@ use kube::ResourceExt as _;
 
 use crate::etcds::observe::objects::revision;
 use crate::etcds::observe::view::EtcdView;
+use crate::etcds::plan::progress::Progress;
 use crate::etcds::plan::version::is_changing_version;
-use crate::etcds::progress::Progress;
 
 /// The default of the sidecar's `--etcd-snapshot-timeout`.
 const DEFAULT_SNAPSHOT_TIMEOUT: SignedDuration = SignedDuration::from_mins(15);

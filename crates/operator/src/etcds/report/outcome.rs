@@ -9,8 +9,8 @@ use druid_core::operator::tls::peer_stage::PeerStage;
 use super::failures::failures;
 use crate::etcds::error::forbidden;
 use crate::etcds::observe::view::EtcdView;
+use crate::etcds::plan::progress::{Progress, WaitingFor};
 use crate::etcds::plan::version::{pending_version, unapproved_version};
-use crate::etcds::progress::{Progress, WaitingFor};
 
 /// Returns the outcome for `status.lastOperation`.
 pub(crate) fn outcome(view: &EtcdView<'_>, progress: &Progress) -> Outcome {

@@ -18,8 +18,8 @@ use crate::etcds::Context;
 use crate::etcds::cache::Idle;
 use crate::etcds::members::clients::Clients;
 use crate::etcds::observe::view::EtcdView;
+use crate::etcds::plan::progress::{Progress, WaitingFor};
 use crate::etcds::plan::scale_out::scaling_reason;
-use crate::etcds::progress::{Progress, WaitingFor};
 use crate::object_key::ObjectKey;
 use crate::workqueue::Next;
 

@@ -21,9 +21,9 @@ use super::outcome::outcome;
 use crate::etcds::error::ReconcileError;
 use crate::etcds::observe::objects::is_leaving;
 use crate::etcds::observe::view::EtcdView;
+use crate::etcds::plan::progress::Progress;
 use crate::etcds::plan::restore_tests::verification_series;
 use crate::etcds::plan::version::pending_version;
-use crate::etcds::progress::Progress;
 use crate::etcds::warning;
 
 /// Whether the status was written, and how long it stays valid.

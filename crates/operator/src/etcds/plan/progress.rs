@@ -12,48 +12,48 @@ use druid_core::operator::tls::Handshakes;
 use druid_core::operator::verification::Report;
 use druid_core::upgrade::{Step, UpgradeSummary};
 
-use super::plan::verdicts::Verdicts;
+use super::verdicts::Verdicts;
 use crate::object_key::ObjectKey;
 
 /// The results and blockers of the steps so far.
 #[derive(Default)]
-pub(super) struct Progress {
+pub(crate) struct Progress {
     /// Set while a scale-in is in progress or blocked.
-    pub(super) scale_in: Option<ScaleIn>,
+    pub(crate) scale_in: Option<ScaleIn>,
     /// Whether the scale-in has only the objects of removed members left to delete.
-    pub(super) has_removed_members: bool,
-    pub(super) verdicts: Verdicts,
+    pub(crate) has_removed_members: bool,
+    pub(crate) verdicts: Verdicts,
     /// The grant to store before the StatefulSet's replica count changes.
-    pub(super) replica_grant: Option<Grant>,
+    pub(crate) replica_grant: Option<Grant>,
     /// Set while new members wait for an update of the existing ones.
-    pub(super) deferred_scale_out: Option<DeferredScaleOut>,
+    pub(crate) deferred_scale_out: Option<DeferredScaleOut>,
     /// Whether all objects match the current generation of the Etcd.
-    pub(super) is_spec_applied: bool,
+    pub(crate) is_spec_applied: bool,
     /// The certificate expiry times, once the Secrets have been read.
-    pub(super) expiries: Option<Expiries>,
-    pub(super) handshakes: Handshakes,
+    pub(crate) expiries: Option<Expiries>,
+    pub(crate) handshakes: Handshakes,
     /// Errors that block all changes to pods.
-    pub(super) failures: Vec<Failure>,
+    pub(crate) failures: Vec<Failure>,
     /// Parts of the spec that cannot be applied. They do not block the rest of the reconcile.
-    pub(super) spec_errors: Vec<SpecError>,
+    pub(crate) spec_errors: Vec<SpecError>,
     /// Set while the objects wait for the check of a replacement image.
-    pub(super) image_check: Option<String>,
+    pub(crate) image_check: Option<String>,
     /// The conflict that ended the previous reconciles, until this one gets past it.
-    pub(super) conflict: Option<Failure>,
+    pub(crate) conflict: Option<Failure>,
     /// The engine's last step.
-    pub(super) step: Option<Step>,
+    pub(crate) step: Option<Step>,
     /// The summary of the rolling update for the status.
-    pub(super) shown: Option<UpgradeSummary>,
-    pub(super) waiting_for: Option<WaitingFor>,
+    pub(crate) shown: Option<UpgradeSummary>,
+    pub(crate) waiting_for: Option<WaitingFor>,
     /// The Etcd's role in a move, once it has been assessed.
-    pub(super) sharing: Option<Sharing>,
-    pub(super) maintenance: Assessment,
-    pub(super) verification: Report,
+    pub(crate) sharing: Option<Sharing>,
+    pub(crate) maintenance: Assessment,
+    pub(crate) verification: Report,
 }
 
 /// An external event that the Etcd is waiting for, with the message for its status.
 #[derive(Clone, Debug)]
-pub(super) enum WaitingFor {
+pub(crate) enum WaitingFor {
     /// An upgrade slot, or its turn in the rollout. Either triggers a reconcile, so no polling is needed.
     Turn(String),
     /// Any other event, which requires polling.
@@ -62,7 +62,7 @@ pub(super) enum WaitingFor {
 
 impl Progress {
     /// Records failures that block changes to the Etcd's pods.
-    pub(super) fn refuse(&mut self, etcd: &ObjectKey, causes: impl IntoIterator<Item = String>) {
+    pub(crate) fn refuse(&mut self, etcd: &ObjectKey, causes: impl IntoIterator<Item = String>) {
         let message = format!("StatefulSet {}/{}", etcd.namespace, etcd.name);
         self.failures
             .extend(causes.into_iter().map(|cause| Failure {
