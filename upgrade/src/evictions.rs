@@ -50,7 +50,14 @@ impl Round<'_> {
         let mut answers = self.seen.etcd.answers();
         let is_running = answers
             .any(|(name, status)| status.version == old && self.created_on(name) == Some(old));
-        is_running.then_some(Step::Act(Act::SetTemplate(old)))
+        // The preflight waits for a crashing old member, which can get a corrected spec only from the old template.
+        let awaits_spec = self.seen.etcd.leader().is_some()
+            && self.failing_on(old).any(|(name, _)| {
+                self.seen.processes[name]
+                    .member_template()
+                    .is_some_and(|it| it.template != self.seen.template.template)
+            });
+        (is_running || awaits_spec).then_some(Step::Act(Act::SetTemplate(old)))
     }
 
     /// The cluster version rises while the last old member is out of the member list, which it leaves when it is replaced
