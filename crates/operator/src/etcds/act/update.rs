@@ -107,6 +107,10 @@ async fn roll_to_next_version(
         Ok(())
     };
     let want = match plan {
+        RollPlan::Hold if view.spec().suspended && view.is_update_unfinished() => {
+            let why = format!("{UPDATE_WAITS} while reconciliation is suspended");
+            return wait(WaitingFor::Turn(why));
+        }
         RollPlan::Hold | RollPlan::TryReadinessUpdate => return Ok(()),
         RollPlan::UpToDate => return replace_stranded(view, progress).await,
         RollPlan::WaitForMove => {

@@ -54,7 +54,7 @@ pub(crate) struct Progress {
 /// An external event that the Etcd is waiting for, with the message for its status.
 #[derive(Clone, Debug)]
 pub(crate) enum WaitingFor {
-    /// An upgrade slot, or its turn in the rollout. Either triggers a reconcile, so no polling is needed.
+    /// An upgrade slot, its turn in the rollout, or the end of a suspension. Each triggers a reconcile.
     Turn(String),
     /// Any other event, which requires polling.
     Others(String),
