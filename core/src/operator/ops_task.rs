@@ -20,6 +20,8 @@ mod kind;
 mod leading;
 mod maintenance;
 mod metrics;
+mod owner;
+mod policy;
 mod progress;
 mod queue;
 mod recovery;
@@ -49,6 +51,7 @@ pub use kind::{Kind, Operation};
 pub use leading::{SidecarRole, answering, leading, pod_addresses};
 pub use maintenance::{Backups, CompactionTarget, Maintenance, Next};
 pub use metrics::{Labels, PresentTasks, TaskMetrics};
+pub use owner::Owner;
 pub use progress::Progress;
 pub use queue::{claims, next_in_line, replaced_member};
 #[cfg(test)]
@@ -60,7 +63,7 @@ pub use recovery::{
 };
 pub use recovery_blocker::RecoveryBlocker;
 pub use status::TaskEvent;
-pub use task::{Owner, Stage, State, Task};
+pub use task::{Stage, State, Task};
 pub use unsupported::Unsupported;
 pub use verification::{parse_verification, require_verified};
 

@@ -1,6 +1,6 @@
 //! The task that rotates the managed CAs. [`crate::operator::tls::rotation`] has its phases.
 
-use super::kind::{Kind, Operation, Policy, Requirement, seconds};
+use super::policy::{Policy, Requirement, Timed, seconds};
 use crate::api::RotateCa;
 use crate::operator::arbiter::Activity;
 
@@ -9,10 +9,8 @@ pub(super) const POLICY: Policy = Policy {
     requires: &[Requirement::Pods],
 };
 
-pub(super) fn parse(config: &RotateCa) -> Operation {
+pub(super) fn parse(config: &RotateCa) -> Timed<jiff::SignedDuration> {
     let wait = seconds(config.client_wait_seconds, 0);
-    Operation {
-        kind: Kind::CaRotation(wait),
-        limit: seconds(config.timeout_seconds, 1800).saturating_add(wait.saturating_mul(2)),
-    }
+    let limit = seconds(config.timeout_seconds, 1800).saturating_add(wait.saturating_mul(2));
+    (wait, limit)
 }

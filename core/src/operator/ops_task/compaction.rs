@@ -4,8 +4,8 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 
-use super::kind::{Kind, Operation, Policy, Requirement, seconds};
-use super::task::Owner;
+use super::owner::Owner;
+use super::policy::{Policy, Requirement, Timed, seconds};
 use crate::api::{OnDemandSnapshotCompaction, names};
 use crate::operator::arbiter::Activity;
 use crate::operator::jobs::{self, JobPurpose};
@@ -16,11 +16,8 @@ pub(super) const POLICY: Policy = Policy {
     requires: &[Requirement::Store],
 };
 
-pub(super) fn parse(config: &OnDemandSnapshotCompaction) -> Operation {
-    Operation {
-        kind: Kind::SnapshotCompaction,
-        limit: seconds(config.timeout_seconds, 10_800),
-    }
+pub(super) fn parse(config: &OnDemandSnapshotCompaction) -> Timed<()> {
+    ((), seconds(config.timeout_seconds, 10_800))
 }
 
 /// How long a finished Job of the Etcd is kept so that the compaction controller can report it. The wait is bounded,

@@ -5,7 +5,8 @@ use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::Secret;
 
 use super::failure::TaskFailure;
-use super::kind::{Kind, Operation, Requirement};
+use super::kind::{Kind, Operation};
+use super::policy::Requirement;
 use crate::api::conditions::{self, Truth, find};
 use crate::api::{Condition, Etcd};
 use crate::operator::arbiter::{Activity, Arbiter, Claim, Grants};

@@ -5,11 +5,11 @@ use jiff::SignedDuration;
 
 use super::answer::SnapshotRequest;
 use super::maintenance::{self, Maintenance};
+use super::policy::{Policy, Timed};
 use super::recovery::{self, Recovery};
 use super::unsupported::Unsupported;
 use super::{ca_rotation, compaction, replacement, snapshot, verification};
-use crate::api::{EtcdOpsTaskConfig, Int32};
-use crate::operator::arbiter::Activity;
+use crate::api::EtcdOpsTaskConfig;
 
 /// A validated `spec.config`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,26 +37,6 @@ pub enum Kind {
     Verification { takes_full_snapshot: bool },
 }
 
-/// When a task of one kind may run.
-pub(super) struct Policy {
-    /// Selects the row and the column of the concurrency table.
-    pub(super) activity: Activity,
-    pub(super) requires: &'static [Requirement],
-}
-
-#[derive(PartialEq, Eq)]
-pub(super) enum Requirement {
-    Store,
-    /// The condition `Ready` is true.
-    Ready,
-    /// The members are not managed externally.
-    Pods,
-    /// The cluster has no members of another Etcd.
-    NoMove,
-}
-
-pub(super) type Parsed = Result<Operation, Unsupported>;
-
 impl Kind {
     pub(super) fn policy(&self) -> Policy {
         match self {
@@ -77,7 +57,7 @@ pub(super) fn parse_operation(
     config: EtcdOpsTaskConfig,
     etcd: &str,
     confirms: impl Fn(&str) -> bool,
-) -> Result<(&'static str, Parsed), Unsupported> {
+) -> Result<(&'static str, Result<Operation, Unsupported>), Unsupported> {
     let EtcdOpsTaskConfig {
         on_demand_snapshot: snapshot,
         on_demand_maintenance: maintenance,
@@ -88,15 +68,44 @@ pub(super) fn parse_operation(
         rotate_ca,
         verify_backup,
     } = config;
+    let test = |takes_full_snapshot| Kind::Verification {
+        takes_full_snapshot,
+    };
+    let recovery = recovery.map(|it| recovery::parse(&it, &confirms));
+    let restore = restore.map(|it| recovery::restore::parse(&it, etcd, &confirms));
     let all = [
-        snapshot.map(|it| ("onDemandSnapshot", snapshot::parse(&it))),
-        maintenance.map(|it| ("onDemandMaintenance", maintenance::parse(&it))),
-        compaction.map(|it| ("onDemandSnapshotCompaction", Ok(compaction::parse(&it)))),
-        recovery.map(|it| ("recoverFromQuorumLoss", recovery::parse(&it, &confirms))),
-        restore.map(|it| ("restore", recovery::restore::parse(&it, etcd, &confirms))),
-        replace_member.map(|it| ("replaceMember", Ok(replacement::parse(&it)))),
-        rotate_ca.map(|it| ("rotateCA", Ok(ca_rotation::parse(&it)))),
-        verify_backup.map(|it| ("verifyBackup", Ok(verification::parse(&it)))),
+        field(
+            "onDemandSnapshot",
+            Kind::Snapshot,
+            snapshot.map(|it| snapshot::parse(&it)),
+        ),
+        field(
+            "onDemandMaintenance",
+            Kind::Maintenance,
+            maintenance.map(|it| maintenance::parse(&it)),
+        ),
+        field(
+            "onDemandSnapshotCompaction",
+            |()| Kind::SnapshotCompaction,
+            compaction.map(|it| Ok(compaction::parse(&it))),
+        ),
+        field("recoverFromQuorumLoss", Kind::Recovery, recovery),
+        field("restore", Kind::Recovery, restore),
+        field(
+            "replaceMember",
+            Kind::Replacement,
+            replace_member.map(|it| Ok(replacement::parse(&it))),
+        ),
+        field(
+            "rotateCA",
+            Kind::CaRotation,
+            rotate_ca.map(|it| Ok(ca_rotation::parse(&it))),
+        ),
+        field(
+            "verifyBackup",
+            test,
+            verify_backup.map(|it| Ok(verification::parse(&it))),
+        ),
     ];
     let mut operations = all.into_iter().flatten();
     match (operations.next(), operations.next()) {
@@ -106,7 +115,14 @@ pub(super) fn parse_operation(
     }
 }
 
-/// Converts seconds to a duration. A stored value that is not positive selects the default.
-pub(super) fn seconds(number: Int32, default: i64) -> SignedDuration {
-    SignedDuration::from_secs(if number.0 > 0 { number.0 } else { default })
+fn field<T>(
+    name: &'static str,
+    kind: fn(T) -> Kind,
+    parsed: Option<Result<Timed<T>, Unsupported>>,
+) -> Option<(&'static str, Result<Operation, Unsupported>)> {
+    let operation = parsed?.map(|(settings, limit)| Operation {
+        kind: kind(settings),
+        limit,
+    });
+    Some((name, operation))
 }

@@ -9,7 +9,7 @@ use jiff::{SignedDuration, Timestamp};
 
 use super::answer::Covered;
 use super::failure::{TaskFailure, capitalized};
-use super::kind::{Kind, Operation, Parsed, Policy, Requirement, seconds};
+use super::policy::{Policy, Requirement, Timed, seconds};
 use super::unsupported::Unsupported;
 use crate::api::{OnDemandMaintenance, TaskMember, TaskResult};
 use crate::duration::GoDuration;
@@ -24,11 +24,9 @@ pub(super) const POLICY: Policy = Policy {
     requires: &[Requirement::Pods],
 };
 
-pub(super) fn parse(config: &OnDemandMaintenance) -> Parsed {
-    Ok(Operation {
-        kind: Kind::Maintenance(Maintenance::of(config)?),
-        limit: seconds(config.timeout_seconds, 900),
-    })
+pub(super) fn parse(config: &OnDemandMaintenance) -> Result<Timed<Maintenance>, Unsupported> {
+    let limit = seconds(config.timeout_seconds, 900);
+    Ok((Maintenance::of(config)?, limit))
 }
 
 /// A validated `onDemandMaintenance` config.

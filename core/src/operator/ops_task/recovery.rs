@@ -39,7 +39,7 @@ pub use member_resources::{MemberResources, RemovableObject};
 pub use restore::Restore;
 pub use winding_up::{WindUp, wind_up};
 
-use super::kind::{Kind, Operation, Parsed, Policy, Requirement};
+use super::policy::{Policy, Requirement, Timed};
 use super::recovery_blocker::RecoveryBlocker;
 use super::unsupported::Unsupported;
 use crate::api::{RecoverFromQuorumLoss, RecoveryTimeouts, TaskResult, names};
@@ -58,15 +58,16 @@ pub(super) const POLICY: Policy = Policy {
     requires: &[Requirement::Pods],
 };
 
-pub(super) fn parse(config: &RecoverFromQuorumLoss, confirms: impl Fn(&str) -> bool) -> Parsed {
+pub(super) fn parse(
+    config: &RecoverFromQuorumLoss,
+    confirms: impl Fn(&str) -> bool,
+) -> Result<Timed<Recovery>, Unsupported> {
     let recovery = Recovery::of(config)?;
     if !confirms(names::CONFIRM_RECOVERY) {
         return Err(Unsupported::Unconfirmed);
     }
-    Ok(Operation {
-        limit: recovery.limit(),
-        kind: Kind::Recovery(recovery),
-    })
+    let limit = recovery.limit();
+    Ok((recovery, limit))
 }
 
 /// The timeout of a test restore, sized for the largest backup.

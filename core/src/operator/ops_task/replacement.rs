@@ -23,7 +23,7 @@ pub use observed::{
 };
 
 use super::ClaimRemoval;
-use super::kind::{Kind, Operation, Policy, Requirement, seconds};
+use super::policy::{Policy, Requirement, Timed, seconds};
 use crate::api::{ReplaceMember, ReplacementResult, TaskResult, names};
 use crate::etcd::cluster::Answered;
 use crate::etcd::member::{MemberId, MemberName};
@@ -35,11 +35,9 @@ pub(super) const POLICY: Policy = Policy {
     requires: &[Requirement::Pods],
 };
 
-pub(super) fn parse(config: &ReplaceMember) -> Operation {
-    Operation {
-        kind: Kind::Replacement(config.member.clone()),
-        limit: seconds(config.timeout_seconds, 900) + MAX_ALLOWANCE.try_into().unwrap_or_default(),
-    }
+pub(super) fn parse(config: &ReplaceMember) -> Timed<String> {
+    let limit = seconds(config.timeout_seconds, 900) + MAX_ALLOWANCE.try_into().unwrap_or_default();
+    (config.member.clone(), limit)
 }
 
 #[derive(Clone, Copy, Debug)]

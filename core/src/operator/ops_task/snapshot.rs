@@ -1,7 +1,7 @@
 //! On-demand snapshots.
 
 use super::answer::SnapshotRequest;
-use super::kind::{Kind, Operation, Parsed, Policy, Requirement, seconds};
+use super::policy::{Policy, Requirement, Timed, seconds};
 use super::unsupported::Unsupported;
 use crate::api::OnDemandSnapshot;
 use crate::operator::arbiter::Activity;
@@ -11,7 +11,7 @@ pub(super) const POLICY: Policy = Policy {
     requires: &[Requirement::Store, Requirement::Ready],
 };
 
-pub(super) fn parse(snapshot: &OnDemandSnapshot) -> Parsed {
+pub(super) fn parse(snapshot: &OnDemandSnapshot) -> Result<Timed<SnapshotRequest>, Unsupported> {
     let is_final = snapshot.is_final.unwrap_or(false);
     let (request, limit) = match snapshot.kind.as_str() {
         "full" => (
@@ -25,8 +25,5 @@ pub(super) fn parse(snapshot: &OnDemandSnapshot) -> Parsed {
         ),
         other => return Err(Unsupported::SnapshotType(other.to_owned())),
     };
-    Ok(Operation {
-        kind: Kind::Snapshot(request),
-        limit,
-    })
+    Ok((request, limit))
 }

@@ -5,7 +5,8 @@ use std::fmt;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
-use super::kind::{Operation, parse_operation, seconds};
+use super::kind::{Operation, parse_operation};
+use super::policy::seconds;
 use super::unsupported::Unsupported;
 use crate::api::{EtcdOpsTask, EtcdOpsTaskStatus, TaskResult, Time, names};
 
@@ -36,13 +37,6 @@ pub struct Task {
     pub(super) owner: Option<String>,
     pub(super) field: Option<&'static str>,
     pub(super) status: EtcdOpsTaskStatus,
-}
-
-/// Identifies a task in owner references and recovery instructions.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Owner {
-    pub name: String,
-    pub uid: String,
 }
 
 /// The value of `status.state`.

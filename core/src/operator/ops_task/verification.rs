@@ -2,7 +2,7 @@
 
 use super::answer::quoted;
 use super::failure::{TaskFailure, capitalized};
-use super::kind::{Kind, Operation, Policy, Requirement, seconds};
+use super::policy::{Policy, Requirement, Timed, seconds};
 use crate::api::{TaskResult, VerificationResult, VerifyBackup};
 use crate::backup::verification::{Cause, Verdict};
 use crate::operator::arbiter::Activity;
@@ -12,16 +12,12 @@ pub(super) const POLICY: Policy = Policy {
     requires: &[Requirement::Store, Requirement::Ready],
 };
 
-pub(super) fn parse(config: &VerifyBackup) -> Operation {
-    Operation {
-        kind: Kind::Verification {
-            takes_full_snapshot: config.take_full_snapshot == Some(true),
-        },
-        limit: seconds(
-            config.timeout_seconds,
-            VerifyBackup::DEFAULT_TIMEOUT_SECONDS,
-        ),
-    }
+pub(super) fn parse(config: &VerifyBackup) -> Timed<bool> {
+    let limit = seconds(
+        config.timeout_seconds,
+        VerifyBackup::DEFAULT_TIMEOUT_SECONDS,
+    );
+    (config.take_full_snapshot == Some(true), limit)
 }
 
 impl TaskResult {

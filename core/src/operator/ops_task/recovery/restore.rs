@@ -20,7 +20,7 @@ use crate::etcd::Revision;
 use crate::etcd::cluster::Answer;
 use crate::lines::excerpt;
 use crate::operator::arbiter::Activity;
-use crate::operator::ops_task::kind::{Kind, Operation, Parsed, Policy, Requirement};
+use crate::operator::ops_task::policy::{Policy, Requirement, Timed};
 use crate::sidecar::recovery::test_restore::RestoreTarget;
 use crate::sidecar::recovery::{Instruction, Order, SeedOutcome, SeedPlan};
 
@@ -33,15 +33,13 @@ pub(in super::super) fn parse(
     config: &RestoreConfig,
     etcd: &str,
     confirms: impl Fn(&str) -> bool,
-) -> Parsed {
+) -> Result<Timed<Recovery>, Unsupported> {
     let recovery = Recovery::of_restore(config, etcd)?;
     if !confirms(names::CONFIRM_RESTORE) {
         return Err(Unsupported::RestoreUnconfirmed);
     }
-    Ok(Operation {
-        limit: recovery.limit(),
-        kind: Kind::Recovery(recovery),
-    })
+    let limit = recovery.limit();
+    Ok((recovery, limit))
 }
 
 const MAX_WARNING_CHARS: usize = 1000;
