@@ -75,8 +75,8 @@ impl Arbiter {
     /// # Errors
     /// Returns the claim that the request waits for.
     pub fn arbitrate(&self, request: &Claim) -> Result<Grant, &Claim> {
-        let is_patient = !request.activity.is_repair() && !request.is_late(self.now);
-        let expired = self.expired.iter().filter(|_| is_patient);
+        let awaits_release = !request.activity.is_repair() && !request.is_late(self.now);
+        let expired = self.expired.iter().filter(|_| awaits_release);
         let running = self
             .others(request)
             .chain(expired)

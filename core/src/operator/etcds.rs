@@ -53,7 +53,7 @@ pub use readiness_update::{MemberObjects, ReadinessStep, readiness_step};
 pub use releases::{Releases, UnknownRelease, template_image};
 pub use revisions::{MemberTemplate, RevisionHistory};
 pub use roll_plan::{ReadinessUpdate, RollInputs, RollPlan, needs_spec_now};
-pub use scale_out::{DeferredScaleOut, Placement, ScaleOutInputs, defer_scale_out};
+pub use scale_out::{DeferredScaleOut, Placement, ScaleOutInputs, defer_scale_out, is_scheduled};
 pub use snapshot::{
     SNAPSHOT_TASK_TTL_SECONDS, snapshot_task, snapshot_timeout, snapshot_work, task_name,
     with_snapshot_timeout,

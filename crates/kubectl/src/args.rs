@@ -689,7 +689,8 @@ pub(super) struct DefragArgs {
 
 /// Compact the key history of a cluster, up to the last revision that is backed up.
 ///
-/// Creates an `EtcdOpsTask`. Later revisions are never compacted, because the next delta snapshot requires them.
+/// Creates an `EtcdOpsTask`. Later revisions are kept for the next delta snapshot, unless the backup store fails during
+/// a NOSPACE alarm.
 /// Clients that watch from a compacted revision must list again.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_long_help = "\

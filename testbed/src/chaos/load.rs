@@ -33,7 +33,6 @@ impl Load {
         writes_per_second: u32,
         seed: u64,
         origin: Timestamp,
-
         directory: &Path,
     ) -> Result<Self, Box<dyn Error>> {
         let names = environment.node.address();

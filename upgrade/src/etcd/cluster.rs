@@ -313,6 +313,11 @@ pub enum SnapshotWork {
 pub const MAX_RAFT_LAG: u64 = 100;
 
 impl Process {
+    /// Returns whether the process crash-loops or has not started.
+    pub fn is_down(&self) -> bool {
+        matches!(self, Self::Failing { .. } | Self::NotStarted { .. })
+    }
+
     pub fn member_template(&self) -> Option<&MemberTemplate> {
         match self {
             Self::Absent => None,

@@ -98,10 +98,7 @@ impl MemberObjects<'_> {
     }
 
     fn is_down(&self) -> bool {
-        matches!(
-            self.process,
-            Process::Failing { .. } | Process::NotStarted { .. }
-        )
+        self.process.is_down()
     }
 
     /// Returns why the member does not count towards the quorum. A Lease outlives its pod, so only a renewal after the

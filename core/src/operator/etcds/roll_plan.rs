@@ -171,15 +171,7 @@ pub fn needs_spec_now(
     spec: &Spec,
     has_leader: bool,
 ) -> bool {
-    let (Process::Failing {
-        member_template: old,
-        ..
-    }
-    | Process::NotStarted {
-        member_template: old,
-        ..
-    }) = process
-    else {
+    let Some(old) = process.member_template().filter(|_| process.is_down()) else {
         return false;
     };
     let may_upgrade = !has_leader && !spec.upgrade.hold_last;

@@ -119,7 +119,7 @@ pub fn defer_scale_out(inputs: &ScaleOutInputs<'_>) -> Option<DeferredScaleOut> 
     })
 }
 
-fn is_scheduled(pod: &Pod) -> bool {
+pub fn is_scheduled(pod: &Pod) -> bool {
     let node = pod.spec.as_ref().and_then(|it| it.node_name.as_deref());
     node.is_some_and(|it| !it.is_empty())
 }

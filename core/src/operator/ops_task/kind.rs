@@ -1,5 +1,5 @@
 //! The list of task kinds. The module of each kind has its [`Policy`], its parser, its decisions and its summary. The
-//! operator executes the decisions in a module of the same name.
+//! operator executes the decisions in its `ops_task` module.
 
 use jiff::SignedDuration;
 

@@ -35,6 +35,7 @@ pub struct Task {
     pub stage: Stage,
     /// The name of the Etcd that owns the task, if the operator has created the task.
     pub(super) owner: Option<String>,
+    /// The field of `spec.config` that is set, even if its value is invalid.
     pub(super) field: Option<&'static str>,
     pub(super) status: EtcdOpsTaskStatus,
 }

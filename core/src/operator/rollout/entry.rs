@@ -20,9 +20,9 @@ use crate::upgrade::{StatusPhase, WaitReason};
 const NOT_READY_LIMIT: SignedDuration = SignedDuration::from_mins(1);
 /// An Etcd that has its turn is reported once `status.lastOperation` has not changed for this long.
 const STALL_LIMIT: SignedDuration = SignedDuration::from_mins(2);
-/// It gives up its turn once other work on the Etcd has blocked its upgrade for this long.
+/// An Etcd gives up its turn once other work has blocked its upgrade for this long.
 const BLOCKED_LIMIT: SignedDuration = SignedDuration::from_mins(10);
-/// It does so at once after this many snapshot requests that neither succeeded nor failed.
+/// An Etcd also gives up its turn after this many snapshot requests that neither succeeded nor failed.
 const REJECTED_SNAPSHOTS_LIMIT: i64 = 10;
 
 /// The target version according to the operator's configuration.
@@ -361,10 +361,12 @@ impl Facts<'_> {
         let not_ready = self
             .not_ready()
             .map(|(since, why)| (later(since, NOT_READY_LIMIT), why));
-        let wait = self.blocked().or(wait);
+        let blocked = self.blocked();
+        let is_blocked = blocked.is_some();
+        let wait = blocked.or(wait);
         if self.is_rolling() {
             wait.map(|(at, why)| (at, State::Failed(why)))
-        } else if self.is_upgrading() || self.blocked().is_some() {
+        } else if self.is_upgrading() || is_blocked {
             wait.or(not_ready)
                 .map(|(at, why)| (at, State::Refused(why)))
         } else {
@@ -399,7 +401,6 @@ impl Facts<'_> {
     fn stall(&self) -> Option<(Timestamp, String)> {
         let operation = self.status.last_operation.as_ref();
         let operation = operation.filter(|_| self.upgrade.pending_version.is_none())?;
-
         let at = later(operation.last_update_time.at()?, STALL_LIMIT);
         Some((at, operation.description.clone()))
     }

@@ -26,8 +26,7 @@ pub(crate) async fn fence_replaced_members(
         let lease = leases
             .iter()
             .find(|it| it.annotations().contains_key(INSTRUCTION) && it.name_any() == member.0);
-        let Some((lease, pod)) = lease.zip(view.observed.objects.pods.get(&spec.pod(ordinal)))
-        else {
+        let Some((lease, pod)) = lease.zip(view.pod(ordinal)) else {
             continue;
         };
         let responds = matches!(

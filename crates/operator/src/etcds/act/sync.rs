@@ -41,7 +41,7 @@ enum Applied {
 }
 
 /// Applies the effective spec, keeping the etcd version of the pod template. `is_new` marks the Etcd's first
-/// reconcile, which breaks once the StatefulSet exists.
+/// reconcile, which returns `Break` once it has created the StatefulSet.
 pub(crate) async fn sync_objects(
     view: &mut EtcdView<'_>,
     progress: &mut Progress,

@@ -3,7 +3,7 @@
 use druid_common::clock::now;
 use druid_core::api::conditions::{Kind, find};
 use druid_core::etcd::cluster::Answered;
-use druid_core::operator::etcds::{Growth, LeftoverClaim, Placement, growth};
+use druid_core::operator::etcds::{Growth, LeftoverClaim, Placement, growth, is_scheduled};
 use druid_core::operator::render::SpecError;
 use druid_core::operator::status::is_scale_out_reason;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
@@ -79,6 +79,9 @@ pub(crate) async fn delete_leftover_claims(
     else {
         return Ok(None);
     };
+    if view.pods().all(is_scheduled) {
+        return Ok(None);
+    }
     let (pods, leases) = (&objects.pods, &view.leases().await?);
     let placement = Placement { spec, pods, leases };
     for ordinal in 0..spec.replicas {

@@ -99,9 +99,8 @@ pub(crate) async fn deep_reads(
         survey,
         routes: HashRoutes::new(&view.apis.client, sidecar, &view.desired.spec),
     };
-    let attempt = view.current_record().map_or(0, |it| it.attempt);
     let restarts = view.pods().filter_map(etcd_restarts);
-    let subject = Subject::new(attempt, restarts.sum(), &view.processes());
+    let subject = Subject::new(view.attempt(), restarts.sum(), &view.processes());
     view.cache.checks.read(needs, subject, &reads).await
 }
 

@@ -36,7 +36,7 @@ use crate::object_key::ObjectKey;
 use crate::request::ApiError;
 use crate::sidecar_client::Sidecars;
 
-/// A step takes the view as `&mut` only if it writes the status, observes again or updates the cache.
+/// The scale-in, the sync, the rolling update and the status write keep the view up to date.
 pub(crate) struct EtcdView<'a> {
     pub(crate) context: &'a Context,
     pub(crate) apis: &'a Apis,

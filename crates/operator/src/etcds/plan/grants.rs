@@ -19,10 +19,12 @@ pub(crate) async fn request_update(
     view: &EtcdView<'_>,
     progress: &mut Progress,
 ) -> Result<Option<Grant>, ApiError> {
-    let is_down = |it: &Process| matches!(it, Process::Failing { .. } | Process::NotStarted { .. });
     let restarted = view.current_record().ok().and_then(|it| it.current);
     let is_urgent = restarted.is_some_and(|it| !view.pod_of(&it.member).is_some_and(ready))
-        || processes_with_refusals(view).await?.values().any(is_down);
+        || processes_with_refusals(view)
+            .await?
+            .values()
+            .any(Process::is_down);
     let tasks = task_claims(view.apis, view.key).await?;
     let verdict = progress.verdicts.request(
         Activity::Update,
