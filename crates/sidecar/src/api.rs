@@ -376,7 +376,7 @@ fn to_response(answer: Result<Value, NoSnapshot>) -> ServerResponse {
         Err(why @ NoSnapshot::Damaged(_)) => {
             serve::text(StatusCode::UNPROCESSABLE_ENTITY, format!("{why}\n"))
         }
-        Err(why @ NoSnapshot::Busy) => {
+        Err(why @ (NoSnapshot::Busy | NoSnapshot::Unavailable(_))) => {
             let mut answer = serve::text(StatusCode::SERVICE_UNAVAILABLE, format!("{why}\n"));
             let headers = answer.headers_mut();
             headers.insert(RETRY_AFTER, HeaderValue::from(parts::RETRY_AFTER));
@@ -415,7 +415,20 @@ fn is_final(query: &str) -> Result<bool, String> {
 
 #[cfg(test)]
 mod tests {
+    use druid_core::backup::snapshotter::Denial;
+    use druid_core::operator::ops_task::is_transient_status;
+
     use super::*;
+
+    #[test]
+    fn a_task_retries_a_snapshot_that_a_leader_change_has_canceled() {
+        let is_retried =
+            |it: Denial| is_transient_status(to_response(Err(it.into())).status().as_u16());
+        for denial in [Denial::NotLeader, Denial::LeaderUnknown, Denial::Stopping] {
+            assert!(is_retried(denial));
+        }
+        assert!(!is_retried(Denial::Failed("access denied".to_owned())));
+    }
 
     #[test]
     fn parameters_are_parsed_as_in_go() {

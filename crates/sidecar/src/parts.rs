@@ -7,6 +7,7 @@ use std::pin::Pin;
 
 use druid_core::backup::history::History;
 use druid_core::backup::point;
+use druid_core::backup::snapshotter::Denial;
 use druid_core::backup::timeline::{Reason, Standing, TimelineId};
 use druid_core::etcd::Revision;
 use druid_core::etcd::data_dir::ClusterId;
@@ -23,8 +24,8 @@ use serde_json::Value;
 use thiserror::Error;
 use tokio::sync::watch;
 
-use super::leadership::Leadership;
-use super::leases::Progress;
+use crate::leadership::Leadership;
+use crate::leases::Progress;
 
 pub(crate) type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
@@ -134,6 +135,20 @@ pub(crate) enum NoSnapshot {
     Damaged(String),
     #[error("another verification or test restore is in progress; retry in {RETRY_AFTER} s")]
     Busy,
+    /// The leader is changing, so a retry will help.
+    #[error(transparent)]
+    Unavailable(Denial),
+}
+
+impl From<Denial> for NoSnapshot {
+    fn from(denial: Denial) -> Self {
+        match denial {
+            Denial::NotLeader | Denial::LeaderUnknown | Denial::Stopping => {
+                Self::Unavailable(denial)
+            }
+            Denial::Failed(_) | Denial::TimedOut { .. } => Self::Failed(denial.to_string()),
+        }
+    }
 }
 
 /// The value of the `Retry-After` header, in seconds.

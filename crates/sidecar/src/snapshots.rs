@@ -100,7 +100,7 @@ impl MemberSnapshots {
                 Ok(self.describe_object(&object, until))
             }
             Answer::Nothing => Ok(Value::Null),
-            Answer::Refused(denial) => Err(NoSnapshot::Failed(denial.to_string())),
+            Answer::Refused(denial) => Err(denial.into()),
         }
     }
 
