@@ -24,6 +24,7 @@ use kube::api::ApiResource;
 
 use super::platform::move_leader;
 use super::source::with_source;
+use super::volumes::delete_claim;
 use crate::etcds::error::ReconcileError;
 use crate::etcds::observe::engine_inputs::{deep_reads, observation};
 use crate::etcds::observe::objects::is_leaving;
@@ -414,10 +415,7 @@ async fn clean_up_member(
         .filter(|_| view.spec().deletes_volumes)
         && let Some(claim) = apis.claim(namespace, &name).await?
     {
-        // This no-op patch fails if the Lease has changed, in which case the PVC may belong to a new member.
-        mark(view, lease, Membership::of(lease.annotations())).await?;
-        tracing::info!(namespace, name, "deleting the PVC of a removed member");
-        apis.delete(&claim).await?;
+        delete_claim(view, &claim, lease).await?;
     }
     Ok(apis.delete(lease).await?)
 }

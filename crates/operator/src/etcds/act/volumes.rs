@@ -6,9 +6,11 @@ use druid_core::etcd::cluster::Answered;
 use druid_core::operator::etcds::{Growth, LeftoverClaim, Placement, growth, is_scheduled};
 use druid_core::operator::render::SpecError;
 use druid_core::operator::status::is_scale_out_reason;
+use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::ResourceExt;
 use kube::api::ApiResource;
+use serde_json::json;
 
 use crate::etcds::error::ReconcileError;
 use crate::etcds::observe::view::EtcdView;
@@ -92,10 +94,17 @@ pub(crate) async fn delete_leftover_claims(
         let Some(claim) = apis.claim(&view.key.namespace, &name).await? else {
             continue;
         };
-        let deleted = match LeftoverClaim::of(&claim, pod, started) {
+        let lease = leases
+            .iter()
+            .find(|it| it.name_any() == spec.member(ordinal));
+        let deleted = match LeftoverClaim::of(&claim, pod, started).zip(lease) {
             None => continue,
-            Some(LeftoverClaim::Retained) => false,
-            Some(LeftoverClaim::Unused) => apis.delete(&claim).await.is_ok(),
+            Some((LeftoverClaim::Retained, _)) => false,
+            Some((LeftoverClaim::Unused, lease)) => match delete_claim(view, &claim, lease).await {
+                Ok(()) => true,
+                Err(error) if error.status() == Some(403) => false,
+                Err(error) => return Err(error),
+            },
         };
         if !deleted {
             let pod = spec.pod(ordinal);
@@ -108,4 +117,23 @@ pub(crate) async fn delete_leftover_claims(
         view.notify("Scale", "UnusedClaimDeleted", &note).await;
     }
     Ok(None)
+}
+
+/// Fails with a conflict if the member's Lease has changed, because the PVC may then belong to a member that has started.
+pub(super) async fn delete_claim(
+    view: &EtcdView<'_>,
+    claim: &PersistentVolumeClaim,
+    lease: &Lease,
+) -> Result<(), ApiError> {
+    let (apis, namespace) = (view.apis, &view.key.namespace);
+    let unchanged = json!({ "metadata": { "resourceVersion": lease.resource_version() } });
+    let kind = ApiResource::erase::<Lease>(&());
+    apis.change(namespace, &kind, &lease.name_any(), &unchanged)
+        .await?;
+    tracing::info!(
+        namespace,
+        name = claim.name_any(),
+        "deleting a PVC that no member uses"
+    );
+    apis.delete(claim).await
 }
