@@ -4,7 +4,7 @@ use jiff::{SignedDuration, Timestamp};
 
 use super::sharing::Role;
 use crate::api::UpgradeStatus;
-use crate::etcd::cluster::Process;
+use crate::etcd::cluster::{AlarmKind, ClusterState, Process};
 use crate::etcd::member_template::{MemberTemplate, TemplateHash};
 use crate::etcd::version::{Direction, Version};
 use crate::operator::render::Spec;
@@ -169,13 +169,14 @@ pub fn needs_spec_now(
     process: &Process,
     template: &MemberTemplate,
     spec: &Spec,
-    has_leader: bool,
+    cluster: &ClusterState,
 ) -> bool {
     let Some(old) = process.member_template().filter(|_| process.is_down()) else {
         return false;
     };
-    let may_upgrade = !has_leader && !spec.upgrade.hold_last;
+    let may_upgrade = cluster.leader().is_none() && !spec.upgrade.hold_last;
     !spec.upgrade.paused
+        && !cluster.has_alarm(AlarmKind::Corrupt)
         && old.template != template.template
         && old.template != TemplateHash::manually_changed()
         && (old.version >= template.version || may_upgrade)

@@ -4,6 +4,8 @@ use serde_json::json;
 
 use super::*;
 use crate::api::Time;
+use crate::etcd::cluster::{Alarm, Answered};
+use crate::etcd::member::MemberId;
 use crate::etcd::member_template::TemplateHash;
 use crate::operator::etcds::{BASE, NEXT};
 
@@ -47,13 +49,17 @@ impl Case {
     }
 }
 
-fn plan(changes: &[fn(&mut Case)]) -> RollPlan {
+fn spec() -> Spec {
     let etcd = json!({
         "metadata": { "name": "main", "namespace": "n", "uid": "u" },
         "spec": { "replicas": 3, "labels": {}, "etcd": {}, "backup": {} },
     });
+    Spec::parse(&serde_json::from_value(etcd).unwrap()).unwrap()
+}
+
+fn plan(changes: &[fn(&mut Case)]) -> RollPlan {
     let mut case = Case {
-        spec: Spec::parse(&serde_json::from_value(etcd).unwrap()).unwrap(),
+        spec: spec(),
         role: Role::Alone,
         pods: vec![template(BASE, "old"); 3],
         has_failing_pod: false,
@@ -199,4 +205,27 @@ fn neither_side_of_a_move_restarts_a_member_even_on_pod_readiness() {
         plan(&[|it| (it.role, it.readiness) = (Role::Target, None)]),
         RollPlan::WaitForMove
     );
+}
+
+#[test]
+fn no_member_gets_a_new_spec_during_a_corrupt_alarm() {
+    let process = Process::NotStarted {
+        incarnation: 1,
+        member_template: template(BASE, "old"),
+        why: String::new(),
+    };
+    for (kind, restarts) in [(AlarmKind::NoSpace, true), (AlarmKind::Corrupt, false)] {
+        let cluster = ClusterState {
+            members: [].into(),
+            membership: Answered::Known(Vec::new()),
+            alarms: Answered::Known(vec![Alarm {
+                member: MemberId::NONE,
+                kind,
+            }]),
+        };
+        assert_eq!(
+            needs_spec_now(&process, &template(BASE, "new"), &spec(), &cluster),
+            restarts
+        );
+    }
 }

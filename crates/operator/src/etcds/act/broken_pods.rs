@@ -65,12 +65,8 @@ pub(crate) async fn replace_broken_pods(
 ) -> Result<(), ReconcileError> {
     let etcd = &view.observed.survey.etcd;
     for (member, process) in processes {
-        if needs_spec_now(
-            &process,
-            &view.template,
-            view.spec(),
-            etcd.leader().is_some(),
-        ) && etcd.answers().all(|it| *it.0 != member)
+        if needs_spec_now(&process, &view.template, view.spec(), etcd)
+            && etcd.answers().all(|it| *it.0 != member)
             && let Some(pod) = view.pod_of(&member)
             && !is_serving(pod)
             && pod.metadata.deletion_timestamp.is_none()
