@@ -26,7 +26,9 @@ pub(crate) async fn follow_disruptions(view: &EtcdView<'_>) -> Result<(), ApiErr
     if holder.is_some_and(|it| it.activity == Activity::Maintenance)
         || view.current_record().is_ok_and(|it| it.current.is_some())
     {
-        set_min_available(view, desired_min_available(view).await?).await?;
+        let mut applied = view.spec().clone();
+        applied.replicas = view.observed.objects.replicas();
+        set_min_available(view, desired_min_available(view, &applied).await?).await?;
     }
     Ok(())
 }

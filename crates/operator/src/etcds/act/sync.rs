@@ -71,7 +71,7 @@ pub(crate) async fn sync_objects(
             return Ok(Continue(()));
         }
     }
-    let budget = desired_min_available(view).await?;
+    let budget = desired_min_available(view, view.spec()).await?;
     let in_sync = &view.context.in_sync;
     if in_sync.is_due(view.key, render_fingerprint(view, version, budget), now())
         || must_rewrite(view)

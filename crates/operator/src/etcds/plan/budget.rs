@@ -5,7 +5,7 @@ use druid_common::clock::now;
 use druid_core::operator::arbiter::Activity;
 use druid_core::operator::etcds::budget::{min_available, possible_voters};
 use druid_core::operator::etcds::in_place::budget;
-use druid_core::operator::render::Objects;
+use druid_core::operator::render::{Objects, Spec};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
 use super::scale_out::scaling_reason;
@@ -13,7 +13,7 @@ use crate::etcds::observe::view::EtcdView;
 use crate::request::ApiError;
 
 /// Returns `minAvailable` of the budget, if it must stay tightened.
-fn tightened_budget(view: &EtcdView<'_>) -> Option<i32> {
+fn tightened_budget(view: &EtcdView<'_>, spec: &Spec) -> Option<i32> {
     // A pod stays ready during the first seconds of a defragmentation.
     let is_needed = view
         .state
@@ -22,7 +22,7 @@ fn tightened_budget(view: &EtcdView<'_>) -> Option<i32> {
         .holder()
         .is_some_and(|it| it.activity == Activity::Maintenance)
         || view.pods().any(budget::is_restarting);
-    budget::min_available(&view.desired.spec)
+    budget::min_available(spec)
         .filter(|_| is_needed || !view.spec().suspended && is_patch_due(view))
 }
 
@@ -35,9 +35,11 @@ fn is_patch_due(view: &EtcdView<'_>) -> bool {
         .any(|it| Some(it) == pod && budget::is_patch_due(it, &current, now()))
 }
 
-/// Returns the `minAvailable` that the sync applies. It keeps a tightened budget for as long as necessary.
-pub(crate) async fn desired_min_available(view: &EtcdView<'_>) -> Result<i32, ApiError> {
-    let spec = &view.desired.spec;
+/// Returns the `minAvailable` for the applied `spec`. It keeps a tightened budget for as long as necessary.
+pub(crate) async fn desired_min_available(
+    view: &EtcdView<'_>,
+    spec: &Spec,
+) -> Result<i32, ApiError> {
     let voters = if scaling_reason(&view.desired.etcd).is_some() {
         let leases = view.leases().await?;
         let listed: Vec<_> = view
@@ -52,7 +54,7 @@ pub(crate) async fn desired_min_available(view: &EtcdView<'_>) -> Result<i32, Ap
         spec.replicas
     };
     let usual = i32::from(min_available(view.role(), spec.replicas, voters));
-    Ok(usual.max(tightened_budget(view).unwrap_or_default()))
+    Ok(usual.max(tightened_budget(view, spec).unwrap_or_default()))
 }
 
 pub(crate) fn with_min_available(mut objects: Objects, pods: i32) -> Objects {
