@@ -84,7 +84,10 @@ impl Arbiter {
         let running = running.min_by_key(|it| it.activity);
         let blocker = match request.task {
             Some(_) if request.is_running => None,
-            Some(_) => self.predecessor(request).or(running),
+            Some(_) => self
+                .predecessor(request)
+                .or(running)
+                .or_else(|| self.controller_ahead_of(request)),
             None => running.or_else(|| self.interrupter(request).filter(|it| self.is_next(it))),
         };
         blocker.map_or_else(|| Ok(Grant(request.clone())), Err)
@@ -114,6 +117,13 @@ impl Arbiter {
         waiting
             .filter(|it| it.position() < task.position())
             .max_by_key(|it| it.position())
+    }
+
+    /// Returns the Etcd controller's published request, which only a repair overtakes.
+    fn controller_ahead_of(&self, task: &Claim) -> Option<&Claim> {
+        self.others(task).find(|it| {
+            it.task.is_none() && !task.activity.is_repair() && task.waits_for(it, self.now)
+        })
     }
 
     fn others<'a>(&'a self, own: &Claim) -> impl Iterator<Item = &'a Claim> {

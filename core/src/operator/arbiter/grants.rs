@@ -21,7 +21,7 @@ pub struct Grants {
     /// The one disruptive activity that may act.
     #[serde(skip_serializing_if = "Option::is_none")]
     holder: Option<Box<Entry>>,
-    /// The request of the Etcd controller that interrupts the running task.
+    /// The request of the Etcd controller that interrupts the running task, or resumes after it.
     #[serde(skip_serializing_if = "Option::is_none")]
     waiting: Option<Box<Entry>>,
 }
@@ -46,6 +46,10 @@ impl Grants {
     /// Returns whether the Etcd controller is restarting, removing or adding members.
     pub fn is_held_by_controller(&self) -> bool {
         self.holder().is_some_and(|it| it.task.is_none())
+    }
+
+    pub fn is_waiting(&self, activity: Activity) -> bool {
+        self.waiting.iter().any(|it| it.claim.activity == activity)
     }
 
     /// Returns the Etcd controller's grant, if it has expired.
@@ -115,7 +119,7 @@ impl Grants {
         });
     }
 
-    /// Publishes or withdraws the request for which a task has to stop.
+    /// Publishes or withdraws the request that precedes the waiting tasks.
     pub fn set_waiting(&mut self, request: Option<Claim>, now: Timestamp) {
         match request {
             Some(request) => renew(&mut self.waiting, request, now),
@@ -128,6 +132,7 @@ impl Grants {
 fn renew(entry: &mut Option<Box<Entry>>, claim: Claim, now: Timestamp) {
     let is_recent = |it: &Entry| {
         (it.claim.activity, &it.claim.task) == (claim.activity, &claim.task)
+            && (claim.is_running || it.claim.is_urgent == claim.is_urgent)
             && later(now, TTL / 2) < it.until
     };
     if !entry.as_deref().is_some_and(is_recent) {

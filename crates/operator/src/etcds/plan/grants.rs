@@ -56,16 +56,19 @@ pub(crate) fn settled_grants(view: &EtcdView<'_>, progress: &Progress) -> Grants
         .holder()
         .filter(|it| it.task.is_none())
         .map(|it| it.activity);
-    // A restart in progress has no grant after an interruption, or if an older operator has started it.
-    let is_restarting =
-        progress.step.is_some() && view.current_record().is_ok_and(|it| it.current.is_some());
+    // An update in progress has no grant after an interruption, or if an older operator has started it.
+    let is_resuming = progress.step.is_some()
+        && (grants.is_waiting(Activity::Update)
+            || view.current_record().is_ok_and(|it| it.current.is_some()));
     let is_scaling_in =
         verdicts.grant(Activity::ScaleIn).is_some() && continues(view, Activity::ScaleIn, progress);
     let active = held
         .or(is_scaling_in.then_some(Activity::ScaleIn))
-        .or(is_restarting.then_some(Activity::Update));
+        .or(is_resuming.then_some(Activity::Update));
     let kept = active.filter(|it| !verdicts.denied.contains(it) && continues(view, *it, progress));
-    grants.set_waiting(verdicts.interrupting.clone(), now());
+    let interrupted = is_update_interrupted(view, progress)
+        .then(|| grants.request(Activity::Update, false, now()));
+    grants.set_waiting(verdicts.interrupting.clone().or(interrupted), now());
     // An update that could not observe the members lets its grant expire.
     let renewed = kept.filter(|it| *it != Activity::Update || progress.step.is_some());
     if let Some(grant) = renewed.and_then(|it| verdicts.grant(it)) {
@@ -74,6 +77,11 @@ pub(crate) fn settled_grants(view: &EtcdView<'_>, progress: &Progress) -> Grants
         grants.release();
     }
     grants
+}
+
+/// Returns whether an update that has restarted members is waiting for a task.
+pub(crate) fn is_update_interrupted(view: &EtcdView<'_>, progress: &Progress) -> bool {
+    progress.verdicts.denied.contains(&Activity::Update) && view.is_update_unfinished()
 }
 
 /// Returns whether the activity continues by itself.

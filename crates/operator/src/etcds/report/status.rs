@@ -11,6 +11,7 @@ use druid_core::operator::rollout::record_history;
 use druid_core::operator::status::metrics::EtcdSeries;
 use druid_core::operator::status::operation::{Operation, OperationKind};
 use druid_core::operator::status::{StatusInputs, backup_events, next_change, not_started, status};
+use druid_core::upgrade::StatusPhase;
 use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::Lease;
 use serde_json::json;
@@ -21,7 +22,8 @@ use super::outcome::outcome;
 use crate::etcds::error::ReconcileError;
 use crate::etcds::observe::objects::is_leaving;
 use crate::etcds::observe::view::EtcdView;
-use crate::etcds::plan::progress::Progress;
+use crate::etcds::plan::grants::is_update_interrupted;
+use crate::etcds::plan::progress::{Progress, WaitingFor};
 use crate::etcds::plan::restore_tests::verification_series;
 use crate::etcds::plan::version::pending_version;
 use crate::etcds::warning;
@@ -200,6 +202,13 @@ fn compute_status(
         after.upgrade.get_or_insert_default().revisions = Some(revisions);
     }
     if let Some(upgrade) = &mut after.upgrade {
+        // The engine has not run, so its last message is outdated. The message of a halt or a pause still applies.
+        if let Some(WaitingFor::Others(why)) = &progress.waiting_for
+            && is_update_interrupted(view, progress)
+            && upgrade.phase.as_deref() == Some(StatusPhase::Rolling.word())
+        {
+            upgrade.message = Some(why.clone());
+        }
         upgrade.pending_version = pending_version(view).map(|it| it.to_string());
         let rollout = view.context.rollout.as_ref();
         upgrade.awaited_waves = rollout

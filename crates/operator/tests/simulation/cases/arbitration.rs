@@ -104,6 +104,41 @@ fn a_repair_interrupts_an_update_at_once() {
 }
 
 #[test]
+fn an_interrupted_upgrade_resumes_before_the_tasks_that_waited_for_it() {
+    case(true, async |it| {
+        it.perform(Action::SlowVolumes(20));
+        it.edit(0, |it| {
+            it["spec"]["upgrade"] = json!({ "enabled": true, "replacePods": true });
+        });
+        it.wait(10).await;
+        let queued = it.run_task(Activity::Maintenance, 0).await;
+        let repair = it.run_task(Activity::Replacement, 60).await;
+        it.wait(40).await;
+        let message = it.get("etcds", "a")["status"]["upgrade"]["message"].to_string();
+        // The task controller sees the end of the repair before the Etcd controller does.
+        it.cluster()
+            .server
+            .edit("etcdopstasks", &repair, it.now, |it| {
+                it["status"]["state"] = json!("Succeeded");
+            });
+        it.restart();
+        it.deliver_watch_events();
+        it.operator
+            .reconcile(&format!("{TASK_PREFIX}{queued}"))
+            .await;
+        let deadline = it.now + seconds(200);
+        while it.versions("a") != [NEXT; 3] {
+            assert!(it.now < deadline);
+            it.assert_task(&queued, "Pending", "");
+            it.advance(deadline).await.unwrap();
+        }
+        it.wait(60).await;
+        it.assert_task(&queued, "Succeeded", "");
+        assert!(message.contains(&repair), "{message}");
+    });
+}
+
+#[test]
 fn a_task_that_starts_during_a_reconcile_postpones_the_restart() {
     case(true, async |it| {
         let images =
@@ -306,8 +341,13 @@ fn the_budget_follows_disruptions_while_reconciliation_is_suspended() {
             assert_eq!(budget(it), 2);
             it.run_task(Activity::Maintenance, 10).await;
             assert_eq!(budget(it), 3);
+            // This replica count is not applied.
+            it.scale(0, 0);
+            it.wait(2).await;
+            assert_eq!(budget(it), 3);
             it.wait(15).await;
             assert_eq!(budget(it), 2);
+            it.scale(0, 3);
             suspend(it, json!({}));
         });
     }
