@@ -50,8 +50,10 @@ pub enum CompactionTarget {
 /// The revisions that a cluster's backups cover.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Backups {
-    /// The Etcd has no backup store, or the store fails during a NOSPACE alarm.
+    /// The Etcd has no backup store.
     None,
+    /// The store fails during a NOSPACE alarm.
+    Failing,
     /// The last revision of each snapshot in the latest chain.
     Covering(Vec<Covered>),
 }
@@ -65,7 +67,7 @@ impl Backups {
     ) -> Result<Self, TaskFailure> {
         let newest = listed.iter().flatten().map(|it| it.revision).max();
         if cluster.has_alarm(AlarmKind::NoSpace) && newest < Some(cluster.revision()) {
-            return Ok(Self::None);
+            return Ok(Self::Failing);
         }
         listed.map(Self::Covering)
     }
@@ -203,7 +205,7 @@ fn compaction_revision(
     now: Timestamp,
 ) -> Result<i64, TaskFailure> {
     let covered = match backups {
-        Backups::None => None,
+        Backups::None | Backups::Failing => None,
         Backups::Covering(all) => Some(all.as_slice()),
     };
     let newest = covered.map(|all| all.iter().map(|it| it.revision).max());
@@ -254,8 +256,10 @@ fn has_quota_headroom(cluster: &ClusterState) -> bool {
 
 impl TaskResult {
     /// Records a compaction up to `revision`.
-    pub fn compacted(&mut self, revision: i64) {
+    pub fn compacted(&mut self, revision: i64, backups: &Backups) {
         self.compacted_revision = Some(revision);
+        self.possible_loss = (*backups == Backups::Failing).then(|| format!(
+"point-in-time restores between the last snapshot and revision {revision}, because the backup store failed"));
     }
 
     /// Records a member's defragmentation, with its database sizes in bytes.
@@ -272,10 +276,8 @@ impl TaskResult {
         self.reclaimed_bytes = Some(reclaimed.sum());
     }
 
-    /// Records that the NOSPACE alarm was cleared on this number of members.
-    pub fn cleared(&mut self, members: usize) {
-        let alarm = AlarmKind::NoSpace.to_string();
-        self.cleared_alarms = Some(vec![alarm; members]);
+    pub fn cleared_no_space(&mut self) {
+        self.cleared_alarms = Some(vec![AlarmKind::NoSpace.to_string()]);
     }
 
     /// Summarizes a maintenance result in one sentence.
@@ -294,6 +296,9 @@ impl TaskResult {
         }
         if self.cleared_alarms.is_some() {
             parts.push("alarm NOSPACE cleared".to_owned());
+        }
+        if let Some(loss) = &self.possible_loss {
+            parts.push(format!("possibly lost: {loss}"));
         }
         if parts.is_empty() {
             return "No member has enough free pages to need defragmentation".to_owned();

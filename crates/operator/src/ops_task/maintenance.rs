@@ -105,18 +105,14 @@ async fn backups(
     let mut listed = take_and_list(&leader, SnapshotRequest::Delta, DELTA_TIMEOUT).await;
     if listed.iter().flatten().all(|it| it.revision < revision) {
         let full = SnapshotRequest::Full { is_final: false };
-        let timeout = cluster.read_allowance() + DELTA_TIMEOUT;
-        listed = take_and_list(&leader, full, timeout.min(task.request_timeout() / 2)).await;
+        // A slow store gets time to save the history. One that cannot even be listed must not prolong the outage.
+        let mut timeout = task.request_timeout() / 2;
+        if listed.is_err() {
+            timeout = timeout.min(cluster.read_allowance() + DELTA_TIMEOUT);
+        }
+        listed = take_and_list(&leader, full, timeout).await;
     }
-    let backups = Backups::after_snapshots(listed, cluster)?;
-    if backups == Backups::None {
-        tracing::warn!(
-            etcd = task.attempt.sidecar.etcd,
-            revision,
-            "the backup store fails under NOSPACE; compacting history that has no backup"
-        );
-    }
-    Ok(backups)
+    Backups::after_snapshots(listed, cluster)
 }
 
 /// A failed snapshot is no error, because compacting what is already backed up may free enough.
@@ -252,7 +248,7 @@ impl<P: MemberSource, T: Fn(Progress)> Work<'_, P, T> {
                     Err(error) if matches!(error.kind, Kind::Compacted(_)) => {}
                     Err(error) => return Err(error.into()),
                 }
-                self.result.compacted(*revision);
+                self.result.compacted(*revision, &self.backups);
             }
             Next::HandOver { from, to } => {
                 if let (Some((client, _)), Some((_, successor))) = (lookup(from), lookup(to)) {
@@ -288,7 +284,7 @@ impl<P: MemberSource, T: Fn(Progress)> Work<'_, P, T> {
                 for member in full {
                     call::<()>(client, Call::Disarm(*member), REQUEST_TIMEOUT).await?;
                 }
-                self.result.cleared(full.len());
+                self.result.cleared_no_space();
             }
             Next::Finished => {}
         }
