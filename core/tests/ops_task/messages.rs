@@ -190,7 +190,7 @@ fn replacement() -> Vec<TaskFailure> {
         },
         ReplacementBlocker::PeerDown("main-2".into()),
         ReplacementBlocker::Moving("next-0".into()),
-        ReplacementBlocker::LastOnVersion("3.4".parse().unwrap()),
+        ReplacementBlocker::LastOnVersion("3.5".parse().unwrap()),
         ReplacementBlocker::NotComparable(text("the members have different compact revisions")),
         ReplacementBlocker::NoAgreement,
     ];

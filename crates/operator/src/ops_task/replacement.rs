@@ -86,7 +86,14 @@ impl Operation for Work<'_> {
     }
 
     fn on_failure(&mut self, failure: &TaskFailure) -> Duration {
-        self.report(format!("Retrying: {failure}"));
+        // The remedy of a failed step applies only after the last retry.
+        self.report(
+            if let TaskFailure::ReplacementStep { step, why } = failure {
+                format!("Retrying: {step}: {why}")
+            } else {
+                format!("Retrying: {failure}")
+            },
+        );
         self.comparison = None;
         grace(failure)
     }
