@@ -52,6 +52,8 @@ pub struct Grant(Claim);
 pub struct Arbiter {
     claims: Vec<Claim>,
     expired: Option<Claim>,
+    /// The task that has stored its grant.
+    granted_task: Option<String>,
     now: Timestamp,
 }
 
@@ -66,6 +68,7 @@ impl Arbiter {
         Self {
             claims: claims.chain(grants.of_controller(now).cloned()).collect(),
             expired: grants.expired(now).cloned(),
+            granted_task: grants.holder().and_then(|it| it.task.clone()),
             now,
         }
     }
@@ -119,11 +122,13 @@ impl Arbiter {
             .max_by_key(|it| it.position())
     }
 
-    /// Returns the Etcd controller's published request, which only a repair overtakes.
+    /// Returns the Etcd controller's published request. Only a repair and the holder of the grant go before it.
     fn controller_ahead_of(&self, task: &Claim) -> Option<&Claim> {
-        self.others(task).find(|it| {
-            it.task.is_none() && !task.activity.is_repair() && task.waits_for(it, self.now)
-        })
+        if task.activity.is_repair() || task.task == self.granted_task {
+            return None;
+        }
+        self.others(task)
+            .find(|it| it.task.is_none() && task.waits_for(it, self.now))
     }
 
     fn others<'a>(&'a self, own: &Claim) -> impl Iterator<Item = &'a Claim> {

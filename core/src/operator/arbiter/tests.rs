@@ -82,6 +82,24 @@ fn waiting_claims_never_wait_in_a_circle() {
 }
 
 #[test]
+fn only_a_repair_and_the_holder_go_before_an_interrupted_update() {
+    let task = |activity, name: &str| Claim {
+        task: Some(name.to_owned()),
+        ..Claim::request(activity, at(0))
+    };
+    let mut grants = held_by(&task(Maintenance, "holder"));
+    grants.set_waiting(Some(Claim::request(Update, at(0))), at(0));
+    let arbiter = Arbiter::new(&grants, [], at(0));
+    for (activity, name, runs) in [
+        (Maintenance, "holder", true),
+        (Replacement, "other", true),
+        (Maintenance, "other", false),
+    ] {
+        assert_eq!(arbiter.arbitrate(&task(activity, name)).is_ok(), runs);
+    }
+}
+
+#[test]
 fn no_two_activities_interrupt_each_other() {
     for a in requests("a") {
         for b in requests("b") {

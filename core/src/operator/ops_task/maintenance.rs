@@ -258,8 +258,12 @@ impl TaskResult {
     /// Records a compaction up to `revision`.
     pub fn compacted(&mut self, revision: i64, backups: &Backups) {
         self.compacted_revision = Some(revision);
-        self.possible_loss = (*backups == Backups::Failing).then(|| format!(
-"point-in-time restores between the last snapshot and revision {revision}, because the backup store failed"));
+        self.possible_loss = (*backups == Backups::Failing).then(|| {
+            format!(
+                "point-in-time restores between the last snapshot and revision {revision}, because the backup \
+                 store failed"
+            )
+        });
     }
 
     /// Records a member's defragmentation, with its database sizes in bytes.
