@@ -461,36 +461,41 @@ async fn chain_is_extended_only_by_the_same_history() {
     assert!(chain.base.key.name.last().get() >= last - 1, "{chain:?}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn mass_deletion_is_stored_as_a_delta() {
-    // The deletion exceeds the usual message size.
-    let it = Fixture::new(Release::V3_4_34, |_| {}).await;
-    it.based().await;
-    for batch in 0..800_u32 {
-        let keys =
-            (0..125).map(|key| (format!("/jobs/{batch}/{key:0170}").into_bytes(), Vec::new()));
-        it.etcd
-            .txn_put(&keys.collect::<Vec<_>>(), TIMEOUT)
+mod timing {
+    use super::*;
+
+    /// If the watch needs over 30 s to deliver the deletion, the snapshotter falls back to a full snapshot.
+    #[tokio::test(flavor = "multi_thread")]
+    async fn mass_deletion_is_stored_as_a_delta() {
+        // The deletion exceeds the usual message size.
+        let it = Fixture::new(Release::V3_4_34, |_| {}).await;
+        it.based().await;
+        for batch in 0..800_u32 {
+            let keys =
+                (0..125).map(|key| (format!("/jobs/{batch}/{key:0170}").into_bytes(), Vec::new()));
+            it.etcd
+                .txn_put(&keys.collect::<Vec<_>>(), TIMEOUT)
+                .await
+                .unwrap();
+        }
+        // A busy etcd reports a timeout after 7 s, and still applies the deletion.
+        let deleted = async {
+            while let Err(error) = it.etcd.delete(Keys::Prefix(b"/jobs/"), TIMEOUT).await {
+                assert!(
+                    matches!(error.kind, druid_etcd::Kind::RequestTimedOut(_)),
+                    "{error}"
+                );
+            }
+        };
+        tokio::time::timeout(Duration::from_mins(2), deleted)
             .await
             .unwrap();
+        let last = put(&it.etcd, "after", "1").await;
+        it.handle.delta(Duration::from_mins(1)).await;
+        let (_, _root, listing) = it.stop().await;
+        assert_eq!(
+            (listing.bases().count(), listing.newest().unwrap().to.get()),
+            (1, last)
+        );
     }
-    // A busy etcd reports a timeout after 7 s, and still applies the deletion.
-    let deleted = async {
-        while let Err(error) = it.etcd.delete(Keys::Prefix(b"/jobs/"), TIMEOUT).await {
-            assert!(
-                matches!(error.kind, druid_etcd::Kind::RequestTimedOut(_)),
-                "{error}"
-            );
-        }
-    };
-    tokio::time::timeout(Duration::from_mins(2), deleted)
-        .await
-        .unwrap();
-    let last = put(&it.etcd, "after", "1").await;
-    it.handle.delta(Duration::from_mins(1)).await;
-    let (_, _root, listing) = it.stop().await;
-    assert_eq!(
-        (listing.bases().count(), listing.newest().unwrap().to.get()),
-        (1, last)
-    );
 }
