@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use jiff::Timestamp;
 use thiserror::Error;
 
 use super::effective_spec::effective_spec;
@@ -10,6 +11,7 @@ use super::sharing::Role;
 use crate::api::{Etcd, JoinedMember, names};
 use crate::etcd::cluster::{Answer, Answered, ClusterState};
 use crate::etcd::version::{Minor, Version};
+use crate::operator::arbiter::{Activity, Arbiter, Claim, Grant, Grants};
 use crate::operator::render::{Source, peer_urls};
 
 /// Why the Etcd may not join. The check is retried automatically.
@@ -40,6 +42,8 @@ pub enum Refusal {
          and whether its condition ClusterShared names the members of another target"
     )]
     NotPrepared(String),
+    #[error("SourceBusy: the move waits for {0} of the source; wait for that task, or delete it")]
+    Busy(String),
 }
 
 impl Refusal {
@@ -80,6 +84,14 @@ pub fn may_announce(target: &Etcd, source: &Etcd) -> bool {
         None => target.metadata.namespace == source.metadata.namespace,
     };
     is_permitted && Source::of(source).is_empty() && are_linked(target, source)
+}
+
+/// Arbitrates the join as a scale-out of the source, against the claims of the source's `tasks`.
+pub fn arbitrate(tasks: Vec<Claim>, now: Timestamp) -> Result<Grant, Refusal> {
+    let grants = Grants::default();
+    Arbiter::new(&grants, tasks, now)
+        .arbitrate(&grants.request(Activity::ScaleOut, false, now))
+        .map_err(|task| Refusal::Busy(task.to_string()))
 }
 
 /// Checks the source cluster, and returns its etcd version. `listed` is its member list, and `can_run` reports whether

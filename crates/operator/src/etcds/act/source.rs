@@ -1,6 +1,7 @@
 //! Queries the source cluster, which an Etcd joins: before the Etcd gets pods, and whenever members of either side are
 //! removed.
 
+use druid_common::clock::now;
 use druid_core::api::JoinedMember;
 use druid_core::etcd::cluster::{Answer, Answered, Observation, Process};
 use druid_core::etcd::member::MemberName;
@@ -18,7 +19,9 @@ use crate::etcds::error::ReconcileError;
 use crate::etcds::members::clients::client_tls;
 use crate::etcds::observe::view::EtcdView;
 use crate::etcds::plan::progress::Progress;
+use crate::etcds::plan::verdicts::task_claims;
 use crate::etcds::report::status::write_status;
+use crate::object_key::ObjectKey;
 use crate::relay::MemberClient;
 
 /// The maximum length of `clientEndpoints`.
@@ -39,6 +42,14 @@ pub(crate) async fn check_source(
         .is_some_and(|it| it.bootstrap_with_existing_cluster.is_some());
     let is_checked = has_joined || objects.set.is_some() || !view.revisions.is_empty();
     let local = local_source(view).await?;
+    // Members that return from their PVCs do not wait, because the source's quorum may depend on them.
+    if let Some(source) = local.as_ref().map(|it| ObjectKey::of(&it.metadata))
+        && let Err(why) = join::arbitrate(task_claims(view.apis, &source).await?, now())
+        && !has_claims(view).await?
+    {
+        progress.refuse(view.key, [why.to_string()]);
+        return Ok(());
+    }
     let mut version = None;
     if !is_checked {
         let (_, survey) = survey_urls(view, &spec.source.client_endpoints).await;

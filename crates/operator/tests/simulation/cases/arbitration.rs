@@ -389,3 +389,28 @@ fn a_corrected_spec_reaches_crashing_members_on_two_versions() {
         );
     });
 }
+
+#[test]
+fn a_move_waits_for_a_restore_of_its_source() {
+    case(true, async |it| {
+        let task = it.run_task(Activity::Restore, 30).await;
+        let source = it.get("etcds", "a");
+        let namespace = source["metadata"]["namespace"].as_str().unwrap();
+        let source = json!({
+            "clientEndpoints": ["http://a-client:2379"],
+            "members": [{ "name": "a-0", "peerUrls": [format!("http://a-0.a-peer.{namespace}.svc:2380")] }],
+        });
+        it.create(
+            "c",
+            json!({ "replicas": 1, "etcd": { "bootstrapWithExistingCluster": source } }),
+        );
+        it.wait(3).await;
+        let errors = it.errors("c");
+        assert!(
+            errors.contains("SourceBusy") && errors.contains(&task),
+            "{errors}"
+        );
+        it.wait(120).await;
+        assert!(!it.errors("c").contains("SourceBusy"));
+    });
+}
