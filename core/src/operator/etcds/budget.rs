@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::Pod;
 
+use super::scale_out::Placement;
 use super::sharing::Role;
 use crate::operator::render::{Spec, required_pods};
 
@@ -28,18 +29,13 @@ pub fn possible_voters(
     leases: &[Lease],
     listed: &[&str],
 ) -> u16 {
+    let placement = Placement { spec, pods, leases };
     let may_vote = |ordinal| {
         let name = spec.member(ordinal);
         let phase = pods
             .get(&spec.pod(ordinal))
             .and_then(|it| it.status.as_ref()?.phase.as_deref());
-        let lease = leases
-            .iter()
-            .find(|it| it.metadata.name.as_ref() == Some(&name));
-        let holder = lease.and_then(|it| it.spec.as_ref()?.holder_identity.as_ref());
-        phase == Some("Running")
-            || holder.is_some_and(|it| !it.is_empty())
-            || listed.contains(&name.as_str())
+        phase == Some("Running") || placement.has_run(ordinal) || listed.contains(&name.as_str())
     };
     (0..spec.replicas).map(|it| u16::from(may_vote(it))).sum()
 }

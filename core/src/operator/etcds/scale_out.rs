@@ -131,10 +131,16 @@ impl Placement<'_> {
 
     /// Returns whether the member with this ordinal has ever served.
     pub fn has_run(&self, ordinal: u16) -> bool {
-        let name = Some(self.spec.member(ordinal));
-        let lease = self.leases.iter().find(|it| it.metadata.name == name);
-        let holder = lease.and_then(|it| it.spec.as_ref()?.holder_identity.as_ref());
+        let holder = self
+            .lease(ordinal)
+            .and_then(|it| it.spec.as_ref()?.holder_identity.as_ref());
         holder.is_some_and(|it| !it.is_empty()) || self.pod(ordinal).is_some_and(ready)
+    }
+
+    /// Returns the Lease of a member.
+    pub fn lease(&self, ordinal: u16) -> Option<&Lease> {
+        let name = Some(self.spec.member(ordinal));
+        self.leases.iter().find(|it| it.metadata.name == name)
     }
 
     /// Decides whether the StatefulSet, which has `running` replicas, must go without the pods of new members.

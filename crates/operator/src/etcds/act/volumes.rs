@@ -94,9 +94,7 @@ pub(crate) async fn delete_leftover_claims(
         let Some(claim) = apis.claim(&view.key.namespace, &name).await? else {
             continue;
         };
-        let lease = leases
-            .iter()
-            .find(|it| it.name_any() == spec.member(ordinal));
+        let lease = placement.lease(ordinal);
         let deleted = match LeftoverClaim::of(&claim, pod, started).zip(lease) {
             None => continue,
             Some((LeftoverClaim::Retained, _)) => false,
