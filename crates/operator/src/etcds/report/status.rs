@@ -202,10 +202,19 @@ fn compute_status(
         after.upgrade.get_or_insert_default().revisions = Some(revisions);
     }
     if let Some(upgrade) = &mut after.upgrade {
-        // The engine has not run, so its last message is outdated. The message of a halt or a pause still applies.
+        // The engine has not run, so its last progress message is outdated. A result or a pause still applies.
         if let Some(WaitingFor::Others(why)) = &progress.waiting_for
             && is_update_interrupted(view, progress)
-            && upgrade.phase.as_deref() == Some(StatusPhase::Rolling.word())
+            && !matches!(
+                upgrade.phase.as_deref().and_then(StatusPhase::read),
+                Some(
+                    StatusPhase::Blocked
+                        | StatusPhase::RolledBack
+                        | StatusPhase::Paused
+                        | StatusPhase::Refused
+                        | StatusPhase::Succeeded
+                )
+            )
         {
             upgrade.message = Some(why.clone());
         }
