@@ -48,7 +48,7 @@ pub enum ReplacementBlocker {
          downgrade job; to accept that, unset spec.upgrade.holdLast and paused, then create a new task"
     )]
     LastOnVersion(Minor),
-    #[error("cannot compare the members' data ({0}); check the etcd logs, and create a new task")]
+    #[error("cannot compare the members' data ({0}); check the etcd logs")]
     NotComparable(String),
     #[error(
         "no quorum of the other members has identical data, so this member may hold the correct copy; find the \
