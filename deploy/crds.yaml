@@ -4080,7 +4080,7 @@ spec:
                       type: string
                     type: array
                   possibleLoss:
-                    description: Human-readable description of the writes that may have been lost.
+                    description: Human-readable description of the writes or the history that may have been lost.
                     type: string
                   reclaimedBytes:
                     description: Total number of bytes that defragmentation reclaimed on all members.

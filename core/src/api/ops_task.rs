@@ -356,7 +356,7 @@ pub struct TaskResult {
     /// Revision that the test restore of the backup reached before the recovery changed anything.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub backup_revision: Option<i64>,
-    /// Human-readable description of the writes that may have been lost.
+    /// Human-readable description of the writes or the history that may have been lost.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub possible_loss: Option<String>,
     /// Etcd that shares the cluster, as `namespace/name`. The recovery includes its members and its backup.

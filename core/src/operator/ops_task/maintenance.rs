@@ -59,17 +59,24 @@ pub enum Backups {
 }
 
 impl Backups {
-    /// Evaluates the listing after the attempts to back up `cluster`. Under NOSPACE, a failing store must not prolong the
-    /// outage. The compaction then discards only old values, and the sidecar continues with a full snapshot.
+    /// Evaluates the listing after the attempts to back up the cluster, which was observed `before` and `after` them.
+    /// Under NOSPACE, a failing store must not prolong the outage. The compaction then discards only old values, and the
+    /// sidecar continues with a full snapshot.
     pub fn after_snapshots(
         listed: Result<Vec<Covered>, TaskFailure>,
-        cluster: &ClusterState,
+        before: &ClusterState,
+        after: &ClusterState,
     ) -> Result<Self, TaskFailure> {
         let newest = listed.iter().flatten().map(|it| it.revision).max();
-        if cluster.has_alarm(AlarmKind::NoSpace) && newest < Some(cluster.revision()) {
-            return Ok(Self::Failing);
+        if !after.has_alarm(AlarmKind::NoSpace) || newest >= Some(before.revision()) {
+            listed.map(Self::Covering)
+        } else if before.leader() == after.leader() {
+            Ok(Self::Failing)
+        } else {
+            Err(TaskFailure::LeaderUnknown(
+                "the leader changed during the snapshot".to_owned(),
+            ))
         }
-        listed.map(Self::Covering)
     }
 }
 
@@ -255,15 +262,20 @@ fn has_quota_headroom(cluster: &ClusterState) -> bool {
 }
 
 impl TaskResult {
-    /// Records a compaction up to `revision`.
-    pub fn compacted(&mut self, revision: i64, backups: &Backups) {
-        self.compacted_revision = Some(revision);
-        self.possible_loss = (*backups == Backups::Failing).then(|| {
-            format!(
+    /// Records what the compaction up to `revision` discards. The record precedes the request, whose response can be
+    /// lost, and a retry keeps it.
+    pub fn begin_compaction(&mut self, revision: i64, backups: &Backups) {
+        if *backups == Backups::Failing {
+            self.possible_loss = Some(format!(
                 "point-in-time restores between the last snapshot and revision {revision}, because the backup \
                  store failed"
-            )
-        });
+            ));
+        }
+    }
+
+    /// Records a compaction up to `revision`.
+    pub fn compacted(&mut self, revision: i64) {
+        self.compacted_revision = Some(revision);
     }
 
     /// Records a member's defragmentation, with its database sizes in bytes.

@@ -618,7 +618,7 @@ fn step_results_are_reported_and_passed_to_the_next_attempt() {
         step: "Defragmenting member e-1".to_owned(),
         ..Progress::default()
     };
-    progress.result.compacted(7, &Backups::None);
+    progress.result.compacted(7);
     progress.result.defragmented(&"e-0".into(), 30, 10);
     let decided = |task: &Task, work: &Work, etcd: Option<&EtcdLookup>, progress: &Progress| {
         let seen = TaskInputs {
@@ -686,7 +686,7 @@ fn maintenance_result_is_summarized() {
     let text = "1 member defragmented, 20 bytes reclaimed".to_owned();
     assert_eq!(ended(&result), (text, Some(result.clone())));
     result.defragmented(&"e-1".into(), 10, 12);
-    result.compacted(7, &Backups::None);
+    result.compacted(7);
     result.cleared_no_space();
     let text = "Compacted up to revision 7, 2 members defragmented, 18 bytes reclaimed, alarm \
                 NOSPACE cleared";

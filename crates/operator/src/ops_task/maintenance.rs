@@ -62,7 +62,7 @@ pub(super) async fn attempt(
     let compacts = wanted.compact.is_some() && task.attempt.result.compacted_revision.is_none();
     let mut cluster = task.cluster();
     let backups = if task.attempt.store && compacts {
-        Box::pin(backups(task, wanted, &cluster.ask().await?.1)).await?
+        Box::pin(backups(task, wanted, &mut cluster)).await?
     } else {
         Backups::None
     };
@@ -92,10 +92,11 @@ pub(super) async fn attempt(
 async fn backups(
     task: &TaskContext,
     wanted: &Maintenance,
-    cluster: &ClusterState,
+    cluster: &mut Cluster,
 ) -> Result<Backups, TaskFailure> {
+    let (_, before) = cluster.ask().await?;
     let leader = task.leading_sidecar().await?;
-    let Some(revision) = wanted.revision_to_back_up(cluster) else {
+    let Some(revision) = wanted.revision_to_back_up(&before) else {
         return list(&leader).await.map(Backups::Covering);
     };
     task.report(
@@ -108,11 +109,11 @@ async fn backups(
         // A slow store gets time to save the history. One that cannot even be listed must not prolong the outage.
         let mut timeout = task.request_timeout() / 2;
         if listed.is_err() {
-            timeout = timeout.min(cluster.read_allowance() + DELTA_TIMEOUT);
+            timeout = timeout.min(before.read_allowance() + DELTA_TIMEOUT);
         }
         listed = take_and_list(&leader, full, timeout).await;
     }
-    Backups::after_snapshots(listed, cluster)
+    Backups::after_snapshots(listed, &before, &cluster.ask().await?.1)
 }
 
 /// A failed snapshot is no error, because compacting what is already backed up may free enough.
@@ -180,8 +181,11 @@ impl<P: MemberSource, T: Fn(Progress)> Operation for Work<'_, P, T> {
             let output = TaskOutput::Done(result.maintenance_summary(), result);
             return Ok(Outcome::Finished(output));
         }
+        if let Next::Compact(revision) = next {
+            self.result.begin_compaction(revision, &self.backups);
+        }
         if self.postponed.take().as_ref() != Some(&next) {
-            tracing::info!("{next}");
+            tracing::info!(possible_loss = self.result.possible_loss, "{next}");
             self.report(&next);
         }
         match self.execute(&next, &members, &state).await {
@@ -248,7 +252,7 @@ impl<P: MemberSource, T: Fn(Progress)> Work<'_, P, T> {
                     Err(error) if matches!(error.kind, Kind::Compacted(_)) => {}
                     Err(error) => return Err(error.into()),
                 }
-                self.result.compacted(*revision, &self.backups);
+                self.result.compacted(*revision);
             }
             Next::HandOver { from, to } => {
                 if let (Some((client, _)), Some((_, successor))) = (lookup(from), lookup(to)) {

@@ -89,7 +89,7 @@ fn compacts_then_defragments_followers_then_the_leader() {
     };
     let mut result = TaskResult::default();
     assert_eq!(next(&both, &result, &well_seen()), Ok(Next::Compact(100)));
-    result.compacted(100, &Backups::None);
+    result.compacted(100);
     for name in ["e-1", "e-2"] {
         let wanted = Ok(Next::Defragment(of(name)));
         assert_eq!(next(&both, &result, &well_seen()), wanted);
@@ -111,7 +111,7 @@ fn defragments_all_after_compaction_otherwise_only_fragmented_members() {
     let full = seen(use_all);
     let mut result = TaskResult::default();
     assert_eq!(next(&DEFRAGMENT, &result, &full), Ok(Next::Finished));
-    result.compacted(100, &Backups::None);
+    result.compacted(100);
     let both = Maintenance {
         compact: Some(CompactionTarget::Covered),
         defragment: true,
@@ -211,7 +211,7 @@ fn clears_nospace_after_defragmentation_if_quota_has_headroom() {
     });
     assert_eq!(next(&DEFRAGMENT, &result, &no_quota), Ok(Next::Finished));
     // Compaction alone reclaims no space.
-    result.compacted(100, &Backups::None);
+    result.compacted(100);
     assert_eq!(next(&COMPACT, &result, &full(1)), Ok(Next::Finished));
 }
 
@@ -398,7 +398,7 @@ fn a_failing_store_limits_the_compaction_unless_writes_are_blocked() {
         (up_to(90), full.clone(), Some(100)),
         (up_to(101), full, None),
     ] {
-        let step = Backups::after_snapshots(listed, &cluster)
+        let step = Backups::after_snapshots(listed, &cluster, &cluster)
             .and_then(|it| COMPACT.next(&TaskResult::default(), &cluster, &it, at(NOW)));
         assert_eq!(step.ok(), expected.map(Next::Compact));
     }
@@ -408,8 +408,23 @@ fn a_failing_store_limits_the_compaction_unless_writes_are_blocked() {
 fn the_summary_reports_history_that_was_compacted_without_a_backup() {
     for (backups, is_reported) in [(Backups::Failing, true), (Backups::None, false)] {
         let mut result = TaskResult::default();
-        result.compacted(100, &backups);
+        result.begin_compaction(100, &backups);
+        // The store has recovered before the retry.
+        result.begin_compaction(100, &Backups::Covering(Vec::new()));
+        result.compacted(100);
         let summary = result.maintenance_summary();
         assert_eq!(summary.contains("possibly lost"), is_reported, "{summary}");
     }
+}
+
+#[test]
+fn a_leader_change_is_retried_instead_of_counting_as_a_store_failure() {
+    let before = alarmed(AlarmKind::NoSpace, |_| {});
+    let after = alarmed(AlarmKind::NoSpace, |all| {
+        for it in all {
+            it.leader = MemberId(2);
+        }
+    });
+    let backups = Backups::after_snapshots(Ok(Vec::new()), &before, &after);
+    assert!(backups.unwrap_err().is_transient());
 }

@@ -158,7 +158,7 @@ async fn attempt_resumes_after_the_completed_steps() {
     let seen = observe::etcd(&members, D).await;
     let leader = seen.leader().unwrap().clone();
     let mut result = TaskResult::default();
-    result.compacted(last, &Backups::None);
+    result.compacted(last);
     for (name, _) in members.iter().filter(|(name, _)| *name != leader) {
         result.defragmented(name, 2, 1);
     }
