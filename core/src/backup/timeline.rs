@@ -17,6 +17,7 @@
 //!
 //! The snapshots of an abandoned timeline stay in place, because immutable buckets forbid moving them.
 
+mod fingerprint;
 mod set;
 mod standing;
 
@@ -27,6 +28,7 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
 pub use super::timeline_id::{DIRECTORY, ParseTimelineError, TimelineId, TimelineSelector};
+pub use fingerprint::TaskFingerprint;
 pub use set::{REVISION_BUMP, SelectError, Timelines};
 pub use standing::{Conflict, Standing};
 
@@ -90,6 +92,9 @@ pub struct Record {
     /// The restore that created the cluster's database.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub origin: Option<Origin>,
+    /// The restore task that started the timeline.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub task: Option<TaskFingerprint>,
 }
 
 /// Why a timeline was started.

@@ -8,12 +8,14 @@
 //! - Tasks of one Etcd are queued in creation order instead of being rejected as duplicates.
 //! - Transient failures are retried a bounded number of times, within one deadline for the entire task.
 //! - A task that is unreadable or has an unknown operation can still be deleted.
+//! - A finished task has no finalizer.
 //! - The result is reported in `status.result`.
 
 mod answer;
 mod automatic;
 mod ca_rotation;
 mod compaction;
+mod confirmation;
 mod failure;
 mod inputs;
 mod kind;
@@ -43,6 +45,7 @@ pub use answer::{
 };
 pub(crate) use automatic::automatic_task;
 pub use compaction::{JobState, job_of_task};
+pub use confirmation::Confirmation;
 pub use failure::{TaskFailure, is_transient_status};
 pub use inputs::{
     CA_VOLUME, Cluster, EtcdLookup, Sidecar, any_ca_keys, ca_certificates, ca_secret,
@@ -116,7 +119,7 @@ pub struct TaskInputs<'a> {
     pub work: &'a Work,
     /// The progress of the current attempt.
     pub progress: &'a Progress,
-    /// Whether the task's instructions in member Leases are cleaned up. Only a recovery writes any.
+    /// Whether [`Act::WindUp`] is complete. Only a destructive task needs it.
     pub wound_up: bool,
 }
 
@@ -152,6 +155,8 @@ pub struct Attempt {
     pub owner: Owner,
     /// Must be stored before the attempt starts, if the activity is disruptive.
     pub grant: Grant,
+    /// Must be consumed before the attempt changes anything.
+    pub confirmation: Option<Confirmation>,
     pub operation: Operation,
     pub sidecar: Sidecar,
     /// Whether the Etcd has a backup store.
@@ -179,7 +184,7 @@ pub enum Act {
     MarkRecorded,
     /// Release the execution slot and cancel any running attempt.
     Release,
-    /// Clean up the task's instructions in member Leases and decide again. See [`wind_up`].
+    /// Clean up the task's instructions in member Leases, consume its [`Confirmation`], and decide again. See [`wind_up`].
     WindUp,
 }
 
@@ -267,6 +272,8 @@ impl Round<'_> {
             }
             Work::None if !self.inputs.wound_up => act(Act::WindUp),
             Work::None if self.now >= expires_at => act(Act::Delete),
+            // After a switch back, etcd-druid could not finalize a kind that it does not know.
+            Work::None if self.inputs.task.finalizer => act(Act::RemoveFinalizer),
             Work::None => requeue_at(expires_at),
         })
     }
@@ -459,6 +466,7 @@ impl Round<'_> {
         let attempt = Attempt {
             number: failed + 1,
             grant,
+            confirmation: Confirmation::of(self.inputs.task),
             owner: Owner {
                 name: self.inputs.task.name.clone(),
                 uid: self.inputs.task.uid.clone(),

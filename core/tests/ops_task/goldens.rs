@@ -116,7 +116,9 @@ fn play(object: &mut Value, mut cluster: EtcdLookup, others: &[Claim], meets: &[
                 work = Work::Failed { attempt, at: now };
             }
             Some(Act::Release) => work = Work::None,
-            Some(act @ (Act::RemoveFinalizer | Act::Delete)) => panic!("{act:?}"),
+            // etcd-druid keeps the finalizer of a finished task, so the comparison ends here.
+            Some(Act::RemoveFinalizer) => return,
+            Some(Act::Delete) => panic!("the task has not expired"),
             None if task
                 .state()
                 .is_some_and(druid_core::operator::ops_task::State::is_end)
@@ -299,6 +301,7 @@ fn tasks_started_by_etcd_druid_are_resumed() {
     let over = "gate-on-ops/05-ops-full-ok/EtcdOpsTask-ops-full-ok.yaml";
     let mut object = yaml(&goldens().join(over));
     object["status"]["lastTransitionTime"] = json!(began.to_string());
+    object["metadata"]["finalizers"] = json!([]);
     let read: EtcdOpsTask = serde_json::from_value(object).unwrap();
     let task = Task::of(&read);
     let seen = TaskInputs {

@@ -117,6 +117,7 @@ fn meanwhile() -> Vec<TaskFailure> {
         TaskFailure::Corrupt,
         TaskFailure::Members(text("Secret ns/client does not exist; create it")),
         TaskFailure::Rolling,
+        TaskFailure::Repeated(text("ConfigMap main-druid-tasks")),
         TaskFailure::Interrupted(text("EtcdOpsTask replace-main-1")),
         TaskFailure::Step {
             step: text("Defragmenting member main-1"),

@@ -279,8 +279,13 @@ impl ModelState {
             Some(Act::WindUp) => panic!("there is nothing to take back"),
             Some(Act::AddFinalizer) => object.finalizer = true,
             Some(Act::RemoveFinalizer) => {
-                assert!(object.deleting);
-                object.there = false;
+                let state = object
+                    .status
+                    .as_ref()
+                    .and_then(|it| State::parse(it.state.as_deref()?));
+                assert!(object.deleting || state.is_some_and(State::is_end));
+                object.finalizer = false;
+                object.there = !object.deleting;
             }
             Some(Act::Delete) => self.delete(index),
             Some(Act::Start(attempt)) => {

@@ -8,6 +8,7 @@ mod api;
 mod attempt;
 mod ca_rotation;
 mod compaction;
+mod confirmation;
 mod maintenance;
 mod reconcile;
 mod recovery;

@@ -8,7 +8,7 @@ use std::pin::Pin;
 use druid_core::backup::history::History;
 use druid_core::backup::point;
 use druid_core::backup::snapshotter::Denial;
-use druid_core::backup::timeline::{Reason, Standing, TimelineId};
+use druid_core::backup::timeline::{Reason, Standing, TaskFingerprint, TimelineId};
 use druid_core::etcd::Revision;
 use druid_core::etcd::data_dir::ClusterId;
 use druid_core::etcd::member::{MemberId, MemberName};
@@ -96,6 +96,7 @@ pub(crate) struct RestoreRequest {
     pub(crate) timeline: Option<TimelineId>,
     pub(crate) target: point::Target,
     pub(crate) reason: Reason,
+    pub(crate) task: Option<TaskFingerprint>,
     /// The highest revision that a client is known to have seen.
     pub(crate) seen: Revision,
 }
@@ -106,6 +107,7 @@ impl RestoreRequest {
             timeline: None,
             target: point::Target::Latest,
             reason: Reason::Restore,
+            task: None,
             seen: Revision::FIRST,
         }
     }

@@ -387,6 +387,7 @@ fn request(instruction: &Instruction, reason: Reason) -> RestoreRequest {
             .and_then(|it| it.revision)
             .map_or(Target::Latest, Target::Revision),
         reason,
+        task: plan.and_then(|it| it.task),
         seen: plan.map_or(Revision::FIRST, |it| it.seen),
     }
 }

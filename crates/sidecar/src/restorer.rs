@@ -70,6 +70,7 @@ impl Restorer {
         let fork = Fork {
             destination: self.own_store.as_ref(),
             reason: request.reason,
+            task: request.task,
             writer: self.writer.clone(),
             seen: request.seen,
             max_bytes,

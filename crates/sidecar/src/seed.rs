@@ -242,6 +242,7 @@ impl Seed {
         let mut fork = Fork {
             destination: self.store.as_ref().map(|it| &it.location),
             reason: Reason::Recovery,
+            task: None,
             writer: self.store.as_ref().and_then(|it| it.writer.clone()),
             seen: seen.max(applied.revision),
             max_bytes: None,

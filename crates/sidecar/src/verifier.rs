@@ -134,7 +134,13 @@ impl Verifier {
             let replayed = this.replay(runtime, &listing, wanted.target())?;
             let chain = &replayed.chain;
             let newest = chain.deltas.last().map_or(&chain.base, |it| &it.object);
+            let tasks = listing
+                .timelines()
+                .all()
+                .iter()
+                .filter_map(|it| it.record.as_ref()?.task);
             Ok(json!({
+                "tasks": tasks.collect::<Vec<_>>(),
                 "revision": replayed.report.revision.get(),
                 "point": replayed.point,
                 "cluster": listing.timeline().cluster(),

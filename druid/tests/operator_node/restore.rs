@@ -129,11 +129,32 @@ fn deleted_objects_return_under_a_running_api_server_and_the_restore_can_be_undo
     await_watched("a b c d e f");
     kubectl("create configmap new");
     await_watched("a b c d e f new");
+    assert_recreated_task_is_rejected(&ns);
 
     shell.run(&restored.undo.unwrap(), 0);
     await_watched("later");
     await_recovered(&ns);
     assert_undo_lost_nothing(writer);
+}
+
+/// Recreates the restore task as a GitOps controller would, the second time as after the loss of the namespace.
+fn assert_recreated_task_is_rejected(ns: &Namespace) {
+    let tasks = ns.list(TASKS);
+    let task = tasks
+        .iter()
+        .find(|it| it["spec"]["config"]["restore"].is_object())
+        .unwrap();
+    let name = task["metadata"]["name"].as_str().unwrap();
+    let recreate = |record: &str| {
+        restore(ns, name, &task["spec"]["config"]["restore"]);
+        let message = await_end(ns, name, "Rejected", "ERR_TASK_REPEATED");
+        assert!(message.contains(record), "{message}");
+        ns.kubectl(&["delete", TASKS, name]);
+    };
+    ns.kubectl(&["delete", TASKS, name]);
+    recreate("ConfigMap main-druid-tasks");
+    ns.kubectl(&["delete", "configmap", "main-druid-tasks"]);
+    recreate("the backup store");
 }
 
 /// Only the writes between the restore and its undo may be missing. They have bumped revisions.

@@ -433,6 +433,7 @@ impl Timelines {
                 writer: author.writer.clone(),
                 others: self.all.iter().filter_map(newest).collect(),
                 origin: author.origin,
+                task: None,
             }),
             extent: None,
         }

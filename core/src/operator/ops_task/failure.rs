@@ -155,6 +155,12 @@ pub enum TaskFailure {
     /// The task was canceled for this more urgent work.
     #[error("interrupted for {0}; create a new task when that has finished")]
     Interrupted(String),
+    /// Contains the place that records the earlier task.
+    #[error(
+        "{0} records an earlier task with this name and target, and a confirmation applies once; remove the task from \
+         Git, or create a task with another name to run it again"
+    )]
+    Repeated(String),
     /// A maintenance step failed.
     #[error("{step}: {why}; check the etcd log, and create a new task")]
     Step { step: String, why: String },
@@ -252,6 +258,7 @@ impl TaskFailure {
             | Self::NotCompacted { .. } => "ERR_COMPACTION_JOB",
             Self::Rolling => "ERR_UPGRADE_IN_PROGRESS",
             Self::Interrupted(_) => "ERR_INTERRUPTED",
+            Self::Repeated(_) => "ERR_TASK_REPEATED",
             Self::Step { .. } => "ERR_MAINTENANCE",
         }
     }
@@ -306,6 +313,7 @@ impl TaskFailure {
             | Self::NotCompacted { .. } => "failed to compact snapshots",
             Self::Rolling => "an upgrade is in progress",
             Self::Interrupted(_) => "task was interrupted",
+            Self::Repeated(_) => "task was recreated",
             Self::Step { .. } => "maintenance failed",
         }
     }
@@ -315,7 +323,10 @@ impl TaskFailure {
         matches!(self, Self::Recovery(blocker) if blocker.rejects())
             || matches!(
                 self,
-                Self::OneMember(_) | Self::ReplacementRefused(_) | Self::CaRotationRefused(_)
+                Self::OneMember(_)
+                    | Self::Repeated(_)
+                    | Self::ReplacementRefused(_)
+                    | Self::CaRotationRefused(_)
             )
     }
 
@@ -373,6 +384,7 @@ impl TaskFailure {
             | Self::NotCompacted { .. }
             | Self::Corrupt
             | Self::Interrupted(_)
+            | Self::Repeated(_)
             | Self::UnexpectedResponse { .. } => false,
         }
     }

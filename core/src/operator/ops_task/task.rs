@@ -218,7 +218,14 @@ fn created(metadata: &ObjectMeta) -> Timestamp {
 fn is_confirmed(metadata: &ObjectMeta, stage: &Stage, annotation: &str) -> bool {
     let annotations = metadata.annotations.as_ref();
     let confirmed = annotations.and_then(|it| it.get(annotation));
-    *stage != Stage::Waiting || confirmed.is_some_and(|it| it == "true")
+    !matches!(
+        stage,
+        Stage::Waiting
+            | Stage::Finished {
+                state: State::Rejected,
+                ..
+            }
+    ) || confirmed.is_some_and(|it| it == "true")
 }
 
 /// Derives the stage from the status. An unknown state counts as not started.

@@ -4,7 +4,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::backup::point::Point;
-use crate::backup::timeline::TimelineId;
+use crate::backup::timeline::{TaskFingerprint, TimelineId};
 use crate::etcd::Revision;
 
 /// How the backup store relates to the data of a member.
@@ -33,6 +33,9 @@ pub struct SeedPlan {
     pub revision: Option<Revision>,
     /// The revision of the test restore, which the seed must reach too.
     pub tested: Option<Revision>,
+    /// The restore task, for the record of the new timeline.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub task: Option<TaskFingerprint>,
 }
 
 /// The result of a seed order that has bumped the revision.

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::backup::point::{Point, Target};
-use crate::backup::timeline::TimelineSelector;
+use crate::backup::timeline::{TaskFingerprint, TimelineSelector};
 use crate::etcd::Revision;
 use crate::quantity::format_bytes;
 
@@ -38,6 +38,9 @@ pub struct Tested {
     pub size: RestoreSize,
     /// Why the point may not be the one that the user means.
     pub warning: Option<String>,
+    /// The restore tasks that have started timelines in the store.
+    #[serde(default)]
+    pub tasks: Vec<TaskFingerprint>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]

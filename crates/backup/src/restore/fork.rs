@@ -8,7 +8,7 @@ use druid_core::backup::codec::Codec;
 use druid_core::backup::names::{Name, UnixSeconds};
 use druid_core::backup::point::fork::{self, ForkRefusal};
 use druid_core::backup::replay::Bump;
-use druid_core::backup::timeline::{Placement, Reason, TimelineId};
+use druid_core::backup::timeline::{Placement, Reason, TaskFingerprint, TimelineId};
 use druid_core::etcd::Revision;
 use druid_core::etcd::data_dir::Identity;
 use druid_etcd::data_dir::DataDir;
@@ -29,6 +29,8 @@ pub struct Fork<'a> {
     /// The backup store of the restored cluster, if it has one.
     pub destination: Option<&'a Location>,
     pub reason: Reason,
+    /// The restore task that has ordered the fork.
+    pub task: Option<TaskFingerprint>,
     /// `<namespace>/<Etcd name>`.
     pub writer: Option<String>,
     /// The highest revision known from outside the stores.
@@ -113,9 +115,13 @@ pub fn restore(
         );
         let created = UnixSeconds::of(author.now).ok_or(ForkError::Unnameable(author.now))?;
         let placement = Placement::Shared { first: revision };
-        let timeline = listing
-            .timelines()
-            .start(fork.reason, parent, shared, placement, &author);
+        let mut timeline =
+            listing
+                .timelines()
+                .start(fork.reason, parent, shared, placement, &author);
+        if let Some(record) = &mut timeline.record {
+            record.task = fork.task;
+        }
         runtime.block_on(write_record(location, &timeline))?;
         let name = Name::full(revision, created, Codec::Gzip, false);
         upload::store(runtime, location, &timeline, name, &database, progress)?;

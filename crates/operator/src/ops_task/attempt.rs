@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use druid_common::clock::now;
-use druid_core::operator::ops_task::{Attempt, Kind, Task, TaskFailure, TaskOutput};
+use druid_core::operator::ops_task::{Attempt, Confirmation, Kind, Task, TaskFailure, TaskOutput};
 use tokio::time::Instant;
 
 use super::api::Apis;
@@ -11,7 +11,8 @@ use super::reconcile::Executor;
 use super::runner::TaskContext;
 use super::running_tasks::ProgressReporter;
 use super::{
-    Object, ca_rotation, compaction, maintenance, recovery, replacement, verification, wind_up,
+    Object, ca_rotation, compaction, confirmation, maintenance, recovery, replacement,
+    verification, wind_up,
 };
 use crate::sidecar_client::Sidecars;
 
@@ -42,11 +43,24 @@ impl Executor for PodExecutor {
         object: &Object,
         task: &Task,
     ) -> Result<bool, TaskFailure> {
-        Box::pin(wind_up::step(apis, object, task)).await
+        if task.recovers && !Box::pin(wind_up::step(apis, object, task)).await? {
+            return Ok(false);
+        }
+        // A task has no entry yet if it was rejected before its first attempt, or if an older operator has run it.
+        let Some(it) = Confirmation::of(task).filter(|_| !task.deleting) else {
+            return Ok(true);
+        };
+        match Box::pin(confirmation::consume(apis, &it)).await {
+            Ok(()) | Err(TaskFailure::Repeated(_)) => Ok(true),
+            Err(failure) => Err(failure),
+        }
     }
 }
 
 async fn execute(task: &TaskContext) -> Result<TaskOutput, TaskFailure> {
+    if let Some(it) = &task.attempt.confirmation {
+        Box::pin(confirmation::consume(&task.apis, it)).await?;
+    }
     match &task.attempt.operation.kind {
         Kind::Snapshot(request) => {
             let leader = task.leading_sidecar().await?;

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use druid_common::clock::now;
 use druid_core::operator::ops_task::{
-    Act, Attempt, Decision, EtcdLookup, State, Task, TaskEvent, TaskFailure, TaskInputs,
-    TaskOutput, decide,
+    Act, Attempt, Confirmation, Decision, EtcdLookup, State, Task, TaskEvent, TaskFailure,
+    TaskInputs, TaskOutput, decide,
 };
 use jiff::{SignedDuration, Timestamp};
 use kube::runtime::reflector::{ObjectRef, Store};
@@ -84,7 +84,8 @@ impl<E> Context<E> {
             others: &others,
             work: &self.running_tasks.of(&task.uid),
             progress: &self.running_tasks.progress(&task.uid),
-            wound_up: !task.recovers || self.running_tasks.is_wound_up(task),
+            wound_up: !task.recovers && Confirmation::of(task).is_none()
+                || self.running_tasks.is_wound_up(task),
         };
         decide(&inputs, &self.settings.limits, now)
     }

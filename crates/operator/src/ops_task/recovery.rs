@@ -36,6 +36,9 @@ pub(super) async fn attempt(
 ) -> Result<TaskOutput, TaskFailure> {
     let (apis, sidecar) = (&task.apis, &task.attempt.sidecar);
     recovery.claim_removal = apis.claim_removal(&sidecar.namespace).await;
+    if let Some(restore) = &mut recovery.restore {
+        restore.task = task.attempt.confirmation.as_ref().map(|it| it.fingerprint);
+    }
     let mut work = Work {
         task,
         recovery,
@@ -238,6 +241,9 @@ impl Work<'_> {
             serves,
         };
         self.backup = match Box::pin(admission.test(wanted.target)).await {
+            Ok(tested) if wanted.task.is_some_and(|it| tested.tasks.contains(&it)) => {
+                return Err(TaskFailure::Repeated("the backup store".to_owned()));
+            }
             Ok(tested) => Backup::Tested(tested.point, tested.warning),
             Err(NotRestorable::Busy(why)) => self.backup.deferred(why),
             Err(NotRestorable::Corrupt(why)) => Backup::Corrupt(why),

@@ -16,6 +16,7 @@ use super::{
 };
 use crate::api::{RestoreConfig, RestoreResult, TaskResult, names};
 use crate::backup::point::{Point, Target};
+use crate::backup::timeline::TaskFingerprint;
 use crate::etcd::Revision;
 use crate::etcd::cluster::Answer;
 use crate::lines::excerpt;
@@ -50,6 +51,8 @@ pub struct Restore {
     /// The Etcd, as `namespace/name`.
     pub etcd: String,
     pub target: RestoreTarget,
+    /// The executor sets this field.
+    pub task: Option<TaskFingerprint>,
 }
 
 impl Restore {
@@ -73,6 +76,7 @@ impl Restore {
         Some(SeedPlan {
             seen,
             tested: None,
+            task: self.task,
             timeline: Some(pinned.timeline.parse().ok()?),
             revision: (!is_latest).then_some(Revision::new(pinned.revision)?),
         })
@@ -113,6 +117,7 @@ impl Recovery {
             restore: Some(Box::new(Restore {
                 etcd: etcd.to_owned(),
                 target,
+                task: None,
             })),
             ..Self::with_timeouts(&config.timeouts, |field, text| {
                 invalid(field, text, "90s or 5m")

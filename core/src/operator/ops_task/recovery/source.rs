@@ -49,6 +49,7 @@ pub(super) fn select_seed(
         timeline: None,
         revision: None,
         tested: None,
+        task: None,
     };
     let (seed, order, plan) = match origin {
         // An older sidecar reports no lineage, and cannot bump the revision.

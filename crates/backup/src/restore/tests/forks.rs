@@ -20,6 +20,7 @@ pub(super) fn to(destination: &Location, reason: Reason) -> Fork<'_> {
     Fork {
         destination: Some(destination),
         reason,
+        task: None,
         writer: Some(WRITER.to_owned()),
         seen: Revision::FIRST,
         max_bytes: None,

@@ -35,11 +35,9 @@ async fn unknown_operation_is_rejected_without_blocking_the_queue() {
         assert_eq!(codes(&status), ["ERR_UNSUPPORTED_CONFIG"]);
     }
     fixture.state("known", "Succeeded").await;
-    let task = fixture.read("gone").await;
-    assert_eq!(
-        task["metadata"]["finalizers"],
-        json!(["druid.gardener.cloud/etcd-ops-task"])
-    );
+    fixture
+        .when("gone", |it| it["metadata"]["finalizers"].is_null())
+        .await;
     fixture.delete("gone").await;
     fixture.gone("gone").await;
 }

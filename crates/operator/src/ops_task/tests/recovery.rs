@@ -29,6 +29,15 @@ async fn lease(fixture: &Fixture, name: &str, task: &str, order: &str) {
     api.create(&PostParams::default(), &object).await.unwrap();
 }
 
+async fn add_finalizer(fixture: &Fixture) {
+    let ours = json!({ "metadata": { "finalizers": ["druid.gardener.cloud/etcd-ops-task"] } });
+    fixture
+        .api::<EtcdOpsTask>()
+        .patch("recover", &PatchParams::default(), &Patch::Merge(ours))
+        .await
+        .unwrap();
+}
+
 async fn annotations(fixture: &Fixture, name: &str) -> Value {
     let lease = fixture.api::<Lease>().get(name).await.unwrap();
     json!(lease.metadata.annotations)
@@ -40,11 +49,7 @@ async fn deleting_the_task_releases_held_members() {
     let fixture = Fixture::new("released").await;
     let recovery = json!({ "recoverFromQuorumLoss": {} });
     fixture.task("recover", "main", recovery, 3600).await;
-    let _operator = fixture.operator();
-    let status = fixture.state("recover", "Rejected").await;
-    assert_eq!(codes(&status), ["ERR_UNSUPPORTED_CONFIG"]);
-    let message = status["lastErrors"][0]["description"].as_str().unwrap();
-    assert!(message.contains("confirm-recovery: \"true\""), "{message}");
+    add_finalizer(&fixture).await;
 
     let uid = fixture.read("recover").await["metadata"]["uid"].clone();
     let uid = uid.as_str().unwrap();
@@ -52,6 +57,7 @@ async fn deleting_the_task_releases_held_members() {
     lease(&fixture, "main-1", uid, "Join").await;
     lease(&fixture, "other-0", "of-another-task", "Hold").await;
     fixture.delete("recover").await;
+    let _operator = fixture.operator();
     fixture.gone("recover").await;
     // The hold is removed. Join instructions and the instructions of other tasks are kept.
     assert_eq!(
@@ -131,9 +137,7 @@ async fn failed(fixture: &Fixture) -> String {
     let recovery = json!({ "recoverFromQuorumLoss": {} });
     fixture.task("recover", "main", recovery, 3600).await;
     let tasks = fixture.api::<EtcdOpsTask>();
-    let ours = json!({ "metadata": { "finalizers": ["druid.gardener.cloud/etcd-ops-task"] } });
-    let ours = Patch::Merge(ours);
-    tasks.patch("recover", &params, &ours).await.unwrap();
+    add_finalizer(fixture).await;
     let over = json!({ "status": {
         "state": "Failed", "lastTransitionTime": "2126-11-24T10:00:00Z",
         "startedAt": "2126-11-24T10:00:00Z",
@@ -216,4 +220,29 @@ async fn instructions_outlast_a_hibernation() {
     for member in ["main-0", "main-1", "main-2"] {
         assert!(annotations(&fixture, member).await[INSTRUCTION].is_string());
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "tools: an API server"]
+async fn a_recreated_task_is_rejected_although_its_etcd_is_new() {
+    let fixture = Fixture::new("recreated-task").await;
+    let _operator = fixture.operator();
+    let create = async || {
+        fixture
+            .task(
+                "replace",
+                "main",
+                json!({ "replaceMember": { "member": "main-0" } }),
+                3600,
+            )
+            .await;
+        fixture.state("replace", "Rejected").await
+    };
+    assert_eq!(codes(&create().await), ["ERR_GET_ETCD"]);
+    fixture
+        .when("replace", |it| it["metadata"]["finalizers"].is_null())
+        .await;
+    fixture.delete("replace").await;
+    fixture.etcd("main", 1).await;
+    assert_eq!(codes(&create().await), ["ERR_TASK_REPEATED"]);
 }

@@ -83,9 +83,9 @@ async fn full_delta_and_final_snapshots_are_taken_and_reported() {
     for task in ["full", "delta", "nothing-new", "final"] {
         assert_eq!(fixture.await_event(task, "Succeeded").await, reported);
     }
-    // One patch each for the finalizer, the start and the completion.
+    // The patches add the finalizer, record the start and the completion, and remove the finalizer.
     let patches = fixture.requests("patch", "/etcdopstasks/full");
-    assert_eq!((patches, fixture.requests("create", "/events")), (3, 8));
+    assert_eq!((patches, fixture.requests("create", "/events")), (4, 8));
     let labels =
         "type=\"onDemandSnapshot\",state=\"Succeeded\",etcd=\"main\",etcd_namespace=\"taken\"";
     let text = fixture.counts.to_string();
