@@ -1137,3 +1137,38 @@ fn false_conditions_are_findings() {
         assert!(commands(&report)[0].contains(command));
     }
 }
+
+#[test]
+fn the_reason_of_a_sidecar_is_a_finding() {
+    let mut object = etcd();
+    let message = "At least one member is not ready: main-0: the disk is full";
+    object["status"]["conditions"][0] =
+        condition("AllMembersReady", "False", "NotAllMembersReady", message);
+    let mut seen = healthy();
+    seen.etcd = EtcdObject::from(object);
+    let report = diagnose(&seen, now());
+    assert_eq!(codes(&report), ["MemberNotStarted"]);
+    assert!(
+        report.findings[0]
+            .what
+            .ends_with("main-0: the disk is full")
+    );
+}
+
+#[test]
+fn a_rejected_recovery_shows_its_cause_and_is_not_advised_again() {
+    let mut status = state("Rejected", "rejected");
+    status["lastErrors"] = json!([{ "code": "ERR_QUORUM_NOT_LOST", "description": "main-0 serves", "observedAt": ago(60) }]);
+    let mut seen = healthy();
+    seen.tasks = found(json!([task(
+        "a",
+        60,
+        &json!({ "recoverFromQuorumLoss": {} }),
+        &status
+    )]));
+    let findings = json!(diagnose(&seen, now()).findings).to_string();
+    assert!(
+        findings.contains("main-0 serves") && !findings.contains("druid recover"),
+        "{findings}"
+    );
+}

@@ -10,7 +10,8 @@
 //! - Responses from members take precedence over Leases, so `Ready` changes within one reconcile instead of a minute
 //!   later. A member that does not serve is `NotReady` with the reason `NotAnswering`, `NotServing` or `Learner`. A
 //!   member that serves before it holds its Lease is `Ready` with `Serving`. The condition is `Unknown` with
-//!   `QuorumNotFormed` before the first quorum, and with `NoLeader` during an election.
+//!   `QuorumNotFormed` before the first quorum, and with `NoLeader` during an election. After two minutes without a
+//!   ready pod, it is `False`, so that the quorum alert fires.
 //! - Quorum is based on `spec.replicas`, not on the registered members, so one of three is not a quorum. If the result
 //!   depends on unregistered members, it is `Unknown` with `TooFewMembersInStatus`.
 //! - Without `deltaSnapshotPeriod`, the sidecar's default applies. etcd-druid crashes in that case.
@@ -42,7 +43,7 @@ mod scaling;
 mod tests;
 mod timing;
 
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 
 pub use events::backup_events;
 pub use inputs::{
@@ -124,7 +125,7 @@ pub fn next_change(inputs: &StatusInputs, now: Timestamp) -> Option<Timestamp> {
 fn conditions(inputs: &StatusInputs, members: &[Member], timing: &mut Timing) -> Vec<Finding> {
     let mut found = vec![
         quorum::ready(inputs, members, timing),
-        all_ready(inputs, members),
+        all_ready(inputs, members, timing),
         pods::all_updated(inputs),
         pods::volumes_ready(inputs),
         cluster_id::mismatch(inputs, members),
@@ -135,9 +136,12 @@ fn conditions(inputs: &StatusInputs, members: &[Member], timing: &mut Timing) ->
 }
 
 /// Computes the condition `AllMembersReady`.
-fn all_ready(inputs: &StatusInputs, members: &[Member]) -> Finding {
+fn all_ready(inputs: &StatusInputs, members: &[Member], timing: &mut Timing) -> Finding {
     let kind = Kind::AllMembersReady;
-    if members.is_empty() {
+    let reports = start_reports(inputs);
+    if members.is_empty()
+        && (reports.is_empty() || !quorum::is_overdue(inputs, kind, BOOTSTRAP_GRACE, timing))
+    {
         return quorum::no_members(kind);
     }
     let ready = |member: &Member| member.why.state() == State::Ready;
@@ -145,18 +149,29 @@ fn all_ready(inputs: &StatusInputs, members: &[Member]) -> Finding {
         let message = "All members are ready";
         Finding::new(kind, Truth::True, "AllMembersReady", message)
     } else {
-        let message = format!("{NOT_ALL_READY}{}", start_reports(inputs));
+        let message = format!("{NOT_ALL_READY}{reports}");
         Finding::new(kind, Truth::False, "NotAllMembersReady", message)
     }
 }
+
+/// The members of a new cluster wait briefly for each other, which deserves no warning.
+const BOOTSTRAP_GRACE: SignedDuration = SignedDuration::from_secs(15);
 
 const NOT_ALL_READY: &str = "At least one member is not ready";
 
 /// Formats the sidecars' reports about members that have not started, as a message suffix.
 fn start_reports(inputs: &StatusInputs) -> String {
     let all = inputs.leases.iter();
-    let all = all.filter_map(|(member, it)| Some(format!("{member}: {}", it.start.as_ref()?)));
-    let all: Vec<_> = all.collect();
+    let all: Vec<_> = all
+        .filter_map(|(member, it)| Some((member.0.as_str(), it.start.as_ref()?)))
+        .collect();
+    let all: Vec<_> = all
+        .chunk_by(|a, b| a.1 == b.1)
+        .filter_map(|same| {
+            let members: Vec<_> = same.iter().map(|it| it.0).collect();
+            Some(format!("{}: {}", members.join(", "), same.first()?.1))
+        })
+        .collect();
     if all.is_empty() {
         String::new()
     } else {

@@ -168,6 +168,9 @@ pub enum Finding {
         /// Whether `kubectl druid replace` applies.
         is_replaceable: bool,
     },
+    /// A sidecar does not start etcd, and has reported why.
+    #[error("etcd does not start on {0}")]
+    MemberNotStarted(String),
     /// A member cannot join, because etcd adds no member while a voting member is down.
     #[error(
         "member {waiting} cannot join: etcd adds no member while the voting member in pod {blocker} is down"
@@ -355,6 +358,7 @@ impl Finding {
             Self::SecondaryBackupFailing(_) => "SecondaryBackupFailing",
             Self::VolumeTooSmall(_) => "VolumeTooSmall",
             Self::MemberDown { .. } => "MemberDown",
+            Self::MemberNotStarted(_) => "MemberNotStarted",
             Self::JoinBlocked { .. } => "JoinBlocked",
             Self::LocalStoreOnSeveralNodes => "LocalStoreOnSeveralNodes",
             Self::UpgradeHalted { .. } => "UpgradeHalted",
@@ -428,6 +432,7 @@ impl Finding {
             | Self::StorePublic(_)
             | Self::NearQuota { .. } => Severity::Critical,
             Self::MemberDown { .. }
+            | Self::MemberNotStarted(_)
             | Self::JoinBlocked { .. }
             | Self::RestoreTestInconclusive(_)
             | Self::LocalStoreOnSeveralNodes

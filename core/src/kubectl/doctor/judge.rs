@@ -21,7 +21,7 @@ use crate::kubectl::etcd_object::annotation;
 use crate::operator::etcds::local_store::{SeenNodes, has_local_store};
 use crate::operator::maintenance::diverged_pods;
 use crate::operator::render::Spec;
-use crate::operator::status::Lookup;
+use crate::operator::status::{Lookup, not_started};
 use crate::problem::Severity;
 
 /// Collects findings and gaps.
@@ -202,6 +202,9 @@ impl Judge {
                 .collect();
             self.add(Finding::DataDiverged { says, pods }, how);
         }
+        if let Some((why, (_, how))) = not_started(status).zip(failed(Kind::AllMembersReady)) {
+            self.add(Finding::MemberNotStarted(why.to_owned()), how);
+        }
         if let Some((says, how)) = failed(Kind::TlsHandshakeSucceeded) {
             self.add(Finding::TlsHandshakeFailed(says), how);
         }
@@ -273,7 +276,9 @@ impl Judge {
     /// Checks each member. Without a quorum, `QuorumLost` replaces the `MemberDown` findings.
     fn members(&mut self, etcd: &Etcd, report: &Report) {
         let addresses = etcd.spec.externally_managed_member_addresses.as_ref();
-        let can_replace = report.replicas > 1 && addresses.is_none_or(Vec::is_empty);
+        let can_replace = report.cluster.quorum == Answered::Known(true)
+            && report.replicas > 1
+            && addresses.is_none_or(Vec::is_empty);
         let quorate = report.cluster.quorum != Answered::Known(false);
         let all = &report.members;
         let down = all.iter().filter(|it| it.is_down()).count();

@@ -154,7 +154,7 @@ impl Target<'_> {
         ]
     }
 
-    fn quorum(self, down: &[String]) -> Vec<Act> {
+    fn quorum(self, down: &[String], members: usize) -> Vec<Act> {
         let mut all = vec![only(
             "do not delete any PVC. First try to start a majority of the pods (check nodes, images and Secrets), \
              which loses no data",
@@ -162,8 +162,11 @@ impl Target<'_> {
         if !down.is_empty() {
             all.extend(self.down(down));
         }
-        all.push(run(
-            "only if a majority has permanently lost its data: recover from the most up-to-date member, or from the \
+        // The operator rejects the recovery of a single member, which restores its backup automatically.
+        if members == 1 {
+            return all;
+        }
+        all.push(run( "only if a majority has permanently lost its data: recover from the most up-to-date member, or from the \
              backup if it is newer",
             self.druid("recover", "--confirm --wait"),
         ));
@@ -189,12 +192,18 @@ impl Target<'_> {
         )]
     }
 
-    fn snapshot(self, say: &str) -> Vec<Act> {
+    fn sidecar_logs(self) -> String {
         let label = format!("{}={}", names::PART_OF, self.name);
-        let logs = self.kubectl(&format!("logs -c backup-restore --prefix -l {label}"));
+        self.kubectl(&format!("logs -c backup-restore --prefix -l {label}"))
+    }
+
+    fn snapshot(self, say: &str) -> Vec<Act> {
         vec![
             run(say, self.druid("snapshot", "--full --wait")),
-            run("if the snapshot fails, read the sidecar logs", logs),
+            run(
+                "if the snapshot fails, read the sidecar logs",
+                self.sidecar_logs(),
+            ),
         ]
     }
 
@@ -218,7 +227,7 @@ impl Target<'_> {
             "onDemandSnapshotCompaction" => Some(self.druid("snapshot", "--compacted --wait")),
             "rotateCA" => Some(self.druid("rotate-ca", "--wait")),
             "verifyBackup" => Some(self.druid("verify", "--wait")),
-            "recoverFromQuorumLoss" => Some(self.druid("recover", "--confirm --wait")),
+            // A recovery is admitted only without a quorum, and `QuorumLost` then names the command.
             _ => maintenance.map(|it| self.maintenance(it)),
         };
         vec![
@@ -315,7 +324,8 @@ impl Target<'_> {
 impl Finding {
     pub(super) fn remedy(&self, of: Target<'_>) -> Vec<Act> {
         match self {
-            Self::QuorumLost { down, .. } => of.quorum(down),
+            Self::QuorumLost { down, wanted, .. } => of.quorum(down, *wanted),
+            Self::MemberNotStarted(_) => vec![run("apply the reported remedy; the sidecar logs have details", of.sidecar_logs())],
             Self::Corrupt => of.diverged(&["POD".to_owned()]),
             Self::DataDiverged { pods, .. } => of.diverged(pods),
             Self::DatabaseFull(_) => vec![of.quota(), of.compact("or delete keys, then compact and defragment")],

@@ -37,7 +37,11 @@ pub(super) fn findings(rows: &[TaskRow], now: Timestamp) -> Vec<(Finding, Eviden
                     kind: row.kind,
                     maintenance: row.maintenance.clone(),
                     state: row.state.clone().unwrap_or_default().to_lowercase(),
-                    says: row.says.clone(),
+                    says: row
+                        .errors
+                        .last()
+                        .map_or(&row.says, |it| &it.description)
+                        .clone(),
                 };
                 found.push((finding, EvidenceSource::Task(row.name.clone())));
             }

@@ -6,6 +6,7 @@ use jiff::SignedDuration;
 use super::inputs::StatusInputs;
 use super::members::{Member, State, live_state};
 use super::scaling::is_scaling_out;
+use super::start_reports;
 use super::timing::Timing;
 use crate::api::conditions::{Finding, Kind, Truth, find};
 use crate::duration::later;
@@ -14,6 +15,9 @@ use crate::etcd::member::MemberId;
 
 /// How long an election may take before it counts as quorum loss. etcd's election timeout is one second.
 const ELECTION_GRACE: SignedDuration = SignedDuration::from_secs(5);
+
+/// How long a new or resumed cluster may take to form its quorum.
+const START_GRACE: SignedDuration = SignedDuration::from_mins(2);
 
 const NO_LEADER: &str = "NoLeader";
 const NOT_FORMED: &str = "QuorumNotFormed";
@@ -26,15 +30,43 @@ pub(super) fn no_members(kind: Kind) -> Finding {
     Finding::new(kind, Truth::Unknown, "NoMembersInStatus", message)
 }
 
+/// Returns whether a condition has been `Unknown` for `grace`, or has already become `False`.
+pub(super) fn is_overdue(
+    inputs: &StatusInputs,
+    kind: Kind,
+    grace: SignedDuration,
+    timing: &mut Timing,
+) -> bool {
+    let had = |truth: Truth| find(&inputs.previous, kind).filter(|it| it.status == truth.word());
+    let since = had(Truth::Unknown).and_then(|it| it.last_transition_time.at());
+    had(Truth::False).is_some_and(|it| it.reason != NOT_CHECKED)
+        || timing.passed(later(since.unwrap_or(timing.now), grace))
+}
+
 /// Computes the condition `Ready`.
 pub(super) fn ready(inputs: &StatusInputs, members: &[Member], timing: &mut Timing) -> Finding {
-    if members.is_empty() {
-        return no_members(Kind::Ready);
-    }
-    match live_state(inputs) {
+    let mut found = match live_state(inputs) {
+        _ if members.is_empty() => no_members(Kind::Ready),
         Some(live) => by_answers(inputs, live, timing),
         None => by_leases(inputs, members),
+    };
+    if found.status == Truth::Unknown.word()
+        && has_no_endpoint(inputs)
+        && is_overdue(inputs, Kind::Ready, START_GRACE, timing)
+    {
+        found = not_formed(Truth::False);
     }
+    if found.status == Truth::False.word() {
+        found.message.push_str(&start_reports(inputs));
+    }
+    found
+}
+
+/// Returns whether clients depend on the Etcd's own pods, and none of those is ready.
+fn has_no_endpoint(inputs: &StatusInputs) -> bool {
+    inputs.addresses.is_empty()
+        && inputs.source.is_empty()
+        && !inputs.pods.values().any(|it| it.containers_ready)
 }
 
 fn quorate() -> Finding {
@@ -51,8 +83,9 @@ fn unknown(reason: &str, message: &str) -> Finding {
     Finding::new(Kind::Ready, Truth::Unknown, reason, message)
 }
 
-fn not_formed() -> Finding {
-    unknown(NOT_FORMED, "The ETCD members have not formed a quorum yet")
+fn not_formed(truth: Truth) -> Finding {
+    let message = "The ETCD members have not formed a quorum yet";
+    Finding::new(Kind::Ready, truth, NOT_FORMED, message)
 }
 
 /// Returns whether `Ready` had this reason in the previous status.
@@ -79,7 +112,7 @@ fn by_leases(inputs: &StatusInputs, members: &[Member]) -> Finding {
         unknown("TooFewMembersInStatus", message)
     } else if had_reason(inputs, NOT_CHECKED) || had_reason(inputs, NOT_FORMED) {
         // The Leases predate the hibernation.
-        not_formed()
+        not_formed(Truth::Unknown)
     } else {
         lost()
     }
@@ -97,7 +130,7 @@ fn by_answers(inputs: &StatusInputs, live: &ClusterState, timing: &mut Timing) -
         || had_reason(inputs, LOST)
         || had_reason(inputs, NO_LEADER))
     {
-        return not_formed();
+        return not_formed(Truth::Unknown);
     }
     let quorum = usize::from(inputs.replicas) / 2 + 1;
     let few = live.answers().count() < quorum;

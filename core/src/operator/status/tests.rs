@@ -410,6 +410,12 @@ fn a_resumed_cluster_has_not_lost_its_quorum() {
         condition(&woken, Kind::Ready),
         ("Unknown", "QuorumNotFormed")
     );
+    inputs.pods.clear();
+    let overdue = status(&inputs, at(1120)).status;
+    assert_eq!(
+        condition(&overdue, Kind::Ready),
+        ("False", "QuorumNotFormed")
+    );
 }
 
 #[test]
@@ -485,5 +491,38 @@ fn without_runtime_components_the_status_is_unchanged() {
     assert_eq!(
         (reported.status, reported.next_change),
         (inputs.previous, None)
+    );
+}
+
+#[test]
+fn a_cluster_that_never_starts_reports_the_reason_and_is_not_ready() {
+    let mut inputs = inputs();
+    inputs.pods.clear();
+    for lease in inputs.leases.values_mut() {
+        *lease = MemberLease {
+            start: Some("run recover".to_owned()),
+            ..MemberLease::default()
+        };
+    }
+    let reason = Some("e-0, e-1, e-2: run recover");
+    for (second, ready, reported) in [
+        (0, "Unknown", None),
+        (15, "Unknown", reason),
+        (120, "False", reason),
+        (121, "False", reason),
+    ] {
+        inputs.previous = status(&inputs, at(second)).status;
+        assert_eq!(
+            condition(&inputs.previous, Kind::Ready).0,
+            ready,
+            "{second}"
+        );
+        assert_eq!(not_started(&inputs.previous), reported, "{second}");
+    }
+    assert!(
+        find(&inputs.previous, Kind::Ready)
+            .unwrap()
+            .message
+            .ends_with("run recover")
     );
 }

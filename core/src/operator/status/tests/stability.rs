@@ -229,9 +229,14 @@ proptest! {
         let other = EtcdStatus { conditions: Some(conditions), ..inputs.previous.clone() };
         let other = StatusInputs { previous: other, ..inputs.clone() };
         let [mut one, mut two] = [&inputs, &other].map(|inputs| without_times(&status(inputs, at(0)).status));
+        // The previous status only determines how long a cluster without a ready pod has been starting.
+        let is_down = !inputs.pods.values().any(|it| it.containers_ready);
+        let is_starting = |it: &Condition| {
+            it.reason == "QuorumNotFormed" || is_down && it.kind == "Ready" && it.status == "Unknown"
+        };
         for it in [&mut one, &mut two] {
             let all = it.conditions.iter_mut().flatten();
-            for ready in all.filter(|it| it.kind == "Foreign" || it.reason == "QuorumNotFormed") {
+            for ready in all.filter(|it| it.kind == "Foreign" || is_starting(it)) {
                 ready.reason = "QuorumLost".to_owned();
                 ready.status = "False".to_owned();
                 ready.message = "The majority of ETCD members is not ready".to_owned();
