@@ -19,6 +19,8 @@ pub const OPERATION_RECONCILE: &str = "reconcile";
 pub const SUSPEND_RECONCILE: &str = "druid.gardener.cloud/suspend-etcd-spec-reconcile";
 /// Annotation with any value: skips the snapshot before an upgrade, but not the snapshot before hibernation.
 pub const SKIP_UPDATE_SNAPSHOT: &str = "druid.gardener.cloud/skip-spec-update-snapshot";
+/// Annotation with any value: a new Etcd starts on existing PVCs without reading their version and members.
+pub const SKIP_VOLUME_CHECK: &str = "druid.gardener.cloud/skip-volume-check";
 /// Annotation with any value: the webhook allows all changes to the objects of this Etcd.
 pub const DISABLE_PROTECTION: &str = "druid.gardener.cloud/disable-etcd-component-protection";
 /// Annotation with any value: only the `ConfigMap` and a StatefulSet with zero replicas are created.

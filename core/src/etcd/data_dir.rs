@@ -22,6 +22,7 @@ pub mod rebuild;
 pub mod removal_marks;
 pub mod single_member;
 pub mod snap_file;
+pub mod summary;
 pub mod wal;
 pub mod wal_read;
 

@@ -19,6 +19,7 @@ pub mod join;
 pub mod local_store;
 mod pace;
 mod pinned_images;
+mod predecessor;
 mod processes;
 mod readiness_update;
 mod releases;
@@ -32,6 +33,7 @@ pub mod state;
 mod target;
 mod template_hash;
 mod upgrade_slots;
+pub mod volume_check;
 
 pub use super::images::{BASE, NEXT};
 pub use super::pods::{has_address, ready};
@@ -46,6 +48,7 @@ pub use effective_spec::{
 pub use hibernation::registered_members;
 pub use pace::{Pace, StatusWrite};
 pub use pinned_images::PinnedImages;
+pub use predecessor::Predecessor;
 pub use processes::{
     Process, endpoint, etcd_restarts, incarnation, manually_changed_template, process, stranded,
 };

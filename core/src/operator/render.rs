@@ -46,6 +46,7 @@ mod store;
 #[cfg(test)]
 mod tests;
 mod tuning;
+mod volume_check_job;
 
 pub mod deviations;
 pub mod stored;
@@ -85,3 +86,4 @@ pub use spec::{
 pub use stateful_set::stateful_set;
 pub use store::{Cloud, Provider, Store};
 pub use tuning::Tuning;
+pub use volume_check_job::volume_check_job;

@@ -29,6 +29,7 @@ mod rebuild;
 mod removal_marks;
 mod separate_wal;
 pub(crate) mod single_member;
+mod summary;
 mod swap;
 pub mod volume;
 

@@ -21,6 +21,7 @@ use druid_common::web::serve::certificate_error::CertificateError;
 use druid_common::web::serve::tls::Certificates;
 use druid_core::sidecar::fence;
 use druid_core::sidecar::marker::{self, End, Signal};
+use druid_etcd::data_dir::{DataDir, DataDirError};
 use nix::sys::signal::Signal as Kill;
 use thiserror::Error;
 use tokio::net::TcpListener;
@@ -57,6 +58,10 @@ enum StartError {
     },
     #[error("--write-version: {0}")]
     VersionFile(std::io::Error),
+    #[error("--write-data-summary: {0}")]
+    SummaryFile(std::io::Error),
+    #[error(transparent)]
+    DataDir(#[from] DataDirError),
     #[error("cannot set up process supervision: {0}")]
     Process(std::io::Error),
 }
@@ -104,6 +109,11 @@ fn write_version(binary: &Path, file: &Path) -> Result<u8, StartError> {
 async fn start(args: &Args) -> Result<u8, StartError> {
     if let Some(file) = &args.write_version {
         return write_version(&args.etcd_binary, file);
+    }
+    if let (Some(file), Some(dir)) = (&args.write_data_summary, &args.data_dir) {
+        let summary = serde_json::json!(DataDir::new(dir)?.summary()?);
+        std::fs::write(file, summary.to_string()).map_err(StartError::SummaryFile)?;
+        return Ok(0);
     }
     nix::sys::stat::umask(nix::sys::stat::Mode::from_bits_truncate(0o077));
     // Reap etcd's orphans even if this process is not PID 1.

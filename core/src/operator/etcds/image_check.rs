@@ -18,7 +18,7 @@ const CHECK_TIMEOUT: SignedDuration = SignedDuration::from_mins(1);
 /// An image is assumed to stay on a node for this long.
 const VALIDITY: SignedDuration = SignedDuration::from_mins(5);
 /// Go's `flag` package and clap exit with this code for an unknown flag, so etcd-wrapper does too.
-const USAGE_ERROR: i32 = 2;
+pub(super) const USAGE_ERROR: i32 = 2;
 
 /// The result of one Job.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -133,7 +133,7 @@ pub fn combine<'a>(verdicts: impl IntoIterator<Item = Option<&'a Verdict>>) -> I
     result
 }
 
-fn age(job: &Job, now: Timestamp) -> SignedDuration {
+pub(super) fn age(job: &Job, now: Timestamp) -> SignedDuration {
     let created = job.metadata.creation_timestamp.as_ref();
     now.duration_since(created.map_or(now, |it| it.0))
 }

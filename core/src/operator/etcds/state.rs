@@ -13,6 +13,7 @@ use thiserror::Error;
 
 use super::pinned_images::PinnedImages;
 use super::sharing::Role;
+use super::{Predecessor, RevisionHistory};
 use crate::api::names::MAINTENANCE;
 use crate::api::upgrade_settings::{UPGRADE_ANNOTATION, valid_upgrade_annotation};
 use crate::api::{BootstrapStatus, Etcd, EtcdStatus, UpgradeRecord, UpgradeStatus};
@@ -73,6 +74,8 @@ pub struct State {
     pub tls: TlsState,
     #[serde(skip_serializing_if = "Grants::is_empty")]
     pub grants: Grants,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub predecessor: Option<Box<Predecessor>>,
 }
 
 /// The content of the ConfigMap: the state, and the Etcd as the writer had read it.
@@ -120,12 +123,13 @@ impl State {
     /// state only in the status, and it covers a switch to such a version, or to etcd-druid, and back.
     pub fn load(etcd: &Etcd, config_map: Option<&ConfigMap>) -> Result<Loaded, InvalidState> {
         let mirror = Self::default().updated(etcd, etcd.status.as_ref());
-        let document = config_map.map(Document::parse).transpose()?;
-        let own = |it: &Document| etcd.metadata.uid.as_ref() == Some(&it.etcd_uid);
-        let Some(document) = document.filter(own) else {
+        let mut document = config_map.map(Document::parse).transpose()?;
+        let own = |it: &mut Document| etcd.metadata.uid.as_ref() == Some(&it.etcd_uid);
+        let Some(document) = document.take_if(own) else {
             return Ok(Loaded {
                 current: Self {
                     grants: Grants::migrated(mirror.upgrade.as_ref()),
+                    predecessor: document.and_then(|it| it.state.into_predecessor()),
                     ..mirror
                 },
                 ..Loaded::default()
@@ -198,6 +202,7 @@ impl State {
             pinned_images: self.pinned_images.clone(),
             tls: self.tls.clone(),
             grants: self.grants.clone(),
+            predecessor: self.predecessor.clone(),
         }
     }
 
@@ -226,6 +231,15 @@ impl State {
             data: Some([(KEY.to_owned(), serde_json::to_string(&document)?)].into()),
             ..ConfigMap::default()
         })
+    }
+
+    fn into_predecessor(self) -> Option<Box<Predecessor>> {
+        let revisions = self.upgrade.and_then(|it| it.revisions);
+        let version = RevisionHistory::read(revisions.as_deref()).last_known_version()?;
+        Some(Box::new(Predecessor {
+            recorded_version: Some(version),
+            ..Predecessor::default()
+        }))
     }
 
     fn record(&self) -> Option<&UpgradeRecord> {

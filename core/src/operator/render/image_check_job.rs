@@ -58,12 +58,27 @@ pub fn image_check_job(
     let digest = Sha256::digest(inputs.to_string());
     // The name is used as a label value, which is limited to 63 characters.
     let name = format!("{:.45}-images-{}", identity.name, hex(&digest[..5]));
+    let pod = PodSpec {
+        containers,
+        image_pull_secrets: pull_secrets,
+        node_name: member.node_name,
+        node_selector: member.node_selector,
+        security_context: member.security_context,
+        service_account_name: member.service_account_name,
+        tolerations: member.tolerations,
+        ..PodSpec::default()
+    };
+    check_job(identity, name, IMAGE_CHECK, pod)
+}
+
+/// Renders a short Job. `pod` must not have the members' priority, because kubelet would evict other pods for it.
+pub(super) fn check_job(identity: &Identity, name: String, component: &str, pod: PodSpec) -> Job {
     // With the Etcd's labels, its Services and disruption budget would select the pod as a member.
-    let labels = Some([(names::COMPONENT.to_owned(), IMAGE_CHECK.to_owned())].into());
+    let labels = Some([(names::COMPONENT.to_owned(), component.to_owned())].into());
     Job {
         metadata: ObjectMeta {
             labels: labels.clone(),
-            ..meta::of_etcd(identity, name, IMAGE_CHECK)
+            ..meta::of_etcd(identity, name, component)
         },
         spec: Some(JobSpec {
             active_deadline_seconds: Some(DEADLINE),
@@ -74,18 +89,10 @@ pub fn image_check_job(
                     labels,
                     ..ObjectMeta::default()
                 }),
-                // The member's priority is not copied, because kubelet would evict other pods for this one.
                 spec: Some(PodSpec {
                     automount_service_account_token: Some(false),
-                    containers,
-                    image_pull_secrets: pull_secrets,
-                    node_name: member.node_name,
-                    node_selector: member.node_selector,
                     restart_policy: Some("Never".to_owned()),
-                    security_context: member.security_context,
-                    service_account_name: member.service_account_name,
-                    tolerations: member.tolerations,
-                    ..PodSpec::default()
+                    ..pod
                 }),
             },
             ..JobSpec::default()
@@ -94,7 +101,7 @@ pub fn image_check_job(
     }
 }
 
-fn container(of: &Container) -> Container {
+pub(super) fn container(of: &Container) -> Container {
     let args: &[&str] = if of.name == "etcd" {
         &["start-etcd", "--write-version=/dev/termination-log"]
     } else {

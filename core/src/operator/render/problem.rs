@@ -4,6 +4,7 @@ use std::fmt;
 
 use thiserror::Error;
 
+use crate::api::names::SKIP_VOLUME_CHECK;
 use crate::api::upgrade_settings::UPGRADE_ANNOTATION;
 use crate::etcd::version::{Minor, Version};
 use crate::problem::Diagnostic;
@@ -205,9 +206,23 @@ pub enum SpecError {
         path: String,
         allowed: Vec<String>,
     },
-    /// A hibernated cluster would resume with too few members for a quorum.
+    /// A hibernated or recreated cluster would start with too few members for a quorum.
     #[error("spec.replicas is {replicas}, but the cluster has {members} members")]
     FewerThanMembers { replicas: u16, members: u16 },
+    /// A recreated Etcd names its members differently than the data on its PVCs.
+    #[error("the data on the PVCs has the member {found}, which this spec names {wanted}")]
+    MemberRenamed { found: String, wanted: String },
+    /// No existing PVC of a new Etcd could be read.
+    #[error("cannot read the etcd version from the existing PVC {claim}: {why}")]
+    VolumeCheckFailed { claim: String, why: String },
+    /// The volume check was skipped or is not supported by the etcd image, and no version is requested.
+    #[error("the etcd version of the data on the existing PVCs is unknown")]
+    DataVersionUnknown,
+    /// The image vector has no image for the version of a recreated Etcd's data.
+    #[error(
+        "the existing data is from etcd {minor}, but the operator's image vector has no image for it"
+    )]
+    NoImageForData { minor: Minor },
     /// `spec.storageCapacity` is smaller than an existing PVC, which cannot shrink.
     #[error("spec.storageCapacity is {wanted}, but PVC {claim} requests {has} and cannot shrink")]
     VolumeSmaller {
@@ -244,7 +259,7 @@ impl SpecError {
     pub fn field(&self) -> &'static str {
         match self {
             Self::Name { .. } | Self::NameTooLong { .. } => "metadata.name",
-            Self::MemberNameTooLong { .. } => "spec.memberNamePrefix",
+            Self::MemberNameTooLong { .. } | Self::MemberRenamed { .. } => "spec.memberNamePrefix",
             Self::NotStored { field }
             | Self::Number { field, .. }
             | Self::SamePort { one: field, .. }
@@ -283,6 +298,9 @@ impl SpecError {
             Self::Recipient { .. } => "spec.backup.encryption.recipients",
             Self::VolumeExists { .. } | Self::BootstrapUnfinished => "spec.bootstrap",
             Self::FewerThanMembers { .. } => "spec.replicas",
+            Self::VolumeCheckFailed { .. }
+            | Self::DataVersionUnknown
+            | Self::NoImageForData { .. } => "spec",
             Self::VolumeSmaller { .. } | Self::VolumeStays { .. } => "spec.storageCapacity",
             Self::ImageUnusable { .. } => "spec.etcd.image",
             Self::NoImage { .. } => "spec.upgrade.version",
@@ -341,6 +359,10 @@ impl Diagnostic for SpecError {
             Self::SecretMissing { .. } => "SecretMissing",
             Self::HostPath { .. } => "HostPath",
             Self::FewerThanMembers { .. } => "FewerThanMembers",
+            Self::MemberRenamed { .. } => "MemberRenamed",
+            Self::VolumeCheckFailed { .. } => "VolumeCheckFailed",
+            Self::DataVersionUnknown => "DataVersionUnknown",
+            Self::NoImageForData { .. } => "NoImageForData",
             Self::VolumeSmaller { .. } => "VolumeSmaller",
             Self::VolumeStays { .. } => "VolumeStays",
             Self::ImageUnusable { .. } => "ImageUnusable",
@@ -416,7 +438,15 @@ impl Diagnostic for SpecError {
             ),
             Self::VolumeSmaller { has, .. } => format!("set spec.storageCapacity to {has}"),
             Self::ImageUnusable { .. } => IMAGE_REMEDY.to_owned(),
-            Self::NoImage { series } => format!("add an image named etcd-wrapper-{series}.PATCH to the image vector"),
+            Self::NoImage { series: minor } | Self::NoImageForData { minor } => {
+                format!("add an image named etcd-wrapper-{minor}.PATCH to the image vector")
+            }
+            Self::MemberRenamed { .. } => "recreate the Etcd with its previous spec.memberNamePrefix".to_owned(),
+            Self::VolumeCheckFailed { .. } => format!(
+                "fix the cause and delete the Job, or annotate the Etcd with {SKIP_VOLUME_CHECK}=true to start the \
+                 requested version"
+            ),
+            Self::DataVersionUnknown => "set spec.upgrade.version to the minor version that the members ran".to_owned(),
             Self::InvalidMaintenance { .. } => "correct the field, or remove it to get the default".to_owned(),
             Self::InvalidVerificationSchedule { .. } => "use five cron fields, an interval such as @every 12h, or never".to_owned(),
             Self::InvalidUpgradeAnnotation { .. } => {

@@ -368,7 +368,9 @@ fn on_demand<T>(answer: Result<T, Stop>) -> Result<OnDemand<T>, DataDirError> {
     }
 }
 
-fn unless_corrupt<T>(read: impl FnOnce() -> Result<T, Stop>) -> Result<Option<T>, DataDirError> {
+pub(super) fn unless_corrupt<T>(
+    read: impl FnOnce() -> Result<T, Stop>,
+) -> Result<Option<T>, DataDirError> {
     match read() {
         Ok(found) => Ok(Some(found)),
         Err(Stop::Broken(_)) => Ok(None),

@@ -17,5 +17,6 @@ pub(super) mod sync;
 pub(super) mod tls;
 pub(super) mod update;
 pub(super) mod verification;
+pub(super) mod volume_check;
 pub(super) mod volumes;
 pub(super) mod wal_replay;

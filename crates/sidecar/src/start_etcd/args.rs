@@ -53,6 +53,12 @@ pub struct Args {
     /// Write the output of `etcd --version` to this file and exit
     #[arg(long, value_name = "FILE")]
     pub(super) write_version: Option<PathBuf>,
+    /// Write the etcd version and the members that --data-dir records to this file as JSON, and exit
+    #[arg(long, value_name = "FILE", requires = "data_dir")]
+    pub(super) write_data_summary: Option<PathBuf>,
+    /// Data directory for --write-data-summary
+    #[arg(long, value_name = "DIRECTORY", requires = "write_data_summary")]
+    pub(super) data_dir: Option<PathBuf>,
     /// Marker file that records a clean shutdown of etcd
     #[arg(long, default_value = "/var/etcd/data/exit_code", value_name = "FILE")]
     pub(super) exit_code_file: PathBuf,

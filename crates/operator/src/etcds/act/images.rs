@@ -60,7 +60,7 @@ pub(crate) async fn admit_replacement_image(
             progress.spec_errors.push(problem);
         }
     } else if let ImageCheck::Pending(what) = combine([Some(&verdict)]) {
-        progress.image_check = Some(what);
+        progress.pending_check = Some(what);
         return Ok(Break(()));
     } else if let Ok(image) = view.catalog().candidate(version).map(str::to_owned) {
         view.state.current.pinned_images.pin(version, image);

@@ -5,6 +5,7 @@ use std::ops::ControlFlow::{self, Break, Continue};
 
 use druid_common::clock::now;
 use druid_common::expiry::expiry;
+use druid_core::api::names::SKIP_VOLUME_CHECK;
 use druid_core::api::upgrade_settings::upgrade_annotation_error;
 use druid_core::etcd::member_template::MemberTemplate;
 use druid_core::etcd::version::Version;
@@ -21,6 +22,7 @@ use super::images::{admit_replacement_image, pin_template_image};
 use super::source::check_source;
 use super::tls::{follow_ca_bundles, is_changing_tls, issue_certificates, stage_peer_tls};
 use super::volumes::{delete_leftover_claims, expand_volumes};
+use crate::etcds::act::volume_check::check_volumes;
 use crate::etcds::error::ReconcileError;
 use crate::etcds::observe::objects::{cluster_objects, revision};
 use crate::etcds::observe::view::EtcdView;
@@ -55,6 +57,9 @@ pub(crate) async fn sync_objects(
     report_scaling(view, progress).await?;
     Box::pin(stage_peer_tls(view)).await?;
     Box::pin(read_secrets(view, progress)).await?;
+    if Box::pin(check_volumes(view, progress)).await?.is_break() {
+        return Ok(Continue(()));
+    }
     if !is_new {
         require_all_members(view, progress).await?;
     }
@@ -291,6 +296,19 @@ async fn require_all_members(
     if replicas < members {
         let problem = SpecError::FewerThanMembers { replicas, members };
         progress.refuse(view.key, [problem.with_remedy()]);
+    } else if let Some(predecessor) = &view.state.current.predecessor
+        && !view
+            .desired
+            .etcd
+            .annotations()
+            .contains_key(SKIP_VOLUME_CHECK)
+    {
+        progress.refuse(
+            view.key,
+            predecessor
+                .check_members(view.spec())
+                .map(|it| it.with_remedy()),
+        );
     }
     Ok(())
 }

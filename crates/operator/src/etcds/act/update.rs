@@ -152,7 +152,7 @@ fn plan_update(
         spec,
         role: view.role(),
         is_applied: progress.failures.is_empty()
-            && progress.image_check.is_none()
+            && progress.pending_check.is_none()
             && objects.update_revision().is_some()
             && objects.replicas() == spec.replicas,
         template: &view.template,

@@ -36,8 +36,8 @@ pub(crate) struct Progress {
     pub(crate) failures: Vec<Failure>,
     /// Parts of the spec that cannot be applied. They do not block the rest of the reconcile.
     pub(crate) spec_errors: Vec<SpecError>,
-    /// Set while the objects wait for the check of a replacement image.
-    pub(crate) image_check: Option<String>,
+    /// Set while the objects wait for the check of a replacement image or of existing PVCs.
+    pub(crate) pending_check: Option<String>,
     /// The conflict that ended the previous reconciles, until this one gets past it.
     pub(crate) conflict: Option<Failure>,
     /// The engine's last step.

@@ -6,6 +6,7 @@ use druid_core::operator::etcds::{
     Approval, TargetInputs, VersionTarget, is_reconcile_requested, ready, registered_members,
     stranded,
 };
+use druid_core::operator::render::SpecError;
 use druid_core::operator::rollout::{Permit, Turn};
 use druid_core::problem::Diagnostic as _;
 use druid_core::upgrade::{Phase, Record};
@@ -30,6 +31,10 @@ fn approval(view: &EtcdView<'_>) -> Approval {
 }
 
 fn version_target(view: &EtcdView<'_>) -> VersionTarget {
+    target_from(view, known_version(view))
+}
+
+fn target_from(view: &EtcdView<'_>, template: Option<Version>) -> VersionTarget {
     let record = view.current_record().ok();
     view.catalog().target(&TargetInputs {
         settings: view.spec().upgrade,
@@ -37,7 +42,7 @@ fn version_target(view: &EtcdView<'_>) -> VersionTarget {
         gates: view.context.gates,
         approval: approval(view),
         last_approved: view.state.current.approved_version,
-        template: known_version(view),
+        template,
         record: record.as_ref(),
     })
 }
@@ -85,14 +90,23 @@ pub(crate) fn template_version(view: &EtcdView<'_>) -> Version {
     }
 }
 
-/// Returns the version in the pod template, or `None` if there is no evidence of it.
+/// Returns the version in the pod template, or else that of existing data. `None` if there is no evidence of either.
 fn known_version(view: &EtcdView<'_>) -> Option<Version> {
-    if view.is_bootstrapping_again {
-        return None;
-    }
     let (set, running) = (view.stateful_set(), running_versions(view));
     view.catalog()
         .template_version(set, &view.revisions, &running)
+        .filter(|_| !view.is_bootstrapping_again)
+        .or_else(|| predecessor_version(view).ok()?)
+}
+
+fn predecessor_version(view: &EtcdView<'_>) -> Result<Option<Version>, SpecError> {
+    match &view.state.current.predecessor {
+        Some(it) => it.version(
+            view.catalog(),
+            target_from(view, None).requested.unwrap_or_default(),
+        ),
+        None => Ok(None),
+    }
 }
 
 /// Refuses to create pods of a guessed version.
@@ -109,6 +123,10 @@ pub(crate) fn check_version(view: &EtcdView<'_>, progress: &mut Progress) {
         (None, Ok(requested), Some(set)) if is_guess(requested) => {
             releases.unknown(set).to_string()
         }
+        (None, Ok(_), None) => match predecessor_version(view) {
+            Ok(_) => return,
+            Err(problem) => problem.with_remedy(),
+        },
         (_, Ok(_), _) => return,
     };
     progress.refuse(view.key, [why]);

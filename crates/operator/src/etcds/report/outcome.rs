@@ -95,7 +95,7 @@ fn pending_work(view: &EtcdView<'_>, progress: &Progress) -> Option<String> {
     if let Some(deferred) = progress.deferred_scale_out {
         return Some(deferred.to_string());
     }
-    if let Some(what) = &progress.image_check {
+    if let Some(what) = &progress.pending_check {
         return Some(what.clone());
     }
     let wanted = usize::from(view.spec().replicas);

@@ -94,7 +94,7 @@ fn pace(view: &EtcdView<'_>, progress: &Progress) -> Pace {
     if view.role().is_shared() && view.spec().replicas > 0 {
         pace = pace.or(Pace::Seldom);
     }
-    if progress.image_check.is_some() {
+    if progress.pending_check.is_some() {
         pace = pace.or(Pace::Often);
     }
     if spec_errors(view, progress).next().is_some() {

@@ -13,7 +13,7 @@ fn bootstrap() -> Value {
 }
 
 impl Simulation {
-    fn put_object(&self, kind: &str, name: &str, object: Value) {
+    pub(super) fn put_object(&self, kind: &str, name: &str, object: Value) {
         let key = (kind.to_owned(), name.to_owned());
         self.cluster().server.put(key, object, self.now);
     }

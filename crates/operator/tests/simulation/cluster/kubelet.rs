@@ -1,5 +1,6 @@
 //! Simulates kubelet for in-place restarts: runs Jobs, mounts the configuration and restarts containers.
 
+use druid_core::etcd::data_dir::summary::DataSummary;
 use jiff::Timestamp;
 use rand::Rng as _;
 use serde_json::{Value, json};
@@ -144,6 +145,13 @@ impl FakeCluster {
                     json!({ "waiting": { "reason": "ContainerCreating" } })
                 } else if self.registry.lacks(&it["image"]) {
                     json!({ "waiting": { "reason": "ErrImagePull" } })
+                } else if let Some(claim) = spec["volumes"][0]["persistentVolumeClaim"]["claimName"].as_str() {
+                    let (etcd, pod) = claim.split_once('-').unwrap();
+                    let data = self.data.get(pod).map_or_else(DataSummary::default, |_| DataSummary {
+                        version: self.agreed.get(etcd).copied(),
+                        members: self.listed(etcd),
+                    });
+                    json!({ "terminated": { "exitCode": 0, "message": json!(data).to_string() } })
                 } else if it["name"] != "etcd" {
                     json!({ "terminated": { "exitCode": 0 } })
                 } else {

@@ -1,0 +1,13 @@
+//! What a data directory records about its cluster. The operator's volume check reads it as JSON.
+
+use serde::{Deserialize, Serialize};
+
+use crate::etcd::version::Minor;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DataSummary {
+    /// The later of the cluster version and the storage version. A restored database has neither until etcd starts.
+    pub version: Option<Minor>,
+    /// The names of the members. Empty if the database is missing or corrupt.
+    pub members: Vec<String>,
+}

@@ -1,0 +1,78 @@
+//! What a recreated Etcd knows about the cluster that it continues.
+//!
+//! The members start on the predecessor's version, and the upgrade engine then moves them to the requested version.
+
+use serde::{Deserialize, Serialize};
+
+use super::{BASE, Catalog};
+use crate::etcd::data_dir::summary::DataSummary;
+use crate::etcd::version::Version;
+use crate::operator::render::{Spec, SpecError};
+
+/// Part of the stored state until a member is ready.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Predecessor {
+    /// The version in the state ConfigMap of an earlier Etcd, which a backup tool has restored.
+    pub recorded_version: Option<Version>,
+    /// The UIDs of the PVCs that existed during the volume check.
+    pub claims: Vec<String>,
+    pub data: DataSummary,
+    /// Whether the PVCs were not read. A version must then be recorded or requested.
+    pub is_unchecked: bool,
+}
+
+impl Predecessor {
+    /// Returns the version to start on, or `None` if any version will do. The data records no patch version.
+    ///
+    /// # Errors
+    /// Fails if the version is unknown or has no image.
+    pub fn version(
+        &self,
+        catalog: Catalog<'_>,
+        requested: Option<Version>,
+    ) -> Result<Option<Version>, SpecError> {
+        // A new cluster briefly has the cluster version 3.0.
+        let of_data = self.data.version.filter(|it| *it >= BASE.minor);
+        // A custom image without a version in its tag is used for every version.
+        if catalog.custom.is_some() && catalog.custom_version().is_none() {
+            return Ok(None);
+        }
+        let Some(minor) = of_data.or(self.recorded_version.map(|it| it.minor)) else {
+            let is_guess = self.is_unchecked && requested.is_none();
+            return if is_guess {
+                Err(SpecError::DataVersionUnknown)
+            } else {
+                Ok(None)
+            };
+        };
+        let offered = catalog.releases.all().map(|it| catalog.releases.of(it).0);
+        let mut candidates = self
+            .recorded_version
+            .into_iter()
+            .chain(requested)
+            .chain(offered);
+        let found = candidates.find(|it| it.minor == minor && catalog.image(*it).is_ok());
+        found.map(Some).ok_or(SpecError::NoImageForData { minor })
+    }
+
+    /// Returns why the spec does not describe the members in the data. Additional replicas join as in a scale-out.
+    pub fn check_members(&self, spec: &Spec) -> Option<SpecError> {
+        let names = &self.data.members;
+        let ordinal = |name: &String| name.rsplit_once('-')?.1.parse::<u16>().ok();
+        let own = names
+            .iter()
+            .filter_map(|name| ordinal(name).filter(|it| spec.member(*it) == *name));
+        let Some(last) = own.max() else {
+            let renamed = names.iter().find(|it| it.ends_with(&spec.pod(0)))?;
+            return Some(SpecError::MemberRenamed {
+                found: renamed.clone(),
+                wanted: spec.member(0),
+            });
+        };
+        (spec.replicas <= last).then(|| SpecError::FewerThanMembers {
+            replicas: spec.replicas,
+            members: last.saturating_add(1),
+        })
+    }
+}

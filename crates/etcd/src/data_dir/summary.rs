@@ -1,0 +1,22 @@
+//! Reads the version and the members of the cluster that wrote a data directory.
+
+use druid_core::etcd::data_dir::members::member;
+use druid_core::etcd::data_dir::summary::DataSummary;
+
+use super::inspect::{Depth, read_database, read_members, unless_corrupt};
+use super::{DataDir, DataDirError};
+
+impl DataDir {
+    /// Reads the database without locking or modifying it.
+    pub fn summary(&self) -> Result<DataSummary, DataDirError> {
+        let path = self.database();
+        let summary = unless_corrupt(|| {
+            let database = read_database(&path, Depth::LastRow)?;
+            Ok(DataSummary {
+                version: database.and_then(|it| it.cluster_version.max(it.storage_version)),
+                members: read_members(&path, |key, value| Some(member(key, value)?.name.0))?,
+            })
+        });
+        Ok(summary?.unwrap_or_default())
+    }
+}

@@ -1,0 +1,143 @@
+//! Reads the existing PVCs of an Etcd without state, before its StatefulSet is created.
+
+use std::ops::ControlFlow::{self, Break, Continue};
+
+use druid_common::clock::now;
+use druid_core::api::names::SKIP_VOLUME_CHECK;
+use druid_core::etcd::data_dir::summary::DataSummary;
+use druid_core::operator::etcds::in_place::template_of;
+use druid_core::operator::etcds::ready;
+use druid_core::operator::etcds::volume_check::{VolumeCheck, may_have_data};
+use druid_core::operator::render::{SpecError, volume_check_job};
+use druid_core::problem::Diagnostic as _;
+use k8s_openapi::api::batch::v1::Job;
+use k8s_openapi::api::core::v1::PersistentVolumeClaim;
+use kube::ResourceExt as _;
+
+use crate::etcds::error::ReconcileError;
+use crate::etcds::observe::view::EtcdView;
+use crate::etcds::plan::progress::Progress;
+use crate::etcds::plan::render::rendered;
+use crate::etcds::plan::version::target_version;
+use crate::etcds::report::status::write_status;
+use crate::request::ApiError;
+
+/// A PVC, with the name of its pod.
+type MemberClaim = (String, PersistentVolumeClaim);
+
+/// Stores the result in the state. Breaks until a reconcile has selected the version with that result.
+pub(crate) async fn check_volumes(
+    view: &mut EtcdView<'_>,
+    progress: &mut Progress,
+) -> Result<ControlFlow<()>, ReconcileError> {
+    if view.pods().any(ready) {
+        view.state.current.predecessor = None;
+    }
+    if view.stateful_set().is_some() || !view.revisions.is_empty() || !progress.failures.is_empty()
+    {
+        return Ok(Continue(()));
+    }
+    let claims = existing_claims(view).await?;
+    let uids: Vec<_> = claims.iter().filter_map(|it| it.1.uid()).collect();
+    let mut known = view.state.current.predecessor.clone().unwrap_or_default();
+    if known.claims == uids {
+        return Ok(Continue(()));
+    }
+    let Some(jobs) = jobs(view, &claims).await? else {
+        return Ok(Continue(()));
+    };
+    let is_skipped = view
+        .desired
+        .etcd
+        .annotations()
+        .contains_key(SKIP_VOLUME_CHECK);
+    let (mut result, mut claim) = (VolumeCheck::NoData, String::new());
+    for ((_, of), job) in claims.iter().zip(&jobs) {
+        let check = if is_skipped {
+            VolumeCheck::Unsupported
+        } else {
+            run(view, job).await?
+        };
+        if check != VolumeCheck::NoData {
+            (result, claim) = (check, of.name_any());
+        }
+        if !matches!(result, VolumeCheck::NoData | VolumeCheck::Failed(_)) {
+            break;
+        }
+    }
+    known.is_unchecked = result == VolumeCheck::Unsupported;
+    let pending = "reading the etcd version and the members from the existing PVCs";
+    known.data = match result {
+        VolumeCheck::Data(data) => data,
+        VolumeCheck::NoData | VolumeCheck::Unsupported => DataSummary::default(),
+        VolumeCheck::Running => {
+            progress.pending_check = Some(pending.to_owned());
+            return Ok(Break(()));
+        }
+        VolumeCheck::Failed(why) => {
+            progress.refuse(
+                view.key,
+                [SpecError::VolumeCheckFailed { claim, why }.with_remedy()],
+            );
+            return Ok(Break(()));
+        }
+    };
+    if let Some(version) = known.data.version {
+        let note = format!(
+            "PVC {claim} has data of etcd {version}, with the members {}",
+            known.data.members.join(", ")
+        );
+        view.notify("Start", "ExistingDataFound", &note).await;
+    }
+    known.claims = uids;
+    view.state.current.predecessor = Some(known);
+    progress.pending_check = Some(pending.to_owned());
+    write_status(view, progress).await?;
+    // Even a finished pod keeps its PVC from being deleted.
+    for job in &jobs {
+        view.apis.delete(job).await?;
+    }
+    Ok(Break(()))
+}
+
+async fn existing_claims(view: &EtcdView<'_>) -> Result<Vec<MemberClaim>, ApiError> {
+    let (spec, mut claims) = (view.spec(), Vec::new());
+    if let (Ok(pods), true) = (&spec.pods, spec.has_pods()) {
+        for pod in (0..spec.replicas.max(1)).map(|it| spec.pod(it)) {
+            let name = format!("{}-{pod}", pods.volume.template);
+            let claim = view.apis.claim(&view.key.namespace, &name).await?;
+            claims.extend(claim.filter(may_have_data).map(|it| (pod, it)));
+        }
+    }
+    Ok(claims)
+}
+
+/// Returns `None` if the StatefulSet cannot be rendered, which the sync reports.
+async fn jobs(view: &EtcdView<'_>, claims: &[MemberClaim]) -> Result<Option<Vec<Job>>, ApiError> {
+    let pods = view.apis.pods(view.key).await?;
+    let node = |name: &str| {
+        pods.iter()
+            .find(|it| it.name_any() == name)?
+            .spec
+            .as_ref()?
+            .node_name
+            .clone()
+    };
+    let set = rendered(view, target_version(view))
+        .ok()
+        .and_then(|it| it.stateful_set.ok());
+    Ok(set.as_ref().and_then(template_of).map(|template| {
+        let job = |(pod, claim): &MemberClaim| {
+            volume_check_job(&view.spec().identity, claim, node(pod), template)
+        };
+        claims.iter().map(job).collect()
+    }))
+}
+
+async fn run(view: &EtcdView<'_>, job: &Job) -> Result<VolumeCheck, ApiError> {
+    match view.apis.run_job(job).await {
+        Ok((job, pod)) => Ok(VolumeCheck::of(&job, pod.as_ref(), now())),
+        Err(error) if error.is_rejection() => Ok(VolumeCheck::Failed(error.to_string())),
+        Err(error) => Err(error),
+    }
+}
