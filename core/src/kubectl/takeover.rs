@@ -6,7 +6,8 @@ use serde::Serialize;
 use super::etcd_object::EtcdObject;
 use super::move_cluster::busy;
 use crate::lines::Lines;
-use crate::operator::render::{Spec, deviations};
+use crate::operator::etcds::current_revision::is_on_delete;
+use crate::operator::render::Spec;
 use crate::problem::Diagnostic;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -51,7 +52,7 @@ impl Takeover {
                 }
             }
         }
-        if let Some(set) = set.filter(|it| !is_taken_over(it)) {
+        if let Some(set) = set.filter(|it| !is_on_delete(it)) {
             it.changes = CHANGES.to_vec();
             if set
                 .status
@@ -71,14 +72,6 @@ const CHANGES: [&str; 3] = [
     "the PodDisruptionBudget selects only member pods, and the Role grants access only to the Etcd's own Leases",
     "pods get druid's pod template and the images of its image vector at their next restart",
 ];
-
-fn is_taken_over(set: &StatefulSet) -> bool {
-    let strategy = set
-        .spec
-        .as_ref()
-        .and_then(|it| it.update_strategy.as_ref()?.type_.as_deref());
-    strategy == Some(deviations::UPDATE_STRATEGY)
-}
 
 pub fn text(all: &[Takeover]) -> Lines {
     let mut text = Lines::default();

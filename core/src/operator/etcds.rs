@@ -11,6 +11,7 @@ mod catalog;
 mod claims;
 mod conflicts;
 mod connection;
+pub mod current_revision;
 mod effective_spec;
 mod hibernation;
 pub mod image_check;

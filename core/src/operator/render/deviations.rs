@@ -8,7 +8,7 @@ use super::difference::Difference;
 use super::spec::Spec;
 
 /// The operator chooses which pod restarts. etcd-druid uses `RollingUpdate`, which is not quorum-aware.
-pub(crate) const UPDATE_STRATEGY: &str = "OnDelete";
+pub const UPDATE_STRATEGY: &str = "OnDelete";
 
 /// Probes every second. etcd-druid waits 15 s and then probes every 5 s, which adds up to 20 s to each restart and a
 /// minute to each rolling update.

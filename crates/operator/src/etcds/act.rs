@@ -3,6 +3,7 @@
 pub(super) mod broken_pods;
 pub(super) mod budget;
 pub(super) mod children;
+pub(super) mod current_revision;
 pub(super) mod fence;
 pub(super) mod images;
 pub(super) mod maintenance;

@@ -315,6 +315,30 @@ impl Apis {
         with_timeout("patch an object", changed).await.map(drop)
     }
 
+    /// Like [`Self::change`], and returns the object as the API server has admitted it.
+    pub(super) async fn merge<K>(
+        &self,
+        object: &K,
+        patch: &Value,
+        dry_run: bool,
+    ) -> Result<K, ApiError>
+    where
+        K: Resource<Scope = NamespaceResourceScope, DynamicType = ()>,
+        K: Clone + std::fmt::Debug + DeserializeOwned,
+    {
+        let params = PatchParams {
+            dry_run,
+            field_manager: Some(MANAGER.to_owned()),
+            ..PatchParams::default()
+        };
+        let api = self.of::<K>(&object.namespace().unwrap_or_default());
+        with_timeout(
+            "patch an object",
+            api.patch(&object.name_any(), &params, &Patch::Merge(patch)),
+        )
+        .await
+    }
+
     /// Deletes an object. The UID precondition protects a newer object of the same name.
     pub(super) async fn delete_child(
         &self,

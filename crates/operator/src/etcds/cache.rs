@@ -36,6 +36,8 @@ pub(super) struct ReconcileCache {
     pub(super) write_gap: Option<WriteGap>,
     /// The generation of the Etcd for which the StatefulSet was rewritten, while a reconcile annotation is pending.
     pub(super) rewritten: Option<i64>,
+    /// Set while the update strategy is switched to advance the current revision.
+    pub(super) strategy_deadline: Option<Timestamp>,
     /// The extra reads that the engine has requested for its next round.
     pub(super) needs: Needs,
     /// Set if the last reconcile found nothing to do and the status is up to date.

@@ -9,11 +9,13 @@ use std::time::Duration;
 
 use druid_core::api::{self, names};
 use druid_core::etcd::member_template::MemberTemplate;
+use druid_core::operator::etcds::current_revision::is_on_delete;
 use druid_core::operator::etcds::sharing::Stop;
 use druid_core::operator::etcds::{EffectiveSpec, effective_spec};
 use serde_json::json;
 
 use super::Context;
+use super::act::current_revision;
 use super::act::fence::fence_replaced_members;
 use super::act::maintenance::maintain;
 use super::act::removal::{prepare_deletion, remove};
@@ -46,6 +48,7 @@ use crate::workqueue::Next;
 
 /// No watch reports that the cause of a refused bootstrap, such as a PVC, is gone.
 const REFUSED_BOOTSTRAP_RETRY: Duration = Duration::from_secs(30);
+const STRATEGY_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Reconciles an Etcd once, and returns when to reconcile it again. The Etcd's cache survives an error.
 pub(super) async fn reconcile(context: &Context, key: &ObjectKey) -> Next {
@@ -171,6 +174,14 @@ async fn observe_and_plan<'a>(
     let objects = cluster_objects(apis, key, &desired.spec).await?;
     release_ended_task(apis, key, &mut state.current.grants).await?;
     let mut revisions = cache.revisions(&desired.etcd);
+    // An approval does not outlast a pod template that etcd-druid has written since.
+    if objects.set.as_ref().is_some_and(|it| !is_on_delete(it))
+        && objects
+            .update_revision()
+            .is_some_and(|it| !revisions.0.contains_key(it))
+    {
+        state.current.approved_version = None;
+    }
     let of_pods = objects.pods.values().filter_map(revision);
     revisions.forget_if_foreign(of_pods.chain(objects.update_revision()));
 
@@ -214,6 +225,9 @@ async fn act_and_report(
     mut progress: Progress,
     is_new: bool,
 ) -> Result<Next, ReconcileError> {
+    if Box::pin(current_revision::finish(view)).await? {
+        return Ok(Next::RequeueAfter(STRATEGY_POLL_INTERVAL));
+    }
     // Nothing else changes while a member is being removed.
     if let Some(pace) = Box::pin(advance_scale_in(view, &mut progress)).await? {
         view.state.current.grants = settled_grants(view, &progress);
@@ -246,6 +260,9 @@ async fn act_and_report(
     view.cache.is_local_store_reported = Box::pin(warn_about_local_store(view)).await;
     let reported = report_status(view, leases, &progress).await?;
     acknowledge_request(view, &progress).await?;
+    if Box::pin(current_revision::start(view, &progress)).await? {
+        return Ok(Next::RequeueAfter(STRATEGY_POLL_INTERVAL));
+    }
     Ok(requeue(view, &progress, reported))
 }
 

@@ -96,7 +96,6 @@ impl Simulation {
         let mut cluster = self.cluster();
         cluster.older_pods_stay.insert(etcd.to_owned());
         cluster.server.edit("statefulsets", etcd, now, |it| {
-            it["spec"]["updateStrategy"] = json!({ "type": "RollingUpdate" });
             let containers = &mut it["spec"]["template"]["spec"]["containers"];
             containers[0]["image"] = json!(format!("registry.example/etcd-wrapper:{wrapper}"));
             containers[0]["readinessProbe"]["periodSeconds"] = json!(5);
@@ -116,6 +115,9 @@ impl Simulation {
                 it["metadata"]["labels"]["controller-revision-hash"] = revision.clone();
             });
         }
+        cluster.server.edit("statefulsets", etcd, now, |it| {
+            it["spec"]["updateStrategy"] = json!({ "type": "RollingUpdate" });
+        });
         cluster.server.edit("etcds", etcd, now, |it| {
             it["spec"].as_object_mut().unwrap().remove("upgrade");
         });

@@ -413,7 +413,7 @@ impl FakeCluster {
                 let revision = revision(name, &it["spec"]["template"]);
                 it["status"] = json!({
                     "observedGeneration": it["metadata"]["generation"], "updateRevision": revision,
-                    "currentRevision": revision, "replicas": replicas, "readyReplicas": replicas,
+                    "currentRevision": it["status"]["currentRevision"].as_str().unwrap_or(&revision), "replicas": replicas, "readyReplicas": replicas,
                 });
             });
         }
@@ -436,6 +436,33 @@ impl FakeCluster {
             .filter(|it| u64::from(ordinal(it)) >= replicas)
         {
             self.server.delete(&("pods".to_owned(), pod), now);
+        }
+        self.complete_update(name);
+    }
+
+    /// Counts the updated pods. Only `RollingUpdate` advances the current revision, and it must find no outdated pod.
+    fn complete_update(&mut self, name: &str) {
+        let set = self.server.get("statefulsets", name).unwrap();
+        let status = &set["status"];
+        let pods = (0..status["replicas"].as_u64().unwrap_or_default())
+            .filter_map(|it| self.server.get("pods", &format!("{name}-{it}")));
+        let updated = pods
+            .filter(|it| {
+                it["metadata"]["labels"]["controller-revision-hash"] == status["updateRevision"]
+            })
+            .count();
+        let rolls = set["spec"]["updateStrategy"]["type"] == "RollingUpdate";
+        let is_complete = status["replicas"] == updated;
+        if rolls || status["updatedReplicas"] != updated {
+            self.server.edit("statefulsets", name, self.now, |it| {
+                it["status"]["updatedReplicas"] = json!(updated);
+                if rolls && is_complete {
+                    it["status"]["currentRevision"] = it["status"]["updateRevision"].clone();
+                }
+            });
+        }
+        if rolls && !is_complete {
+            self.breaks(format!("Kubernetes replaces the outdated pods of {name}"));
         }
     }
 

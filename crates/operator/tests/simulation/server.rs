@@ -176,10 +176,7 @@ impl Server {
             let mut object = there.clone().unwrap_or_else(|| json!({}));
             merge(&mut object, &body, false);
             stored::fill(&mut object);
-            if let ("statefulsets", Some(tolerations)) = (key.0.as_str(), &self.webhook_tolerations)
-            {
-                object["spec"]["template"]["spec"]["tolerations"] = tolerations.clone();
-            }
+            self.mutate(&key, &mut object);
             // The immutable fields of a StatefulSet.
             let claims = |it: &Value| it["spec"]["volumeClaimTemplates"].clone();
             if there.is_some_and(|it| claims(&it) != claims(&object)) {
@@ -212,10 +209,17 @@ impl Server {
             patch_images(&mut object, &mut change);
         }
         merge(&mut object, &change, true);
+        self.mutate(&key, &mut object);
         if request.dry_run {
             return Ok(object);
         }
         Ok(self.put(key, object, now))
+    }
+
+    fn mutate(&self, key: &Key, object: &mut Value) {
+        if let ("statefulsets", Some(tolerations)) = (key.0.as_str(), &self.webhook_tolerations) {
+            object["spec"]["template"]["spec"]["tolerations"] = tolerations.clone();
+        }
     }
 
     /// Deletes an object. Pods and objects with finalizers are removed later.

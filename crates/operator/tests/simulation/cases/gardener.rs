@@ -300,3 +300,49 @@ fn a_rollout_reports_that_it_requires_our_crds() {
         assert!(it.operation("a").to_string().contains("needs druid's CRDs"));
     });
 }
+
+#[test]
+fn the_current_revision_advances_unless_a_webhook_would_outdate_the_pods() {
+    for tolerations in [None, Some(json!([{ "key": "zone", "operator": "Exists" }]))] {
+        under_gardener(async |it| {
+            it.set_gate(true);
+            it.request_reconcile(0, |_| {});
+            it.until_halfway().await;
+            it.cluster()
+                .server
+                .webhook_tolerations
+                .clone_from(&tolerations);
+            it.wait(60).await;
+            let set = it.get("statefulsets", "a");
+            assert_eq!(set["spec"]["updateStrategy"]["type"], "OnDelete");
+            assert_eq!(
+                set["status"]["currentRevision"] == set["status"]["updateRevision"],
+                tolerations.is_none()
+            );
+            assert!(it.is_deployed("a"));
+        });
+    }
+}
+
+#[test]
+fn an_approval_ends_when_etcd_druid_writes_the_template() {
+    under_gardener(async |it| {
+        it.cluster()
+            .server
+            .edit("configmaps", "a-druid-state", it.now, |it| {
+                let text = &mut it["data"]["state.json"];
+                let mut stored: Value = serde_json::from_str(text.as_str().unwrap()).unwrap();
+                stored["state"]["approvedVersion"] = json!(NEXT);
+                *text = json!(stored.to_string());
+            });
+        it.left_by_etcd_druid("a", "v0.6.2");
+        it.set_gate(true);
+        it.wait(60).await;
+        assert_eq!(it.versions("a"), [BASE; 3]);
+        assert!(
+            it.operation("a")
+                .to_string()
+                .contains("3.5.27 waits for the annotation")
+        );
+    });
+}
