@@ -527,8 +527,7 @@ impl Running {
         }
         if self.covered >= self.last_query.map(|it| it.0) {
             self.as_of = self.as_of.max(Some(at));
-            let last = self.newest_delta;
-            shared.emit(Action::RenewLease(Lease::Delta { last }));
+            self.renew_delta_lease(shared);
         }
         shared.answer(&Answer::Nothing, |it| {
             it.wanted == RequestedSnapshot::Delta && it.sequence <= sequence
@@ -613,10 +612,17 @@ impl Running {
         {
             self.as_of = self.as_of.max(Some(at));
         }
-        let last = self.newest_delta;
-        shared.emit(Action::RenewLease(Lease::Delta { last }));
+        self.renew_delta_lease(shared);
         let answer = Answer::Taken(Box::new(object));
         shared.answer(&answer, |it| it.delta == Some(id));
+    }
+
+    /// Omits a delta that a full snapshot covers. etcd-backup-restore stores no delta together with a full snapshot.
+    fn renew_delta_lease(&self, shared: &mut Shared) {
+        let stored = self.base.as_ref().map(|it| it.key.name.last());
+        let full = stored.max(self.full.and_then(|it| it.named));
+        let last = self.newest_delta.filter(|it| Some(*it) > full);
+        shared.emit(Action::RenewLease(Lease::Delta { last }));
     }
 
     fn on_delta_failed(&mut self, id: u64, why: &str, shared: &mut Shared, moment: Moment) {

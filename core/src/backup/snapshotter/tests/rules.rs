@@ -379,7 +379,11 @@ fn delta_covered_by_a_full_snapshot_is_backdated() {
     let up = it.on(Event::Split(sealed(1, 11, 20)), at(500), 0);
     assert!(up.contains(&upload(1, 5)), "{up:?}");
     let object = delta(11, 20, at(5));
-    it.on(Event::DeltaDone { id: 1, object }, at(501), 0);
+    let done = it.on(Event::DeltaDone { id: 1, object }, at(501), 0);
+    assert!(
+        done.contains(&Action::RenewLease(Lease::Delta { last: None })),
+        "{done:?}"
+    );
     let next = it.on(Event::Split(sealed(2, 21, 30)), at(502), 0);
     assert!(next.contains(&upload(2, 502)), "{next:?}");
 }
