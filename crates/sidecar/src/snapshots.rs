@@ -7,6 +7,7 @@ use druid_backup::snapshots::{Leadership as Led, Leases, SnapshotterHandle};
 use druid_backup::store::digests::Digests;
 use druid_common::clock;
 use druid_core::backup::listing::Object;
+use druid_core::backup::names::Layout;
 use druid_core::backup::names::Prefix;
 use druid_core::backup::rpo::Rpo;
 use druid_core::backup::snapshotter::{Answer, Health, State};
@@ -124,6 +125,16 @@ impl parts::Snapshots for MemberSnapshots {
     fn full(&self, is_final: bool) -> BoxFuture<'_, Result<Value, NoSnapshot>> {
         Box::pin(async move {
             let answer = self.handle.full(is_final, self.deadlines.full).await;
+            // The target of a control plane migration may copy with etcd-backup-restore, which would report no error.
+            if let Answer::Taken(object) = &answer
+                && is_final
+                && let Layout::Timeline(timeline) = object.key.layout
+            {
+                return Err(NoSnapshot::Failed(format!(
+                    "the final snapshot is stored outside v2/, so etcd-backup-restore would copy and restore an \
+                     abandoned timeline; run kubectl druid restore NAME --timeline {timeline}, and retry"
+                )));
+            }
             self.answer(answer).await
         })
     }
