@@ -20,6 +20,7 @@ mod schema;
 mod time;
 
 pub mod names;
+pub mod own_fields;
 pub mod upgrade_settings;
 
 pub use common::{Condition, LastError, LastOperation, SecretReference, Store, annotation};

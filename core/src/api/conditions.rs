@@ -8,6 +8,7 @@ use crate::lines::Line;
 /// A condition type. [`Kind::meaning`] describes each type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
+    AllFieldsStored,
     AllMembersReady,
     AllMembersUpdated,
     BackupHistoryConsistent,
@@ -42,7 +43,8 @@ pub(crate) const BY_STATUS: [Kind; 6] = [
 ];
 
 impl Kind {
-    pub const ALL: [Self; 20] = [
+    pub const ALL: [Self; 21] = [
+        Self::AllFieldsStored,
         Self::AllMembersReady,
         Self::AllMembersUpdated,
         Self::BackupHistoryConsistent,
@@ -68,6 +70,7 @@ impl Kind {
     /// Returns the `type` of the condition.
     pub fn word(self) -> &'static str {
         match self {
+            Self::AllFieldsStored => "AllFieldsStored",
             Self::AllMembersReady => "AllMembersReady",
             Self::AllMembersUpdated => "AllMembersUpdated",
             Self::BackupHistoryConsistent => "BackupHistoryConsistent",
@@ -96,6 +99,9 @@ impl Kind {
     /// Describes what the status `True` means.
     pub fn meaning(self) -> &'static str {
         match self {
+            Self::AllFieldsStored => {
+                "the CRD has pruned no field of the spec; absent instead of true"
+            }
             Self::AllMembersReady => "all members are ready",
             Self::AllMembersUpdated => "all pods match the desired template",
             Self::BackupHistoryConsistent => {

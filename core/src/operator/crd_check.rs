@@ -4,19 +4,19 @@ use serde_json::Value;
 use thiserror::Error;
 
 use crate::api::Kind;
+use crate::api::own_fields::{INSTALL_CRDS, OWN_FIELDS};
 
 const VERSION: &str = "v1alpha1";
-const REMEDY: &str = "druid crds | kubectl apply --server-side -f -";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum DefinitionProblem {
-    #[error("CRD {name} does not exist; install it: {REMEDY}")]
+    #[error("CRD {name} does not exist; install it: {INSTALL_CRDS}")]
     Missing { name: &'static str },
-    #[error("CRD {name} does not serve {VERSION}; update it: {REMEDY}")]
+    #[error("CRD {name} does not serve {VERSION}; update it: {INSTALL_CRDS}")]
     NotServed { name: &'static str },
     /// The operator may not read the CRD, so it cannot tell a missing CRD from one that is being established.
     #[error(
-        "API discovery does not list {name} as {VERSION}; if its CRD is not installed: {REMEDY}"
+        "API discovery does not list {name} as {VERSION}; if its CRD is not installed: {INSTALL_CRDS}"
     )]
     NotDiscovered { name: &'static str },
     #[error("CRD {name} is not established yet")]
@@ -33,7 +33,7 @@ impl DefinitionProblem {
     }
 }
 
-/// A required CRD. `fields` lists druid's fields that etcd-druid's version of the CRD lacks.
+/// A required CRD. `fields` lists the status fields that etcd-druid's version of the CRD lacks.
 #[derive(Clone, Copy, Debug)]
 pub struct RequiredDefinition {
     pub name: &'static str,
@@ -45,7 +45,7 @@ pub const NEEDED: [RequiredDefinition; 2] = [
     RequiredDefinition {
         name: "etcds.druid.gardener.cloud",
         kind: Kind::Etcd,
-        fields: &["spec.upgrade", "status.upgrade", "status.observedSpec"],
+        fields: &["status.upgrade", "status.observedSpec"],
     },
     RequiredDefinition {
         name: "etcdopstasks.druid.gardener.cloud",
@@ -97,7 +97,14 @@ impl RequiredDefinition {
         let conditions = stored["status"]["conditions"].as_array();
         let established = |it: &Value| it["type"] == "Established" && it["status"] == "True";
         if conditions.into_iter().flatten().any(established) {
-            Ok(self.fields.iter().copied().filter(is_pruned).collect())
+            let spec = OWN_FIELDS
+                .iter()
+                .filter(|_| self.kind == Kind::Etcd)
+                .map(|it| it.path);
+            Ok(spec
+                .chain(self.fields.iter().copied())
+                .filter(is_pruned)
+                .collect())
         } else {
             Err(DefinitionProblem::NotYet { name })
         }

@@ -22,6 +22,7 @@ mod pace;
 mod pinned_images;
 mod predecessor;
 mod processes;
+pub mod pruning;
 mod readiness_update;
 mod releases;
 mod revisions;

@@ -3,12 +3,16 @@
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
+use druid_core::api::own_fields::INSTALL_CRDS;
 use druid_core::kubectl::takeover::{Takeover, text};
 use druid_core::kubectl::{Name, Scope, Targets};
+use druid_core::operator::crd_check;
 use k8s_openapi::api::admissionregistration::v1::ValidatingWebhookConfiguration;
 use k8s_openapi::api::apps::v1::Deployment;
 use k8s_openapi::api::core::v1::Pod;
-use kube::api::{Api, DeleteParams, ListParams, Patch, PatchParams};
+use kube::api::{
+    Api, ApiResource, DeleteParams, DynamicObject, GroupVersionKind, ListParams, Patch, PatchParams,
+};
 use serde_json::json;
 
 use super::args::TakeoverArgs;
@@ -33,6 +37,9 @@ pub(super) async fn run(cluster: &Cluster, args: &TakeoverArgs) -> Result<ExitCo
         .map(|it| Takeover::of(it, &sets))
         .collect();
     show(&all, args.output, || text(&all));
+    if let Err(why) = check_crd(cluster).await {
+        eprint_line(format_args!("warning: {why}"));
+    }
     if all.iter().any(|it| !it.blockers.is_empty()) {
         return Ok(ExitCode::FAILURE);
     }
@@ -48,6 +55,26 @@ pub(super) async fn run(cluster: &Cluster, args: &TakeoverArgs) -> Result<ExitCo
         ));
     }
     Ok(ExitCode::SUCCESS)
+}
+
+async fn check_crd(cluster: &Cluster) -> Result<(), String> {
+    let [etcds, _] = crd_check::NEEDED;
+    let kind = GroupVersionKind::gvk("apiextensions.k8s.io", "v1", "CustomResourceDefinition");
+    let api = Api::<DynamicObject>::all_with(cluster.client.clone(), &ApiResource::from_gvk(&kind));
+    let stored = cluster
+        .request("get the CRD", api.get(etcds.name))
+        .await
+        .map_err(|it| it.to_string())?;
+    let pruned = etcds
+        .check(Some(&stored.data))
+        .map_err(|it| it.to_string())?;
+    if pruned.is_empty() {
+        return Ok(());
+    }
+    Err(format!(
+        "the installed CRD prunes {}; Helm does not replace it, so run: {INSTALL_CRDS}",
+        pruned.join(", ")
+    ))
 }
 
 /// Stops etcd-druid and waits for its last pod, because two operators would overwrite each other's changes.

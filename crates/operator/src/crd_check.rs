@@ -52,7 +52,7 @@ async fn check(client: &Client, copies: bool) -> Result<(), DefinitionsNotReady>
         }
     }
     if !pruned.is_empty() {
-        tracing::info!(
+        tracing::warn!(
             fields = pruned.join(", "),
             "the installed CRDs prune druid's own fields; to use them, apply the output of `druid crds`"
         );

@@ -1,21 +1,11 @@
 //! CRDs that behave like etcd-druid's, derived from druid's.
 
+use druid_core::api::own_fields::OWN_FIELDS;
 use serde_json::{Value, json};
 
-/// The fields that only druid's CRDs have, by kind.
-const OWN_FIELDS: [(&str, &str); 22] = [
-    ("Etcd", "spec.backup.encryption"),
-    ("Etcd", "spec.backup.secondaryStore"),
-    ("Etcd", "spec.backup.secondarySyncPeriod"),
-    ("Etcd", "spec.backup.store.sseKMSKeyID"),
-    ("Etcd", "spec.backup.restoreWindow"),
-    ("Etcd", "spec.backup.verificationSchedule"),
-    ("Etcd", "spec.bootstrap"),
+/// The fields besides [`OWN_FIELDS`] that etcd-druid's CRDs lack, by kind.
+const OTHER_FIELDS: [(&str, &str); 11] = [
     ("Etcd", "spec.etcd.additionalAdvertisedURLs"),
-    ("Etcd", "spec.imagePullSecrets"),
-    ("Etcd", "spec.persistentVolumeClaimRetentionPolicy"),
-    ("Etcd", "spec.schedulingConstraints.tolerations"),
-    ("Etcd", "spec.upgrade"),
     ("Etcd", "status.bootstrap"),
     ("Etcd", "status.observedSpec"),
     ("Etcd", "status.upgrade"),
@@ -32,7 +22,12 @@ const OWN_FIELDS: [(&str, &str); 22] = [
 pub fn like_etcd_druid(mut crd: Value) -> Value {
     let kind = crd["spec"]["names"]["kind"].clone();
     let root = &mut crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"];
-    for (_, path) in OWN_FIELDS.iter().filter(|(of, _)| kind == *of) {
+    let own = OWN_FIELDS.map(|it| ("Etcd", it.path));
+    for (_, path) in own
+        .iter()
+        .chain(&OTHER_FIELDS)
+        .filter(|(of, _)| kind == *of)
+    {
         let (parents, field) = path.rsplit_once('.').unwrap();
         let mut schema = &mut *root;
         for parent in parents.split('.') {

@@ -261,6 +261,12 @@ pub enum Finding {
         versions(found)
     )]
     NoConsistentList { found: Vec<Version> },
+    /// A CRD has pruned fields from the Etcd's spec.
+    #[error("{0}")]
+    FieldsPruned(String),
+    /// The installed CRD is etcd-druid's, which prunes druid's fields.
+    #[error("{0}")]
+    CrdPrunesFields(String),
     /// The Etcd is being deleted.
     #[error("the Etcd is being deleted")]
     Deleting,
@@ -379,6 +385,8 @@ impl Finding {
             Self::Volumes(_) => "VolumeWarnings",
             Self::Fragmented { .. } => "Fragmented",
             Self::NoConsistentList { .. } => "NoConsistentList",
+            Self::FieldsPruned(_) => "FieldsPruned",
+            Self::CrdPrunesFields(_) => "CRDPrunesFields",
             Self::Deleting => "Deleting",
             Self::Suspended => "Suspended",
             Self::NotReconciled => "NotReconciled",
@@ -439,6 +447,7 @@ impl Finding {
             | Self::BackupHistoryConflict(_)
             | Self::SecondaryBackupFailing(_)
             | Self::VolumeTooSmall(_)
+            | Self::FieldsPruned(_)
             | Self::UnknownAlarm
             | Self::NoCertificate { .. }
             | Self::UpgradeHalted { .. }
@@ -462,6 +471,7 @@ impl Finding {
                 by: OrderingTask::UnderWay(_),
                 ..
             }
+            | Self::CrdPrunesFields(_)
             | Self::Deleting
             | Self::Suspended
             | Self::NotReconciled

@@ -176,6 +176,18 @@ impl Judge {
         for problem in problems {
             self.add(Finding::Spec(problem), EvidenceSource::Field("spec"));
         }
+        if let Some(condition) = conditions::find(status, Kind::AllFieldsStored) {
+            let says = condition.message.clone();
+            let finding = if condition.status == "False" {
+                Finding::FieldsPruned(says)
+            } else {
+                Finding::CrdPrunesFields(says)
+            };
+            self.add(
+                finding,
+                EvidenceSource::condition(Kind::AllFieldsStored, condition),
+            );
+        }
         let volumes = conditions::find(status, Kind::DataVolumesReady);
         if let Some(condition) = volumes.filter(|it| it.status == "False") {
             let finding = Finding::Volumes(condition.message.clone());

@@ -4,6 +4,7 @@ use serde::Serialize;
 
 use super::finding::{Finding, OrderingTask};
 use crate::api::names;
+use crate::api::own_fields::INSTALL_CRDS;
 use crate::duration::GoDuration;
 use crate::etcd::cluster::AlarmKind;
 use crate::etcd::member::MemberId;
@@ -384,6 +385,8 @@ impl Finding {
             Self::OperatorWaiting { .. } => vec![only("no action needed: the operator continues automatically")],
             Self::UpgradeWaiting { .. } | Self::Acknowledged => vec![of.follow("follow the progress")],
             Self::Paused => vec![run("resume upgrades", of.druid("upgrade resume", ""))],
+            Self::FieldsPruned(_) => vec![run("install druid's CRDs, then apply the manifest again", INSTALL_CRDS.to_owned())],
+            Self::CrdPrunesFields(_) => vec![run("to use these fields, install druid's CRDs; gardenlet would revert that", INSTALL_CRDS.to_owned())],
             Self::Deleting => vec![only("wait for the deletion to complete")],
             Self::Suspended => of.reconciliation("resume"),
             Self::NotReconciled => of.reconciliation("trigger"),

@@ -8,15 +8,19 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::ConfigMap;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
+use serde_json::{Value, json};
 use thiserror::Error;
 
 use super::pinned_images::PinnedImages;
+use super::pruning::Pruning;
 use super::sharing::Role;
 use super::{Predecessor, RevisionHistory};
-use crate::api::names::MAINTENANCE;
-use crate::api::upgrade_settings::{UPGRADE_ANNOTATION, valid_upgrade_annotation};
-use crate::api::{BootstrapStatus, Etcd, EtcdStatus, UpgradeRecord, UpgradeStatus};
+use crate::api::names::{MAINTENANCE, VERIFICATION_SCHEDULE};
+use crate::api::own_fields::keep_applied;
+use crate::api::upgrade_settings::{
+    UPGRADE_ANNOTATION, upgrade_settings, valid_upgrade_annotation,
+};
+use crate::api::{BootstrapStatus, Etcd, EtcdStatus, UpgradeRecord, UpgradeStatus, annotation};
 use crate::etcd::version::Version;
 use crate::operator::arbiter::Grants;
 use crate::operator::maintenance::{self, History};
@@ -53,6 +57,12 @@ pub struct State {
     /// The last valid value of [`MAINTENANCE`], for the same reason.
     #[serde(skip_serializing_if = "Option::is_none")]
     maintenance_annotation: Option<String>,
+    /// The last value of [`VERIFICATION_SCHEDULE`], for the same reason.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    verification_annotation: Option<String>,
+    /// The upgrade settings while `spec.upgrade` is set. They become the annotation when a CRD prunes that field.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    upgrade_settings: Option<String>,
     #[serde(skip_serializing_if = "History::is_empty")]
     pub maintenance: History,
     /// Absent unless the Etcd has a schedule or a result.
@@ -150,6 +160,12 @@ impl State {
             current.grants = Grants::migrated(current.upgrade.as_ref());
         }
         current.bootstrap = current.bootstrap.or(mirror.bootstrap);
+        if etcd.spec.upgrade.is_none() && current.is_pruned_from(etcd) {
+            current.upgrade_annotation = current
+                .upgrade_settings
+                .take()
+                .or(current.upgrade_annotation);
+        }
         let is_later = Some(document.etcd_generation) > etcd.metadata.generation;
         Ok(Loaded {
             stored: document.state,
@@ -158,8 +174,18 @@ impl State {
         })
     }
 
+    /// Returns whether the status of `etcd`, as the API server returned it, lacks the mirror of this state.
+    fn is_pruned_from(&self, etcd: &Etcd) -> bool {
+        self.observed_spec.is_some()
+            && etcd
+                .status
+                .as_ref()
+                .is_some_and(|it| it.observed_generation.is_some() && it.observed_spec.is_none())
+    }
+
     /// Fills in the fields of `etcd` that its CRD may have pruned.
-    pub fn fill(&self, etcd: &mut Etcd) {
+    pub fn fill(&self, etcd: &mut Etcd) -> Pruning {
+        let is_active = self.is_pruned_from(etcd);
         if etcd.status.is_some()
             || self.observed_spec.is_some()
             || self.upgrade.is_some()
@@ -173,24 +199,44 @@ impl State {
         for (name, value) in [
             (UPGRADE_ANNOTATION, &self.upgrade_annotation),
             (MAINTENANCE, &self.maintenance_annotation),
+            (VERIFICATION_SCHEDULE, &self.verification_annotation),
         ] {
             let Some(value) = value else { continue };
             let annotations = etcd.metadata.annotations.get_or_insert_default();
             let entry = annotations.entry(name.to_owned());
             entry.or_insert_with(|| value.clone());
         }
+        // A user who removes a field changes the generation, and a CRD does not.
+        let applied = self
+            .observed_spec
+            .as_ref()
+            .filter(|_| is_active || self.observed_generation == etcd.metadata.generation);
+        Pruning {
+            is_active,
+            kept: applied.map(|it| keep_applied(etcd, it)).unwrap_or_default(),
+            lost: Vec::new(),
+        }
     }
 
     /// Returns this state with the durable parts of `status` and of the annotations of `etcd`.
     #[must_use]
     pub fn updated(&self, etcd: &Etcd, status: Option<&EtcdStatus>) -> Self {
-        let annotation = valid_upgrade_annotation(etcd);
         Self {
             observed_generation: status.and_then(|it| it.observed_generation),
             observed_spec: status.and_then(|it| it.observed_spec.clone()),
             upgrade: status.and_then(|it| it.upgrade.clone()),
             bootstrap: status.and_then(|it| it.bootstrap.clone()),
-            upgrade_annotation: annotation.or(self.upgrade_annotation.as_ref()).cloned(),
+            verification_annotation: annotation(&etcd.metadata, VERIFICATION_SCHEDULE)
+                .or(self.verification_annotation.as_ref())
+                .cloned(),
+            upgrade_settings: etcd
+                .spec
+                .upgrade
+                .as_ref()
+                .map(|_| json!(upgrade_settings(etcd)).to_string()),
+            upgrade_annotation: valid_upgrade_annotation(etcd)
+                .or(self.upgrade_annotation.as_ref())
+                .cloned(),
             maintenance_annotation: maintenance::valid_annotation(etcd)
                 .or(self.maintenance_annotation.as_ref())
                 .cloned(),

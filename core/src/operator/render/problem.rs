@@ -5,6 +5,7 @@ use std::fmt;
 use thiserror::Error;
 
 use crate::api::names::SKIP_VOLUME_CHECK;
+use crate::api::own_fields::INSTALL_CRDS;
 use crate::api::upgrade_settings::UPGRADE_ANNOTATION;
 use crate::etcd::version::{Minor, Version};
 use crate::problem::Diagnostic;
@@ -223,6 +224,9 @@ pub enum SpecError {
         "the existing data is from etcd {minor}, but the operator's image vector has no image for it"
     )]
     NoImageForData { minor: Minor },
+    /// The CRD has pruned a field from the manifest of a new Etcd, so no member is started.
+    #[error("the manifest sets {field}, which the CRD has pruned")]
+    FieldPruned { field: &'static str },
     /// `spec.storageCapacity` is smaller than an existing PVC, which cannot shrink.
     #[error("spec.storageCapacity is {wanted}, but PVC {claim} requests {has} and cannot shrink")]
     VolumeSmaller {
@@ -273,6 +277,7 @@ impl SpecError {
             | Self::NoCredentials { field, .. }
             | Self::NoContainer { field }
             | Self::KmsKey { field }
+            | Self::FieldPruned { field }
             | Self::Taken { field, .. }
             | Self::Url { field, .. }
             | Self::SecretMissing { field, .. }
@@ -363,6 +368,7 @@ impl Diagnostic for SpecError {
             Self::VolumeCheckFailed { .. } => "VolumeCheckFailed",
             Self::DataVersionUnknown => "DataVersionUnknown",
             Self::NoImageForData { .. } => "NoImageForData",
+            Self::FieldPruned { .. } => "FieldPruned",
             Self::VolumeSmaller { .. } => "VolumeSmaller",
             Self::VolumeStays { .. } => "VolumeStays",
             Self::ImageUnusable { .. } => "ImageUnusable",
@@ -446,6 +452,7 @@ impl Diagnostic for SpecError {
                 "fix the cause and delete the Job, or annotate the Etcd with {SKIP_VOLUME_CHECK}=true to start the \
                  requested version"
             ),
+            Self::FieldPruned { .. } => format!("remove the field or run `{INSTALL_CRDS}`, and apply the manifest again"),
             Self::DataVersionUnknown => "set spec.upgrade.version to the minor version that the members ran".to_owned(),
             Self::InvalidMaintenance { .. } => "correct the field, or remove it to get the default".to_owned(),
             Self::InvalidVerificationSchedule { .. } => "use five cron fields, an interval such as @every 12h, or never".to_owned(),

@@ -6,6 +6,7 @@ pub(super) mod budget;
 pub(super) mod grants;
 pub(super) mod hibernation;
 pub(super) mod progress;
+pub(super) mod pruning;
 pub(super) mod render;
 pub(super) mod replicas;
 pub(super) mod restore_tests;

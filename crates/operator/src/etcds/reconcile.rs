@@ -32,6 +32,7 @@ use super::observe::view::EtcdView;
 use super::plan::bootstrap;
 use super::plan::grants::settled_grants;
 use super::plan::progress::Progress;
+use super::plan::pruning::check_pruned_fields;
 use super::plan::replicas::ReplicaInputs;
 use super::plan::verdicts::release_ended_task;
 use super::plan::version::{
@@ -211,6 +212,7 @@ async fn observe_and_plan<'a>(
         is_bootstrapping_again: false,
     };
     progress.handshakes = view.handshakes();
+    Box::pin(check_pruned_fields(&view, &mut progress)).await?;
 
     view.inherited_version = read_inherited_version(&view).await?;
     view.is_bootstrapping_again = has_bootstrap_failed(&view).await?;

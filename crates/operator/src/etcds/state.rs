@@ -5,6 +5,7 @@
 use druid_common::clock::now;
 use druid_core::api::{Etcd, EtcdStatus};
 use druid_core::operator::arbiter::{Grant, Grants};
+use druid_core::operator::etcds::pruning::Pruning;
 use druid_core::operator::etcds::state::{InvalidState, State, config_map_name};
 use druid_core::operator::render::{Identity, NotOwned, check_ownership};
 use k8s_openapi::api::core::v1::Pod;
@@ -52,6 +53,7 @@ pub(super) struct StateStore {
     config_map: Option<ObjectMeta>,
     /// The status as the API server has it, without the fields that the CRD prunes.
     stored_status: Option<EtcdStatus>,
+    pub(super) pruning: Pruning,
 }
 
 impl StateStore {
@@ -72,6 +74,7 @@ impl StateStore {
             stored: loaded.stored,
             config_map: config_map.map(|it| it.metadata),
             stored_status: None,
+            pruning: Pruning::default(),
         };
         store.fill(etcd);
         Ok(store)
@@ -80,7 +83,7 @@ impl StateStore {
     /// Takes note of an Etcd that the API server has returned, and fills in its pruned fields.
     pub(super) fn fill(&mut self, etcd: &mut Etcd) {
         self.stored_status.clone_from(&etcd.status);
-        self.current.fill(etcd);
+        self.pruning = self.current.fill(etcd);
     }
 
     pub(super) fn stored_grants(&self) -> &Grants {

@@ -5,6 +5,7 @@ mod bootstrap;
 mod fence;
 mod gardener;
 mod images;
+mod pruning;
 mod recreated;
 mod relay;
 mod remedies;

@@ -211,6 +211,9 @@ impl Server {
         merge(&mut object, &change, true);
         self.mutate(&key, &mut object);
         if request.dry_run {
+            if self.prunes && key.0 == "etcds" {
+                prune(&mut object);
+            }
             return Ok(object);
         }
         Ok(self.put(key, object, now))
@@ -334,6 +337,7 @@ fn prune(etcd: &mut Value) {
     for (parent, field) in [
         ("spec", "upgrade"),
         ("spec", "bootstrap"),
+        ("spec", "imagePullSecrets"),
         ("status", "bootstrap"),
         ("status", "upgrade"),
         ("status", "observedSpec"),

@@ -2,6 +2,7 @@
 
 use druid_core::operator::arbiter::Grant;
 use druid_core::operator::etcds::DeferredScaleOut;
+use druid_core::operator::etcds::pruning::Pruning;
 use druid_core::operator::etcds::sharing::Sharing;
 use druid_core::operator::maintenance::Assessment;
 use druid_core::operator::render::SpecError;
@@ -32,6 +33,7 @@ pub(crate) struct Progress {
     /// The certificate expiry times, once the Secrets have been read.
     pub(crate) expiries: Option<Expiries>,
     pub(crate) handshakes: Handshakes,
+    pub(crate) pruning: Pruning,
     /// Errors that block all changes to pods.
     pub(crate) failures: Vec<Failure>,
     /// Parts of the spec that cannot be applied. They do not block the rest of the reconcile.

@@ -185,6 +185,7 @@ fn compute_status(
     progress.maintenance.apply(&mut after, at);
     progress.verification.apply(&mut after, at);
     progress.handshakes.apply(&mut after, at);
+    progress.pruning.apply(&mut after, at);
     let operation = Operation {
         kind: OperationKind::Reconcile,
         outcome: outcome(view, progress),

@@ -1,0 +1,114 @@
+//! The fields of an Etcd's spec that only druid's CRD has. etcd-druid's CRD prunes them, and etcd-druid ignores them.
+
+use serde_json::{Value, json};
+
+use super::upgrade_settings::UPGRADE_ANNOTATION;
+use super::{Etcd, annotation, names};
+
+/// The command that installs druid's CRDs over etcd-druid's.
+pub const INSTALL_CRDS: &str = "druid crds | kubectl apply --server-side --force-conflicts -f -";
+
+/// Client-side apply, by kubectl or Argo CD, stores the unpruned manifest here.
+const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct OwnField {
+    pub path: &'static str,
+    /// The annotation that stands in for the field.
+    annotation: Option<&'static str>,
+}
+
+const fn field(path: &'static str, annotation: Option<&'static str>) -> OwnField {
+    OwnField { path, annotation }
+}
+
+const ENCRYPTION: OwnField = field("spec.backup.encryption", Some(names::BACKUP_ENCRYPTION));
+const BOOTSTRAP: OwnField = field("spec.bootstrap", None);
+
+pub const OWN_FIELDS: [OwnField; 14] = [
+    ENCRYPTION,
+    field("spec.backup.restoreWindow", None),
+    field("spec.backup.secondaryStore", None),
+    field("spec.backup.secondarySyncPeriod", None),
+    field("spec.backup.store.sseKMSKeyID", None),
+    field(
+        "spec.backup.verificationSchedule",
+        Some(names::VERIFICATION_SCHEDULE),
+    ),
+    BOOTSTRAP,
+    field("spec.etcd.config", None),
+    field("spec.imagePullSecrets", None),
+    field("spec.maintenance", Some(names::MAINTENANCE)),
+    field("spec.persistentVolumeClaimRetentionPolicy", None),
+    field("spec.schedulingConstraints.tolerations", None),
+    field("spec.tls", None),
+    field("spec.upgrade", Some(UPGRADE_ANNOTATION)),
+];
+
+impl OwnField {
+    fn get(self, spec: &Value) -> Option<&Value> {
+        let found = self
+            .path
+            .split('.')
+            .skip(1)
+            .try_fold(spec, |at, name| at.get(name));
+        found.filter(|it| !it.is_null())
+    }
+
+    fn set(self, spec: &mut Value, value: &Value) {
+        let place = self
+            .path
+            .split('.')
+            .skip(1)
+            .fold(spec, |at, name| &mut at[name]);
+        place.clone_from(value);
+    }
+
+    /// Returns whether the Etcd has the field or its annotation.
+    pub fn is_set(self, etcd: &Etcd) -> bool {
+        self.annotation
+            .is_some_and(|it| annotation(&etcd.metadata, it).is_some())
+            || self.get(&json!(etcd.spec)).is_some()
+    }
+}
+
+/// Joins the paths for a message.
+pub fn paths(fields: &[OwnField]) -> String {
+    fields
+        .iter()
+        .map(|it| it.path)
+        .collect::<Vec<_>>()
+        .join(", ")
+}
+
+/// Copies the missing fields from the last applied spec, and returns them. [`Etcd::backup_encryption`] keeps its own field.
+pub fn keep_applied(etcd: &mut Etcd, applied: &Value) -> Vec<OwnField> {
+    let mut keep = |field: &OwnField| {
+        let value = field
+            .get(applied)
+            .filter(|_| *field != ENCRYPTION && !field.is_set(etcd))?;
+        let mut spec = json!(etcd.spec);
+        field.set(&mut spec, value);
+        etcd.spec = serde_json::from_value(spec).ok()?;
+        Some(*field)
+    };
+    OWN_FIELDS.iter().filter_map(&mut keep).collect()
+}
+
+/// Returns the fields that the applied manifest has and the Etcd lacks, each with the merge patch that sets it. Either
+/// the CRD has pruned them, or a later edit has removed them.
+pub fn missing_from_manifest(etcd: &Etcd) -> Vec<(OwnField, Value)> {
+    let manifest =
+        annotation(&etcd.metadata, LAST_APPLIED).and_then(|it| serde_json::from_str(it).ok());
+    let manifest: Value = manifest.unwrap_or_default();
+    let missing = |field: OwnField| {
+        let is_used_up = field == BOOTSTRAP && etcd.bootstrap_phase().is_some();
+        let value = field
+            .get(&manifest["spec"])
+            .filter(|_| !is_used_up && !field.is_set(etcd))?;
+        let mut spec = Value::Null;
+        field.set(&mut spec, value);
+        Some((field, json!({ "spec": spec })))
+    };
+    OWN_FIELDS.into_iter().filter_map(missing).collect()
+}
