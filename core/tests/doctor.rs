@@ -184,6 +184,7 @@ fn healthy() -> DoctorInputs {
         unasked: BTreeMap::new(),
         access: Access::default(),
         has_several_nodes: false,
+        missing_name: None,
     }
 }
 
@@ -1171,4 +1172,23 @@ fn a_rejected_recovery_shows_its_cause_and_is_not_advised_again() {
         findings.contains("main-0 serves") && !findings.contains("druid recover"),
         "{findings}"
     );
+}
+
+#[test]
+fn a_missing_certificate_name_requires_action() {
+    let mut seen = healthy();
+    seen.missing_name = Some(("main-server".to_owned(), "main-client.shop".to_owned()));
+    assert_eq!(codes(&diagnose(&seen, now())), ["CertificateName"]);
+}
+
+#[test]
+fn a_cluster_without_a_ready_pod_requires_action_before_the_operator_reports_it() {
+    let mut object = etcd();
+    object["status"]["conditions"] =
+        json!([condition("Ready", "Unknown", "NoMembersInStatus", "")]);
+    object["status"]["members"] = Value::Null;
+    let mut seen = healthy();
+    seen.etcd = EtcdObject::from(object);
+    seen.pods = found(json!([unscheduled(0), unscheduled(1), unscheduled(2)]));
+    assert!(codes(&diagnose(&seen, now())).contains(&"NoPodReady"));
 }

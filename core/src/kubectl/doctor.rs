@@ -51,6 +51,8 @@ pub struct DoctorInputs {
     pub leases: Lookup<Vec<Lease>>,
     /// The certificates that the pods mount.
     pub certificates: Vec<Certificate>,
+    /// The Secret of the sidecars' certificate and the name that the operator verifies, if the certificate lacks that name.
+    pub missing_name: Option<(String, String)>,
     /// All tasks in the namespace.
     pub tasks: Lookup<Vec<EtcdOpsTask>>,
     /// All Warning Events in the namespace.

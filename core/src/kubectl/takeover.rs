@@ -15,7 +15,7 @@ pub struct Takeover {
     namespace: String,
     name: String,
     changes: Vec<&'static str>,
-    warnings: Vec<String>,
+    pub warnings: Vec<String>,
     #[serde(rename = "against")]
     pub blockers: Vec<String>,
 }

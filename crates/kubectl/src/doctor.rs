@@ -6,7 +6,9 @@ use std::process::ExitCode;
 use druid_common::clock;
 use druid_common::expiry::expiry;
 use druid_core::api::Etcd;
+use druid_core::kubectl::EtcdObject;
 use druid_core::kubectl::doctor::{Certificate, DoctorInputs, OverallHealth, diagnose};
+use druid_core::operator::ops_task;
 use druid_core::operator::render::{CertificateReference, Spec, certificates};
 use druid_core::operator::status::Lookup;
 use druid_etcd::members::Members;
@@ -17,6 +19,7 @@ use kube::api::{Api, ListParams};
 use super::args::DoctorArgs;
 use super::connect::Cluster;
 use super::error::KubectlError;
+use super::move_cluster::certificate_covers;
 use super::output::{colours, show};
 
 /// The exit code when action is needed. `druid preflight` uses the same code for blockers.
@@ -38,6 +41,7 @@ pub(super) async fn run(cluster: &Cluster, args: &DoctorArgs) -> Result<ExitCode
     );
     let now = clock::now();
     let observed = DoctorInputs {
+        missing_name: cluster.missing_sidecar_name(&etcd).await,
         etcd,
         pods,
         leases,
@@ -59,6 +63,17 @@ pub(super) async fn run(cluster: &Cluster, args: &DoctorArgs) -> Result<ExitCode
 }
 
 impl Cluster {
+    /// Returns the Secret of the sidecars' certificate and the name that the operator verifies, if that name is missing.
+    pub(super) async fn missing_sidecar_name(&self, etcd: &EtcdObject) -> Option<(String, String)> {
+        let parsed = etcd.etcd.as_deref().ok()?;
+        let name = Spec::parse(parsed).ok()?.pods.ok()?.backup_tls?.server;
+        let host = ops_task::Cluster::of(parsed).sidecar.server_name();
+        let Lookup::Found(secret) = self.at(&etcd.namespace).secret(&name).await else {
+            return None;
+        };
+        (!certificate_covers(&secret, &host)?).then_some((name, host))
+    }
+
     async fn has_several_nodes(&self) -> bool {
         let (api, two) = (
             Api::<Node>::all(self.client.clone()),

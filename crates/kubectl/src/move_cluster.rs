@@ -221,7 +221,7 @@ impl Side {
 }
 
 /// Returns whether the Secret's certificate is valid for the host, or `None` if it does not parse.
-fn certificate_covers(secret: &Secret, host: &str) -> Option<bool> {
+pub(super) fn certificate_covers(secret: &Secret, host: &str) -> Option<bool> {
     let chain = druid_common::web::certificates::certificates(
         &secret.data.as_ref()?.get(TLS_CERTIFICATE)?.0,
     )

@@ -4,9 +4,11 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use druid_core::api::own_fields::INSTALL_CRDS;
+use druid_core::kubectl::doctor::Finding;
 use druid_core::kubectl::takeover::{Takeover, text};
 use druid_core::kubectl::{Name, Scope, Targets};
 use druid_core::operator::crd_check;
+use futures_util::{StreamExt as _, stream};
 use k8s_openapi::api::admissionregistration::v1::ValidatingWebhookConfiguration;
 use k8s_openapi::api::apps::v1::Deployment;
 use k8s_openapi::api::core::v1::Pod;
@@ -15,6 +17,7 @@ use kube::api::{
 };
 use serde_json::json;
 
+use super::api::MAX_CONCURRENT_REQUESTS;
 use super::args::TakeoverArgs;
 use super::connect::Cluster;
 use super::error::KubectlError;
@@ -31,11 +34,19 @@ pub(super) async fn run(cluster: &Cluster, args: &TakeoverArgs) -> Result<ExitCo
         selector: None,
     });
     let (etcds, sets) = tokio::try_join!(cluster.found(&everywhere), cluster.stateful_sets(None))?;
-    let all: Vec<_> = etcds
-        .found
-        .iter()
-        .map(|it| Takeover::of(it, &sets))
-        .collect();
+    let checks = etcds.found.iter().map(async |etcd| {
+        let mut takeover = Takeover::of(etcd, &sets);
+        if let Some((secret, host)) = cluster.missing_sidecar_name(etcd).await {
+            takeover
+                .warnings
+                .push(Finding::CertificateName { secret, host }.to_string());
+        }
+        takeover
+    });
+    let all: Vec<_> = stream::iter(checks)
+        .buffered(MAX_CONCURRENT_REQUESTS)
+        .collect()
+        .await;
     show(&all, args.output, || text(&all));
     if let Err(why) = check_crd(cluster).await {
         eprint_line(format_args!("warning: {why}"));

@@ -267,6 +267,14 @@ pub enum Finding {
     /// The installed CRD is etcd-druid's, which prunes druid's fields.
     #[error("{0}")]
     CrdPrunesFields(String),
+    /// The sidecars' certificate lacks the name that the operator verifies.
+    #[error(
+        "the certificate in Secret {secret} is not valid for {host}, so snapshot tasks, restores and upgrades fail"
+    )]
+    CertificateName { secret: String, host: String },
+    /// No pod is ready, and the operator has not reported a quorum loss yet.
+    #[error("no pod is ready, so reads and writes fail")]
+    NoPodReady,
     /// The Etcd is being deleted.
     #[error("the Etcd is being deleted")]
     Deleting,
@@ -387,6 +395,8 @@ impl Finding {
             Self::NoConsistentList { .. } => "NoConsistentList",
             Self::FieldsPruned(_) => "FieldsPruned",
             Self::CrdPrunesFields(_) => "CRDPrunesFields",
+            Self::CertificateName { .. } => "CertificateName",
+            Self::NoPodReady => "NoPodReady",
             Self::Deleting => "Deleting",
             Self::Suspended => "Suspended",
             Self::NotReconciled => "NotReconciled",
@@ -413,6 +423,7 @@ impl Finding {
     }
 
     /// Returns the severity, which matches the corresponding alert in `deploy/monitoring`, if any.
+    #[expect(clippy::too_many_lines, reason = "one arm per finding")]
     pub fn severity(&self) -> Severity {
         match self {
             Self::CertificateExpires { at, now, .. }
@@ -448,6 +459,8 @@ impl Finding {
             | Self::SecondaryBackupFailing(_)
             | Self::VolumeTooSmall(_)
             | Self::FieldsPruned(_)
+            | Self::CertificateName { .. }
+            | Self::NoPodReady
             | Self::UnknownAlarm
             | Self::NoCertificate { .. }
             | Self::UpgradeHalted { .. }

@@ -126,6 +126,10 @@ impl Judge {
         }
         self.found
             .extend(report.upgrade.iter().flat_map(upgrade::findings));
+        if let Some((secret, host)) = observed.missing_name.clone() {
+            let how = EvidenceSource::Secret(secret.clone());
+            self.add(Finding::CertificateName { secret, host }, how);
+        }
         for certificate in &observed.certificates {
             self.found.extend(certificate.finding(now));
             self.gaps.extend(certificate.gap());
@@ -255,7 +259,12 @@ impl Judge {
                 };
                 self.add(finding, report.cluster.how.clone());
             }
-            Answered::Unknown(why) => self.gap("quorum", why),
+            Answered::Unknown(why) => {
+                self.gap("quorum", why);
+                if report.members.iter().all(|it| it.pod_ready == Some(false)) {
+                    self.add(Finding::NoPodReady, report.cluster.how.clone());
+                }
+            }
         }
         let mismatch = conditions::find(status, Kind::ClusterIdMismatch);
         if let Some(condition) = mismatch.filter(|it| it.status == "True") {

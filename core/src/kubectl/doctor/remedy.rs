@@ -323,6 +323,7 @@ impl Target<'_> {
 }
 
 impl Finding {
+    #[expect(clippy::too_many_lines, reason = "one arm per finding")]
     pub(super) fn remedy(&self, of: Target<'_>) -> Vec<Act> {
         match self {
             Self::QuorumLost { down, wanted, .. } => of.quorum(down, *wanted),
@@ -387,6 +388,8 @@ impl Finding {
             Self::Paused => vec![run("resume upgrades", of.druid("upgrade resume", ""))],
             Self::FieldsPruned(_) => vec![run("install druid's CRDs, then apply the manifest again", INSTALL_CRDS.to_owned())],
             Self::CrdPrunesFields(_) => vec![run("to use these fields, install druid's CRDs; gardenlet would revert that", INSTALL_CRDS.to_owned())],
+            Self::CertificateName { .. } => vec![only("issue the certificate again with that DNS name, in the same Secret")],
+            Self::NoPodReady => vec![run("if the cluster is not just starting, find the cause", of.describe(&format!("-l {}={}", names::PART_OF, of.name)))],
             Self::Deleting => vec![only("wait for the deletion to complete")],
             Self::Suspended => of.reconciliation("resume"),
             Self::NotReconciled => of.reconciliation("trigger"),
