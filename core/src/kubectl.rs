@@ -23,6 +23,7 @@ pub mod restore_plan;
 pub mod rollout;
 mod snapshot;
 mod stored_state;
+pub mod switch_back;
 pub(crate) mod table;
 pub mod takeover;
 mod target;

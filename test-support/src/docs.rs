@@ -59,8 +59,8 @@ impl Block {
     /// Replaces the Etcd name `main` with `name`.
     pub fn about(self, name: &str) -> Self {
         let renamed = |text: String| {
-            let ends = ["/main ", "=main,", " main "];
-            ends.iter().fold(text, |text, end| {
+            let ends = ["/main ", "=main,", " main ", " main\n"];
+            ends.iter().fold(text + "\n", |text, end| {
                 text.replace(end, &end.replace("main", name))
             })
         };

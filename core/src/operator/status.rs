@@ -46,6 +46,7 @@ mod timing;
 use jiff::{SignedDuration, Timestamp};
 
 pub use events::backup_events;
+pub(crate) use history::RECENT_FORK_REASON;
 pub use inputs::{
     Backup, BackupPlan, ClaimWarning, Lookup, MemberLease, Pod, ScaleIn, SnapshotLease,
     StatefulSet, StatusInputs, Thresholds,

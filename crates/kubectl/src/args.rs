@@ -67,6 +67,7 @@ Exit codes: 0 no blockers; 1 a blocker was found, or a check could not run.")]
     RestorePlan(Box<RestorePlanArgs>),
     Move(Box<MoveArgs>),
     Takeover(TakeoverArgs),
+    SwitchBack(SwitchBackArgs),
     Snapshot(SnapshotArgs),
     Verify(VerifyArgs),
     Defrag(DefragArgs),
@@ -155,6 +156,30 @@ pub(super) struct TakeoverArgs {
     /// The druid Deployment to start afterwards, if it is installed and scaled to 0.
     #[arg(long, value_name = "NAMESPACE/NAME", requires = "stop")]
     pub(super) start: Option<Name>,
+    /// Output format.
+    #[arg(long, short, value_enum, default_value_t)]
+    pub(super) output: Format,
+}
+
+/// Prepare a return to etcd-druid: check the Etcds, take full snapshots, and print the remaining steps.
+///
+/// Run it while druid is still the operator. No pod is restarted.
+#[derive(Clone, Debug, clap::Args)]
+#[command(after_long_help = "\
+Examples:
+  kubectl druid switch-back -A --dry-run
+  kubectl druid switch-back -A
+
+Exit codes: 0 no blockers; 1 a blocker was found, or a check or a snapshot failed.")]
+pub(super) struct SwitchBackArgs {
+    #[command(flatten)]
+    pub(super) etcds: EtcdSelection,
+    /// Only check, and take no snapshot.
+    #[arg(long)]
+    pub(super) dry_run: bool,
+    /// How long to wait for each snapshot.
+    #[arg(long, default_value = "30m", value_name = "DURATION")]
+    pub(super) timeout: GoDuration,
     /// Output format.
     #[arg(long, short, value_enum, default_value_t)]
     pub(super) output: Format,

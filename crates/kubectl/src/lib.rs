@@ -29,6 +29,7 @@ mod several;
 mod sidecar;
 mod snapshot;
 mod stored_state;
+mod switch_back;
 mod takeover;
 mod task;
 mod tasks;
@@ -183,6 +184,7 @@ async fn dispatch(args: Args) -> Result<ExitCode, KubectlError> {
         Command::ListResources(of) => return Box::pin(resources::run(&cluster, of)).await,
         Command::Move(it) => Box::pin(move_cluster::run(&args.connection, &cluster, it)).await?,
         Command::Takeover(it) => return Box::pin(takeover::run(&cluster, it)).await,
+        Command::SwitchBack(it) => return Box::pin(switch_back::run(&cluster, it)).await,
         Command::Version(_) => {}
     }
     Ok(ExitCode::SUCCESS)

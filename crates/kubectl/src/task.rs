@@ -30,7 +30,7 @@ pub(super) async fn run(
     let namespace = &cluster.namespace;
     let ended = if waiting.wait {
         eprint_line(format_args!("EtcdOpsTask {name} created"));
-        follow(cluster, &name, waiting.timeout.0, &mut now).await
+        follow(cluster, &name, waiting.timeout.0, &mut now, "").await
     } else {
         let message = format!(
             "EtcdOpsTask {name} created; to see the result: kubectl get eot {name} -n {namespace} -o yaml"
@@ -48,18 +48,20 @@ pub(super) async fn run(
     Ok(())
 }
 
-/// Polls until the task finishes, and returns its result. Keeps the last observed state in `seen`.
-async fn follow(
+/// Polls until the task finishes, and returns its result. Keeps the last observed state in `seen`. `prefix`
+/// starts each line of progress.
+pub(super) async fn follow(
     cluster: &Cluster,
     task: &str,
     limit: Duration,
     seen: &mut EtcdOpsTask,
+    prefix: &str,
 ) -> Result<Lines, KubectlError> {
     let began = Instant::now();
     let mut last_printed = String::new();
     let mut print_if_changed = |line: String| {
         if line != last_printed {
-            eprint_line(&line);
+            eprint_line(format_args!("{prefix}{line}"));
             last_printed = line;
         }
     };

@@ -13,6 +13,8 @@ use crate::backup::timeline::{Conflict, Reason, Standing};
 use crate::duration::later;
 
 const KIND: Kind = Kind::BackupHistoryConsistent;
+/// The reason that reports a past event. All others report a present conflict.
+pub(crate) const RECENT_FORK_REASON: &str = "RecentFork";
 /// How long an unplanned fork is reported after the fact.
 const RECENT_FORK: SignedDuration = SignedDuration::from_hours(24);
 
@@ -88,5 +90,5 @@ fn recent_fork(standing: &Standing, timing: &mut Timing) -> Option<(&'static str
         shared.unwrap_or_default(),
         Time::seconds(created),
     );
-    Some(("RecentFork", message))
+    Some((RECENT_FORK_REASON, message))
 }

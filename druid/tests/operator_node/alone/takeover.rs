@@ -32,7 +32,7 @@ fn an_etcd_druid_cluster_is_taken_over_without_a_restart_and_handed_back() {
     let set = format!("statefulset/{NAME}");
     ns.operator.cluster.await_rollout(SPACE, &set);
     etcd_druid(&ns);
-    shell.follow(guide.by_ref().take(3));
+    shell.follow(guide.by_ref().take(4));
     shell.run(
         "kubectl druid takeover --stop garden/etcd-druid --start druid-system/druid",
         0,
@@ -67,6 +67,12 @@ fn an_etcd_druid_cluster_is_taken_over_without_a_restart_and_handed_back() {
     ns.restarted_once(NAME, &before, since);
     assert_eq!(ns.versions(NAME, None), [NEW.to_owned()].into());
     assert!(ns.tasks().is_empty());
+
+    eventually("the Etcd is ready by the rules of etcd-druid", || {
+        let set = ns.operator.cluster.get(SPACE, "statefulset", NAME);
+        let is_current = set["status"]["currentRevision"] == set["status"]["updateRevision"];
+        (is_current && set["spec"]["updateStrategy"]["type"] == "OnDelete").then_some(())
+    });
 
     protect(&ns);
     shell.follow(guide);

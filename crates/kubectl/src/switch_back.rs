@@ -1,0 +1,106 @@
+//! `kubectl druid switch-back`.
+
+use std::process::ExitCode;
+
+use druid_core::kubectl::switch_back::{EtcdCheck, SwitchBack};
+use druid_core::kubectl::{SnapshotKind, Targets, snapshot_task};
+use druid_core::operator::ops_task::Task;
+use futures_util::{StreamExt as _, stream};
+use kube::ResourceExt as _;
+
+use super::api::MAX_CONCURRENT_REQUESTS;
+use super::args::SwitchBackArgs;
+use super::connect::Cluster;
+use super::error::KubectlError;
+use super::output::{eprint_line, show};
+use super::task::follow;
+
+pub(super) async fn run(
+    cluster: &Cluster,
+    args: &SwitchBackArgs,
+) -> Result<ExitCode, KubectlError> {
+    let targets = args.etcds.given().chosen(&cluster.namespace)?;
+    let mut report = SwitchBack::new(check(cluster, &targets, &[]).await?);
+    if report.etcds.is_empty() {
+        eprint_line(targets.empty_message());
+        return Ok(ExitCode::FAILURE);
+    }
+    if args.dry_run {
+        eprint_line("dry run: no snapshot is taken");
+    } else if !report.is_blocked() {
+        let snapshots = report
+            .etcds
+            .iter()
+            .filter(|it| it.takes_snapshot)
+            .map(|it| take_snapshot(cluster, it, args));
+        let tasks: Vec<_> = stream::iter(snapshots)
+            .buffer_unordered(MAX_CONCURRENT_REQUESTS)
+            .collect()
+            .await;
+        let tasks = tasks.into_iter().collect::<Result<Vec<_>, _>>()?;
+        // The snapshots of many Etcds can take an hour.
+        report = SwitchBack::new(check(cluster, &targets, &tasks).await?);
+    }
+    show(&report, args.output, || report.text());
+    Ok(u8::from(report.is_blocked()).into())
+}
+
+/// `own_tasks` has the UIDs of this command's tasks, whose finalizers may not be removed yet.
+async fn check(
+    cluster: &Cluster,
+    targets: &Targets,
+    own_tasks: &[String],
+) -> Result<Vec<EtcdCheck>, KubectlError> {
+    let mut etcds = cluster.found(targets).await?;
+    if let Some(error) = etcds.failed.pop() {
+        return Err(error);
+    }
+    // The state is required, because it may be the only record of the encryption settings.
+    let states = cluster.stored_states(targets).await?;
+    let (mut sets, mut tasks) = (Vec::new(), Vec::new());
+    for namespace in targets.namespaces() {
+        sets.extend(cluster.stateful_sets(namespace.as_deref()).await?);
+        tasks.extend(
+            cluster
+                .all_tasks(namespace.as_deref())
+                .await?
+                .iter()
+                .map(Task::of),
+        );
+    }
+    tasks.retain(|it| !own_tasks.contains(&it.uid));
+    Ok(etcds
+        .found
+        .into_iter()
+        .map(|it| EtcdCheck::of(&states.restore(it), &sets, &tasks))
+        .collect())
+}
+
+/// Starts a new chain, because etcd-backup-restore cannot restore overlapping deltas. Returns the UID of the task.
+async fn take_snapshot(
+    cluster: &Cluster,
+    etcd: &EtcdCheck,
+    args: &SwitchBackArgs,
+) -> Result<String, KubectlError> {
+    let EtcdCheck {
+        namespace, name, ..
+    } = etcd;
+    let cluster = cluster.at(namespace);
+    let prefix = format!("{namespace}/{name}: ");
+    let mut task = cluster
+        .create(&snapshot_task(name, SnapshotKind::Full))
+        .await?;
+    let ended = follow(
+        &cluster,
+        &task.name_any(),
+        args.timeout.0,
+        &mut task,
+        &prefix,
+    )
+    .await;
+    match &ended {
+        Ok(_) => eprint_line(format_args!("{prefix}stored a full snapshot")),
+        Err(error) => eprint_line(format_args!("{prefix}{error}")),
+    }
+    ended.map(|_| task.uid().unwrap_or_default())
+}
