@@ -186,7 +186,7 @@ pub enum Store {
     /// The store has not been listed yet.
     NotYet,
     /// A brief attempt to list the store has failed, and the Leases record this as its last revision. That suffices
-    /// only to keep intact data.
+    /// only to keep intact data, or to wait.
     Recorded(Revision),
     /// Listing the store failed.
     Unknown(String),
@@ -594,8 +594,8 @@ fn check_membership(inputs: &StartInputs) -> Result<Option<Decision>, Probe> {
 
 /// Keeps members whose volumes were set back from forming a quorum without writes that the backup store has.
 ///
-/// An unreachable store does not block the start. The snapshotter then starts a new timeline, which preserves those
-/// writes in the store.
+/// The snapshot Leases stand in for an unreachable store. Without both, the member starts, because a store outage must
+/// not keep a healthy cluster down. The snapshotter then starts a new timeline, which preserves those writes in the store.
 fn wait_if_behind_store(inputs: &StartInputs) -> Result<Option<Decision>, Probe> {
     let (true, Cluster::Silent, Data::Readable { database, log, .. }) =
         (inputs.has_peers(), inputs.cluster, &inputs.data)
@@ -603,9 +603,14 @@ fn wait_if_behind_store(inputs: &StartInputs) -> Result<Option<Decision>, Probe>
         return Ok(None);
     };
     let newest = match inputs.store {
-        Store::NotYet | Store::Recorded(_) => return Err(Probe::Store),
-        Store::Holds(newest) if newest > *database => newest,
-        Store::Holds(_) | Store::None | Store::Empty | Store::Unknown(_) | Store::Contested(_) => {
+        Store::NotYet => return Err(Probe::Store),
+        Store::Holds(newest) | Store::Recorded(newest) if newest > *database => newest,
+        Store::Holds(_)
+        | Store::Recorded(_)
+        | Store::None
+        | Store::Empty
+        | Store::Unknown(_)
+        | Store::Contested(_) => {
             return Ok(None);
         }
     };
@@ -620,12 +625,14 @@ fn wait_if_behind_store(inputs: &StartInputs) -> Result<Option<Decision>, Probe>
         return Ok(None);
     }
     Ok(match inputs.backup_history {
-        OnDemand::NotYet => return Err(Probe::History(reached)),
-        // The last revision of an old volume is usually compacted in all remaining snapshots.
-        OnDemand::Found(History::Same | History::Unknown) => {
-            Some(Decision::Wait(Wait::BehindStore { reached, newest }))
+        OnDemand::NotYet if inputs.store == Store::Holds(newest) => {
+            return Err(Probe::History(reached));
         }
-        OnDemand::Found(History::Other) | OnDemand::Broken(_) => None,
+        OnDemand::Found(History::Other) => None,
+        // The last revision of an old volume is usually compacted in all remaining snapshots.
+        OnDemand::Found(History::Same | History::Unknown)
+        | OnDemand::NotYet
+        | OnDemand::Broken(_) => Some(Decision::Wait(Wait::BehindStore { reached, newest })),
     })
 }
 

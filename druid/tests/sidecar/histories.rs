@@ -94,7 +94,7 @@ fn set_back(member: &mut Pod) {
 }
 
 /// A symbolic link to itself makes the store fail instead of appearing empty.
-fn while_the_store_fails(pods: &mut Pods, act: fn(&mut [Pod])) {
+fn while_the_store_fails(pods: &mut Pods, act: impl FnOnce(&mut [Pod])) {
     let (bucket, away) = (bucket(pods), pods.dir.path().join("away"));
     fs::rename(&bucket, &away).unwrap();
     symlink(&bucket, &bucket).unwrap();
@@ -349,13 +349,27 @@ fn members_older_than_the_store_wait_until_the_user_keeps_the_volumes() {
     await_annotation(&leases, &leader.name, STANDING, "BehindStore");
     assert_eq!(leases.annotation(&leader.name, KEEP_VOLUMES), "");
     assert_eq!(names(leader), backups);
+    let refused = leader.ask("/snapshot/full?final=true");
+    assert!(
+        refused.status == 500 && refused.body.contains("outside v2/"),
+        "{}",
+        refused.body
+    );
 }
 
 #[test]
 #[ignore = "slow: starts three members four times"]
-fn unreachable_store_does_not_block_members_with_data() {
+fn unreachable_store_blocks_members_only_if_the_leases_are_ahead() {
     let (mut pods, leases) = older_than_the_store(3);
-    while_the_store_fails(&mut pods, start);
+    while_the_store_fails(&mut pods, |members| {
+        members.iter_mut().for_each(Pod::start);
+        for member in &mut *members {
+            await_annotation(&leases, &member.name, START, &format!("{KEEP_VOLUMES}=13"));
+            member.kill();
+        }
+        leases.forget(SNAPSHOT_LEASES[0]);
+        start(members);
+    });
     await_snapshot_leases(&leases, [3, 3]);
     // The members are current on their new timeline.
     pods.members.iter_mut().for_each(kill_all);

@@ -602,7 +602,7 @@ fn member_with_peers_and_a_store_is_fully_validated_after_a_crash() {
 fn members_behind_the_store_wait_for_a_choice() {
     type Change = fn(&mut StartInputs);
     let (reached, newest) = (revision(50), revision(60));
-    let changes: [(Change, bool); 10] = [
+    let changes: [(Change, bool); 12] = [
         (|_| (), true),
         (
             |it| it.backup_history = OnDemand::Found(History::Unknown),
@@ -620,7 +620,9 @@ fn members_behind_the_store_wait_for_a_choice() {
             |it| it.backup_history = OnDemand::Found(History::Other),
             false,
         ),
-        (|it| it.backup_history = OnDemand::Broken(broken()), false),
+        (|it| it.backup_history = OnDemand::Broken(broken()), true),
+        (|it| it.store = Store::Recorded(revision(60)), true),
+        (|it| it.store = Store::Recorded(revision(50)), false),
         (|it| it.store = Store::Unknown(broken()), false),
         (|it| it.store = Store::Contested(broken()), false),
         (|it| it.cluster = Cluster::Listed, false),

@@ -36,7 +36,7 @@ enum Without {
     Peers,
     /// The panic of etcd is not recorded.
     PanicMarker,
-    /// A single member whose store is unreachable ignores the snapshot Leases.
+    /// A member whose store is unreachable ignores the snapshot Leases.
     SnapshotLeases,
 }
 
@@ -242,7 +242,9 @@ impl State {
         };
         // The first listing times out, and the snapshot Leases are current.
         let listed = inputs.store.clone();
-        if let (Scenario::Single, Store::Holds(last)) = (self.scenario, &listed) {
+        if let Store::Holds(last) = &listed
+            && (self.scenario == Scenario::Single || self.scenario == Scenario::Three && crashed)
+        {
             inputs.store = Store::Recorded(if self.without == Without::SnapshotLeases {
                 Revision::FIRST
             } else {
@@ -473,6 +475,11 @@ fn disabling_a_guard_causes_a_violation() {
         (
             Without::SnapshotLeases,
             Scenario::Single,
+            "backed-up writes are dropped",
+        ),
+        (
+            Without::SnapshotLeases,
+            Scenario::Three,
             "backed-up writes are dropped",
         ),
         (

@@ -65,7 +65,11 @@ impl Parts {
                 why,
                 "cannot check whether the backup store is ahead of the data"
             );
-            store = known.listed.take().map_or(store, |(_, earlier)| earlier);
+            let earlier = known.listed.take().map(|it| it.1);
+            store = match earlier {
+                Some(listed @ Store::Holds(_)) => listed,
+                Some(_) | None => self.recorded(config).await.or(earlier).unwrap_or(store),
+            };
         }
         known.listed = Some((Instant::now(), store.clone()));
         store
@@ -76,17 +80,24 @@ impl Parts {
         let mut listing = backups.newest();
         let listed = tokio::time::timeout(OPTIONAL_LISTING_TIMEOUT, &mut listing).await;
         if matches!(listed, Ok(Store::Unknown(_)) | Err(_))
-            && let Some(names) = &self.snapshot_leases
-            && let Ok(Some((_, cluster))) = self.data.owner().await
-            && let Some(revision) = self.leases.backed_up(&config.name, cluster, names).await
+            && let Some(recorded) = self.recorded(config).await
         {
-            tracing::warn!(%revision, "cannot list the backup store; comparing the data with the snapshot Leases");
-            return Store::Recorded(revision);
+            return recorded;
         }
         match listed {
             Ok(store) => store,
             Err(_) => listing.await,
         }
+    }
+
+    async fn recorded(&self, config: &MemberConfig) -> Option<Store> {
+        let (_, cluster) = self.data.owner().await.ok()??;
+        let revision = self
+            .leases
+            .backed_up(&config.name, cluster, self.snapshot_leases.as_ref()?)
+            .await?;
+        tracing::warn!(%revision, "cannot list the backup store; comparing the data with the snapshot Leases");
+        Some(Store::Recorded(revision))
     }
 
     pub(super) async fn backup_history(
