@@ -70,7 +70,7 @@ pub(super) fn find_defects(
         };
         let live = ConfState::of(listed.iter().map(|it| (it.id, !it.learner)));
         defects.extend(database_defects(member, &files.database, &live));
-        let marked = (&files.removed & &live.members()).into_iter();
+        let marked = files.removed.iter().flat_map(|it| it & &live.members());
         defects.extend(marked.map(|id| Refusal::MemberMarkedRemoved {
             member: member.clone(),
             id,

@@ -483,11 +483,16 @@ fn check_data_directories(
     }
     found.refusals.extend(refusals);
     for (name, files) in &reads.files {
-        if let Answered::Unknown(why) = files {
-            found
-                .unknowns
-                .push(format!("the data directory of {name}: {why}"));
-        }
+        let why = match files {
+            Answered::Unknown(why) => why,
+            Answered::Known(it) if it.removed.is_none() => {
+                "its sidecar reports no removal marks; update the sidecar"
+            }
+            Answered::Known(_) => continue,
+        };
+        found
+            .unknowns
+            .push(format!("the data directory of {name}: {why}"));
     }
 }
 

@@ -21,7 +21,7 @@ fn roll(pods: &mut Pods, to: Release) {
 
 fn marks(member: &Pod) -> usize {
     let files: MemberFiles = serde_json::from_str(&member.ask("/member/files").body).unwrap();
-    files.removed.len()
+    files.removed.unwrap().len()
 }
 
 #[test]

@@ -19,9 +19,9 @@ pub struct MemberFiles {
     pub v2_in_snapshot: bool,
     /// Whether the WAL after that snapshot has requests of the v2 API.
     pub v2_in_log: bool,
-    /// The members in the bucket `members_removed`. Older sidecars do not report them.
+    /// The members in the bucket `members_removed`. `None` if an older sidecar responded.
     #[serde(default)]
-    pub removed: BTreeSet<MemberId>,
+    pub removed: Option<BTreeSet<MemberId>>,
     /// Whether the WAL after that snapshot has any entry in the v2 encoding, including those that 3.4 and 3.5 write
     /// themselves. `None` if an older sidecar responded.
     #[serde(default)]

@@ -736,7 +736,7 @@ fn with_files(change: impl FnOnce(&mut MemberFiles)) -> Scenario {
         raft: Some(voting(3, 3)),
         v2_in_snapshot: false,
         v2_in_log: false,
-        removed: [MemberId(9)].into(),
+        removed: Some([MemberId(9)].into()),
         v2_entries: Some(true),
     };
     change(&mut files);
@@ -784,7 +784,7 @@ fn data_directory_defects_block_only_the_step_to_3_6() {
             0,
         ),
         (
-            with_files(|it| it.removed = [MemberId(3)].into()),
+            with_files(|it| it.removed = Some([MemberId(3)].into())),
             "MemberMarkedRemoved",
             0,
         ),
@@ -802,6 +802,10 @@ fn data_directory_defects_block_only_the_step_to_3_6() {
         scenario.ask.to = OLD;
         assert_eq!(scenario.codes(), ["MemberUnreachable"]);
     }
+    assert_eq!(
+        with_files(|it| it.removed = None).judge().verdict(),
+        PreflightVerdict::Unknown
+    );
     let mut scenario = with_files(|_| {});
     scenario
         .deep

@@ -57,7 +57,7 @@ where
         raft,
         v2_in_snapshot: !snap.v2_store.is_empty() && has_user_data(snap.v2_store),
         v2_in_log,
-        removed: rows.removed,
+        removed: Some(rows.removed),
         v2_entries: Some(v2_entries),
     })
 }
@@ -115,7 +115,7 @@ mod tests {
             "v2_in_snapshot": false, "v2_in_log": false,
         });
         let files: MemberFiles = serde_json::from_value(answer).unwrap();
-        assert_eq!((files.removed.len(), files.v2_entries), (0, None));
+        assert_eq!((files.removed, files.v2_entries), (None, None));
     }
 
     #[test]

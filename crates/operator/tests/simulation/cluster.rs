@@ -846,7 +846,7 @@ impl Members {
             raft: None,
             v2_in_snapshot: false,
             v2_in_log: cluster.v2_data,
-            removed: [].into(),
+            removed: Some([].into()),
             // As an older sidecar, which leaves the most to the operator.
             v2_entries: None,
         });

@@ -89,6 +89,16 @@ pub(crate) fn image_check(view: &EtcdView<'_>, version: Version) -> ImageCheck {
     combine(jobs.iter().map(|it| cached_verdict(view, it)))
 }
 
+/// Returns why the check of `version` could not be made, while a member still has to start on those images.
+pub(crate) fn unverified_images<'a>(view: &'a EtcdView<'_>, version: Version) -> Option<&'a str> {
+    upgrade_check_jobs(view, version).iter().find_map(|job| {
+        let (Verdict::Unverified(why) | Verdict::NotRun(why)) = cached_verdict(view, job)? else {
+            return None;
+        };
+        Some(why.as_str())
+    })
+}
+
 /// Starts or polls the image checks for `version`.
 pub(crate) async fn advance_image_check(
     view: &mut EtcdView<'_>,

@@ -19,7 +19,7 @@ use druid_etcd::observe::Members;
 use druid_upgrade_engine::engine::Platform;
 
 use super::children;
-use super::images::{image_check, pin_selected_image};
+use super::images::{image_check, pin_selected_image, unverified_images};
 use super::restart::{preparing, restart};
 use super::sync::owner;
 use super::wal_replay::{force_raft_snapshot, wal_preparation, write_probe};
@@ -93,7 +93,11 @@ impl Platform for PodPlatform<'_, '_> {
             upgrade,
             now(),
         );
-        if let Some(shown) = shown {
+        if let Some(mut shown) = shown {
+            if let Some(why) = unverified_images(self.view, self.target) {
+                shown.message =
+                    format!("{}; the new images are not verified: {why}", shown.message);
+            }
             if self.view.cache.logged != shown.message {
                 self.view.cache.logged.clone_from(&shown.message);
                 tracing::info!(

@@ -215,3 +215,16 @@ fn a_mistyped_version_in_a_new_etcd_can_be_corrected() {
         assert_eq!(it.versions("c"), [PATCH; 3]);
     });
 }
+
+#[test]
+fn the_status_reports_images_that_could_not_be_checked() {
+    case(true, async |it| {
+        it.perform(Action::Node(Node::RunsNoJob));
+        it.edit(0, |it| {
+            it["spec"]["upgrade"] = json!({ "enabled": true, "holdLast": true });
+        });
+        it.wait(40).await;
+        let condition = it.condition("a", "UpgradeComplete").to_string();
+        assert!(condition.contains("images are not verified"), "{condition}");
+    });
+}
