@@ -149,6 +149,9 @@ pub fn without_passwords(text: String) -> String {
     clean
 }
 
+/// The limit for a sidecar's error in a Lease or a status. The remedy comes last, and must not be cut off.
+pub const MAX_ERROR_CHARS: usize = 2000;
+
 /// Redacts credentials, then truncates. A password in an already truncated URL would not be recognized.
 pub fn excerpt(text: &str, characters: usize) -> String {
     let clean = without_passwords(text.to_owned());

@@ -151,6 +151,7 @@ fn member_leases(leases: &BTreeMap<String, Value>) -> BTreeMap<MemberName, Membe
                 MemberLease {
                     start: None,
                     standing: None,
+                    backup_failure: None,
                     restore: None,
                     holder,
                     renewed,

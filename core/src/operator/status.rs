@@ -132,7 +132,11 @@ fn conditions(inputs: &StatusInputs, members: &[Member], timing: &mut Timing) ->
         cluster_id::mismatch(inputs, members),
     ];
     let backup = inputs.backup.as_ref();
-    found.extend(backup.map(|backup| backup::backup_ready(backup, timing)));
+    let ready = members.iter().filter(|it| it.why.state() == State::Ready);
+    let failure = ready
+        .filter_map(|it| inputs.leases.get(&it.name))
+        .find_map(|it| it.backup_failure.as_deref());
+    found.extend(backup.map(|backup| backup::backup_ready(backup, failure, timing)));
     found
 }
 

@@ -18,6 +18,9 @@ pub const STANDING: &str = "druid.gardener.cloud/timeline";
 /// The annotation that contains the member's last [`RestoreReport`].
 pub const RESTORE: &str = "druid.gardener.cloud/restored";
 
+/// The annotation that contains the error while the leader's snapshots fail.
+pub const FAILURE: &str = "druid.gardener.cloud/backup-error";
+
 const BUMPED_TO: &str = "The revision was bumped to ";
 
 /// A completed restore. The JSON field names are a stored format.
@@ -31,7 +34,7 @@ pub struct RestoreReport {
     pub backed_up_at: Option<Timestamp>,
     /// The timeline that the restore started; `None` if the Etcd has no backup store.
     pub timeline: Option<TimelineId>,
-    /// The revision at which etcd starts.
+    /// The revision at which etcd starts. Without a bump, it is the revision of `point`.
     pub bumped_to: Revision,
     /// When the restore finished.
     pub at: Timestamp,
@@ -73,6 +76,11 @@ impl fmt::Display for RestoreReport {
         match time {
             Some(time) => write!(f, "Writes after {} {later_writes}. ", Time::seconds(time))?,
             None => write!(f, "Later writes {later_writes}. ")?,
+        }
+        if self.bumped_to == revision {
+            return f.write_str(
+                "The revision was not bumped, so restart all clients that watch or cache revisions",
+            );
         }
         write!(f, "{BUMPED_TO}{}", self.bumped_to)?;
         match self.timeline {

@@ -10,7 +10,7 @@ use super::relay;
 use crate::etcd::Revision;
 use crate::etcd::data_dir::ClusterId;
 use crate::etcd::member::MemberId;
-use crate::lines::excerpt;
+use crate::lines::{MAX_ERROR_CHARS, excerpt};
 
 /// The annotation that shows whether all peer URLs of a member use `https`.
 pub const TLS_ENABLED: &str = "member.etcd.gardener.cloud/tls-enabled";
@@ -22,8 +22,6 @@ pub const LEAVES: &str = "druid.gardener.cloud/leaves";
 /// The annotation with which a user starts members whose volumes are older than the backup store. Its value is the
 /// store's revision, and the first heartbeat removes it, so the choice applies once.
 pub const KEEP_VOLUMES: &str = "druid.gardener.cloud/keep-volumes";
-/// The maximum length of the [`START`] annotation.
-const MAX_START_MESSAGE_CHARS: usize = 1000;
 
 /// The member state that a Lease renewal publishes.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -138,7 +136,7 @@ impl Membership {
 
 /// Returns the patch that sets the [`START`] annotation of a member that is not running.
 pub fn start(value: &str) -> Value {
-    let value = excerpt(value, MAX_START_MESSAGE_CHARS);
+    let value = excerpt(value, MAX_ERROR_CHARS);
     json!({"metadata": {"annotations": {START: value}}})
 }
 

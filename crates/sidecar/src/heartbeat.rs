@@ -6,7 +6,7 @@ use std::time::Duration;
 use druid_common::clock;
 use druid_core::etcd::data_dir::ClusterId;
 use druid_core::etcd::member::MemberId;
-use druid_core::sidecar::backup_report::standing_patch;
+use druid_core::sidecar::backup_report::{FAILURE, standing_patch};
 use druid_core::sidecar::initialize::LeaseInstruction;
 use druid_core::sidecar::lease::{self, Heartbeat};
 use druid_core::sidecar::shared::{Mark, Shared, VolumeRecord};
@@ -118,6 +118,11 @@ async fn renew_member_lease(
     }
     let standing = reports.snapshots.as_ref().and_then(|it| it.standing());
     lease::annotate(&mut patch, &standing_patch(standing.as_ref()));
+    patch["metadata"]["annotations"][FAILURE] = reports
+        .snapshots
+        .as_ref()
+        .and_then(|it| it.failure())
+        .into();
     let restore = reports.data.unpublished_restore().await;
     if let Some(restore) = &restore {
         lease::annotate(&mut patch, &restore.patch());

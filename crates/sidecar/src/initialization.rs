@@ -10,6 +10,9 @@ mod probes;
 use std::sync::Arc;
 use std::time::Instant;
 
+use druid_common::clock;
+use druid_core::backup::point::Point;
+use druid_core::backup::timeline::{Reason, TimelineId};
 use druid_core::etcd::Revision;
 use druid_core::etcd::member_files::MemberFiles;
 use druid_core::sidecar::backup_report::RestoreReport;
@@ -333,6 +336,7 @@ impl Parts {
                     .await
                     .map_err(InitError::Data)?;
                 tracing::warn!(?removed, "converted to a single-member cluster");
+                self.publish_unbumped_recovery(config).await;
                 Ok(())
             }
             Action::Rebuild => {
@@ -421,6 +425,30 @@ impl Parts {
         let report = done?;
         self.publish_restore(config, report.clone()).await;
         Ok(report)
+    }
+
+    async fn publish_unbumped_recovery(&self, config: &MemberConfig) {
+        let Ok(Data::Readable {
+            log: OnDemand::Found(revision),
+            ..
+        }) = self.data.inspect(&[Probe::Log]).await
+        else {
+            return;
+        };
+        let report = RestoreReport {
+            reason: Reason::Recovery,
+            point: Point {
+                timeline: TimelineId::INITIAL,
+                revision,
+                before: None,
+                after: None,
+            },
+            backed_up_at: None,
+            timeline: None,
+            bumped_to: revision,
+            at: clock::now(),
+        };
+        self.publish_restore(config, report).await;
     }
 
     /// Leaves the report for the next heartbeat. The API server may depend on this etcd, so the start cannot wait.

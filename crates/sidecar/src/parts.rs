@@ -189,6 +189,8 @@ pub(crate) trait Snapshots: fmt::Debug + Send + Sync {
     fn rpo(&self) -> (Option<SignedDuration>, SignedDuration);
     /// Returns the timeline that this member writes as the leader.
     fn standing(&self) -> Option<Standing>;
+    /// Returns why snapshots fail, if they do.
+    fn failure(&self) -> Option<String>;
     /// Subscribes to the state for the snapshot Leases.
     fn progress(&self) -> watch::Receiver<Progress>;
     /// Uploads the pending revisions during shutdown.

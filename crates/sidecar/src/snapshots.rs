@@ -13,6 +13,7 @@ use druid_core::backup::rpo::Rpo;
 use druid_core::backup::snapshotter::{Answer, Health, State};
 use druid_core::backup::timeline::{Standing, TimelineId};
 use druid_core::etcd::Revision;
+use druid_core::lines::{MAX_ERROR_CHARS, excerpt};
 use druid_core::sidecar::snapshot::{self, describe, place};
 use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value, json};
@@ -166,6 +167,13 @@ impl parts::Snapshots for MemberSnapshots {
 
     fn standing(&self) -> Option<Standing> {
         self.handle.standing().borrow().clone()
+    }
+
+    fn failure(&self) -> Option<String> {
+        let Health::Failing { why } = &self.state.borrow().health else {
+            return None;
+        };
+        Some(excerpt(why, MAX_ERROR_CHARS))
     }
 
     fn health(&self) -> BackupHealth {

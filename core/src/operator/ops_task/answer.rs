@@ -9,12 +9,7 @@ use thiserror::Error;
 use super::failure::TaskFailure;
 use crate::api::TaskResult;
 use crate::backup::Hole;
-use crate::lines::excerpt;
-
-/// The maximum length of a response excerpt in an error.
-const MAX_EXCERPT_CHARS: usize = 400;
-/// The refusal of a restore target ends with the reachable targets, which must not be cut off.
-const MAX_REFUSAL_CHARS: usize = 1000;
+use crate::lines::{MAX_ERROR_CHARS, excerpt};
 
 /// The output of a successful task.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -220,7 +215,7 @@ pub fn restorable(status: u16, body: &[u8]) -> Result<Covered, NotRestorable> {
 /// # Errors
 /// Fails if the sidecar refuses the restore or the result is unknown.
 pub fn restore_check<T: DeserializeOwned>(status: u16, body: &[u8]) -> Result<T, NotRestorable> {
-    let text = excerpt(String::from_utf8_lossy(body).trim(), MAX_REFUSAL_CHARS);
+    let text = quoted(body);
     match status {
         200 => serde_json::from_slice(body)
             .map_err(|error| NotRestorable::Unknown(format!("{error}: {text}"))),
@@ -303,7 +298,7 @@ fn unexpected_response(request: SnapshotRequest, body: &[u8]) -> TaskFailure {
 
 pub(super) fn quoted(body: &[u8]) -> String {
     let text = String::from_utf8_lossy(body);
-    excerpt(text.trim(), MAX_EXCERPT_CHARS)
+    excerpt(text.trim(), MAX_ERROR_CHARS)
 }
 
 /// The type of snapshot to take.

@@ -5,8 +5,21 @@ use super::timing::Timing;
 use crate::api::conditions::{Finding, Kind, Truth};
 use crate::duration::later;
 
-/// Computes the condition `BackupReady`.
-pub(super) fn backup_ready(backup: &Backup, timing: &mut Timing) -> Finding {
+/// Computes the condition `BackupReady`. A sidecar's `failure` counts once a snapshot is missing.
+pub(super) fn backup_ready(backup: &Backup, failure: Option<&str>, timing: &mut Timing) -> Finding {
+    let found = by_leases(backup, timing);
+    match failure.filter(|_| found.status != Truth::True.word()) {
+        Some(why) => Finding::new(
+            found.kind,
+            Truth::False,
+            "BackupFailed",
+            format!("Snapshots fail: {why}"),
+        ),
+        None => found,
+    }
+}
+
+fn by_leases(backup: &Backup, timing: &mut Timing) -> Finding {
     let found =
         |truth, reason, message: &str| Finding::new(Kind::BackupReady, truth, reason, message);
     let succeeded = |message| found(Truth::True, "BackupSucceeded", message);

@@ -50,7 +50,7 @@ fn condition(inputs: &StatusInputs, phase: BootstrapPhase) -> Finding {
         .map_or_else(|| start_reports(inputs), |it| format!(": {it}"));
     let (truth, message) = match phase {
         BootstrapPhase::Restoring => (Truth::False, format!("The source store has not been restored yet{blocker}")),
-        BootstrapPhase::Starting => (Truth::False, format!("The members are starting without the source store{blocker}")),
+        BootstrapPhase::Starting => (Truth::False, format!("The members are starting without the source store, which interrupts early clients{blocker}")),
         BootstrapPhase::Completed => (Truth::True, "The source store was restored and is no longer used".to_owned()),
         BootstrapPhase::Skipped => (
             Truth::False,
@@ -67,11 +67,13 @@ fn condition(inputs: &StatusInputs, phase: BootstrapPhase) -> Finding {
 
 /// Keeps the first member from making the Etcd ready, because that member is about to restart.
 pub(super) fn withhold_readiness(inputs: &StatusInputs, found: &mut [Finding]) {
+    // A restore may take long, so only a reported cause counts as an outage.
+    let is_blocked = inputs.held.is_some() || !start_reports(inputs).is_empty();
     for it in found {
         if it.kind == Kind::AllMembersReady {
             let message = format!("{NOT_ALL_READY}{}", start_reports(inputs));
             *it = Finding::new(it.kind, Truth::False, "NotAllMembersReady", message);
-        } else if it.kind == Kind::Ready {
+        } else if it.kind == Kind::Ready && !(is_blocked && it.status == Truth::False.word()) {
             let message = "The cluster is being bootstrapped from a backup";
             *it = Finding::new(it.kind, Truth::Unknown, "Bootstrapping", message);
         }

@@ -71,6 +71,7 @@ mod tests {
         MemberLease {
             start: None,
             standing: None,
+            backup_failure: None,
             restore: None,
             holder: Some(text.to_owned()),
             renewed: None,

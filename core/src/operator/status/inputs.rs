@@ -114,6 +114,8 @@ pub struct MemberLease {
     pub renewed: Option<Timestamp>,
     /// The sidecar's report on why the member has not started yet.
     pub start: Option<String>,
+    /// Why the sidecar's snapshots fail.
+    pub backup_failure: Option<String>,
     /// The sidecar's report on its timeline. It is outdated unless the member is the leader.
     pub standing: Option<Standing>,
     /// The member's last restore.

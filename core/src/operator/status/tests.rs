@@ -35,6 +35,7 @@ fn inputs() -> StatusInputs {
     let lease = |ordinal: i64| MemberLease {
         start: None,
         standing: None,
+        backup_failure: None,
         restore: None,
         holder: Some(format!(
             "a{ordinal}:c1:{}",

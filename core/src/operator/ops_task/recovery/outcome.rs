@@ -101,8 +101,12 @@ impl TaskResult {
                 members.join(", ")
             ),
         };
+        // A member cannot read the Leases of the other Etcd, so it cannot recognize that Etcd's old members.
+        let fencing = self.joined_etcd.as_ref().map_or("", |_| {
+            "; keep lost nodes powered off until their volumes are wiped, or members can rejoin the old cluster"
+        });
         format!(
-            "Recovered from {} with {with}, at revision {}; {bump}{missing}; possibly lost: {}",
+            "Recovered from {} with {with}, at revision {}; {bump}{missing}{fencing}; possibly lost: {}",
             self.recovered_from.as_deref().unwrap_or_default(),
             self.source_revision.unwrap_or(started),
             self.possible_loss.as_deref().unwrap_or("nothing"),

@@ -138,3 +138,28 @@ fn each_restore_is_reported_once() {
     lease(&mut inputs, 2).restore = None;
     assert!(step(&mut inputs, 3).is_empty());
 }
+
+#[test]
+fn a_failing_backup_is_reported_with_its_cause() {
+    let mut inputs = backed_up();
+    lease(&mut inputs, 0).backup_failure = Some("access denied".to_owned());
+    let status = status(&inputs, at(1)).status;
+    let found = find(&status, Kind::BackupReady).unwrap();
+    assert_eq!(
+        (&*found.status, &*found.message),
+        ("False", "Snapshots fail: access denied")
+    );
+}
+
+#[test]
+fn a_recovery_without_a_bump_is_reported() {
+    let mut inputs = backed_up();
+    lease(&mut inputs, 0).restore = restore(7, 0);
+    let status = status(&inputs, at(1)).status;
+    assert!(
+        find(&status, Kind::Restored)
+            .unwrap()
+            .message
+            .contains("not bumped")
+    );
+}

@@ -33,6 +33,7 @@ fn a_lease() -> impl Strategy<Value = Option<MemberLease>> {
     option::of(lease.prop_map(|(holder, renewed)| MemberLease {
         start: None,
         standing: None,
+        backup_failure: None,
         restore: None,
         holder,
         renewed: renewed.map(at),

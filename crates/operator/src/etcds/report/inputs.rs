@@ -12,7 +12,7 @@ use druid_core::operator::render::has_source_store;
 use druid_core::operator::status::{
     Backup, BackupPlan, Lookup, MemberLease, Pod, SnapshotLease, StatefulSet, StatusInputs,
 };
-use druid_core::sidecar::backup_report::{RestoreReport, standing};
+use druid_core::sidecar::backup_report::{FAILURE, RestoreReport, standing};
 use druid_core::sidecar::lease::START;
 use jiff::SignedDuration;
 use k8s_openapi::api::coordination::v1::Lease;
@@ -167,6 +167,7 @@ fn member_lease(lease: &Lease) -> MemberLease {
     let (annotations, spec) = (lease.annotations(), lease.spec.clone().unwrap_or_default());
     MemberLease {
         start: annotations.get(START).cloned(),
+        backup_failure: annotations.get(FAILURE).cloned(),
         standing: standing(annotations),
         restore: RestoreReport::of(annotations),
         holder: spec.holder_identity,
