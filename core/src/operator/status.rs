@@ -31,6 +31,7 @@ mod history;
 mod identity;
 mod inputs;
 mod joining;
+mod lease_clocks;
 mod members;
 pub mod metrics;
 pub mod operation;
@@ -51,6 +52,7 @@ pub use inputs::{
     Backup, BackupPlan, ClaimWarning, Lookup, MemberLease, Pod, ScaleIn, SnapshotLease,
     StatefulSet, StatusInputs, Thresholds,
 };
+pub use lease_clocks::LeaseClocks;
 pub(crate) use quorum::NOT_CHECKED;
 pub use scaling::is_scale_out_reason;
 

@@ -7,9 +7,10 @@ use druid_core::etcd::cluster::{ForcedSnapshots, Listed};
 use druid_core::operator::etcds::image_check::Verdict;
 use druid_core::operator::etcds::in_place::Patchability;
 use druid_core::operator::etcds::{Conflicts, RevisionHistory};
+use druid_core::operator::status::LeaseClocks;
 use druid_core::upgrade::{DesiredState, Needs, Record, Step, UpgradeSummary};
 use druid_upgrade_engine::checks::Checks;
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 
 use super::members::clients::Clients;
 use super::members::write_gap::WriteGap;
@@ -53,6 +54,7 @@ pub(super) struct ReconcileCache {
     pub(super) has_leaving_members: bool,
     pub(super) is_local_store_reported: bool,
     pub(super) checks: Checks,
+    pub(super) clocks: LeaseClocks,
     /// The last refusal that required reading all data.
     pub(super) refused: Option<Box<Refused>>,
 }
@@ -114,7 +116,8 @@ pub(super) type Verified = tokio::sync::watch::Receiver<druid_core::etcd::cluste
 /// An idle Etcd: only its Leases change.
 #[derive(Clone, Debug)]
 pub(super) struct Idle {
-    pub(super) leases: Vec<String>,
+    /// The member Leases, each with the offset from its writer's clock to the operator's.
+    pub(super) leases: Vec<(String, SignedDuration)>,
     /// When the next reconcile is due even if all Leases are renewed.
     pub(super) until: Option<Timestamp>,
 }

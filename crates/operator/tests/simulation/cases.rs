@@ -872,6 +872,7 @@ fn recreated_etcd_does_not_inherit_a_snapshot() {
         let task = ("etcdopstasks".to_owned(), "b-upgrade-1-try-1".to_owned());
         it.cluster().server.remove(&task, now);
         it.cluster().server.remove(&key, now);
+        it.perform(Action::Node(Node::Well));
         it.cluster().server.put(key, again, now);
         it.wait(10).await;
         it.perform(Action::Upgrade(1, true));
@@ -991,5 +992,17 @@ fn stalled_operator_does_not_delete_the_volume_of_a_new_member() {
         assert!(it.old_leader.is_some() && !new.is_null() && new != old);
         it.wait(30).await;
         assert_eq!(claim(it), new);
+    });
+}
+
+#[test]
+fn members_with_slow_clocks_are_ready() {
+    case(true, async |it| {
+        it.cluster().clock_lag = 200;
+        it.wait(120).await;
+        let ready = it.condition("a", "AllMembersReady");
+        assert_eq!(ready["status"], "True");
+        it.wait(600).await;
+        assert_eq!(it.condition("a", "AllMembersReady"), ready);
     });
 }

@@ -104,6 +104,8 @@ pub(super) struct FakeCluster {
     scheduler: Option<scheduler::Scheduler>,
     /// The size of every database, in bytes.
     pub(super) db_size: u64,
+    /// How many seconds the members' clocks are behind the operator's.
+    pub(super) clock_lag: i64,
     pub(super) sidecars: relay::Sidecars,
     /// If set, operators start with the feature gate enabled.
     pub(super) rollout: Option<Policy>,
@@ -164,6 +166,7 @@ impl FakeCluster {
             registry: Registry::default(),
             scheduler: None,
             db_size: 1,
+            clock_lag: 0,
             sidecars: relay::Sidecars::default(),
             rollout: None,
             members: BTreeMap::new(),
@@ -622,7 +625,8 @@ impl FakeCluster {
                     "Member"
                 };
                 let holder = format!("{:x}:{role}", member.number);
-                let whole = Timestamp::from_second(now.as_second() / 10 * 10).expect("a time");
+                let whole = Timestamp::from_second(now.as_second() / 10 * 10 - self.clock_lag)
+                    .expect("a time");
                 let renewed = format!("{whole:.6}");
                 let held = self.server.get("leases", &pod).map(|it| &it["spec"]);
                 if held

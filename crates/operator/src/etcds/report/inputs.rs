@@ -35,7 +35,10 @@ pub(crate) fn status_inputs(
     let find = |name: &str| leases.iter().find(|it| it.name_any() == name);
     let members = (0..replicas).filter_map(|ordinal| {
         let name = spec.member(ordinal);
-        let known = member_lease(find(&name)?);
+        let mut known = member_lease(find(&name)?);
+        known.renewed = known
+            .renewed
+            .map(|it| view.cache.clocks.local_time(&name, it));
         Some((MemberName(name), known))
     });
     let snapshot = |name: String| {
@@ -43,7 +46,7 @@ pub(crate) fn status_inputs(
         let renewed = lease.spec.as_ref().and_then(|it| it.renew_time.as_ref());
         Some(SnapshotLease {
             created: lease.creation_timestamp()?.0,
-            renewed: renewed.map(|it| it.0),
+            renewed: renewed.map(|it| view.cache.clocks.local_time(&name, it.0)),
         })
     };
     let sidecar = spec.pods.as_ref().ok().map(|it| &it.sidecar);

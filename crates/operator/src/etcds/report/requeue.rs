@@ -36,9 +36,9 @@ pub(crate) fn stay_idle(
     let idle = context.idle(key)?;
     let at = now();
     let mut first = idle.until;
-    for name in idle.leases {
+    for (name, offset) in idle.leases {
         let expires = renewed(&key.sibling(&name))?
-            .checked_add(context.config.thresholds.unknown)
+            .checked_add(context.config.thresholds.unknown.saturating_add(offset))
             .ok()?;
         first = Some(first.map_or(expires, |first| first.min(expires)));
     }
@@ -152,7 +152,14 @@ pub(crate) fn requeue(view: &mut EtcdView<'_>, progress: &Progress, reported: Re
         view.cache.checks = Checks::default();
     }
     view.cache.idle = idle.then(|| Idle {
-        leases: view.spec().members().collect(),
+        leases: view
+            .spec()
+            .members()
+            .map(|it| {
+                let offset = view.cache.clocks.offset(&it);
+                (it, offset)
+            })
+            .collect(),
         until: idle_until,
     });
     let at = match writing {

@@ -14,6 +14,7 @@ use druid_core::operator::status::{StatusInputs, backup_events, next_change, not
 use druid_core::upgrade::StatusPhase;
 use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::Lease;
+use kube::ResourceExt as _;
 use serde_json::json;
 
 use super::failures::run_id;
@@ -46,6 +47,15 @@ pub(crate) async fn report_status(
 ) -> Result<Reported, ReconcileError> {
     let compared_at = Reports::of(&view.desired.spec, &leases).compared_at();
     view.cache.has_leaving_members = leases.iter().any(is_leaving);
+    // The full snapshot Lease states when its snapshot started.
+    let full = view.spec().identity.full_snapshot_lease();
+    for lease in leases.iter().filter(|it| it.name_any() != full) {
+        if let Some(renewed) = lease.spec.as_ref().and_then(|it| it.renew_time.as_ref()) {
+            view.cache
+                .clocks
+                .observe(&lease.name_any(), renewed.0, now());
+        }
+    }
     let inputs = status_inputs(view, &leases, progress);
     drop(leases);
     let (status, until) = compute_status(view, &inputs, progress)?;
