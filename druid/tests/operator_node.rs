@@ -11,6 +11,7 @@ mod gardener;
 mod gate;
 mod in_place;
 mod large;
+mod leaderless;
 mod life;
 mod maintenance;
 mod moving;

@@ -22,6 +22,7 @@ mod fence;
 mod heartbeat;
 mod initialization;
 mod leader_watch;
+mod leaderless;
 mod leadership;
 pub(crate) mod leases;
 mod maintenance;
@@ -239,6 +240,10 @@ pub async fn serve(args: &Args) -> Result<ExitCode, ServerError> {
         period: args.reelection_period.0,
         deadline: args.etcd_connection_timeout_leader_election.0,
     };
+    tasks.spawn(leaderless::run(
+        Arc::clone(&initialization),
+        sender.subscribe(),
+    ));
     tasks.spawn(follow.run(sender, stopped.clone()));
     let (instruction, instructions) = watch::channel(LeaseInstruction::Nothing);
     tasks.spawn(fence::run(Arc::clone(&initialization), instructions));

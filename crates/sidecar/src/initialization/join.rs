@@ -98,7 +98,7 @@ impl Parts {
         self.clients.service()
     }
 
-    async fn cluster_to_join(&self, config: &MemberConfig) -> Result<Found, InitError> {
+    pub(crate) async fn cluster_to_join(&self, config: &MemberConfig) -> Result<Found, InitError> {
         let at = addresses(config, self.recorded_members().await?.as_ref());
         self.members
             .current(&at, Retries::Never)
