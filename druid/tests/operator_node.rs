@@ -17,6 +17,7 @@ mod maintenance;
 mod moving;
 mod obstacles;
 mod recovery;
+mod recreated;
 mod replacement;
 mod restore;
 mod roll_times;

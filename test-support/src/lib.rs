@@ -19,6 +19,7 @@ pub mod kube_api;
 pub mod load_balancer;
 pub mod named_cluster;
 pub mod operator;
+pub mod outage;
 pub mod ptrace;
 pub mod rehearsal;
 pub mod sidecar;

@@ -5,6 +5,7 @@ mod certificates;
 mod crashes;
 mod dead_node;
 mod image;
+mod lost_namespace;
 mod maintenance;
 mod manifests;
 mod minor_versions;

@@ -23,7 +23,9 @@ impl Shell {
         let cluster = &ns.operator.cluster;
         let kubectl = cluster.kubectl_alone();
         symlink(kubectl.get_program(), dir.path().join("kubectl")).unwrap();
-        symlink(cargo_bin("druid"), dir.path().join("kubectl-druid")).unwrap();
+        for name in ["druid", "kubectl-druid"] {
+            symlink(cargo_bin("druid"), dir.path().join(name)).unwrap();
+        }
         let config = cluster.kubectl(&["config", "view", "--raw", "--flatten"]);
         std::fs::write(dir.path().join("config"), config).unwrap();
         let shell = Self { dir };
@@ -36,6 +38,14 @@ impl Shell {
     }
 
     pub(crate) fn run(&self, commands: &str, code: i32) {
+        self.execute(commands, code);
+    }
+
+    pub(crate) fn output(&self, commands: &str) -> String {
+        self.execute(commands, 0)
+    }
+
+    fn execute(&self, commands: &str, code: i32) -> String {
         let path = std::env::var("PATH").unwrap_or_default();
         let output = Command::new("bash")
             .args(["-euo", "pipefail", "-c", commands])
@@ -55,6 +65,7 @@ impl Shell {
             text[0],
             text[1]
         );
+        text[0].to_string()
     }
 
     pub(crate) fn follow(&self, blocks: impl IntoIterator<Item = Block>) {

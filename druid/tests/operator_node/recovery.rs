@@ -12,10 +12,12 @@ use serde_json::{Value, json};
 
 use crate::operator_node::docs::{Shell, backed_up};
 use crate::operator_node::tasks::{await_success, create, create_with, task};
+use test_support::cluster::poll;
 use test_support::docs::blocks;
 use test_support::operator::etcd::{self, Address, Tls};
-use test_support::operator::namespace::{Namespace, condition, text};
+use test_support::operator::namespace::{Namespace, text};
 use test_support::operator::{Operator, eventually};
+use test_support::outage;
 
 /// Long enough for a recovery in which the operator is replaced at every step, or an instruction is repeated.
 pub(crate) const TIMEOUT: Duration = Duration::from_mins(8);
@@ -101,10 +103,14 @@ pub(crate) fn others<'a>(of: &str) -> Vec<&'a str> {
     all.into_iter().filter(|it| *it != of).collect()
 }
 
-pub(crate) fn await_loss(ns: &Namespace) {
-    ns.until("main", "has no quorum", |it| {
-        (condition(it, "Ready") == "False").then_some(())
-    });
+/// Waits until the outage is reported, and returns the recommended commands.
+pub(crate) fn await_loss(ns: &Namespace) -> Vec<String> {
+    poll(
+        outage::REPORTED_WITHIN.unsigned_abs(),
+        Duration::from_millis(350),
+        "the outage is reported",
+        || outage::remedies(&ns.etcd("main"), druid_common::clock::now()).ok(),
+    )
 }
 
 /// Returns whether no Lease carries a recovery instruction.

@@ -34,6 +34,7 @@ use rand::rngs::SmallRng;
 use rand::seq::IteratorRandom as _;
 use rand::{Rng as _, SeedableRng as _};
 use serde_json::{Value, json};
+use test_support::outage;
 
 use self::cluster::Members;
 use self::cluster::relay::SidecarFault;
@@ -793,8 +794,12 @@ impl Simulation {
             let set = cluster.server.get("statefulsets", etcd);
             let sleeps = set.is_none_or(|it| it["spec"]["replicas"] == 0);
             let leads = cluster.leader(etcd).is_some();
+            if watch_outage || sleeps {
+                self.quorum.remove(etcd);
+                continue;
+            }
             let since = self.quorum.entry(etcd).or_insert((leads, now));
-            if since.0 != leads || watch_outage || sleeps {
+            if since.0 != leads {
                 *since = (leads, now);
             }
             if now.duration_since(since.1) < STATUS_LAG {
@@ -806,6 +811,9 @@ impl Simulation {
                 .into_iter()
                 .flatten()
                 .find(|it| it["type"] == "Ready");
+            if !leads && now.duration_since(since.1) > outage::REPORTED_WITHIN {
+                outage::remedies(object, now)?;
+            }
             let ready = ready.map(|it| it["status"] == "True");
             if ready != Some(leads) {
                 return Err(format!(

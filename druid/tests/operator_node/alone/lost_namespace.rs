@@ -1,0 +1,137 @@
+//! A namespace with managed TLS and encrypted backups is lost, and is created again from Git or from an export.
+
+use serde_json::{Value, json};
+use test_support::operator::Operator;
+use test_support::operator::namespace::{Namespace, text};
+
+use crate::encryption::has_age;
+use crate::operator_node::docs::Shell;
+use crate::operator_node::recovery::{await_end, await_loss};
+use crate::operator_node::recreated::{check_and_write, start};
+
+const CLAIM: &str = "PersistentVolumeClaim";
+/// All kinds in the namespace except Events and endpoints, in the order in which Velero restores them.
+const KINDS: &str = "pvc,serviceaccounts,roles,rolebindings,secrets,configmaps,pods,services,controllerrevisions,eot,\
+    etcds,jobs,leases,pdb,statefulsets";
+
+fn lose_namespace(ns: &Namespace, shell: &Shell) {
+    shell.run(
+        &format!(
+            "kubectl delete namespace {0} --timeout=180s && kubectl create namespace {0}",
+            ns.name
+        ),
+        0,
+    );
+}
+
+/// Returns all objects without their status and UIDs.
+fn export(ns: &Namespace) -> Vec<Value> {
+    let mut list: Value = serde_json::from_str(&ns.kubectl(&["get", KINDS, "-o=json"])).unwrap();
+    let mut objects: Vec<Value> = serde_json::from_value(list["items"].take()).unwrap();
+    for it in &mut objects {
+        it.as_object_mut().unwrap().remove("status");
+        let kept = ["name", "namespace", "labels", "annotations", "finalizers"];
+        it["metadata"]
+            .as_object_mut()
+            .unwrap()
+            .retain(|name, _| kept.contains(&name.as_str()));
+    }
+    objects
+}
+
+/// Creates the objects that do not exist yet.
+fn import(ns: &Namespace, objects: &[Value]) {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(
+        &file,
+        json!({ "apiVersion": "v1", "kind": "List", "items": objects }).to_string(),
+    )
+    .unwrap();
+    let output = ns
+        .operator
+        .cluster
+        .try_kubectl(&["create", "-f", file.path().to_str().unwrap()]);
+    let errors = String::from_utf8_lossy(&output.stderr);
+    assert!(
+        errors
+            .lines()
+            .all(|it| it.contains("already") || it.starts_with("Warning")),
+        "{errors}"
+    );
+}
+
+fn run_printed_remedy(ns: &Namespace, shell: &Shell) {
+    let commands = await_loss(ns);
+    ns.until("main", "names the remedy", |it| {
+        it["status"]["conditions"]
+            .to_string()
+            .contains("kubectl druid recover")
+            .then_some(())
+    });
+    shell.run(commands.last().unwrap(), 0);
+}
+
+#[test]
+#[ignore = "slow: deletes a namespace three times"]
+fn a_namespace_returns_from_an_export_with_and_without_pvcs_and_from_the_recovery_key() {
+    let Some(operator) = Operator::shared().filter(|_| has_age()) else {
+        return;
+    };
+    // Without a gate and a version in the spec, a new Etcd would start on the old version.
+    let _alone = Operator::alone();
+    operator.install(None);
+    let ns = Namespace::new(operator, "exported");
+    let shell = Shell::new(&ns);
+    let mut spec = start(&ns, &shell);
+    ns.patch("main", &json!({ "spec": { "upgrade": null } }));
+    check_and_write(&ns, &shell, 1);
+    shell.run(
+        "kubectl druid restore main --timeline 1 --confirm --wait",
+        0,
+    );
+    let task = ns
+        .tasks()
+        .into_keys()
+        .find(|it| it.contains("restore"))
+        .unwrap();
+    check_and_write(&ns, &shell, 2);
+
+    let objects = export(&ns);
+    let patch_volumes = |spec: Value| {
+        for claim in objects.iter().filter(|it| it["kind"] == CLAIM) {
+            ns.kubectl(&[
+                "patch",
+                "pv",
+                &text(&claim["spec"]["volumeName"]),
+                "-p",
+                &json!({ "spec": spec }).to_string(),
+            ]);
+        }
+    };
+    patch_volumes(json!({ "persistentVolumeReclaimPolicy": "Retain" }));
+    lose_namespace(&ns, &shell);
+    patch_volumes(json!({ "claimRef": { "uid": null, "resourceVersion": null } }));
+    import(&ns, &objects);
+    await_end(&ns, &task, "Rejected", "ERR_TASK_REPEATED");
+    check_and_write(&ns, &shell, 3);
+
+    let mut objects = export(&ns);
+    objects.retain(|it| it["kind"] != CLAIM);
+    lose_namespace(&ns, &shell);
+    import(&ns, &objects);
+    await_end(&ns, &task, "Rejected", "ERR_TASK_REPEATED");
+    run_printed_remedy(&ns, &shell);
+    check_and_write(&ns, &shell, 4);
+
+    lose_namespace(&ns, &shell);
+    shell.run("rm key.txt && age-keygen -o key.txt", 0);
+    shell.run(
+        "kubectl create secret generic key --from-file=key.txt --from-file=recovery.txt",
+        0,
+    );
+    spec["backup"]["encryption"]["allowUnauthenticated"] = json!(true);
+    ns.create("main", &spec);
+    run_printed_remedy(&ns, &shell);
+    check_and_write(&ns, &shell, 5);
+    ns.operator.install(false);
+}

@@ -1,0 +1,78 @@
+//! An Etcd with managed TLS and encrypted backups is deleted, and created again on its PVCs.
+
+use serde_json::{Value, json};
+use test_support::operator::etcd::{self, Address};
+use test_support::operator::namespace::Namespace;
+use test_support::operator::{NEW, Operator, eventually};
+
+use super::docs::Shell;
+use super::recovery::await_recovered;
+use super::tls::managed::{address, credentials};
+use crate::encryption::has_age;
+
+/// Starts the next version, and returns the spec.
+pub(super) fn start(ns: &Namespace, shell: &Shell) -> Value {
+    shell.run("age-keygen -o key.txt && age-keygen -o recovery.txt", 0);
+    shell.run("kubectl create secret generic key --from-file=key.txt", 0);
+    let recipient = shell.output("age-keygen -y recovery.txt");
+    let mut spec = ns.spec("main");
+    spec["tls"] = json!({ "managed": true });
+    spec["backup"]["encryption"] =
+        json!({ "secretRef": { "name": "key" }, "recipients": [recipient.trim()] });
+    spec["upgrade"] = json!({ "enabled": true });
+    ns.ready("main", &spec);
+    spec
+}
+
+fn client(ns: &Namespace) -> Address {
+    address(ns, credentials(ns, "main-client-tls"))
+}
+
+/// Asserts the version and the earlier writes, and backs up write number `count`.
+pub(super) fn check_and_write(ns: &Namespace, shell: &Shell, count: usize) {
+    await_recovered(ns);
+    let client = client(ns);
+    assert_eq!(
+        ns.versions("main", client.tls.as_ref()),
+        [NEW.to_owned()].into()
+    );
+    let keys = eventually("a key is written", || {
+        etcd::block(async {
+            etcd::put(&client.channel(), &format!("key/{count}"), "")
+                .await
+                .ok()?;
+            etcd::beginning(&client.channel(), "key/").await.ok()
+        })
+    });
+    assert_eq!(keys.len(), count, "{keys:?}");
+    shell.run("kubectl druid snapshot main --delta --wait", 0);
+}
+
+#[test]
+fn an_etcd_is_recreated_on_the_version_of_its_volumes() {
+    let Some(operator) = Operator::shared().filter(|_| has_age()) else {
+        return;
+    };
+    let _shared = Operator::share();
+    let ns = Namespace::new(operator, "recreated");
+    let shell = Shell::new(&ns);
+    let mut spec = start(&ns, &shell);
+    check_and_write(&ns, &shell, 1);
+    ns.kubectl(&["delete", "etcd", "main"]);
+    // The pause withholds the rollback that this spec requests.
+    (spec["upgrade"], spec["replicas"]) = (json!({ "enabled": false, "paused": true }), json!(1));
+    ns.create("main", &spec);
+    ns.until("main", "is refused", |it| {
+        it["status"]["lastErrors"]
+            .to_string()
+            .contains("has 3 members")
+            .then_some(())
+    });
+    ns.patch("main", &json!({ "spec": { "replicas": 3 } }));
+    check_and_write(&ns, &shell, 2);
+    let report = shell.output("! kubectl druid switch-back main");
+    assert!(
+        report.contains("cannot restore encrypted backups"),
+        "{report}"
+    );
+}

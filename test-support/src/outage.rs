@@ -1,0 +1,43 @@
+//! The assertion about outages that the simulation and the node tests share.
+
+use druid_core::kubectl::doctor::{DoctorInputs, OverallHealth, diagnose};
+use druid_core::operator::status::Lookup;
+use jiff::{SignedDuration, Timestamp};
+use serde_json::Value;
+
+/// Any outage is reported after this time, including that of a cluster which has never had quorum.
+pub const REPORTED_WITHIN: SignedDuration = SignedDuration::from_secs(150);
+
+/// Checks that the condition `Ready`, which the quorum alert reads, and `doctor` report that clients cannot write.
+/// Returns the commands that `doctor` recommends.
+pub fn remedies(etcd: &Value, now: Timestamp) -> Result<Vec<String>, String> {
+    let inputs = DoctorInputs {
+        etcd: etcd.clone().into(),
+        pods: Lookup::Missing,
+        leases: Lookup::Missing,
+        certificates: Vec::new(),
+        missing_name: None,
+        tasks: Lookup::Missing,
+        events: Lookup::Missing,
+        live: None,
+        unasked: [].into(),
+        access: <_>::default(),
+        has_several_nodes: false,
+    };
+    let report = diagnose(&inputs, now);
+    let finding = report
+        .findings
+        .into_iter()
+        .find(|it| it.code == "QuorumLost" && report.verdict == OverallHealth::Action);
+    let finding = finding.ok_or_else(|| {
+        format!(
+            "the outage is not reported: {}",
+            etcd["status"]["conditions"]
+        )
+    })?;
+    Ok(finding
+        .remedy
+        .into_iter()
+        .filter_map(|it| it.command)
+        .collect())
+}
