@@ -169,7 +169,7 @@ fn encrypted_etcd_is_upgraded_recovered_and_cloned_and_its_key_is_rotated() {
         }
     }
     let verify = "druid verify --encryption-key key.txt --newest";
-    
+
     shell.run(&format!("{verify} {}", secondary.display()), 0);
     shell.follow(guide);
 }

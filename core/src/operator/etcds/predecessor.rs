@@ -18,7 +18,7 @@ pub struct Predecessor {
     /// The UIDs of the PVCs that existed during the volume check.
     pub claims: Vec<String>,
     pub data: DataSummary,
-    /// Whether the PVCs were not read. A version must then be recorded or requested.
+    /// Whether the PVCs were not read. A version must then be recorded, or stated in the spec.
     pub is_unchecked: bool,
 }
 
@@ -29,6 +29,7 @@ impl Predecessor {
     /// Fails if the version is unknown or has no image.
     pub fn version(
         &self,
+        spec: &Spec,
         catalog: Catalog<'_>,
         requested: Option<Version>,
     ) -> Result<Option<Version>, SpecError> {
@@ -38,9 +39,13 @@ impl Predecessor {
         if catalog.custom.is_some() && catalog.custom_version().is_none() {
             return Ok(None);
         }
-        let Some(minor) = of_data.or(self.recorded_version.map(|it| it.minor)) else {
-            let is_guess = self.is_unchecked && requested.is_none();
-            return if is_guess {
+        // The operator's feature gate is no statement about this Etcd's data.
+        let is_stated = spec.upgrade.version.is_some()
+            || spec.upgrade.enabled.is_some()
+            || catalog.custom.is_some();
+        let stated = requested.filter(|_| self.is_unchecked && is_stated);
+        let Some(minor) = of_data.or(stated.or(self.recorded_version).map(|it| it.minor)) else {
+            return if self.is_unchecked {
                 Err(SpecError::DataVersionUnknown)
             } else {
                 Ok(None)

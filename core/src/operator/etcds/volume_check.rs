@@ -26,6 +26,14 @@ pub enum VolumeCheck {
 }
 
 impl VolumeCheck {
+    pub fn needs_next_claim(&self) -> bool {
+        match self {
+            Self::NoData | Self::Failed(_) => true,
+            Self::Data(it) => it.version.is_none(),
+            Self::Running | Self::Unsupported => false,
+        }
+    }
+
     pub fn of(job: &Job, pod: Option<&Pod>, now: Timestamp) -> Self {
         let name = job.metadata.name.as_deref().unwrap_or_default();
         let status = pod.and_then(|it| statuses(it).find(|it| it.name == "etcd"));

@@ -216,7 +216,7 @@ pub enum SpecError {
     /// No existing PVC of a new Etcd could be read.
     #[error("cannot read the etcd version from the existing PVC {claim}: {why}")]
     VolumeCheckFailed { claim: String, why: String },
-    /// The volume check was skipped or is not supported by the etcd image, and no version is requested.
+    /// The volume check was skipped or is not supported by the etcd image, and the spec states no version.
     #[error("the etcd version of the data on the existing PVCs is unknown")]
     DataVersionUnknown,
     /// The image vector has no image for the version of a recreated Etcd's data.

@@ -10,9 +10,9 @@ use crate::operator_node::recovery::{await_end, await_loss};
 use crate::operator_node::recreated::{check_and_write, start};
 
 const CLAIM: &str = "PersistentVolumeClaim";
-/// All kinds in the namespace except Events and endpoints, in the order in which Velero restores them.
-const KINDS: &str = "pvc,serviceaccounts,roles,rolebindings,secrets,configmaps,pods,services,controllerrevisions,eot,\
-    etcds,jobs,leases,pdb,statefulsets";
+/// All kinds in the namespace except Events and endpoints, in about the order in which Velero restores them.
+const KINDS: &str = "pvc,serviceaccounts,roles,rolebindings,secrets,configmaps,pods,services,controllerrevisions,\
+    etcds,eot,jobs,leases,pdb,statefulsets";
 
 fn lose_namespace(ns: &Namespace, shell: &Shell) {
     shell.run(

@@ -61,7 +61,7 @@ pub(crate) async fn check_volumes(
         if check != VolumeCheck::NoData {
             (result, claim) = (check, of.name_any());
         }
-        if !matches!(result, VolumeCheck::NoData | VolumeCheck::Failed(_)) {
+        if !result.needs_next_claim() {
             break;
         }
     }

@@ -102,6 +102,7 @@ fn known_version(view: &EtcdView<'_>) -> Option<Version> {
 fn predecessor_version(view: &EtcdView<'_>) -> Result<Option<Version>, SpecError> {
     match &view.state.current.predecessor {
         Some(it) => it.version(
+            view.spec(),
             view.catalog(),
             target_from(view, None).requested.unwrap_or_default(),
         ),

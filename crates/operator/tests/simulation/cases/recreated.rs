@@ -85,6 +85,8 @@ fn unread_volumes_are_refused_until_the_user_states_the_version() {
     case(true, async |it| {
         it.upgrade().await;
         it.perform(Action::Node(Node::RunsNoJob));
+        it.deployment.gate = Some(false);
+        it.restart();
         it.recreate(|_| {}).await;
         it.wait(200).await;
         it.assert_refused(names::SKIP_VOLUME_CHECK).await;
