@@ -160,18 +160,22 @@ impl State {
             current.grants = Grants::migrated(current.upgrade.as_ref());
         }
         current.bootstrap = current.bootstrap.or(mirror.bootstrap);
-        if etcd.spec.upgrade.is_none() && current.is_pruned_from(etcd) {
-            current.upgrade_annotation = current
-                .upgrade_settings
-                .take()
-                .or(current.upgrade_annotation);
-        }
         let is_later = Some(document.etcd_generation) > etcd.metadata.generation;
         Ok(Loaded {
             stored: document.state,
             current,
             needs_confirmation: has_newer_record || is_later,
         })
+    }
+
+    /// Returns the value for [`UPGRADE_ANNOTATION`] if a CRD has just pruned `spec.upgrade`, unless the user has changed
+    /// the annotation since.
+    pub fn pruned_upgrade_settings(&self, etcd: &Etcd) -> Option<&String> {
+        let live = annotation(&etcd.metadata, UPGRADE_ANNOTATION);
+        let is_unchanged = live.is_none() || live == self.upgrade_annotation.as_ref();
+        self.upgrade_settings
+            .as_ref()
+            .filter(|_| etcd.spec.upgrade.is_none() && self.is_pruned_from(etcd) && is_unchanged)
     }
 
     /// Returns whether the status of `etcd`, as the API server returned it, lacks the mirror of this state.

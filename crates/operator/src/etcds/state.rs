@@ -3,6 +3,7 @@
 //! The writes of the ConfigMap and of the status are both conditional on the resource version.
 
 use druid_common::clock::now;
+use druid_core::api::upgrade_settings::UPGRADE_ANNOTATION;
 use druid_core::api::{Etcd, EtcdStatus};
 use druid_core::operator::arbiter::{Grant, Grants};
 use druid_core::operator::etcds::pruning::Pruning;
@@ -10,6 +11,7 @@ use druid_core::operator::etcds::state::{InvalidState, State, config_map_name};
 use druid_core::operator::render::{Identity, NotOwned, check_ownership};
 use k8s_openapi::api::core::v1::Pod;
 use kube::api::ObjectMeta;
+use serde_json::json;
 use thiserror::Error;
 
 use super::apis::Apis;
@@ -68,6 +70,10 @@ impl StateStore {
             if again.and_then(|it| it.metadata.resource_version) != etcd.metadata.resource_version {
                 return Err(StateError::Outdated);
             }
+        }
+        if let Some(settings) = loaded.current.pruned_upgrade_settings(etcd) {
+            let metadata = json!({ "annotations": { UPGRADE_ANNOTATION: settings } });
+            *etcd = apis.write_metadata(etcd, metadata).await?;
         }
         let mut store = Self {
             current: loaded.current,

@@ -1,6 +1,7 @@
 //! Fields of the spec that etcd-druid's CRD prunes.
 
 use druid_core::api::names;
+use druid_core::api::upgrade_settings::UPGRADE_ANNOTATION;
 use druid_core::operator::etcds::BASE;
 use serde_json::{Value, json};
 
@@ -15,7 +16,10 @@ fn applied_fields_and_a_pause_outlast_their_pruning() {
             it["spec"]["imagePullSecrets"] = json!([{ "name": "registry" }]);
         });
         it.wait(20).await;
-        it.edit(0, |it| it["spec"]["upgrade"] = json!({ "paused": true }));
+        it.edit(0, |it| {
+            it["spec"]["upgrade"] = json!({ "paused": true });
+            it["metadata"]["annotations"][UPGRADE_ANNOTATION] = json!("{}");
+        });
         it.wait(5).await;
         assert!(it.condition("a", CONDITION).is_null());
         let before = it.members("a");
