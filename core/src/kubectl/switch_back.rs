@@ -8,6 +8,7 @@ use serde::Serialize;
 
 use super::etcd_object::EtcdObject;
 use super::move_cluster::busy;
+use super::{Scope, Targets};
 use crate::api::Etcd;
 use crate::api::conditions::{Kind, find};
 use crate::api::own_fields::{OWN_FIELDS, paths};
@@ -80,9 +81,15 @@ impl EtcdCheck {
         if etcd.spec.backup.store.is_none() {
             return;
         }
+        // The sidecars run with the applied settings, and only a snapshot proves that a change has reached the store.
+        let applied = etcd
+            .status
+            .as_ref()
+            .and_then(|it| it.observed_spec.as_ref()?.pointer("/backup/encryption"));
         if etcd
             .backup_encryption()
-            .is_some_and(|it| it.enabled != Some(false))
+            .is_some_and(|it| it.enabled != Some(false) || etcd.spec.replicas.0 == 0)
+            || applied.is_some_and(|it| it["enabled"] != false)
         {
             self.blockers.push(ENCRYPTED.to_owned());
         }
@@ -138,7 +145,7 @@ impl EtcdCheck {
 }
 
 const ENCRYPTED: &str = "etcd-backup-restore cannot restore encrypted backups; set spec.backup.encryption.enabled to \
-    false, with a new spec.backup.store.prefix";
+    false, with a new spec.backup.store.prefix, and run the members with that spec";
 const MANAGED_TLS: &str = "etcd-druid would disable TLS, because it ignores spec.tls.managed; reference the \
     certificates' Secrets in the spec instead";
 const HIBERNATED: &str =
@@ -147,7 +154,7 @@ const OUTDATED_PODS: &str = "the pods have an earlier template, so etcd-druid re
     next reconcile annotation";
 
 impl SwitchBack {
-    pub fn new(mut etcds: Vec<EtcdCheck>) -> Self {
+    pub fn new(mut etcds: Vec<EtcdCheck>, targets: &Targets) -> Self {
         let versions: BTreeSet<_> = etcds.iter().filter_map(|it| it.version).collect();
         let is_next = versions.contains(&NEXT.minor);
         for etcd in etcds
@@ -163,11 +170,22 @@ impl SwitchBack {
             etcds,
             steps: Vec::new(),
         };
-        if !report.is_blocked() {
+        if report.is_blocked() {
+            return report;
+        }
+        if matches!(
+            targets,
+            Targets::Found(Scope {
+                namespace: None,
+                selector: None
+            })
+        ) {
             report.steps.push(format!(
                 "Set etcd-druid's feature gate UpgradeEtcdVersion to {is_next}."
             ));
             report.steps.extend(STEPS.map(String::from));
+        } else {
+            report.steps.push(CHECK_ALL.to_owned());
         }
         report
     }
@@ -201,6 +219,8 @@ impl SwitchBack {
     }
 }
 
+const CHECK_ALL: &str =
+    "Before you replace the operator, check all Etcds: kubectl druid switch-back -A";
 const STEPS: [&str; 5] = [
     "Under Gardener, remove both image overrides, and skip the other steps.",
     "Delete the ValidatingWebhookConfiguration druid-webhook.",
@@ -214,6 +234,11 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
+
+    const ALL: Targets = Targets::Found(Scope {
+        namespace: None,
+        selector: None,
+    });
 
     fn check(version: &str, edit: fn(&mut Value)) -> EtcdCheck {
         let mut etcd = json!({
@@ -256,7 +281,7 @@ mod tests {
             (check("3.6.15", |_| {}), "roll back to 3.5"),
             (check("3.4.34", |_| {}), "one feature gate"),
         ] {
-            let report = SwitchBack::new(vec![blocked, check("3.5.27", |_| {})]);
+            let report = SwitchBack::new(vec![blocked, check("3.5.27", |_| {})], &ALL);
             assert!(
                 matches!(&report.etcds[0].blockers[..], [it] if it.contains(cause)),
                 "{report:?}"
@@ -268,9 +293,15 @@ mod tests {
     #[test]
     fn the_gate_follows_the_running_version() {
         for (version, gate) in [("3.4.34", "to false"), ("3.5.27", "to true")] {
-            let report =
-                SwitchBack::new(vec![check(version, |it| conflict(it, RECENT_FORK_REASON))]);
+            let report = SwitchBack::new(
+                vec![check(version, |it| conflict(it, RECENT_FORK_REASON))],
+                &ALL,
+            );
             assert!(report.etcds[0].takes_snapshot && report.steps[0].contains(gate));
+            assert_eq!(
+                SwitchBack::new(report.etcds, &Targets::Named(Vec::new())).steps,
+                [CHECK_ALL]
+            );
         }
     }
 }

@@ -20,7 +20,7 @@ pub(super) async fn run(
     args: &SwitchBackArgs,
 ) -> Result<ExitCode, KubectlError> {
     let targets = args.etcds.given().chosen(&cluster.namespace)?;
-    let mut report = SwitchBack::new(check(cluster, &targets, &[]).await?);
+    let mut report = SwitchBack::new(check(cluster, &targets, &[]).await?, &targets);
     if report.etcds.is_empty() {
         eprint_line(targets.empty_message());
         return Ok(ExitCode::FAILURE);
@@ -39,7 +39,7 @@ pub(super) async fn run(
             .await;
         let tasks = tasks.into_iter().collect::<Result<Vec<_>, _>>()?;
         // The snapshots of many Etcds can take an hour.
-        report = SwitchBack::new(check(cluster, &targets, &tasks).await?);
+        report = SwitchBack::new(check(cluster, &targets, &tasks).await?, &targets);
     }
     show(&report, args.output, || report.text());
     Ok(u8::from(report.is_blocked()).into())
@@ -55,6 +55,11 @@ async fn check(
     if let Some(error) = etcds.failed.pop() {
         return Err(error);
     }
+    etcds.found.retain(|it| {
+        !it.etcd
+            .as_ref()
+            .is_ok_and(|it| it.metadata.deletion_timestamp.is_some())
+    });
     // The state is required, because it may be the only record of the encryption settings.
     let states = cluster.stored_states(targets).await?;
     let (mut sets, mut tasks) = (Vec::new(), Vec::new());
