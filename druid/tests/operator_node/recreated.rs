@@ -60,15 +60,16 @@ fn an_etcd_is_recreated_on_the_version_of_its_volumes() {
     check_and_write(&ns, &shell, 1);
     ns.kubectl(&["delete", "etcd", "main"]);
     // The pause withholds the rollback that this spec requests.
-    (spec["upgrade"], spec["replicas"]) = (json!({ "enabled": false, "paused": true }), json!(1));
+    spec["upgrade"] = json!({ "enabled": false, "paused": true });
+    let tls = spec["tls"].take();
     ns.create("main", &spec);
     ns.until("main", "is refused", |it| {
         it["status"]["lastErrors"]
             .to_string()
-            .contains("has 3 members")
+            .contains("peer URLs such as https")
             .then_some(())
     });
-    ns.patch("main", &json!({ "spec": { "replicas": 3 } }));
+    ns.patch("main", &json!({ "spec": { "tls": tls } }));
     check_and_write(&ns, &shell, 2);
     let report = shell.output("! kubectl druid switch-back main");
     assert!(

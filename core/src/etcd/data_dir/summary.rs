@@ -5,9 +5,12 @@ use serde::{Deserialize, Serialize};
 use crate::etcd::version::Minor;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
 pub struct DataSummary {
     /// The later of the cluster version and the storage version. A restored database has neither until etcd starts.
     pub version: Option<Minor>,
     /// The names of the members. Empty if the database is missing or corrupt.
     pub members: Vec<String>,
+    /// The peer URLs of all members.
+    pub peer_urls: Vec<String>,
 }

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::{BASE, Catalog};
 use crate::etcd::data_dir::summary::DataSummary;
 use crate::etcd::version::Version;
-use crate::operator::render::{Spec, SpecError};
+use crate::operator::render::{Spec, SpecError, peer_urls};
 
 /// Part of the stored state until a member is ready.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -75,9 +75,22 @@ impl Predecessor {
                 wanted: spec.member(0),
             });
         };
-        (spec.replicas <= last).then(|| SpecError::FewerThanMembers {
-            replicas: spec.replicas,
-            members: last.saturating_add(1),
-        })
+        if spec.replicas <= last {
+            return Some(SpecError::FewerThanMembers {
+                replicas: spec.replicas,
+                members: last.saturating_add(1),
+            });
+        }
+        // The members dial the stored URLs, and need a quorum to change them.
+        let stored = &self.data.peer_urls;
+        let is_reachable = peer_urls(spec)
+            .iter()
+            .flat_map(|it| &it.1)
+            .any(|it| stored.contains(it));
+        let found = stored
+            .first()
+            .filter(|_| last > 0 && !is_reachable)?
+            .clone();
+        Some(SpecError::PeerUrlsChanged { found })
     }
 }

@@ -213,6 +213,9 @@ pub enum SpecError {
     /// A recreated Etcd names its members differently than the data on its PVCs.
     #[error("the data on the PVCs has the member {found}, which this spec names {wanted}")]
     MemberRenamed { found: String, wanted: String },
+    /// The members of a recreated Etcd could not reach each other at the peer URLs in their data.
+    #[error("the data on the PVCs has peer URLs such as {found}, which this spec does not serve")]
+    PeerUrlsChanged { found: String },
     /// No existing PVC of a new Etcd could be read.
     #[error("cannot read the etcd version from the existing PVC {claim}: {why}")]
     VolumeCheckFailed { claim: String, why: String },
@@ -305,6 +308,7 @@ impl SpecError {
             Self::FewerThanMembers { .. } => "spec.replicas",
             Self::VolumeCheckFailed { .. }
             | Self::DataVersionUnknown
+            | Self::PeerUrlsChanged { .. }
             | Self::NoImageForData { .. } => "spec",
             Self::VolumeSmaller { .. } | Self::VolumeStays { .. } => "spec.storageCapacity",
             Self::ImageUnusable { .. } => "spec.etcd.image",
@@ -365,6 +369,7 @@ impl Diagnostic for SpecError {
             Self::HostPath { .. } => "HostPath",
             Self::FewerThanMembers { .. } => "FewerThanMembers",
             Self::MemberRenamed { .. } => "MemberRenamed",
+            Self::PeerUrlsChanged { .. } => "PeerUrlsChanged",
             Self::VolumeCheckFailed { .. } => "VolumeCheckFailed",
             Self::DataVersionUnknown => "DataVersionUnknown",
             Self::NoImageForData { .. } => "NoImageForData",
@@ -448,9 +453,10 @@ impl Diagnostic for SpecError {
                 format!("add an image named etcd-wrapper-{minor}.PATCH to the image vector")
             }
             Self::MemberRenamed { .. } => "recreate the Etcd with its previous spec.memberNamePrefix".to_owned(),
+            Self::PeerUrlsChanged { .. } => "use the previous peer TLS setting, peer port and namespace until the members run".to_owned(),
             Self::VolumeCheckFailed { .. } => format!(
-                "fix the cause and delete the Job, or annotate the Etcd with {SKIP_VOLUME_CHECK}=true to start the \
-                 requested version"
+                "fix the cause, which is retried within 10 minutes, or set spec.upgrade.version to the version that the \
+                 members ran and annotate the Etcd with {SKIP_VOLUME_CHECK}=true"
             ),
             Self::FieldPruned { .. } => format!("remove the field or run `{INSTALL_CRDS}`, and apply the manifest again"),
             Self::DataVersionUnknown => "set spec.upgrade.version to the minor version that the members ran".to_owned(),

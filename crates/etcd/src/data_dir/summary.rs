@@ -12,9 +12,11 @@ impl DataDir {
         let path = self.database();
         let summary = unless_corrupt(|| {
             let database = read_database(&path, Depth::LastRow)?;
+            let members = read_members(&path, member)?;
             Ok(DataSummary {
                 version: database.and_then(|it| it.cluster_version.max(it.storage_version)),
-                members: read_members(&path, |key, value| Some(member(key, value)?.name.0))?,
+                members: members.iter().map(|it| it.name.0.clone()).collect(),
+                peer_urls: members.into_iter().flat_map(|it| it.peer_urls).collect(),
             })
         });
         Ok(summary?.unwrap_or_default())

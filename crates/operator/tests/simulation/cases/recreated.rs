@@ -75,6 +75,9 @@ fn other_members_in_the_spec_are_refused() {
             it.assert_refused("the cluster has 3 members").await;
         }
         it.replicas(0, 3);
+        it.edit(0, |it| it["spec"]["etcd"]["serverPort"] = json!(2390));
+        it.assert_refused("peer URLs such as").await;
+        it.edit(0, |it| it["spec"]["etcd"]["serverPort"] = Value::Null);
         it.wait(10).await;
         assert_eq!(it.versions("a"), [BASE; 3]);
     });
