@@ -102,6 +102,14 @@ impl EtcdCheck {
         self.takes_snapshot = etcd.spec.replicas.0 > 0;
         if !self.takes_snapshot {
             self.warnings.push(HIBERNATED.to_owned());
+        } else if let Some(backup) = etcd
+            .status
+            .as_ref()
+            .and_then(|it| find(it, Kind::BackupReady))
+            && backup.status == "False"
+        {
+            self.blockers
+                .push(format!("BackupReady is False: {}", backup.message));
         }
     }
 
@@ -144,10 +152,11 @@ impl EtcdCheck {
     }
 }
 
-const ENCRYPTED: &str = "etcd-backup-restore cannot restore encrypted backups; set spec.backup.encryption.enabled to \
-    false, with a new spec.backup.store.prefix, and run the members with that spec";
-const MANAGED_TLS: &str = "etcd-druid would disable TLS, because it ignores spec.tls.managed; reference the \
-    certificates' Secrets in the spec instead";
+const ENCRYPTED: &str = "etcd-backup-restore cannot restore encrypted backups; run the members with enabled: false in \
+    spec.backup.encryption or in the annotation druid.gardener.cloud/backup-encryption, and with a new prefix for the \
+    store and the secondary store";
+const MANAGED_TLS: &str = "etcd-druid would disable TLS, because it ignores spec.tls; with druid's CRDs, set \
+    spec.tls.managed to false and reference the Secrets NAME-server-tls, NAME-peer-tls and NAME-client-tls in one change";
 const HIBERNATED: &str =
     "the Etcd is hibernated, so no snapshot is taken and its backup store is not checked";
 const OUTDATED_PODS: &str = "the pods have an earlier template, so etcd-druid reports the Etcd as not ready until its \

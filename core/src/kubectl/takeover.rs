@@ -7,6 +7,7 @@ use super::etcd_object::EtcdObject;
 use super::move_cluster::busy;
 use crate::lines::Lines;
 use crate::operator::etcds::current_revision::is_on_delete;
+use crate::operator::etcds::pruning::Pruning;
 use crate::operator::render::Spec;
 use crate::problem::Diagnostic;
 
@@ -46,6 +47,8 @@ impl Takeover {
                     == etcd.metadata.generation
                 {
                     it.warnings.extend(busy(etcd));
+                } else if etcd.status.as_ref().is_some_and(Pruning::has_reported_loss) {
+                    it.warnings.push("the CRD has pruned fields of the manifest; see the condition AllFieldsStored".to_owned());
                 } else {
                     it.blockers.push("the latest spec change is not reconciled and would restart the members: let etcd-druid \
                      reconcile it first".to_owned());

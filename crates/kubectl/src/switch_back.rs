@@ -32,14 +32,24 @@ pub(super) async fn run(
             .etcds
             .iter()
             .filter(|it| it.takes_snapshot)
-            .map(|it| take_snapshot(cluster, it, args));
-        let tasks: Vec<_> = stream::iter(snapshots)
+            .map(async |it| (it, take_snapshot(cluster, it, args).await));
+        let results: Vec<_> = stream::iter(snapshots)
             .buffer_unordered(MAX_CONCURRENT_REQUESTS)
             .collect()
             .await;
-        let tasks = tasks.into_iter().collect::<Result<Vec<_>, _>>()?;
+        let tasks: Vec<_> = results.iter().flat_map(|it| &it.1).cloned().collect();
         // The snapshots of many Etcds can take an hour.
-        report = SwitchBack::new(check(cluster, &targets, &tasks).await?, &targets);
+        let mut etcds = check(cluster, &targets, &tasks).await?;
+        for etcd in &mut etcds {
+            let own = results
+                .iter()
+                .find(|(of, _)| of.namespace == etcd.namespace && of.name == etcd.name);
+            if let Some((_, Err(error))) = own {
+                etcd.blockers
+                    .push(format!("the full snapshot failed: {error}"));
+            }
+        }
+        report = SwitchBack::new(etcds, &targets);
     }
     show(&report, args.output, || report.text());
     Ok(u8::from(report.is_blocked()).into())
@@ -95,17 +105,14 @@ async fn take_snapshot(
     let mut task = cluster
         .create(&snapshot_task(name, SnapshotKind::Full))
         .await?;
-    let ended = follow(
+    follow(
         &cluster,
         &task.name_any(),
         args.timeout.0,
         &mut task,
         &prefix,
     )
-    .await;
-    match &ended {
-        Ok(_) => eprint_line(format_args!("{prefix}stored a full snapshot")),
-        Err(error) => eprint_line(format_args!("{prefix}{error}")),
-    }
-    ended.map(|_| task.uid().unwrap_or_default())
+    .await?;
+    eprint_line(format_args!("{prefix}stored a full snapshot"));
+    Ok(task.uid().unwrap_or_default())
 }

@@ -99,6 +99,8 @@ fn plugin_and_upgrade_guides_lose_no_write_and_keep_an_api_server_running() {
     let _shared = Operator::share();
     let ns = Namespace::new(operator, "guide-upgrade");
     let (writer, shell) = (backed_up(&ns), Shell::new(&ns));
+    let report = shell.output("kubectl druid switch-back main 2>&1");
+    assert!(report.contains("stored a full snapshot"), "{report}");
     shell.follow(blocks("plugin.md"));
     ns.await_ready("main");
     super::api_server::serves_during(&ns, || shell.follow(blocks("upgrade.md")));
