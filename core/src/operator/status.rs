@@ -182,7 +182,13 @@ fn start_reports(inputs: &StatusInputs) -> String {
     if all.is_empty() {
         String::new()
     } else {
-        format!(": {}", all.join("; "))
+        // A sidecar does not know the name of its Etcd.
+        let recover = "kubectl druid recover";
+        let command = format!(
+            "{recover} {} -n {} --confirm --wait",
+            inputs.name, inputs.namespace
+        );
+        format!(": {}", all.join("; ")).replace(recover, &command)
     }
 }
 

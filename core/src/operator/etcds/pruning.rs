@@ -29,7 +29,7 @@ impl Pruning {
         let pruned = |reason, fields, effect| {
             let fields = paths(fields);
             let message = format!(
-                "The CRD has pruned {fields}: {effect}; install druid's CRDs, and apply the manifest again"
+                "The CRD has pruned {fields}: {effect}; apply the manifest again once druid's CRDs are installed"
             );
             vec![Finding::new(KIND, Truth::False, reason, message)]
         };

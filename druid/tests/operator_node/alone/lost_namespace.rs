@@ -65,7 +65,7 @@ fn run_printed_remedy(ns: &Namespace, shell: &Shell) {
     ns.until("main", "names the remedy", |it| {
         it["status"]["conditions"]
             .to_string()
-            .contains("kubectl druid recover")
+            .contains(commands.last()?)
             .then_some(())
     });
     shell.run(commands.last().unwrap(), 0);
