@@ -120,7 +120,10 @@ fn unknown(written: &str, commands: &BTreeMap<String, String>) -> Option<String>
         (None, Some(rest)) => ("druid".to_owned(), rest),
         (None, None) => return None,
     };
-    let mut words = rest.split_whitespace().peekable();
+    let mut words = rest
+        .split_whitespace()
+        .take_while(|it| *it != "|")
+        .peekable();
     while let Some(longer) = words.peek().map(|it| format!("{name} {it}")) {
         if !commands.contains_key(&longer) {
             break;

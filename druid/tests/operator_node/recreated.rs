@@ -61,7 +61,7 @@ fn an_etcd_is_recreated_on_the_version_of_its_volumes() {
     ns.kubectl(&["delete", "etcd", "main"]);
     // The pause withholds the rollback that this spec requests.
     spec["upgrade"] = json!({ "enabled": false, "paused": true });
-    let tls = spec["tls"].take();
+    let tls = spec.as_object_mut().unwrap().remove("tls");
     ns.create("main", &spec);
     ns.until("main", "is refused", |it| {
         it["status"]["lastErrors"]

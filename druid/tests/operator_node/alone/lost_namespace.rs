@@ -30,6 +30,10 @@ fn export(ns: &Namespace) -> Vec<Value> {
     let mut objects: Vec<Value> = serde_json::from_value(list["items"].take()).unwrap();
     for it in &mut objects {
         it.as_object_mut().unwrap().remove("status");
+        if it["kind"] == CLAIM {
+            // These annotations record the binding to the old UID.
+            it["metadata"]["annotations"] = json!({});
+        }
         let kept = ["name", "namespace", "labels", "annotations", "finalizers"];
         it["metadata"]
             .as_object_mut()
