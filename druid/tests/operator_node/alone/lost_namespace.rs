@@ -28,6 +28,10 @@ fn lose_namespace(ns: &Namespace, shell: &Shell) {
 fn export(ns: &Namespace) -> Vec<Value> {
     let mut list: Value = serde_json::from_str(&ns.kubectl(&["get", KINDS, "-o=json"])).unwrap();
     let mut objects: Vec<Value> = serde_json::from_value(list["items"].take()).unwrap();
+    // Like Velero, omit the Jobs and pods that have completed.
+    objects.retain(|it| {
+        it["status"]["completionTime"].is_null() && it["status"]["phase"] != "Succeeded"
+    });
     for it in &mut objects {
         it.as_object_mut().unwrap().remove("status");
         if it["kind"] == CLAIM {

@@ -38,6 +38,10 @@ pub(crate) async fn check_volumes(
         return Ok(Continue(()));
     }
     let claims = existing_claims(view).await?;
+    if !claims.is_empty() && has_terminating_pods(view).await? {
+        progress.pending_check = Some("the pods of an earlier Etcd are terminating".to_owned());
+        return Ok(Break(()));
+    }
     let uids: Vec<_> = claims.iter().filter_map(|it| it.1.uid()).collect();
     let mut known = view.state.current.predecessor.clone().unwrap_or_default();
     if known.claims == uids {
@@ -82,13 +86,7 @@ pub(crate) async fn check_volumes(
             return Ok(Break(()));
         }
     };
-    if let Some(version) = known.data.version {
-        let note = format!(
-            "PVC {claim} has data of etcd {version}, with the members {}",
-            known.data.members.join(", ")
-        );
-        view.notify("Start", "ExistingDataFound", &note).await;
-    }
+    report_data(view, &claim, &known.data).await;
     known.claims = uids;
     view.state.current.predecessor = Some(known);
     progress.pending_check = Some(pending.to_owned());
@@ -98,6 +96,16 @@ pub(crate) async fn check_volumes(
         view.apis.delete(job).await?;
     }
     Ok(Break(()))
+}
+
+/// The StatefulSet controller fails to create a pod whose name is taken, and its backoff soon reaches minutes. A pod on a
+/// lost node stays, so it counts only during its grace period.
+async fn has_terminating_pods(view: &EtcdView<'_>) -> Result<bool, ApiError> {
+    let pods = view.apis.pods(view.key).await?;
+    Ok(pods
+        .iter()
+        .filter_map(|it| it.metadata.deletion_timestamp.as_ref())
+        .any(|it| it.0 > now()))
 }
 
 async fn existing_claims(view: &EtcdView<'_>) -> Result<Vec<MemberClaim>, ApiError> {
@@ -139,5 +147,13 @@ async fn run(view: &EtcdView<'_>, job: &Job) -> Result<VolumeCheck, ApiError> {
         Ok((job, pod)) => Ok(VolumeCheck::of(&job, pod.as_ref(), now())),
         Err(error) if error.is_rejection() => Ok(VolumeCheck::Failed(error.to_string())),
         Err(error) => Err(error),
+    }
+}
+
+async fn report_data(view: &EtcdView<'_>, claim: &str, data: &DataSummary) {
+    if let Some(version) = data.version {
+        let members = data.members.join(", ");
+        let note = format!("PVC {claim} has data of etcd {version}, with the members {members}");
+        view.notify("Start", "ExistingDataFound", &note).await;
     }
 }

@@ -118,3 +118,17 @@ fn without_volumes_a_restored_state_keeps_the_version() {
         assert_eq!(it.versions("a"), [NEXT; 3]);
     });
 }
+
+#[test]
+fn the_stateful_set_waits_for_the_grace_period_of_earlier_pods() {
+    case(true, async |it| {
+        let mut pod = it.get("pods", "a-2");
+        it.recreate(|_| {}).await;
+        pod["metadata"]["deletionTimestamp"] = json!(it.now + super::seconds(30));
+        it.put_object("pods", "a-2", pod);
+        it.wait(20).await;
+        assert!(it.get("statefulsets", "a").is_null());
+        it.wait(20).await;
+        assert_eq!(it.versions("a"), [BASE; 3]);
+    });
+}
