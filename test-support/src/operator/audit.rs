@@ -57,6 +57,7 @@ pub fn writes(cluster: &Cluster, since: Mark, namespace: &str) -> Vec<Request> {
             Some(Request {
                 by_operator,
                 patches_images: was_tried
+                    && object("resource") == "pods"
                     && it["verb"] == "patch"
                     && it["responseStatus"]["code"] == 200,
                 verb: it["verb"].as_str().unwrap_or("").to_owned(),
