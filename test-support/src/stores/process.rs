@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-/// How long a server may take to listen.
-const TIMEOUT: Duration = Duration::from_mins(1);
+/// How long a server may take to listen. Swift's five Python servers start together, next to the node tests.
+const TIMEOUT: Duration = Duration::from_mins(3);
 
 /// Killed when dropped.
 #[derive(Debug)]

@@ -50,7 +50,10 @@ fn upgrade_to_3_6_and_rollback_lose_no_write() {
     shell.run(&example("minor-versions.md", "kubectl annotate", &[]), 0);
     let watch = example("minor-versions.md", "upgrade status", &[]);
     shell.run(
-        &format!("(timeout 5 {watch} || true) | grep {}", LATER[0]),
+        &format!(
+            "grep -m1 {} <(exec timeout 60 {watch}); kill $! || true",
+            LATER[0]
+        ),
         0,
     );
     writer.finish();
