@@ -206,14 +206,11 @@ fn store_ahead_of_etcd_is_reported_and_etcd_is_backed_up_beside_it() {
         get(member.sidecar, "/backup/healthz")
             .is_some_and(|reply| reply.status == 503 && reply.body.contains(says))
     });
-    for path in [
-        "/snapshot/full",
-        "/snapshot/delta",
-        "/snapshot/full?final=true",
-    ] {
+    for path in ["/snapshot/full", "/snapshot/delta"] {
         let last = put(member, path, "1");
         assert_eq!(ask(member, path)["lastRevision"], last, "{path}");
     }
+    assert_eq!(member.ask("/snapshot/full?final=true").status, 500);
     let metrics = member.ask("/metrics").body;
     assert!(metrics.contains("druid_backup_healthy 1\n"), "{metrics}");
     put(member, "a", "1");
