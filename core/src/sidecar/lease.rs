@@ -39,6 +39,8 @@ pub struct LeaseState {
     pub holder: Option<String>,
     /// `metadata.resourceVersion`.
     pub version: Option<String>,
+    /// `spec.renewTime`.
+    pub renewed: Option<Timestamp>,
 }
 
 impl LeaseState {
@@ -51,6 +53,7 @@ impl LeaseState {
         Self {
             holder: text("/spec/holderIdentity"),
             version: text("/metadata/resourceVersion"),
+            renewed: text("/spec/renewTime").and_then(|it| it.parse().ok()),
         }
     }
 
@@ -174,6 +177,11 @@ pub fn rewind(held: &LeaseState, last: Revision) -> Option<Value> {
     (holder > last.get()).then(|| json!({"spec": {"holderIdentity": last.to_string()}}))
 }
 
+/// Returns whether the full snapshot Lease has an earlier snapshot with a higher revision, which is of another history.
+pub fn is_abandoned(held: &LeaseState, last: Revision, created: Timestamp) -> bool {
+    rewind(held, last).is_some() && held.renewed.is_some_and(|it| it < created)
+}
+
 /// Returns the patch for the full snapshot Lease, or `None` if the Lease already records a later revision. A concurrent
 /// update makes the patch fail.
 pub fn full(held: &LeaseState, last: Revision, created: Timestamp) -> Option<Value> {
@@ -237,6 +245,7 @@ mod tests {
         LeaseState {
             holder: Some(text.to_owned()),
             version: Some("7".to_owned()),
+            renewed: None,
         }
     }
 

@@ -235,7 +235,9 @@ impl Leases {
         let (Some(api), Some((last, created))) = (&self.api, progress.full) else {
             return Ok(());
         };
-        if progress.fork.is_some() {
+        // A new store starts with the initial timeline, also if the volumes were set back.
+        let held = LeaseState::of(&api.lease(&names.full, self.deadline).await?);
+        if progress.fork.is_some() || lease::is_abandoned(&held, last, created) {
             let covered = progress.delta.map_or(last, |it| it.max(last));
             for (name, last) in [(&names.delta, covered), (&names.full, last)] {
                 let held = LeaseState::of(&api.lease(name, self.deadline).await?);

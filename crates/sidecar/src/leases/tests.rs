@@ -270,3 +270,24 @@ async fn a_defragmentation_request_is_withdrawn_unless_an_operator_accepts_it() 
     };
     assert!(tokio::join!(is_accepted(30), operator).0);
 }
+
+#[tokio::test]
+async fn only_a_later_snapshot_lowers_the_leases_on_the_initial_timeline() {
+    let dir = tempfile::tempdir().unwrap();
+    let both = [("full", lease("7", "1")), ("delta", lease("9", "1"))];
+    let (leases, keeper, _stop) = api(dir.path(), &both).await;
+    let names = Names {
+        full: "full".to_owned(),
+        delta: "delta".to_owned(),
+    };
+    for (revision, second, expected) in [(9, 20, "9"), (5, 10, "9"), (5, 30, "5")] {
+        let progress = Progress {
+            full: Revision::new(revision).zip(Timestamp::from_second(second).ok()),
+            ..Progress::default()
+        };
+        leases.full_of_timeline(&names, &progress).await.unwrap();
+        for name in ["full", "delta"] {
+            assert_eq!(keeper.of(name)["spec"]["holderIdentity"], expected);
+        }
+    }
+}
