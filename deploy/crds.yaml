@@ -4036,6 +4036,11 @@ spec:
                       changed anything.
                     format: int64
                     type: integer
+                  backupVersion:
+                    description: >-
+                      Minor version of etcd that wrote the backup. A recovery keeps the field only if
+                      it restores the backup on another version.
+                    type: string
                   clearedAlarms:
                     description: Alarms that the task cleared.
                     items:

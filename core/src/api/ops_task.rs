@@ -356,6 +356,9 @@ pub struct TaskResult {
     /// Revision that the test restore of the backup reached before the recovery changed anything.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub backup_revision: Option<i64>,
+    /// Minor version of etcd that wrote the backup. A recovery keeps the field only if it restores the backup on another version.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub backup_version: Option<String>,
     /// Human-readable description of the writes or the history that may have been lost.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub possible_loss: Option<String>,

@@ -140,6 +140,22 @@ pub(super) fn meta<S: ReadAt, W>(
     Ok((rows, least))
 }
 
+/// Returns the version of the cluster that wrote the database. A compacted snapshot has none.
+pub(super) fn cluster_version<S: ReadAt, W>(
+    reader: &mut Reader<S>,
+) -> Result<Option<Minor>, CopyError<S::Error, W>> {
+    let mut version = None;
+    reader.rows(bucket::CLUSTER, |row: Row<'_>| {
+        if row.key == b"clusterVersion" {
+            version = str::from_utf8(row.value)
+                .ok()
+                .and_then(|it| it.parse().ok());
+        }
+        Ok::<(), CopyError<_, _>>(())
+    })?;
+    Ok(version)
+}
+
 /// Returns the lowest revision that a database can serve. A compaction counts from the moment it is scheduled.
 pub fn compaction_revision<S: ReadAt>(
     source: S,

@@ -26,7 +26,7 @@ use super::origin::{self, Origin};
 use crate::etcd::Revision;
 use crate::etcd::bolt::{ReadAt, Reader, Row, Sink};
 use crate::etcd::mvcc::{Alarm, AlarmKind, KeyValue, RowKey, bucket, meta};
-use crate::etcd::version::MINORS;
+use crate::etcd::version::{MINORS, Minor};
 
 /// Settings of the restored cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -115,6 +115,8 @@ pub struct Report {
     pub leases_guessed: u64,
     /// Alarms dropped from the base. NoSpace alarms are not reported, because the rewritten database has space.
     pub alarms: Vec<Alarm>,
+    /// The cluster version in the base.
+    pub version: Option<Minor>,
 }
 
 /// `W` is the error type of the sink.
@@ -164,6 +166,7 @@ impl Replay {
         let mut base = database::open(base)?;
         let mut leases = Leases::of(&mut base)?;
         let alarms = alarms(&mut base)?;
+        let version = database::cluster_version(&mut base)?;
         let (marks, mut revision) = database::meta(&mut base)?;
         // The known minor versions can read each other's rows, so the storage version is dropped. etcd can then no
         // longer reject an unknown version, so that check happens here.
@@ -207,6 +210,7 @@ impl Replay {
                 leases_added: 0,
                 leases_guessed: 0,
                 alarms,
+                version,
             },
             record: Vec::new(),
         })

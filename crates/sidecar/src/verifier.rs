@@ -144,6 +144,7 @@ impl Verifier {
                 "revision": replayed.report.revision.get(),
                 "point": replayed.point,
                 "cluster": listing.timeline().cluster(),
+                "etcdVersion": replayed.report.version,
                 "base": last(&chain.base),
                 "deltas": chain.deltas.len(),
                 "writtenAt": newest.key.name.created().time().to_string(),

@@ -210,6 +210,7 @@ fn only_the_old_cluster_identity_is_dropped() {
         leases_added: 0,
         leases_guessed: 0,
         alarms: vec![corrupt],
+        version: Some(Minor::new(3, 6)),
     };
     assert_eq!(report, expected);
 }

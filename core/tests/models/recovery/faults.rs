@@ -153,3 +153,20 @@ fn empty_store_is_recognized_although_another_sidecar_fails() {
         Backup::Empty(_)
     ));
 }
+
+#[test]
+fn a_backup_of_another_version_is_reported() {
+    let is_reported = |version| {
+        let body = serde_json::json!({ "revision": 9, "writtenAt": "2026-01-01T00:00:00Z", "etcdVersion": version });
+        let backup = Backup::NotChecked.answered("m-0", 200, body.to_string().as_bytes());
+        let mut model = ModelState::of(&[MemberData::Nothing, MemberData::Nothing], backup);
+        model.result.backup_revision = None;
+        model.run(&wanted(false, false), 0);
+        model
+            .result
+            .recovery_summary()
+            .contains(&format!("is from etcd {version}"))
+    };
+    // The members of the model run 3.5.
+    assert_eq!(["3.5", "3.6"].map(is_reported), [false, true]);
+}

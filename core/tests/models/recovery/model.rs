@@ -39,6 +39,7 @@ pub(super) fn restorable_to(revision: i64) -> Backup {
         revision,
         written: Some(BEGAN),
         cluster: Some("c".to_owned()),
+        version: None,
     }
 }
 

@@ -160,6 +160,7 @@ fn higher_backup_of_another_history_replaces_nothing() {
             revision: 9,
             written: Some(written),
             cluster: Some(cluster.to_owned()),
+            version: None,
         };
         assert_eq!(
             selected(&model, &wanted(false, false)),

@@ -41,6 +41,8 @@ pub enum Backup {
         written: Option<Timestamp>,
         /// The ID of the cluster that wrote the backup, if its timeline records one.
         cluster: Option<String>,
+        /// The minor version that wrote the full snapshot.
+        version: Option<String>,
     },
 }
 
@@ -56,6 +58,7 @@ impl Backup {
                 revision,
                 written: None,
                 cluster: None,
+                version: None,
             },
             Some(_) | None => Self::NotChecked,
         }
@@ -71,6 +74,7 @@ impl Backup {
                     revision: covered.revision,
                     written: Some(covered.at),
                     cluster: body["cluster"].as_str().map(str::to_owned),
+                    version: body["etcdVersion"].as_str().map(str::to_owned),
                 };
             }
             Err(refusal) => refusal,
@@ -135,6 +139,13 @@ impl Backup {
         Some(*revision)
     }
 
+    fn version(&self) -> Option<String> {
+        let Self::Restorable { version, .. } = self else {
+            return None;
+        };
+        version.clone()
+    }
+
     pub(super) fn written(&self) -> Option<Timestamp> {
         let Self::Restorable { written, .. } = self else {
             return None;
@@ -197,6 +208,7 @@ impl Recovery {
         Ok(is_new.then(|| {
             RecoveryStep::Record(Box::new(TaskResult {
                 backup_revision: revision,
+                backup_version: both.iter().find_map(|it| it.version()),
                 ..result.clone()
             }))
         }))

@@ -26,6 +26,13 @@ pub(super) fn seed_result(
         timeline: outcome.and_then(|it| it.timeline).map(String::from),
         ..cluster.result.clone()
     };
+    let runs = |minor: &str| {
+        cluster
+            .etcd
+            .answers()
+            .any(|it| it.1.version.minor.to_string() == minor)
+    };
+    result.backup_version.take_if(|it| !with_backup || runs(it));
     if let Some(restore) = &mut result.restore {
         restore.complete(outcome);
         return result;
@@ -105,8 +112,9 @@ impl TaskResult {
         let fencing = self.joined_etcd.as_ref().map_or("", |_| {
             "; keep lost nodes powered off until their volumes are wiped, or members can rejoin the old cluster"
         });
+        let version = self.backup_version.as_ref().map_or_else(String::new, |it| format!("; the backup is from etcd {it}, but the spec selects another version: check spec.upgrade.version"));
         format!(
-            "Recovered from {} with {with}, at revision {}; {bump}{missing}{fencing}; possibly lost: {}",
+            "Recovered from {} with {with}, at revision {}; {bump}{missing}{fencing}{version}; possibly lost: {}",
             self.recovered_from.as_deref().unwrap_or_default(),
             self.source_revision.unwrap_or(started),
             self.possible_loss.as_deref().unwrap_or("nothing"),
