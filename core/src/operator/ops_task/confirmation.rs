@@ -18,6 +18,9 @@ pub struct Confirmation {
     pub namespace: String,
     pub config_map: String,
     pub fingerprint: TaskFingerprint,
+    /// Whether the task fails if a ResourceQuota or an admission policy denies the ConfigMap. The other kinds end an outage
+    /// and have a second safeguard: a recovery is refused while a quorum responds, and a restore has its timeline.
+    pub is_required: bool,
     /// The name and the UID of the task.
     holder: String,
 }
@@ -41,6 +44,7 @@ impl Confirmation {
             namespace: task.namespace.clone(),
             config_map: format!("{}-druid-tasks", task.etcd.as_ref()?),
             fingerprint: TaskFingerprint::new(&task.name, &target),
+            is_required: !task.recovers,
             holder: format!("{} {}", task.name, task.uid),
         })
     }
@@ -98,6 +102,7 @@ mod tests {
             ),
         ] {
             let first = confirmation("1", &config, "true").unwrap();
+            assert_eq!(first.is_required, config["replaceMember"].is_object());
             let stored = first.consume(None).unwrap();
             assert_eq!(json!(stored)["data"], json!({ stored_key: "t 1" }));
             assert_eq!(first.consume(stored.as_ref()), Ok(None));

@@ -272,6 +272,9 @@ impl TaskFailure {
             Self::Forbidden { .. } => "insufficient permissions",
             Self::NoStore(_) => "backup is not enabled for etcd",
             Self::NotReady { .. } | Self::Hibernated(_) => "etcd is not ready",
+            Self::Unsupported(Unsupported::Unconfirmed | Unsupported::RestoreUnconfirmed) => {
+                "operation is not confirmed"
+            }
             Self::Unsupported(_) | Self::Spec(_) | Self::OneMember(_) => {
                 "operation is not supported"
             }

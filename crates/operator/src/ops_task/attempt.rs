@@ -47,9 +47,11 @@ impl Executor for PodExecutor {
             return Ok(false);
         }
         // A task has no entry yet if it was rejected before its first attempt, or if an older operator has run it.
-        let Some(it) = Confirmation::of(task).filter(|_| !task.deleting) else {
+        let Some(mut it) = Confirmation::of(task).filter(|_| !task.deleting) else {
             return Ok(true);
         };
+        // A finished task must be able to lose its finalizer.
+        it.is_required = false;
         match Box::pin(confirmation::consume(apis, &it)).await {
             Ok(()) | Err(TaskFailure::Repeated(_)) => Ok(true),
             Err(failure) => Err(failure),

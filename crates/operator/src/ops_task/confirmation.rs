@@ -38,8 +38,7 @@ pub(super) async fn consume(apis: &Apis, confirmation: &Confirmation) -> Result<
         .await
     };
     match written {
-        // A ResourceQuota or an admission policy must not block the remedy of an outage.
-        Err(error) if error.is_rejection() => {
+        Err(error) if error.is_rejection() && !confirmation.is_required => {
             tracing::warn!(%error, namespace, name, "cannot record the task; it can run again if it is recreated");
             Ok(())
         }
