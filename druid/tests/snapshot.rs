@@ -255,7 +255,7 @@ fn snapshot_failure_is_reported_in_one_line() {
     ] {
         let began = Instant::now();
         let mut command = druid(&["snapshot", store, "--endpoints", url, "--once", kind]);
-        command.arg("--etcd-snapshot-timeout=2s");
+        command.args((url == nobody).then_some("--etcd-snapshot-timeout=2s"));
         refused(&mut command, expected);
         assert!(began.elapsed() < Duration::from_secs(6));
     }
