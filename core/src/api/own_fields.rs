@@ -81,12 +81,14 @@ pub fn paths(fields: &[OwnField]) -> String {
         .join(", ")
 }
 
-/// Copies the missing fields from the last applied spec, and returns them. [`Etcd::backup_encryption`] keeps its own field.
-pub fn keep_applied(etcd: &mut Etcd, applied: &Value) -> Vec<OwnField> {
+/// Copies the missing fields from the last applied spec, and returns them.
+pub fn keep_applied(etcd: &mut Etcd, applied: &Value, is_pruning: bool) -> Vec<OwnField> {
     let mut keep = |field: &OwnField| {
-        let value = field
-            .get(applied)
-            .filter(|_| *field != ENCRYPTION && !field.is_set(etcd))?;
+        let value = field.get(applied).filter(|_| !field.is_set(etcd))?;
+        if *field == ENCRYPTION {
+            // `Etcd::backup_encryption` keeps this field, also after a user has removed it.
+            return is_pruning.then_some(*field);
+        }
         let mut spec = json!(etcd.spec);
         field.set(&mut spec, value);
         etcd.spec = serde_json::from_value(spec).ok()?;

@@ -143,7 +143,10 @@ impl EtcdCheck {
         }
         let ignored: Vec<_> = OWN_FIELDS
             .into_iter()
-            .filter(|it| it.is_set(etcd))
+            // TLS and encryption are blockers unless they are disabled.
+            .filter(|it| {
+                it.is_set(etcd) && !matches!(it.path, "spec.tls" | "spec.backup.encryption")
+            })
             .collect();
         if !ignored.is_empty() {
             self.warnings

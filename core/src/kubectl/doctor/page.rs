@@ -206,7 +206,7 @@ impl Page<'_> {
         self.fact("store", &backups.store);
         let now = self.now;
         let snapshot = |it: &Option<Covered>| match it {
-            None => "none yet".to_owned(),
+            None => "none recorded in the Lease".to_owned(),
             Some(it) => format!(
                 "up to revision {}, {} ago",
                 it.revision,

@@ -217,7 +217,9 @@ impl State {
             .filter(|_| is_active || self.observed_generation == etcd.metadata.generation);
         Pruning {
             is_active,
-            kept: applied.map(|it| keep_applied(etcd, it)).unwrap_or_default(),
+            kept: applied
+                .map(|it| keep_applied(etcd, it, is_active))
+                .unwrap_or_default(),
             lost: Vec::new(),
         }
     }

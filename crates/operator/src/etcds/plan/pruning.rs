@@ -18,15 +18,17 @@ pub(crate) async fn check_pruned_fields(
     let is_known =
         progress.pruning.is_active || view.status().is_some_and(Pruning::has_reported_loss);
     let is_new = view.stateful_set().is_none() && view.revisions.is_empty();
+    if !is_known && !is_new {
+        return Ok(());
+    }
     for (field, patch) in missing_from_manifest(&view.desired.etcd) {
         // Gardener's role cannot read CRDs. The API server rejects only a field that its schema has.
         let is_pruned = is_known
-            || is_new
-                && match view.apis.merge(&view.desired.etcd, &patch, true).await {
-                    Ok(admitted) => !field.is_set(&admitted),
-                    Err(error) if error.is_rejection() => false,
-                    Err(error) => return Err(error),
-                };
+            || match view.apis.merge(&view.desired.etcd, &patch, true).await {
+                Ok(admitted) => !field.is_set(&admitted),
+                Err(error) if error.is_rejection() => false,
+                Err(error) => return Err(error),
+            };
         if is_pruned {
             progress.pruning.lost.push(field);
             let problem = SpecError::FieldPruned { field: field.path };
