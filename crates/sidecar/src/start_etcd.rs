@@ -19,6 +19,7 @@ use druid_common::web::HttpError;
 use druid_common::web::serve;
 use druid_common::web::serve::certificate_error::CertificateError;
 use druid_common::web::serve::tls::Certificates;
+use druid_core::etcd::version::Version;
 use druid_core::sidecar::fence;
 use druid_core::sidecar::marker::{self, End, Signal};
 use druid_etcd::data_dir::{DataDir, DataDirError};
@@ -94,16 +95,20 @@ pub async fn run(args: Args) -> ExitCode {
 /// Writes the output of `etcd --version` to `file`. If that is the pod's termination message, the operator can read it
 /// without RBAC permissions for logs.
 fn write_version(binary: &Path, file: &Path) -> Result<u8, StartError> {
-    let file = std::fs::File::create(file).map_err(StartError::VersionFile)?;
-    let ended = std::process::Command::new(binary)
+    let output = version_output(binary)?;
+    std::fs::write(file, output.stdout).map_err(StartError::VersionFile)?;
+    Ok(u8::from(!output.status.success()))
+}
+
+fn version_output(binary: &Path) -> Result<std::process::Output, StartError> {
+    std::process::Command::new(binary)
         .arg("--version")
-        .stdout(file)
-        .status();
-    let ended = ended.map_err(|source| StartError::Spawn {
-        binary: binary.to_owned(),
-        source,
-    })?;
-    Ok(u8::from(!ended.success()))
+        .stderr(std::process::Stdio::inherit())
+        .output()
+        .map_err(|source| StartError::Spawn {
+            binary: binary.to_owned(),
+            source,
+        })
 }
 
 async fn start(args: &Args) -> Result<u8, StartError> {
@@ -111,8 +116,12 @@ async fn start(args: &Args) -> Result<u8, StartError> {
         return write_version(&args.etcd_binary, file);
     }
     if let (Some(file), Some(dir)) = (&args.write_data_summary, &args.data_dir) {
-        let summary = serde_json::json!(DataDir::new(dir)?.summary()?);
-        std::fs::write(file, summary.to_string()).map_err(StartError::SummaryFile)?;
+        let mut summary = DataDir::new(dir)?.summary()?;
+        let output = version_output(&args.etcd_binary)?.stdout;
+        summary.binary_version =
+            Version::from_output(&String::from_utf8_lossy(&output)).map(|it| it.minor);
+        std::fs::write(file, serde_json::json!(summary).to_string())
+            .map_err(StartError::SummaryFile)?;
         return Ok(0);
     }
     nix::sys::stat::umask(nix::sys::stat::Mode::from_bits_truncate(0o077));

@@ -33,6 +33,17 @@ pub struct ParseVersionError {
 }
 
 impl Version {
+    /// Parses the output of `etcd --version`.
+    pub fn from_output(output: &str) -> Option<Self> {
+        output
+            .lines()
+            .next()?
+            .strip_prefix("etcd Version: ")?
+            .trim()
+            .parse()
+            .ok()
+    }
+
     pub const fn new(major: u16, minor: u16, patch: u16) -> Self {
         Self {
             minor: Minor::new(major, minor),

@@ -13,4 +13,6 @@ pub struct DataSummary {
     pub members: Vec<String>,
     /// The peer URLs of all members.
     pub peer_urls: Vec<String>,
+    /// The version of the etcd binary in the image that has read the directory.
+    pub binary_version: Option<Minor>,
 }

@@ -34,6 +34,11 @@ impl<'a> Catalog<'a> {
         self.releases.version_in(self.custom?)
     }
 
+    /// Returns whether there is a custom image that declares no version.
+    pub fn is_untagged(self) -> bool {
+        self.custom.is_some() && self.custom_version().is_none()
+    }
+
     /// Returns the image that the spec or the image vector offers for a version. A custom image that declares no
     /// version is offered for the running one, so it can never change the version.
     pub fn offered(self, version: Version) -> Option<&'a str> {

@@ -11,11 +11,10 @@ pub fn registered_members(spec: &Spec, leases: &[Lease]) -> u16 {
     let number = |lease: &Lease| {
         let name = lease.metadata.name.as_deref()?;
         let holder = lease.spec.as_ref()?.holder_identity.as_deref()?;
-        let ordinal: u16 = name.rsplit_once('-')?.1.parse().ok()?;
-        let ours = spec.member(ordinal) == name && !holder.is_empty();
+        let ordinal = spec.ordinal_of(name)?;
         let left =
             lease.metadata.annotations.as_ref().map(Membership::of) == Some(Membership::Left);
-        (ours && !left).then(|| ordinal.saturating_add(1))
+        (!holder.is_empty() && !left).then(|| ordinal.saturating_add(1))
     };
     leases.iter().filter_map(number).max().unwrap_or_default()
 }

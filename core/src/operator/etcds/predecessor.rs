@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{BASE, Catalog};
 use crate::etcd::data_dir::summary::DataSummary;
-use crate::etcd::version::Version;
+use crate::etcd::version::{Minor, Version};
 use crate::operator::render::{Spec, SpecError, peer_urls};
 
 /// Part of the stored state until a member is ready.
@@ -33,10 +33,8 @@ impl Predecessor {
         catalog: Catalog<'_>,
         requested: Option<Version>,
     ) -> Result<Option<Version>, SpecError> {
-        // A new cluster briefly has the cluster version 3.0.
-        let of_data = self.data.version.filter(|it| *it >= BASE.minor);
-        // A custom image without a version in its tag is used for every version.
-        if catalog.custom.is_some() && catalog.custom_version().is_none() {
+        // The volume check has compared such an image with the data.
+        if catalog.is_untagged() {
             return Ok(None);
         }
         // The operator's feature gate is no statement about this Etcd's data.
@@ -44,7 +42,10 @@ impl Predecessor {
             || spec.upgrade.enabled.is_some()
             || catalog.custom.is_some();
         let stated = requested.filter(|_| self.is_unchecked && is_stated);
-        let Some(minor) = of_data.or(stated.or(self.recorded_version).map(|it| it.minor)) else {
+        let Some(minor) = self
+            .data_version()
+            .or(stated.or(self.recorded_version).map(|it| it.minor))
+        else {
             return if self.is_unchecked {
                 Err(SpecError::DataVersionUnknown)
             } else {
@@ -61,14 +62,22 @@ impl Predecessor {
         found.map(Some).ok_or(SpecError::NoImageForData { minor })
     }
 
+    /// A new cluster briefly has the cluster version 3.0.
+    fn data_version(&self) -> Option<Minor> {
+        self.data.version.filter(|it| *it >= BASE.minor)
+    }
+
+    /// Refuses a custom image that would change the version of all members at once, because its tag has no version.
+    pub fn check_image(&self, catalog: Catalog<'_>) -> Option<SpecError> {
+        let (data, image) = (self.data_version()?, self.data.binary_version?);
+        (catalog.is_untagged() && data != image)
+            .then_some(SpecError::ImageDiffersFromData { data, image })
+    }
+
     /// Returns why the spec does not describe the members in the data. Additional replicas join as in a scale-out.
     pub fn check_members(&self, spec: &Spec) -> Option<SpecError> {
         let names = &self.data.members;
-        let ordinal = |name: &String| name.rsplit_once('-')?.1.parse::<u16>().ok();
-        let own = names
-            .iter()
-            .filter_map(|name| ordinal(name).filter(|it| spec.member(*it) == *name));
-        let Some(last) = own.max() else {
+        let Some(last) = names.iter().filter_map(|it| spec.ordinal_of(it)).max() else {
             let renamed = names.iter().find(|it| it.ends_with(&spec.pod(0)))?;
             return Some(SpecError::MemberRenamed {
                 found: renamed.clone(),

@@ -26,6 +26,16 @@ pub enum VolumeCheck {
 }
 
 impl VolumeCheck {
+    /// Returns whether this result for the PVC at `ordinal` replaces the result of the PVCs before it.
+    pub fn replaces(&self, earlier: &Self, ordinal: u16) -> bool {
+        match (self, earlier) {
+            (Self::NoData, _) => false,
+            // A scale-in removes the last member, so a PVC that lists no later member may be outdated.
+            (Self::Data(it), Self::Failed(_)) => it.members.len() > usize::from(ordinal) + 1,
+            _ => true,
+        }
+    }
+
     pub fn needs_next_claim(&self) -> bool {
         match self {
             Self::NoData | Self::Failed(_) => true,
@@ -62,4 +72,23 @@ pub fn may_have_data(claim: &PersistentVolumeClaim) -> bool {
         it.volume_name.is_some() || it.selector.is_some() || it.data_source_ref.is_some()
     });
     claim.metadata.deletion_timestamp.is_none() && (is_bound(claim) || has_source)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pvc_that_a_scale_in_may_have_left_does_not_stand_in_for_an_unreadable_pvc() {
+        let listing = |members| {
+            VolumeCheck::Data(DataSummary {
+                members: vec![String::new(); members],
+                ..DataSummary::default()
+            })
+        };
+        let failed = VolumeCheck::Failed(String::new());
+        assert!(listing(3).replaces(&failed, 1));
+        assert!(!listing(2).replaces(&failed, 1));
+        assert!(listing(3).replaces(&VolumeCheck::NoData, 2));
+    }
 }

@@ -11,6 +11,9 @@ use crate::etcd::version::{Minor, Version};
 use crate::problem::Diagnostic;
 use crate::upgrade::refusal::IMAGE_REMEDY;
 
+const STATE_VERSION: &str = "set spec.upgrade.version (with etcd-druid's CRD, the annotation \
+    druid.gardener.cloud/upgrade) to the minor version that the members ran";
+
 /// An error in an object that the API server accepted.
 ///
 /// `docs/reference/codes.md` is generated from the doc comments of the variants.
@@ -227,6 +230,9 @@ pub enum SpecError {
         "the existing data is from etcd {minor}, but the operator's image vector has no image for it"
     )]
     NoImageForData { minor: Minor },
+    /// A custom image without a version in its tag has another minor version than a recreated Etcd's data.
+    #[error("the existing data is from etcd {data}, but spec.etcd.image contains etcd {image}")]
+    ImageDiffersFromData { data: Minor, image: Minor },
     /// The CRD has pruned a field from the manifest of a new Etcd, so no member is started.
     #[error("the manifest sets {field}, which the CRD has pruned")]
     FieldPruned { field: &'static str },
@@ -311,7 +317,7 @@ impl SpecError {
             | Self::PeerUrlsChanged { .. }
             | Self::NoImageForData { .. } => "spec",
             Self::VolumeSmaller { .. } | Self::VolumeStays { .. } => "spec.storageCapacity",
-            Self::ImageUnusable { .. } => "spec.etcd.image",
+            Self::ImageDiffersFromData { .. } | Self::ImageUnusable { .. } => "spec.etcd.image",
             Self::NoImage { .. } => "spec.upgrade.version",
             Self::InvalidUpgradeAnnotation { .. } | Self::InvalidEncryptionAnnotation { .. } => {
                 "metadata.annotations"
@@ -373,6 +379,7 @@ impl Diagnostic for SpecError {
             Self::VolumeCheckFailed { .. } => "VolumeCheckFailed",
             Self::DataVersionUnknown => "DataVersionUnknown",
             Self::NoImageForData { .. } => "NoImageForData",
+            Self::ImageDiffersFromData { .. } => "ImageDiffersFromData",
             Self::FieldPruned { .. } => "FieldPruned",
             Self::VolumeSmaller { .. } => "VolumeSmaller",
             Self::VolumeStays { .. } => "VolumeStays",
@@ -455,11 +462,12 @@ impl Diagnostic for SpecError {
             Self::MemberRenamed { .. } => "recreate the Etcd with its previous spec.memberNamePrefix".to_owned(),
             Self::PeerUrlsChanged { .. } => "use the previous peer TLS setting, peer port and namespace until the members run".to_owned(),
             Self::VolumeCheckFailed { .. } => format!(
-                "fix the cause, which is retried within 10 minutes, or set spec.upgrade.version to the version that the \
-                 members ran and annotate the Etcd with {SKIP_VOLUME_CHECK}=true"
+                "fix the cause and wait up to 10 minutes for a retry, or {STATE_VERSION}, and annotate the Etcd with \
+                 {SKIP_VOLUME_CHECK}=true"
             ),
             Self::FieldPruned { .. } => format!("remove the field or run `{INSTALL_CRDS}`, and apply the manifest again"),
-            Self::DataVersionUnknown => "set spec.upgrade.version to the minor version that the members ran".to_owned(),
+            Self::DataVersionUnknown => STATE_VERSION.to_owned(),
+            Self::ImageDiffersFromData { data, .. } => format!("use an image of etcd {data}, or a tag that contains the version"),
             Self::InvalidMaintenance { .. } => "correct the field, or remove it to get the default".to_owned(),
             Self::InvalidVerificationSchedule { .. } => "use five cron fields, an interval such as @every 12h, or never".to_owned(),
             Self::InvalidUpgradeAnnotation { .. } => {

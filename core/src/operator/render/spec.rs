@@ -310,6 +310,18 @@ impl Spec {
         }
     }
 
+    /// Returns the ordinal of a member of this Etcd.
+    pub fn ordinal_of(&self, member: &str) -> Option<u16> {
+        let ordinal = member.rsplit_once('-')?.1.parse().ok()?;
+        (self.member(ordinal) == member).then_some(ordinal)
+    }
+
+    /// Returns the name of a member's PVC, or `None` if the pod settings are invalid.
+    pub fn claim(&self, ordinal: u16) -> Option<String> {
+        let pods = self.pods.as_ref().ok()?;
+        Some(format!("{}-{}", pods.volume.template, self.pod(ordinal)))
+    }
+
     /// Returns the names of the desired members.
     pub fn members(&self) -> impl Iterator<Item = String> {
         (0..self.replicas).map(|ordinal| self.member(ordinal))

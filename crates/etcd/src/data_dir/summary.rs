@@ -17,6 +17,7 @@ impl DataDir {
                 version: database.and_then(|it| it.cluster_version.max(it.storage_version)),
                 members: members.iter().map(|it| it.name.0.clone()).collect(),
                 peer_urls: members.into_iter().flat_map(|it| it.peer_urls).collect(),
+                binary_version: None,
             })
         });
         Ok(summary?.unwrap_or_default())

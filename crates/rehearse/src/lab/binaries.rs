@@ -315,14 +315,11 @@ impl Binaries {
                 });
             }
         };
-        output
-            .strip_prefix("etcd Version: ")
-            .and_then(|version| version.trim().parse().ok())
-            .ok_or(BinaryError::NotEtcd {
-                origin,
-                path: owned,
-                output,
-            })
+        Version::from_output(&output).ok_or(BinaryError::NotEtcd {
+            origin,
+            path: owned,
+            output,
+        })
     }
 }
 

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use super::fallback::Fallback;
 use crate::api::{annotation, names};
-use crate::operator::render::deviations::UPDATE_STRATEGY;
+use crate::operator::etcds::current_revision::is_on_delete;
 
 /// kubelet gives each of two containers 30 s to stop, one after the other.
 const RESTART_TIMEOUT: SignedDuration = SignedDuration::from_secs(90);
@@ -107,11 +107,7 @@ pub fn has_images(pod: &Pod, template: &PodTemplateSpec) -> bool {
 /// Checks that patching the images is enough to update the pod. The old and new templates are compared, so anything
 /// that admission added to the pod is ignored and kept.
 pub fn check(pod: &Pod, revision: &ControllerRevision, set: &StatefulSet) -> Result<(), Fallback> {
-    let strategy = set
-        .spec
-        .as_ref()
-        .and_then(|it| it.update_strategy.as_ref()?.type_.as_deref());
-    if strategy != Some(UPDATE_STRATEGY) {
+    if !is_on_delete(set) {
         return Err(Fallback::UpdateStrategy);
     }
     let old = revision

@@ -117,11 +117,7 @@ fn own_version(view: &EtcdView<'_>, source: Version) -> Option<Version> {
 
 async fn has_claims(view: &EtcdView<'_>) -> Result<bool, ReconcileError> {
     let spec = &view.desired.spec;
-    let Ok(pods) = &spec.pods else {
-        return Ok(false);
-    };
-    for ordinal in 0..spec.replicas {
-        let name = format!("{}-{}", pods.volume.template, spec.pod(ordinal));
+    for name in (0..spec.replicas).filter_map(|it| spec.claim(it)) {
         if view.apis.claim(&view.key.namespace, &name).await?.is_some() {
             return Ok(true);
         }

@@ -11,7 +11,7 @@ use druid_core::operator::etcds::volume_check::{VolumeCheck, may_have_data};
 use druid_core::operator::render::{SpecError, volume_check_job};
 use druid_core::problem::Diagnostic as _;
 use k8s_openapi::api::batch::v1::Job;
-use k8s_openapi::api::core::v1::PersistentVolumeClaim;
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use kube::ResourceExt as _;
 
 use crate::etcds::error::ReconcileError;
@@ -22,8 +22,8 @@ use crate::etcds::plan::version::target_version;
 use crate::etcds::report::status::write_status;
 use crate::request::ApiError;
 
-/// A PVC, with the name of its pod.
-type MemberClaim = (String, PersistentVolumeClaim);
+/// A PVC, with the ordinal of its member.
+type MemberClaim = (u16, PersistentVolumeClaim);
 
 /// Stores the result in the state. Breaks until a reconcile has selected the version with that result.
 pub(crate) async fn check_volumes(
@@ -38,7 +38,12 @@ pub(crate) async fn check_volumes(
         return Ok(Continue(()));
     }
     let claims = existing_claims(view).await?;
-    if !claims.is_empty() && has_terminating_pods(view).await? {
+    let pods = if claims.is_empty() {
+        Vec::new()
+    } else {
+        view.apis.pods(view.key).await?
+    };
+    if pods.iter().any(is_terminating) {
         progress.pending_check = Some("the pods of an earlier Etcd are terminating".to_owned());
         return Ok(Break(()));
     }
@@ -47,28 +52,10 @@ pub(crate) async fn check_volumes(
     if known.claims == uids {
         return Ok(Continue(()));
     }
-    let Some(jobs) = jobs(view, &claims).await? else {
+    let Some(jobs) = jobs(view, &claims, &pods) else {
         return Ok(Continue(()));
     };
-    let is_skipped = view
-        .desired
-        .etcd
-        .annotations()
-        .contains_key(SKIP_VOLUME_CHECK);
-    let (mut result, mut claim) = (VolumeCheck::NoData, String::new());
-    for ((_, of), job) in claims.iter().zip(&jobs) {
-        let check = if is_skipped {
-            VolumeCheck::Unsupported
-        } else {
-            run(view, job).await?
-        };
-        if check != VolumeCheck::NoData {
-            (result, claim) = (check, of.name_any());
-        }
-        if !result.needs_next_claim() {
-            break;
-        }
-    }
+    let (result, claim) = read_claims(view, &claims, &jobs).await?;
     known.is_unchecked = result == VolumeCheck::Unsupported;
     let pending = "reading the etcd version and the members from the existing PVCs";
     known.data = match result {
@@ -86,6 +73,10 @@ pub(crate) async fn check_volumes(
             return Ok(Break(()));
         }
     };
+    if let Some(problem) = known.check_image(view.catalog()) {
+        progress.refuse(view.key, [problem.with_remedy()]);
+        return Ok(Break(()));
+    }
     report_data(view, &claim, &known.data).await;
     known.claims = uids;
     view.state.current.predecessor = Some(known);
@@ -100,29 +91,26 @@ pub(crate) async fn check_volumes(
 
 /// The StatefulSet controller fails to create a pod whose name is taken, and its backoff soon reaches minutes. A pod on a
 /// lost node stays, so it counts only during its grace period.
-async fn has_terminating_pods(view: &EtcdView<'_>) -> Result<bool, ApiError> {
-    let pods = view.apis.pods(view.key).await?;
-    Ok(pods
-        .iter()
-        .filter_map(|it| it.metadata.deletion_timestamp.as_ref())
-        .any(|it| it.0 > now()))
+fn is_terminating(pod: &Pod) -> bool {
+    pod.metadata
+        .deletion_timestamp
+        .as_ref()
+        .is_some_and(|it| it.0 > now())
 }
 
 async fn existing_claims(view: &EtcdView<'_>) -> Result<Vec<MemberClaim>, ApiError> {
     let (spec, mut claims) = (view.spec(), Vec::new());
-    if let (Ok(pods), true) = (&spec.pods, spec.has_pods()) {
-        for pod in (0..spec.replicas.max(1)).map(|it| spec.pod(it)) {
-            let name = format!("{}-{pod}", pods.volume.template);
+    for ordinal in 0..spec.replicas.max(1) {
+        if let Some(name) = spec.claim(ordinal).filter(|_| spec.has_pods()) {
             let claim = view.apis.claim(&view.key.namespace, &name).await?;
-            claims.extend(claim.filter(may_have_data).map(|it| (pod, it)));
+            claims.extend(claim.filter(may_have_data).map(|it| (ordinal, it)));
         }
     }
     Ok(claims)
 }
 
 /// Returns `None` if the StatefulSet cannot be rendered, which the sync reports.
-async fn jobs(view: &EtcdView<'_>, claims: &[MemberClaim]) -> Result<Option<Vec<Job>>, ApiError> {
-    let pods = view.apis.pods(view.key).await?;
+fn jobs(view: &EtcdView<'_>, claims: &[MemberClaim], pods: &[Pod]) -> Option<Vec<Job>> {
     let node = |name: &str| {
         pods.iter()
             .find(|it| it.name_any() == name)?
@@ -134,12 +122,44 @@ async fn jobs(view: &EtcdView<'_>, claims: &[MemberClaim]) -> Result<Option<Vec<
     let set = rendered(view, target_version(view))
         .ok()
         .and_then(|it| it.stateful_set.ok());
-    Ok(set.as_ref().and_then(template_of).map(|template| {
-        let job = |(pod, claim): &MemberClaim| {
-            volume_check_job(&view.spec().identity, claim, node(pod), template)
+    let template = template_of(set.as_ref()?)?;
+    let job = |(ordinal, claim): &MemberClaim| {
+        volume_check_job(
+            &view.spec().identity,
+            claim,
+            node(&view.spec().pod(*ordinal)),
+            template,
+        )
+    };
+    Some(claims.iter().map(job).collect())
+}
+
+/// Returns the deciding result, with the name of its PVC.
+async fn read_claims(
+    view: &EtcdView<'_>,
+    claims: &[MemberClaim],
+    jobs: &[Job],
+) -> Result<(VolumeCheck, String), ApiError> {
+    let is_skipped = view
+        .desired
+        .etcd
+        .annotations()
+        .contains_key(SKIP_VOLUME_CHECK);
+    let (mut result, mut name) = (VolumeCheck::NoData, String::new());
+    for ((ordinal, claim), job) in claims.iter().zip(jobs) {
+        let check = if is_skipped {
+            VolumeCheck::Unsupported
+        } else {
+            run(view, job).await?
         };
-        claims.iter().map(job).collect()
-    }))
+        if check.replaces(&result, *ordinal) {
+            (result, name) = (check, claim.name_any());
+        }
+        if !result.needs_next_claim() {
+            break;
+        }
+    }
+    Ok((result, name))
 }
 
 async fn run(view: &EtcdView<'_>, job: &Job) -> Result<VolumeCheck, ApiError> {

@@ -41,12 +41,9 @@ async fn evidence(apis: &Apis, key: &ObjectKey, spec: &Spec) -> Result<Evidence,
     let set = apis.stateful_set(key).await?;
     let has_stateful_set =
         set.is_some_and(|it| check_ownership(&it.metadata, &spec.identity).is_ok());
-    let second_claim = match &spec.pods {
-        Ok(pods) if !has_stateful_set => {
-            let name = format!("{}-{}", pods.volume.template, spec.pod(1));
-            apis.claim(&key.namespace, &name).await?.map(|_| name)
-        }
-        Ok(_) | Err(_) => None,
+    let second_claim = match spec.claim(1).filter(|_| !has_stateful_set) {
+        Some(name) => apis.claim(&key.namespace, &name).await?.map(|_| name),
+        None => None,
     };
     Ok(Evidence {
         has_stateful_set,

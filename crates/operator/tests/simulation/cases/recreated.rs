@@ -132,3 +132,16 @@ fn the_stateful_set_waits_for_the_grace_period_of_earlier_pods() {
         assert_eq!(it.versions("a"), [BASE; 3]);
     });
 }
+
+#[test]
+fn an_untagged_image_of_another_version_is_refused() {
+    case(true, async |it| {
+        it.upgrade().await;
+        it.recreate(|spec| spec["etcd"]["image"] = json!("custom:latest"))
+            .await;
+        it.assert_refused("contains etcd 3.4").await;
+        it.edit(0, |it| it["spec"]["etcd"]["image"] = Value::Null);
+        it.wait(10).await;
+        assert_eq!(it.versions("a"), [NEXT; 3]);
+    });
+}

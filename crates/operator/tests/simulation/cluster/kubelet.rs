@@ -149,7 +149,9 @@ impl FakeCluster {
                     let (etcd, pod) = claim.split_once('-').unwrap();
                     let data = self.data.get(pod).map_or_else(DataSummary::default, |_| DataSummary {
                         version: self.agreed.get(etcd).copied(),
-                        members: self.listed(etcd), peer_urls: vec![format!("http://{pod}.{etcd}-peer.n.svc:2380")],
+                        binary_version: Some(version(&it["image"]).minor),
+                        members: self.listed(etcd),
+                        peer_urls: vec![format!("http://{pod}.{etcd}-peer.n.svc:2380")],
                     });
                     json!({ "terminated": { "exitCode": 0, "message": json!(data).to_string() } })
                 } else if it["name"] != "etcd" {
