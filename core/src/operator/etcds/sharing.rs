@@ -178,13 +178,9 @@ impl SharingInputs<'_> {
                 others: Vec::new(),
             };
         }
-        // Only a serving cluster shows that the announced members are gone. The pod of a removed member stays ready for
-        // a moment, so after a finished move it takes the member list.
-        let is_announced = match self.target {
-            TargetState::Joining => true,
-            TargetState::Finished => self.listed.is_none(),
-            TargetState::Absent => !is_serving,
-        };
+        // Only the member list shows that the announced members are gone. A pod stays ready for a moment after its member
+        // was removed or has lost quorum.
+        let is_announced = self.target == TargetState::Joining || self.listed.is_none();
         let mut others = self.listed.unwrap_or(self.reported);
         others.extend(self.announced.into_iter().filter(|_| is_announced));
         others.sort();
@@ -229,5 +225,27 @@ impl Sharing {
             vec![Finding::new(kind, truth, self.role.reason(), message)],
             now,
         );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_ready_pod_does_not_prove_that_an_abandoned_target_has_left() {
+        for (listed, role) in [(None, Role::Source), (Some(Vec::new()), Role::Alone)] {
+            let inputs = SharingInputs {
+                before: Role::Source,
+                source: &Source::default(),
+                own: OwnMembers::Serving,
+                listed,
+                reported: Vec::new(),
+                announced: vec!["next-0".to_owned()],
+                target: TargetState::Absent,
+                is_marked_retired: false,
+            };
+            assert_eq!(inputs.assess().role, role);
+        }
     }
 }
