@@ -173,7 +173,15 @@ impl Placement<'_> {
         };
         let is_replaced =
             |it| replaced.is_some_and(|name| name == spec.pod(it) || name == spec.member(it));
-        let cause = if have_run.clone().any(is_replaced) {
+        // A member that has just started may already vote, although its Lease is still empty.
+        let is_starting = |ordinal| {
+            let created = self
+                .pod(ordinal)
+                .filter(|it| is_scheduled(it))
+                .and_then(|it| it.metadata.creation_timestamp.as_ref());
+            created.is_some_and(|it| now.duration_since(it.0) < SCHEDULING_GRACE)
+        };
+        let cause = if have_run.clone().any(is_replaced) && !(replicas..running).any(is_starting) {
             Cause::Replacement
         } else if have_run.clone().any(lacks_node) {
             Cause::Node

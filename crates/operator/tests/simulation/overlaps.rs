@@ -48,6 +48,16 @@ fn overlapping_activities_exclude_each_other_and_finish() {
 }
 
 #[test]
+fn a_replacement_does_not_stop_the_members_that_are_joining() {
+    search(341..342, |_| {
+        vec![
+            (1000, Action::ScaleOut(0)),
+            (122, Action::Task(0, Activity::Replacement)),
+        ]
+    });
+}
+
+#[test]
 #[ignore = "slow: every pair of activities, at four random offsets"]
 fn all_pairs_of_activities_exclude_each_other_and_finish() {
     search(0..4 * PAIRS, events);

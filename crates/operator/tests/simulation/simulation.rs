@@ -903,7 +903,16 @@ async fn play(seed: u64, events: &[Event]) -> Result<u32, String> {
     it.end_faults();
     let bound = it.now + BOUND;
     while let Some(open) = it.open() {
-        for (of, (etcd, replicas)) in ETCDS.into_iter().enumerate() {
+        for (of, (etcd, mut replicas)) in ETCDS.into_iter().enumerate() {
+            // A hibernated cluster resumes with all its members before it can scale in.
+            if it
+                .cluster()
+                .server
+                .get("statefulsets", etcd)
+                .is_some_and(|it| it["spec"]["replicas"] == 0)
+            {
+                replicas = replicas.max(it.cluster().listed(etcd).len().try_into().unwrap_or(0));
+            }
             if it
                 .cluster()
                 .server
