@@ -1,7 +1,7 @@
 //! The system calls that not every operating system has. Only Linux can supervise etcd, so elsewhere the calls on
 //! processes fail with `ENOTSUP`. The kubectl plugin and the commands on backups do not need them.
 
-pub use calls::{adopt_orphans, await_exit, exchange, exit_with_parent, punch_hole, rename_new};
+pub use calls::{adopt_orphans, await_exit, exchange, exit_with_parent, punch_hole};
 
 #[cfg(target_os = "linux")]
 mod calls {
@@ -18,11 +18,6 @@ mod calls {
     /// Exchanges two paths atomically.
     pub fn exchange(one: &Path, other: &Path) -> nix::Result<()> {
         renameat2(AT_FDCWD, one, AT_FDCWD, other, RenameFlags::RENAME_EXCHANGE)
-    }
-
-    /// Fails with `EEXIST` instead of replacing `to`.
-    pub fn rename_new(from: &Path, to: &Path) -> nix::Result<()> {
-        renameat2(AT_FDCWD, from, AT_FDCWD, to, RenameFlags::RENAME_NOREPLACE)
     }
 
     /// Frees the blocks of a byte range, and keeps the size of the file.
@@ -58,16 +53,9 @@ mod calls {
     use nix::unistd::Pid;
     use rustix::fs::{CWD, RenameFlags, renameat_with};
 
-    fn rename(from: &Path, to: &Path, flags: RenameFlags) -> nix::Result<()> {
-        renameat_with(CWD, from, CWD, to, flags).map_err(|it| Errno::from_raw(it.raw_os_error()))
-    }
-
     pub fn exchange(one: &Path, other: &Path) -> nix::Result<()> {
-        rename(one, other, RenameFlags::EXCHANGE)
-    }
-
-    pub fn rename_new(from: &Path, to: &Path) -> nix::Result<()> {
-        rename(from, to, RenameFlags::NOREPLACE)
+        renameat_with(CWD, one, CWD, other, RenameFlags::EXCHANGE)
+            .map_err(|it| Errno::from_raw(it.raw_os_error()))
     }
 
     pub fn punch_hole(_: &File, _: Range<u64>) -> nix::Result<()> {

@@ -4,6 +4,7 @@
 //! ```text
 //! <parent>/<name>                                 the data directory
 //! <parent>/<name>.part-<16 digits>                being built; removed if its builder has exited
+//! <parent>/<name>.ready                           being swapped in, on a file system without an atomic exchange
 //! <parent>/<name>.before-<UTC time>-<n>           moved aside; see `druid old-data`
 //! <data directory>/member/left_in_store           the last backup revision that a restore deliberately skipped
 //! <parent>/safe_guard                             the namespace that owns the volume
@@ -95,11 +96,7 @@ pub enum DataDirError {
     /// etcd is running on the data directory.
     #[error("another process holds the lock on {}; stop that process", path.display())]
     Locked { path: PathBuf },
-    #[error(
-        "the file system of {} cannot swap directories atomically; move the directory away manually and retry",
-        path.display()
-    )]
-    NoExchange { path: PathBuf },
+
     #[error(
         "{0}; the data directory was replaced but its WAL was not, so etcd cannot start: run the restore again"
     )]
@@ -236,7 +233,12 @@ impl DataDir {
     /// Locks the database, if it exists, so that etcd cannot open it. Fails if etcd already holds the lock.
     fn hold(&self, how: FlockArg) -> Result<Option<Flock<File>>, DataDirError> {
         let path = database_of(&self.path);
-        let file = match File::open(&path) {
+        // NFS grants an exclusive lock only on a file that is open for writing.
+        let opened = File::options()
+            .read(true)
+            .write(how == FlockArg::LockExclusiveNonblock)
+            .open(&path);
+        let file = match opened.or_else(|_| File::open(&path)) {
             Ok(file) => file,
             Err(error) if is_absent(&error) => return Ok(None),
             Err(error) => return Err(DataDirError::io(&path)(error)),

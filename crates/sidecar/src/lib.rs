@@ -299,6 +299,7 @@ impl Prepared {
     ) -> Result<Self, ServerError> {
         let clients = clients(args, &source)?;
         let dir = DataDir::new(&args.data_dir)?;
+        dir.finish_swap(druid_common::clock::now())?;
         let clients = Arc::new(clients.with_database(dir.database()));
         let (sender, leadership) = watch::channel(Leadership::default());
         let shared = Shared {

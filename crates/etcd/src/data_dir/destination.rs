@@ -11,7 +11,7 @@ use thiserror::Error;
 
 use super::build::PART;
 use super::separate_wal::{WAL, require_unlocked, wal_files};
-use super::swap::BEFORE;
+use super::swap::{BEFORE, READY};
 use super::{DataDir, DataDirError, MEMBER, snap_dir, wal_dir};
 
 /// A refused directory, as the user spelled it.
@@ -151,7 +151,7 @@ const LOST_AND_FOUND: &str = "lost+found";
 /// Returns whether an earlier restore created the entry.
 fn is_from_restore(name: &str, stem: &str) -> bool {
     name.strip_prefix(stem)
-        .is_some_and(|it| it.starts_with(PART) || it.starts_with(BEFORE))
+        .is_some_and(|it| it.starts_with(PART) || it.starts_with(BEFORE) || it == READY)
 }
 
 /// Returns the sorted names in a directory, including those that are not UTF-8. A missing directory is empty.

@@ -1,5 +1,8 @@
 //! Replaces a data directory atomically. At every moment, either the old or the new directory is complete and in place.
 //! The old directory is kept.
+//!
+//! NFS and CephFS cannot exchange two directories, so the swap takes two renames there. After a crash between them, the
+//! new directory is named `.ready`, and [`DataDir::finish_swap`] moves it into place.
 
 use std::fs;
 use std::io;
@@ -7,13 +10,16 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use druid_common::files::chown;
-use druid_common::os;
+#[cfg(not(test))]
+use druid_common::os::exchange;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use nix::errno::Errno;
 use nix::fcntl::FlockArg;
 
 use super::build::StagedDataDir;
+#[cfg(test)]
+use super::tests::exchange;
 use super::{DataDir, DataDirError, is_absent, step, sync_dir};
 
 impl StagedDataDir {
@@ -30,6 +36,7 @@ impl StagedDataDir {
     pub(super) fn exchange(mut self, now: Timestamp) -> Result<Option<PathBuf>, DataDirError> {
         let part = &mut self.part;
         let dir = part.dir.clone();
+        dir.finish_swap(now)?;
         let exists = dir.is_there()?;
         let _held = dir.hold(FlockArg::LockExclusiveNonblock)?;
         let there = dir.exchanged(&dir.path);
@@ -61,10 +68,18 @@ impl StagedDataDir {
         step();
         sync_dir(&dir.beside)?;
         step();
-        if let Err(errno) = os::exchange(&dir.exchanged(&aside), &there) {
-            return Err(of_exchange(&dir, errno));
+        match exchange(&dir.exchanged(&aside), &there) {
+            Ok(()) => part.keep(),
+            Err(Errno::EINVAL | Errno::ENOSYS | Errno::EOPNOTSUPP) => {
+                fs::rename(&aside, dir.beside(READY)).map_err(|error| of_rename(&dir, error))?;
+                part.keep();
+                step();
+                let moved = sync_dir(&dir.beside).and_then(|()| dir.move_locked_aside(now));
+                dir.finish_swap(now)?;
+                return moved.map(Some);
+            }
+            Err(errno) => return Err(of_rename(&dir, errno.into())),
         }
-        part.keep();
         step();
         sync_dir(&dir.beside)?;
         step();
@@ -93,6 +108,7 @@ impl DataDir {
     /// Moves the data directory aside and returns its new path. Returns `None` and does nothing if it is missing or
     /// empty.
     pub fn move_aside(&self, now: Timestamp) -> Result<Option<PathBuf>, DataDirError> {
+        self.finish_swap(now)?;
         if !self.is_there()? {
             return Ok(None);
         }
@@ -102,6 +118,11 @@ impl DataDir {
             return Ok(None);
         }
         let _held = self.hold(FlockArg::LockExclusiveNonblock)?;
+        self.move_locked_aside(now).map(Some)
+    }
+
+    fn move_locked_aside(&self, now: Timestamp) -> Result<PathBuf, DataDirError> {
+        let there = self.exchanged(&self.path);
         step();
         let aside = if there == self.path {
             self.rename_aside(&self.path, now)?
@@ -116,7 +137,27 @@ impl DataDir {
         step();
         sync_dir(&self.beside)?;
         step();
-        Ok(Some(aside))
+        Ok(aside)
+    }
+
+    /// Completes an interrupted swap if the old directory has been moved, and cancels it otherwise. Call this before a
+    /// missing data directory is taken for lost data.
+    pub fn finish_swap(&self, now: Timestamp) -> Result<(), DataDirError> {
+        let ready = self.beside(READY);
+        if !ready.is_dir() {
+            return Ok(());
+        }
+        match fs::rename(self.exchanged(&ready), self.exchanged(&self.path)) {
+            Err(error) if is_not_empty(&error) => drop(self.rename_aside(&ready, now)?),
+            Err(error) if !is_absent(&error) => return Err(of_rename(self, error)),
+            Ok(()) | Err(_) => {}
+        }
+        step();
+        // In a mount point, only `member` has moved.
+        if ready.is_dir() {
+            fs::remove_dir(&ready).map_err(DataDirError::io(&ready))?;
+        }
+        sync_dir(&self.beside)
     }
 
     /// Returns the directories that were moved aside, oldest first.
@@ -137,10 +178,10 @@ impl DataDir {
         let time = now.to_zoned(TimeZone::UTC).strftime("%Y%m%dT%H%M%SZ");
         for n in 1_u32.. {
             let aside = self.beside(&format!("{BEFORE}{time}-{n}"));
-            match os::rename_new(from, &aside) {
-                Ok(()) => return Ok(aside),
-                Err(Errno::EEXIST) => {}
-                Err(errno) => return Err(of_exchange(self, errno)),
+            // A rename never replaces a directory that has content.
+            if aside.symlink_metadata().is_err() {
+                fs::rename(from, &aside).map_err(|error| of_rename(self, error))?;
+                return Ok(aside);
             }
         }
         Err(DataDirError::errno(&self.path, Errno::EEXIST))
@@ -148,6 +189,7 @@ impl DataDir {
 }
 
 pub(super) const BEFORE: &str = ".before-";
+pub(super) const READY: &str = ".ready";
 
 /// The timestamp and sequence number in a name.
 type Order = (String, u32);
@@ -182,13 +224,4 @@ fn of_rename(dir: &DataDir, error: io::Error) -> DataDirError {
     } else {
         DataDirError::io(&path)(error)
     }
-}
-
-/// Converts an error of `renameat2`, whose flags not every file system supports.
-fn of_exchange(dir: &DataDir, errno: Errno) -> DataDirError {
-    if [Errno::EINVAL, Errno::ENOSYS, Errno::EOPNOTSUPP].contains(&errno) {
-        let path = dir.path.clone();
-        return DataDirError::NoExchange { path };
-    }
-    of_rename(dir, errno.into())
 }

@@ -32,6 +32,13 @@ pub(super) fn step() {
     }
 }
 
+pub(super) fn exchange(one: &Path, other: &Path) -> nix::Result<()> {
+    if std::env::var(DOES).is_ok_and(|it| it.ends_with("on NFS")) {
+        return Err(Errno::EINVAL);
+    }
+    druid_common::os::exchange(one, other)
+}
+
 pub(super) fn now() -> Timestamp {
     "2026-03-01T02:03:04.9Z".parse().unwrap()
 }
@@ -216,6 +223,8 @@ fn crash_at_any_step_leaves_the_old_or_the_new_directory_intact() {
         ("restore mounted", true, 10..),
         ("restore mounted", false, 8..),
         ("aside mounted", true, 4..),
+        ("restore on NFS", true, 14..),
+        ("restore mounted on NFS", true, 14..),
     ] {
         let mut seen_old = false;
         for lives in 1.. {
@@ -231,6 +240,10 @@ fn crash_at_any_step_leaves_the_old_or_the_new_directory_intact() {
             let member = dir.path.join(MEMBER);
             let old = tree(&member);
             let ended = run_child(does, &dir, lives);
+            if does.ends_with("on NFS") {
+                dir.finish_swap(now()).unwrap();
+            }
+            assert!(!dir.beside(swap::READY).exists());
             let now_there = tree(&member);
             let stays = !does.contains("mounted") || dir.path.join("lost+found").exists();
             assert!(stays, "{does} {lives}");

@@ -1,10 +1,11 @@
 //! Volume ownership. A file next to the data directory names the owning namespace, so that a volume mounted into the
 //! wrong pod is not mistaken for an empty or corrupt one.
 
-use std::fs::{self, File, OpenOptions, Permissions};
+use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read as _, Write as _};
-use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
+use std::os::unix::fs::OpenOptionsExt as _;
 
+use druid_common::files::make_private;
 use druid_core::sidecar::initialize::Volume;
 
 use super::{DataDir, DataDirError, sync_dir};
@@ -24,8 +25,7 @@ pub fn volume(dir: &DataDir, namespace: Option<&str>) -> Result<Volume, DataDirE
     let failed = || DataDirError::io(&path);
     let owner = match File::open(&path) {
         Ok(file) => {
-            file.set_permissions(Permissions::from_mode(0o600))
-                .map_err(failed())?;
+            make_private(&path).map_err(failed())?;
             let mut text = Vec::new();
             file.take(MAX_OWNER_BYTES)
                 .read_to_end(&mut text)

@@ -1,10 +1,10 @@
 //! The files of `start-etcd`: etcd's configuration, the clean shutdown marker, and the permissions of the data.
 
-use std::fs::{self, File, Permissions};
+use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write as _};
-use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
+use druid_common::files::make_private;
 use druid_core::sidecar::marker::Signal;
 use druid_core::sidecar::{fence, set_back};
 use thiserror::Error;
@@ -110,7 +110,7 @@ fn protect(dir: &Path) -> Result<(), FileError> {
         if kind.is_dir() {
             protect(&path)?;
         } else if kind.is_file() {
-            fs::set_permissions(&path, Permissions::from_mode(0o600)).map_err(at(&path))?;
+            make_private(&path).map_err(at(&path))?;
         }
     }
     Ok(())
@@ -121,7 +121,7 @@ fn replace(path: &Path, bytes: &[u8]) -> Result<(), FileError> {
     let temporary = path.with_extension("part");
     let write = || {
         let mut file = File::create(&temporary)?;
-        file.set_permissions(Permissions::from_mode(0o600))?;
+        make_private(&temporary)?;
         file.write_all(bytes)?;
         file.sync_all()?;
         fs::rename(&temporary, path)
