@@ -3493,6 +3493,13 @@ spec:
                 required:
                 - secretRef
                 type: object
+              env:
+                additionalProperties:
+                  type: string
+                description: >-
+                  Additional environment variables of the copy Job, by name. They do not replace
+                  the variables that the operator sets.
+                type: object
               maxBackupAge:
                 description: "Maximum age of the backups to copy, in days. Default: no limit."
                 format: int32
@@ -3510,6 +3517,9 @@ spec:
                   type: string
                 description: Additional labels of the copy Job's pod.
                 type: object
+              serviceAccountName:
+                description: "Service account of the copy Job, for workload identity. The Job gets no token for the Kubernetes API. Default: `default`."
+                type: string
               sourceStore:
                 description: Backup store to copy from.
                 properties:

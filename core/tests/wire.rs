@@ -160,12 +160,14 @@ const OTHERWISE: [&str; 5] = [
 ];
 
 /// Intended additions to etcd-druid's CRD.
-const MORE: [&str; 22] = [
+const MORE: [&str; 24] = [
     "Etcd required ",
     ".sseKMSKeyID",
     "Etcd.spec.backup.encryption",
     "Etcd.spec.backup.secondaryS",
     "EtcdCopyBackupsTask.spec.encryption",
+    "EtcdCopyBackupsTask.spec.env",
+    "EtcdCopyBackupsTask.spec.serviceAccountName",
     "Etcd.spec.backup.restoreWindow",
     "Etcd.spec.backup.verificationSchedule",
     "Etcd.spec.bootstrap",

@@ -12,7 +12,8 @@ use super::{encryption, etcd_container, sidecar};
 
 /// The volume names that the operator uses, except for the data volume. They are always reserved, because a pod's TLS
 /// setup is inferred from them.
-const RESERVED_VOLUMES: [&str; 11] = [
+const RESERVED_VOLUMES: [&str; 12] = [
+    super::store::ECS_VOLUME,
     "backup-restore-ca",
     "backup-restore-client-tls",
     "backup-restore-server-tls",

@@ -2,7 +2,7 @@
 
 use k8s_openapi::api::batch::v1::{Job, JobSpec};
 use k8s_openapi::api::core::v1::{
-    Container, EmptyDirVolumeSource, PodSpec, PodTemplateSpec, Volume, VolumeMount,
+    Container, EmptyDirVolumeSource, EnvVar, PodSpec, PodTemplateSpec, Volume, VolumeMount,
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
@@ -41,6 +41,14 @@ pub fn compaction_job(spec: &Spec, inputs: &RenderInputs<'_>) -> Result<Option<J
         let label = format!("networking.gardener.cloud/to-{network}");
         labels.insert(label, "allowed".to_owned());
     }
+    // Azure's webhook selects pods by a label. The labels may also select the members, so other Jobs do not get them.
+    let uses_identity = matches!(store.provider, Provider::Cloud { secret: None, .. });
+    let mut pod_labels = if uses_identity {
+        pods.labels.clone()
+    } else {
+        [].into()
+    };
+    pod_labels.extend(labels.clone());
     let mut annotations = pods.annotations.clone();
     annotations.remove(names::SAFE_TO_EVICT);
     mark_evictable(&mut annotations, &[WORKSPACE]);
@@ -53,7 +61,7 @@ pub fn compaction_job(spec: &Spec, inputs: &RenderInputs<'_>) -> Result<Option<J
             completions: Some(1),
             template: PodTemplateSpec {
                 metadata: Some(ObjectMeta {
-                    labels: metadata.labels.clone(),
+                    labels: Some(pod_labels),
                     annotations: Some(annotations),
                     ..ObjectMeta::default()
                 }),
@@ -82,9 +90,31 @@ pub fn compaction_job(spec: &Spec, inputs: &RenderInputs<'_>) -> Result<Option<J
 fn container(spec: &Spec, pods: &Pods, store: &Store, inputs: &RenderInputs<'_>) -> Container {
     let mut mounts = vec![mount(WORKSPACE, "/var/etcd/data")];
     mounts.extend(store_mount(store, pods));
+    let is_shared = |mount: &&VolumeMount| credential_volumes(pods).any(|it| it.name == mount.name);
+    mounts.extend(
+        pods.backup_additions
+            .mounts
+            .iter()
+            .filter(is_shared)
+            .cloned(),
+    );
+    let mut env = sidecar::environment(Some(store));
+    // A reference to a member's container cannot be resolved in this pod.
+    let is_portable = |it: &&EnvVar| {
+        it.value_from
+            .as_ref()
+            .is_none_or(|it| it.resource_field_ref.is_none())
+    };
+    env.extend(
+        pods.backup_additions
+            .env
+            .iter()
+            .filter(is_portable)
+            .cloned(),
+    );
     let mut container = Container {
         args: Some(arguments(spec, pods, store, inputs)),
-        env: Some(sidecar::environment(Some(store))),
+        env: Some(env),
         image: Some(sidecar::image(pods, inputs.live_images)),
         image_pull_policy: Some("IfNotPresent".to_owned()),
         name: "compact-backup".to_owned(),
@@ -167,5 +197,18 @@ fn volumes(
         }
     }
     volumes.extend(pods.encryption.as_ref().map(|it| it.volume(Role::Target)));
+    volumes.extend(credential_volumes(pods).cloned());
     Ok(volumes)
+}
+
+/// Returns the user's volumes from which the sidecar may read a token or a CA bundle.
+fn credential_volumes(pods: &Pods) -> impl Iterator<Item = &Volume> {
+    pods.volumes.iter().filter(|volume| {
+        (volume.projected.is_some() || volume.secret.is_some() || volume.config_map.is_some())
+            && pods
+                .backup_additions
+                .mounts
+                .iter()
+                .any(|it| it.name == volume.name)
+    })
 }

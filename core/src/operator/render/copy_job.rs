@@ -31,6 +31,8 @@ use crate::duration::GoDuration;
 pub struct CopySpec {
     pub identity: Identity,
     pub pod_labels: BTreeMap<String, String>,
+    pub service_account: Option<String>,
+    pub env: BTreeMap<String, String>,
     pub source: Bucket,
     pub target: Bucket,
     pub encryption: Option<Encryption>,
@@ -89,6 +91,8 @@ impl CopySpec {
             (Some(source), Some(target)) if problems.0.is_empty() => Ok(Self {
                 identity,
                 pod_labels: wanted.pod_labels.clone().unwrap_or_default(),
+                service_account: wanted.service_account_name.clone(),
+                env: wanted.env.clone().unwrap_or_default(),
                 source,
                 target,
                 encryption,
@@ -214,6 +218,9 @@ pub fn copy_job(
                     restart_policy: Some("OnFailure".to_owned()),
                     security_context: Some(security::of_pod(User::Nonroot)),
                     share_process_namespace: Some(true),
+                    service_account_name: spec.service_account.clone(),
+                    // The author of a task must not gain the RBAC permissions of a ServiceAccount.
+                    automount_service_account_token: spec.service_account.as_ref().map(|_| false),
                     volumes: Some(volumes),
                     ..PodSpec::default()
                 }),
@@ -285,6 +292,15 @@ fn environment(spec: &CopySpec) -> Vec<EnvVar> {
     }
     if let Ok(Some(secret)) = spec.ecs_secret() {
         all.extend(store::ecs_credentials(secret));
+    }
+    for (name, value) in &spec.env {
+        if all.iter().all(|it| it.name != *name) {
+            all.push(EnvVar {
+                name: name.clone(),
+                value: Some(value.clone()),
+                value_from: None,
+            });
+        }
     }
     all
 }

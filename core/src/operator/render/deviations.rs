@@ -30,7 +30,7 @@ pub struct Deviation {
     pub path: &'static str,
     /// etcd-druid's value as JSON; `None` if absent.
     pub theirs: Option<&'static str>,
-    /// druid's value as JSON; `None` if absent, and [`ANY`] if it depends on the Etcd.
+    /// druid's value as JSON; `None` if absent. [`ANY`] stands for the part that depends on the Etcd.
     pub ours: Option<&'static str>,
 }
 
@@ -46,7 +46,12 @@ impl Deviation {
         self.kind == kind
             && self.is_at(&difference.path)
             && self.theirs.map(str::to_owned) == text(&difference.theirs)
-            && (self.ours.map(str::to_owned) == ours || (self.ours == Some(ANY) && ours.is_some()))
+            && match self.ours.and_then(|it| it.split_once(ANY)) {
+                Some((start, end)) => {
+                    ours.is_some_and(|it| it.starts_with(start) && it.ends_with(end))
+                }
+                None => self.ours == ours.as_deref(),
+            }
     }
 
     fn is_at(&self, path: &str) -> bool {
@@ -95,7 +100,7 @@ const JOB: &str = "Job";
 const ROLE: &str = "Role";
 const SET: &str = "StatefulSet";
 
-pub const FIELDS: [Deviation; 38] = [
+pub const FIELDS: [Deviation; 41] = [
     // With etcd-druid, a Job's pod counts as a member, which allows one eviction too many.
     added(
         BUDGET,
@@ -130,6 +135,22 @@ pub const FIELDS: [Deviation; 38] = [
         "/spec/template/spec/containers/0/readinessProbe/periodSeconds",
         "5",
         "1",
+    ),
+    // The sidecar reloads rotated ECS credentials.
+    added(
+        SET,
+        "/spec/template/spec/containers/1/env/*",
+        r#"{"name":"ECS_APPLICATION_CREDENTIALS","value":"/var/etcd-backup-ecs"}"#,
+    ),
+    added(
+        SET,
+        "/spec/template/spec/containers/1/volumeMounts/*",
+        r#"{"mountPath":"/var/etcd-backup-ecs","name":"etcd-backup-ecs"}"#,
+    ),
+    added(
+        SET,
+        "/spec/template/spec/volumes/*",
+        r#"{"name":"etcd-backup-ecs","secret":*}"#,
     ),
     // Members can access only the objects of their own Etcd.
     added(ROLE, "/rules/*/resourceNames", ANY),

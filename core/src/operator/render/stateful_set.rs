@@ -74,7 +74,7 @@ fn template(
             annotations: Some(annotations),
             ..ObjectMeta::default()
         }),
-        spec: Some(PodSpec {
+        spec: Some(store::with_ecs_secret(PodSpec {
             affinity: pods.affinity.clone(),
             containers: vec![
                 etcd_container::container(spec, pods, inputs.images),
@@ -97,7 +97,7 @@ fn template(
             topology_spread_constraints: pods.topology_spread_constraints.clone(),
             volumes: Some(volumes(spec, pods, inputs)?),
             ..PodSpec::default()
-        }),
+        })),
     })
 }
 

@@ -1,8 +1,8 @@
 //! The backup store, and the volumes and environment variables that a pod needs to access it.
 
 use k8s_openapi::api::core::v1::{
-    EnvVar, EnvVarSource, HostPathVolumeSource, SecretKeySelector, SecretVolumeSource, Volume,
-    VolumeMount,
+    EnvVar, EnvVarSource, HostPathVolumeSource, PodSpec, SecretKeySelector, SecretVolumeSource,
+    Volume, VolumeMount,
 };
 
 use super::inputs::HostPaths;
@@ -378,6 +378,44 @@ pub(super) fn ecs_credentials(secret: &str) -> Vec<EnvVar> {
     ];
     let all = all.map(|(variable, key)| from_secret(variable.to_owned(), secret, key));
     all.into()
+}
+
+pub(super) const ECS_VOLUME: &str = "etcd-backup-ecs";
+
+/// Also mounts the Secret of the ECS variables, because a running container receives changed files but no changed variables.
+pub(super) fn with_ecs_secret(mut pod: PodSpec) -> PodSpec {
+    const PATH: &str = "/var/etcd-backup-ecs";
+    let secret_of = |it: &EnvVar| {
+        Some(
+            it.value_from
+                .as_ref()?
+                .secret_key_ref
+                .as_ref()?
+                .name
+                .clone(),
+        )
+    };
+    if let Some(sidecar) = pod.containers.last_mut()
+        && let Some(env) = &mut sidecar.env
+        && let Some(secret) = env
+            .iter()
+            .filter(|it| it.name == "ECS_ENDPOINT")
+            .find_map(secret_of)
+    {
+        env.push(EnvVar {
+            name: "ECS_APPLICATION_CREDENTIALS".to_owned(),
+            value: Some(PATH.to_owned()),
+            value_from: None,
+        });
+        sidecar
+            .volume_mounts
+            .get_or_insert_default()
+            .push(mount(ECS_VOLUME, PATH));
+        pod.volumes
+            .get_or_insert_default()
+            .push(secret_volume(ECS_VOLUME, &secret, Some(PRIVATE)));
+    }
+    pod
 }
 
 fn from_secret(name: String, secret: &str, key: &str) -> EnvVar {

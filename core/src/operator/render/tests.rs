@@ -940,3 +940,63 @@ fn the_member_start_timeout_comes_from_the_spec_or_else_from_a_valid_annotation(
         assert_eq!(parsed(&[annotation(invalid)]), (None, true), "{invalid}");
     }
 }
+
+#[test]
+fn compaction_job_gets_the_identity_of_the_sidecar() {
+    let mounts = ["token", "disk"].map(|it| json!({ "name": it, "mountPath": format!("/{it}") }));
+    let spec = spec(&[
+        (
+            "/spec/backup/store",
+            json!({ "prefix": "p", "provider": "ABS", "container": "c" }),
+        ),
+        (
+            "/spec/labels",
+            json!({ "azure.workload.identity/use": "true" }),
+        ),
+        (
+            "/spec/backup/env",
+            json!([{ "name": "AZURE_STORAGE_ACCOUNT", "value": "a" }]),
+        ),
+        ("/spec/backup/volumeMounts", json!(mounts)),
+        (
+            "/spec/volumes",
+            json!([{ "name": "token", "projected": {} }, { "name": "disk", "emptyDir": {} }]),
+        ),
+    ]);
+    let pod =
+        json!(render(&spec, &HostPaths::default(), compaction_job).unwrap())["spec"]["template"]
+            .to_string();
+    for expected in [
+        "identity/use",
+        "AZURE_STORAGE_ACCOUNT",
+        "/token",
+        "projected",
+    ] {
+        assert!(pod.contains(expected), "{expected}: {pod}");
+    }
+    assert!(!pod.contains("disk"), "{pod}");
+}
+
+#[test]
+fn copy_job_gets_an_identity_but_no_api_token() {
+    let store = json!({ "prefix": "p", "provider": "GCS", "container": "c" });
+    let env = json!({ "GCE_METADATA_HOST": "h", "STORAGE_CONTAINER": "other" });
+    let task = json!({
+        "metadata": { "name": "t", "namespace": "n", "uid": "u" },
+        "spec": { "sourceStore": store, "targetStore": store, "serviceAccountName": "main", "env": env },
+    });
+    let task = CopySpec::parse(&serde_json::from_value(task).unwrap()).unwrap();
+    let job = render(&spec(&[]), &HostPaths::default(), |_, it| {
+        copy_job(&task, it.live_images, &[], it.host_paths)
+    });
+    let pod = job.unwrap().spec.unwrap().template.spec.unwrap();
+    assert_eq!(pod.service_account_name.as_deref(), Some("main"));
+    assert_eq!(pod.automount_service_account_token, Some(false));
+    let values: String = pod.containers[0]
+        .env
+        .iter()
+        .flatten()
+        .filter_map(|it| it.value.clone())
+        .collect();
+    assert_eq!(values, "cch");
+}
