@@ -25,6 +25,7 @@ mod hole;
 pub mod inventory;
 pub mod leftovers;
 pub mod listing;
+pub mod locks;
 pub mod names;
 pub mod origin;
 pub mod point;

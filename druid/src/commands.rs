@@ -48,6 +48,7 @@ enum Command {
     Server(Box<sidecar::Args>),
     Initialize(Box<sidecar::InitializeArgs>),
     StartEtcd(Box<start_etcd::Args>),
+    CheckStore(Box<commands::check_store::Args>),
     Inspect(Box<commands::inspect::Args>),
     Verify(Box<commands::verify::Args>),
     History(Box<commands::history::Args>),
@@ -120,6 +121,7 @@ fn dispatch(command: Command, ignored: Vec<String>) -> ExitCode {
     match command {
         Command::Preflight(args) => on(preflight::run(*args)),
         Command::Rehearse(args) => on(async { rehearse::run(*args).await.into() }),
+        Command::CheckStore(args) => on(commands::check_store::run(*args)),
         Command::Inspect(args) => on(commands::inspect::run(*args)),
         Command::Verify(args) => on(commands::verify::run(*args)),
         Command::History(args) => on(commands::history::run(*args)),

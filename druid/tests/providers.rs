@@ -9,6 +9,7 @@ use test_support::etcd::Release::{V3_4_34, V3_5_27};
 use test_support::etcd::{Cluster, Release, until};
 use test_support::etcd_gateway as gateway;
 use test_support::snapshotter::{assert_same, restored_by};
+use test_support::stores::proxy::{Act, Proxy};
 use test_support::stores::{
     AlibabaServer, AzureServer, BUCKET, GoogleServer, OpenStack, S3_KEY, S3_SECRET, S3Server,
 };
@@ -255,6 +256,14 @@ fn goes_there_and_back(server: &dyn Server, release: Release) {
     let store = server.at(&format!("127.0.0.1:{}", relay.address().port()));
     assert_eq!(store.listed(), Vec::<String>::new());
 
+    let report = json(&succeed(
+        &mut store.druid(&["check-store", "--output=json"]),
+    ));
+    let checks = report["checks"].as_array().unwrap();
+    assert!(
+        checks.len() == 6 && checks.iter().all(|it| it["status"] == "Passed"),
+        "{report:#}"
+    );
     // A full snapshot of three parts of 5 MiB, a delta of two, and one of less than one.
     write(&url, "a", 22);
     let full = store.once("full", &url);
@@ -417,4 +426,62 @@ fn alibabas_own_client_reads_and_writes_the_same_objects() {
     assert_eq!(copied.len(), 4, "{copied:?}");
     let restored = restored_by(store.druid_below("copied", &["restore"]), V3_4_34);
     assert_same(&etcd, &restored, last);
+}
+
+#[test]
+fn check_store_reports_a_lock_and_wrong_credentials() {
+    let server = S3(S3Server::start_locked(), S3Dialect::Amazon);
+    let store = server.at(&server.address());
+    let report = json(&succeed(&mut store.druid(&["check-store", "-ojson"])));
+    assert!(
+        report["locked"] == true && report["versioning"] == "Enabled",
+        "{report:#}"
+    );
+    assert_eq!(store.listed(), [""; 0]);
+    let denied = store
+        .druid(&["check-store"])
+        .envs(store.denied.clone().unwrap().0)
+        .output()
+        .unwrap();
+    assert_eq!(denied.status.code(), Some(1));
+    assert!(String::from_utf8_lossy(&denied.stdout).contains("SignatureDoesNotMatch"));
+}
+
+#[test]
+#[ignore = "benchmark: see BENCHMARKS.md"]
+fn upload_with_latency() {
+    let (etcd, server) = (
+        Cluster::start(&[V3_5_27]),
+        S3(S3Server::start(), S3Dialect::Amazon),
+    );
+    let (url, runtime) = (
+        &etcd.nodes[0].client_url,
+        tokio::runtime::Runtime::new().unwrap(),
+    );
+    write(url, "a", 512);
+    for (millis, parallel) in [(0, "5"), (50, "5"), (50, "1")].repeat(5) {
+        let proxy = runtime.block_on(Proxy::start(&server.0, move |_| Act::Delay(millis)));
+        let store = server.at(proxy.url().trim_start_matches("http://"));
+        let mut command = store.druid(&[
+            "snapshot",
+            "--once=full",
+            "--compress-snapshots=false",
+            "-e",
+            url,
+        ]);
+        command.args(["--max-parallel-chunk-uploads", parallel]);
+        let (began, mut child, mut peak) = (std::time::Instant::now(), begin(command), None);
+        while child.try_wait().unwrap().is_none() {
+            let status = std::fs::read_to_string(format!("/proc/{}/status", child.id())).unwrap();
+            let mut words = status.split_whitespace().skip_while(|it| *it != "RssAnon:");
+            peak = peak.max(words.nth(1).and_then(|it| it.parse::<u64>().ok()));
+            std::thread::sleep(std::time::Duration::from_millis(10));
+        }
+        assert!(child.wait().unwrap().success());
+        println!(
+            "{millis} ms, {parallel} parts: {:.2?}, {} MiB",
+            began.elapsed(),
+            peak.unwrap() >> 10
+        );
+    }
 }

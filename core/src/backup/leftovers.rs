@@ -23,13 +23,21 @@ pub enum Parts {
 const MAX_UPLOAD_DURATION: SignedDuration = SignedDuration::from_hours(24);
 
 /// Returns the parts to delete. Nothing is deleted unless the store has a readable full snapshot.
-pub fn decide(listing: &Listing, parts: Parts, now: Timestamp) -> Vec<Key> {
+pub fn decide(
+    listing: &Listing,
+    parts: Parts,
+    uploaded: impl Fn(&Key) -> Option<Timestamp>,
+    now: Timestamp,
+) -> Vec<Key> {
     if !listing.bases().any(super::listing::Object::readable) {
         return Vec::new();
     }
     let completed: BTreeSet<&Name> = listing.all_snapshots().map(|it| &it.key.name).collect();
     let is_deletable = |key: &Key| {
-        let old = now.duration_since(key.name.created().time()) > MAX_UPLOAD_DURATION;
+        // A copy, or a delta that has waited for the store, is uploaded long after the time in its name.
+        let named = key.name.created().time();
+        let old =
+            now.duration_since(uploaded(key).unwrap_or(named).max(named)) > MAX_UPLOAD_DURATION;
         match (completed.contains(&key.name), parts) {
             (true, Parts::Copied) => true,
             (true, Parts::Content) => false,
@@ -49,7 +57,8 @@ mod tests {
         let prefix = Prefix::parse("p").unwrap();
         let listing = Listing::read(&prefix, keys.iter().map(|it| (*it, Some(10))));
         let now = Timestamp::from_second(now).unwrap();
-        let gone = decide(&listing, parts, now);
+        assert_eq!(decide(&listing, Parts::Content, |_| Some(now), now), []);
+        let gone = decide(&listing, parts, |_| None, now);
         gone.iter().map(ToString::to_string).collect()
     }
 

@@ -3,5 +3,6 @@
 
 pub mod audit;
 pub mod locate;
+pub mod spot_check;
 #[cfg(test)]
 mod tests;

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use druid_core::backup::leftovers::{self, Parts};
 use druid_core::backup::listing::{Listing, Object};
+use druid_core::backup::locks::Locks;
 use druid_core::backup::names::{Key, Kind};
 use druid_core::backup::retention::{self, Clocks, Policy};
 use jiff::Timestamp;
@@ -50,6 +51,7 @@ pub struct Collector {
     verified: BTreeMap<Object, bool>,
     /// The store's time of its latest upload, and when that upload was first listed.
     store_time: Option<(Timestamp, Instant)>,
+    locks: Locks,
 }
 
 impl Collector {
@@ -59,10 +61,11 @@ impl Collector {
             parts,
             verified: BTreeMap::new(),
             store_time: None,
+            locks: Locks::default(),
         }
     }
 
-    /// Runs once, for the current timeline. Nothing is deleted if the listing or [`Store::marked`] fails.
+    /// Runs once, for the current timeline. Nothing is deleted if the listing or [`Store::is_excluded`] fails.
     pub async fn run(&mut self, location: &Location, now: Timestamp) -> Result<Round, StoreError> {
         let (listing, listed) = location.complete_listing().await?;
         self.run_listed(location, &listing, listed, now).await
@@ -73,7 +76,7 @@ impl Collector {
         &mut self,
         location: &Location,
         listing: &Listing,
-        listed: Vec<Listed>,
+        mut listed: Vec<Listed>,
         now: Timestamp,
     ) -> Result<Round, StoreError> {
         let (Location { store, prefix, .. }, clocks) = (location, self.clocks(listing, now));
@@ -82,19 +85,14 @@ impl Collector {
             .filter(|it| it.key.name.kind() == Kind::Full)
             .collect();
         self.verified.retain(|it, _| fulls.contains(it));
-        let locked = listed.iter().filter(|it| it.immutable_until > Some(now));
-        let locked: BTreeSet<String> = locked.map(|it| it.key.clone()).collect();
-        let is_locked = |it: &Key| locked.contains(&it.to_string());
+        listed.sort_unstable_by(|a, b| a.key.cmp(&b.key));
+        let is_locked =
+            |it: &Key| find(&listed, &it.to_string()).is_some_and(|it| self.is_locked(it, now));
         let expired = retention::decide(listing, &self.policy, clocks).into_iter();
-        let (mut skipped, mut expired): (Vec<Key>, Vec<Key>) =
+        let (skipped, mut expired): (Vec<Key>, Vec<Key>) =
             expired.map(|it| it.key).partition(is_locked);
         if !expired.is_empty() {
-            let marked = store.marked(&prefix.to_list(), listed).await?;
-            let excluded: BTreeSet<String> = marked
-                .into_iter()
-                .filter(|it| it.excluded)
-                .map(|it| it.key)
-                .collect();
+            let (excluded, _) = location.exclusions(&listed).await?;
             let mut usable = listing.without(|key| excluded.contains(&key.to_string()));
             expired = deletable_with_keys(store.as_ref(), listing, expired).await?;
             while !expired.is_empty() {
@@ -108,13 +106,17 @@ impl Collector {
                 }
             }
         }
-        expired.extend(leftovers::decide(
-            listing,
-            self.parts,
-            clocks.host.min(clocks.store),
-        ));
-        skipped.extend(expired.extract_if(.., |it| is_locked(it)));
-        let mut round = delete(store.as_ref(), expired).await;
+        let uploaded = |it: &Key| find(&listed, &it.to_string())?.uploaded;
+        for part in leftovers::decide(listing, self.parts, uploaded, clocks.host.min(clocks.store))
+        {
+            // Swift's listings can lag, and a snapshot that they omit still needs its parts.
+            let mut snapshot = part.clone();
+            snapshot.part = None;
+            if self.parts == Parts::Copied || store.head(&snapshot.to_string()).await?.is_none() {
+                expired.push(part);
+            }
+        }
+        let mut round = self.delete_all(store.as_ref(), &listed, expired, now).await;
         round.immutable += skipped.len() as u64;
         let base = listing
             .tail()
@@ -122,7 +124,9 @@ impl Collector {
             .filter(|it| self.verified.get(it) == Some(&false));
         round.corrupt_base = base.map(|it| it.key.clone());
         for timeline in retention::obsolete_records(listing) {
-            if let Err(error) = store.delete(&timeline.record_key(prefix)).await {
+            if let Some(record) = find(&listed, &timeline.record_key(prefix))
+                && let Err(error) = self.delete(store.as_ref(), record, now).await
+            {
                 tracing::debug!(%error, "garbage collection failed to delete a timeline record");
             }
         }
@@ -155,38 +159,92 @@ impl Collector {
                 self.verified.insert(full.clone(), is_intact);
                 Ok(is_intact)
             }
-            Ok(Err(ReadError::Store(error))) if error.key_error().is_none() => Err(error),
+            Ok(Err(ReadError::Store(error)))
+                if error.key_error().is_none() && !error.is_archived() =>
+            {
+                Err(error)
+            }
             Ok(Err(_)) | Err(_) => Ok(false),
         }
     }
-}
 
-async fn delete(store: &dyn Store, keys: Vec<Key>) -> Round {
-    let mut round = Round::default();
-    for key in keys {
-        let counted = match (key.part, key.name.kind()) {
-            (Some(_), _) => CollectedKind::Part,
-            (None, Kind::Full) => CollectedKind::Full,
-            (None, Kind::Delta { .. }) => CollectedKind::Delta,
-        };
-        let key = key.to_string();
-        match store.delete(&key).await {
-            Ok(()) => {
-                tracing::info!(%key, "garbage collection deleted an object");
-                *round.deleted.entry(counted).or_default() += 1;
+    fn is_locked(&self, object: &Listed, now: Timestamp) -> bool {
+        object.immutable_until > Some(now)
+            || self.locks.postpones(&object.key, object.uploaded, now)
+    }
+
+    /// Returns `false` if the object is locked.
+    async fn delete(
+        &mut self,
+        store: &dyn Store,
+        object: &Listed,
+        now: Timestamp,
+    ) -> Result<bool, StoreError> {
+        if self.is_locked(object, now) {
+            return Ok(false);
+        }
+        match store.delete(&object.key).await {
+            Err(error) if matches!(error.kind, ErrorKind::Immutable(_) | ErrorKind::Denied(_)) => {
+                let until = store
+                    .head(&object.key)
+                    .await
+                    .ok()
+                    .and_then(|it| it?.immutable_until);
+                // Some servers report a lock as a plain `AccessDenied`.
+                if matches!(error.kind, ErrorKind::Denied(_)) && until <= Some(now) {
+                    return Err(error);
+                }
+                self.locks
+                    .refused(object.key.clone(), object.uploaded, until, now);
+                Ok(false)
             }
-            Err(error) if matches!(error.kind, ErrorKind::Immutable(_)) => round.immutable += 1,
-            Err(error) => {
-                tracing::warn!(%error, "garbage collection failed to delete an object");
-                *round.failed.entry(counted).or_default() += 1;
-                round.error = Some(error);
-                if round.failed.values().sum::<u64>() >= MAX_ERRORS {
-                    break;
+            result => result.map(|()| true),
+        }
+    }
+
+    async fn delete_all(
+        &mut self,
+        store: &dyn Store,
+        listed: &[Listed],
+        keys: Vec<Key>,
+        now: Timestamp,
+    ) -> Round {
+        let mut round = Round::default();
+        for key in keys {
+            let counted = match (key.part, key.name.kind()) {
+                (Some(_), _) => CollectedKind::Part,
+                (None, Kind::Full) => CollectedKind::Full,
+                (None, Kind::Delta { .. }) => CollectedKind::Delta,
+            };
+            let Some(object) = find(listed, &key.to_string()) else {
+                continue;
+            };
+            match self.delete(store, object, now).await {
+                Ok(true) => {
+                    tracing::info!(%key, "garbage collection deleted an object");
+                    *round.deleted.entry(counted).or_default() += 1;
+                }
+                Ok(false) => round.immutable += 1,
+                Err(error) => {
+                    tracing::warn!(%error, "garbage collection failed to delete an object");
+                    *round.failed.entry(counted).or_default() += 1;
+                    round.error = Some(error);
+                    if round.failed.values().sum::<u64>() >= MAX_ERRORS {
+                        break;
+                    }
                 }
             }
         }
+        round
     }
-    round
+}
+
+fn find<'a>(sorted: &'a [Listed], key: &str) -> Option<&'a Listed> {
+    sorted.get(
+        sorted
+            .binary_search_by(|it| it.key.as_str().cmp(key))
+            .ok()?,
+    )
 }
 
 /// Removes the snapshots whose key is missing, because the configured key may be the wrong one. Fails unless a restore

@@ -1,5 +1,6 @@
-//! The commands that operate on a backup store: `inspect`, `verify`, `history`, `get`, `snapshot`, `restore` and `copy`.
+//! The commands that operate on a backup store.
 
+pub mod check_store;
 pub mod copy;
 pub mod get;
 pub mod history;

@@ -29,9 +29,11 @@ pub(crate) mod upload;
 use std::fmt;
 use std::ops::Range;
 use std::pin::Pin;
+use std::time::Duration;
 
 use bytes::Bytes;
 use druid_core::backup::access::Access;
+use druid_core::backup::versions::Versioning;
 use jiff::Timestamp;
 use thiserror::Error;
 use tokio::sync::mpsc;
@@ -46,8 +48,10 @@ pub trait Store: fmt::Debug + Send + Sync {
     /// empty store, as in etcd-backup-restore. A missing bucket is [`ErrorKind::NoContainer`].
     fn list<'a>(&'a self, prefix: &'a str) -> StoreFuture<'a, Vec<Listed>>;
 
-    /// Sets [`Listed::excluded`] on the listed objects. Some providers require additional requests for this.
-    fn marked<'a>(&'a self, prefix: &'a str, listed: Vec<Listed>) -> StoreFuture<'a, Vec<Listed>>;
+    /// Returns whether a listed object is excluded from restores. See [`Listed::may_be_excluded`].
+    fn is_excluded<'a>(&'a self, _key: &'a str) -> StoreFuture<'a, bool> {
+        Box::pin(async { Ok(false) })
+    }
 
     /// Returns an object's metadata, or `None` if the object or the bucket does not exist.
     fn head<'a>(&'a self, key: &'a str) -> StoreFuture<'a, Option<Listed>>;
@@ -62,7 +66,12 @@ pub trait Store: fmt::Debug + Send + Sync {
     /// Deletes an object. A missing object is not an error.
     fn delete<'a>(&'a self, key: &'a str) -> StoreFuture<'a, ()>;
 
-    /// Probes whether an object is public and whether the credentials reach other buckets. Requires a prior listing.
+    /// Probes the versioning of the bucket with a listed object. Wrappers do not forward this call.
+    fn versioning<'a>(&'a self, _key: &'a str) -> StoreFuture<'a, Versioning> {
+        Box::pin(async { Ok(Versioning::Disabled) })
+    }
+
+    /// Probes whether an object is public and whether the credentials reach other buckets.
     fn access<'a>(&'a self, _key: &'a str) -> StoreFuture<'a, Access> {
         Box::pin(async { Ok(Access::default()) })
     }
@@ -83,8 +92,20 @@ pub struct Listed {
     pub uploaded: Option<Timestamp>,
     /// The end of the immutability period, if the store reports it.
     pub immutable_until: Option<Timestamp>,
-    /// Whether the object is excluded from restores. See [`Store::marked`].
-    pub excluded: bool,
+    /// Whether [`Store::is_excluded`] can be true. That call costs a request.
+    pub may_be_excluded: bool,
+}
+
+impl Listed {
+    fn new(key: String, bytes: Option<u64>, uploaded: Option<Timestamp>) -> Self {
+        Self {
+            key,
+            bytes,
+            uploaded,
+            immutable_until: None,
+            may_be_excluded: false,
+        }
+    }
 }
 
 /// The streamed content of an upload.
@@ -132,12 +153,26 @@ pub enum ErrorKind {
     /// The bucket, container or directory does not exist.
     #[error("the container {0:?} does not exist; create it, or check --store-container")]
     NoContainer(String),
-    /// The credentials are invalid or lack permissions.
+    /// The credentials cannot be loaded, or the store does not accept them for any request.
+    #[error("access denied ({0}); check the backup store's credentials")]
+    Credentials(String),
+    /// The credentials lack a permission. Without an error code, they may also be invalid.
     #[error("access denied ({0}); check the backup store's credentials and permissions")]
     Denied(String),
     /// The object cannot be deleted or overwritten yet.
     #[error("the object is immutable ({0}); it can be deleted when its retention period ends")]
     Immutable(String),
+    #[error("the object is archived ({0}); restore it from its archive storage class")]
+    Archived(String),
+    #[error("the backup store does not support the request ({0})")]
+    Unsupported(String),
+    #[error("the backup store rejected the request ({0})")]
+    Rejected(String),
+    #[error("the backup store is throttling requests ({why}); retry later")]
+    Throttled {
+        why: String,
+        retry_after: Option<Duration>,
+    },
     /// All attempts failed, the last with a timeout.
     #[error("timed out after {seconds} s (attempts: {tries}); check the endpoint and the network")]
     TimedOut {
@@ -162,6 +197,20 @@ pub enum ErrorKind {
     Other(String),
 }
 
+impl ErrorKind {
+    pub(crate) fn other(why: impl fmt::Display) -> Self {
+        Self::Other(why.to_string())
+    }
+
+    /// Returns whether a retry may succeed without a configuration change.
+    pub fn is_transient(&self) -> bool {
+        matches!(
+            self,
+            Self::TimedOut { .. } | Self::Unavailable { .. } | Self::Throttled { .. } | Self::Full
+        )
+    }
+}
+
 impl StoreError {
     pub fn key(verb: &'static str, object: impl fmt::Display, error: KeyError) -> Self {
         Self {
@@ -179,19 +228,12 @@ impl StoreError {
         }
     }
 
-    /// Returns whether a retry may succeed without a configuration change.
-    #[cfg(test)]
-    pub(crate) fn is_temporary(&self) -> bool {
-        match self.kind {
-            ErrorKind::TimedOut { .. } | ErrorKind::Unavailable { .. } | ErrorKind::Full => true,
-            ErrorKind::NotFound
-            | ErrorKind::NoContainer(_)
-            | ErrorKind::Denied(_)
-            | ErrorKind::Immutable(_)
-            | ErrorKind::Abandoned
-            | ErrorKind::Key(_)
-            | ErrorKind::NoListing(_)
-            | ErrorKind::Other(_) => false,
-        }
+    /// Returns whether a listed object has been deleted or archived, while the store itself works.
+    pub(crate) fn is_unretrievable(&self) -> bool {
+        self.kind == ErrorKind::NotFound || self.is_archived()
+    }
+
+    pub fn is_archived(&self) -> bool {
+        matches!(self.kind, ErrorKind::Archived(_))
     }
 }

@@ -102,7 +102,11 @@ impl StoreBackups {
         }
         let read = |object: &Object, at| {
             match read::fingerprint_at(runtime, &self.location.store, object, Some(at), spool) {
-                Err(ReadError::Store(error)) if error.key_error().is_none() => Err(error.into()),
+                Err(ReadError::Store(error))
+                    if error.key_error().is_none() && !error.is_archived() =>
+                {
+                    Err(error.into())
+                }
                 // A full volume or a missing key must not pass for an unreachable store, with which a member of several
                 // starts.
                 Err(error) => {

@@ -140,7 +140,7 @@ impl Secondary {
             tracing::warn!(
                 key = skipped.corrupt.map(tracing::field::display),
                 why = skipped.message,
-                "skipped a superseded snapshot that is corrupt in the primary store"
+                "skipped a superseded snapshot that is corrupt or archived in the primary store"
             );
         }
         Ok(report)

@@ -278,6 +278,7 @@ pub(crate) fn stored_fingerprint(
     create_dir(&store.spool)?;
     match read::fingerprint_at(runtime, &store.location.store, object, at, &store.spool) {
         Err(ReadError::Damaged(_)) => Ok(None),
+        Err(ReadError::Store(error)) if error.is_archived() => Ok(None),
         // The first encrypted full snapshot can have the same revision.
         Err(ReadError::Store(error)) if error.key_error() == Some(&KeyError::Plaintext) => Ok(None),
         read => Ok(read?),

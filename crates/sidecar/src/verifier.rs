@@ -279,14 +279,6 @@ mod tests {
             self.inner.list(prefix)
         }
 
-        fn marked<'a>(
-            &'a self,
-            prefix: &'a str,
-            listed: Vec<Listed>,
-        ) -> StoreFuture<'a, Vec<Listed>> {
-            self.inner.marked(prefix, listed)
-        }
-
         fn head<'a>(&'a self, key: &'a str) -> StoreFuture<'a, Option<Listed>> {
             self.inner.head(key)
         }

@@ -16,6 +16,8 @@ pub enum Act {
     Pass,
     /// Responds with this status and an empty body.
     Status(u16),
+    /// Forwards the request after this many milliseconds.
+    Delay(u64),
     /// Never responds.
     Hang,
     /// Forwards the request and truncates the response after this many bytes.
@@ -117,6 +119,10 @@ async fn serve(
     }) {
         Act::Pass => usize::MAX,
         Act::Cut(bytes) => bytes,
+        Act::Delay(millis) => {
+            tokio::time::sleep(std::time::Duration::from_millis(millis)).await;
+            usize::MAX
+        }
         Act::Hang => {
             // Wait until the client disconnects.
             client.read_u8().await?;

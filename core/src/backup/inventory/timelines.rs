@@ -78,7 +78,7 @@ pub(super) fn warnings(timelines: &Timelines) -> Vec<String> {
         let id = timeline.id;
         if timeline.record.is_none() && (timeline.is_recorded || id != TimelineId::INITIAL) {
             let defect = if timeline.is_recorded {
-                "corrupt"
+                "corrupt or archived"
             } else {
                 "missing"
             };

@@ -25,7 +25,7 @@ const MAX_COMPARISONS: usize = 4;
 /// Two snapshotters of one cluster overlap all the time, and their full snapshots must not evict the older ones.
 const MAX_OVERLAPS_PER_HOUR: usize = 2;
 
-/// Returns the interval between audits, each of which lists the store.
+/// Returns the interval between audits. In a large store, most are [spot checks](super::spot_check).
 pub fn period(delta_period: Option<SignedDuration>) -> SignedDuration {
     delta_period.map_or(MAX_PERIOD, |it| {
         it.saturating_mul(3).clamp(MIN_PERIOD, MAX_PERIOD)
@@ -98,14 +98,7 @@ impl Audit {
         evidence: &Evidence,
     ) -> Result<Verdict, Probe> {
         let (timelines, own) = (listing.timelines(), listing.timeline());
-        if cluster.author.cluster != self.cluster
-            || cluster
-                .author
-                .origin
-                .is_some_and(|it| self.origin != Some(it))
-            || self
-                .located_at
-                .is_some_and(|it| !cluster.log_reaches_back_to(it))
+        if !self.is_same_cluster(cluster)
             || !timelines.admits(own, cluster.revision)
             || timelines.is_continued_elsewhere(own)
             || may_resume(timelines, own, cluster)
@@ -148,6 +141,17 @@ impl Audit {
         Ok(Verdict::Continue)
     }
 
+    pub fn is_same_cluster(&self, cluster: &Cluster) -> bool {
+        cluster.author.cluster == self.cluster
+            && cluster
+                .author
+                .origin
+                .is_none_or(|it| self.origin == Some(it))
+            && self
+                .located_at
+                .is_none_or(|it| cluster.log_reaches_back_to(it))
+    }
+
     fn may_supersede_overlap(&mut self, listing: &Listing, now: Timestamp) -> bool {
         let base = listing.tail().0.map(|it| it.key.name.clone());
         self.overlaps
@@ -158,7 +162,7 @@ impl Audit {
         self.overlaps.contains_key(&base)
     }
 
-    fn is_expected(&self, name: &Name) -> bool {
+    pub(super) fn is_expected(&self, name: &Name) -> bool {
         match name.kind() {
             Kind::Full => self.boundaries.contains(&name.last()),
             Kind::Delta { .. } => self.known.contains(name),

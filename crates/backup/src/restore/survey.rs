@@ -13,7 +13,6 @@ use super::agreement;
 use super::progress::{Observer, Unobserved};
 use super::read::{self, ReadError};
 pub(crate) use super::survey_error::SurveyError;
-use crate::store::ErrorKind;
 use crate::store::location::Location;
 
 /// Each object occupies one CPU core while it is decompressed.
@@ -72,7 +71,7 @@ fn note(
             known.damaged.insert(key, why);
         }
         (Ok(known), Err(ReadError::Store(error)))
-            if matches!(error.kind, ErrorKind::NotFound | ErrorKind::Key(_)) =>
+            if error.is_unretrievable() || error.key_error().is_some() =>
         {
             known.skipped.insert(key, error.kind.to_string());
         }

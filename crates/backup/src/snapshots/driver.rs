@@ -72,6 +72,11 @@ pub(super) struct Driver {
     /// A timeline that the next survey must leave to another writer.
     disputed: Option<TimelineId>,
     next_audit: Instant,
+    /// Set while spot checks stand in for complete audits.
+    baseline: Option<Box<timeline::Baseline>>,
+    /// The time between complete listings, if the store is large.
+    listing_interval: Option<Duration>,
+    collected_at: Option<Instant>,
     handover_end: Instant,
     /// The users and roles of the newest full snapshot.
     stored_auth: Option<AuthState>,
@@ -112,6 +117,7 @@ enum Completion {
     Event(Event),
     Surveyed(Result<Box<Surveyed>, SurveyError>),
     Audited(Result<AuditReport, SurveyError>),
+    SpotChecked(Box<timeline::Baseline>),
     /// The auth state was read before the snapshot started.
     Full(
         Result<Option<Object>, FullError>,
@@ -160,6 +166,9 @@ impl Driver {
             standing: watch::Sender::new(None),
             disputed: None,
             next_audit: Instant::now(),
+            baseline: None,
+            listing_interval: None,
+            collected_at: None,
             handover_end: Instant::now(),
             stored_auth: None,
             outdated: None,
@@ -342,6 +351,13 @@ impl Driver {
                 Event::SurveyFailed(why)
             }
             Completion::Audited(Ok(report)) => self.on_audited(report),
+            Completion::SpotChecked(next) => {
+                self.baseline = self
+                    .baseline
+                    .take()
+                    .map(|it| std::cmp::max_by_key(it, next, |it| it.listed_at));
+                return None;
+            }
             Completion::Audited(Err(error)) => {
                 tracing::warn!(%error, "checking the backup store for a second writer failed");
                 return None;

@@ -14,6 +14,7 @@ use druid_core::backup::retention::is_redundant;
 use druid_core::backup::timeline::Timeline;
 use druid_core::backup::writer::audit::{Audit, Verdict};
 use druid_core::backup::writer::locate::{Cluster, Evidence, Located, Probe, locate};
+use druid_core::backup::writer::spot_check::SpotCheck;
 use druid_core::etcd::Revision;
 use druid_core::etcd::data_dir::ClusterId;
 use druid_core::etcd::snapshot_file::Database;
@@ -231,6 +232,45 @@ impl Surveyor {
         }
     }
 
+    /// Returns the next spot check, or `None` if a complete audit is required.
+    pub(super) async fn spot_check(
+        &self,
+        own: &OwnTimeline,
+        check: SpotCheck,
+    ) -> Result<Option<SpotCheck>, SurveyError> {
+        let (cluster, mut keys) = (self.cluster(true).await?, Vec::new());
+        for prefix in check.prefixes(cluster.revision) {
+            keys.extend(
+                self.location
+                    .store
+                    .list(&prefix)
+                    .await?
+                    .into_iter()
+                    .map(|it| it.key),
+            );
+        }
+        let audit = own.audit();
+        Ok(check
+            .confirm(&keys, &audit)
+            .filter(|_| audit.is_same_cluster(&cluster)))
+    }
+
+    pub(super) fn first_spot_check(&self, listing: &Listing) -> Option<SpotCheck> {
+        SpotCheck::after(listing, &self.location.prefix)
+    }
+
+    /// Returns the recipients to which new snapshots are encrypted.
+    pub(super) fn recipients(&self) -> Option<Vec<String>> {
+        Some(
+            self.location
+                .store
+                .keys()?
+                .current()
+                .ok()?
+                .recipient_names(),
+        )
+    }
+
     /// Deletes the snapshots of failed restores, without waiting for garbage collection. Each restore has
     /// verified the chain from which it built its snapshot, and that chain stays.
     async fn delete_failed_restores(&self, listing: Listing) -> Listing {
@@ -316,7 +356,7 @@ impl Surveyor {
 }
 
 /// Runs a blocking read. Only a failure of the store is an error: a snapshot that cannot be read otherwise must not
-/// block the new snapshots that replace it. That includes a snapshot whose key was lost, or that was deleted.
+/// block the new snapshots that replace it. That includes a snapshot whose key was lost, or that was deleted or archived.
 async fn read_object<T: Send + 'static>(
     object: &Object,
     read: impl FnOnce(&Handle, &Object) -> Result<T, ReadError> + Send + 'static,
@@ -334,7 +374,7 @@ async fn read_object<T: Send + 'static>(
     {
         Ok(Ok(Ok(found))) => Ok(Some(found)),
         Ok(Ok(Err(ReadError::Store(error))))
-            if error.kind != ErrorKind::NotFound
+            if !error.is_unretrievable()
                 && !matches!(error.key_error(), Some(KeyError::Missing { .. })) =>
         {
             Err(error)

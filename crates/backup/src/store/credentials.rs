@@ -33,6 +33,13 @@ impl Env {
         value.filter(|it| !it.is_empty())
     }
 
+    /// Returns all variables as [`Self::get`] does.
+    pub fn all(&self) -> impl Iterator<Item = (String, String)> {
+        self.0
+            .keys()
+            .filter_map(|it| Some((it.clone(), self.get(it)?.to_owned())))
+    }
+
     /// Returns a password. Spaces may be significant, so only the line ending is trimmed.
     fn password(&self, name: &str) -> Option<Secret> {
         self.get(name)?;
@@ -379,6 +386,7 @@ pub(crate) use accounts::{
     AbsAccount, AbsLogin, GcsAccount, GcsLogin, IdOrName, S3Account, S3Login, SseKey, SwiftAccount,
     SwiftLogin, is_ip,
 };
+pub(crate) use endpoint::with_scheme;
 pub(crate) use oss_account::OssAccount;
 
 #[cfg(test)]

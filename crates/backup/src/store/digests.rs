@@ -53,8 +53,8 @@ impl Store for Digests {
         self.inner.list(prefix)
     }
 
-    fn marked<'a>(&'a self, prefix: &'a str, listed: Vec<Listed>) -> StoreFuture<'a, Vec<Listed>> {
-        self.inner.marked(prefix, listed)
+    fn is_excluded<'a>(&'a self, key: &'a str) -> StoreFuture<'a, bool> {
+        self.inner.is_excluded(key)
     }
 
     fn head<'a>(&'a self, key: &'a str) -> StoreFuture<'a, Option<Listed>> {

@@ -17,7 +17,7 @@ use tokio::sync::mpsc::Receiver;
 use crate::encryption::format::{self, Claims, DecryptFailure, MAGIC, MAX_HEADER_BYTES};
 use crate::encryption::{KeyError, Keyring, Keys};
 use crate::store::upload::Sink;
-use crate::store::{Body, ErrorKind, Listed, Piece, Store, StoreError, StoreFuture};
+use crate::store::{Body, Listed, Piece, Store, StoreError, StoreFuture};
 
 /// Encrypts uploads. Downloads stay encrypted, because they are ranges, and because a copy needs the stored bytes.
 #[derive(Debug)]
@@ -52,8 +52,8 @@ impl Store for Encrypting {
         self.inner.list(prefix)
     }
 
-    fn marked<'a>(&'a self, prefix: &'a str, listed: Vec<Listed>) -> StoreFuture<'a, Vec<Listed>> {
-        self.inner.marked(prefix, listed)
+    fn is_excluded<'a>(&'a self, key: &'a str) -> StoreFuture<'a, bool> {
+        self.inner.is_excluded(key)
     }
 
     fn head<'a>(&'a self, key: &'a str) -> StoreFuture<'a, Option<Listed>> {
@@ -219,7 +219,7 @@ async fn written_record(
     for base in bases {
         match check_header(store, &base.key).await {
             Ok(Ok(header)) => return Ok(header.timeline),
-            Err(error) if error.kind != ErrorKind::NotFound => return Err(error),
+            Err(error) if !error.is_unretrievable() => return Err(error),
             Ok(Err(_)) | Err(_) => {}
         }
     }
@@ -274,7 +274,7 @@ pub(crate) async fn outdated_snapshot(
             }
             recipients.len() == wanted.len() && wanted.iter().all(|it| recipients.contains(it))
         }
-        Err(error) if error.kind != ErrorKind::NotFound => return Err(error),
+        Err(error) if !error.is_unretrievable() => return Err(error),
         Ok(Err(_)) | Err(_) => false,
     };
     Ok((!is_current).then(|| base.key.clone()))
@@ -293,7 +293,7 @@ pub(crate) async fn lacks_key(store: &dyn Store, key: &Key) -> Result<bool, Stor
     }
     let lacks = match recipients(store, key).await {
         Ok(found) => !found.is_empty() && !keyring.has_any(&found),
-        Err(error) if error.kind == ErrorKind::NotFound => false,
+        Err(error) if error.is_unretrievable() => false,
         Err(error) => return Err(error),
     };
     if lacks {

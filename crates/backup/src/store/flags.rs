@@ -163,7 +163,7 @@ macro_rules! store_args {
             kms_key: String,
             /// Maximum number of parts to upload in parallel
             ///
-            /// The actual number may be lower, to limit memory use.
+            /// The parts in memory are limited to 32 MiB, which allows 5 at the default part size.
             #[arg(id = concat!($dash, "max-parallel-chunk-uploads"),
                 long = concat!($dash, "max-parallel-chunk-uploads"),
                 default_value_t = 5, value_name = "N")]

@@ -128,7 +128,11 @@ impl StoreSelection {
 fn is_rejection(error: &StoreError) -> bool {
     matches!(
         error.kind,
-        ErrorKind::Denied(_) | ErrorKind::NotFound | ErrorKind::Other(_)
+        ErrorKind::Denied(_)
+            | ErrorKind::NotFound
+            | ErrorKind::Other(_)
+            | ErrorKind::Rejected(_)
+            | ErrorKind::Unsupported(_)
     )
 }
 

@@ -103,10 +103,6 @@ impl Store for Local {
         Box::pin(self.run("list", prefix, move || walk(&root, &below)))
     }
 
-    fn marked<'a>(&'a self, _: &'a str, listed: Vec<Listed>) -> StoreFuture<'a, Vec<Listed>> {
-        Box::pin(async { Ok(listed) })
-    }
-
     fn head<'a>(&'a self, key: &'a str) -> StoreFuture<'a, Option<Listed>> {
         Box::pin(async move {
             let path = self.path("read", key)?;
@@ -174,7 +170,7 @@ fn listed(key: String, file: Option<&fs::Metadata>) -> Listed {
         bytes: Some(file.map_or(0, fs::Metadata::len)),
         uploaded: file.and_then(|it| it.modified().ok()?.try_into().ok()),
         immutable_until: None,
-        excluded: false,
+        may_be_excluded: false,
     }
 }
 

@@ -1,11 +1,13 @@
 //! Opens a backup store from flags and environment variables.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use druid_core::backup::copied::Manifest;
 use druid_core::backup::listing::Listing;
-use druid_core::backup::names::{Name, NameError, Prefix};
+use druid_core::backup::names::{Key, Name, NameError, Prefix};
+use futures_util::future::join_all;
 use thiserror::Error;
 
 use super::credentials::{
@@ -103,13 +105,28 @@ impl Location {
         self.clone().with_keys(keys.as_ref())
     }
 
-    /// Lists this cluster's objects, omitting snapshots that are excluded from restores.
+    /// Lists this cluster's objects, omitting snapshots that are excluded from restores. Fails if the tags of a
+    /// snapshot in the newest chain may not be read, because either guess could restore the wrong data.
     pub async fn listing(&self) -> Result<Listing, StoreError> {
         let (listing, listed) = self.complete_listing().await?;
-        let listed = self.store.marked(&self.prefix.to_list(), listed).await?;
-        let excluded = listed.iter().filter(|it| it.excluded);
-        let excluded = excluded.map(|it| it.key.as_str());
-        let listing = listing.excluding(excluded);
+        let (excluded, denied) = self.exclusions(&listed).await?;
+        for timeline in listing
+            .timelines()
+            .active()
+            .iter()
+            .filter(|_| !denied.is_empty())
+        {
+            let listing = listing.on(timeline.id);
+            let (base, deltas) = listing.tail();
+            if let Some(error) = base
+                .into_iter()
+                .chain(deltas)
+                .find_map(|it| denied.get(&it.key.to_string()))
+            {
+                return Err(error.clone());
+            }
+        }
+        let listing = listing.excluding(excluded.iter().map(String::as_str));
         self.require_prefix_above_v2(&listing, &listed)?;
         let (listing, forged) =
             encrypted::authenticate_records(self.store.as_ref(), listing).await?;
@@ -117,6 +134,37 @@ impl Location {
             Some(key) => Err(StoreError::key("read", key, KeyError::ForgedRecord)),
             None => Ok(listing),
         }
+    }
+
+    /// Returns the keys of the excluded snapshots. They include those whose tags may not be read, which are also returned
+    /// with their errors.
+    pub(crate) async fn exclusions(
+        &self,
+        listed: &[Listed],
+    ) -> Result<(BTreeSet<String>, BTreeMap<String, StoreError>), StoreError> {
+        let candidates: Vec<_> = listed
+            .iter()
+            .filter(|it| it.may_be_excluded && Key::parse(&self.prefix, &it.key).is_ok())
+            .collect();
+        let (mut excluded, mut denied) = (BTreeSet::new(), BTreeMap::new());
+        for batch in candidates.chunks(PARALLEL_TAG_REQUESTS) {
+            let results = join_all(batch.iter().map(|it| self.store.is_excluded(&it.key))).await;
+            for (object, result) in batch.iter().zip(results) {
+                match result {
+                    Ok(false) => continue,
+                    Ok(true) => {}
+                    Err(error) if matches!(error.kind, ErrorKind::Denied(_)) => {
+                        denied.insert(object.key.clone(), error);
+                    }
+                    Err(error) => return Err(error),
+                }
+                excluded.insert(object.key.clone());
+            }
+        }
+        if let Some(error) = denied.values().next() {
+            tracing::warn!(%error, snapshots = denied.len(), "snapshots with unreadable tags count as excluded");
+        }
+        Ok((excluded, denied))
     }
 
     /// Lists this cluster's objects, including the excluded snapshots. The timeline records are not authenticated.
@@ -131,10 +179,23 @@ impl Location {
             return Ok(Manifest::default());
         };
         let text = self
-            .store
-            .get(&number.key(&self.prefix), 0..MAX_MANIFEST_BYTES)
+            .unless_archived(&number.key(&self.prefix), MAX_MANIFEST_BYTES)
             .await?;
-        Ok(Manifest::parse(&String::from_utf8_lossy(&text)))
+        Ok(Manifest::parse(&String::from_utf8_lossy(
+            &text.unwrap_or_default(),
+        )))
+    }
+
+    /// Reads up to `limit` bytes of an object.
+    pub(crate) async fn unless_archived(
+        &self,
+        key: &str,
+        limit: u64,
+    ) -> Result<Option<bytes::Bytes>, StoreError> {
+        match self.store.get(key, 0..limit).await {
+            Err(error) if error.is_archived() => Ok(None),
+            read => read.map(Some),
+        }
     }
 
     /// Returns a new listing if snapshots of an `earlier` one have been deleted, which lets a failed reader continue.
@@ -165,6 +226,7 @@ impl Location {
     }
 }
 
+const PARALLEL_TAG_REQUESTS: usize = 32;
 const MAX_MANIFEST_BYTES: u64 = 64 << 20;
 pub(crate) const MAX_RECORD_BYTES: u64 = 1 << 20;
 
@@ -178,8 +240,8 @@ async fn read_listing(location: &Location, listed: &[Listed]) -> Result<Listing,
         let key = timeline.record_key(&location.prefix);
         match location.store.get(&key, 0..MAX_RECORD_BYTES).await {
             Ok(bytes) => timeline.record = serde_json::from_slice(&bytes).ok(),
-            // Garbage collection has deleted the record since the listing.
-            Err(error) if error.kind == ErrorKind::NotFound => {}
+            // A record is never rewritten, so a lifecycle rule reaches it while its timeline is still in use.
+            Err(error) if error.is_unretrievable() => {}
             Err(error) => return Err(error),
         }
     }
@@ -269,11 +331,16 @@ impl StoreFlags {
     /// Opens the store with custom timeouts.
     pub(crate) fn open_with(&self, env: &Env, timeouts: Timeouts) -> Result<Location, OpenError> {
         self.keys.as_ref().map(Keys::current).transpose()?;
-        let location = self.open_found(&self.find(env)?, timeouts)?;
+        let location = self.open_found(&self.find(env)?, env, timeouts)?;
         Ok(location.with_keys(self.keys.as_ref()))
     }
 
-    fn open_found(&self, found: &ResolvedStore, timeouts: Timeouts) -> Result<Location, OpenError> {
+    fn open_found(
+        &self,
+        found: &ResolvedStore,
+        env: &Env,
+        timeouts: Timeouts,
+    ) -> Result<Location, OpenError> {
         let flag = self.store_role.flags();
         let provider = self.provider.ok_or(OpenError::NoProvider(flag))?;
         let mut prefix = Prefix::parse(&self.prefix)?;
@@ -305,7 +372,7 @@ impl StoreFlags {
                     parallel: self.parallel,
                     parts: site.max_parts(),
                 };
-                let store = connect(site, timeouts, limits);
+                let store = connect(site, env, timeouts, limits);
                 let store = store.map_err(|error| OpenError::Site { provider, error })?;
                 (store, site.address())
             }
@@ -319,7 +386,7 @@ impl StoreFlags {
 }
 
 #[cfg(not(feature = "full"))]
-fn connect(_: &Site, _: Timeouts, _: Limits) -> Result<Arc<dyn Store>, SiteError> {
+fn connect(_: &Site, _: &Env, _: Timeouts, _: Limits) -> Result<Arc<dyn Store>, SiteError> {
     Err(SiteError::NotBuilt)
 }
 
@@ -353,7 +420,7 @@ pub(crate) struct Reopening {
 impl Reopening {
     pub(crate) fn open(flags: StoreFlags, env: Env) -> Result<Self, OpenError> {
         let found = flags.find(&env)?;
-        let location = flags.open_found(&found, Timeouts::default())?;
+        let location = flags.open_found(&found, &env, Timeouts::default())?;
         Ok(Self {
             flags,
             env,
@@ -367,7 +434,9 @@ impl Reopening {
     pub(crate) fn current(&mut self) -> Result<Location, OpenError> {
         let found = self.flags.find(&self.env)?;
         if found != self.found {
-            self.location = self.flags.open_found(&found, Timeouts::default())?;
+            self.location = self
+                .flags
+                .open_found(&found, &self.env, Timeouts::default())?;
             self.found = found;
         }
         Ok(self.location.clone())

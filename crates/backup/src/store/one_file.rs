@@ -152,7 +152,7 @@ impl OneFile {
             bytes: Some(self.bytes + self.digest.len() as u64),
             uploaded: None,
             immutable_until: None,
-            excluded: false,
+            may_be_excluded: false,
         }
     }
 
@@ -197,10 +197,6 @@ impl Store for OneFile {
         let mut objects = vec![self.listed()];
         objects.retain(|it| it.key.starts_with(prefix));
         Box::pin(async { Ok(objects) })
-    }
-
-    fn marked<'a>(&'a self, _: &'a str, listed: Vec<Listed>) -> StoreFuture<'a, Vec<Listed>> {
-        Box::pin(async { Ok(listed) })
     }
 
     fn head<'a>(&'a self, key: &'a str) -> StoreFuture<'a, Option<Listed>> {

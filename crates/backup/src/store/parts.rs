@@ -3,11 +3,11 @@
 /// The minimum part size of S3, and the default of `--min-chunk-size`.
 pub(crate) const SMALLEST_PART: u64 = 5 << 20;
 
-/// Memory budget of an upload at the minimum part size.
-const MEMORY_BUDGET: u64 = 16 << 20;
+/// Memory budget of an upload. It has space for five parts of the minimum size in flight.
+const MEMORY_BUDGET: u64 = 32 << 20;
 
-/// In addition to the parts in flight, one part is queued and one is being filled.
-const BUFFERED_PARTS: u64 = 2;
+/// In addition to the parts in flight, one part is being filled.
+const BUFFERED_PARTS: u64 = 1;
 
 /// Limits from `--min-chunk-size`, `--max-parallel-chunk-uploads` and the provider.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,7 +60,7 @@ mod tests {
     fn typical_database_is_uploaded_with_the_minimum_part_size() {
         let plan = Plan {
             part: 5 << 20,
-            parallel: 1,
+            parallel: 5,
         };
         assert_eq!(DEFAULT.plan(Some(345 << 20)), plan);
         assert_eq!(DEFAULT.plan(Some(8 << 30)), plan);

@@ -1,111 +1,93 @@
 //! Object stores accessed over HTTP.
 //!
-//! opendal implements the provider protocols and request signing; [`self::http`] adds timeouts and retries. This module
-//! relies on the following behavior of opendal 0.59, taken from its source. Parts are sent as they are written, and the
-//! object appears with the last request. `abort` removes the parts but dropping a writer does not, so uploads run in
-//! their own task. A listing continues until the provider reports the last page.
+//! Each provider implements [`Protocol`]. [`transport`] retries the requests, [`login`] signs them, and
+//! [`error_responses`] classifies every failure.
 //!
-//! A deletion that a retention policy rejects becomes [`ErrorKind::Immutable`]. The end of the retention period is only
-//! available per object, not in listings.
+//! The library reqsign loads credentials and computes signatures. The requests are built here, because a backup needs few
+//! operations, but details that the storage libraries hide:
 //!
-//! S3 buckets are listed with versions, which object lock requires. Reads and deletions address the oldest version: see
-//! [`druid_core::backup::versions`]. If the server or the permissions do not allow listing versions, the current
-//! objects are used, and version listing is retried later.
-//!
-//! Parts left by a killed process are invisible but billed. A lifecycle rule for incomplete uploads removes them.
+//! - opendal 0.59 exposes neither tags nor locks, reads an unknown document as an empty listing, sends SSE-KMS headers with
+//!   every part, and stores Swift segments outside the prefix. Its retries would reuse an expired signature.
+//! - `object_store` 0.14 has no Swift, and cannot list or delete versions.
+//! - The vendors' SDKs would need one adapter, one retry policy and one error mapping each, and none covers Swift.
 
-mod access;
-mod alibaba;
-mod causes;
+mod azure;
 mod error_responses;
-mod http;
+mod gcs;
+mod http_client;
+mod identities;
 mod keystone;
-mod pages;
-mod providers;
+mod login;
+mod multipart;
+mod protocol;
 mod redact;
-mod response_metadata;
+mod s3;
 mod swift;
-mod tags;
-mod versions;
+mod transport;
+mod xml_upload;
 
-use std::collections::BTreeSet;
-use std::error::Error as _;
 use std::ops::Range;
-use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, Instant};
+use std::sync::Arc;
 
 use bytes::Bytes;
-use druid_core::backup::access::Access;
-use druid_core::backup::versions::{Version, oldest};
-use opendal::options::{DeleteOptions, ListOptions, ReadOptions, StatOptions};
-use opendal::{Buffer, Operator, Writer};
-use tokio::sync::{mpsc, oneshot};
+use druid_core::backup::access::{Access, lists_others};
+use druid_core::backup::versions::Versioning;
+use http::header::CONTENT_RANGE;
+use http::{Method, StatusCode};
+use tokio::sync::oneshot;
 
-use self::access::AnonymousClient;
-use self::providers::ProviderClients;
-use self::swift::Deletes;
-use self::tags::Tags;
-use self::versions::Versions;
-use super::parts::{Limits, Plan};
-use super::site::{Site, SiteError};
+use self::protocol::Protocol;
+use self::transport::{Call, Transport};
+use super::credentials::Env;
+use super::parts::Limits;
+use super::site::{Account, Site, SiteError};
 use super::timeouts::Timeouts;
-use super::{Body, ErrorKind, Listed, Piece, Store, StoreError, StoreFuture};
-
-/// Time for the server to notice a dropped connection.
-const ABORT_DELAY: Duration = Duration::from_millis(500);
-
-const PATH_STYLE_HINT: &str = "; if the server has no DNS name for each bucket, select path-style addressing with \
-    s3ForcePathStyle in the credentials, or AWS_S3_FORCE_PATH_STYLE=true";
+use super::{Body, ErrorKind, Listed, Store, StoreError, StoreFuture};
 
 /// Creates a client. Sends no request.
 pub(super) fn connect(
     site: &Site,
+    env: &Env,
     timeouts: Timeouts,
     limits: Limits,
 ) -> Result<Arc<dyn Store>, SiteError> {
-    let client = site.connect(timeouts)?;
-    Ok(Arc::new(Remote::new(site, client, limits)))
+    let client = http_client::build(&site.account)?;
+    let login = identities::login(site, login::Sources::new(client.clone(), env))?;
+    let http = Transport {
+        client,
+        login,
+        timeouts,
+        container: site.container.clone(),
+    };
+    Ok(match &site.account {
+        Account::S3(it) => Remote::open(site, limits, s3::S3::new(http, site, it)),
+        Account::Oss(it) => Remote::open(site, limits, s3::S3::of_alibaba(http, it)),
+        Account::Abs(it) => Remote::open(site, limits, azure::Azure::new(http, site, it)),
+        Account::Gcs(it) => Remote::open(site, limits, gcs::Gcs::new(http, it)),
+        Account::Swift(_) => Remote::open(site, limits, swift::Swift(http)),
+    })
 }
 
 /// A bucket.
-#[derive(Clone, Debug)]
-struct Remote {
-    operator: Operator,
-    deletes: Option<Deletes>,
+#[derive(Debug)]
+struct Remote<P> {
+    protocol: Arc<P>,
     address: String,
-    container: String,
     limits: Limits,
-    lists_sizes: bool,
-    needs_bucket_host: bool,
-    versions: Option<Arc<Versions>>,
-    tags: Option<Tags>,
-    anonymous: Option<AnonymousClient>,
-    /// The bucket URL of the most recent listing.
-    listed: Arc<Mutex<String>>,
 }
 
-impl Remote {
-    fn new(site: &Site, client: ProviderClients, limits: Limits) -> Self {
-        Self {
-            operator: client.operator,
-            deletes: client.deletes,
+impl<P: Protocol> Remote<P> {
+    fn open(site: &Site, limits: Limits, protocol: P) -> Arc<dyn Store> {
+        Arc::new(Self {
+            protocol: Arc::new(protocol),
             address: site.address(),
-            container: site.container.clone(),
             limits,
-            lists_sizes: site.lists_sizes(),
-            needs_bucket_host: site.needs_bucket_host(),
-            versions: site.may_keep_versions().then(Arc::default),
-            tags: client.tags,
-            anonymous: client.anonymous,
-            listed: Arc::default(),
-        }
+        })
     }
 
     fn failed(&self, verb: &'static str, key: &str, mut kind: ErrorKind) -> StoreError {
-        if self.needs_bucket_host
-            && let ErrorKind::Unavailable { why, .. } | ErrorKind::NoListing(why) = &mut kind
-        {
-            why.push_str(PATH_STYLE_HINT);
+        if let ErrorKind::Unavailable { why, .. } | ErrorKind::NoListing(why) = &mut kind {
+            why.push_str(self.protocol.endpoint_hint());
         }
         StoreError {
             verb,
@@ -114,418 +96,132 @@ impl Remote {
         }
     }
 
-    fn opendal_error(&self, verb: &'static str, key: &str, error: &opendal::Error) -> StoreError {
-        self.failed(verb, key, kind_of(error, &self.container))
-    }
-
-    /// Rejects keys that opendal would normalize, because they would address a different object.
-    fn require_normalized_key(&self, verb: &'static str, key: &str) -> Result<(), StoreError> {
-        let odd = |it: &str| matches!(it, "" | "." | "..");
-        if key.trim() == key && !key.split('/').any(odd) {
-            return Ok(());
-        }
-        let why = format!("the key {key:?} starts or ends with a space, or has an empty component");
-        Err(self.failed(verb, key, ErrorKind::Other(why)))
-    }
-
-    async fn list_all(&self, prefix: &str) -> Result<Vec<Listed>, StoreError> {
-        if let Some(versions) = &self.versions
-            && versions.may_be_listed(Instant::now())
-        {
-            match self.list_versions(prefix, versions).await {
-                Err(error) if refuses_versions(&error.kind) => {
-                    if versions.record_refusal(Instant::now()) {
-                        tracing::info!(%error, "cannot list object versions; using current objects for now");
-                    }
-                }
-                answer => return answer,
-            }
-        }
-        let options = ListOptions {
-            recursive: true,
-            ..ListOptions::default()
-        };
-        // opendal treats "" as a directory, so the result is filtered by prefix below.
-        let (entries, noted) =
-            response_metadata::recording(self.operator.list_options(prefix, options)).await;
-        let entries = entries.map_err(|error| self.opendal_error("list", prefix, &error))?;
-        self.listed_at(noted.listed);
-        Ok(entries
-            .into_iter()
-            .filter(|it| it.metadata().is_file() && it.path().starts_with(prefix))
-            .map(|it| {
-                let bytes = it.metadata().content_length();
-                let unknown = bytes == 0 && !self.lists_sizes;
-                Listed {
-                    key: it.path().to_owned(),
-                    bytes: (!unknown).then_some(bytes),
-                    uploaded: it
-                        .metadata()
-                        .last_modified()
-                        .map(opendal::raw::Timestamp::into_inner),
-                    immutable_until: None,
-                    excluded: noted.excluded.contains(it.path()),
-                }
-            })
-            .collect())
-    }
-}
-
-/// Returns whether an error may affect only versions or tags, so that the bucket is usable without them.
-fn refuses_versions(kind: &ErrorKind) -> bool {
-    match kind {
-        ErrorKind::Denied(_) | ErrorKind::Other(_) | ErrorKind::NotFound => true,
-        ErrorKind::NoContainer(_)
-        | ErrorKind::Immutable(_)
-        | ErrorKind::NoListing(_)
-        | ErrorKind::TimedOut { .. }
-        | ErrorKind::Unavailable { .. }
-        | ErrorKind::Full
-        | ErrorKind::Key(_)
-        | ErrorKind::Abandoned => false,
-    }
-}
-
-impl Store for Remote {
-    fn list<'a>(&'a self, prefix: &'a str) -> StoreFuture<'a, Vec<Listed>> {
-        Box::pin(self.list_all(prefix))
-    }
-
-    fn marked<'a>(
+    /// Runs an operation on one object, unless URL normalization would make the key address another object.
+    fn on<'a, T>(
         &'a self,
-        prefix: &'a str,
-        mut listed: Vec<Listed>,
-    ) -> StoreFuture<'a, Vec<Listed>> {
+        verb: &'static str,
+        key: &'a str,
+        operation: impl Future<Output = Result<T, ErrorKind>> + Send + 'a,
+    ) -> StoreFuture<'a, T> {
         Box::pin(async move {
-            match self.tagged(prefix, &listed).await {
-                Ok(tagged) => listed
-                    .iter_mut()
-                    .for_each(|it| it.excluded |= tagged.contains(&it.key)),
-                Err(why) if refuses_versions(&why) => {
-                    tracing::warn!(%why, "cannot check snapshots for the x-etcd-snapshot-exclude tag");
-                }
-                Err(kind) => return Err(self.failed("list the tags of", prefix, kind)),
+            if key.trim() != key || key.split('/').any(|it| matches!(it, "" | "." | "..")) {
+                let why = format!(
+                    "the key {key:?} starts or ends with a space, or has an empty component"
+                );
+                return Err(self.failed(verb, key, ErrorKind::Other(why)));
             }
+            operation.await.map_err(|kind| self.failed(verb, key, kind))
+        })
+    }
+}
+
+impl<P: Protocol> Store for Remote<P> {
+    fn list<'a>(&'a self, prefix: &'a str) -> StoreFuture<'a, Vec<Listed>> {
+        Box::pin(async move {
+            let missing = || ErrorKind::NoContainer(self.protocol.http().container.clone());
+            let listed =
+                found(self.protocol.list(prefix).await).and_then(|it| it.ok_or_else(missing));
+            let mut listed = listed.map_err(|kind| self.failed("list", prefix, kind))?;
+            // The providers' consoles represent a folder by an object whose key ends with a slash.
+            listed.retain(|it| it.key.starts_with(prefix) && !it.key.ends_with('/'));
             Ok(listed)
         })
     }
 
-    fn head<'a>(&'a self, key: &'a str) -> StoreFuture<'a, Option<Listed>> {
-        Box::pin(async move {
-            self.require_normalized_key("read", key)?;
-            let options = StatOptions {
-                version: self.version(key),
-                ..StatOptions::default()
-            };
-            let asked = self.operator.stat_options(key, options);
-            let (answer, noted) = response_metadata::recording(asked).await;
-            match answer {
-                Ok(found) => Ok(Some(Listed {
-                    key: key.to_owned(),
-                    bytes: Some(found.content_length()),
-                    uploaded: None,
-                    immutable_until: noted.until,
-                    excluded: false,
-                })),
-                Err(error) => match self.opendal_error("read", key, &error) {
-                    error if error.kind == ErrorKind::NotFound => Ok(None),
-                    error => Err(error),
-                },
+    fn is_excluded<'a>(&'a self, key: &'a str) -> StoreFuture<'a, bool> {
+        self.on("read the tags of", key, async move {
+            match self.protocol.is_excluded(key).await {
+                Err(ErrorKind::NotFound | ErrorKind::Unsupported(_)) => Ok(false),
+                result => result,
             }
         })
     }
 
+    fn head<'a>(&'a self, key: &'a str) -> StoreFuture<'a, Option<Listed>> {
+        self.on(
+            "read",
+            key,
+            async move { found(self.protocol.head(key).await) },
+        )
+    }
+
     fn get<'a>(&'a self, key: &'a str, range: Range<u64>) -> StoreFuture<'a, Bytes> {
-        Box::pin(async move {
-            self.require_normalized_key("read", key)?;
+        self.on("read", key, async move {
             if range.is_empty() {
                 return Ok(Bytes::new());
             }
-            let failed = match self.range(key, range.clone()).await {
-                Err(error) if matches!(error.kind, ErrorKind::Other(_)) => error,
-                answer => return answer,
-            };
-            // Providers respond differently to a range that extends past the end of an object.
-            match self.head(key).await?.and_then(|it| it.bytes) {
-                Some(bytes) if bytes <= range.start => Ok(Bytes::new()),
-                Some(bytes) if bytes < range.end => self.range(key, range.start..bytes).await,
-                Some(_) | None => Err(failed),
-            }
+            let call = self.protocol.read(Method::GET, key).range(&range);
+            let (head, body) = self.protocol.http().send(call).await?.into_parts();
+            let offset = |at: u64| usize::try_from(at).unwrap_or(usize::MAX).min(body.len());
+            Ok(match head.status {
+                StatusCode::RANGE_NOT_SATISFIABLE => Bytes::new(),
+                // The server has ignored the range.
+                StatusCode::OK if !head.headers.contains_key(CONTENT_RANGE) => {
+                    body.slice(offset(range.start)..offset(range.end))
+                }
+                _ => body,
+            })
         })
     }
 
     fn put<'a>(&'a self, key: &'a str, body: Body) -> StoreFuture<'a, u64> {
-        Box::pin(async move {
-            self.require_normalized_key("write", key)?;
-            let plan = self.limits.plan(body.at_most);
-            // The upload runs in its own task, so it is aborted properly even if the caller drops this future.
-            let (waits, gone) = oneshot::channel();
-            let store = self.clone();
-            let name = key.to_owned();
-            let task =
-                tokio::spawn(async move { store.upload(&name, body.pieces, plan, gone).await });
-            let answer = task.await;
-            drop::<oneshot::Sender<()>>(waits);
-            match answer {
-                Ok(answer) => answer,
-                Err(died) => Err(self.failed("write", key, ErrorKind::Other(died.to_string()))),
-            }
+        self.on("write", key, async move {
+            // The upload runs in its own task, so it deletes its parts even if the caller drops this future.
+            let (_waiting, dropped) = oneshot::channel();
+            let (protocol, plan) = (Arc::clone(&self.protocol), self.limits.plan(body.at_most));
+            let task = tokio::spawn(multipart::upload(
+                protocol,
+                key.to_owned(),
+                body,
+                plan,
+                dropped,
+            ));
+            task.await.map_err(ErrorKind::other)?
         })
     }
 
     fn delete<'a>(&'a self, key: &'a str) -> StoreFuture<'a, ()> {
-        Box::pin(async move {
-            self.require_normalized_key("delete", key)?;
-            match &self.deletes {
-                Some(deletes) => {
-                    let gone = deletes.delete(key).await;
-                    gone.map_err(|kind| self.failed("delete", key, kind))
-                }
-                None => self.delete_version(key).await,
-            }
+        self.on("delete", key, async move {
+            found(self.protocol.delete(key).await).map(drop)
         })
+    }
+
+    fn versioning<'a>(&'a self, key: &'a str) -> StoreFuture<'a, Versioning> {
+        self.on("read", key, self.protocol.versioning(key))
     }
 
     fn access<'a>(&'a self, key: &'a str) -> StoreFuture<'a, Access> {
         Box::pin(async move {
-            let bucket = self.listed.lock();
-            let bucket = bucket.unwrap_or_else(PoisonError::into_inner).clone();
-            let who = (self.anonymous.as_ref(), self.tags.as_ref());
-            Ok(access::find(who, (&bucket, &self.container), key).await)
+            let (http, url, mut access) = (
+                self.protocol.http(),
+                self.protocol.url(key),
+                Access::default(),
+            );
+            // Swift's address is unknown without a login.
+            if !url.starts_with(keystone::PLACEHOLDER) {
+                let read = http.send_as(None, Call::new(Method::GET, url).range(&(0..1)));
+                access.anybody_reads = is_allowed(read.await.map(|_| true));
+            }
+            if let Some(call) = self.protocol.list_buckets() {
+                let buckets = http.send(call).await;
+                access.sees_other_buckets =
+                    is_allowed(buckets.map(|it| {
+                        lists_others(&String::from_utf8_lossy(it.body()), &http.container)
+                    }));
+            }
+            Ok(access)
         })
     }
 }
 
-impl Remote {
-    /// Lists the oldest version of every object.
-    async fn list_versions(
-        &self,
-        prefix: &str,
-        versions: &Versions,
-    ) -> Result<Vec<Listed>, StoreError> {
-        let options = ListOptions {
-            recursive: true,
-            versions: true,
-            deleted: true,
-            ..ListOptions::default()
-        };
-        let (entries, noted) =
-            response_metadata::recording(self.operator.list_options(prefix, options)).await;
-        let entries = entries.map_err(|error| self.opendal_error("list", prefix, &error))?;
-        self.listed_at(noted.listed);
-        let entries = entries.into_iter();
-        let (hidden, entries): (Vec<_>, Vec<_>) = entries
-            .filter(|it| it.path().starts_with(prefix))
-            .partition(|it| it.metadata().is_deleted());
-        let hidden = hidden.iter().map(|it| it.path().to_owned()).collect();
-        let found = entries.into_iter().filter_map(|it| {
-            let about = it.metadata();
-            let is_ours = about.is_file();
-            let written = about.last_modified()?.into_inner();
-            is_ours.then(|| Version {
-                key: it.path().to_owned(),
-                id: about.version().unwrap_or_default().to_owned(),
-                bytes: about.content_length(),
-                written,
-            })
-        });
-        let oldest = oldest(found);
-        versions.listed(prefix, &oldest, hidden);
-        let listed = oldest.into_values().map(|it| Listed {
-            key: it.key,
-            bytes: Some(it.bytes),
-            uploaded: Some(it.written),
-            immutable_until: None,
-            excluded: false,
-        });
-        Ok(listed.collect())
-    }
-
-    fn listed_at(&self, address: Option<String>) {
-        if let Some(address) = address {
-            *self.listed.lock().unwrap_or_else(PoisonError::into_inner) = address;
-        }
-    }
-
-    /// Returns the keys with the exclude tag. On S3, the tag applies only to objects with a delete marker, as in
-    /// etcd-backup-restore.
-    async fn tagged(&self, prefix: &str, listed: &[Listed]) -> Result<BTreeSet<String>, ErrorKind> {
-        let Some(tags) = &self.tags else {
-            return Ok(BTreeSet::new());
-        };
-        let address = self.listed.lock();
-        let address = address.unwrap_or_else(PoisonError::into_inner).clone();
-        let Some(versions) = &self.versions else {
-            return tags.marked(&address, prefix).await;
-        };
-        let mut marked = BTreeSet::new();
-        for Listed { key, .. } in listed.iter().filter(|it| versions.is_hidden(&it.key)) {
-            let version = versions.of(key);
-            if tags.is_marked(&address, key, version.as_deref()).await? {
-                marked.insert(key.clone());
-            }
-        }
-        Ok(marked)
-    }
-
-    /// Returns the ID of the object's oldest version, if it is versioned.
-    fn version(&self, key: &str) -> Option<String> {
-        self.versions.as_ref()?.of(key)
-    }
-
-    /// Deletes the oldest version. A deletion without a version ID would only add a delete marker.
-    async fn delete_version(&self, key: &str) -> Result<(), StoreError> {
-        let options = DeleteOptions {
-            version: self.version(key),
-            ..DeleteOptions::default()
-        };
-        let gone = self.operator.delete_options(key, options).await;
-        gone.map_err(|error| self.opendal_error("delete", key, &error))
-    }
-
-    async fn range(&self, key: &str, range: Range<u64>) -> Result<Bytes, StoreError> {
-        let options = ReadOptions {
-            range: range.into(),
-            version: self.version(key),
-            ..ReadOptions::default()
-        };
-        let bytes = self.operator.read_options(key, options).await;
-        let bytes = bytes.map_err(|error| self.opendal_error("read", key, &error))?;
-        Ok(bytes.to_bytes())
-    }
-
-    async fn upload(
-        &self,
-        key: &str,
-        pieces: mpsc::Receiver<Piece>,
-        plan: Plan,
-        mut gone: oneshot::Receiver<()>,
-    ) -> Result<u64, StoreError> {
-        let writer = self.operator.writer_with(key).concurrent(plan.parallel);
-        let mut writer = writer
-            .await
-            .map_err(|error| self.opendal_error("write", key, &error))?;
-        let container = &self.container;
-        let sending = async {
-            let bytes = send(&mut writer, pieces, plan.part, container).await?;
-            let closed = writer.close().await;
-            let Err(error) = closed else {
-                return Ok(bytes);
-            };
-            let kind = kind_of(&error, container);
-            // If the response to an earlier attempt was lost, the upload no longer exists because it has completed.
-            if kind == ErrorKind::NotFound && self.is_there(key, bytes).await {
-                return Ok(bytes);
-            }
-            Err(kind)
-        };
-        let sent = tokio::select! {
-            biased;
-            _ = &mut gone => Err(ErrorKind::Abandoned),
-            sent = sending => sent,
-        };
-        let kind = match sent {
-            Ok(bytes) => return Ok(bytes),
-            Err(kind) => kind,
-        };
-        // The server may still store a part whose connection was dropped, which would revive an upload that is aborted
-        // too early.
-        tokio::time::sleep(ABORT_DELAY).await;
-        if let Err(error) = writer.abort().await {
-            let why = kind_of(&error, &self.container);
-            tracing::warn!(
-                object = %format!("{}/{key}", self.address),
-                %why,
-                "failed to delete the parts of an aborted upload"
-            );
-        }
-        Err(self.failed("write", key, kind))
-    }
-
-    async fn is_there(&self, key: &str, bytes: u64) -> bool {
-        matches!(self.head(key).await, Ok(Some(found)) if found.bytes == Some(bytes))
+fn found<T>(result: Result<T, ErrorKind>) -> Result<Option<T>, ErrorKind> {
+    match result {
+        Err(ErrorKind::NotFound) => Ok(None),
+        result => result.map(Some),
     }
 }
 
-/// Writes all parts without closing the writer. The next part is filled while others are in flight.
-async fn send(
-    writer: &mut Writer,
-    mut pieces: mpsc::Receiver<Piece>,
-    part: usize,
-    container: &str,
-) -> Result<u64, ErrorKind> {
-    let mut rest = Bytes::new();
-    let mut next = fill(&mut pieces, &mut rest, part).await?;
-    let mut bytes = 0;
-    while !next.is_empty() {
-        bytes += next.len() as u64;
-        let is_last = next.len() < part;
-        let write = writer.write(next);
-        if is_last {
-            write.await.map_err(|error| kind_of(&error, container))?;
-            break;
-        }
-        let (written, filled) = tokio::join!(write, fill(&mut pieces, &mut rest, part));
-        written.map_err(|error| kind_of(&error, container))?;
-        next = filled?;
-    }
-    Ok(bytes)
-}
-
-/// Collects the next part without copying. Only the last part is short. `rest` carries over the excess bytes.
-async fn fill(
-    pieces: &mut mpsc::Receiver<Piece>,
-    rest: &mut Bytes,
-    part: usize,
-) -> Result<Buffer, ErrorKind> {
-    let mut held = Vec::new();
-    let mut capacity = part;
-    loop {
-        let fits = rest.split_to(rest.len().min(capacity));
-        capacity -= fits.len();
-        if !fits.is_empty() {
-            held.push(fits);
-        }
-        if capacity == 0 {
-            return Ok(Buffer::from(held));
-        }
-        match pieces.recv().await {
-            Some(Piece::Bytes(piece)) => *rest = piece,
-            Some(Piece::End) => {
-                pieces.close();
-                return Ok(Buffer::from(held));
-            }
-            None => return Err(ErrorKind::Abandoned),
-        }
-    }
-}
-
-/// Converts an opendal error, preferring an [`ErrorKind`] that the transport wrapped in it.
-fn kind_of(error: &opendal::Error, container: &str) -> ErrorKind {
-    let mut cause = error.source();
-    while let Some(inner) = cause {
-        if let Some(kind) = inner.downcast_ref::<ErrorKind>() {
-            return kind.clone();
-        }
-        cause = inner.source();
-    }
-    let is = |kind| error.kind() == kind;
-    if is(opendal::ErrorKind::NotFound) {
-        ErrorKind::NotFound
-    } else if is(opendal::ErrorKind::PermissionDenied) {
-        ErrorKind::Denied(error.message().to_owned())
-    } else if is(opendal::ErrorKind::ConfigInvalid) && error.message().contains("NoSuchBucket") {
-        ErrorKind::NoContainer(container.to_owned())
-    } else {
-        ErrorKind::Other(describe(error))
-    }
-}
-
-/// Formats an error on one line, without the response headers.
-fn describe(error: &opendal::Error) -> String {
-    let mut text = format!("{}: {}", error.kind(), error.message());
-    if let Some(cause) = error.source() {
-        text = format!("{text}: {cause}");
-    }
-    text.split_whitespace().collect::<Vec<_>>().join(" ")
+/// Interprets a rejection as `false`, and a transient error as unknown.
+fn is_allowed(result: Result<bool, ErrorKind>) -> Option<bool> {
+    result.map_or_else(|kind| (!kind.is_transient()).then_some(false), Some)
 }

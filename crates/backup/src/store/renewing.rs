@@ -72,9 +72,9 @@ impl Store for Renewing {
         Box::pin(async move { store.list(prefix).await })
     }
 
-    fn marked<'a>(&'a self, prefix: &'a str, listed: Vec<Listed>) -> StoreFuture<'a, Vec<Listed>> {
+    fn is_excluded<'a>(&'a self, key: &'a str) -> StoreFuture<'a, bool> {
         let store = self.current();
-        Box::pin(async move { store.marked(prefix, listed).await })
+        Box::pin(async move { store.is_excluded(key).await })
     }
 
     fn head<'a>(&'a self, key: &'a str) -> StoreFuture<'a, Option<Listed>> {

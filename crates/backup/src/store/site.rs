@@ -27,7 +27,7 @@ pub(crate) struct Site {
 /// Why a client cannot be built.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum SiteError {
-    #[error("invalid trustedCaCert: {0}")]
+    #[error("invalid trustedCaCert, caCert or CA bundle: {0}")]
     TrustedCa(#[from] Unreadable),
     /// `cargo xtask rehearse` builds without remote stores.
     #[cfg(not(feature = "full"))]
@@ -58,15 +58,5 @@ impl Site {
             Account::Swift(_) => 999,
             Account::S3(_) | Account::Abs(_) | Account::Gcs(_) | Account::Oss(_) => 9999,
         }
-    }
-
-    /// Returns whether listings report the size of multipart objects.
-    pub(crate) fn lists_sizes(&self) -> bool {
-        !matches!(&self.account, Account::Swift(_))
-    }
-
-    /// Returns whether the provider may list overwritten and deleted versions.
-    pub(crate) fn may_keep_versions(&self) -> bool {
-        matches!(&self.account, Account::S3(_))
     }
 }

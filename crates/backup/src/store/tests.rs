@@ -70,8 +70,16 @@ async fn put(store: &dyn Store, key: &str, content: &Bytes) {
     assert_eq!(written, content.len() as u64, "{key}");
 }
 
+/// Omits the segments of the listed Swift objects.
+async fn objects(store: &dyn Store, prefix: &str) -> Vec<super::Listed> {
+    let mut listed = store.list(prefix).await.unwrap();
+    let all: std::collections::BTreeSet<_> = listed.iter().map(|it| it.key.clone()).collect();
+    listed.retain(|it| it.key.rsplit_once('/').is_none_or(|it| !all.contains(it.0)));
+    listed
+}
+
 async fn keys(store: &dyn Store, prefix: &str) -> Vec<String> {
-    let listed = store.list(prefix).await.unwrap();
+    let listed = objects(store, prefix).await;
     let mut keys: Vec<String> = listed.into_iter().map(|it| it.key).collect();
     keys.sort();
     keys
@@ -174,7 +182,7 @@ async fn sizes(store: &dyn Store, empty: Option<u64>) {
         put(store, "s/v2/a", &content).await;
         let got = store.get("s/v2/a", 0..size as u64 + 10).await.unwrap();
         assert!(got == content, "{size} bytes came back as {}", got.len());
-        let listed = store.list("s/").await.unwrap();
+        let listed = objects(store, "s/").await;
         assert_eq!(listed.len(), 1);
         let expected = if size == 0 { empty } else { Some(size as u64) };
         assert_eq!(listed[0].bytes, expected);
@@ -267,6 +275,13 @@ async fn abandoned(store: &dyn Store) {
     // The end marker arrives too late or not at all.
     let _ = sender.send(Piece::End).await;
     tokio::time::sleep(Duration::from_secs(1)).await;
+    // Swift lists the segments until the abort has deleted them.
+    for _ in 0..100 {
+        if keys(store, "a/v2/a/").await.is_empty() {
+            break;
+        }
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
     assert_eq!(keys(store, "").await, [""; 0]);
 }
 
@@ -422,7 +437,7 @@ async fn wrong_credentials_are_denied_at_once() {
     let start = std::time::Instant::now();
     for error in every_verb(&*location.store).await {
         assert!(
-            matches!(&error.kind, ErrorKind::Denied(why) if why.contains("SignatureDoesNotMatch")),
+            matches!(&error.kind, ErrorKind::Credentials(why) if why.contains("SignatureDoesNotMatch")),
             "{error}"
         );
     }
@@ -443,7 +458,7 @@ async fn refused_connection_is_reported_as_unavailable() {
     };
     let location = flags(Provider::S3, "p").open_with(&env, timeouts).unwrap();
     for error in every_verb(&*location.store).await {
-        assert!(error.is_temporary(), "{error}");
+        assert!(error.kind.is_transient(), "{error}");
         assert!(
             matches!(&error.kind, ErrorKind::Unavailable { why, tries: 5 } if why.contains("refused")),
             "{error}"

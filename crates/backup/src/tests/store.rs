@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use druid_core::backup::access::Access;
@@ -17,6 +17,8 @@ pub(crate) struct Failing {
     pub(crate) writes: Arc<AtomicI64>,
     pub(crate) attempts: Arc<AtomicI64>,
     pub(crate) deletions: Arc<AtomicI64>,
+    /// The number of list requests that S3 would bill.
+    pub(crate) pages: Arc<AtomicUsize>,
     /// Keys that contain this string are reported as immutable until this time.
     pub(crate) immutable: Option<(&'static str, Timestamp)>,
     /// Keys that contain one of these strings are excluded. `None` fails the request for the marks.
@@ -32,6 +34,7 @@ impl Failing {
             writes: Arc::default(),
             attempts: Arc::default(),
             deletions: Arc::default(),
+            pages: Arc::default(),
             immutable: None,
             access: None,
             excluded: Some(Vec::new()),
@@ -43,24 +46,24 @@ impl Store for Failing {
     fn list<'a>(&'a self, prefix: &'a str) -> StoreFuture<'a, Vec<Listed>> {
         Box::pin(async move {
             let mut listed = self.inner.list(prefix).await?;
+            self.pages
+                .fetch_add(listed.len() / 1000 + 1, Ordering::SeqCst);
             for object in &mut listed {
                 let retained = self.immutable.filter(|(part, _)| object.key.contains(part));
+                object.may_be_excluded = true;
                 object.immutable_until = retained.map(|(_, until)| until);
             }
             Ok(listed)
         })
     }
 
-    fn marked<'a>(&'a self, prefix: &'a str, listed: Vec<Listed>) -> StoreFuture<'a, Vec<Listed>> {
+    fn is_excluded<'a>(&'a self, key: &'a str) -> StoreFuture<'a, bool> {
         Box::pin(async move {
-            let Some(excluded) = &self.excluded else {
-                return Err(unavailable("list the tags of", prefix));
-            };
-            let mut listed = self.inner.marked(prefix, listed).await?;
-            for object in &mut listed {
-                object.excluded |= excluded.iter().any(|it| object.key.contains(*it));
-            }
-            Ok(listed)
+            let excluded = self
+                .excluded
+                .as_ref()
+                .ok_or_else(|| unavailable("read the tags of", key))?;
+            Ok(excluded.iter().any(|it| key.contains(*it)))
         })
     }
 

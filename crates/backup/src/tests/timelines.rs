@@ -106,3 +106,42 @@ async fn two_writers_of_one_timeline_separate_and_report_each_other() {
         assert!(listing.timelines().default_for(None).is_err());
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn large_store_is_spot_checked_and_a_deleted_base_is_replaced() {
+    const PAGES: usize = 20;
+    let root = tempfile::tempdir().unwrap();
+    let others = root.path().join("store/etcd-main/others");
+    std::fs::create_dir_all(&others).unwrap();
+    for name in 0..PAGES * 1000 {
+        std::fs::write(others.join(name.to_string()), "").unwrap();
+    }
+    let it = Fixture::on(Cluster::start(&[Release::V3_5_27]), root, |it| {
+        it.config.delta_period = Some(SignedDuration::from_secs(1));
+        it.config.collection_period = Some(SignedDuration::from_secs(3));
+    })
+    .await;
+    it.based().await;
+    let base = it.listing().await.newest().unwrap().base.key;
+    // A new leader first lists the store a few times. Two spot checks in a row must follow.
+    let mut small = 0;
+    let spot_checks = async {
+        while small < 4 {
+            put(&it.etcd, "key", "1").await;
+            tokio::time::sleep(Duration::from_millis(500)).await;
+            let pages = it.failing.pages.swap(0, Ordering::SeqCst);
+            small = if pages < PAGES { small + pages } else { 0 };
+        }
+    };
+    tokio::time::timeout(4 * TIMEOUT, spot_checks)
+        .await
+        .unwrap();
+    let mut state = it.handle.state();
+    let before = state.borrow().base.clone();
+    it.failing.delete(&base.to_string()).await.unwrap();
+    let replaced = state.wait_for(|it| it.base.is_some() && it.base != before);
+    tokio::time::timeout(TIMEOUT, replaced)
+        .await
+        .unwrap()
+        .unwrap();
+}

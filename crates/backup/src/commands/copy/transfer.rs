@@ -257,6 +257,14 @@ async fn prepare(
         report.records.push(copy_record(timeline, from, to).await?);
     }
     for timeline in &plan.repairs {
+        // A lock would refuse the repair of an archived record, and versioning would hide the repair.
+        if to
+            .unless_archived(&timeline.record_key(&to.prefix), 1)
+            .await?
+            .is_none()
+        {
+            continue;
+        }
         match copy_record(timeline, from, to).await {
             Ok(key) => report.records.push(key),
             Err(error) => report
@@ -267,14 +275,18 @@ async fn prepare(
     Ok(())
 }
 
-/// Copies a record byte for byte, even if it is corrupt: its key assigns the snapshots. Returns the new key.
+/// Copies a record byte for byte, even if it is corrupt: its key assigns the snapshots. An archived record is copied
+/// without its content. Returns the new key.
 async fn copy_record(
     timeline: &Timeline,
     from: &Location,
     to: &Location,
 ) -> Result<String, StoreError> {
     let original = timeline.record_key(&from.prefix);
-    let bytes = from.store.get(&original, 0..MAX_RECORD_BYTES).await?;
+    let bytes = from
+        .unless_archived(&original, MAX_RECORD_BYTES)
+        .await?
+        .unwrap_or("null\n".into());
     let key = timeline.record_key(&to.prefix);
     put_bytes(to.store.as_ref(), &key, bytes).await?;
     Ok(key)
@@ -340,7 +352,14 @@ fn copy_stream(
             }
             Err(error) => {
                 let mut failed = FailedCopy::new(&copy.from.key, &error);
-                if let CopyObjectError::Read(ReadError::Damaged(_)) = error {
+                if let CopyObjectError::Read(
+                    ReadError::Damaged(_)
+                    | ReadError::Store(StoreError {
+                        kind: crate::store::ErrorKind::Archived(_),
+                        ..
+                    }),
+                ) = error
+                {
                     failed.corrupt = Some(copy.from.key);
                 }
                 report.failed.push(failed);

@@ -11,7 +11,7 @@ use serde::Serialize;
 use tokio::task::JoinSet;
 
 use crate::store::encrypted::recipients;
-use crate::store::{ErrorKind, Store, StoreError};
+use crate::store::{Store, StoreError};
 
 const PARALLEL_REQUESTS: usize = 16;
 
@@ -47,8 +47,7 @@ pub(super) async fn usage(
         }
         for (created, found) in requests.join_all().await {
             let recipients = match found {
-                // Garbage collection has deleted the snapshot since the listing.
-                Err(error) if error.kind == ErrorKind::NotFound => continue,
+                Err(error) if error.is_unretrievable() => continue,
                 found => found?,
             };
             let group = groups.entry(recipients.clone()).or_insert(KeyUsage {

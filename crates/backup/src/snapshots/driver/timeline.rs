@@ -11,6 +11,7 @@ use druid_core::backup::snapshotter::{Event, FullSnapshotReason, StoreView};
 use druid_core::backup::timeline::{Standing, TimelineId};
 use druid_core::backup::writer::audit::{self, Verdict};
 use druid_core::backup::writer::locate::Cluster;
+use druid_core::backup::writer::spot_check::{SpotCheck, listing_interval};
 use tokio::time::Instant;
 
 use super::super::Notice;
@@ -37,6 +38,17 @@ pub(super) struct AuditReport {
     pub(super) auth: Option<AuthState>,
     /// A snapshot of the newest chain that does not match the encryption keys.
     outdated: Option<Key>,
+    objects: usize,
+    baseline: Option<Box<Baseline>>,
+}
+
+/// The state that a complete audit has found, and with which spot checks compare.
+#[derive(Clone, Debug)]
+pub(super) struct Baseline {
+    check: SpotCheck,
+    auth: Option<AuthState>,
+    recipients: Option<Vec<String>>,
+    pub(super) listed_at: Instant,
 }
 
 impl AuditReport {
@@ -45,11 +57,25 @@ impl AuditReport {
         own: &OwnTimeline,
         before_full: bool,
     ) -> Result<(Self, Audited), SurveyError> {
+        let (listed_at, recipients) = (Instant::now(), surveyor.recipients());
         let audited = surveyor.audit(own, before_full).await?;
+        let (auth, check) = (
+            surveyor.auth().await,
+            surveyor.first_spot_check(&audited.listing),
+        );
         let report = Self {
+            objects: audited.listed.len(),
+            baseline: check.map(|check| {
+                Box::new(Baseline {
+                    check,
+                    auth,
+                    recipients,
+                    listed_at,
+                })
+            }),
             verdict: audited.verdict,
             standing: Standing::of(audited.listing.timelines(), own.timeline.id),
-            auth: surveyor.auth().await,
+            auth,
             outdated: surveyor.outdated_snapshot(&audited.listing).await?,
         };
         Ok((report, audited))
@@ -145,14 +171,36 @@ impl Driver {
             standing: Standing::of(listing.timelines(), id),
             auth: surveyed.auth,
             outdated: surveyed.outdated,
+            objects: 0,
+            baseline: None,
         })
     }
 
     pub(super) fn audit(&mut self) {
         let Some(own) = self.own.clone() else { return };
         let surveyor = self.surveyor();
-        self.postpone_audit();
+        self.postpone_audit(Duration::ZERO);
+        // The margin lets garbage collection, which audits too, list the store first.
+        let limit = self
+            .listing_interval
+            .map(|it| it + self.audit_period() + AUDIT_DELAY);
+        let baseline = self
+            .baseline
+            .clone()
+            .filter(|it| Some(it.listed_at.elapsed()) < limit);
         self.spawn(Task::Audit, None, async move {
+            if let Some(baseline) = baseline
+                && baseline.recipients == surveyor.recipients()
+                && baseline.auth == surveyor.auth().await
+            {
+                match surveyor.spot_check(&own, baseline.check).await {
+                    Ok(Some(check)) => {
+                        return Completion::SpotChecked(Box::new(Baseline { check, ..*baseline }));
+                    }
+                    Ok(None) => {}
+                    Err(error) => return Completion::Audited(Err(error)),
+                }
+            }
             Completion::Audited(
                 AuditReport::take(&surveyor, &own, false)
                     .await
@@ -167,12 +215,16 @@ impl Driver {
         if let Some(outdated) = self.tasks.remove(&Task::Audit) {
             outdated.handle.abort();
         }
+        self.baseline = None;
         self.next_audit = Instant::now() + AUDIT_DELAY;
     }
 
-    fn postpone_audit(&mut self) {
-        self.next_audit =
-            Instant::now() + audit::period(self.options.config.delta_period).unsigned_abs();
+    fn audit_period(&self) -> Duration {
+        audit::period(self.options.config.delta_period).unsigned_abs()
+    }
+
+    fn postpone_audit(&mut self, margin: Duration) {
+        self.next_audit = Instant::now() + self.audit_period() + margin;
         if self.handover_end > Instant::now() {
             self.next_audit = self.next_audit.min(self.handover_end);
         }
@@ -184,7 +236,14 @@ impl Driver {
             standing,
             auth,
             outdated,
+            objects,
+            baseline,
         } = report;
+        self.listing_interval =
+            listing_interval(objects, audit::period(self.options.config.delta_period))
+                .map(jiff::SignedDuration::unsigned_abs);
+        self.baseline =
+            baseline.filter(|it| verdict == Verdict::Continue && it.listed_at >= self.handover_end);
         match verdict {
             Verdict::Continue => {}
             Verdict::Claim => self.feed(Event::FullRequired(FullSnapshotReason::Superseded)),
@@ -222,11 +281,21 @@ impl Driver {
     /// cluster's chain.
     pub(super) fn collect(&mut self) {
         let Some(own) = self.own.clone() else { return };
+        if self
+            .collected_at
+            .is_some_and(|it| Some(it.elapsed()) < self.listing_interval)
+        {
+            return self.spawn(Task::Collect, None, async {
+                Completion::Event(Event::Collected)
+            });
+        }
+        self.collected_at = Some(Instant::now());
         let (surveyor, location) = (self.surveyor(), self.location.clone());
         let (collector, work) = (Arc::clone(&self.collector), self.work.clone());
         // The number of the task that is spawned next.
         let number = (Task::Collect, self.numbers + 1);
-        self.postpone_audit();
+        // With equal periods, the next collection must come before the next audit, or both would list the store.
+        self.postpone_audit(self.audit_period() / 20);
         self.spawn(Task::Collect, None, async move {
             let (
                 report,

@@ -30,7 +30,7 @@ pub(crate) struct S3Account {
     pub(crate) sse: Option<SseKey>,
     /// The key for SSE-KMS. It is set by a flag, because workload identity has no credentials file.
     pub(crate) kms_key: Option<String>,
-    /// Whether parts carry a CRC-32C.
+    /// Whether uploads carry a CRC-32C instead of an MD5 digest.
     pub(crate) checksums: bool,
 }
 
@@ -141,10 +141,13 @@ impl S3Account {
                 None => sdk_defaults::aws::forces_path_style(env),
             },
             insecure: fields.flag("insecureSkipVerify")?,
-            trusted_ca: fields.get("trustedCaCert")?,
+            trusted_ca: match fields.get("trustedCaCert")? {
+                None => sdk_defaults::aws::ca_bundle(env)?,
+                given => given,
+            },
             sse,
             kms_key: None,
-            checksums: checksums.unwrap_or(true),
+            checksums: checksums.unwrap_or_else(|| sdk_defaults::aws::uses_crc32c(env)),
             endpoint,
         })
     }
@@ -160,10 +163,10 @@ impl S3Account {
             endpoint: sdk_defaults::aws::endpoint(env).map(|it| with_scheme(&it, "https")),
             path_style: sdk_defaults::aws::path_style(env),
             insecure: false,
-            trusted_ca: None,
+            trusted_ca: sdk_defaults::aws::ca_bundle(env)?,
             sse: None,
             kms_key: None,
-            checksums: true,
+            checksums: sdk_defaults::aws::uses_crc32c(env),
         })
     }
 
@@ -189,17 +192,21 @@ impl S3Account {
 
     /// Reads `ECS_*` for Dell EMC ECS. These variables have no role prefix, so all stores share one account.
     pub(crate) fn ecs(env: &Env) -> Result<Self, CredentialError> {
-        let need = |name: &str| {
+        let files = Fields::find(env, StoreRole::Main, "ECS_APPLICATION_CREDENTIALS")?;
+        let need = |name: &str, field| {
+            if let Some(files) = &files {
+                return files.need(field);
+            }
             let missing = || CredentialError::Variable(name.to_owned());
             env.get(name).map(str::to_owned).ok_or_else(missing)
         };
         let flag = |name: &str| env.get(name).and_then(boolean).unwrap_or_default();
         let scheme = scheme(flag("ECS_DISABLE_SSL"));
         Ok(Self {
-            endpoint: Some(with_scheme(&need("ECS_ENDPOINT")?, scheme)),
+            endpoint: Some(with_scheme(&need("ECS_ENDPOINT", "endpoint")?, scheme)),
             login: S3Login::Key {
-                id: need("ECS_ACCESS_KEY_ID")?,
-                secret: need("ECS_SECRET_ACCESS_KEY").map(Secret)?,
+                id: need("ECS_ACCESS_KEY_ID", "accessKeyID")?,
+                secret: need("ECS_SECRET_ACCESS_KEY", "secretAccessKey").map(Secret)?,
             },
             region: "US-Standard".to_owned(),
             path_style: Some(true),
@@ -346,7 +353,14 @@ impl GcsAccount {
             &words,
             "must be service_account or external_account",
         )?;
-        let file = Secret(slurp(&variable, &fields.path)?);
+        let mut file = Secret(slurp(&variable, &fields.path)?);
+        // Gardener's file names the token by a fixed mount path, at which the Secret of another store can be mounted.
+        let token = fields.beside("token");
+        if let Some(token) = token.to_str().filter(|_| token.is_file()) {
+            for fixed in [r#""/var/.gcp/token""#, r#""/var/.source-gcp/token""#] {
+                file.0 = file.0.replace(fixed, &serde_json::json!(token).to_string());
+            }
+        }
         let universe = fields.get("universe_domain")?;
         let universe = universe.filter(|it| it != "googleapis.com");
         Ok(Self {
@@ -364,7 +378,7 @@ const GOOGLE_TYPES: [&str; 4] = [
     "impersonated_service_account",
 ];
 
-/// Strips the API path, which Google's clients expect in the endpoint and opendal does not.
+/// Strips the API path, which Google's clients expect in the endpoint.
 fn google_address(address: &str) -> String {
     let address = with_scheme(address, "https");
     let address = address.trim_end_matches('/');
@@ -380,6 +394,8 @@ pub(crate) struct SwiftAccount {
     /// May be `None` if only one region has an object store.
     pub(crate) region: Option<String>,
     pub(crate) login: SwiftLogin,
+    /// CA certificates (PEM) to trust in addition to the system CAs.
+    pub(crate) trusted_ca: Option<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -395,6 +411,12 @@ pub(crate) enum SwiftLogin {
     },
     /// An application credential, which is bound to one project. Unlike its name, its ID requires no user.
     Application { id: String, secret: Secret },
+    NamedApplication {
+        name: String,
+        user: String,
+        domain: IdOrName,
+        secret: Secret,
+    },
 }
 
 /// A reference to an OpenStack domain or project.
@@ -416,6 +438,16 @@ impl SwiftAccount {
                 id,
                 secret: fields.secret("applicationCredentialSecret")?,
             },
+            None if let Some(name) = fields.get("applicationCredentialName")?
+                && fields.get("password")?.is_none() =>
+            {
+                SwiftLogin::NamedApplication {
+                    name,
+                    user: fields.need("username")?,
+                    domain: fields.need("domainName").map(IdOrName::Name)?,
+                    secret: fields.secret("applicationCredentialSecret")?,
+                }
+            }
             None => SwiftLogin::Password {
                 user: fields.need("username")?,
                 domain: fields.need("domainName").map(IdOrName::Name)?,
@@ -428,6 +460,7 @@ impl SwiftAccount {
         Ok(Self {
             auth_url: keystone_address(&fields.need("authURL")?),
             region: fields.get("region")?.or(region),
+            trusted_ca: fields.get("caCert")?,
             login,
         })
     }
@@ -446,16 +479,24 @@ impl SwiftAccount {
             let name = || get(&format!("{it}_NAME")).map(|it| IdOrName::Name(it.to_owned()));
             id.or_else(name)
         };
+        let any = known("OS_DOMAIN");
+        let domain = known("OS_USER_DOMAIN")
+            .or_else(|| any.clone())
+            .ok_or_else(|| CredentialError::Variable(name("OS_USER_DOMAIN_NAME")));
         let login = if let Some(id) = get("OS_APPLICATION_CREDENTIAL_ID") {
             SwiftLogin::Application {
                 id: id.to_owned(),
                 secret: need("OS_APPLICATION_CREDENTIAL_SECRET").map(Secret)?,
             }
+        } else if let Some(name) = get("OS_APPLICATION_CREDENTIAL_NAME") {
+            SwiftLogin::NamedApplication {
+                name: name.to_owned(),
+                user: need("OS_USERNAME")?,
+                domain: domain?,
+                secret: need("OS_APPLICATION_CREDENTIAL_SECRET").map(Secret)?,
+            }
         } else {
-            let any = known("OS_DOMAIN");
-            let domain = known("OS_USER_DOMAIN").or_else(|| any.clone());
-            let domain =
-                domain.ok_or_else(|| CredentialError::Variable(name("OS_USER_DOMAIN_NAME")))?;
+            let domain = domain?;
             let project = known("OS_PROJECT").or_else(|| known("OS_TENANT"));
             let own = known("OS_PROJECT_DOMAIN").or(any);
             let password = cloud.password("OS_PASSWORD");
@@ -472,6 +513,9 @@ impl SwiftAccount {
         Ok(Self {
             auth_url: keystone_address(&need("OS_AUTH_URL")?),
             region: get("OS_REGION_NAME").map(str::to_owned),
+            trusted_ca: get("OS_CACERT")
+                .map(|path| slurp(&name("OS_CACERT"), path.as_ref()))
+                .transpose()?,
             login,
         })
     }

@@ -1,7 +1,7 @@
 //! Helpers for endpoint URLs.
 
 /// Adds `scheme` to an address that has none.
-pub(super) fn with_scheme(address: &str, scheme: &str) -> String {
+pub(crate) fn with_scheme(address: &str, scheme: &str) -> String {
     if address.contains("://") {
         address.to_owned()
     } else {

@@ -22,7 +22,7 @@ fn first<'a>(env: &'a Env, names: &[&str]) -> Option<&'a str> {
 }
 
 pub(super) mod aws {
-    use super::{Env, Ini, PathBuf, boolean, first, of_home, text};
+    use super::{CredentialError, Env, Ini, PathBuf, boolean, first, of_home, text};
 
     /// Returns whether any default credential source is configured.
     pub(in super::super) fn is_configured(env: &Env) -> bool {
@@ -66,6 +66,24 @@ pub(super) mod aws {
             Some(profile) => format!("profile {profile}"),
         };
         file.get_from(Some(section), key).map(str::to_owned)
+    }
+
+    /// Returns a setting from its variable or the active profile.
+    fn setting(env: &Env, key: &str) -> Option<String> {
+        let variable = env.get(&format!("AWS_{}", key.to_ascii_uppercase()));
+        variable.map(str::to_owned).or_else(|| of_profile(env, key))
+    }
+
+    /// Returns the additional CA certificates.
+    pub(in super::super) fn ca_bundle(env: &Env) -> Result<Option<String>, CredentialError> {
+        setting(env, "ca_bundle")
+            .map(|path| super::super::slurp("AWS_CA_BUNDLE", path.as_ref()))
+            .transpose()
+    }
+
+    pub(in super::super) fn uses_crc32c(env: &Env) -> bool {
+        setting(env, "request_checksum_calculation")
+            .is_none_or(|it| !it.eq_ignore_ascii_case("when_required"))
     }
 
     /// Returns the endpoint override.

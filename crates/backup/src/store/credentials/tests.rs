@@ -388,6 +388,7 @@ fn swift_accepts_credentials_from_the_dashboard() {
         ("OS_PASSWORD", "a space "),
     ]);
     let expected = SwiftAccount {
+        trusted_ca: None,
         auth_url: "https://k:5000/v3".to_owned(),
         region: Some("r".to_owned()),
         login: SwiftLogin::Password {
@@ -638,7 +639,9 @@ fn keystone_url_version_is_optional() {
         let password = Secret::new(" a space ".to_owned());
         let found = match account.login {
             SwiftLogin::Password { password, .. } => password,
-            SwiftLogin::Application { .. } => panic!("{address}"),
+            SwiftLogin::Application { .. } | SwiftLogin::NamedApplication { .. } => {
+                panic!("{address}")
+            }
         };
         assert_eq!(found, password);
     }

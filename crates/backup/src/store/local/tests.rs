@@ -225,7 +225,7 @@ async fn in_the_child_a_disk_is_full() {
     let error = store.put("p/a", body(&[large, Piece::End])).await;
     let error = error.unwrap_err();
     assert_eq!(error.kind, ErrorKind::Full, "{error}");
-    assert!(error.is_temporary());
+    assert!(error.kind.is_transient());
     assert_eq!(fs::read_dir(root.join("p")).unwrap().count(), 0);
     // The failed upload has released its disk space.
     store

@@ -1,141 +1,168 @@
-//! Classifies error responses, mainly by error code. S3, OSS and ABS respond in XML, GCS in JSON, and Swift in plain
-//! text.
+//! Classifies error responses, mainly by error code. S3, OSS and ABS respond in XML, GCS and most token services in JSON,
+//! and Swift in plain text.
 
+use std::time::Duration;
+
+use bytes::Bytes;
 use druid_core::lines::excerpt;
-use http::header::{DATE, LOCATION};
-use http::{HeaderMap, Method, StatusCode, Uri};
+use http::{Response, StatusCode, Uri};
 use jiff::fmt::rfc2822;
 use jiff::{SignedDuration, Timestamp};
-use serde::Deserialize;
+use serde_json::Value;
 
+use super::http_client::{element, header};
 use crate::store::ErrorKind;
 
 /// Maximum length of a quoted provider message.
 const MAX_MESSAGE_CHARS: usize = 300;
 
-/// Error codes for an object under a retention policy or hold (ABS, OSS, GCS).
-const IMMUTABLE_CODES: [&str; 6] = [
+/// Clock skew worth reporting. Some providers reject signatures at 15 minutes of skew, others earlier.
+const SKEW_THRESHOLD: SignedDuration = SignedDuration::from_mins(4);
+
+const THROTTLED: [&str; 8] = [
+    "SlowDown",
+    "SlowDownRead",
+    "SlowDownWrite",
+    "ServerBusy",
+    "Throttling",
+    "KMS.ThrottlingException",
+    "QpsLimitExceeded",
+    "RateLimitExceeded",
+];
+
+const TRANSIENT: [&str; 5] = [
+    "RequestTimeout",
+    "OperationAborted",
+    "InternalError",
+    "ServiceUnavailable",
+    "IDPCommunicationError",
+];
+
+const CREDENTIALS: [&str; 7] = [
+    "ExpiredToken",
+    "InvalidToken",
+    "TokenRefreshRequired",
+    "InvalidAccessKeyId",
+    "SignatureDoesNotMatch",
+    "RequestTimeTooSkewed",
+    "AuthenticationFailed",
+];
+
+const IMMUTABLE: [&str; 6] = [
     "BlobImmutableDueToLegalHold",
     "BlobImmutableDueToPolicy",
     "FileImmutable",
     "ObjectUnderActiveHold",
-    "objectUnderActiveHold",
-    "retentionPolicyNotMet",
+    "RetentionPolicyNotMet",
+    "ObjectLockedByBucketPolicy",
 ];
 
-/// Error codes for a missing container (S3 and OSS, ABS).
-const NO_CONTAINER: [&str; 2] = ["NoSuchBucket", "ContainerNotFound"];
+/// S3, Ceph and MinIO have no error code for a locked object.
+const IMMUTABLE_PHRASES: [&str; 2] = ["by object lock", "worm protected"];
 
-/// Error codes of retryable 4xx responses.
-const RETRYABLE_CODES: [&str; 4] = [
-    "RequestTimeout",
-    "OperationAborted",
-    "SlowDown",
-    "ServerBusy",
+const ARCHIVED: [&str; 3] = ["InvalidObjectState", "BlobArchived", "BlobBeingRehydrated"];
+
+const UNSUPPORTED: [&str; 2] = [
+    "NotImplemented",
+    "FeatureNotYetSupportedForHierarchicalNamespaceAccounts",
 ];
 
-/// S3 server errors, which can also appear in the body of a 200 response.
-const SERVER_ERROR_CODES: [&str; 3] = ["InternalError", "ServiceUnavailable", "SlowDown"];
-
-/// Clock skew worth reporting. Some providers reject signatures at 15 minutes of skew, others earlier.
-const SKEW_THRESHOLD: SignedDuration = SignedDuration::from_mins(4);
-
-/// Returns a description of the error if it is transient.
-pub(super) fn temporary(status: StatusCode, headers: &HeaderMap, body: &[u8]) -> Option<String> {
-    let again = match status.as_u16() {
-        // Swift uses 498 for rate limiting.
-        408 | 425 | 429 | 498..=500 | 502 | 503 | 504 => true,
-        400..=497 => RETRYABLE_CODES.contains(&code(headers, body).as_str()),
-        _ => false,
-    };
-    again.then(|| describe(status, headers, body))
+pub(super) fn is_failure(response: &Response<Bytes>, is_post: bool) -> bool {
+    if response.status().is_success() {
+        // S3 sends the status early when it completes a multipart upload, because that is slow.
+        return is_post && !element(response.body(), "Code").is_empty();
+    }
+    response.status() != StatusCode::RANGE_NOT_SATISFIABLE
 }
 
-/// Returns a transient error embedded in a 200 response. S3 sends the status early when it completes a multipart
-/// upload, because that is slow.
-pub(super) fn late(
-    method: &Method,
-    uri: &Uri,
-    status: StatusCode,
-    headers: &HeaderMap,
-    body: &[u8],
-) -> Option<String> {
-    let ends_upload =
-        method == Method::POST && uri.query().is_some_and(|it| it.contains("uploadId="));
-    let failed = status == StatusCode::OK && ends_upload;
-    let again = failed && SERVER_ERROR_CODES.contains(&code(headers, body).as_str());
-    again.then(|| describe(status, headers, body))
-}
-
-/// Classifies the rejections whose meaning does not depend on the operation.
-pub(super) fn kind(
-    status: StatusCode,
-    headers: &HeaderMap,
-    body: &[u8],
-    container: &str,
-    now: Timestamp,
-) -> Option<ErrorKind> {
-    if let Some(elsewhere) = redirect_target(status, headers) {
-        return Some(ErrorKind::Other(format!(
-            "the store redirects to {elsewhere}, and redirects are not followed to protect the credentials: correct \
-             the store's endpoint or region"
-        )));
+pub(super) fn classify(response: &Response<Bytes>, container: &str, now: Timestamp) -> ErrorKind {
+    let (status, code, why) = (
+        response.status().as_u16(),
+        code_and_message(response).0,
+        describe(response),
+    );
+    let is = |codes: &[&str]| codes.iter().any(|it| it.eq_ignore_ascii_case(&code));
+    let has = |phrase: &str| why.to_ascii_lowercase().contains(phrase);
+    let retry_after = retry_after(response, now);
+    // The response to a HEAD request has no error code.
+    let is_slow_down = response.body().is_empty() && header(response, "x-amz-request-id").is_some();
+    // Swift uses 498 for rate limiting.
+    if matches!(status, 429 | 498)
+        || is(&THROTTLED)
+        || status == 503 && (retry_after.is_some() || is_slow_down)
+    {
+        return ErrorKind::Throttled { why, retry_after };
     }
-    if !status.is_client_error() {
-        return None;
-    }
-    let code = code(headers, body);
-    let description = || describe(status, headers, body);
-    if NO_CONTAINER.contains(&code.as_str()) {
-        return Some(ErrorKind::NoContainer(container.to_owned()));
-    }
-    if IMMUTABLE_CODES.contains(&code.as_str()) {
-        return Some(ErrorKind::Immutable(description()));
-    }
-    let text = String::from_utf8_lossy(body).to_ascii_lowercase();
     match status {
-        // S3 has no dedicated error code for a locked object, and MinIO has no dedicated status.
-        StatusCode::FORBIDDEN if text.contains("object lock") || text.contains("worm") => {
-            Some(ErrorKind::Immutable(description()))
+        _ if is(&TRANSIENT) => ErrorKind::Unavailable { why, tries: 1 },
+        _ if is(&["NoSuchBucket", "ContainerNotFound"])
+            || has("the specified bucket does not exist") =>
+        {
+            ErrorKind::NoContainer(container.to_owned())
         }
-        StatusCode::BAD_REQUEST if text.contains("worm protected") => {
-            Some(ErrorKind::Immutable(description()))
+        _ if is(&IMMUTABLE) || IMMUTABLE_PHRASES.into_iter().any(has) => ErrorKind::Immutable(why),
+        _ if is(&ARCHIVED) => ErrorKind::Archived(why),
+        _ if is(&UNSUPPORTED) || matches!(status, 405 | 501) => ErrorKind::Unsupported(why),
+        _ if is(&CREDENTIALS) || status == 401 => {
+            ErrorKind::Credentials(why + &skew(response, now).unwrap_or_default())
         }
-        StatusCode::FORBIDDEN | StatusCode::UNAUTHORIZED => {
-            let clock = skew(headers, now).unwrap_or_default();
-            Some(ErrorKind::Denied(format!("{}{clock}", description())))
-        }
-        StatusCode::NOT_FOUND if text.contains("the specified bucket does not exist") => {
-            Some(ErrorKind::NoContainer(container.to_owned()))
-        }
-        _ => None,
+        300..=399 => ErrorKind::Other(format!(
+            "the store redirects to {}, and redirects are not followed to protect the credentials: correct the store's \
+             endpoint or region",
+            redirect_target(response)
+                .as_deref()
+                .unwrap_or("another address")
+        )),
+        403 => ErrorKind::Denied(why + &skew(response, now).unwrap_or_default()),
+        404 => ErrorKind::NotFound,
+        507 => ErrorKind::Other(why),
+        408 | 425 | 499.. => ErrorKind::Unavailable { why, tries: 1 },
+        _ => ErrorKind::Rejected(why),
     }
 }
 
-/// Returns the target of a redirect without its path, which may contain a signature. GCS also uses 308 without a
-/// target, which is not a redirect.
-fn redirect_target(status: StatusCode, headers: &HeaderMap) -> Option<String> {
-    let location = headers.get(LOCATION).and_then(|it| it.to_str().ok());
-    if !matches!(status.as_u16(), 301 | 302 | 303 | 307 | 308) {
-        return None;
+/// Classifies the response of a token service, which says nothing about the bucket or the object.
+pub(super) fn classify_login(response: &Response<Bytes>, host: &str, now: Timestamp) -> ErrorKind {
+    let (mut kind, origin) = (
+        classify(response, "", now),
+        format!("{}, from the token service {host}", describe(response)),
+    );
+    if let ErrorKind::Unavailable { why, .. } | ErrorKind::Throttled { why, .. } = &mut kind {
+        *why = origin;
+    } else if !response.status().is_redirection() {
+        kind = ErrorKind::Credentials(origin + &skew(response, now).unwrap_or_default());
     }
-    let region = headers.get("x-amz-bucket-region");
-    if let Some(region) = region.and_then(|it| it.to_str().ok()) {
+    kind
+}
+
+/// The header has either seconds or a date.
+fn retry_after(response: &Response<Bytes>, now: Timestamp) -> Option<Duration> {
+    let value = header(response, "retry-after")?;
+    let until_date = || {
+        now.duration_until(rfc2822::parse(value).ok()?.timestamp())
+            .try_into()
+            .ok()
+    };
+    value
+        .parse()
+        .ok()
+        .map(Duration::from_secs)
+        .or_else(until_date)
+}
+
+/// Returns the target of a redirect without its path, which may contain a signature.
+fn redirect_target(response: &Response<Bytes>) -> Option<String> {
+    if let Some(region) = header(response, "x-amz-bucket-region") {
         return Some(format!("the region {region}"));
     }
-    let uri: Uri = location?.parse().ok()?;
-    let host = uri.host().unwrap_or("another path");
-    Some(format!(
-        "{}{host}",
-        uri.scheme_str()
-            .map_or_else(String::new, |it| format!("{it}://"))
-    ))
+    let uri: Uri = header(response, "location")?.parse().ok()?;
+    Some(format!("{}://{}", uri.scheme()?, uri.host()?))
 }
 
 /// Returns a hint if the local clock is skewed. Signatures contain a timestamp, but providers do not report skew
 /// clearly.
-fn skew(headers: &HeaderMap, now: Timestamp) -> Option<String> {
-    let there = rfc2822::parse(headers.get(DATE)?.to_str().ok()?).ok()?;
+fn skew(response: &Response<Bytes>, now: Timestamp) -> Option<String> {
+    let there = rfc2822::parse(header(response, "date")?).ok()?;
     let ahead = now.duration_since(there.timestamp());
     if ahead.abs() < SKEW_THRESHOLD {
         return None;
@@ -152,12 +179,10 @@ fn skew(headers: &HeaderMap, now: Timestamp) -> Option<String> {
 }
 
 /// Formats the status, error code and message on one line.
-fn describe(status: StatusCode, headers: &HeaderMap, body: &[u8]) -> String {
-    let code = code(headers, body);
-    let message = message(body);
-    let mut description = status.to_string();
-    for more in [code, message] {
-        if !more.is_empty() && !description.contains(&more) {
+fn describe(response: &Response<Bytes>) -> String {
+    let mut description = response.status().to_string();
+    for more in <[String; 2]>::from(code_and_message(response)) {
+        if !description.contains(&more) {
             description = format!("{description}, {more}");
         }
     }
@@ -167,207 +192,148 @@ fn describe(status: StatusCode, headers: &HeaderMap, body: &[u8]) -> String {
     )
 }
 
-#[derive(Deserialize)]
-struct Json {
-    error: JsonError,
-}
-
-#[derive(Deserialize)]
-struct JsonError {
-    #[serde(default)]
-    message: String,
-    #[serde(default)]
-    errors: Vec<JsonReason>,
-}
-
-#[derive(Deserialize)]
-struct JsonReason {
-    #[serde(default)]
-    reason: String,
-}
-
-/// Returns the provider's error code, or an empty string.
-fn code(headers: &HeaderMap, body: &[u8]) -> String {
-    if let Some(code) = headers.get("x-ms-error-code") {
-        return code.to_str().unwrap_or_default().to_owned();
-    }
-    if let Ok(json) = serde_json::from_slice::<Json>(body) {
-        let reason = json.error.errors.into_iter().next();
-        return reason.map(|it| it.reason).unwrap_or_default();
-    }
-    element(body, "Code")
-}
-
-fn message(body: &[u8]) -> String {
-    if let Ok(json) = serde_json::from_slice::<Json>(body) {
-        return json.error.message;
-    }
-    let message = element(body, "Message");
-    match std::str::from_utf8(body) {
-        Ok(plain) if message.is_empty() && !plain.contains('<') => {
-            excerpt(plain, MAX_MESSAGE_CHARS)
-        }
-        _ => message,
-    }
-}
-
-/// Returns the raw text of the first XML element with this name.
-pub(super) fn element(body: &[u8], name: &str) -> String {
-    let text = String::from_utf8_lossy(body);
-    let after = text.split_once(&format!("<{name}>")).map(|(_, it)| it);
-    after
-        .and_then(|it| it.split_once("</"))
-        .map(|(inside, _)| inside.to_owned())
-        .unwrap_or_default()
+/// Either string can be empty.
+fn code_and_message(response: &Response<Bytes>) -> (String, String) {
+    let body = response.body();
+    let (code, message) = if let Ok(json) = serde_json::from_slice::<Value>(body) {
+        let first = |paths: &[&str]| {
+            paths
+                .iter()
+                .find_map(|it| json.pointer(it)?.as_str())
+                .unwrap_or_default()
+                .to_owned()
+        };
+        (
+            first(&["/error/errors/0/reason", "/error", "/code", "/Code"]),
+            first(&[
+                "/error/message",
+                "/error_description",
+                "/message",
+                "/Message",
+            ]),
+        )
+    } else if body.contains(&b'<') {
+        (element(body, "Code"), element(body, "Message"))
+    } else {
+        (
+            String::new(),
+            str::from_utf8(body).unwrap_or_default().to_owned(),
+        )
+    };
+    (
+        header(response, "x-ms-error-code").map_or(code, str::to_owned),
+        message,
+    )
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn xml(code: &str, message: &str) -> Vec<u8> {
+    fn xml(code: &str, message: &str) -> String {
         format!(
             "<?xml version=\"1.0\"?><Error><Code>{code}</Code><Message>{message}</Message></Error>"
         )
-        .into_bytes()
     }
 
-    fn kind_of(status: u16, body: &[u8]) -> Option<ErrorKind> {
-        let status = StatusCode::from_u16(status).unwrap();
-        kind(
-            status,
-            &HeaderMap::new(),
-            body,
+    fn kind(status: u16, headers: &[(&str, &str)], body: &str) -> ErrorKind {
+        let response = headers
+            .iter()
+            .fold(Response::builder().status(status), |it, (name, value)| {
+                it.header(*name, *value)
+            });
+        let response = response.body(body.to_owned().into()).unwrap();
+        assert!(is_failure(&response, true));
+        assert_eq!(is_failure(&response, false), status != 200);
+        classify(
+            &response,
             "backups",
-            Timestamp::UNIX_EPOCH,
+            "2026-01-03T10:00:00Z".parse().unwrap(),
         )
     }
 
     #[test]
-    fn missing_bucket_is_distinguished_from_missing_object() {
-        let no_bucket = Some(ErrorKind::NoContainer("backups".to_owned()));
-        assert_eq!(kind_of(404, &xml("NoSuchBucket", "x")), no_bucket);
-        assert_eq!(kind_of(404, &xml("ContainerNotFound", "x")), no_bucket);
-        let gcs = br#"{"error":{"code":404,"message":"The specified bucket does not exist."}}"#;
-        assert_eq!(kind_of(404, gcs), no_bucket);
-        assert_eq!(kind_of(404, &xml("NoSuchKey", "x")), None);
-        assert_eq!(kind_of(404, b""), None);
-    }
-
-    #[test]
-    fn refusal_quotes_the_response_on_one_line() {
-        let body = xml("SignatureDoesNotMatch", "The request\n signature");
-        assert_eq!(
-            kind_of(403, &body),
-            Some(ErrorKind::Denied(
-                "403 Forbidden, SignatureDoesNotMatch, The request signature".to_owned()
-            ))
-        );
-        let long = "x".repeat(5000);
-        let Some(ErrorKind::Denied(description)) = kind_of(401, long.as_bytes()) else {
-            panic!();
+    fn each_providers_errors_are_classified() {
+        let code = |code| xml(code, "x");
+        let gcs = |reason, message| {
+            serde_json::json!({ "error": { "message": message, "errors": [{ "reason": reason }] } })
+                .to_string()
         };
-        assert_eq!(description.len(), MAX_MESSAGE_CHARS);
-    }
-
-    #[test]
-    fn retention_errors_of_every_provider_map_to_immutable() {
-        let gcs = br#"{"error":{"code":403,"message":"held","errors":[{"reason":"retentionPolicyNotMet"}]}}"#;
-        for (status, body) in [
-            (409, xml("BlobImmutableDueToPolicy", "x")),
-            (409, xml("FileImmutable", "x")),
+        for (expected, status, body) in [
+            ("NoContainer", 404, code("NoSuchBucket")),
+            ("NoContainer", 404, code("ContainerNotFound")),
             (
-                400,
-                xml(
-                    "InvalidRequest",
-                    "Object is WORM protected and cannot be overwritten",
-                ),
+                "NoContainer",
+                404,
+                gcs("", "The specified bucket does not exist."),
             ),
-            (403, gcs.to_vec()),
-            (403, xml("AccessDenied", "protected by object lock")),
+            ("NotFound", 404, code("NoSuchKey")),
+            ("Immutable", 409, code("BlobImmutableDueToPolicy")),
+            ("Immutable", 409, code("FileImmutable")),
+            ("Immutable", 400, xml("", "Object is WORM protected")),
+            ("Immutable", 403, xml("", "protected by object lock")),
+            ("Immutable", 403, gcs("retentionPolicyNotMet", "")),
+            ("Denied", 403, xml("AccessDenied", "no access to bookworm")),
+            ("Credentials", 400, code("ExpiredToken")),
+            ("Archived", 403, code("InvalidObjectState")),
+            ("Archived", 409, code("BlobArchived")),
+            ("Throttled", 503, code("ServerBusy")),
+            ("Throttled", 200, code("SlowDown")),
+            ("Unavailable", 200, code("InternalError")),
+            ("Unavailable", 400, code("RequestTimeout")),
+            ("Unavailable", 409, code("OperationAborted")),
+            ("Rejected", 200, code("InvalidPart")),
+            ("Unsupported", 501, String::new()),
         ] {
-            assert!(
-                matches!(kind_of(status, &body), Some(ErrorKind::Immutable(_))),
-                "{}",
-                String::from_utf8_lossy(&body)
-            );
+            let kind = format!("{:?}", kind(status, &[], &body));
+            assert!(kind.starts_with(expected), "{body}: {kind}");
         }
-        assert!(matches!(
-            kind_of(403, &xml("AccessDenied", "Access Denied")),
-            Some(ErrorKind::Denied(_))
-        ));
-    }
-
-    #[test]
-    fn clock_skew_is_reported_when_a_request_is_denied() {
-        let mut headers = HeaderMap::new();
-        headers.insert(DATE, "Sat, 03 Jan 2026 10:00:00 GMT".parse().unwrap());
-        for (now, description) in [
-            ("2026-01-03T10:02:00Z", "403 Forbidden"),
-            (
-                "2026-01-03T10:20:00Z",
-                "the local clock is 20 minutes ahead of",
-            ),
-            (
-                "2026-01-03T08:00:00Z",
-                "the local clock is 120 minutes behind",
-            ),
-        ] {
-            let kind = kind(
-                StatusCode::FORBIDDEN,
-                &headers,
-                b"",
-                "b",
-                now.parse().unwrap(),
-            );
-            let Some(ErrorKind::Denied(why)) = kind else {
-                panic!("{kind:?}");
-            };
-            assert!(why.contains(description), "{why}");
-            assert_eq!(
-                why.contains("clock"),
-                description.contains("clock"),
-                "{why}"
-            );
-        }
-    }
-
-    #[test]
-    fn upload_completion_is_retried_on_an_error_in_a_200_response() {
-        let late = |method: Method, uri: &'static str, body: &[u8]| {
-            let uri = Uri::from_static(uri);
-            late(&method, &uri, StatusCode::OK, &HeaderMap::new(), body).is_some()
-        };
-        let end = "https://b.s3.example/a?uploadId=1";
-        let failed = xml("InternalError", "We encountered an internal error");
-        assert!(late(Method::POST, end, &failed));
-        assert!(late(Method::POST, end, &xml("SlowDown", "x")));
-        assert!(!late(Method::POST, end, &xml("InvalidPart", "x")));
-        assert!(!late(
-            Method::POST,
-            end,
-            b"<CompleteMultipartUploadResult/>"
-        ));
-        assert!(!late(Method::GET, "https://b.s3.example/a", &failed));
     }
 
     #[test]
     fn only_transient_errors_are_retried() {
-        let again = |status: u16, body: &[u8]| {
-            temporary(
-                StatusCode::from_u16(status).unwrap(),
-                &HeaderMap::new(),
-                body,
-            )
-            .is_some()
-        };
-        for status in [408, 429, 498, 500, 502, 503, 504] {
-            assert!(again(status, b""), "{status}");
+        for status in [408, 429, 498, 500, 502, 503, 504, 522] {
+            assert!(kind(status, &[], "").is_transient(), "{status}");
         }
-        assert!(again(400, &xml("RequestTimeout", "x")));
-        assert!(again(409, &xml("OperationAborted", "x")));
-        for status in [200, 206, 301, 400, 401, 403, 404, 409, 412, 416, 501, 507] {
-            assert!(!again(status, b""), "{status}");
+        for status in [301, 400, 401, 403, 404, 409, 412, 501, 507] {
+            assert!(!kind(status, &[], "").is_transient(), "{status}");
+        }
+    }
+
+    #[test]
+    fn retry_after_is_seconds_or_a_date() {
+        for value in ["15", "Sat, 03 Jan 2026 10:00:15 GMT"] {
+            let kind = kind(503, &[("retry-after", value)], "");
+            assert!(
+                matches!(kind, ErrorKind::Throttled { retry_after: Some(it), .. } if it.as_secs() == 15)
+            );
+        }
+    }
+
+    #[test]
+    fn refusal_quotes_the_response_on_one_line() {
+        let expected = "403 Forbidden, AccessDenied, The request".to_owned();
+        assert_eq!(
+            kind(403, &[], &xml("AccessDenied", "The\n request")),
+            ErrorKind::Denied(expected)
+        );
+        let long = kind(403, &[], &"x".repeat(5000));
+        assert!(matches!(long, ErrorKind::Denied(it) if it.len() == MAX_MESSAGE_CHARS));
+    }
+
+    #[test]
+    fn clock_skew_is_reported_when_a_request_is_denied() {
+        for (time, expected) in [
+            ("09:58", "(403 Forbidden)"),
+            ("09:40", "the local clock is 20 minutes ahead of"),
+            ("12:00", "the local clock is 120 minutes behind"),
+        ] {
+            let kind = kind(
+                403,
+                &[("date", &format!("Sat, 03 Jan 2026 {time}:00 GMT"))],
+                "",
+            );
+            assert!(kind.to_string().contains(expected), "{kind}");
         }
     }
 }

@@ -1,18 +1,13 @@
 //! Obtains the token and the Swift endpoint from Keystone v3, the OpenStack identity service.
 
-use std::sync::Arc;
-
-use druid_common::{body_budget, clock};
-use http::{HeaderMap, HeaderValue};
+use http::request::Parts;
+use http::{HeaderValue, Request};
+use reqsign_core::{Context, ProvideCredential, SignRequest, SigningCredential};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use thiserror::Error;
-use tokio::sync::Mutex;
 
-use super::causes::causes;
-use super::{error_responses, redact};
-use crate::store::ErrorKind;
-use crate::store::credentials::{IdOrName, Secret, SwiftAccount, SwiftLogin};
+use crate::store::credentials::{IdOrName, SwiftAccount, SwiftLogin};
 
 /// Replaced in each request by the endpoint from the service catalog.
 pub(super) const PLACEHOLDER: &str = "http://object-store.invalid";
@@ -20,30 +15,46 @@ pub(super) const PLACEHOLDER: &str = "http://object-store.invalid";
 const AUTH_TOKEN: &str = "x-auth-token";
 const SUBJECT_TOKEN: &str = "x-subject-token";
 
-const MAX_RESPONSE_BYTES: usize = 4 << 20;
-
-/// Logs in when a token is needed, and again when it has expired.
 #[derive(Debug)]
-pub(crate) struct Keystone {
-    account: SwiftAccount,
-    current: Mutex<Option<Arc<Token>>>,
-}
+pub(super) struct Keystone(pub(super) SwiftAccount);
 
 /// The result of a login.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Token {
-    value: Secret,
     header: HeaderValue,
     endpoint: String,
 }
 
-impl Token {
-    /// Sets the endpoint and the token of a request.
-    pub(super) fn apply(&self, url: &mut String, headers: &mut HeaderMap) {
-        if let Some(path) = url.strip_prefix(PLACEHOLDER) {
-            *url = format!("{}{path}", self.endpoint);
+impl SigningCredential for Token {
+    /// A token is used until Swift rejects it.
+    fn is_valid(&self) -> bool {
+        true
+    }
+}
+
+/// Sets the endpoint and the token of a request.
+#[derive(Debug)]
+pub(super) struct TokenSigner;
+
+impl SignRequest for TokenSigner {
+    type Credential = Token;
+
+    async fn sign_request(
+        &self,
+        _: &Context,
+        head: &mut Parts,
+        token: Option<&Token>,
+        _: Option<std::time::Duration>,
+    ) -> reqsign_core::Result<()> {
+        if let Some(token) = token {
+            head.uri = head
+                .uri
+                .to_string()
+                .replacen(PLACEHOLDER, &token.endpoint, 1)
+                .parse()?;
+            head.headers.insert(AUTH_TOKEN, token.header.clone());
         }
-        headers.insert(AUTH_TOKEN, self.header.clone());
+        Ok(())
     }
 }
 
@@ -83,87 +94,32 @@ impl Endpoint {
     }
 }
 
-impl Keystone {
-    pub(crate) fn new(account: SwiftAccount) -> Self {
-        Self {
-            account,
-            current: Mutex::new(None),
-        }
-    }
+impl ProvideCredential for Keystone {
+    type Credential = Token;
 
-    /// Returns the current token, logging in if necessary. The caller applies the timeout.
-    pub(super) async fn token(&self, client: &reqwest::Client) -> Result<Arc<Token>, ErrorKind> {
-        let mut current = self.current.lock().await;
-        if let Some(token) = &*current {
-            return Ok(Arc::clone(token));
-        }
-        let token = Arc::new(self.log_in(client).await?);
-        *current = Some(Arc::clone(&token));
-        Ok(token)
-    }
-
-    /// Discards a rejected token. Returns `false` if the token was already replaced.
-    pub(super) async fn forget(&self, token: &Arc<Token>) -> bool {
-        let mut current = self.current.lock().await;
-        let was_current = current
-            .as_ref()
-            .is_some_and(|it| Arc::ptr_eq(it, token) || it.value == token.value);
-        if was_current {
-            *current = None;
-        }
-        was_current
-    }
-
-    async fn log_in(&self, client: &reqwest::Client) -> Result<Token, ErrorKind> {
-        let url = format!(
-            "{}/auth/tokens",
-            self.account.auth_url.trim_end_matches('/')
-        );
-        let sent = client
-            .post(&url)
-            .header(http::header::CONTENT_TYPE, "application/json")
-            .body(login(&self.account).to_string());
-        let unavailable = |why| ErrorKind::Unavailable { why, tries: 1 };
-        let got = sent
-            .send()
-            .await
-            .map_err(|error| unavailable(causes(error)))?;
-        let (status, headers) = (got.status(), got.headers().clone());
-        let body = body_budget::collect(reqwest::Body::from(got), MAX_RESPONSE_BYTES).await;
-        let mut body = body.map_err(|error| unavailable(error.to_string()))?;
-        if !status.is_success() {
-            let (SwiftLogin::Password {
-                password: secret, ..
-            }
-            | SwiftLogin::Application { secret, .. }) = &self.account.login;
-            body = redact::without(&[secret.reveal()], &body);
-        }
-        if let Some(why) = error_responses::temporary(status, &headers, &body) {
-            return Err(unavailable(why));
-        }
-        if !status.is_success() {
-            let other = || ErrorKind::Other(format!("{url} returned {status}"));
-            return Err(
-                error_responses::kind(status, &headers, &body, "", clock::now())
-                    .unwrap_or_else(other),
-            );
-        }
-        let bad = |what: &str| {
-            ErrorKind::Other(format!("the response from {url} does not contain {what}"))
+    async fn provide_credential(&self, context: &Context) -> reqsign_core::Result<Option<Token>> {
+        let url = format!("{}/auth/tokens", self.0.auth_url);
+        let request = Request::post(&url)
+            .header("content-type", "application/json")
+            .body(login(&self.0).to_string().into())?;
+        let (mut head, body) = context.http_send(request).await?.into_parts();
+        let lacks = |what: &str| {
+            reqsign_core::Error::unexpected(format!(
+                "the response from {url} does not contain {what}"
+            ))
         };
-        let mut header = headers
-            .get(SUBJECT_TOKEN)
-            .cloned()
-            .ok_or_else(|| bad("a token"))?;
+        let mut header = head
+            .headers
+            .remove(SUBJECT_TOKEN)
+            .ok_or_else(|| lacks("a token"))?;
         header.set_sensitive(true);
-        let answer: Answer = serde_json::from_slice(&body).map_err(|_| bad("a service catalog"))?;
-        let endpoint = endpoint(&answer, self.account.region.as_deref())
-            .map_err(|regions| bad(&regions.to_string()))?;
-        Ok(Token {
-            value: Secret::new(String::from_utf8_lossy(header.as_bytes()).into_owned()),
+        let answer = serde_json::from_slice(&body).map_err(|_| lacks("a service catalog"))?;
+        let endpoint =
+            endpoint(&answer, self.0.region.as_deref()).map_err(|it| lacks(&it.to_string()))?;
+        Ok(Some(Token {
             header,
             endpoint: endpoint.trim_end_matches('/').to_owned(),
-        })
+        }))
     }
 }
 
@@ -216,6 +172,16 @@ fn login(account: &SwiftAccount) -> Value {
                 "scope": { "project": scope },
             }})
         }
+        SwiftLogin::NamedApplication {
+            name,
+            user,
+            domain,
+            secret,
+        } => json!({ "auth": {
+            "identity": { "methods": ["application_credential"], "application_credential": {
+                "name": name, "secret": secret.reveal(), "user": { "name": user, "domain": known(domain) },
+            }},
+        }}),
         SwiftLogin::Application { id, secret } => json!({ "auth": {
             "identity": { "methods": ["application_credential"], "application_credential": {
                 "id": id, "secret": secret.reveal(),
@@ -250,19 +216,5 @@ mod tests {
         ]}}))
         .unwrap();
         assert_eq!(endpoint(&only, None), Ok("http://eu"));
-    }
-
-    #[test]
-    fn a_request_gets_the_address_and_the_token() {
-        let token = Token {
-            value: Secret::new("t".to_owned()),
-            header: HeaderValue::from_static("t"),
-            endpoint: "https://swift/v1/AUTH_1".to_owned(),
-        };
-        let mut url = format!("{PLACEHOLDER}/backups/a?format=json");
-        let mut headers = HeaderMap::new();
-        token.apply(&mut url, &mut headers);
-        assert_eq!(url, "https://swift/v1/AUTH_1/backups/a?format=json");
-        assert_eq!(headers[AUTH_TOKEN], "t");
     }
 }

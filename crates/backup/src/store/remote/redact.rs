@@ -5,6 +5,8 @@ use std::collections::HashSet;
 
 use bytes::Bytes;
 use http::{HeaderMap, Uri};
+use percent_encoding::percent_decode_str;
+use serde_json::Value;
 
 const HEADERS: [&str; 4] = [
     "authorization",
@@ -13,6 +15,9 @@ const HEADERS: [&str; 4] = [
     "x-auth-token",
 ];
 
+/// The endings of the secret fields in a login request.
+const FIELDS: [&str; 4] = ["token", "secret", "assertion", "password"];
+
 /// Any run of this many bytes of a secret is redacted, because the echo may be truncated or escaped.
 const PART: usize = 8;
 
@@ -20,7 +25,7 @@ const PART: usize = 8;
 const MAX_RESPONSE_BYTES: usize = 64 << 10;
 
 /// Returns the secrets in a request.
-pub(super) fn credentials<'a>(uri: &'a Uri, headers: &'a HeaderMap) -> Vec<&'a str> {
+pub(super) fn credentials(uri: &Uri, headers: &HeaderMap) -> Vec<String> {
     let values = HEADERS
         .iter()
         .filter_map(|it| headers.get(*it)?.to_str().ok());
@@ -29,11 +34,41 @@ pub(super) fn credentials<'a>(uri: &'a Uri, headers: &'a HeaderMap) -> Vec<&'a s
     let query = uri.query().unwrap_or_default().split('&');
     values
         .chain(query.filter_map(|it| it.strip_prefix("sig=")))
+        .map(str::to_owned)
         .collect()
 }
 
+/// Returns the secrets in the body of a login request, which is JSON or a form.
+pub(super) fn login_secrets(body: &[u8]) -> Vec<String> {
+    let mut fields = match serde_json::from_slice(body) {
+        Ok(json) => vec![(String::new(), json)],
+        Err(_) => String::from_utf8_lossy(body)
+            .split('&')
+            .filter_map(|it| it.split_once('='))
+            .map(|(name, value)| {
+                (
+                    name.to_owned(),
+                    percent_decode_str(value).decode_utf8_lossy().into(),
+                )
+            })
+            .collect(),
+    };
+    let mut secrets = Vec::new();
+    while let Some((name, value)) = fields.pop() {
+        if let Value::Object(nested) = value {
+            fields.extend(nested);
+        } else if FIELDS
+            .iter()
+            .any(|it| name.to_ascii_lowercase().ends_with(it))
+        {
+            secrets.extend(value.as_str().map(str::to_owned));
+        }
+    }
+    secrets
+}
+
 /// Replaces the secrets with asterisks.
-pub(super) fn without(secrets: &[&str], refusal: &[u8]) -> Bytes {
+pub(super) fn without(secrets: &[String], refusal: &[u8]) -> Bytes {
     let refusal = &refusal[..refusal.len().min(MAX_RESPONSE_BYTES)];
     let mut redacted = refusal.to_vec();
     for secret in secrets.iter().filter(|it| !it.is_empty()) {

@@ -1,69 +1,134 @@
-//! Deletes objects from Swift. A static large object is a manifest of segments, which are objects themselves. A plain
-//! deletion removes only the manifest and leaves segments that are still billed. `multipart-manifest=delete` removes
-//! the segments first, but has no effect on ordinary objects (see "Static Large Objects" in the Swift documentation).
+//! OpenStack Swift. A multipart object is a *static large object*: a manifest of segments, which are objects themselves.
+//!
+//! The segments are `KEY/NUMBER`, as with etcd-backup-restore, so deleting the prefix deletes them, and garbage collection
+//! finds those of a killed upload. The manifests of earlier releases reference `.segments/` at the root of the container.
 
-use http::{Method, Request, Response, StatusCode};
-use opendal::Buffer;
+use bytes::Bytes;
+use http::{Method, StatusCode};
 use serde::Deserialize;
+use serde_json::json;
 
-use super::http::Transport;
+use super::http_client::header;
 use super::keystone::PLACEHOLDER;
-use crate::store::ErrorKind;
+use super::protocol::{MultipartUpload, Protocol, encode, encode_path, json_page, paginate};
+use super::transport::{Call, Transport};
+use crate::store::timeouts::random_number;
+use crate::store::{ErrorKind, Listed};
 
-/// The header that identifies a manifest.
-const IS_LIST: &str = "x-static-large-object";
+#[derive(Debug)]
+pub(super) struct Swift(pub(super) Transport);
 
-#[derive(Clone, Debug)]
-pub(crate) struct Deletes {
-    transport: Transport,
-    container: String,
+#[derive(Deserialize)]
+struct Entry {
+    name: String,
+    bytes: u64,
+    /// In UTC. Only Ceph appends the `Z`.
+    #[serde(default)]
+    last_modified: String,
 }
 
-impl Deletes {
-    /// Requires a transport that resolves the endpoint through Keystone.
-    pub(crate) fn new(transport: Transport, container: String) -> Self {
-        Self {
-            transport,
-            container,
-        }
+fn segment(upload: &MultipartUpload<u64>, number: u32) -> String {
+    format!("{}/{:06}{number:04}", upload.key, upload.id)
+}
+
+impl Protocol for Swift {
+    /// The leading digits of the segment numbers. A repeated upload must not overwrite the segments of an existing object.
+    type UploadId = u64;
+
+    const REFERENCES_PARTS: bool = true;
+
+    fn http(&self) -> &Transport {
+        &self.0
     }
 
-    /// Deletes an object and its segments. A missing object is not an error.
-    pub(crate) async fn delete(&self, key: &str) -> Result<(), ErrorKind> {
-        let found = self.ask(Method::HEAD, key, "").await?;
-        let is_list = found.headers().get(IS_LIST);
-        let is_list = is_list.is_some_and(|it| it.as_bytes().eq_ignore_ascii_case(b"true"));
-        let query = if is_list {
-            "?multipart-manifest=delete"
-        } else {
-            ""
-        };
-        let answer = match found.status() {
-            StatusCode::NOT_FOUND => return Ok(()),
-            _ => self.ask(Method::DELETE, key, query).await?,
-        };
-        match answer.status() {
-            StatusCode::NOT_FOUND => Ok(()),
-            status if status.is_success() && is_list => outcome(answer.body()),
-            status if status.is_success() => Ok(()),
-            status => Err(ErrorKind::Other(format!("the store returned {status}"))),
-        }
+    fn url(&self, key: &str) -> String {
+        format!(
+            "{PLACEHOLDER}/{}/{}",
+            encode(&self.0.container),
+            encode_path(key)
+        )
     }
 
-    async fn ask(
+    fn put(&self, key: &str, content: Bytes) -> Call {
+        Call::new(Method::PUT, self.url(key)).body(content)
+    }
+
+    async fn list(&self, prefix: &str) -> Result<Vec<Listed>, ErrorKind> {
+        let (first, mut all) = (self.read(Method::GET, "").query("format=json"), Vec::new());
+        let pages = paginate(&self.0, first, prefix, |response| {
+            if response.status() == StatusCode::NO_CONTENT {
+                return Ok(None);
+            }
+            let page: Vec<Entry> = json_page(response.body())?;
+            let cursor = page.last().map(|it| format!("marker={}", encode(&it.name)));
+            all.extend(page.into_iter().map(|it| {
+                let uploaded = format!("{}Z", it.last_modified.trim_end_matches('Z'));
+                // The manifests of etcd-backup-restore are listed as empty.
+                Listed::new(
+                    it.name,
+                    Some(it.bytes).filter(|it| *it > 0),
+                    uploaded.parse().ok(),
+                )
+            }));
+            Ok(cursor)
+        });
+        pages.await.map(|()| all)
+    }
+
+    /// A plain deletion would leave the segments, and `multipart-manifest=delete` does not delete an ordinary object.
+    async fn delete(&self, key: &str) -> Result<(), ErrorKind> {
+        let found = self.0.send(self.read(Method::HEAD, key)).await?;
+        let call = Call::new(Method::DELETE, self.url(key));
+        if header(&found, "x-static-large-object").is_some_and(|it| it.eq_ignore_ascii_case("true"))
+        {
+            let call = call
+                .query("multipart-manifest=delete")
+                .header("accept", "application/json");
+            return outcome(self.0.send(call).await?.body());
+        }
+        self.0.send(call).await.map(drop)
+    }
+
+    async fn begin(&self, _: &str) -> Result<u64, ErrorKind> {
+        // A segment number has 32 bits.
+        Ok(random_number() % 400_000)
+    }
+
+    async fn put_part(
         &self,
-        method: Method,
-        key: &str,
-        query: &str,
-    ) -> Result<Response<bytes::Bytes>, ErrorKind> {
-        let key = opendal::raw::percent_encode_path(key);
-        let request = Request::builder()
-            .method(method)
-            .uri(format!("{PLACEHOLDER}/{}/{key}{query}", self.container))
-            .header(http::header::ACCEPT, "application/json")
-            .body(Buffer::new());
-        let request = request.map_err(|error| ErrorKind::Other(error.to_string()))?;
-        self.transport.send(&request).await
+        upload: &MultipartUpload<u64>,
+        number: u32,
+        content: Bytes,
+    ) -> Result<String, ErrorKind> {
+        let (key, bytes) = (segment(upload, number), content.len());
+        let response = self.0.send(self.put(&key, content)).await?;
+        let (path, etag) = (
+            format!("/{}/{key}", self.0.container),
+            header(&response, "etag").map(|it| it.trim_matches('"')),
+        );
+        Ok(json!({ "path": path, "etag": etag, "size_bytes": bytes }).to_string())
+    }
+
+    fn complete(&self, upload: &MultipartUpload<u64>, entries: &[String]) -> Call {
+        self.put(&upload.key, format!("[{}]", entries.join(",")).into())
+            .query("multipart-manifest=put")
+    }
+
+    async fn abort(&self, upload: &MultipartUpload<u64>, parts: u32) -> Result<(), ErrorKind> {
+        for number in 1..=parts {
+            match self
+                .0
+                .send(Call::new(
+                    Method::DELETE,
+                    self.url(&segment(upload, number)),
+                ))
+                .await
+            {
+                Ok(_) | Err(ErrorKind::NotFound) => {}
+                Err(kind) => return Err(kind),
+            }
+        }
+        Ok(())
     }
 }
 

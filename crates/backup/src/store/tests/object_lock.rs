@@ -51,13 +51,16 @@ async fn locked_object_is_read_in_its_original_version() {
         }
         all
     };
-    let before = list(&*store).await;
+    let mut before = list(&*store).await;
     // A writer overwrites one object, then deletes both.
     server.ask("PUT", OLD, "", &[], "forged");
     server.ask("DELETE", OLD, "", &[], "");
     server.ask("DELETE", NEW, "", &[], "");
 
     let store = s3(&server, "p").store;
+    for object in &mut before {
+        object.may_be_excluded = true;
+    }
     assert_eq!(list(&*store).await, before);
     for (key, seed) in [(OLD, 1), (NEW, 2)] {
         assert_eq!(store.get(key, 0..2000).await.unwrap(), noise(1000, seed));

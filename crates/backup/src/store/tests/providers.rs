@@ -68,8 +68,8 @@ async fn swift_passes_the_conformance_suite() {
     behaves(location.store, SWIFT).await;
     // One segmented object remains. Deleted objects leave no segments behind.
     let mut segments = server.objects();
-    segments.retain(|it| it.starts_with(".segments/"));
-    let of_it = |it: &String| it.starts_with(".segments/b/v2/a");
+    segments.retain(|it| !it.starts_with("m/") && it != "b/v2/a");
+    let of_it = |it: &String| it.starts_with("b/v2/a/");
     assert!(
         segments.len() == 3 && segments.iter().all(of_it),
         "{segments:?}"

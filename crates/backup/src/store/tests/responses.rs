@@ -1,5 +1,8 @@
 //! Tests against mock servers that return unusual or invalid responses.
 
+mod logins;
+mod policies;
+
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -118,7 +121,10 @@ async fn serve(
         log.push(head.clone() + &String::from_utf8_lossy(&content));
         log.len() - 1
     };
-    let (status, headers, body) = answer(&head, before);
+    let (status, headers, body) = broken_rule(&head).map_or_else(
+        || answer(&head, before),
+        |rule| error("400 Bad Request", rule),
+    );
     let length = body.len();
     let body = if head.starts_with("HEAD") { "" } else { &body };
     let answer = format!(
@@ -128,13 +134,48 @@ async fn serve(
     client.shutdown().await
 }
 
+/// Returns the documented rule that a request breaks. The emulators do not enforce these rules.
+fn broken_rule(head: &str) -> Option<&'static str> {
+    let has = |text| head.contains(text);
+    if head.starts_with('P') && !has("content-length: ") {
+        Some("MissingContentLength")
+    } else if has("uploadId=") && has("x-amz-server-side-encryption: ") {
+        Some("InvalidArgument")
+    } else if head.starts_with("PUT")
+        && has("x-amz-date: ")
+        && !has("content-md5: ")
+        && !has("x-amz-checksum-crc32c: ")
+    {
+        Some("InvalidRequest")
+    } else {
+        None
+    }
+}
+
+fn error(status: &'static str, code: &str) -> Reply {
+    (
+        status,
+        String::new(),
+        format!("<Error><Code>{code}</Code></Error>"),
+    )
+}
+
+/// Accepts any request of an upload.
+fn uploaded() -> Reply {
+    (
+        "200 OK",
+        "etag: e\r\n".to_owned(),
+        "<R><UploadId>u</UploadId></R>".to_owned(),
+    )
+}
+
 fn ok(body: &str) -> Reply {
     ("200 OK", String::new(), body.to_owned())
 }
 
 #[tokio::test]
-async fn kms_key_is_sent_with_an_upload_and_only_to_s3() {
-    let server = Scripted::start(|_, _| ok("")).await;
+async fn kms_key_is_sent_only_to_s3_and_only_to_create_an_object() {
+    let server = Scripted::start(|_, _| uploaded()).await;
     let files = [
         ("accessKeyID", "id"),
         ("secretAccessKey", "SECRET"),
@@ -156,14 +197,22 @@ async fn kms_key_is_sent_with_an_upload_and_only_to_s3() {
         assert_eq!(refused.unwrap_err(), OpenError::KmsKey(""));
     }
     let store = open(Provider::S3, &files[..3]).unwrap().store;
-    store.put("p/a", body(&"x".into(), true)).await.unwrap();
+    for bytes in [1, 6 << 20] {
+        store
+            .put("p/a", body(&vec![0; bytes].into(), true))
+            .await
+            .unwrap();
+    }
     let asked = server.asked();
-    let upload = asked.iter().find(|it| it.starts_with("PUT")).unwrap();
-    for header in [
-        "x-amz-server-side-encryption: aws:kms",
-        "x-amz-server-side-encryption-aws-kms-key-id: alias/backups",
-    ] {
-        assert!(upload.contains(header), "{upload}");
+    assert_eq!(asked.len(), 5);
+    for request in asked {
+        let head = request.split("\r\n\r\n").next().unwrap();
+        for header in [
+            "x-amz-server-side-encryption: aws:kms",
+            "x-amz-server-side-encryption-aws-kms-key-id: alias/backups",
+        ] {
+            assert_eq!(head.contains(header), !head.contains("uploadId="), "{head}");
+        }
     }
 }
 
@@ -211,14 +260,30 @@ async fn invalid_or_endless_listing_is_not_an_empty_store() {
     for answer in [
         "<html><body>Please log in</body></html>".to_owned(),
         "all is well".to_owned(),
+        "<Error/>".to_owned(),
+        "{}".to_owned(),
+        String::new(),
         endless(""),
         endless("<NextKeyMarker>a</NextKeyMarker><NextVersionIdMarker>b</NextVersionIdMarker>"),
     ] {
         let page = answer.clone();
         let server = Scripted::start(move |_, _| ok(&page)).await;
-        let error = server.s3().listing().await.unwrap_err();
-        let is_none = matches!(error.kind, ErrorKind::NoListing(_));
-        assert!(is_none, "{answer}: {error}");
+        let azure = server.location(
+            Provider::Abs,
+            "AZURE_APPLICATION_CREDENTIALS",
+            &[("storageAccount", "a"), ("storageKey", "aw==")],
+        );
+        for location in [
+            server.s3(),
+            azure,
+            server.location(Provider::Gcs, "NONE", &[]),
+        ] {
+            let error = location.listing().await.unwrap_err();
+            assert!(
+                matches!(error.kind, ErrorKind::NoListing(_)),
+                "{answer}: {error}"
+            );
+        }
         assert!(server.asked().len() < 5, "{answer}");
     }
 }
@@ -262,7 +327,7 @@ async fn known_versions_are_used_when_version_listing_is_denied() {
     store.get(KEY, 0..5).await.unwrap();
     let asked = server.asked();
     let refused = asked.iter().filter(|it| it.contains("?versions")).count();
-    assert_eq!(refused, 2, "not each time: {asked:?}");
+    assert_eq!(refused, 3, "not each time: {asked:?}");
     let read = asked.last().unwrap();
     assert!(read.contains("versionId=genuine"), "{read}");
 }
@@ -308,15 +373,13 @@ async fn excluded_snapshots_are_not_restored() {
             format!(
                 "<Blob><Name>{key}</Name><Properties><Content-Length>5</Content-Length>\
                  <Last-Modified>Thu, 01 Jan 2026 00:00:00 GMT</Last-Modified><Etag>e</Etag>\
-                 </Properties>{tags}</Blob>"
+                 {tags}</Properties></Blob>"
             )
         };
-        let tags = if head.contains("include=tags") {
-            TAG
-        } else {
-            ""
-        };
-        let blobs = blob(KEY, "") + &blob(MARKED, &format!("<Tags>{tags}</Tags>"));
+        if head.contains("comp=tags") {
+            return ok(TAG);
+        }
+        let blobs = blob(KEY, "") + &blob(MARKED, "<TagCount>2</TagCount>");
         ok(&format!(
             "<EnumerationResults><Blobs>{blobs}</Blobs><NextMarker/></EnumerationResults>"
         ))
@@ -399,5 +462,5 @@ async fn oversized_login_response_is_rejected() {
     ];
     let swift = server.location(Provider::Swift, "OPENSTACK_APPLICATION_CREDENTIALS", &files);
     let error = swift.store.list("p/").await.unwrap_err().to_string();
-    assert!(error.contains("length limit exceeded"), "{error}");
+    assert!(error.contains("the response exceeds"), "{error}");
 }

@@ -1,0 +1,59 @@
+//! `druid check-store`: tries the operations of a backup on a scratch object.
+
+mod checks;
+
+use std::process::ExitCode;
+
+use self::checks::{Check, Scratch, StoreReport};
+use super::output::{self, Format};
+use crate::store::credentials::Env;
+use crate::store::selection::{StoreSelection, StoreSelectionError};
+
+const COMMAND: &str = "check-store";
+
+/// Check that a backup store works with your credentials and encryption settings.
+///
+/// Uploads a scratch object of 16 MiB in parts, lists it, reads it in ranges and deletes it. Reports missing permissions,
+/// versioning, locks and throughput. The object is PREFIX/check-store-RANDOM. No backup is read or changed. A bucket with a
+/// retention policy keeps the object until you delete it after the retention period.
+#[derive(Clone, Debug, clap::Args)]
+#[command(after_long_help = "\
+Exit codes: 0 no check failed, 1 a check failed or the store could not be opened.
+
+Examples:
+  druid check-store s3://bucket/etcd-main
+  druid check-store s3://bucket/etcd-main --store-sse-kms-key-id alias/backups --output json")]
+pub struct Args {
+    #[command(flatten)]
+    at: StoreSelection,
+    /// Output format.
+    #[arg(long, short, value_enum, default_value_t)]
+    output: Format,
+}
+
+pub async fn run(args: Args) -> ExitCode {
+    let scratch = match open(&args.at) {
+        Ok(scratch) => scratch,
+        Err(error) => return output::fail(COMMAND, &error),
+    };
+    let progress = |check: &Check| {
+        if args.output == Format::Text {
+            output::say(druid_core::lines::Line::new(check));
+        }
+    };
+    let report: StoreReport = scratch.check(&progress, tokio::signal::ctrl_c()).await;
+    if args.output == Format::Json {
+        output::json(&report);
+    }
+    match report.failure() {
+        Some(check) => output::fail(COMMAND, &format_args!("the {} check failed", check.name)),
+        None => ExitCode::SUCCESS,
+    }
+}
+
+fn open(at: &StoreSelection) -> Result<Scratch, StoreSelectionError> {
+    at.warn_unused();
+    // The store's own encryption applies only to snapshot names, which etcd-backup-restore would take for a backup.
+    let flags = at.flags()?.with_keys(None);
+    Ok(Scratch::new(flags.open(&Env::of_process())?, at.keys()))
+}

@@ -1,0 +1,192 @@
+//! Buckets with versioning, locks, archive classes and rate limits.
+
+use std::num::NonZeroUsize;
+
+use druid_core::backup::leftovers::Parts;
+use druid_core::backup::retention::{FullSnapshotPolicy, Policy};
+use jiff::SignedDuration;
+
+use super::*;
+use crate::collect::Collector;
+
+fn versions(entries: &[String]) -> Reply {
+    ok(&format!(
+        "<ListVersionsResult>{}</ListVersionsResult>",
+        entries.concat()
+    ))
+}
+
+fn marker(key: &str) -> String {
+    version(key, "marker", 3).replace("Version>", "DeleteMarker>")
+}
+
+fn request_lines(server: &Scripted, method: &str) -> Vec<String> {
+    let all = server
+        .asked()
+        .into_iter()
+        .filter(|it| it.starts_with(method));
+    all.map(|it| it.split(' ').nth(1).unwrap().to_owned())
+        .collect()
+}
+
+#[tokio::test]
+async fn an_object_from_before_versioning_is_deleted_with_its_marker() {
+    let server = Scripted::start(|_, _| {
+        versions(&[
+            version("p/a", "1", 1),
+            marker("p/b"),
+            version("p/b", "null", 1),
+        ])
+    })
+    .await;
+    let store = server.s3().store;
+    store.list("p/").await.unwrap();
+    store.delete("p/b").await.unwrap();
+    assert_eq!(
+        request_lines(&server, "DELETE"),
+        ["/b/p/b?versionId=null", "/b/p/b?versionId=marker"]
+    );
+}
+
+#[tokio::test]
+async fn no_brief_failure_hides_the_versions() {
+    for (status, code) in [
+        ("403 Forbidden", "AccessDenied"),
+        ("400 Bad Request", "ExpiredToken"),
+        ("503 Service Unavailable", "SlowDown"),
+        ("500 Internal Server Error", "InternalError"),
+    ] {
+        for failures in 1..5 {
+            let server = Scripted::start(move |head, before| match head.contains("?versions") {
+                _ if before < failures => error(status, code),
+                true => versions(&[marker(KEY), version(KEY, "a", 1)]),
+                false => ok("<ListBucketResult/>"),
+            })
+            .await;
+            let store = server.s3().store;
+            let listed = loop {
+                match store.list("p/").await {
+                    Ok(listed) => break listed,
+                    Err(error) => assert!(
+                        code != "SlowDown" && server.asked().len() <= failures,
+                        "{error}"
+                    ),
+                }
+            };
+            assert_eq!(listed.len(), 1, "{code} {failures}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn an_archived_record_costs_one_request_and_blocks_no_restore() {
+    let server = Scripted::start(|_, before| match before {
+        0 => versions(&[
+            version("p/timelines/1.from-1.json", "null", 1),
+            version(KEY, "null", 1),
+        ]),
+        _ => error("403 Forbidden", "InvalidObjectState"),
+    })
+    .await;
+    assert_eq!(restored(&server.s3()).await.0, [KEY]);
+    assert_eq!(server.asked().len(), 2);
+}
+
+#[tokio::test]
+async fn a_snapshot_with_unreadable_tags_is_neither_restored_nor_silently_skipped() {
+    for (deleted, expected) in [(KEY, Ok(1)), (MARKED, Err("read the tags of"))] {
+        let server = Scripted::start(move |_, before| match before {
+            0 => versions(&[
+                version(KEY, "a", 1),
+                version(MARKED, "b", 1),
+                marker(deleted),
+            ]),
+            _ => error("403 Forbidden", "AccessDenied"),
+        })
+        .await;
+        assert_eq!(
+            server
+                .s3()
+                .listing()
+                .await
+                .map(|it| it.snapshots().len())
+                .map_err(|it| it.verb),
+            expected
+        );
+    }
+}
+
+#[tokio::test]
+async fn locked_objects_are_not_retried_in_every_run() {
+    let server = Scripted::start(|head, _| match head.split(' ').next() {
+        Some("DELETE") => error("403 Forbidden", "AccessDenied"),
+        Some("HEAD") => (
+            "200 OK",
+            "x-amz-object-lock-retain-until-date: 2026-01-08T00:00:00Z\r\n".to_owned(),
+            String::new(),
+        ),
+        _ => {
+            let parts = (1..=50).map(|it| version(&format!("{KEY}/{it:010}"), "a", 1));
+            versions(&[version(KEY, "a", 1), parts.collect()])
+        }
+    })
+    .await;
+    let policy = Policy {
+        fulls: FullSnapshotPolicy::LimitBased(NonZeroUsize::MIN),
+        deltas: SignedDuration::ZERO,
+        window: SignedDuration::ZERO,
+    };
+    let (mut collector, location) = (Collector::new(policy, Parts::Copied), server.s3());
+    for _ in 0..3 {
+        let round = collector
+            .run(&location, "2026-01-02T00:00:00Z".parse().unwrap())
+            .await
+            .unwrap();
+        assert_eq!((round.immutable, round.error), (50, None));
+    }
+    assert_eq!(request_lines(&server, "DELETE").len(), 1);
+}
+
+#[tokio::test]
+async fn ecs_uploads_have_a_checksum_and_gcs_uploads_have_parts() {
+    let server = Scripted::start(|_, _| uploaded()).await;
+    let files = [
+        ("endpoint", server.url.as_str()),
+        ("accessKeyID", "id"),
+        ("secretAccessKey", "SECRET"),
+    ];
+    for provider in [Provider::Ecs, Provider::Gcs] {
+        let store = server
+            .location(provider, "ECS_APPLICATION_CREDENTIALS", &files)
+            .store;
+        store
+            .put("p/a", body(&vec![0; 6 << 20].into(), true))
+            .await
+            .unwrap();
+        assert_eq!(server.asked().pop().unwrap().matches("<Part>").count(), 2);
+    }
+}
+
+#[tokio::test]
+async fn gcs_lists_locks_and_exclusions_on_every_page() {
+    let until = "2026-01-03T10:00:00Z";
+    let server = Scripted::start(move |_, before| {
+let item = serde_json::json!({
+            "name": "p/a", "retentionExpirationTime": until,
+            "metadata": { "x-etcd-snapshot-exclude": (before > 0).to_string() },
+        });
+let next = (before == 0).then_some("next");
+ok(&serde_json::json!({ "items": [item], "kind": "storage#objects", "nextPageToken": next }).to_string())
+}).await;
+    let listed = server
+        .location(Provider::Gcs, "NONE", &[])
+        .store
+        .list("p/")
+        .await
+        .unwrap();
+    let listed: Vec<_> = listed
+        .iter()
+        .map(|it| (it.may_be_excluded, it.immutable_until))
+        .collect();
+    assert_eq!(listed, [false, true].map(|it| (it, until.parse().ok())));
+}
