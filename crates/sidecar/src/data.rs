@@ -69,6 +69,8 @@ impl parts::DataDir for OnDisk {
     fn inspect<'a>(&'a self, probes: &'a [Probe]) -> BoxFuture<'a, Result<Data, String>> {
         let (dir, probes) = (self.dir.clone(), probes.to_vec());
         Box::pin(blocking(move || {
+            // The swap of the previous attempt may have failed halfway.
+            dir.finish_swap(clock::now())?;
             Ok::<_, DataDirError>(dir.inspect(&probes)?.data)
         }))
     }

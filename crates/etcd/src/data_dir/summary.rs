@@ -9,7 +9,12 @@ use super::{DataDir, DataDirError};
 impl DataDir {
     /// Reads the database without locking or modifying it.
     pub fn summary(&self) -> Result<DataSummary, DataDirError> {
-        let path = self.database();
+        let ready = super::database_of(&self.beside(super::swap::READY));
+        let path = if ready.exists() && !self.is_there()? {
+            ready
+        } else {
+            self.database()
+        };
         let summary = unless_corrupt(|| {
             let database = read_database(&path, Depth::LastRow)?;
             let members = read_members(&path, member)?;

@@ -8,6 +8,7 @@ use std::fs;
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::{Mutex, PoisonError};
 
 use druid_common::files::chown;
 #[cfg(not(test))]
@@ -21,6 +22,9 @@ use super::build::StagedDataDir;
 #[cfg(test)]
 use super::tests::exchange;
 use super::{DataDir, DataDirError, is_absent, step, sync_dir};
+
+/// Keeps [`DataDir::finish_swap`] from canceling a swap that another thread has started.
+static RENAMING: Mutex<()> = Mutex::new(());
 
 impl StagedDataDir {
     /// Replaces the data directory, and returns the new path of the old one, or `None` if it was missing or empty.
@@ -71,10 +75,12 @@ impl StagedDataDir {
         match exchange(&dir.exchanged(&aside), &there) {
             Ok(()) => part.keep(),
             Err(Errno::EINVAL | Errno::ENOSYS | Errno::EOPNOTSUPP) => {
+                let renaming = RENAMING.lock().unwrap_or_else(PoisonError::into_inner);
                 fs::rename(&aside, dir.beside(READY)).map_err(|error| of_rename(&dir, error))?;
                 part.keep();
                 step();
                 let moved = sync_dir(&dir.beside).and_then(|()| dir.move_locked_aside(now));
+                drop(renaming);
                 dir.finish_swap(now)?;
                 return moved.map(Some);
             }
@@ -143,6 +149,7 @@ impl DataDir {
     /// Completes an interrupted swap if the old directory has been moved, and cancels it otherwise. Call this before a
     /// missing data directory is taken for lost data.
     pub fn finish_swap(&self, now: Timestamp) -> Result<(), DataDirError> {
+        let _renaming = RENAMING.lock().unwrap_or_else(PoisonError::into_inner);
         let ready = self.beside(READY);
         if !ready.is_dir() {
             return Ok(());
