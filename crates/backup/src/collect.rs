@@ -92,7 +92,8 @@ impl Collector {
         let (skipped, mut expired): (Vec<Key>, Vec<Key>) =
             expired.map(|it| it.key).partition(is_locked);
         if !expired.is_empty() {
-            let (excluded, _) = location.exclusions(&listed).await?;
+            let (mut excluded, denied) = location.exclusions(&listed).await?;
+            excluded.extend(denied.into_keys());
             let mut usable = listing.without(|key| excluded.contains(&key.to_string()));
             expired = deletable_with_keys(store.as_ref(), listing, expired).await?;
             while !expired.is_empty() {

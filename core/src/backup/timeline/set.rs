@@ -206,7 +206,10 @@ impl Timelines {
     /// on. A snapshot without new revisions therefore counts only if it follows the first snapshot of `newer`.
     fn was_written_after(&self, older: &Timeline, newer: &Timeline) -> bool {
         let (Some(extent), Some(record)) = (&older.extent, &newer.record) else {
-            return false;
+            // A corrupt or archived record must not hide a second writer.
+            let extents = older.extent.as_ref().zip(newer.extent.as_ref());
+            return older.id < newer.id
+                && extents.is_some_and(|(older, newer)| older.written > newer.began);
         };
         let position = |it: &Name| (it.last(), it.created());
         let before = record

@@ -44,9 +44,14 @@ pub struct SpotCheck {
 }
 
 impl SpotCheck {
-    /// Starts from an audited listing. Returns `None` while the store has no full snapshot, or a second writer.
+    /// Starts from an audited listing. Returns `None` while the store has no full snapshot, a second writer, or a timeline
+    /// that awaits its first snapshot.
     pub fn after(listing: &Listing, prefix: &Prefix) -> Option<Self> {
         let (timelines, (base, deltas)) = (listing.timelines(), listing.tail());
+        let last = timelines
+            .all()
+            .last()
+            .filter(|it| it.extent.is_some() || timelines.is_failed_restore(it))?;
         let base = &base.filter(|_| timelines.active().len() == 1)?.key.name;
         let key = Key::new(prefix, base.clone())
             .in_layout(listing.timeline().layout())
@@ -54,11 +59,7 @@ impl SpotCheck {
         let names = listing.all_snapshots().map(|it| &it.key.name);
         Some(Self {
             directory: key.strip_suffix(&base.to_string())?.to_owned(),
-            next_timeline: format!(
-                "{}{DIRECTORY}/{}",
-                prefix.to_list(),
-                timelines.all().last()?.id.next(0)
-            ),
+            next_timeline: format!("{}{DIRECTORY}/{}", prefix.to_list(), last.id.next(0)),
             fulls: names
                 .filter(|it| it.kind() == Kind::Full)
                 .cloned()

@@ -4,7 +4,9 @@ mod checks;
 
 use std::process::ExitCode;
 
-use self::checks::{Check, Scratch, StoreReport};
+use tokio::signal::ctrl_c;
+
+use self::checks::{Check, Scratch};
 use super::output::{self, Format};
 use crate::store::credentials::Env;
 use crate::store::selection::{StoreSelection, StoreSelectionError};
@@ -41,7 +43,11 @@ pub async fn run(args: Args) -> ExitCode {
             output::say(druid_core::lines::Line::new(check));
         }
     };
-    let report: StoreReport = scratch.check(&progress, tokio::signal::ctrl_c()).await;
+    let twice = async { ctrl_c().await.and(ctrl_c().await) };
+    let report = tokio::select! {
+        report = scratch.check(&progress, ctrl_c()) => report,
+        Ok(()) = twice => return output::fail(COMMAND, &"interrupted; the scratch object may remain"),
+    };
     if args.output == Format::Json {
         output::json(&report);
     }

@@ -215,7 +215,12 @@ impl Surveyor {
         loop {
             let checked = own.audit().check(&listing, &cluster, &evidence);
             match checked {
-                Ok(verdict) => {
+                Ok(mut verdict) => {
+                    if verdict == Verdict::Continue
+                        && self.is_base_archived(&listing, cluster.author.now).await
+                    {
+                        verdict = Verdict::Broken;
+                    }
                     let listing = if verdict == Verdict::Continue {
                         self.delete_failed_restores(listing).await
                     } else {
@@ -230,6 +235,22 @@ impl Surveyor {
                 Err(probe) => self.probe(probe, &mut evidence).await?,
             };
         }
+    }
+
+    /// The base is the oldest snapshot of its chain, so a lifecycle rule reaches it first.
+    async fn is_base_archived(&self, listing: &Listing, now: jiff::Timestamp) -> bool {
+        // A bucket that archives every upload must not cause back-to-back full snapshots.
+        let Some(base) = listing
+            .tail()
+            .0
+            .filter(|it| now.duration_since(listing.date(it)).as_hours() > 0)
+        else {
+            return false;
+        };
+        self.location
+            .unless_archived(&base.key.to_string(), 1)
+            .await
+            == Ok(None)
     }
 
     /// Returns the next spot check, or `None` if a complete audit is required.

@@ -274,13 +274,14 @@ pub(crate) async fn outdated_snapshot(
             }
             recipients.len() == wanted.len() && wanted.iter().all(|it| recipients.contains(it))
         }
+        Err(error) if error.is_archived() => true,
         Err(error) if !error.is_unretrievable() => return Err(error),
         Ok(Err(_)) | Err(_) => false,
     };
     Ok((!is_current).then(|| base.key.clone()))
 }
 
-/// Returns whether a snapshot is encrypted to other keys only. A snapshot that is corrupt is not.
+/// Returns whether a snapshot may be encrypted to other keys only. An archived snapshot may be, but a corrupt one is not.
 pub(crate) async fn lacks_key(store: &dyn Store, key: &Key) -> Result<bool, StoreError> {
     let (true, Some(keys)) = (key.name.is_encrypted(), store.keys()) else {
         return Ok(key.name.is_encrypted());
@@ -293,7 +294,7 @@ pub(crate) async fn lacks_key(store: &dyn Store, key: &Key) -> Result<bool, Stor
     }
     let lacks = match recipients(store, key).await {
         Ok(found) => !found.is_empty() && !keyring.has_any(&found),
-        Err(error) if error.is_unretrievable() => false,
+        Err(error) if error.is_unretrievable() => error.is_archived(),
         Err(error) => return Err(error),
     };
     if lacks {

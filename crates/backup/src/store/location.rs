@@ -109,24 +109,24 @@ impl Location {
     /// snapshot in the newest chain may not be read, because either guess could restore the wrong data.
     pub async fn listing(&self) -> Result<Listing, StoreError> {
         let (listing, listed) = self.complete_listing().await?;
-        let (excluded, denied) = self.exclusions(&listed).await?;
-        for timeline in listing
-            .timelines()
-            .active()
-            .iter()
-            .filter(|_| !denied.is_empty())
-        {
-            let listing = listing.on(timeline.id);
-            let (base, deltas) = listing.tail();
-            if let Some(error) = base
-                .into_iter()
-                .chain(deltas)
-                .find_map(|it| denied.get(&it.key.to_string()))
-            {
-                return Err(error.clone());
+        let (excluded, mut denied) = self.exclusions(&listed).await?;
+        let listing = listing.excluding(excluded.iter().map(String::as_str));
+        for timeline in listing.timelines().populated() {
+            if denied.is_empty() {
+                break;
+            }
+            let selected = listing.on(timeline.id);
+            let (base, deltas) = selected.tail();
+            // An abandoned timeline must neither block the store nor silently lose its end.
+            for snapshot in base.into_iter().chain(deltas) {
+                if let Some(error) = denied.remove(&snapshot.key.to_string())
+                    && listing.timelines().active().contains(&timeline)
+                {
+                    return Err(error);
+                }
             }
         }
-        let listing = listing.excluding(excluded.iter().map(String::as_str));
+        let listing = listing.excluding(denied.keys().map(String::as_str));
         self.require_prefix_above_v2(&listing, &listed)?;
         let (listing, forged) =
             encrypted::authenticate_records(self.store.as_ref(), listing).await?;
@@ -136,8 +136,7 @@ impl Location {
         }
     }
 
-    /// Returns the keys of the excluded snapshots. They include those whose tags may not be read, which are also returned
-    /// with their errors.
+    /// Returns the keys of the excluded snapshots, and the errors of those whose tags may not be read.
     pub(crate) async fn exclusions(
         &self,
         listed: &[Listed],
@@ -151,18 +150,16 @@ impl Location {
             let results = join_all(batch.iter().map(|it| self.store.is_excluded(&it.key))).await;
             for (object, result) in batch.iter().zip(results) {
                 match result {
-                    Ok(false) => continue,
-                    Ok(true) => {}
+                    Ok(is_excluded) => excluded.extend(is_excluded.then(|| object.key.clone())),
                     Err(error) if matches!(error.kind, ErrorKind::Denied(_)) => {
                         denied.insert(object.key.clone(), error);
                     }
                     Err(error) => return Err(error),
                 }
-                excluded.insert(object.key.clone());
             }
         }
         if let Some(error) = denied.values().next() {
-            tracing::warn!(%error, snapshots = denied.len(), "snapshots with unreadable tags count as excluded");
+            tracing::warn!(%error, snapshots = denied.len(), "cannot check snapshots for the x-etcd-snapshot-exclude tag");
         }
         Ok((excluded, denied))
     }

@@ -152,12 +152,7 @@ impl Scratch {
                         ))
                     }),
                 );
-                record(
-                    "versioning",
-                    self.versioning()
-                        .await
-                        .or_else(|it| warning(format!("unknown: {it}"))),
-                );
+                record("versioning", self.versioning().await);
             }
             is_stored
         };
@@ -255,14 +250,15 @@ impl Scratch {
     }
 
     async fn versioning(&mut self) -> Outcome {
+        let found = self.location.store.versioning(&self.key).await;
         match self
             .report
             .versioning
-            .insert(self.location.store.versioning(&self.key).await?)
+            .insert(found.map_err(|it| Warning(format!("unknown: {it}")))?)
         {
             Versioning::Disabled => Ok("disabled".to_owned()),
             Versioning::Enabled => {
-                Ok("enabled; druid reads and deletes the original version".to_owned())
+                Ok("enabled or suspended; druid reads and deletes the original version".to_owned())
             }
             Versioning::Unmanaged => warning(
                 "enabled, but druid sees only current versions; on S3, grant s3:ListBucketVersions, and elsewhere add a \
@@ -274,6 +270,19 @@ impl Scratch {
     async fn delete(&mut self) -> Outcome {
         let store = &self.location.store;
         let Err(error) = store.delete(&self.key).await else {
+            // An interrupted upload to Swift can leave segments.
+            for segment in store
+                .list(&format!("{}/", self.key))
+                .await
+                .unwrap_or_default()
+            {
+                store.delete(&segment.key).await?;
+            }
+            if self.report.versioning == Some(Versioning::Unmanaged) {
+                return warning(
+                    "a noncurrent version of the scratch object remains, and may be locked",
+                );
+            }
             return Ok("no lock prevents deletions".to_owned());
         };
         let until = store

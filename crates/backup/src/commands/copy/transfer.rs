@@ -255,6 +255,9 @@ async fn prepare(
     }
     for timeline in &plan.records {
         report.records.push(copy_record(timeline, from, to).await?);
+        if timeline.record.is_none() {
+            report.warn(&format!("the record of timeline {} is corrupt or archived, so its copy has no parent and no writer", timeline.id));
+        }
     }
     for timeline in &plan.repairs {
         // A lock would refuse the repair of an archived record, and versioning would hide the repair.

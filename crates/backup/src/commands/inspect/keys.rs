@@ -17,7 +17,7 @@ const PARALLEL_REQUESTS: usize = 16;
 
 #[derive(Debug, Serialize)]
 pub(super) struct KeyUsage {
-    /// Any one of these keys decrypts the snapshots. Empty if the headers are corrupt, or were not written by druid.
+    /// Any one of these keys decrypts the snapshots. Empty if the headers are corrupt or archived, or were not written by druid.
     recipients: Vec<String>,
     snapshots: u64,
     oldest: Timestamp,
@@ -47,6 +47,8 @@ pub(super) async fn usage(
         }
         for (created, found) in requests.join_all().await {
             let recipients = match found {
+                Err(error) if error.is_archived() => Vec::new(),
+                // Garbage collection has deleted the snapshot since the listing.
                 Err(error) if error.is_unretrievable() => continue,
                 found => found?,
             };
@@ -81,7 +83,7 @@ pub(super) fn text(groups: &[KeyUsage]) -> Lines {
             text.add(format_args!("  {recipient}"));
         }
         if group.recipients.is_empty() {
-            text.add("  unknown keys; run `druid verify`");
+            text.add("  unknown keys; run `druid verify`, and keep your old keys if the snapshots are archived");
         } else if group.available == Some(false) {
             text.add("  warning: --encryption-key has none of these keys");
         }

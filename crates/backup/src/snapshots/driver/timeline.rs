@@ -248,7 +248,7 @@ impl Driver {
             Verdict::Continue => {}
             Verdict::Claim => self.feed(Event::FullRequired(FullSnapshotReason::Superseded)),
             Verdict::Broken => {
-                let why = "snapshots are missing from the store".to_owned();
+                let why = "snapshots are missing from the store, or archived".to_owned();
                 self.feed(Event::FullRequired(FullSnapshotReason::Broken(why)));
             }
             Verdict::Overlapping => self.feed(Event::FullRequired(FullSnapshotReason::Overlap)),

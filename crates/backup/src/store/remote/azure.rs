@@ -7,7 +7,8 @@ use http::Method;
 use serde::Deserialize;
 
 use super::protocol::{
-    MultipartUpload, Protocol, encode, encode_path, has_exclude_tag, http_date, paginate, xml_page,
+    EXCLUDE, MultipartUpload, Protocol, encode, encode_path, has_exclude_tag, http_date, paginate,
+    xml_page,
 };
 use super::transport::{Call, Transport};
 use crate::store::credentials::AbsAccount;
@@ -16,6 +17,9 @@ use crate::store::timeouts::random_number;
 use crate::store::{ErrorKind, Listed};
 
 const API_VERSION: &str = "2022-11-02";
+
+/// Microsoft Defender's malware scanning adds two tags to every blob, and the usual role for backups cannot read tags.
+const SCANNER_TAGS: u32 = 2;
 
 #[derive(Debug)]
 pub(super) struct Azure {
@@ -42,6 +46,25 @@ struct Blobs {
 struct Blob {
     name: String,
     properties: Properties,
+    tags: Option<Tags>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct Tags {
+    tag_set: TagSet,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct TagSet {
+    tag: Vec<Tag>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Tag {
+    key: String,
 }
 
 #[derive(Deserialize)]
@@ -61,6 +84,30 @@ impl Azure {
             http,
             service: service.trim_end_matches('/').to_owned(),
         }
+    }
+
+    async fn list_with(&self, parameters: &str, prefix: &str) -> Result<Vec<Listed>, ErrorKind> {
+        let url = format!(
+            "{}/{}?restype=container&comp=list{parameters}",
+            self.service, self.http.container
+        );
+        let mut all = Vec::new();
+        let pages = paginate(&self.http, call(Method::GET, url), prefix, |response| {
+            let Page { blobs, next_marker } = xml_page(response.body())?;
+            all.extend(blobs.all.into_iter().map(|it| Listed {
+                may_be_excluded: match it.tags {
+                    Some(tags) => tags.tag_set.tag.iter().any(|it| it.key == EXCLUDE),
+                    None => !matches!(it.properties.tags, 0 | SCANNER_TAGS),
+                },
+                ..Listed::new(
+                    it.name,
+                    it.properties.bytes,
+                    http_date(&it.properties.modified),
+                )
+            }));
+            Ok((!next_marker.is_empty()).then(|| format!("marker={}", encode(&next_marker))))
+        });
+        pages.await.map(|()| all)
     }
 }
 
@@ -96,25 +143,12 @@ impl Protocol for Azure {
     }
 
     async fn list(&self, prefix: &str) -> Result<Vec<Listed>, ErrorKind> {
-        let url = format!(
-            "{}/{}?restype=container&comp=list",
-            self.service, self.http.container
-        );
-        let mut all = Vec::new();
-        let pages = paginate(&self.http, call(Method::GET, url), prefix, |response| {
-            let Page { blobs, next_marker } = xml_page(response.body())?;
-            all.extend(
-                blobs
-                    .all
-                    .into_iter()
-                    .map(|Blob { name, properties }| Listed {
-                        may_be_excluded: properties.tags > 0,
-                        ..Listed::new(name, properties.bytes, http_date(&properties.modified))
-                    }),
-            );
-            Ok((!next_marker.is_empty()).then(|| format!("marker={}", encode(&next_marker))))
-        });
-        pages.await.map(|()| all)
+        match self.list_with("&include=tags", prefix).await {
+            Err(ErrorKind::Denied(_) | ErrorKind::Unsupported(_) | ErrorKind::Rejected(_)) => {
+                self.list_with("", prefix).await
+            }
+            listed => listed,
+        }
     }
 
     async fn delete(&self, key: &str) -> Result<(), ErrorKind> {

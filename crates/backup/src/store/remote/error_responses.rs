@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use druid_core::lines::excerpt;
-use http::{Response, StatusCode, Uri};
+use http::{Response, Uri};
 use jiff::fmt::rfc2822;
 use jiff::{SignedDuration, Timestamp};
 use serde_json::Value;
@@ -68,11 +68,8 @@ const UNSUPPORTED: [&str; 2] = [
 ];
 
 pub(super) fn is_failure(response: &Response<Bytes>, is_post: bool) -> bool {
-    if response.status().is_success() {
-        // S3 sends the status early when it completes a multipart upload, because that is slow.
-        return is_post && !element(response.body(), "Code").is_empty();
-    }
-    response.status() != StatusCode::RANGE_NOT_SATISFIABLE
+    // S3 sends the status early when it completes a multipart upload, because that is slow.
+    !response.status().is_success() || is_post && !element(response.body(), "Code").is_empty()
 }
 
 pub(super) fn classify(response: &Response<Bytes>, container: &str, now: Timestamp) -> ErrorKind {

@@ -55,7 +55,11 @@ fn of_aws(account: &S3Account, sources: Sources) -> Box<dyn Login> {
             let chain = aws::DefaultCredentialProvider::builder()
                 .web_identity(regional(WebIdentity::new()));
             let chain = if *machine { chain } else { chain.no_imds() };
-            sources.login(chain.build(), signer)
+            // A profile with a role that reqsign cannot assume ends its default chain.
+            let chain = reqsign_core::ProvideCredentialChain::new()
+                .push(chain.build())
+                .push(regional(WebIdentity::new()));
+            sources.login(chain, signer)
         }
     }
 }

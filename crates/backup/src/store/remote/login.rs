@@ -37,10 +37,15 @@ pub(super) struct Sources {
 
 impl Sources {
     pub(super) fn new(client: reqwest::Client, env: &Env) -> Self {
-        let env = StaticEnv {
+        let mut env = StaticEnv {
             home_dir: env.get("HOME").map(Into::into),
             envs: env.all().collect(),
         };
+        // `AWS_ENDPOINT_URL` names the store, which must not receive a web identity token.
+        if !env.envs.contains_key("AWS_ENDPOINT_URL_STS") {
+            env.envs
+                .insert("AWS_IGNORE_CONFIGURED_ENDPOINT_URLS".into(), "true".into());
+        }
         Self {
             client,
             context: Context::new()

@@ -59,8 +59,9 @@ impl S3 {
     }
 
     pub(super) fn of_alibaba(http: Transport, account: &OssAccount) -> Self {
+        let without_path: Vec<_> = account.endpoint.split('/').take(3).collect();
         Self {
-            address: Address::new(&account.endpoint, &http.container, true),
+            address: Address::new(&without_path.join("/"), &http.container, true),
             http,
             checksum: Checksum::Md5,
             customer_key: None,

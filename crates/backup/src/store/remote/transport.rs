@@ -29,6 +29,8 @@ pub(super) struct Call {
     headers: Vec<(&'static str, String)>,
     body: Bytes,
     range_bytes: u64,
+    /// Text that a complete response contains.
+    pub(super) confirmation: Option<&'static str>,
 }
 
 impl Call {
@@ -39,6 +41,7 @@ impl Call {
             headers: Vec::new(),
             body: Bytes::new(),
             range_bytes: 0,
+            confirmation: None,
         }
     }
 
@@ -154,7 +157,18 @@ impl Transport {
                 call.range_bytes.max(MAX_RESPONSE_BYTES),
             )
             .await?;
-            if !error_responses::is_failure(&response, is_post) {
+            let is_past_end = call.range_bytes > 0
+                && response.status() == http::StatusCode::RANGE_NOT_SATISFIABLE;
+            if is_past_end || !error_responses::is_failure(&response, is_post) {
+                if call
+                    .confirmation
+                    .is_some_and(|it| !String::from_utf8_lossy(response.body()).contains(it))
+                {
+                    return Err(ErrorKind::Unavailable {
+                        why: "truncated response".to_owned(),
+                        tries: 1,
+                    });
+                }
                 return Ok(response);
             }
             let response = response.map(|it| redact::without(&secrets, &it));

@@ -74,7 +74,8 @@ pub(super) async fn put_part(
     ))
 }
 
-pub(super) fn complete(call: Call, entries: &[String]) -> Call {
+pub(super) fn complete(mut call: Call, entries: &[String]) -> Call {
+    call.confirmation = Some("CompleteMultipartUpload");
     let parts = format!(
         "<CompleteMultipartUpload>{}</CompleteMultipartUpload>",
         entries.concat()

@@ -165,7 +165,7 @@ fn uploaded() -> Reply {
     (
         "200 OK",
         "etag: e\r\n".to_owned(),
-        "<R><UploadId>u</UploadId></R>".to_owned(),
+        "<UploadId>u</UploadId><CompleteMultipartUploadResult/>".to_owned(),
     )
 }
 
@@ -373,13 +373,13 @@ async fn excluded_snapshots_are_not_restored() {
             format!(
                 "<Blob><Name>{key}</Name><Properties><Content-Length>5</Content-Length>\
                  <Last-Modified>Thu, 01 Jan 2026 00:00:00 GMT</Last-Modified><Etag>e</Etag>\
-                 {tags}</Properties></Blob>"
+                 </Properties>{tags}</Blob>"
             )
         };
         if head.contains("comp=tags") {
             return ok(TAG);
         }
-        let blobs = blob(KEY, "") + &blob(MARKED, "<TagCount>2</TagCount>");
+        let blobs = blob(KEY, "") + &blob(MARKED, &format!("<Tags>{TAG}</Tags>"));
         ok(&format!(
             "<EnumerationResults><Blobs>{blobs}</Blobs><NextMarker/></EnumerationResults>"
         ))

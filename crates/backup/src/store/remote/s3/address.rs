@@ -41,7 +41,8 @@ impl Address {
         // An endpoint may already have the bucket in its host name.
         let custom =
             endpoint.map(|it| with_scheme(it, "https").replacen(&format!("//{bucket}."), "//", 1));
-        let custom = custom.filter(|it| it.trim_end_matches('/') != GLOBAL);
+        let custom =
+            custom.filter(|it| it.trim_end_matches('/').trim_end_matches(":443") != GLOBAL);
         // A wildcard certificate does not match a bucket name that contains dots.
         let is_virtual_hosted = !bucket.contains('.')
             && !endpoint.is_some_and(is_ip)

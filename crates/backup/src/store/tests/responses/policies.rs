@@ -190,3 +190,69 @@ ok(&serde_json::json!({ "items": [item], "kind": "storage#objects", "nextPageTok
         .collect();
     assert_eq!(listed, [false, true].map(|it| (it, until.parse().ok())));
 }
+
+#[tokio::test]
+async fn unreadable_azure_tags_block_a_restore_unless_they_are_those_of_the_malware_scan() {
+    for tags in 0..4 {
+        let server = Scripted::start(move |head, _| {
+            if head.contains("=tags") {
+                return error("403 Forbidden", "AuthorizationPermissionMismatch");
+            }
+            let blob =
+                format!("<Name>{KEY}</Name><Properties><TagCount>{tags}</TagCount></Properties>");
+            ok(&format!(
+                "<EnumerationResults><Blobs><Blob>{blob}</Blob></Blobs></EnumerationResults>"
+            ))
+        })
+        .await;
+        let files = [("storageAccount", "a"), ("storageKey", "aw==")];
+        let location = server.location(Provider::Abs, "AZURE_APPLICATION_CREDENTIALS", &files);
+        assert_eq!(location.listing().await.is_ok(), matches!(tags, 0 | 2));
+    }
+}
+
+#[tokio::test]
+async fn an_archived_record_does_not_hide_a_second_writer() {
+    for (began, is_ambiguous) in [(1_700_000_050, true), (1_700_000_150, false)] {
+        let other = format!("p/timelines/2-9f3c01ab/Full-00000000-00000003-{began}.gz");
+        let server = Scripted::start(move |_, before| match before {
+            0 => versions(
+                &[KEY, MARKED, &other, "p/timelines/2-9f3c01ab.json"].map(|it| {
+                    version(it, "null", 1).replace("2026-01-01T00:00", "2023-11-14T22:15")
+                }),
+            ),
+            _ => error("403 Forbidden", "InvalidObjectState"),
+        })
+        .await;
+        assert_eq!(
+            server
+                .s3()
+                .listing()
+                .await
+                .unwrap()
+                .require_unambiguous()
+                .is_err(),
+            is_ambiguous
+        );
+    }
+}
+
+#[tokio::test]
+async fn an_upload_without_a_confirmation_fails() {
+    for status in ["200 OK", "416 Range Not Satisfiable"] {
+        let server = Scripted::start(move |_, before| {
+            if before < 3 {
+                uploaded()
+            } else {
+                (status, String::new(), " ".to_owned())
+            }
+        })
+        .await;
+        server
+            .s3()
+            .store
+            .put("p/a", body(&vec![0; 6 << 20].into(), true))
+            .await
+            .unwrap_err();
+    }
+}
