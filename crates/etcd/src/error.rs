@@ -272,7 +272,17 @@ pub fn is_certificate_failure(message: &str) -> bool {
 
 fn tls_advice(error: &rustls::Error) -> String {
     if let rustls::Error::InvalidCertificate(why) = error {
-        format!("{UNTRUSTED_SERVER} ({why:?}); --cacert must name its CA")
+        use rustls::CertificateError::{
+            ExpiredContext, NotValidForNameContext, NotValidYetContext,
+        };
+        let remedy = if matches!(why, NotValidForNameContext { .. }) {
+            "use one of those names in the endpoint"
+        } else if matches!(why, ExpiredContext { .. } | NotValidYetContext { .. }) {
+            "renew the certificate, or correct the clock"
+        } else {
+            "--cacert must name its CA"
+        };
+        format!("{UNTRUSTED_SERVER} ({why}); {remedy}")
     } else if matches!(error, rustls::Error::AlertReceived(_)) {
         refused_certificate(&error.to_string())
     } else if matches!(error, rustls::Error::InvalidMessage(_)) {
@@ -286,4 +296,22 @@ fn refused_certificate(alert: &str) -> String {
     format!(
         "{REJECTED_CLIENT} ({alert}); set --cert and --key to a client certificate that it trusts"
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_certificate_for_another_name_does_not_blame_the_ca() {
+        let why = rustls::CertificateError::NotValidForNameContext {
+            expected: "localhost".try_into().unwrap(),
+            presented: vec!["127.0.0.1".to_owned()],
+        };
+        let advice = tls_advice(&why.into());
+        assert!(
+            advice.contains("127.0.0.1") && !advice.contains("--cacert"),
+            "{advice}"
+        );
+    }
 }
