@@ -604,6 +604,20 @@ impl Simulation {
         }
     }
 
+    /// Returns to the initial replica counts. A hibernated cluster first resumes with all its members.
+    fn reset_replicas(&self) {
+        let replicas_of =
+            |kind, etcd| Some(self.cluster().server.get(kind, etcd)?["spec"]["replicas"].clone());
+        for (of, (etcd, mut replicas)) in ETCDS.into_iter().enumerate() {
+            if replicas_of("statefulsets", etcd).is_some_and(|it| it == 0) {
+                replicas = replicas.max(self.cluster().listed(etcd).len().try_into().unwrap());
+            }
+            if replicas_of("etcds", etcd).is_some_and(|it| it != replicas) {
+                self.scale(of, replicas);
+            }
+        }
+    }
+
     /// Ends all faults, and makes all specs valid.
     fn end_faults(&mut self) {
         for of in 0..ETCDS.len() {
@@ -903,25 +917,7 @@ async fn play(seed: u64, events: &[Event]) -> Result<u32, String> {
     it.end_faults();
     let bound = it.now + BOUND;
     while let Some(open) = it.open() {
-        for (of, (etcd, mut replicas)) in ETCDS.into_iter().enumerate() {
-            // A hibernated cluster resumes with all its members before it can scale in.
-            if it
-                .cluster()
-                .server
-                .get("statefulsets", etcd)
-                .is_some_and(|it| it["spec"]["replicas"] == 0)
-            {
-                replicas = replicas.max(it.cluster().listed(etcd).len().try_into().unwrap_or(0));
-            }
-            if it
-                .cluster()
-                .server
-                .get("etcds", etcd)
-                .is_some_and(|it| it["spec"]["replicas"] != replicas)
-            {
-                it.scale(of, replicas);
-            }
-        }
+        it.reset_replicas();
         if it.now >= bound {
             return Err(format!("it never comes to an end: {open}"));
         }
