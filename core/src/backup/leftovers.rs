@@ -20,7 +20,7 @@ pub enum Parts {
 }
 
 /// Orphaned parts younger than this may belong to an upload in progress.
-const MAX_UPLOAD_DURATION: SignedDuration = SignedDuration::from_hours(24);
+pub const MAX_UPLOAD_DURATION: SignedDuration = SignedDuration::from_hours(24);
 
 /// Returns the parts to delete. Nothing is deleted unless the store has a readable full snapshot.
 pub fn decide(

@@ -2,6 +2,7 @@
 
 use std::fmt::Display;
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -77,6 +78,8 @@ pub(super) struct OwnTimeline {
     pub(super) timeline: Timeline,
     pub(super) origin: Option<Origin>,
     audit: Mutex<Audit>,
+    /// Whether a lock has refused the deletion of a failed restore, which is then left to garbage collection.
+    has_locks: AtomicBool,
 }
 
 impl OwnTimeline {
@@ -85,6 +88,7 @@ impl OwnTimeline {
             timeline: listing.timeline().clone(),
             origin: cluster.author.origin,
             audit: Mutex::new(Audit::new(listing, cluster)),
+            has_locks: AtomicBool::new(false),
         }
     }
 
@@ -221,11 +225,12 @@ impl Surveyor {
                     {
                         verdict = Verdict::Broken;
                     }
-                    let listing = if verdict == Verdict::Continue {
-                        self.delete_failed_restores(listing).await
-                    } else {
-                        listing
-                    };
+                    let listing =
+                        if verdict == Verdict::Continue && !own.has_locks.load(Ordering::Relaxed) {
+                            self.delete_failed_restores(own, listing).await
+                        } else {
+                            listing
+                        };
                     return Ok(Audited {
                         verdict,
                         listing,
@@ -294,7 +299,7 @@ impl Surveyor {
 
     /// Deletes the snapshots of failed restores, without waiting for garbage collection. Each restore has
     /// verified the chain from which it built its snapshot, and that chain stays.
-    async fn delete_failed_restores(&self, listing: Listing) -> Listing {
+    async fn delete_failed_restores(&self, own: &OwnTimeline, listing: Listing) -> Listing {
         let mut deleted = Vec::new();
         for timeline in listing.timelines().all() {
             if !is_redundant(&listing, timeline) {
@@ -308,6 +313,10 @@ impl Surveyor {
                         deleted.push(key);
                     }
                     Err(error) => {
+                        own.has_locks.fetch_or(
+                            matches!(error.kind, ErrorKind::Immutable(_)),
+                            Ordering::Relaxed,
+                        );
                         tracing::debug!(%error, "deleting the snapshot of a failed restore failed");
                     }
                 }

@@ -3,13 +3,16 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use druid_common::clock;
+use druid_core::backup::leftovers::MAX_UPLOAD_DURATION;
+use druid_core::backup::names::Name;
 use druid_core::backup::versions::Versioning;
 use http::Method;
 use jiff::Timestamp;
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::protocol::{EXCLUDE, MultipartUpload, Protocol, encode, json_page, paginate};
+use super::protocol::{EXCLUDE, MultipartUpload, Protocol, encode, json_page, paginate, xml_page};
 use super::transport::{Call, Transport};
 use super::xml_upload::{self, Checksum};
 use crate::store::credentials::GcsAccount;
@@ -42,6 +45,20 @@ struct Resource {
     metadata: BTreeMap<String, Value>,
 }
 
+#[derive(Deserialize)]
+struct Uploads {
+    #[serde(default, rename = "Upload")]
+    all: Vec<IncompleteUpload>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct IncompleteUpload {
+    key: String,
+    upload_id: String,
+    initiated: Timestamp,
+}
+
 impl From<Resource> for Listed {
     fn from(it: Resource) -> Self {
         Self {
@@ -64,6 +81,26 @@ impl Gcs {
             http,
             service: service.to_owned(),
         }
+    }
+
+    /// Deletes the parts that killed processes have left beside `key`. Gardener's buckets have no lifecycle rule for them.
+    async fn abort_abandoned_uploads(&self, key: &str) -> Result<(), ErrorKind> {
+        let directory = key.trim_end_matches(|it| it != '/');
+        let call = self
+            .xml(Method::GET, "")
+            .query(&format!("uploads&prefix={}", encode(directory)));
+        let uploads: Uploads = xml_page(self.http.send(call).await?.body())?;
+        for it in uploads.all {
+            let is_snapshot = it
+                .key
+                .strip_prefix(directory)
+                .is_some_and(|name| Name::parse(name).is_ok());
+            if is_snapshot && clock::now().duration_since(it.initiated) > MAX_UPLOAD_DURATION {
+                let id = format!("uploadId={}", encode(&it.upload_id));
+                self.abort(&MultipartUpload { key: it.key, id }, 0).await?;
+            }
+        }
+        Ok(())
     }
 
     fn bucket(&self) -> String {
@@ -126,6 +163,9 @@ impl Protocol for Gcs {
     }
 
     async fn begin(&self, key: &str) -> Result<String, ErrorKind> {
+        if let Err(why) = self.abort_abandoned_uploads(key).await {
+            tracing::warn!(%why, "cannot delete the parts of abandoned uploads");
+        }
         xml_upload::begin(&self.http, self.xml(Method::POST, key), Checksum::Md5).await
     }
 

@@ -256,3 +256,25 @@ async fn an_upload_without_a_confirmation_fails() {
             .unwrap_err();
     }
 }
+
+#[tokio::test]
+async fn gcs_deletes_only_the_old_incomplete_uploads_of_its_own_snapshots() {
+    let uploads = [(KEY, 2020), (KEY, 2999), ("p/v2/other", 2021)].map(|(key, year)| {
+format!("<Upload><Key>{key}</Key><UploadId>{year}</UploadId><Initiated>{year}-01-01T00:00:00Z</Initiated></Upload>")
+});
+    let server = Scripted::start(move |_, before| match before {
+        0 => ok(&format!("<Result>{}</Result>", uploads.concat())),
+        _ => uploaded(),
+    })
+    .await;
+    let store = server.location(Provider::Gcs, "NONE", &[]).store;
+    store
+        .put(MARKED, body(&vec![0; 6 << 20].into(), true))
+        .await
+        .unwrap();
+    let deleted = request_lines(&server, "DELETE");
+    assert!(
+        deleted.len() == 1 && deleted[0].ends_with("uploadId=2020"),
+        "{deleted:?}"
+    );
+}
