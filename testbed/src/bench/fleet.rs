@@ -160,12 +160,13 @@ impl Run<'_> {
         let work = "start with the feature gate enabled: first snapshot; all Etcds reconciled";
         self.row(work, &measured);
 
-        // Events and audit records follow the status that was just observed. Writes that never stop are still counted.
+        // The operator batches status changes for 4.2 seconds. Writes that never stop are still counted.
+        self.bench.audit.take().await?;
         for _ in 0..5 {
+            tokio::time::sleep(Duration::from_secs(6)).await;
             if self.bench.audit.take().await?.writes() == 0 {
                 break;
             }
-            tokio::time::sleep(Duration::from_secs(3)).await;
         }
         let (leases, idle) = (self.bench.leases(), Duration::from_secs(self.options.idle));
         let began = Instant::now();
