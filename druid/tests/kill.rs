@@ -447,7 +447,7 @@ fn garbage_collection_leaves_the_newest_chain_intact() {
     let mut seen = BTreeSet::new();
     let steps = each_step(|question| {
         put_back(&store, &all);
-        fs::File::open(&part)
+        File::open(&part)
             .unwrap()
             .set_modified(std::time::UNIX_EPOCH)
             .unwrap();
