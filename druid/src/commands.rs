@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 
 use clap::{Args as _, CommandFactory as _, Parser, Subcommand};
-use druid_backup::commands;
+use druid_backup::commands::{self, warnings};
 use druid_common::exit::USAGE;
 use druid_common::exit::fail;
 use druid_common::exit::misread;
@@ -122,14 +122,14 @@ fn dispatch(command: Command, ignored: Vec<String>) -> ExitCode {
         Command::Preflight(args) => on(preflight::run(*args)),
         Command::Rehearse(args) => on(async { rehearse::run(*args).await.into() }),
         Command::CheckStore(args) => on(commands::check_store::run(*args)),
-        Command::Inspect(args) => on(commands::inspect::run(*args)),
-        Command::Verify(args) => on(commands::verify::run(*args)),
-        Command::History(args) => on(commands::history::run(*args)),
-        Command::Get(args) => on(commands::get::run(*args)),
+        Command::Inspect(args) => on(warnings::printed("inspect", commands::inspect::run(*args))),
+        Command::Verify(args) => on(warnings::printed("verify", commands::verify::run(*args))),
+        Command::History(args) => on(warnings::printed("history", commands::history::run(*args))),
+        Command::Get(args) => on(warnings::printed("get", commands::get::run(*args))),
         Command::Snapshot(args) => on(commands::snapshot::run(*args)),
-        Command::Restore(args) => on(commands::restore::run(*args)),
+        Command::Restore(args) => on(warnings::printed("restore", commands::restore::run(*args))),
         Command::Compact(args) => on(compact::run(*args)),
-        Command::Copy(args) => on(commands::copy::run(*args)),
+        Command::Copy(args) => on(warnings::printed("copy", commands::copy::run(*args))),
         Command::OldData(args) => old_data::run(&args),
         Command::Crds(args) => crds::run(&args),
         Command::Operator(args) => on(operator::run(*args)),

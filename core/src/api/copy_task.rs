@@ -33,7 +33,8 @@ pub struct EtcdCopyBackupsTaskSpec {
     /// Additional labels of the copy Job's pod.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pod_labels: Option<BTreeMap<String, String>>,
-    /// Service account of the copy Job, for workload identity. The Job gets no token for the Kubernetes API. Default: `default`.
+    /// Service account of the copy Job, for workload identity. If this is set, the Job gets no token for the Kubernetes API.
+    /// Default: `default`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub service_account_name: Option<String>,
     /// Additional environment variables of the copy Job, by name. They do not replace the variables that the operator sets.

@@ -1,9 +1,9 @@
-//! Decides which upload parts can be deleted.
+//! Decides which upload parts can be deleted, and which are missing.
 //!
 //! On GCS, etcd-backup-restore uploads parts, composes them into the object and leaves them behind. On Swift, the
 //! object is a manifest and the parts are its content. On both, an interrupted upload leaves orphaned parts.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::{SignedDuration, Timestamp};
 
@@ -21,6 +21,29 @@ pub enum Parts {
 
 /// Orphaned parts younger than this may belong to an upload in progress.
 pub const MAX_UPLOAD_DURATION: SignedDuration = SignedDuration::from_hours(24);
+
+/// Swift can list a snapshot before its parts.
+const MAX_LISTING_LAG: SignedDuration = SignedDuration::from_mins(10);
+
+/// Returns a snapshot of the newest chain that has lost some, but not all, of the parts that it references.
+pub fn missing_parts(listing: &Listing, parts: Parts, now: Timestamp) -> Option<&Key> {
+    let mut sizes = BTreeMap::<&Name, u64>::new();
+    for part in listing.parts().iter().filter(|_| parts == Parts::Content) {
+        *sizes.entry(&part.key.name).or_default() += part.bytes.unwrap_or_default();
+    }
+    let (base, deltas) = listing.tail();
+    let mut settled = base
+        .into_iter()
+        .chain(deltas)
+        .filter(|it| now.duration_since(listing.date(it)) > MAX_LISTING_LAG);
+    settled
+        .find(|it| {
+            sizes
+                .get(&it.key.name)
+                .is_some_and(|sum| Some(*sum) < it.bytes)
+        })
+        .map(|it| &it.key)
+}
 
 /// Returns the parts to delete. Nothing is deleted unless the store has a readable full snapshot.
 pub fn decide(
@@ -85,5 +108,22 @@ mod tests {
     #[test]
     fn nothing_is_deleted_without_a_full_snapshot() {
         assert!(gone(&[PART, OTHER], Parts::Copied, 1_900_000_000).is_empty());
+    }
+
+    #[test]
+    fn a_referenced_part_must_not_be_missing() {
+        let full = "v2/Full-00000000-00000005-1700000000.gz";
+        let part = format!("{full}/0000000001");
+        for (stored, parts, age, is_missing) in [
+            (5, Parts::Content, 3600, true),
+            (8, Parts::Content, 3600, false),
+            (5, Parts::Content, 10, false),
+            (5, Parts::Copied, 3600, false),
+        ] {
+            let listing =
+                Listing::read(&Prefix::default(), [(full, Some(8)), (&part, Some(stored))]);
+            let now = Timestamp::from_second(1_700_000_000 + age).unwrap();
+            assert_eq!(missing_parts(&listing, parts, now).is_some(), is_missing);
+        }
     }
 }

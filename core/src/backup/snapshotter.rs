@@ -106,7 +106,11 @@ pub enum Event {
     },
     SurveyFailed(String),
     /// An audit has confirmed the cluster's timeline.
-    Audited(Option<Conflict>),
+    Audited {
+        conflict: Option<Conflict>,
+        /// Why the newest chain cannot be restored.
+        unrestorable: Option<String>,
+    },
     /// An audit has found that the cluster must not continue its timeline.
     TimelineLost,
     /// A full snapshot is required. The event is ignored while one is in progress.

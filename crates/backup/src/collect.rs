@@ -107,13 +107,18 @@ impl Collector {
                 }
             }
         }
+        let mut absent = None;
         let uploaded = |it: &Key| find(&listed, &it.to_string())?.uploaded;
         for part in leftovers::decide(listing, self.parts, uploaded, clocks.host.min(clocks.store))
         {
             // Swift's listings can lag, and a snapshot that they omit still needs its parts.
             let mut snapshot = part.clone();
             snapshot.part = None;
-            if self.parts == Parts::Copied || store.head(&snapshot.to_string()).await?.is_none() {
+            if self.parts == Parts::Copied
+                || absent.as_ref() == Some(&snapshot)
+                || store.head(&snapshot.to_string()).await?.is_none()
+            {
+                absent = Some(snapshot);
                 expired.push(part);
             }
         }
@@ -185,16 +190,12 @@ impl Collector {
             return Ok(false);
         }
         match store.delete(&object.key).await {
-            Err(error) if matches!(error.kind, ErrorKind::Immutable(_) | ErrorKind::Denied(_)) => {
+            Err(error) if matches!(error.kind, ErrorKind::Immutable(_)) => {
                 let until = store
                     .head(&object.key)
                     .await
                     .ok()
                     .and_then(|it| it?.immutable_until);
-                // Some servers report a lock as a plain `AccessDenied`.
-                if matches!(error.kind, ErrorKind::Denied(_)) && until <= Some(now) {
-                    return Err(error);
-                }
                 self.locks
                     .refused(object.key.clone(), object.uploaded, until, now);
                 Ok(false)

@@ -11,3 +11,4 @@ pub mod restore;
 pub mod snapshot;
 mod table;
 pub mod verify;
+pub mod warnings;

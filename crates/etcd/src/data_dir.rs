@@ -128,7 +128,14 @@ impl DataDir {
         let absolute = std::path::absolute(path).map_err(DataDirError::io(path))?;
         let path = match fs::canonicalize(&absolute) {
             Ok(path) => path,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => absolute,
+            // An interrupted swap leaves a link without a target.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                fs::read_link(absolute.components().as_path())
+                    .ok()
+                    .and_then(|target| Self::new(&absolute.parent()?.join(target)).ok())
+                    .filter(|target| target.beside(swap::READY).is_dir())
+                    .map_or(absolute, |target| target.path)
+            }
             Err(error) => return Err(DataDirError::io(&absolute)(error)),
         };
         let is_member = path.ends_with(MEMBER) && path.join("snap").is_dir();

@@ -170,7 +170,8 @@ impl parts::Snapshots for MemberSnapshots {
     }
 
     fn failure(&self) -> Option<String> {
-        let Health::Failing { why } = &self.state.borrow().health else {
+        let (Health::Failing { why } | Health::Unrestorable { why }) = &self.state.borrow().health
+        else {
             return None;
         };
         Some(excerpt(why, MAX_ERROR_CHARS))

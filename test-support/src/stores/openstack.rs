@@ -179,6 +179,29 @@ impl OpenStack {
         }
     }
 
+    /// Stores an object as the released versions did, with its segments in `.segments/` at the root of the container.
+    pub fn put_with_root_segments(&self, key: &str, segments: &[&str]) {
+        let (token, url) = self.container();
+        let put = |path: &str, body: &str| {
+            http::ask(
+                "PUT",
+                &format!("{url}/{path}"),
+                &[("X-Auth-Token", &token)],
+                body,
+            )
+        };
+        let mut manifest = Vec::new();
+        for (number, content) in segments.iter().enumerate() {
+            let path = format!(".segments/{key}/upload/{number:08}");
+            put(&path, content);
+            manifest.push(json!({ "path": format!("{BUCKET}/{path}") }));
+        }
+        put(
+            &format!("{key}?multipart-manifest=put"),
+            &json!(manifest).to_string(),
+        );
+    }
+
     fn create_container(&self) {
         let (token, url) = self.container();
         http::ask("PUT", &url, &[("X-Auth-Token", &token)], "");

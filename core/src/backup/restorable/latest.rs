@@ -37,6 +37,7 @@ pub(super) fn longest_chain(
             listing::Refusal::Empty { .. }
             | listing::Refusal::NoFull { .. }
             | listing::Refusal::Base { .. }
+            | listing::Refusal::UnreadableTags(_)
             | listing::Refusal::BaseHoldsLess { .. } => Err(Refusal::Nothing(refusal)),
         },
     }

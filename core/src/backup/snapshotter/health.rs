@@ -21,6 +21,8 @@ pub enum Health {
     Late { age: SignedDuration },
     /// An operation failed at least twice in a row.
     Failing { why: String },
+    /// Snapshots are taken, but the newest chain is unreadable.
+    Unrestorable { why: String },
     /// Snapshots are taken, but the store also has another history.
     Diverged(Conflict),
 }
@@ -53,7 +55,10 @@ impl Health {
     pub fn is_good(&self) -> bool {
         match self {
             Self::Idle | Self::Healthy { .. } => true,
-            Self::Late { .. } | Self::Failing { .. } | Self::Diverged(_) => false,
+            Self::Late { .. }
+            | Self::Failing { .. }
+            | Self::Unrestorable { .. }
+            | Self::Diverged(_) => false,
         }
     }
 }
@@ -73,7 +78,7 @@ impl fmt::Display for Health {
                 "late: backed up as of {} s ago; check the backup store and etcd",
                 age.as_secs()
             ),
-            Self::Failing { why } => write!(f, "failing: {why}"),
+            Self::Failing { why } | Self::Unrestorable { why } => write!(f, "failing: {why}"),
             Self::Diverged(conflict) => conflict.fmt(f),
         }
     }

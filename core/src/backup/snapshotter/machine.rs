@@ -33,6 +33,7 @@ pub struct Snapshotter<S> {
     /// Whether a delta period was configured. `config.delta_period` is also set temporarily for on-demand deltas.
     periodic_deltas: bool,
     conflict: Option<Conflict>,
+    unrestorable: Option<String>,
     /// See [`State::incomplete`].
     incomplete: Option<String>,
 }
@@ -55,6 +56,7 @@ impl<S: Schedule> Snapshotter<S> {
             periodic_deltas: config.delta_period.is_some(),
             phase: Phase::Idle,
             conflict: None,
+            unrestorable: None,
             incomplete: None,
             shared: Shared {
                 config,
@@ -130,6 +132,10 @@ impl<S: Schedule> Snapshotter<S> {
             let why = failure.why.clone();
             return Health::Failing { why };
         }
+        if let Some(why) = &self.unrestorable {
+            let why = format!("the newest backup cannot be restored: {why}");
+            return Health::Unrestorable { why };
+        }
         let age = |it: Timestamp| now.duration_since(it).max(SignedDuration::ZERO);
         let newest = as_of.unwrap_or(since);
         let due = match self.shared.config.delta_period {
@@ -173,7 +179,10 @@ impl<S: Schedule> Snapshotter<S> {
     fn handle_event(&mut self, event: Event, moment: Moment) {
         match event {
             Event::Tick => {}
-            Event::Audited(conflict) => self.conflict = conflict,
+            Event::Audited {
+                conflict,
+                unrestorable,
+            } => (self.conflict, self.unrestorable) = (conflict, unrestorable),
             Event::TimelineLost => self.reset_to_idle(),
             Event::BecameLeader => self.set_role(Role::Leader),
             Event::BecameFollower => self.set_role(Role::Follower),

@@ -294,7 +294,7 @@ impl Running {
             | Event::LeaderUnknown
             | Event::Surveyed { .. }
             | Event::SurveyFailed(_)
-            | Event::Audited(_)
+            | Event::Audited { .. }
             | Event::TimelineLost
             | Event::Requested { .. }
             | Event::Stop { .. } => {}

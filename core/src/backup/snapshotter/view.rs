@@ -25,6 +25,7 @@ impl StoreView {
             Err(
                 refusal @ (Refusal::Base { .. }
                 | Refusal::BaseHoldsLess { .. }
+                | Refusal::UnreadableTags(_)
                 | Refusal::Delta { .. }
                 | Refusal::Hole { .. }),
             ) => (None, Some(refusal.to_string())),

@@ -22,8 +22,9 @@ const MAX_PERIOD: SignedDuration = SignedDuration::from_mins(5);
 /// Bounds the downloads of one audit. Histories do not converge, so the newest snapshots are the best evidence.
 const MAX_COMPARISONS: usize = 4;
 
-/// Two snapshotters of one cluster overlap all the time, and their full snapshots must not evict the older ones.
-const MAX_OVERLAPS_PER_HOUR: usize = 2;
+/// Two snapshotters of one cluster overlap all the time, and a bucket may archive every upload. The full snapshots that
+/// replace such chains must not evict the older ones.
+const MAX_REPLACEMENTS_PER_HOUR: usize = 2;
 
 /// Returns the interval between audits. In a large store, most are [spot checks](super::spot_check).
 pub fn period(delta_period: Option<SignedDuration>) -> SignedDuration {
@@ -44,8 +45,8 @@ pub struct Audit {
     boundaries: BTreeSet<Revision>,
     had_snapshots: bool,
     claimed_at: Option<Timestamp>,
-    /// The full snapshots after which deltas have recently overlapped, and when that was found.
-    overlaps: BTreeMap<Option<Name>, Timestamp>,
+    /// The bases of the chains that have recently needed a replacement, and when that was found.
+    replaced: BTreeMap<Option<Name>, Timestamp>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,7 +54,7 @@ pub enum Verdict {
     Continue,
     /// Another timeline has superseded this one. A full snapshot shows every reader that the timeline is still active.
     Claim,
-    /// Snapshots of the newest chain were deleted, so a full snapshot is required.
+    /// Snapshots of the newest chain were deleted or are unreadable, so a full snapshot is required.
     Broken,
     /// A former leader stored the same revisions. etcd-backup-restore needs a full snapshot after them.
     Overlapping,
@@ -123,7 +124,7 @@ impl Audit {
         if self.had_snapshots && listing.newest().is_err() {
             return Ok(Verdict::Broken);
         }
-        if listing.tail_overlaps() && self.may_supersede_overlap(listing, cluster.author.now) {
+        if listing.tail_overlaps() && self.may_replace_chain(listing, cluster.author.now) {
             return Ok(Verdict::Overlapping);
         }
         let now = cluster.author.now;
@@ -152,14 +153,15 @@ impl Audit {
                 .is_none_or(|it| cluster.log_reaches_back_to(it))
     }
 
-    fn may_supersede_overlap(&mut self, listing: &Listing, now: Timestamp) -> bool {
+    /// Returns whether a full snapshot may replace the newest chain because of a fault that can recur.
+    pub fn may_replace_chain(&mut self, listing: &Listing, now: Timestamp) -> bool {
         let base = listing.tail().0.map(|it| it.key.name.clone());
-        self.overlaps
+        self.replaced
             .retain(|_, found| now.duration_since(*found).abs() < SignedDuration::from_hours(1));
-        if self.overlaps.len() < MAX_OVERLAPS_PER_HOUR {
-            self.overlaps.insert(base.clone(), now);
+        if self.replaced.len() < MAX_REPLACEMENTS_PER_HOUR {
+            self.replaced.insert(base.clone(), now);
         }
-        self.overlaps.contains_key(&base)
+        self.replaced.contains_key(&base)
     }
 
     pub(super) fn is_expected(&self, name: &Name) -> bool {

@@ -146,6 +146,13 @@ async fn input(args: &Args, spool: &Path) -> Result<Input, Error> {
     }
     if args.target.timeline.is_some() {
         input.listing = input.listing.select(args.target.timeline, None)?;
+    } else if input.listing.timeline().record.is_none()
+        && input.listing.timelines().populated().count() > 1
+    {
+        tracing::warn!(
+            "the record of timeline {} is unreadable; if another cluster has used this prefix, check `druid inspect` and specify --timeline",
+            input.listing.timeline().id
+        );
     }
     Ok(input)
 }

@@ -5,9 +5,7 @@ mod endpoints;
 mod mode;
 mod once;
 mod pipe;
-mod warnings;
 
-use std::collections::BTreeSet;
 use std::io::{self, IsTerminal as _};
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -133,11 +131,15 @@ enum Error {
 }
 
 pub async fn run(args: Args) -> ExitCode {
-    let warnings = args.once.map(|_| warnings::collect());
-    if warnings.is_none() {
-        druid_common::logging::start();
+    if args.once.is_some() {
+        return super::warnings::printed("snapshot", exit_code(&args)).await;
     }
-    if let Err(error) = Box::pin(back_up(&args)).await {
+    druid_common::logging::start();
+    exit_code(&args).await
+}
+
+async fn exit_code(args: &Args) -> ExitCode {
+    if let Err(error) = Box::pin(back_up(args)).await {
         let failure = output::fail("snapshot", &error);
         let is_usage = matches!(error, Error::Usage(_) | Error::Settings(_));
         return if is_usage {
@@ -145,12 +147,6 @@ pub async fn run(args: Args) -> ExitCode {
         } else {
             failure
         };
-    }
-    let mut printed = BTreeSet::new();
-    for warning in warnings.iter().flat_map(|it| it.try_iter()) {
-        if printed.insert(warning.clone()) {
-            output::warn("snapshot", &format!("warning: {warning}"));
-        }
     }
     ExitCode::SUCCESS
 }

@@ -36,7 +36,7 @@ pub(super) fn text(inventory: &Inventory, naming: &Naming, now: Timestamp) -> Li
     }
     if inventory.parts > 0 {
         let parts = units::counted(inventory.parts as u64, "part");
-        out.add(format_args!("skipped: {parts} of uploads"));
+        out.add(format_args!("not shown: {parts} of multipart uploads"));
     }
     for warning in &inventory.warnings {
         out.add(format_args!("warning: {warning}"));

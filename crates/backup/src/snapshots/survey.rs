@@ -1,5 +1,6 @@
 //! Compares the backup store with etcd, to locate the cluster's timeline and to audit it.
 
+use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -8,6 +9,7 @@ use std::time::Duration;
 
 use druid_core::backup::auth::AuthState;
 use druid_core::backup::history::{Fingerprint, History};
+use druid_core::backup::leftovers::{Parts, missing_parts};
 use druid_core::backup::listing::{Listing, Object};
 use druid_core::backup::names::Key;
 use druid_core::backup::origin::Origin;
@@ -60,6 +62,7 @@ pub(super) struct Surveyor {
     client: Client,
     temporary: PathBuf,
     writer: Option<String>,
+    parts: Parts,
 }
 
 /// The result of locating a cluster.
@@ -100,6 +103,8 @@ impl OwnTimeline {
 /// The result of an audit, and the listing on which it is based.
 pub(super) struct Audited {
     pub(super) verdict: Verdict,
+    /// Why the newest chain cannot be restored, although it is listed.
+    pub(super) unrestorable: Option<String>,
     pub(super) listing: Listing,
     pub(super) listed: Vec<Listed>,
 }
@@ -111,6 +116,7 @@ impl Surveyor {
             client,
             temporary: options.temporary.clone(),
             writer: options.writer.clone(),
+            parts: options.parts,
         }
     }
 
@@ -175,10 +181,7 @@ impl Surveyor {
         let (id, history, recorded) = match located {
             Located::Continue(id, history) => (id, history, None),
             Located::Adopt(timeline, history) => {
-                // Credentials that are limited to v2/ must not stop the backups of an existing store.
-                if let Err(error) = write_record(&self.location, &timeline).await {
-                    tracing::warn!(%error, "storing the timeline record failed");
-                }
+                self.try_write_record(&timeline).await;
                 (timeline.id, history, Some(timeline))
             }
             Located::Start(timeline) => {
@@ -208,7 +211,7 @@ impl Surveyor {
     ) -> Result<Audited, SurveyError> {
         let (listing, listed) = self.list().await?;
         // A store with eventual consistency may not list the record yet.
-        let listing = listing
+        let mut listing = listing
             .with_timelines([own.timeline.clone()])
             .on(own.timeline.id);
         let mut cluster = self.cluster(true).await?;
@@ -216,46 +219,86 @@ impl Surveyor {
             cluster = self.with_origin(cluster).await?;
         }
         let mut evidence = Evidence::default();
-        loop {
+        let mut verdict = loop {
             let checked = own.audit().check(&listing, &cluster, &evidence);
             match checked {
-                Ok(mut verdict) => {
-                    if verdict == Verdict::Continue
-                        && self.is_base_archived(&listing, cluster.author.now).await
-                    {
-                        verdict = Verdict::Broken;
-                    }
-                    let listing =
-                        if verdict == Verdict::Continue && !own.has_locks.load(Ordering::Relaxed) {
-                            self.delete_failed_restores(own, listing).await
-                        } else {
-                            listing
-                        };
-                    return Ok(Audited {
-                        verdict,
-                        listing,
-                        listed,
-                    });
-                }
+                Ok(verdict) => break verdict,
                 Err(probe) => self.probe(probe, &mut evidence).await?,
             };
+        };
+        let (mut unrestorable, now) = (None, cluster.author.now);
+        if verdict == Verdict::Continue && !before_full {
+            unrestorable = self.unrestorable(&listing, &listed, now).await;
+            if unrestorable.is_some() && own.audit().may_replace_chain(&listing, now) {
+                verdict = Verdict::Broken;
+            }
+        }
+        if verdict == Verdict::Continue && !own.has_locks.load(Ordering::Relaxed) {
+            listing = self.delete_failed_restores(own, listing).await;
+        }
+        // A lifecycle rule or a user may have deleted the record.
+        let record = own.timeline.record_key(&self.location.prefix);
+        if before_full
+            && matches!(verdict, Verdict::Continue | Verdict::Broken)
+            && own.timeline.record.is_some()
+            && listed.iter().all(|it| it.key != record)
+        {
+            self.try_write_record(&own.timeline).await;
+        }
+        Ok(Audited {
+            verdict,
+            unrestorable,
+            listing,
+            listed,
+        })
+    }
+
+    /// Credentials that are limited to `v2/` must not stop the backups of an existing store.
+    async fn try_write_record(&self, timeline: &Timeline) {
+        if let Err(error) = write_record(&self.location, timeline).await {
+            tracing::warn!(%error, "storing the timeline record failed");
         }
     }
 
-    /// The base is the oldest snapshot of its chain, so a lifecycle rule reaches it first.
-    async fn is_base_archived(&self, listing: &Listing, now: jiff::Timestamp) -> bool {
-        // A bucket that archives every upload must not cause back-to-back full snapshots.
-        let Some(base) = listing
-            .tail()
-            .0
-            .filter(|it| now.duration_since(listing.date(it)).as_hours() > 0)
-        else {
-            return false;
-        };
-        self.location
-            .unless_archived(&base.key.to_string(), 1)
-            .await
-            == Ok(None)
+    /// Checks the newest chain for the faults that its names do not show. An outage of the store is no such fault.
+    async fn unrestorable(
+        &self,
+        listing: &Listing,
+        listed: &[Listed],
+        now: jiff::Timestamp,
+    ) -> Option<String> {
+        if let Some(key) = missing_parts(listing, self.parts, now) {
+            return Some(format!("segments of {key} are missing"));
+        }
+        // The base is the oldest snapshot of its chain, so a lifecycle rule reaches it first.
+        let (base, deltas) = listing.tail();
+        if let Err(error) = self.location.store.get(&base?.key.to_string(), 0..1).await
+            && matches!(error.kind, ErrorKind::Archived(_) | ErrorKind::Rejected(_))
+        {
+            return Some(error.to_string());
+        }
+        let chain: BTreeSet<String> = deltas
+            .iter()
+            .chain(base)
+            .map(|it| it.key.to_string())
+            .collect();
+        let tagged: Vec<Listed> = listed
+            .iter()
+            .filter(|it| it.may_be_excluded && chain.contains(&it.key))
+            .cloned()
+            .collect();
+        let (excluded, denied) = self.location.exclusions(&tagged).await.ok()?;
+        if let Some(error) = denied.values().next() {
+            return Some(error.to_string());
+        }
+        let first = excluded.first()?;
+        let refusal = listing
+            .without(|key| excluded.contains(&key.to_string()))
+            .newest()
+            .err();
+        refusal.map(|_| {
+            format!("{first} is excluded from restores, and no other snapshot replaces it")
+        })
     }
 
     /// Returns the next spot check, or `None` if a complete audit is required.

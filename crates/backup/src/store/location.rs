@@ -105,28 +105,14 @@ impl Location {
         self.clone().with_keys(keys.as_ref())
     }
 
-    /// Lists this cluster's objects, omitting snapshots that are excluded from restores. Fails if the tags of a
-    /// snapshot in the newest chain may not be read, because either guess could restore the wrong data.
+    /// Lists this cluster's objects, omitting snapshots that are excluded from restores. See also
+    /// [`Listing::excluding_unreadable_tags`].
     pub async fn listing(&self) -> Result<Listing, StoreError> {
         let (listing, listed) = self.complete_listing().await?;
-        let (excluded, mut denied) = self.exclusions(&listed).await?;
-        let listing = listing.excluding(excluded.iter().map(String::as_str));
-        for timeline in listing.timelines().populated() {
-            if denied.is_empty() {
-                break;
-            }
-            let selected = listing.on(timeline.id);
-            let (base, deltas) = selected.tail();
-            // An abandoned timeline must neither block the store nor silently lose its end.
-            for snapshot in base.into_iter().chain(deltas) {
-                if let Some(error) = denied.remove(&snapshot.key.to_string())
-                    && listing.timelines().active().contains(&timeline)
-                {
-                    return Err(error);
-                }
-            }
-        }
-        let listing = listing.excluding(denied.keys().map(String::as_str));
+        let (excluded, denied) = self.exclusions(&listed).await?;
+        let listing = listing
+            .excluding(excluded.iter().map(String::as_str))
+            .excluding_unreadable_tags(&denied)?;
         self.require_prefix_above_v2(&listing, &listed)?;
         let (listing, forged) =
             encrypted::authenticate_records(self.store.as_ref(), listing).await?;

@@ -182,7 +182,15 @@ impl<P: Protocol> Store for Remote<P> {
 
     fn delete<'a>(&'a self, key: &'a str) -> StoreFuture<'a, ()> {
         self.on("delete", key, async move {
-            found(self.protocol.delete(key).await).map(drop)
+            let result = found(self.protocol.delete(key).await).map(drop);
+            // Some servers report a lock as a plain `AccessDenied`.
+            if let Err(ErrorKind::Denied(why)) = &result
+                && let Ok(object) = self.protocol.head(key).await
+                && object.immutable_until > Some(druid_common::clock::now())
+            {
+                return Err(ErrorKind::Immutable(why.clone()));
+            }
+            result
         })
     }
 

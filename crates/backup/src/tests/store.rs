@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use druid_core::backup::access::Access;
@@ -23,6 +23,8 @@ pub(crate) struct Failing {
     pub(crate) immutable: Option<(&'static str, Timestamp)>,
     /// Keys that contain one of these strings are excluded. `None` fails the request for the marks.
     pub(crate) excluded: Option<Vec<&'static str>>,
+    /// Whether all snapshots are archived.
+    pub(crate) archives: Arc<AtomicBool>,
     /// Overrides the result of the access probes.
     pub(crate) access: Option<Access>,
 }
@@ -37,6 +39,7 @@ impl Failing {
             pages: Arc::default(),
             immutable: None,
             access: None,
+            archives: Arc::default(),
             excluded: Some(Vec::new()),
         }
     }
@@ -72,6 +75,15 @@ impl Store for Failing {
     }
 
     fn get<'a>(&'a self, key: &'a str, range: Range<u64>) -> StoreFuture<'a, Bytes> {
+        if self.archives.load(Ordering::SeqCst) {
+            let kind = ErrorKind::Archived("403".to_owned());
+            return Box::pin(async move {
+                Err(StoreError {
+                    kind,
+                    ..unavailable("read", key)
+                })
+            });
+        }
         self.inner.get(key, range)
     }
 

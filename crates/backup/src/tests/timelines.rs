@@ -145,3 +145,44 @@ async fn large_store_is_spot_checked_and_a_deleted_base_is_replaced() {
         .unwrap()
         .unwrap();
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_archived_base_is_reported_and_replaced_at_most_twice() {
+    let it = Fixture::new(Release::V3_5_27, |it| {
+        it.config.delta_period = Some(SignedDuration::from_secs(1));
+    })
+    .await;
+    it.based().await;
+    it.failing.archives.store(true, Ordering::SeqCst);
+    let replaced = async {
+        while it.listing().await.bases().count() < 3 {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    };
+    tokio::time::timeout(TIMEOUT, replaced).await.unwrap();
+    // The next audit must not replace the base again.
+    tokio::time::sleep(Duration::from_secs(3)).await;
+    let mut state = it.handle.state();
+    let health = state.borrow().health.to_string();
+    assert!(
+        health.starts_with("failing") && health.contains("archived"),
+        "{health}"
+    );
+    assert_eq!(it.listing().await.bases().count(), 3);
+    it.failing.archives.store(false, Ordering::SeqCst);
+    tokio::time::timeout(TIMEOUT, state.wait_for(|it| it.health.is_good()))
+        .await
+        .unwrap()
+        .unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_full_snapshot_restores_the_record_in_an_emptied_store() {
+    let it = Fixture::new(Release::V3_5_27, |_| {}).await;
+    it.based().await;
+    let record = it.listing().await.timeline().record.clone().unwrap();
+    std::fs::remove_dir_all(it.root.path().join("store/etcd-main")).unwrap();
+    put(&it.etcd, "key", "1").await;
+    taken(it.handle.full(false, TIMEOUT).await);
+    assert_eq!(it.listing().await.timeline().record, Some(record));
+}

@@ -548,3 +548,13 @@ fn io_error_is_not_reported_as_corruption() {
     let error = dir.inspect(&[Probe::Log]).unwrap_err();
     assert!(matches!(error, DataDirError::Io { .. }), "{error}");
 }
+
+#[test]
+fn an_interrupted_swap_is_finished_through_a_symbolic_link() {
+    let root = tempfile::tempdir().unwrap();
+    let link = root.path().join("link");
+    fs::create_dir_all(root.path().join("data.ready/member")).unwrap();
+    symlink("data", &link).unwrap();
+    DataDir::new(&link).unwrap().finish_swap(now()).unwrap();
+    assert!(link.join("member").is_dir());
+}

@@ -272,7 +272,14 @@ fn conflict_is_reported_and_snapshots_continue() {
     let mut it = watching();
     let (own, others) = ("1".parse().unwrap(), vec!["2".parse().unwrap()]);
     let conflict = Conflict::TwoWriters { own, others };
-    it.on(Event::Audited(Some(conflict.clone())), at(1), 0);
+    it.on(
+        Event::Audited {
+            conflict: Some(conflict.clone()),
+            unrestorable: None,
+        },
+        at(1),
+        0,
+    );
     assert_eq!(it.state(at(1)).health, Health::Diverged(conflict));
     let actions = it.on(
         Event::FullRequired(FullSnapshotReason::Superseded),

@@ -6,7 +6,6 @@ use std::io::{Read as _, Write as _};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use druid_common::clock;
 use druid_core::backup::versions::Versioning;
 use druid_core::quantity::format_bytes;
 use jiff::Timestamp;
@@ -290,7 +289,7 @@ impl Scratch {
             .await
             .ok()
             .and_then(|it| it?.immutable_until);
-        if !matches!(error.kind, ErrorKind::Immutable(_)) && until <= Some(clock::now()) {
+        if !matches!(error.kind, ErrorKind::Immutable(_)) {
             return Err(error.into());
         }
         (self.report.locked, self.report.locked_until) = (true, until);

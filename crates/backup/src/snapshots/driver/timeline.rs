@@ -34,6 +34,7 @@ pub(super) struct Surveyed {
 #[derive(Debug)]
 pub(super) struct AuditReport {
     verdict: Verdict,
+    unrestorable: Option<String>,
     standing: Standing,
     pub(super) auth: Option<AuthState>,
     /// A snapshot of the newest chain that does not match the encryption keys.
@@ -74,6 +75,7 @@ impl AuditReport {
                 })
             }),
             verdict: audited.verdict,
+            unrestorable: audited.unrestorable.clone(),
             standing: Standing::of(audited.listing.timelines(), own.timeline.id),
             auth,
             outdated: surveyor.outdated_snapshot(&audited.listing).await?,
@@ -172,6 +174,7 @@ impl Driver {
             auth: surveyed.auth,
             outdated: surveyed.outdated,
             objects: 0,
+            unrestorable: None,
             baseline: None,
         })
     }
@@ -233,6 +236,7 @@ impl Driver {
     pub(super) fn on_audited(&mut self, report: AuditReport) -> Event {
         let AuditReport {
             verdict,
+            unrestorable,
             standing,
             auth,
             outdated,
@@ -242,13 +246,18 @@ impl Driver {
         self.listing_interval =
             listing_interval(objects, audit::period(self.options.config.delta_period))
                 .map(jiff::SignedDuration::unsigned_abs);
-        self.baseline =
-            baseline.filter(|it| verdict == Verdict::Continue && it.listed_at >= self.handover_end);
+        self.baseline = baseline.filter(|it| {
+            verdict == Verdict::Continue
+                && unrestorable.is_none()
+                && it.listed_at >= self.handover_end
+        });
         match verdict {
             Verdict::Continue => {}
             Verdict::Claim => self.feed(Event::FullRequired(FullSnapshotReason::Superseded)),
             Verdict::Broken => {
-                let why = "snapshots are missing from the store, or archived".to_owned();
+                let why = unrestorable
+                    .clone()
+                    .unwrap_or_else(|| "snapshots are missing from the store".to_owned());
                 self.feed(Event::FullRequired(FullSnapshotReason::Broken(why)));
             }
             Verdict::Overlapping => self.feed(Event::FullRequired(FullSnapshotReason::Overlap)),
@@ -274,7 +283,10 @@ impl Driver {
             }
             self.standing.send_replace(Some(standing));
         }
-        Event::Audited(conflict)
+        Event::Audited {
+            conflict,
+            unrestorable,
+        }
     }
 
     /// Collects garbage only in an audited listing. The full snapshot of a second writer would otherwise supersede this

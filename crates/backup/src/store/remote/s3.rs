@@ -12,6 +12,7 @@ use std::time::Instant;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
+use druid_core::backup::versions::Versioning;
 use http::Method;
 
 use self::address::Address;
@@ -163,12 +164,21 @@ impl Protocol for S3 {
         }
         // A refusal counts only if it repeats after the store has accepted another request.
         let current = current.await?;
-        Ok(self.list_versions(prefix).await?.unwrap_or_else(|why| {
-            if self.versions.record_refusal(Instant::now()) {
+        let why = match self.list_versions(prefix).await? {
+            Ok(listed) => return Ok(listed),
+            Err(why) => why,
+        };
+        if self.versions.record_refusal(Instant::now()) {
+            if let (ErrorKind::Denied(_), Some(newest)) =
+                (&why, current.iter().max_by_key(|it| it.uploaded))
+                && self.versioning(&newest.key).await != Ok(Versioning::Disabled)
+            {
+                tracing::warn!(%why, "snapshots below a delete marker are invisible; grant s3:ListBucketVersions");
+            } else {
                 tracing::info!(%why, "cannot list object versions; using current objects for now");
             }
-            current
-        }))
+        }
+        Ok(current)
     }
 
     async fn delete(&self, key: &str) -> Result<(), ErrorKind> {

@@ -65,6 +65,12 @@ async fn swift_passes_the_conformance_suite() {
         return;
     };
     let location = open(Provider::Swift, "", server.variables(true));
+    server.put_with_root_segments("old/v2/a", &["one", "two"]);
+    assert_eq!(
+        location.store.get("old/v2/a", 0..10).await.unwrap(),
+        "onetwo"
+    );
+    location.store.delete("old/v2/a").await.unwrap();
     behaves(location.store, SWIFT).await;
     // One segmented object remains. Deleted objects leave no segments behind.
     let mut segments = server.objects();

@@ -122,7 +122,7 @@ async fn locked_objects_are_not_retried_in_every_run() {
         Some("DELETE") => error("403 Forbidden", "AccessDenied"),
         Some("HEAD") => (
             "200 OK",
-            "x-amz-object-lock-retain-until-date: 2026-01-08T00:00:00Z\r\n".to_owned(),
+            "x-amz-object-lock-retain-until-date: 2999-01-08T00:00:00Z\r\n".to_owned(),
             String::new(),
         ),
         _ => {

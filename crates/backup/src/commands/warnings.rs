@@ -1,13 +1,27 @@
-//! Collects the warnings that are logged during a single snapshot. They are printed after a success; a failure is one
+//! Collects the warnings that are logged during a short command. They are printed after a success; a failure is one
 //! line with its cause.
 
+use std::collections::BTreeSet;
 use std::io::{self, Write};
+use std::process::ExitCode;
 use std::sync::mpsc::{Receiver, Sender, channel};
 
 use tracing::Level;
 
+/// Runs a command, and prints each of its warnings once.
+pub async fn printed(name: &str, command: impl Future<Output = ExitCode>) -> ExitCode {
+    let (warnings, mut seen) = (collect(), BTreeSet::new());
+    let code = command.await;
+    for warning in warnings.try_iter() {
+        if code == ExitCode::SUCCESS && seen.insert(warning.clone()) {
+            super::output::warn(name, &format!("warning: {warning}"));
+        }
+    }
+    code
+}
+
 /// Installs the subscriber, and returns one message for each warning.
-pub(super) fn collect() -> Receiver<String> {
+fn collect() -> Receiver<String> {
     let (sender, warnings) = channel();
     // Only a test can have installed a subscriber already.
     let _ = tracing_subscriber::fmt()
