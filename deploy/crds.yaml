@@ -70,6 +70,45 @@ spec:
                   type: string
                 description: Additional annotations of the pods.
                 type: object
+              auth:
+                description: "etcd's authentication. Default: druid neither enables nor disables it."
+                properties:
+                  enabled:
+                    description: "Whether authentication is enabled. Set this to false before you remove `spec.auth`. Default: true."
+                    type: boolean
+                  jwtKeySecretRef:
+                    description: |-
+                      RSA private key, in PEM format, with which etcd signs JSON Web Tokens. Default key: `jwt-token.pem`. Without this
+                      field, etcd issues simple tokens.
+                    properties:
+                      key:
+                        description: Key of the value in the Secret.
+                        maxLength: 253
+                        pattern: ^[-._a-zA-Z0-9]+$
+                        type: string
+                      name:
+                        description: Name of the Secret.
+                        type: string
+                    required:
+                    - name
+                    type: object
+                  rootPasswordSecretRef:
+                    description: "Password of the user `root`. A changed password is applied without a restart. Default key: `password`."
+                    properties:
+                      key:
+                        description: Key of the value in the Secret.
+                        maxLength: 253
+                        pattern: ^[-._a-zA-Z0-9]+$
+                        type: string
+                      name:
+                        description: Name of the Secret.
+                        type: string
+                    required:
+                    - name
+                    type: object
+                required:
+                - rootPasswordSecretRef
+                type: object
               backup:
                 description: Configuration of backups and the sidecar container.
                 properties:
@@ -538,8 +577,8 @@ spec:
                 properties:
                   restore:
                     description: >-
-                      Restores the backup of another Etcd. Without `revision` and `time`, the latest
-                      backup is restored.
+                      Restores the backup of another Etcd, or a snapshot file. Without `revision` and
+                      `time`, the latest backup is restored.
                     properties:
                       encryption:
                         description: >-
@@ -565,11 +604,23 @@ spec:
                         required:
                         - secretRef
                         type: object
+                      persistentVolumeClaim:
+                        description: >-
+                          Name of a PVC that contains `snapshotFile`, instead of `store`. It is mounted
+                          read-only.
+                        type: string
                       revision:
                         description: Last revision to restore.
                         format: int64
                         minimum: 1.0
                         type: integer
+                      snapshotFile:
+                        description: >-
+                          Path of a file from `etcdctl snapshot save`, relative to the prefix of `store`
+                          or to the root of the PVC.
+                        maxLength: 1024
+                        minLength: 1
+                        type: string
                       store:
                         description: >-
                           Backup store to restore from. It is only read, and must differ from
@@ -618,12 +669,16 @@ spec:
                       timeline:
                         description: "Timeline to restore, as `druid inspect` lists it. Default: the current timeline of the store."
                         type: string
-                    required:
-                    - store
                     type: object
                     x-kubernetes-validations:
                     - message: etcd.spec.bootstrap.restore accepts only one of revision and time
                       rule: "!(has(self.revision) && has(self.time))"
+                    - message: >-
+                        etcd.spec.bootstrap.restore requires either store, or persistentVolumeClaim
+                        with snapshotFile
+                      rule: "has(self.persistentVolumeClaim) ? has(self.snapshotFile) && !has(self.store) : has(self.store)"
+                    - message: etcd.spec.bootstrap.restore.snapshotFile excludes revision, time and timeline
+                      rule: "!has(self.snapshotFile) || !(has(self.revision) || has(self.time) || has(self.timeline))"
                 required:
                 - restore
                 type: object
@@ -1091,6 +1146,9 @@ spec:
                           x-kubernetes-int-or-string: true
                         type: object
                     type: object
+                  serverOnlyTLS:
+                    description: "Whether etcd accepts TLS clients without a certificate. Use `spec.auth` to restrict access. Default: false."
+                    type: boolean
                   serverPort:
                     description: "Port for peer traffic. Default: 2380."
                     format: int32
@@ -3518,7 +3576,9 @@ spec:
                 description: Additional labels of the copy Job's pod.
                 type: object
               serviceAccountName:
-                description: "Service account of the copy Job, for workload identity. The Job gets no token for the Kubernetes API. Default: `default`."
+                description: |-
+                  Service account of the copy Job, for workload identity. If this is set, the Job gets no token for the Kubernetes API.
+                  Default: `default`.
                 type: string
               sourceStore:
                 description: Backup store to copy from.

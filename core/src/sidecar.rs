@@ -11,6 +11,7 @@
 
 pub mod argv;
 #[cfg(feature = "kubernetes")]
+pub mod auth;
 pub mod backup_report;
 pub mod caller;
 pub mod config;

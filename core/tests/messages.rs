@@ -114,6 +114,7 @@ fn refusals() -> Vec<Refusal> {
             quota: 8 << 30,
         },
         Refusal::AuthEnabled,
+        Refusal::UsersExist,
         Refusal::DowngradeInProgress { member: m1() },
         refused_key(),
         Refusal::ClusterVersionUnexpected {

@@ -160,8 +160,10 @@ const OTHERWISE: [&str; 5] = [
 ];
 
 /// Intended additions to etcd-druid's CRD.
-const MORE: [&str; 24] = [
+const MORE: [&str; 26] = [
     "Etcd required ",
+    "Etcd.spec.auth",
+    "Etcd.spec.etcd.serverOnlyTLS",
     ".sseKMSKeyID",
     "Etcd.spec.backup.encryption",
     "Etcd.spec.backup.secondaryS",

@@ -263,6 +263,21 @@ spec:
           Run `kubectl druid doctor {{ $labels.etcd }} -n {{ $labels.etcd_namespace }}`, which names the timelines. Do
           not delete any snapshot. Stop a second writer, or give it its own prefix. Then decide which timeline to keep.
 
+    - alert: EtcdAuthenticationFailing
+      expr: >-
+        max by (etcd_namespace, etcd) (druid_etcd_condition{type="AuthenticationReady",status="False"}) == 1
+      for: 5m
+      labels:
+        severity: critical
+      annotations:
+        summary: >-
+          The authentication of Etcd {{ $labels.etcd_namespace }}/{{ $labels.etcd }} needs manual intervention
+        description: >-
+          etcd denies access to druid, a user has an empty password, or spec.auth cannot be applied.
+        runbook: >-
+          Run `kubectl druid doctor {{ $labels.etcd }} -n {{ $labels.etcd_namespace }}`, which reports the cause and the
+          remedy.
+
     - alert: EtcdSecondaryBackupFailing
       expr: >-
         max by (etcd_namespace, etcd) (druid_etcd_condition{type="SecondaryBackupReady",status="False"}) == 1

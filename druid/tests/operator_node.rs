@@ -2,6 +2,7 @@
 
 mod alone;
 mod api_server;
+mod auth;
 mod clone;
 mod copies;
 mod docs;

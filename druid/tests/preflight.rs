@@ -455,6 +455,9 @@ fn authentication_is_refused_on_both_versions() {
             "/v3/auth/user/grant",
             &json!({"user": "root", "role": "root"}),
         );
+        if to == DOWN {
+            ask(url, to, &[]).refused_only("UsersExist");
+        }
         gateway(url, "/v3/auth/enable", &json!({}));
         ask(url, to, &[]).refused_only("AuthEnabled");
     }

@@ -216,6 +216,23 @@ fn backup_is_rehearsed_with_the_requested_extra_keys() {
 }
 
 #[test]
+fn backup_with_authentication_is_rehearsed_without_its_users() {
+    let live = test_support::snapshotter::Live::start(test_support::etcd::Release::V3_4_34);
+    crate::snapshot::failures::enable_auth(live.url());
+    test_support::workdir::succeed(&mut live.snapshot(&["--once=full", "--user=root:secret"]));
+    let rehearsal = rehearse(&[
+        "--from-store",
+        &live.workdir.text("store"),
+        "--members=1",
+        "--stop-after=upgrade",
+    ]);
+    assert_eq!(
+        passed(&rehearsal, &ALL[..1]).warnings[0].code,
+        "UsersOmitted"
+    );
+}
+
+#[test]
 fn a_damaged_backup_is_refused_by_the_name_of_the_object() {
     for name in [
         "Full-00000000-00000101-1795355041.gz",

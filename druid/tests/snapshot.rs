@@ -1,7 +1,7 @@
 //! End-to-end tests of `druid snapshot` with a real etcd: exit codes, output and the resulting store.
 
 mod etcdctl;
-mod failures;
+pub(crate) mod failures;
 mod output;
 
 use std::fs;

@@ -139,6 +139,7 @@ impl Changed for Observation {
                 .collect(),
             terms: Answered::Known((2, 2)),
             write: None,
+            has_users: None,
             verifier: None,
             files: [].into(),
             forced_snapshots: ForcedSnapshots::default(),

@@ -37,6 +37,7 @@
 //! downgrade job runs first.
 
 mod attempt;
+pub mod auth;
 pub mod config_keys;
 mod downgrade_job;
 pub mod etcd;

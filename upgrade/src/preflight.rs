@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use crate::auth;
 use crate::config_keys::{self, Config};
 use crate::etcd::cluster::{
     AlarmKind, Answer, Answered, ClusterState, ForcedSnapshots, Hashes, Listed, MAX_RAFT_LAG,
@@ -70,6 +71,7 @@ pub fn quick_refusals(request: &PreflightRequest, etcd: &ClusterState) -> Vec<Re
         downgrade: BTreeMap::new(),
         terms: Answered::Unknown("not queried".to_owned()),
         write: None,
+        has_users: None,
         verifier: None,
         files: BTreeMap::new(),
         forced_snapshots: ForcedSnapshots::default(),
@@ -107,7 +109,7 @@ pub fn evaluate(
     if needs_space {
         check_quota(etcd, &mut found);
     }
-    check_auth(direction, &reads.auth, &mut found);
+    auth::check(from, request.to, reads, &mut found);
     check_downgrade_job(etcd, reads, &mut found);
     check_probe_write(reads, &mut found);
     check_verifier(direction, reads, &mut found);
@@ -400,18 +402,6 @@ fn check_quota(etcd: &ClusterState, found: &mut Preflight) {
                 }
             }
         }
-    }
-}
-
-/// Authentication does not block a same-version update, because the storage format of users cannot change.
-fn check_auth(direction: Direction, auth: &Answered<Switch>, found: &mut Preflight) {
-    if direction == Direction::Same {
-        return;
-    }
-    match auth {
-        Answered::Known(Switch::Off) => {}
-        Answered::Known(Switch::On) => found.refusals.push(Refusal::AuthEnabled),
-        Answered::Unknown(why) => found.unknowns.push(format!("authentication: {why}")),
     }
 }
 

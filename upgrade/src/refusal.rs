@@ -77,9 +77,13 @@ pub enum Refusal {
         quota: u64,
     },
     #[error(
-        "authentication is enabled, which blocks version changes (etcd 3.4 and 3.5 store users differently)"
+        "authentication is enabled, and a change between etcd 3.4 and 3.5 can leave users with an empty password"
     )]
     AuthEnabled,
+    #[error(
+        "etcd has users, and a 3.4 member that replays their creation gives them an empty password"
+    )]
+    UsersExist,
     #[error("{member} reports that etcd's downgrade job is enabled")]
     DowngradeInProgress { member: MemberName },
     /// The configuration has a key that the target version rejects or silently ignores.
@@ -187,6 +191,7 @@ impl Refusal {
         match self {
             Self::HashMismatch { .. }
             | Self::AuthEnabled
+            | Self::UsersExist
             | Self::DowngradeInProgress { .. }
             | Self::ZombieMember { .. }
             | Self::PromotionLost { .. }
@@ -229,6 +234,7 @@ impl Diagnostic for Refusal {
             Self::HashMismatch { .. } => "HashMismatch",
             Self::QuotaHeadroom { .. } => "QuotaHeadroom",
             Self::AuthEnabled => "AuthEnabled",
+            Self::UsersExist => "UsersExist",
             Self::DowngradeInProgress { .. } => "DowngradeInProgress",
             Self::ConfigKeyUnsupported { .. } => "ConfigKeyUnsupported",
             Self::ClusterVersionUnexpected { .. } => "ClusterVersionUnexpected",
@@ -292,7 +298,14 @@ impl Diagnostic for Refusal {
             }
             Self::QuotaHeadroom { .. } => FREE_SPACE.to_owned(),
             Self::AuthEnabled => {
-                "run `etcdctl auth disable`, and enable authentication again after the upgrade".to_owned()
+                "disable authentication (Etcd: spec.auth.enabled; other clusters: `etcdctl auth disable`), and before a \
+                 rollback delete all users; afterwards, set every password again before you enable authentication \
+                 (docs/authentication.md)"
+                    .to_owned()
+            }
+            Self::UsersExist => {
+                "delete all users (`etcdctl user delete`), and add them again after the rollback; roles can stay"
+                    .to_owned()
             }
             Self::DowngradeInProgress { .. } => {
                 "cancel the job (`etcdctl downgrade cancel`, with etcdctl 3.6 or later) while every member \
@@ -365,6 +378,7 @@ impl Diagnostic for Refusal {
             | Self::AlarmActive { .. }
             | Self::HashMismatch { .. }
             | Self::AuthEnabled
+            | Self::UsersExist
             | Self::ConfigKeyUnsupported { .. }
             | Self::SidecarCannotVerify => None,
         }

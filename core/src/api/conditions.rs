@@ -11,6 +11,7 @@ pub enum Kind {
     AllFieldsStored,
     AllMembersReady,
     AllMembersUpdated,
+    AuthenticationReady,
     BackupHistoryConsistent,
     BackupReady,
     BackupVerified,
@@ -43,10 +44,11 @@ pub(crate) const BY_STATUS: [Kind; 6] = [
 ];
 
 impl Kind {
-    pub const ALL: [Self; 21] = [
+    pub const ALL: [Self; 22] = [
         Self::AllFieldsStored,
         Self::AllMembersReady,
         Self::AllMembersUpdated,
+        Self::AuthenticationReady,
         Self::BackupHistoryConsistent,
         Self::BackupReady,
         Self::BackupVerified,
@@ -73,6 +75,7 @@ impl Kind {
             Self::AllFieldsStored => "AllFieldsStored",
             Self::AllMembersReady => "AllMembersReady",
             Self::AllMembersUpdated => "AllMembersUpdated",
+            Self::AuthenticationReady => "AuthenticationReady",
             Self::BackupHistoryConsistent => "BackupHistoryConsistent",
             Self::BackupReady => "BackupReady",
             Self::BackupVerified => "BackupVerified",
@@ -104,6 +107,9 @@ impl Kind {
             }
             Self::AllMembersReady => "all members are ready",
             Self::AllMembersUpdated => "all pods match the desired template",
+            Self::AuthenticationReady => {
+                "`spec.auth` is applied, druid has access, and no password is empty; without that field, absent instead of true"
+            }
             Self::BackupHistoryConsistent => {
                 "the cluster alone continues the history in its backup store; absent until the first conflict"
             }

@@ -4,6 +4,7 @@
     reason = "columns have the same type or priority"
 )]
 
+mod auth;
 mod backup;
 mod bootstrap;
 mod encryption;
@@ -27,6 +28,7 @@ use kube_derive::CustomResource;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+pub use self::auth::{Auth, SecretKeyReference};
 pub use self::backup::{Backup, Compression, LeaderElection, SnapshotCompaction};
 pub use self::bootstrap::{Bootstrap, BootstrapPhase, BootstrapRestore, BootstrapStatus};
 pub use self::encryption::{Decryption, Encryption};
@@ -182,6 +184,9 @@ pub struct EtcdSpec {
     /// Certificates that the operator issues and renews. Default: none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tls: Option<ManagedTls>,
+    /// etcd's authentication. Default: druid neither enables nor disables it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub auth: Option<Box<Auth>>,
     /// Automatic defragmentation, recovery from NOSPACE, and hash comparison. Default: enabled.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub maintenance: Option<Maintenance>,

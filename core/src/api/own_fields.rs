@@ -25,7 +25,8 @@ const fn field(path: &'static str, annotation: Option<&'static str>) -> OwnField
 const ENCRYPTION: OwnField = field("spec.backup.encryption", Some(names::BACKUP_ENCRYPTION));
 const BOOTSTRAP: OwnField = field("spec.bootstrap", None);
 
-pub const OWN_FIELDS: [OwnField; 14] = [
+pub const OWN_FIELDS: [OwnField; 16] = [
+    field("spec.auth", None),
     ENCRYPTION,
     field("spec.backup.restoreWindow", None),
     field("spec.backup.secondaryStore", None),
@@ -37,6 +38,7 @@ pub const OWN_FIELDS: [OwnField; 14] = [
     ),
     BOOTSTRAP,
     field("spec.etcd.config", None),
+    field("spec.etcd.serverOnlyTLS", None),
     field("spec.imagePullSecrets", None),
     field("spec.maintenance", Some(names::MAINTENANCE)),
     field("spec.persistentVolumeClaimRetentionPolicy", None),

@@ -42,6 +42,8 @@ pub struct Plan {
     pub retained: Retained,
     /// Replaces the origin of the base.
     pub origin: Option<Origin>,
+    /// Disables authentication, and omits the users and roles.
+    pub omits_users: bool,
 }
 
 /// Increases the revision and marks all earlier revisions as compacted, so that no client resumes from a lost revision.
@@ -80,6 +82,7 @@ impl Plan {
             bump: None,
             retained: Retained::Everything,
             origin: None,
+            omits_users: false,
         }
     }
 
@@ -356,6 +359,11 @@ fn write_fixed_buckets<S: ReadAt, K: Sink>(
     replaced.extend(
         [bucket::MEMBERS_REMOVED, bucket::CLUSTER, bucket::ALARM].map(|it| (it, Rows::new())),
     );
+    if plan.omits_users {
+        replaced.extend(
+            [bucket::AUTH, bucket::AUTH_USERS, bucket::AUTH_ROLES].map(|it| (it, Rows::new())),
+        );
+    }
     replaced.extend(plan.origin.map(|it| (origin::BUCKET, it.rows())));
     let mut names = BTreeSet::from(bucket::ALL.map(<[u8]>::to_vec));
     names.extend(base.names());

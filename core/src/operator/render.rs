@@ -9,6 +9,7 @@
 mod access;
 mod additions;
 mod advertised;
+mod auth;
 mod bootstrap;
 mod compaction_job;
 mod config_map;
@@ -52,6 +53,7 @@ pub mod deviations;
 pub mod stored;
 
 pub use access::{role, role_binding, role_rules, service_account};
+pub(crate) use auth::JWT_VOLUME;
 pub use bootstrap::has_source_store;
 pub use compaction_job::compaction_job;
 pub use config_map::{checksum, client_urls, config_map, file_checksum, peer_urls};
@@ -79,9 +81,9 @@ pub use secrets::{
 pub use service::{client_service, peer_service};
 pub use sidecar::CLIENT_CA;
 pub use spec::{
-    Additions, AdvertisedUrls, BootstrapSource, Ca, ClientService, Compaction, Config,
-    GarbageCollection, Identity, PeerCa, PeerTls, Pods, Ports, SecondaryStore, Sidecar, Spec, Tls,
-    UpgradeSpec, User, Volume,
+    Additions, AdvertisedUrls, Auth, BootstrapSource, Ca, ClientService, Compaction, Config,
+    GarbageCollection, Identity, PeerCa, PeerTls, Pods, Ports, SecondaryStore, SecretKey, Sidecar,
+    Spec, Tls, UpgradeSpec, User, Volume,
 };
 pub use stateful_set::stateful_set;
 pub use store::{Cloud, Provider, Store};

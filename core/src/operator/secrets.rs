@@ -32,8 +32,10 @@ pub fn used_secrets(etcd: &Etcd) -> BTreeSet<String> {
         .as_deref()
         .filter(|_| etcd.spec.has_managed_tls());
     let referenced = secret_references(etcd).into_iter().map(|it| it.name);
+    let gateway = managed.filter(|_| etcd.spec.etcd.enable_grpc_gateway == Some(true));
     referenced
         .chain(managed.map(ManagedSecret::ca_name))
+        .chain(gateway.map(|it| ManagedSecret::Gateway.name(it)))
         .collect()
 }
 

@@ -23,6 +23,7 @@
 //! - `ScaleOperationComplete` returns to `True` when the new members serve, not when their pods are requested. After a
 //!   scale-in, it does so when the removed members have been cleaned up.
 
+pub mod auth;
 mod backup;
 mod bootstrap;
 mod cluster_id;

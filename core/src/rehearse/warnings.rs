@@ -31,6 +31,8 @@ pub enum Warning {
     DamagedObject { object: String, why: String },
     /// The restore was incomplete, which `--accept-loss` allowed.
     Lost { what: String },
+    /// The rehearsal ran without the users and roles of the backup.
+    UsersOmitted,
 }
 
 const NEAR_QUOTA_PERCENT: u64 = 80;
@@ -75,6 +77,7 @@ impl Diagnostic for Warning {
             Self::FlagsRemoved => "FlagsRemoved",
             Self::DamagedObject { .. } => "DamagedObject",
             Self::Lost { .. } => "Lost",
+            Self::UsersOmitted => "UsersOmitted",
         }
     }
 
@@ -101,6 +104,7 @@ impl Diagnostic for Warning {
                 "find the cause of the corruption and take a new full snapshot; run druid verify to check the \
                  entire store"
             }
+            Self::UsersOmitted => "run druid preflight on the real cluster; between 3.4 and 3.5, follow docs/authentication.md",
             Self::Lost { .. } => "take a new full snapshot and rehearse again",
         }
         .to_owned()
@@ -141,6 +145,7 @@ impl fmt::Display for Warning {
                     "{object} is corrupt, but other snapshots cover its revisions: {why}"
                 )
             }
+            Self::UsersOmitted => f.write_str("the rehearsal ran without the users of the backup, and with authentication disabled"),
             Self::Lost { what } => {
                 write!(f, "the rehearsal ran on an incomplete restore: {what}")
             }

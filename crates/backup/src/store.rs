@@ -10,7 +10,7 @@ pub mod credentials;
 pub mod digests;
 pub mod encrypted;
 pub mod flags;
-pub(crate) mod input;
+pub mod input;
 pub mod local;
 pub mod location;
 pub mod one_file;

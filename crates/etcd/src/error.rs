@@ -10,6 +10,7 @@ use tonic::{Code, Status};
 
 use super::Endpoint;
 
+const LEARNER: &str = "rpc not supported for learner";
 const HANDSHAKE_EOF: &str = "tls handshake eof";
 const UNTRUSTED_SERVER: &str = "the member's certificate is not valid";
 const REJECTED_CLIENT: &str = "the member rejected the TLS handshake";
@@ -107,6 +108,11 @@ impl Error {
         )
     }
 
+    /// Returns whether the member rejected the call, or the login for it, because it is a learner.
+    pub fn is_from_learner(&self) -> bool {
+        matches!(&self.kind, Kind::Refused(why) if why == LEARNER)
+    }
+
     /// Returns whether the failed write may have been applied, or may still be.
     pub fn is_ambiguous(&self) -> bool {
         match &self.kind {
@@ -183,11 +189,13 @@ pub(super) fn of_status(status: &Status) -> Kind {
         }
         // etcd 3.4 and 3.5 return this after some time without a leader.
         (Code::DeadlineExceeded, _) => Kind::RequestTimedOut(text),
-        (Code::Unavailable, "unhealthy cluster" | "rpc not supported for learner") => {
-            Kind::Refused(text)
-        }
+        (Code::Unavailable, "unhealthy cluster") | (_, LEARNER) => Kind::Refused(text),
         (Code::Unavailable, _) => Kind::Unavailable(text),
         (Code::FailedPrecondition, "not leader") => Kind::NotLeader,
+        // The common name of the client certificate is not a user.
+        (Code::PermissionDenied, _) | (Code::FailedPrecondition, "user name not found") => {
+            Kind::PermissionDenied(text)
+        }
         (Code::FailedPrecondition, _) => Kind::Refused(text),
         (Code::OutOfRange, "mvcc: required revision has been compacted") => Kind::Compacted(None),
         (Code::OutOfRange, "mvcc: required revision is a future revision") => Kind::FutureRevision,
@@ -199,7 +207,6 @@ pub(super) fn of_status(status: &Status) -> Kind {
             | "authentication failed, invalid user ID or password",
         )
         | (Code::Unauthenticated, _) => Kind::Unauthenticated(text),
-        (Code::PermissionDenied, _) => Kind::PermissionDenied(text),
         (_, "permission denied") if of_login.is_some() => Kind::PermissionDenied(text),
         (_, _) if of_login.is_some() => Kind::Unauthenticated(text),
         (code, _) => Kind::Other {

@@ -167,5 +167,9 @@ async fn request(
         return Err(NoHash::Hasher(format!("{url} returned {}", answer.status)));
     }
     let hash: Result<_, Kind> = serde_json::from_slice(&answer.body).map_err(NoHash::hasher)?;
+    if let Err(denial @ (Kind::Unauthenticated(_) | Kind::PermissionDenied(_))) = hash {
+        // The rolling update that gives the sidecar its credentials needs this hash.
+        return Err(NoHash::hasher(denial));
+    }
     hash.map_err(NoHash::Member)
 }

@@ -34,9 +34,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use druid_common::web::UnixConnector;
-use druid_core::etcd::cluster::{Alarm, Switch};
+use druid_core::etcd::cluster::{Alarm, Answered, Switch};
 use druid_core::etcd::member::MemberId;
 use druid_core::etcd::version::Minor;
+use druid_core::sidecar::auth::{AuthStep, Password, ROOT};
 use tokio::sync::OnceCell;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
@@ -194,7 +195,9 @@ impl Client {
             value: value.to_vec(),
             lease: lease.unwrap_or_default(),
         };
-        let answer = self.call("Put", deadline, self.kv().put(request)).await?;
+        let answer = self
+            .call_as_user("Put", deadline, ask!(self.kv, put, request))
+            .await?;
         Ok(revision(answer.header))
     }
 
@@ -260,7 +263,11 @@ impl Client {
         let (key, range_end) = keys.bounds();
         let request = pb::DeleteRangeRequest { key, range_end };
         let answer = self
-            .call("DeleteRange", deadline, self.kv().delete_range(request))
+            .call_as_user(
+                "DeleteRange",
+                deadline,
+                ask!(self.kv, delete_range, request),
+            )
             .await?;
         Ok((answer.deleted, revision(answer.header)))
     }
@@ -295,7 +302,9 @@ impl Client {
                 request: Some(read),
             }],
         };
-        let answer = self.call("Txn", deadline, self.kv().txn(request)).await?;
+        let answer = self
+            .call_as_user("Txn", deadline, ask!(self.kv, txn, request))
+            .await?;
         let current = answer
             .responses
             .into_iter()
@@ -326,7 +335,9 @@ impl Client {
                 .collect(),
             failure: Vec::new(),
         };
-        let answer = self.call("Txn", deadline, self.kv().txn(request)).await?;
+        let answer = self
+            .call_as_user("Txn", deadline, ask!(self.kv, txn, request))
+            .await?;
         Ok(revision(answer.header))
     }
 
@@ -338,7 +349,7 @@ impl Client {
         deadline: Duration,
     ) -> Result<(), Error> {
         let request = pb::CompactionRequest { revision, physical };
-        self.call("Compact", deadline, self.kv().compact(request))
+        self.call_as_user("Compact", deadline, ask!(self.kv, compact, request))
             .await?;
         Ok(())
     }
@@ -347,7 +358,11 @@ impl Client {
     pub async fn lease_grant(&self, ttl: i64, deadline: Duration) -> Result<i64, Error> {
         let request = pb::LeaseGrantRequest { ttl, id: 0 };
         let answer = self
-            .call("LeaseGrant", deadline, self.lease().lease_grant(request))
+            .call_as_user(
+                "LeaseGrant",
+                deadline,
+                ask!(self.lease, lease_grant, request),
+            )
             .await?;
         if !answer.error.is_empty() {
             return Err(self.error("LeaseGrant", Kind::Refused(answer.error)));
@@ -358,8 +373,12 @@ impl Client {
     /// Revokes a lease, which deletes its keys.
     pub async fn lease_revoke(&self, id: i64, deadline: Duration) -> Result<(), Error> {
         let request = pb::LeaseRevokeRequest { id };
-        self.call("LeaseRevoke", deadline, self.lease().lease_revoke(request))
-            .await?;
+        self.call_as_user(
+            "LeaseRevoke",
+            deadline,
+            ask!(self.lease, lease_revoke, request),
+        )
+        .await?;
         Ok(())
     }
 
@@ -686,13 +705,7 @@ impl Client {
 
     /// Returns whether authentication is enabled. A failed login is the only check that is safe on every version.
     pub async fn auth_probe(&self, deadline: Duration) -> Result<Switch, Error> {
-        let request = pb::AuthenticateRequest {
-            name: "x".to_owned(),
-            password: String::new(),
-        };
-        let answer = self
-            .call("Authenticate", deadline, self.auth().authenticate(request))
-            .await;
+        let answer = self.authenticate("x", &Password::default(), deadline).await;
         let Err(error) = answer else {
             return Ok(Switch::On);
         };
@@ -715,33 +728,49 @@ impl Client {
         }
     }
 
-    /// Adds the user and role `root`, and enables authentication.
+    /// Adds the user `root`, and enables authentication.
     pub async fn auth_enable(&self, password: &str, deadline: Duration) -> Result<(), Error> {
-        let user = pb::AuthUserAddRequest {
-            name: "root".to_owned(),
-            password: password.to_owned(),
-        };
-        self.call("UserAdd", deadline, self.auth().user_add(user))
-            .await?;
-        let role = pb::AuthRoleAddRequest {
-            name: "root".to_owned(),
-        };
-        self.call("RoleAdd", deadline, self.auth().role_add(role))
-            .await?;
-        let grant = pb::AuthUserGrantRoleRequest {
-            user: "root".to_owned(),
-            role: "root".to_owned(),
-        };
-        self.call(
-            "UserGrantRole",
-            deadline,
-            self.auth().user_grant_role(grant),
-        )
-        .await?;
-        let enable = pb::AuthEnableRequest {};
-        self.call("AuthEnable", deadline, self.auth().auth_enable(enable))
-            .await?;
+        let add = AuthStep::AddUser(ROOT.to_owned(), Password(password.to_owned()));
+        for step in [add, AuthStep::GrantRoot(ROOT.to_owned()), AuthStep::Enable] {
+            self.change_auth(step, deadline).await?;
+        }
         Ok(())
+    }
+
+    pub async fn change_auth(&self, step: AuthStep, deadline: Duration) -> Result<(), Error> {
+        let user = |name, Password(password)| pb::AuthUserRequest { name, password };
+        let role = |user| pb::AuthUserRoleRequest {
+            user,
+            role: ROOT.to_owned(),
+        };
+        let ask = || async {
+            let mut auth = self.auth();
+            match step.clone() {
+                AuthStep::AddUser(name, password) => auth.user_add(user(name, password)).await,
+                AuthStep::SetPassword(name, password) => {
+                    auth.user_change_password(user(name, password)).await
+                }
+                AuthStep::DeleteUser(name) => {
+                    auth.user_delete(user(name, Password::default())).await
+                }
+                AuthStep::GrantRoot(name) => auth.user_grant_role(role(name)).await,
+                AuthStep::RevokeRoot(name) => auth.user_revoke_role(role(name)).await,
+                AuthStep::Enable => auth.auth_enable(pb::AuthRequest {}).await,
+                AuthStep::Disable => auth.auth_disable(pb::AuthRequest {}).await,
+            }
+        };
+        Box::pin(self.call_as_user("Auth", deadline, ask))
+            .await
+            .map(drop)
+    }
+
+    pub async fn has_users(&self, deadline: Duration) -> Answered<bool> {
+        let listed = self.call_as_user(
+            "UserList",
+            deadline,
+            ask!(self.auth, user_list, pb::AuthRequest {}),
+        );
+        observe::known(listed.await.map(|it| !it.users.is_empty()))
     }
 
     /// Starts etcd's downgrade job to the previous minor version, or cancels it. The call may succeed despite `request
@@ -756,8 +785,12 @@ impl Client {
             action: if to.is_some() { Enable } else { Cancel }.into(),
             version: to.map(|to| to.to_string()).unwrap_or_default(),
         };
-        self.call("Downgrade", deadline, self.maintenance().downgrade(request))
-            .await?;
+        self.call_as_user(
+            "Downgrade",
+            deadline,
+            ask!(self.maintenance, downgrade, request),
+        )
+        .await?;
         Ok(())
     }
 
@@ -817,8 +850,8 @@ impl Client {
         )
     }
 
-    fn auth(&self) -> pb::auth_client::AuthClient<Channel> {
-        pb::auth_client::AuthClient::new(self.channel.clone())
+    fn auth(&self) -> pb::auth_client::AuthClient<AuthChannel> {
+        pb::auth_client::AuthClient::with_interceptor(self.channel.clone(), self.token.clone())
     }
 }
 

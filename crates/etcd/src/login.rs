@@ -1,18 +1,23 @@
 //! Authentication with an etcd user name and password.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::future::Future;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::Duration;
 
+use druid_core::sidecar::auth::{Credentials, Password};
 use tonic::metadata::AsciiMetadataValue;
 use tonic::service::Interceptor;
 use tonic::{Request, Response, Status};
 
-use super::error::{self, Error, Kind};
+use super::error::{Error, Kind};
 use super::{Client, pb};
 
-/// The authentication token, once a login has succeeded. It is valid for every member.
+/// etcd computes a bcrypt hash for each login, which can outlast the timeout of a liveness check.
+const MIN_LOGIN_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The authentication token, once a login has succeeded.
 #[derive(Clone, Default)]
 pub(super) struct Token(Arc<RwLock<Option<AsciiMetadataValue>>>);
 
@@ -31,35 +36,8 @@ impl Interceptor for Token {
 }
 
 impl Token {
-    fn set(&self, token: AsciiMetadataValue) {
-        *self.0.write().unwrap_or_else(PoisonError::into_inner) = Some(token);
-    }
-
-    fn forget(&self) {
-        *self.0.write().unwrap_or_else(PoisonError::into_inner) = None;
-    }
-}
-
-/// The credentials of an etcd user. Clones share the token.
-#[derive(Clone)]
-pub struct Login {
-    user: Arc<(String, String)>,
-    pub(super) token: Token,
-}
-
-impl Login {
-    /// Stores the credentials without logging in.
-    pub fn new(name: String, password: String) -> Self {
-        Self {
-            user: Arc::new((name, password)),
-            token: Token::default(),
-        }
-    }
-}
-
-impl fmt::Debug for Login {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Login({})", self.user.0)
+    fn set(&self, token: Option<AsciiMetadataValue>) {
+        *self.0.write().unwrap_or_else(PoisonError::into_inner) = token;
     }
 }
 
@@ -69,19 +47,57 @@ impl fmt::Debug for Token {
     }
 }
 
+/// The credentials with which clients log in. Clones share them, and the tokens.
+#[derive(Clone, Debug, Default)]
+pub struct Login(Arc<Mutex<Sessions>>);
+
+#[derive(Debug, Default)]
+struct Sessions {
+    credentials: Credentials,
+    /// By endpoint, because members with different versions or JWT keys reject each other's tokens.
+    tokens: BTreeMap<String, Token>,
+}
+
+impl From<Credentials> for Login {
+    fn from(credentials: Credentials) -> Self {
+        let login = Self::default();
+        login.replace(credentials);
+        login
+    }
+}
+
+impl Login {
+    /// Stores the credentials without logging in.
+    pub fn new(name: String, password: String) -> Self {
+        vec![(name, Password(password))].into()
+    }
+
+    /// Replaces the credentials. The tokens stay in use until etcd rejects them.
+    pub fn replace(&self, credentials: Credentials) {
+        self.sessions().credentials = credentials;
+    }
+
+    fn sessions(&self) -> MutexGuard<'_, Sessions> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
 impl Client {
-    /// Makes calls as this user. The client logs in whenever etcd requires it, which happens again after a few idle
-    /// minutes or a restart.
+    /// Logs in whenever etcd denies a call, which happens again after a few idle minutes or a restart.
     #[must_use]
     pub fn with_login(mut self, login: Option<&Login>) -> Self {
         if let Some(login) = login {
-            self.token = login.token.clone();
+            self.token = login
+                .sessions()
+                .tokens
+                .entry(self.endpoint.to_string())
+                .or_default()
+                .clone();
             self.login = Some(login.clone());
         }
         self
     }
 
-    /// Makes a call. If etcd requires a login, logs in and retries once.
     pub(super) async fn call_as_user<T, F>(
         &self,
         call: &'static str,
@@ -91,47 +107,69 @@ impl Client {
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        let asked = async {
-            match (ask().await, &self.login) {
-                (Err(status), Some(login)) if wants_login(&status) => {
-                    self.authenticate(login).await?;
-                    ask().await
-                }
-                (answer, Some(_) | None) => answer,
+        self.retry_with_login(deadline, || self.call(call, deadline, ask()))
+            .await
+    }
+
+    /// Repeats a denied operation as each user in turn. A token overrides the client certificate, and a login requires
+    /// quorum, so the operation is repeated without a token if the login fails.
+    pub(super) async fn retry_with_login<T, F>(
+        &self,
+        deadline: Duration,
+        operation: impl Fn() -> F,
+    ) -> Result<T, Error>
+    where
+        F: Future<Output = Result<T, Error>>,
+    {
+        let is_denied = |it: &Result<T, Error>| it.as_ref().is_err_and(Error::is_access_denied);
+        let mut answer = operation().await;
+        let login = self.login.as_ref().filter(|_| is_denied(&answer));
+        let credentials = login.map(|it| it.sessions().credentials.clone());
+        for (name, password) in credentials.unwrap_or_default() {
+            let token =
+                Box::pin(self.authenticate(&name, &password, deadline.max(MIN_LOGIN_TIMEOUT)))
+                    .await;
+            self.token.set(token.clone().ok());
+            answer = operation().await;
+            if is_denied(&answer) {
+                answer = token.and(answer);
             }
-        };
-        let answer = self.call(call, deadline, asked).await;
-        if let (Err(error), Some(login)) = (&answer, &self.login)
-            && matches!(error.kind, Kind::DeadlineExceeded(_))
+            if !is_denied(&answer) {
+                break;
+            }
+        }
+        if answer
+            .as_ref()
+            .is_err_and(|it| matches!(it.kind, Kind::DeadlineExceeded(_)))
         {
             // A token contains the raft index at which it was issued, and etcd waits until it has applied that index.
             // After a restore from a backup, that can block forever.
-            login.token.forget();
+            self.token.set(None);
         }
         answer
     }
 
-    /// Logs in again. Returns `false` if no credentials are configured.
-    pub(super) async fn log_in(&self, deadline: Duration) -> Result<bool, Error> {
-        let Some(login) = &self.login else {
-            return Ok(false);
-        };
-        let done = async { self.authenticate(login).await.map(Response::new) };
-        self.call("Authenticate", deadline, done).await?;
-        Ok(true)
+    pub(super) async fn authenticate(
+        &self,
+        name: &str,
+        password: &Password,
+        deadline: Duration,
+    ) -> Result<AsciiMetadataValue, Error> {
+        const CALL: &str = "Authenticate";
+        let mut request = Request::new(pb::AuthenticateRequest {
+            name: name.to_owned(),
+            password: password.0.clone(),
+        });
+        request
+            .metadata_mut()
+            .insert("hasleader", AsciiMetadataValue::from_static("true"));
+        let mut anonymous = pb::auth_client::AuthClient::new(self.channel.clone());
+        let answer = self
+            .call(CALL, deadline, anonymous.authenticate(request))
+            .await?;
+        answer
+            .token
+            .try_into()
+            .map_err(|_| self.error(CALL, Kind::BadAnswer("the token is not ASCII".to_owned())))
     }
-
-    async fn authenticate(&self, login: &Login) -> Result<(), Status> {
-        let (name, password) = login.user.as_ref().clone();
-        let request = pb::AuthenticateRequest { name, password };
-        let answer = self.auth().authenticate(request).await?.into_inner();
-        let token = AsciiMetadataValue::try_from(answer.token)
-            .map_err(|_| Status::internal("etcd returned a token that is not ASCII"))?;
-        login.token.set(token);
-        Ok(())
-    }
-}
-
-fn wants_login(status: &Status) -> bool {
-    matches!(error::of_status(status), Kind::Unauthenticated(_))
 }

@@ -142,6 +142,7 @@ pub async fn deep(
         downgrade,
         terms,
         write,
+        has_users: None,
         verifier: None,
         files: BTreeMap::new(),
         forced_snapshots: ForcedSnapshots::default(),
@@ -314,7 +315,7 @@ where
     asking.join_all().await.into_iter().collect()
 }
 
-fn known<T>(answer: Result<T, Error>) -> Answered<T> {
+pub(crate) fn known<T>(answer: Result<T, Error>) -> Answered<T> {
     match answer {
         Ok(answer) => Answered::Known(answer),
         Err(error) => Answered::Unknown(error.to_string()),

@@ -231,7 +231,7 @@ async fn authentication_is_noticed(etcd: &Client) {
     etcd.auth_enable("secret", D).await.unwrap();
     let index = etcd.status(D).await.unwrap().raft_index;
     let enabled = AuthState {
-        revision: 4,
+        revision: 3,
         enabled: Some(true),
     };
     assert_eq!(etcd.auth_state(D).await, Ok(Some(enabled)));

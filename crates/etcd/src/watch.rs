@@ -106,14 +106,8 @@ impl Watch {
         delivery: Delivery,
         deadline: Duration,
     ) -> Result<Self, Error> {
-        let error = match Self::create(client, prefix, start_revision, delivery, deadline).await {
-            Err(error) if is_auth_error(&error) => error,
-            opened => return opened,
-        };
-        if !client.log_in(deadline).await? {
-            return Err(error);
-        }
-        Self::create(client, prefix, start_revision, delivery, deadline).await
+        let create = || Self::create(client, prefix, start_revision, delivery, deadline);
+        client.retry_with_login(deadline, create).await
     }
 
     async fn create(
@@ -278,14 +272,6 @@ const DENIED: [&str; 4] = [
     "user name is empty",
     "revision of auth store is old",
 ];
-
-/// Returns whether a login may resolve the error.
-fn is_auth_error(error: &Error) -> bool {
-    matches!(
-        error.kind,
-        Kind::Unauthenticated(_) | Kind::PermissionDenied(_)
-    )
-}
 
 fn event(event: pb::Event) -> Option<Event> {
     let deleted = event.r#type() == pb::event::EventType::Delete;

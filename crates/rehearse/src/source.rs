@@ -8,8 +8,8 @@ use druid_backup::store::StoreError;
 use druid_backup::store::credentials::StoreRole;
 use druid_backup::store::flags::StoreFlags;
 use druid_backup::store::selection::{self, StoreSelectionError};
+use druid_core::backup::auth::AuthState;
 use druid_core::backup::restorable::{BaseChoice, Loss};
-use druid_core::etcd::cluster::Switch;
 use druid_core::etcd::member::MemberName;
 use druid_core::etcd::version::Version;
 use druid_core::problem::{Diagnostic as _, Problem};
@@ -50,11 +50,7 @@ pub(super) enum SourceError {
          not taken from a rehearsal"
     )]
     InTheWay { count: i64, prefix: &'static str },
-    #[error(
-        "the backup is from a cluster that has authentication enabled, which blocks the upgrade; disable it \
-         (etcdctl auth disable), take a new full snapshot and rehearse again"
-    )]
-    Auth,
+
     #[error("{0}")]
     Etcd(#[from] etcd::Error),
 }
@@ -94,12 +90,6 @@ pub(super) async fn inspect(
     clients: &[(MemberName, Client)],
     ui: &Ui,
 ) -> Result<report::Source, SourceError> {
-    for (_, client) in clients {
-        match client.auth_probe(TIMEOUT).await? {
-            Switch::On => return Err(SourceError::Auth),
-            Switch::Off => {}
-        }
-    }
     let count = RangeOptions {
         count_only: true,
         ..RangeOptions::default()
@@ -150,7 +140,11 @@ pub(super) fn warn(seeded: &Seeded, quota: u64, from: Version, to: Version) -> V
         what: it.to_string(),
     });
     let general = warnings::of(database, quota, from, to);
-    let all = lost.chain(damaged).chain(general);
+    let users = replayed
+        .auth
+        .filter(|it| it.differs_from(AuthState::UNUSED))
+        .map(|_| Warning::UsersOmitted);
+    let all = lost.chain(damaged).chain(users).chain(general);
     all.map(|it| it.problem()).collect()
 }
 

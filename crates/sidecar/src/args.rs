@@ -10,6 +10,7 @@ use druid_backup::store::flags::{SecondaryStoreArgs, StoreArgs};
 use druid_core::duration::GoDuration;
 use druid_core::sidecar::argv::Ignored;
 
+use super::auth::AuthArgs;
 use super::bootstrap::BootstrapArgs;
 
 /// Identifies the etcd-backup-restore flags that are accepted and ignored, because druid has nothing for them to tune.
@@ -150,6 +151,8 @@ pub struct Args {
     /// Password for --etcd-username
     #[arg(long, value_name = "PASSWORD")]
     pub(super) etcd_password: Option<String>,
+    #[command(flatten)]
+    pub(super) auth: AuthArgs,
     #[command(flatten)]
     pub(super) snapshots: SnapshotArgs,
     #[command(flatten)]

@@ -1,5 +1,6 @@
 //! The backup store operations of an initialization: list, compare histories, and restore.
 
+use druid_backup::restore::fork::ForkLimits;
 use druid_backup::restore::read::{self, ReadError};
 use druid_backup::store::location::Location;
 use druid_core::backup::history::History;
@@ -73,7 +74,10 @@ impl parts::Backups for StoreBackups {
             let Self {
                 location, restorer, ..
             } = self.clone();
-            blocking(move || restorer.restore(&location, &listing, &target, request, None)).await
+            blocking(move || {
+                restorer.restore(&location, &listing, &target, request, ForkLimits::default())
+            })
+            .await
         })
     }
 }

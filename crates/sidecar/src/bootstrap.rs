@@ -4,15 +4,18 @@
 use std::path::{Path, PathBuf};
 
 use druid_backup::encryption::EncryptionArgs;
-use druid_backup::restore::fork::ForkError;
+use druid_backup::restore::fork::{ForkError, ForkLimits};
 use druid_backup::store::credentials::Env;
 use druid_backup::store::flags::{SourceStoreArgs, StoreFlags};
+use druid_backup::store::input::Input;
 use druid_backup::store::location::{Location, OpenError};
+use druid_backup::store::selection::StoreSelectionError;
 use druid_common::files::volume::VolumeSpace;
 use druid_core::backup::listing::Listing;
 use druid_core::backup::point;
 use druid_core::backup::timeline::{Reason, SelectError, TimelineSelector};
 use druid_core::etcd::Revision;
+use druid_core::etcd::version::Minor;
 use druid_core::sidecar::backup_report::RestoreReport;
 use jiff::Timestamp;
 use thiserror::Error;
@@ -41,6 +44,12 @@ pub(crate) struct BootstrapArgs {
     /// Timeline of the source store to bootstrap from. Default: the current timeline
     #[arg(id = "bootstrap-timeline", long, value_name = "ID")]
     timeline: Option<TimelineSelector>,
+    /// Bootstrap from this file of `etcdctl snapshot save`, relative to the prefix of the source store
+    #[arg(id = "bootstrap-snapshot-file", long, value_name = "PATH", conflicts_with_all = ["bootstrap-time", "bootstrap-timeline"])]
+    file: Option<String>,
+    /// Refuse a source that a later minor version of etcd has written
+    #[arg(id = "bootstrap-etcd-version", long, value_name = "MINOR")]
+    version: Option<Minor>,
     /// age identity file, or a directory of them, that decrypts the source store
     #[arg(long, value_name = "FILE")]
     source_encryption_key: Option<PathBuf>,
@@ -63,6 +72,8 @@ pub(super) enum BootstrapError {
     PrefixInUse,
     #[error(transparent)]
     Open(#[from] OpenError),
+    #[error(transparent)]
+    File(#[from] StoreSelectionError),
     #[error("{0}; check its credentials and endpoint")]
     Unreadable(String),
     #[error("no snapshots found; check the container and the prefix of the source store")]
@@ -87,6 +98,8 @@ pub(crate) struct Bootstrap {
     /// Whether the source and the own store have the same endpoint override.
     shares_endpoint: bool,
     timeline: Option<TimelineSelector>,
+    file: Option<String>,
+    version: Option<Minor>,
     target: point::Target,
     restorer: Restorer,
 }
@@ -107,17 +120,21 @@ impl BootstrapArgs {
         };
         let given = self.source.flags().with_keys(encryption.keys());
         let has_source = given != StoreFlags::named(given.store_role);
-        (has_source || target.is_some() || self.timeline.is_some()).then(|| Bootstrap {
-            shares_endpoint: given.endpoint == own.endpoint,
-            // Unlike in a copy, an empty prefix is the root of the container.
-            source: StoreFlags {
-                provider: given.provider.or(own.provider),
-                ..given
+        (has_source || self.file.is_some() || target.is_some() || self.timeline.is_some()).then(
+            || Bootstrap {
+                shares_endpoint: given.endpoint == own.endpoint,
+                // Unlike in a copy, an empty prefix is the root of the container.
+                source: StoreFlags {
+                    provider: given.provider.or(own.provider),
+                    ..given
+                },
+                timeline: self.timeline,
+                file: self.file.clone(),
+                version: self.version,
+                target: target.unwrap_or_default(),
+                restorer: restorer.clone(),
             },
-            timeline: self.timeline,
-            target: target.unwrap_or_default(),
-            restorer: restorer.clone(),
-        })
+        )
     }
 }
 
@@ -141,19 +158,32 @@ impl Bootstrap {
         }
     }
 
+    async fn open(&self) -> Result<(Location, Listing), BootstrapError> {
+        let source = self.source.open(&Env::of_process())?;
+        if let Some(file) = &self.file {
+            let input = Input::of_file(
+                &self.source,
+                &source,
+                file,
+                self.restorer.dir.existing_on_volume(),
+            )
+            .await?;
+            return Ok((input.location, input.listing));
+        }
+        let listing = list(&source).await.map_err(BootstrapError::Unreadable)?;
+        if listing.all_snapshots().next().is_none() {
+            return Err(BootstrapError::Empty);
+        }
+        Ok((source, listing.select(self.timeline, None)?))
+    }
+
     /// Creates the data directory. Must run on a blocking thread of the runtime.
     pub(super) fn run(
         &self,
         member: &Target,
         quota: Option<u64>,
     ) -> Result<RestoreReport, BootstrapError> {
-        let source = self.source.open(&Env::of_process())?;
-        let listed = Handle::current().block_on(list(&source));
-        let listing = listed.map_err(BootstrapError::Unreadable)?;
-        if listing.all_snapshots().next().is_none() {
-            return Err(BootstrapError::Empty);
-        }
-        let listing = listing.select(self.timeline, None)?;
+        let (source, listing) = Handle::current().block_on(self.open())?;
         let request = RestoreRequest {
             target: self.target,
             reason: Reason::Clone,
@@ -161,10 +191,13 @@ impl Bootstrap {
         };
         let quota = quota.unwrap_or(u64::MAX);
         let free = free_bytes(self.restorer.dir.same_volume()).unwrap_or(u64::MAX);
-        let max_bytes = quota.min(free.saturating_sub(WAL_BYTES));
+        let limits = ForkLimits {
+            bytes: Some(quota.min(free.saturating_sub(WAL_BYTES))),
+            version: self.version,
+        };
         match self
             .restorer
-            .restore(&source, &listing, member, request, Some(max_bytes))
+            .restore(&source, &listing, member, request, limits)
         {
             Err(RestorerError::Fork(ForkError::TooLarge { bytes, .. })) if bytes > quota => {
                 Err(BootstrapError::Quota { bytes, quota })

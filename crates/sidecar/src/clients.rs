@@ -35,9 +35,9 @@ pub(crate) struct Clients {
     local: Endpoint,
     service: Vec<Endpoint>,
     tls: Tls,
-    login: Option<Login>,
+    pub(crate) login: Option<Login>,
     /// The database file of the local member.
-    database: Option<PathBuf>,
+    pub(crate) database: Option<PathBuf>,
     cached: Mutex<CachedClients>,
 }
 

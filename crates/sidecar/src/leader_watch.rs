@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use druid_core::etcd::Revision;
 use druid_core::etcd::member::MemberId;
 use druid_core::sidecar::metrics::{Counter, Failure, Gauge, Work};
-use druid_etcd::{Client, Error, Kind, MemberStatus};
+use druid_etcd::{Kind, MemberStatus};
 use tokio::sync::watch;
 
 use super::clients::Clients;
@@ -79,6 +79,12 @@ impl LeaderWatch {
                     .with(|it| it.add(Counter::Failed(Failure::Etcd), 1));
                 Leadership::Unknown
             }
+            // Newer versions require a login for the status, which a learner refuses.
+            Err(error) if error.is_from_learner() => {
+                self.initialization.etcd_runs();
+                self.promote().await;
+                Leadership::Unknown
+            }
             Err(error) => {
                 tracing::debug!(%error, "local member does not respond");
                 Leadership::Unknown
@@ -88,7 +94,7 @@ impl LeaderWatch {
                 let learner = if status.learner { 1.0 } else { 0.0 };
                 self.metrics.with(|it| it.set(Gauge::IsLearner, learner));
                 if status.learner {
-                    self.promote(&client, &status).await;
+                    self.promote().await;
                 }
                 let leadership = leadership(&status);
                 if let (Some(snapshots), Some(revision)) =
@@ -102,35 +108,17 @@ impl LeaderWatch {
     }
 
     /// Requests the learner's promotion. etcd rejects it until the learner has caught up, and the next poll retries.
-    async fn promote(&self, client: &Client, status: &MemberStatus) {
+    async fn promote(&self) {
         let began = Instant::now();
-        let done = self.try_promote(client, status).await;
+        let done = self.initialization.parts().promote().await;
         match &done {
-            Ok(()) => tracing::info!(member = %status.id, "learner promoted to voting member"),
+            Ok(member) => tracing::info!(%member, "learner promoted to voting member"),
             Err(error) => tracing::info!(%error, "learner promotion failed; retrying"),
         }
         self.metrics.with(|it| {
             it.took(Work::Promote, done.is_ok(), began.elapsed());
             it.add(Counter::Promoted(done.is_ok()), 1);
         });
-    }
-
-    /// Sends the promotion to the other members, because a learner does not forward requests.
-    async fn try_promote(&self, local: &Client, status: &MemberStatus) -> Result<(), Error> {
-        let mut last = None;
-        for client in self.initialization.parts().promoters().await {
-            if client.endpoint() == local.endpoint() {
-                continue;
-            }
-            match client.member_promote(status.id, self.deadline).await {
-                Ok(()) => return Ok(()),
-                Err(error) => last = Some(error),
-            }
-        }
-        match last {
-            Some(error) => Err(error),
-            None => local.member_promote(status.id, self.deadline).await,
-        }
     }
 }
 

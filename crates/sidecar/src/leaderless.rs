@@ -57,10 +57,17 @@ async fn restart_when_cut_off(parts: &Parts) {
 }
 
 async fn is_cut_off(parts: &Parts) -> Option<bool> {
-    let status = parts.clients.local().status(DEADLINE).await.ok()?;
+    let cluster = match parts.clients.local().status(DEADLINE).await {
+        Ok(status) if status.leader == MemberId::NONE => status.cluster,
+        // The status can require a login, which requires a leader.
+        Err(error) if error.kind == druid_etcd::Kind::NoLeader => {
+            parts.data.owner().await.ok()??.1.0
+        }
+        Ok(_) | Err(_) => return None,
+    };
     let (_, quorum) = parts
         .cluster_to_join(&parts.source.member_config().ok()?)
         .await
         .ok()?;
-    Some(status.leader == MemberId::NONE && quorum.cluster.0 == status.cluster)
+    Some(quorum.cluster.0 == cluster)
 }

@@ -10,6 +10,7 @@
 mod api;
 mod api_server;
 mod args;
+mod auth;
 mod backup_services;
 mod backups;
 mod bootstrap;
@@ -422,6 +423,7 @@ impl Shared {
             args.use_etcd_wrapper,
             self.leadership.clone(),
         ));
+        tasks.spawn(auth::run(self.clone(), args.auth.clone()));
         if args.enable_member_lease_renewal {
             tasks.spawn(Arc::clone(&reports.maintenance).run(Arc::clone(sidecars)));
             tasks.spawn(heartbeat::run(
@@ -536,7 +538,7 @@ fn clients(args: &Args, source: &Source) -> Result<Clients, ClientsError> {
     };
     let login = match (&args.etcd_username, &args.etcd_password) {
         (Some(name), Some(password)) => Some(Login::new(name.clone(), password.clone())),
-        (None, None) => None,
+        (None, None) => args.auth.credentials().map(Login::from),
         (Some(_), None) | (None, Some(_)) => return Err(ClientsError::Login),
     };
     Clients::new(local, service, tls, login)

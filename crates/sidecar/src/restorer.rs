@@ -55,7 +55,7 @@ impl Restorer {
         listing: &Listing,
         member: &Target,
         request: RestoreRequest,
-        max_bytes: Option<u64>,
+        limits: fork::ForkLimits,
     ) -> Result<RestoreReport, RestorerError> {
         create_dir(&self.spool).map_err(RestorerError::Spool)?;
         let source = RestoreSource {
@@ -73,7 +73,7 @@ impl Restorer {
             task: request.task,
             writer: self.writer.clone(),
             seen: request.seen,
-            max_bytes,
+            limits,
         };
         let log = RestoreLog(Meter::new(Channel::Log));
         let forked = fork::restore(&source, &identity(member)?, &fork, &self.dir, &log)?;

@@ -245,7 +245,7 @@ impl Seed {
             task: None,
             writer: self.store.as_ref().and_then(|it| it.writer.clone()),
             seen: seen.max(applied.revision),
-            max_bytes: None,
+            limits: fork::ForkLimits::default(),
         };
         let identity = identity(member)?;
         let meter = Meter::new(Channel::Log);

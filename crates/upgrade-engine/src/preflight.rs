@@ -12,6 +12,7 @@ use druid_core::etcd::cluster::{Answered, ClusterState};
 use druid_core::etcd::member::MemberName;
 use druid_core::etcd::member_files::MemberFiles;
 use druid_core::etcd::version::Version;
+use druid_core::upgrade::auth::changes_password_format;
 use druid_core::upgrade::config_keys;
 use druid_core::upgrade::preflight::{self, Preflight, PreflightRequest, PreflightVerdict};
 use druid_core::upgrade::{manual, member_files};
@@ -211,6 +212,14 @@ async fn run_checks(inputs: &Inputs, args: &Args) -> (ClusterState, Preflight) {
     );
     let unread;
     (deep.files, unread) = read_data_directories(&args.data_dir, &seen.etcd);
+    let crosses = |name| {
+        seen.etcd
+            .answers()
+            .any(|(member, it)| member == name && changes_password_format(it.version, request.to))
+    };
+    if let Some((_, client)) = members.iter().find(|it| crosses(&it.0)) {
+        deep.has_users = Some(client.has_users(args.connection.timeout).await);
+    }
     let mut found = manual::evaluate(request, &seen.etcd, &deep);
     found.unknowns.extend(unread);
     found

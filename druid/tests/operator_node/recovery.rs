@@ -48,10 +48,11 @@ pub(crate) fn await_end(ns: &Namespace, name: &str, state: &str, code: &str) -> 
 /// The directory behind a pod's volume, on this machine.
 pub(crate) fn volume(ns: &Namespace, pod: &str) -> PathBuf {
     let (etcd, _) = pod.rsplit_once('-').unwrap();
-    let claim = ns
-        .operator
-        .cluster
-        .get(ns.name, "pvc", &format!("{etcd}-{pod}"));
+    claim_directory(ns, &format!("{etcd}-{pod}"))
+}
+
+pub(crate) fn claim_directory(ns: &Namespace, claim: &str) -> PathBuf {
+    let claim = ns.operator.cluster.get(ns.name, "pvc", claim);
     let name = text(&claim["spec"]["volumeName"]);
     let volume = ns.kubectl(&["get", "pv", &name, "-o", "json"]);
     let volume: Value = serde_json::from_str(&volume).unwrap();

@@ -5,8 +5,11 @@ use std::path::Path;
 
 use druid_core::backup::timeline::{REVISION_BUMP, Reason};
 use serde_json::{Value, json};
+use test_support::etcd::Release;
 use test_support::sidecar::backed::{call, kill_all, names, put};
 use test_support::sidecar::{Pod, Pods};
+use test_support::snapshotter::Live;
+use test_support::workdir::{druid, succeed};
 
 use super::histories::{back_up, bucket, fill, lose_volume, restore_report, start, stored};
 use super::initialization::{Disk, keys, leased, says};
@@ -135,4 +138,44 @@ fn bad_input_is_refused_with_its_cause() {
     }
     member.start_server();
     assert_eq!(member.initialise("full"), "Successful");
+}
+
+#[test]
+fn a_snapshot_file_is_restored_unless_it_is_missing_truncated_or_too_new() {
+    let live = Live::start(Release::V3_5_27);
+    live.etcd.await_cluster_version("3.5");
+    let snapshot = succeed(&mut druid(&[
+        "snapshot",
+        "--once=full",
+        "-",
+        "--endpoints",
+        live.url(),
+    ]))
+    .stdout;
+    let directory = live.store().join("p");
+    fs::create_dir_all(&directory).unwrap();
+    fs::write(directory.join("etcd.db"), &snapshot).unwrap();
+    fs::write(directory.join("short.db"), &snapshot[..snapshot.len() / 2]).unwrap();
+    let (mut pods, _leases) = stored(1, None);
+    let configure = |member: &mut Pod, file: &str, minor: &str| {
+        bootstrap_from(
+            member,
+            &live.store(),
+            &format!("--bootstrap-snapshot-file={file}"),
+        );
+        member
+            .server_args
+            .push(format!("--bootstrap-etcd-version={minor}"));
+    };
+    for (file, minor, cause) in [
+        ("typo.db", "3.5", "typo.db"),
+        ("short.db", "3.5", "short.db"),
+        ("etcd.db", "3.4", "is from etcd 3.5"),
+    ] {
+        configure(&mut pods.members[0], file, minor);
+        assert_refused(&mut pods.members[0], cause);
+    }
+    configure(&mut pods.members[0], "etcd.db", "3.5");
+    start(&mut pods.members);
+    assert_eq!(keys(&pods.members[0]), 300);
 }

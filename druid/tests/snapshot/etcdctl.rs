@@ -96,3 +96,30 @@ fn unix_sockets_work_with_and_without_tls() {
         &format!("{absent}: cannot connect"),
     );
 }
+
+#[test]
+fn the_static_pod_and_the_systemd_unit_run_the_same_command() {
+    let read = |extension| {
+        fs::read_to_string(
+            test_support::docs::repository()
+                .join("docs/examples/druid-snapshot")
+                .with_extension(extension),
+        )
+        .unwrap()
+    };
+    let (pod, unit): (k8s_openapi::api::core::v1::Pod, _) = (
+        serde_saphyr::from_str(&read("yaml")).unwrap(),
+        read("service"),
+    );
+    let container = pod.spec.unwrap().containers.remove(0);
+    assert!(unit.contains(&format!("/druid {}\n", container.args.unwrap().join(" "))));
+    let help = stdout(&succeed(&mut druid(&["snapshot", "--help"])));
+    for variable in container.env.unwrap() {
+        assert!(help.contains(&variable.name), "{}", variable.name);
+        assert!(unit.contains(&format!(
+            "Environment={}={}\n",
+            variable.name,
+            variable.value.unwrap()
+        )));
+    }
+}

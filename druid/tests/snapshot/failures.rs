@@ -2,7 +2,7 @@
 
 use super::*;
 
-pub(super) fn enable_auth(url: &str) {
+pub(crate) fn enable_auth(url: &str) {
     gateway::call(
         url,
         "/v3/auth/user/add",

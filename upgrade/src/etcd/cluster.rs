@@ -204,6 +204,9 @@ pub struct PreflightReads {
     /// Whether the members hold the same data.
     pub hashes: Hashes,
     pub auth: Answered<Switch>,
+    /// Whether etcd has users. Set only for a version change between 3.4 and 3.5.
+    #[serde(default)]
+    pub has_users: Option<Answered<bool>>,
     /// Whether each member reports an enabled downgrade job. Members on 3.4, which has no such job, are omitted.
     pub downgrade: BTreeMap<MemberName, Answered<Switch>>,
     /// The raft terms of two readings, at least a second apart.

@@ -69,6 +69,7 @@ fn sized(members: u64, from: Version, to: Version) -> Scenario {
             downgrade: jobs.filter(|_| from.minor >= Minor::new(3, 5)).collect(),
             terms: Answered::Known((5, 5)),
             write: None,
+            has_users: None,
             verifier: None,
             files: BTreeMap::new(),
             forced_snapshots: ForcedSnapshots::default(),
@@ -833,5 +834,48 @@ fn only_a_clean_wal_or_a_forced_snapshot_allows_3_7() {
         assert_eq!(forces(&scenario), !is_allowed);
         scenario.raise(AlarmKind::NoSpace);
         assert!(!forces(&scenario));
+    }
+}
+
+#[test]
+fn users_block_only_the_rollback_to_3_4_and_changed_permission_checks_are_a_warning() {
+    for (from, to, auth, refusals, warning) in [
+        (
+            "3.5.27",
+            "3.4.34",
+            Switch::Off,
+            &[Refusal::UsersExist][..],
+            None,
+        ),
+        (
+            "3.4.34",
+            "3.5.27",
+            Switch::Off,
+            &[],
+            Some("set every password again"),
+        ),
+        ("3.4.34", "3.4.37", Switch::On, &[], None),
+        ("3.5.27", "3.5.34", Switch::On, &[], Some("permissions")),
+        ("3.5.27", "3.5.34", Switch::Off, &[], None),
+        ("3.6.15", "3.6.10", Switch::On, &[], Some("permissions")),
+        ("3.5.34", "3.6.15", Switch::On, &[], None),
+        ("3.6.15", "3.7.2", Switch::On, &[], None),
+    ] {
+        let (mut reads, mut found) = (healthy(OLD, NEW).deep, Preflight::default());
+        (reads.auth, reads.has_users) = (Answered::Known(auth), Some(Answered::Known(true)));
+        auth::check(
+            from.parse().unwrap(),
+            to.parse().unwrap(),
+            &reads,
+            &mut found,
+        );
+        assert_eq!(found.refusals, refusals, "{from} {to}");
+        assert_eq!(found.warnings.is_empty(), warning.is_none(), "{from} {to}");
+        assert!(
+            found
+                .warnings
+                .concat()
+                .contains(warning.unwrap_or_default())
+        );
     }
 }

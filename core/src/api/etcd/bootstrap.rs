@@ -10,7 +10,7 @@ use crate::api::{Decryption, Store, Time};
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Bootstrap {
-    /// Restores the backup of another Etcd. Without `revision` and `time`, the latest backup is restored.
+    /// Restores the backup of another Etcd, or a snapshot file. Without `revision` and `time`, the latest backup is restored.
     pub restore: BootstrapRestore,
 }
 
@@ -20,10 +20,24 @@ pub struct Bootstrap {
 #[schemars(extend("x-kubernetes-validations" = [rule(
     "etcd.spec.bootstrap.restore accepts only one of revision and time",
     "!(has(self.revision) && has(self.time))",
+), rule(
+    "etcd.spec.bootstrap.restore requires either store, or persistentVolumeClaim with snapshotFile",
+    "has(self.persistentVolumeClaim) ? has(self.snapshotFile) && !has(self.store) : has(self.store)",
+), rule(
+    "etcd.spec.bootstrap.restore.snapshotFile excludes revision, time and timeline",
+    "!has(self.snapshotFile) || !(has(self.revision) || has(self.time) || has(self.timeline))",
 )]))]
 pub struct BootstrapRestore {
     /// Backup store to restore from. It is only read, and must differ from `spec.backup.store`.
-    pub store: Store,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub store: Option<Store>,
+    /// Name of a PVC that contains `snapshotFile`, instead of `store`. It is mounted read-only.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub persistent_volume_claim: Option<String>,
+    /// Path of a file from `etcdctl snapshot save`, relative to the prefix of `store` or to the root of the PVC.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 1024))]
+    pub snapshot_file: Option<String>,
     /// Key of an encrypted store. The new Etcd encrypts its own snapshots only if it sets `spec.backup.encryption`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub encryption: Option<Decryption>,

@@ -96,6 +96,9 @@ pub struct EtcdConfig {
     /// Whether to enable etcd's gRPC gateway, which serves the API as JSON over HTTP. Default: false.
     #[serde(rename = "enableGRPCGateway", skip_serializing_if = "Option::is_none")]
     pub enable_grpc_gateway: Option<bool>,
+    /// Whether etcd accepts TLS clients without a certificate. Use `spec.auth` to restrict access. Default: false.
+    #[serde(rename = "serverOnlyTLS", skip_serializing_if = "Option::is_none")]
+    pub server_only_tls: Option<bool>,
     /// Cron schedule of defragmentation, in the local time of the pod. Default: `0 0 */3 * *` (midnight of every third
     /// day).
     #[serde(skip_serializing_if = "Option::is_none")]

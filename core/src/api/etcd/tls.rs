@@ -80,18 +80,35 @@ pub struct ManagedTls {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ManagedSecret {
     Client,
+    /// With `spec.auth`, the client certificate of the operator and the members.
+    Druid,
+    /// The client certificate for the HTTP gateway, which rejects a common name while authentication is enabled.
+    Gateway,
     Peer,
     /// Served by etcd's client port and by the sidecar.
     Server,
 }
 
 impl ManagedSecret {
-    /// In the order of writing, so that a pod that serves a new certificate also has the new client certificate.
-    pub const ALL: [Self; 3] = [Self::Client, Self::Peer, Self::Server];
+    /// Returns the Secrets of an Etcd in the order of writing, so that a pod that serves a new certificate also has the new
+    /// client certificate.
+    pub fn all(has_auth: bool, has_gateway: bool) -> Vec<Self> {
+        let optional = [
+            has_auth.then_some(Self::Druid),
+            has_gateway.then_some(Self::Gateway),
+        ];
+        optional
+            .into_iter()
+            .flatten()
+            .chain([Self::Client, Self::Peer, Self::Server])
+            .collect()
+    }
 
     pub fn name(self, etcd: &str) -> String {
         match self {
             Self::Client => format!("{etcd}-client-tls"),
+            Self::Druid => format!("{etcd}-client-tls-druid"),
+            Self::Gateway => format!("{etcd}-client-tls-no-cn"),
             Self::Peer => format!("{etcd}-peer-tls"),
             Self::Server => format!("{etcd}-server-tls"),
         }
@@ -126,14 +143,21 @@ impl Etcd {
             name: name(it),
             ..CaReference::default()
         };
-        let clients = || Tls {
+        let clients = |client| Tls {
             ca: ca(ManagedSecret::Server),
             server: secret(ManagedSecret::Server),
-            client: Some(secret(ManagedSecret::Client)),
+            client: Some(secret(client)),
         };
         let mut spec = spec.into_owned();
-        spec.etcd.client_url_tls.get_or_insert_with(clients);
-        spec.backup.tls.get_or_insert_with(clients);
+        let own = if spec.auth.is_some() {
+            ManagedSecret::Druid
+        } else {
+            ManagedSecret::Client
+        };
+        spec.etcd.client_url_tls.get_or_insert_with(|| clients(own));
+        spec.backup
+            .tls
+            .get_or_insert_with(|| clients(ManagedSecret::Client));
         spec.etcd.peer_url_tls.get_or_insert_with(|| PeerTls {
             ca: ca(ManagedSecret::Peer),
             server: secret(ManagedSecret::Peer),

@@ -112,6 +112,9 @@ pub enum Finding {
     /// The operator cannot complete a TLS handshake with the members.
     #[error("{0}")]
     TlsHandshakeFailed(String),
+    /// etcd denies access to druid, a user has an empty password, or `spec.auth` cannot be applied.
+    #[error("{0}")]
+    AuthenticationNotReady(String),
     /// A TLS certificate has expired.
     #[error("the certificate {key} in Secret {secret} expired {} ago", age(Some(*at), *now))]
     CertificateExpired {
@@ -360,6 +363,7 @@ impl Finding {
             Self::RestoreTestFailed(_) => "RestoreTestFailed",
             Self::RestoreTestInconclusive(_) => "RestoreTestInconclusive",
             Self::TlsHandshakeFailed(_) => "TLSHandshakeFailed",
+            Self::AuthenticationNotReady(_) => "AuthenticationNotReady",
             Self::ClusterIdMismatch(_) => "ClusterIDMismatch",
             Self::NoSpace => "AlarmNoSpace",
             Self::UnknownAlarm => "AlarmUnknown",
@@ -442,6 +446,7 @@ impl Finding {
             | Self::DatabaseFull(_)
             | Self::RestoreTestFailed(_)
             | Self::TlsHandshakeFailed(_)
+            | Self::AuthenticationNotReady(_)
             | Self::ClusterIdMismatch(_)
             | Self::NoSpace
             | Self::CertificateExpired { .. }

@@ -224,6 +224,9 @@ impl Judge {
         if let Some((says, how)) = failed(Kind::TlsHandshakeSucceeded) {
             self.add(Finding::TlsHandshakeFailed(says), how);
         }
+        if let Some((says, how)) = failed(Kind::AuthenticationReady) {
+            self.add(Finding::AuthenticationNotReady(says), how);
+        }
         if let Some((says, how)) = failed(Kind::DatabaseSpaceAvailable) {
             self.add(Finding::DatabaseFull(says), how);
         }

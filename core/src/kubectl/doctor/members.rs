@@ -212,7 +212,9 @@ impl Sources<'_> {
         let since = self.lease_renewed_at(name);
         let old = Thresholds::default().unknown;
         match since {
-            Some(since) if self.now.duration_since(since) > old => {
+            Some(since)
+                if self.now.duration_since(since) > old && known.reason != "AccessDenied" =>
+            {
                 let ago = age(Some(since), self.now);
                 let why = format!(
                     "its Lease was last renewed {ago} ago, but the status still reports Ready"

@@ -6,6 +6,7 @@ use super::sharing::{Role, Stop, stop};
 use crate::api::{Etcd, EtcdSpec, EtcdStatus, annotation, names};
 use crate::operator::arbiter::Activity;
 use crate::operator::render::{Spec, SpecError, SpecErrors, check_tls_change};
+use crate::operator::status::auth;
 
 /// The spec that is reconciled.
 #[derive(Clone, Debug, PartialEq)]
@@ -50,6 +51,9 @@ pub fn effective_spec(etcd: &Etcd, approved: bool) -> Result<EffectiveSpec, Spec
     if had_tls || etcd.spec.has_managed_tls() {
         problems
             .extend(last_applied(etcd).and_then(|(applied, _)| check_tls_change(&applied, etcd)));
+    }
+    if etcd.spec.auth.is_none() && status.is_some_and(auth::needs_credentials) {
+        problems.push(SpecError::AuthRemoved);
     }
     if (!is_approved || !problems.is_empty())
         && let Some((etcd, spec)) = last_applied(etcd)

@@ -1,15 +1,19 @@
 //! Validates `spec.bootstrap.restore`, and gives the sidecar read-only access to the source store.
 
-use k8s_openapi::api::core::v1::{Container, EnvVar, Pod, Volume, VolumeMount};
+use k8s_openapi::api::core::v1::{
+    Container, EnvVar, PersistentVolumeClaimVolumeSource, Pod, Volume, VolumeMount,
+};
 
+use super::config_map::minor;
 use super::conflicts::check_mount;
 use super::encryption::{self, BOOTSTRAP_SECRET, Encryption};
 use super::inputs::HostPaths;
+use super::inputs::Release;
 use super::problem::SpecError;
 use super::reader::Reader;
 use super::spec::{BootstrapSource, Pods};
 use super::store::{self, BOOTSTRAP, Provider, Role, Store};
-use crate::api::{BootstrapPhase, BootstrapRestore, Etcd, Int32, names};
+use crate::api::{self, BootstrapPhase, BootstrapRestore, Etcd, Int32, names};
 use crate::backup::point::Target;
 use crate::etcd::Revision;
 
@@ -32,14 +36,22 @@ pub(super) fn parse(
         }
         return None;
     };
-    check_combinations(etcd, reader);
+    require_own_members("spec.bootstrap", etcd, reader);
     let target = target(wanted, reader);
     let timeline = wanted.timeline.as_ref().and_then(|text| {
         let found = text.clone();
         reader.or_none(text.parse().map_err(|_| SpecError::Timeline { found }))
     });
+    let claim = wanted.persistent_volume_claim.clone();
+    let store = wanted.store.clone().unwrap_or_else(|| api::Store {
+        provider: Some("Local".to_owned()),
+        container: claim.clone(),
+        ..api::Store::default()
+    });
     let source = BootstrapSource {
-        store: reader.or_none(Store::parse_complete(&wanted.store, BOOTSTRAP))?,
+        store: reader.or_none(Store::parse_complete(&store, BOOTSTRAP))?,
+        claim,
+        file: wanted.snapshot_file.clone(),
         encryption: (wanted.encryption.as_ref())
             .map(|it| Encryption::for_reading(it, BOOTSTRAP_SECRET, reader)),
         target,
@@ -55,7 +67,8 @@ pub(super) fn parse(
     Some(Box::new(source))
 }
 
-fn check_combinations(etcd: &Etcd, reader: &mut Reader) {
+/// Refuses the field `one` if the cluster has members that the StatefulSet does not run.
+pub(super) fn require_own_members(one: &'static str, etcd: &Etcd, reader: &mut Reader) {
     let (spec, annotations) = (&etcd.spec, etcd.metadata.annotations.as_ref());
     let no_pods = names::DISABLE_RUNTIME_COMPONENTS;
     for (other, is_set) in [
@@ -73,7 +86,6 @@ fn check_combinations(etcd: &Etcd, reader: &mut Reader) {
         ),
     ] {
         if is_set {
-            let one = "spec.bootstrap";
             reader.add(SpecError::MutuallyExclusive { one, other });
         }
     }
@@ -173,9 +185,18 @@ fn mount_path(source: &Store) -> Option<String> {
 }
 
 /// Adds the flags, the environment and the mount of the source to the sidecar.
-pub(super) fn add_to_sidecar(source: &BootstrapSource, pods: &Pods, sidecar: &mut Container) {
+pub(super) fn add_to_sidecar(
+    source: &BootstrapSource,
+    pods: &Pods,
+    release: Release,
+    sidecar: &mut Container,
+) {
     let args = sidecar.args.get_or_insert_default();
     args.extend(store::flags(&as_mounted(&source.store), Role::Source));
+    if let Some(file) = &source.file {
+        args.push(format!("--bootstrap-snapshot-file={file}"));
+        args.push(format!("--bootstrap-etcd-version={}", minor(release)));
+    }
     match source.target {
         Target::Latest => {}
         Target::Revision(revision) => args.push(format!("--bootstrap-revision={revision}")),
@@ -204,9 +225,19 @@ pub(super) fn volumes(
     host_paths: &HostPaths,
     mode: i32,
 ) -> Result<impl Iterator<Item = Volume>, SpecError> {
-    let store = source
-        .store
-        .volume(SOURCE_VOLUME, host_paths, BOOTSTRAP, mode)?;
+    let store = match source.claim.clone() {
+        Some(claim_name) => Some(Volume {
+            name: SOURCE_VOLUME.to_owned(),
+            persistent_volume_claim: Some(PersistentVolumeClaimVolumeSource {
+                claim_name,
+                read_only: Some(true),
+            }),
+            ..Volume::default()
+        }),
+        None => source
+            .store
+            .volume(SOURCE_VOLUME, host_paths, BOOTSTRAP, mode)?,
+    };
     let keys = source.encryption.as_ref().map(|it| it.volume(Role::Source));
     Ok(store.into_iter().chain(keys))
 }

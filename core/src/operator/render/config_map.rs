@@ -18,6 +18,9 @@ use crate::sha256::Sha256;
 pub(super) const FILE: &str = "etcd.conf.yaml";
 pub(super) const DATA_DIR: &str = "/var/etcd/data/new.etcd";
 
+/// etcd's `auth-token`.
+const JWT_TOKENS: &str = "jwt,priv-key=/var/etcd-auth-jwt/key.pem,sign-method=RS256,ttl=10m";
+
 pub fn config_map(spec: &Spec, release: Release) -> ConfigMap {
     let name = spec.identity.config_map();
     ConfigMap {
@@ -75,11 +78,12 @@ fn file(spec: &Spec, release: Release) -> String {
             config.freelist_type.clone().into(),
         );
     }
+    if spec.jwt_key().is_some() {
+        set("auth-token", JWT_TOKENS.into());
+    }
     if let Some(key) = &config.client_ca {
-        set(
-            "client-transport-security",
-            security("/var/etcd/ssl", key, false),
-        );
+        let tls = security("/var/etcd/ssl", key, !config.server_only_tls, false);
+        set("client-transport-security", tls);
     }
     set("data-dir", DATA_DIR.into());
     set("enable-grpc-gateway", Yaml::Bool(config.grpc_gateway));
@@ -116,7 +120,7 @@ fn file(spec: &Spec, release: Release) -> String {
         let skip = ca.skip_san_verification;
         set(
             "peer-transport-security",
-            security("/var/etcd/ssl/peer", &ca.key, skip),
+            security("/var/etcd/ssl/peer", &ca.key, true, skip),
         );
     }
     set("quota-backend-bytes", Yaml::Number(config.quota));
@@ -124,7 +128,7 @@ fn file(spec: &Spec, release: Release) -> String {
     go_yaml::write(&keys)
 }
 
-fn minor(release: Release) -> Minor {
+pub(super) fn minor(release: Release) -> Minor {
     match release {
         Release::Base => Minor::new(3, 4),
         Release::Next => Minor::new(3, 5),
@@ -133,13 +137,19 @@ fn minor(release: Release) -> Minor {
 }
 
 /// Renders the TLS settings for client or peer connections.
-fn security(directory: &str, key: &str, skip_san_verification: bool) -> Yaml {
+fn security(directory: &str, key: &str, is_mutual: bool, skip_san_verification: bool) -> Yaml {
+    // A trusted CA makes etcd require certificates. etcd ignores the other key, which the readiness probe reads.
+    let ca = if is_mutual {
+        "trusted-ca-file"
+    } else {
+        "server-ca-file"
+    };
     let mut keys = vec![
         ("auto-tls", Yaml::Bool(false)),
         ("cert-file", format!("{directory}/server/tls.crt").into()),
-        ("client-cert-auth", Yaml::Bool(true)),
+        ("client-cert-auth", Yaml::Bool(is_mutual)),
         ("key-file", format!("{directory}/server/tls.key").into()),
-        ("trusted-ca-file", format!("{directory}/ca/{key}").into()),
+        (ca, format!("{directory}/ca/{key}").into()),
     ];
     if skip_san_verification {
         keys.push(("skip-client-san-verification", Yaml::Bool(true)));

@@ -27,6 +27,10 @@ pub(super) fn container(spec: &Spec, pods: &Pods, images: &Images) -> Container 
         volume_mounts: Some(mounts(pods)),
         ..Container::default()
     };
+    container
+        .volume_mounts
+        .get_or_insert_default()
+        .extend(spec.auth.as_ref().and_then(|it| it.etcd_mount()));
     pods.etcd_additions.add_to(&mut container);
     container
 }

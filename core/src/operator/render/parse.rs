@@ -10,8 +10,8 @@ use super::encryption::Encryption;
 use super::problem::{Notice, SpecError, SpecErrors};
 use super::reader::Reader;
 use super::spec::{
-    Additions, Ca, ClientService, Compaction, Config, GarbageCollection, Identity, PeerCa, PeerTls,
-    Pods, Ports, Sidecar, Spec, Tls, UpgradeSpec, User, Volume,
+    Additions, Auth, Ca, ClientService, Compaction, Config, GarbageCollection, Identity, PeerCa,
+    PeerTls, Pods, Ports, Sidecar, Spec, Tls, UpgradeSpec, User, Volume,
 };
 use super::store::{self, Store};
 use super::tuning::Tuning;
@@ -57,6 +57,7 @@ impl Spec {
             config: config(wanted, quota, &mut reader),
             client_service: client_service(wanted, &mut reader),
             managed_tls: managed_tls::parse(&etcd.spec, &mut reader),
+            auth: Auth::parse(etcd, &mut reader),
             has_store: wanted.backup.store.is_some(),
             snapshot_first: !annotated(etcd, names::SKIP_UPDATE_SNAPSHOT),
             bootstrap: bootstrap::parse(etcd, pods.as_ref().ok(), &mut reader),
@@ -161,6 +162,7 @@ fn config(wanted: &api::EtcdSpec, quota: Quantity, reader: &mut Reader) -> Confi
     let shared = wanted.shared_config.clone().unwrap_or_default();
     Config {
         client_ca: etcd.client_url_tls.as_ref().map(|it| ca_key(&it.ca)),
+        server_only_tls: etcd.server_only_tls == Some(true),
         peer_ca: etcd.peer_url_tls.as_ref().map(|it| PeerCa {
             key: ca_key(&it.ca),
             skip_san_verification: it.skip_client_san_verification.unwrap_or(false),

@@ -183,6 +183,9 @@ pub enum SpecError {
     /// `spec.bootstrap` was removed before the backup was restored.
     #[error("spec.bootstrap was removed before the backup was restored")]
     BootstrapUnfinished,
+    /// `spec.auth` was removed while authentication may be enabled. The last applied spec stays in effect.
+    #[error("spec.auth was removed, so druid would lose its access to etcd")]
+    AuthRemoved,
     /// An additional name of the server certificate is invalid.
     #[error("spec.tls.dnsNames: {found:?} is neither a DNS name nor an IP address")]
     DnsName { found: String },
@@ -304,6 +307,7 @@ impl SpecError {
             | Self::ConfigValue { .. }
             | Self::ElectionTimeout { .. } => "spec.etcd.config",
             Self::DnsName { .. } => "spec.tls.dnsNames",
+            Self::AuthRemoved => "spec.auth",
             Self::ManagedTlsRemoved | Self::PeerCaReplaced | Self::ManagedCaLost { .. } => {
                 "spec.tls.managed"
             }
@@ -362,6 +366,7 @@ impl Diagnostic for SpecError {
             Self::Timeline { .. } => "Timeline",
             Self::DnsName { .. } => "DnsName",
             Self::ManagedTlsRemoved => "ManagedTlsRemoved",
+            Self::AuthRemoved => "AuthRemoved",
             Self::PeerCaReplaced => "PeerCaReplaced",
             Self::ManagedCaLost { .. } => "ManagedCaLost",
             Self::SameStore => "SameStore",
@@ -434,6 +439,7 @@ impl Diagnostic for SpecError {
             Self::RestoreTime { .. } => "use a past time with a time zone, such as 2026-01-02T15:04:05Z".to_owned(),
             Self::Timeline { .. } => "use an ID that `druid inspect` lists, such as 1 or 2-9f3c01ab".to_owned(),
             Self::DnsName { .. } => "use a name such as etcd.example.org, without a scheme or port".to_owned(),
+            Self::AuthRemoved => "set it again; to remove it, first set spec.auth.enabled to false, and wait for the condition AuthenticationReady".to_owned(),
             Self::ManagedTlsRemoved => "set it to true, or to false to disable it; both need druid's CRDs".to_owned(),
             Self::PeerCaReplaced => "revert the change, and first disable peer TLS or hibernate the Etcd".to_owned(),
             Self::ManagedCaLost { .. } => "restore the Secret, or remove it and run kubectl druid rotate-ca".to_owned(),

@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 
 use super::parse::{BACKUP_TLS, CLIENT_TLS, PEER_TLS};
 use super::problem::SpecError;
-use super::spec::{Ca, Pods};
+use super::reader::Reader;
+use super::spec::{Auth, Ca, Pods};
 use super::{encryption, store};
 use crate::api;
 use crate::certificate::CertificateUsage;
@@ -57,12 +58,17 @@ pub fn secret_references(etcd: &api::Etcd) -> Vec<SecretReference> {
         let secondary = secondary.and_then(|it| it.secret_ref.as_ref()?.name.as_ref());
         add(store::SECONDARY.secret, secondary);
     }
+    if let Some(auth) = Auth::parse(etcd, &mut Reader::default()) {
+        for value in [&auth.own, &auth.root].into_iter().chain(&auth.jwt) {
+            add(value.field, Some(&value.secret));
+        }
+    }
     let keys = etcd.pending_restore();
     let keys = keys.and_then(|it| it.encryption.as_ref()?.secret_ref.name.as_ref());
     add(encryption::BOOTSTRAP_SECRET, keys);
     let source = etcd
         .pending_restore()
-        .and_then(|it| it.store.secret_ref.as_ref());
+        .and_then(|it| it.store.as_ref()?.secret_ref.as_ref());
     add(
         store::BOOTSTRAP.secret,
         source.and_then(|it| it.name.as_ref()),

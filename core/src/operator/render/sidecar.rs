@@ -37,7 +37,10 @@ pub(super) fn container(spec: &Spec, pods: &Pods, inputs: &RenderInputs<'_>) -> 
         ..Container::default()
     };
     if let Some(source) = &spec.bootstrap {
-        bootstrap::add_to_sidecar(source, pods, &mut container);
+        bootstrap::add_to_sidecar(source, pods, inputs.release, &mut container);
+    }
+    if let Some(auth) = &spec.auth {
+        auth.add_to_sidecar(spec, &mut container);
     }
     if let Some(encryption) = &pods.encryption {
         encryption.add_to(&mut container, Role::Target);

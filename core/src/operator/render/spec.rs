@@ -49,6 +49,7 @@ pub struct Spec {
     pub client_service: ClientService,
     /// With managed certificates, the additional names of the server certificate.
     pub managed_tls: Option<Vec<String>>,
+    pub auth: Option<Box<Auth>>,
     /// Whether a backup store is configured. The details are in [`Pods::store`].
     pub has_store: bool,
     /// False if the user has disabled the snapshot before an upgrade.
@@ -59,10 +60,33 @@ pub struct Spec {
     pub notices: Vec<Notice>,
 }
 
+/// `spec.auth`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Auth {
+    pub is_enabled: bool,
+    /// The password of druid's user, which the operator generates.
+    pub own: SecretKey,
+    pub root: SecretKey,
+    pub jwt: Option<SecretKey>,
+}
+
+/// One value of a Secret.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SecretKey {
+    /// The field that references the Secret.
+    pub field: &'static str,
+    pub secret: String,
+    pub key: String,
+}
+
 /// The backup from which a new Etcd starts.
 #[derive(Clone, Debug, PartialEq)]
 pub struct BootstrapSource {
     pub store: Store,
+    /// The PVC that takes the place of the bucket of a Local store.
+    pub claim: Option<String>,
+    /// A single snapshot below the prefix.
+    pub file: Option<String>,
     pub encryption: Option<Encryption>,
     pub target: Target,
     pub timeline: Option<TimelineSelector>,
@@ -100,6 +124,8 @@ pub struct Ports {
 pub struct Config {
     /// The Secret key of the CA certificate, if client TLS is enabled.
     pub client_ca: Option<String>,
+    /// Whether TLS clients need no certificate.
+    pub server_only_tls: bool,
     /// Set if peer TLS is enabled.
     pub peer_ca: Option<PeerCa>,
     /// Additional client URLs by member name.
@@ -340,6 +366,11 @@ impl Spec {
             pods.etcd_image = Some(image.to_owned());
         }
         spec
+    }
+
+    /// Returns the key with which etcd signs tokens.
+    pub fn jwt_key(&self) -> Option<&SecretKey> {
+        self.auth.as_ref()?.jwt.as_ref()
     }
 
     /// Returns whether an upgrade starts with a snapshot.

@@ -183,6 +183,7 @@ fn volumes(spec: &Spec, pods: &Pods, inputs: &RenderInputs<'_>) -> Result<Vec<Vo
         let own = bootstrap::volumes(source, inputs.host_paths, PRIVATE);
         volumes.extend(own.map_err(SpecErrors::one)?);
     }
+    volumes.extend(spec.auth.iter().flat_map(|it| it.volumes()));
     volumes.extend(pods.encryption.as_ref().map(|it| it.volume(Role::Target)));
     if let Some(secondary) = &pods.secondary {
         let volume = secondary.volume(inputs.host_paths);

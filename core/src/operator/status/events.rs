@@ -39,6 +39,10 @@ pub fn backup_events(before: Option<&EtcdStatus>, after: &EtcdStatus) -> Vec<(St
         events
             .extend(with_new_reason(kind).map(|it| ("Backup".to_owned(), event(it, is_false(it)))));
     }
+    events.extend(
+        with_new_reason(Kind::AuthenticationReady)
+            .map(|it| ("Authentication".to_owned(), event(it, is_false(it)))),
+    );
     if let Some(it) = with_new_reason(Kind::BackupVerified) {
         events.push((
             "RestoreTest".to_owned(),

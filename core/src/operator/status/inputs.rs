@@ -13,6 +13,7 @@ use crate::duration::later;
 use crate::etcd::cluster::ClusterState;
 use crate::etcd::member::MemberName;
 use crate::problem::Diagnostic as _;
+use crate::sidecar::auth::AuthReport;
 use crate::sidecar::backup_report::RestoreReport;
 
 /// A scale-in that is in progress or blocked.
@@ -120,6 +121,7 @@ pub struct MemberLease {
     pub standing: Option<Standing>,
     /// The member's last restore.
     pub restore: Option<RestoreReport>,
+    pub auth: Option<AuthReport>,
 }
 
 /// The Lease that records the latest full snapshot or delta snapshot.

@@ -8,6 +8,7 @@ use crate::duration::later;
 use crate::etcd::cluster::{Answer, ClusterState, Status};
 use crate::etcd::health::Unhealthy;
 use crate::etcd::member::MemberName;
+use crate::sidecar::auth::AuthProgress;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Member {
@@ -24,6 +25,8 @@ pub(super) enum MemberReason {
     LeaseSucceeded,
     /// The member serves, but does not hold its Lease yet.
     Serving,
+    /// The readiness probe shows that the member serves, but etcd denies access to the sidecar, which renews the Lease.
+    AccessDenied,
     /// The Lease is older than the `unknown` threshold.
     LeaseExpired,
     /// The Lease has expired, and the containers are not ready.
@@ -57,7 +60,7 @@ impl State {
 impl MemberReason {
     pub(super) fn state(self) -> State {
         match self {
-            Self::LeaseSucceeded | Self::Serving => State::Ready,
+            Self::LeaseSucceeded | Self::AccessDenied | Self::Serving => State::Ready,
             Self::LeaseExpired => State::Unknown,
             Self::ContainersNotReady
             | Self::UnknownGracePeriodExceeded
@@ -71,6 +74,7 @@ impl MemberReason {
         match self {
             Self::LeaseSucceeded => "LeaseSucceeded",
             Self::Serving => "Serving",
+            Self::AccessDenied => "AccessDenied",
             Self::LeaseExpired => "LeaseExpired",
             Self::ContainersNotReady => "ContainersNotReady",
             Self::UnknownGracePeriodExceeded => "UnknownGracePeriodExceeded",
@@ -121,7 +125,13 @@ fn registered<'a>(
     let identity = Identity::of(lease).ok()?;
     let unknown = later(lease.renewed?, inputs.thresholds.unknown);
     let not_ready = later(unknown, inputs.thresholds.not_ready);
-    let why = if timing.passed(not_ready) {
+    let is_denied = lease
+        .auth
+        .as_ref()
+        .is_some_and(|it| it.progress == AuthProgress::Denied);
+    let why = if is_denied && inputs.containers_ready(pod) {
+        MemberReason::AccessDenied
+    } else if timing.passed(not_ready) {
         MemberReason::UnknownGracePeriodExceeded
     } else if !timing.passed(unknown) {
         MemberReason::LeaseSucceeded
@@ -184,7 +194,7 @@ fn silent(
         id: identity.id.to_owned(),
         role: identity.role,
         name,
-        why: if down {
+        why: if down && lease != MemberReason::AccessDenied {
             MemberReason::NotAnswering
         } else {
             lease

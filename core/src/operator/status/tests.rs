@@ -37,6 +37,7 @@ fn inputs() -> StatusInputs {
         standing: None,
         backup_failure: None,
         restore: None,
+        auth: None,
         holder: Some(format!(
             "a{ordinal}:c1:{}",
             if ordinal == 0 { "Leader" } else { "Member" }
@@ -526,4 +527,24 @@ fn a_cluster_that_never_starts_reports_the_reason_and_is_not_ready() {
             .message
             .ends_with("run recover")
     );
+}
+
+#[test]
+fn members_that_deny_access_are_ready_as_long_as_their_pods_are() {
+    let report = r#"{"version":"3.6.15","hasUsers":true,"progress":"Denied"}"#;
+    for (is_ready, reason) in [(true, "Quorate"), (false, "QuorumLost")] {
+        let mut inputs = inputs();
+        inputs.live = Some(live(
+            [(); 3].map(|()| Answer::Silent("user name is empty".to_owned())),
+        ));
+        for (lease, pod) in inputs.leases.values_mut().zip(inputs.pods.values_mut()) {
+            (lease.auth, pod.containers_ready) = (serde_json::from_str(report).unwrap(), is_ready);
+        }
+        assert_eq!(
+            find(&status(&inputs, at(3600)).status, Kind::Ready)
+                .unwrap()
+                .reason,
+            reason
+        );
+    }
 }

@@ -4,6 +4,7 @@ use jiff::{SignedDuration, Timestamp};
 
 use crate::api::ManagedSecret;
 use crate::operator::render::Identity;
+use crate::sidecar::auth::OWN_USER;
 
 pub const CA_VALIDITY: SignedDuration = SignedDuration::from_hours(3650 * 24);
 pub const LEAF_VALIDITY: SignedDuration = SignedDuration::from_hours(365 * 24);
@@ -16,6 +17,17 @@ pub fn is_renewal_due(expires: Timestamp, now: Timestamp) -> bool {
     expires.duration_since(now) < RENEW_BEFORE
 }
 
+/// Returns the common name of a certificate, which etcd takes as the user name.
+pub fn common_name(secret: ManagedSecret, etcd: &Identity) -> Option<String> {
+    match secret {
+        ManagedSecret::Druid => Some(OWN_USER.to_owned()),
+        ManagedSecret::Gateway => None,
+        ManagedSecret::Client | ManagedSecret::Peer | ManagedSecret::Server => {
+            Some(secret.name(&etcd.name))
+        }
+    }
+}
+
 /// Returns the subject alternative names of a certificate. Wildcards make them independent of the replica count.
 pub fn subject_names(secret: ManagedSecret, etcd: &Identity, additional: &[String]) -> Vec<String> {
     let qualified = |host: &str| {
@@ -24,7 +36,7 @@ pub fn subject_names(secret: ManagedSecret, etcd: &Identity, additional: &[Strin
     };
     let pods = qualified(&format!("*.{}", etcd.peer_service()));
     match secret {
-        ManagedSecret::Client => Vec::new(),
+        ManagedSecret::Client | ManagedSecret::Druid | ManagedSecret::Gateway => Vec::new(),
         ManagedSecret::Peer => pods.into(),
         ManagedSecret::Server => {
             let short = [

@@ -10,6 +10,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use crate::api::names;
 use crate::operator::pods::ready;
+use crate::operator::render::JWT_VOLUME;
 use crate::operator::render::Spec;
 
 /// Annotation of the pod template: its stage, if that differs from the spec.
@@ -83,6 +84,7 @@ fn has_volume(pod: Option<&PodSpec>, name: &str) -> bool {
 pub fn changes_tls(template: &PodTemplateSpec, spec: &Spec) -> bool {
     PeerStage::of_template(template) != PeerStage::of_spec(spec)
         || has_volume(template.spec.as_ref(), "etcd-ca") != spec.config.client_ca.is_some()
+        || has_volume(template.spec.as_ref(), JWT_VOLUME) != spec.jwt_key().is_some()
 }
 
 /// One member of an existing cluster.

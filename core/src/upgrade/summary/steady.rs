@@ -92,6 +92,7 @@ pub(super) fn refusal(refusal: &Refusal) -> String {
         | Refusal::NoStableLeader { .. }
         | Refusal::AlarmActive { .. }
         | Refusal::AuthEnabled
+        | Refusal::UsersExist
         | Refusal::DowngradeInProgress { .. }
         | Refusal::ConfigKeyUnsupported { .. }
         | Refusal::ClusterVersionUnexpected { .. }

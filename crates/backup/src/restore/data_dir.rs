@@ -28,6 +28,8 @@ pub struct RestoreOptions {
     pub unknown_ttl: NonZeroU32,
     /// `--bump-revision`, with `--mark-compacted`.
     pub bump: Option<NonZeroU64>,
+    /// See [`Plan::omits_users`].
+    pub omits_users: bool,
 }
 
 impl Default for RestoreOptions {
@@ -35,6 +37,7 @@ impl Default for RestoreOptions {
         Self {
             unknown_ttl: Plan::UNKNOWN_TTL,
             bump: None,
+            omits_users: false,
         }
     }
 }
@@ -70,6 +73,7 @@ pub fn restore(
     let building = into.begin()?;
     let mut plan = Plan {
         unknown_ttl: options.unknown_ttl,
+        omits_users: options.omits_users,
         ..plan(identity)
     };
     if let Some(amount) = options.bump {

@@ -11,6 +11,7 @@ use druid_core::backup::replay::Bump;
 use druid_core::backup::timeline::{Placement, Reason, TaskFingerprint, TimelineId};
 use druid_core::etcd::Revision;
 use druid_core::etcd::data_dir::Identity;
+use druid_core::etcd::version::Minor;
 use druid_etcd::data_dir::DataDir;
 use jiff::Timestamp;
 use thiserror::Error;
@@ -35,8 +36,16 @@ pub struct Fork<'a> {
     pub writer: Option<String>,
     /// The highest revision known from outside the stores.
     pub seen: Revision,
+    pub limits: ForkLimits,
+}
+
+/// What the new cluster can run.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ForkLimits {
     /// The largest database that the quota and the volume allow.
-    pub max_bytes: Option<u64>,
+    pub bytes: Option<u64>,
+    /// The minor version of etcd.
+    pub version: Option<Minor>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -61,6 +70,10 @@ pub enum ForkError {
     Upload(#[from] UploadError),
     #[error("the restored database is too large ({bytes} bytes); increase the quota or the volume")]
     TooLarge { bytes: u64 },
+    #[error(
+        "the snapshot is from etcd {written}, which etcd {runs} does not support; set spec.upgrade.version to \"{written}\""
+    )]
+    NewerVersion { written: Minor, runs: Minor },
     /// The system clock is set before 1970.
     #[error("{0} is not valid in a snapshot name; correct the system clock")]
     Unnameable(Timestamp),
@@ -87,7 +100,12 @@ pub fn restore(
     let plan = data_dir::plan(identity).compacted(Some(Bump::To(revision)));
     let building = into.begin().map_err(RestoreDirError::from)?;
     let replayed = data_dir::replay_verified(source, &plan, building.database(), progress)?;
-    if fork.max_bytes.is_some_and(|it| it < replayed.bytes) {
+    if let Some((written, runs)) = replayed.report.version.zip(fork.limits.version)
+        && runs < written
+    {
+        return Err(ForkError::NewerVersion { written, runs });
+    }
+    if fork.limits.bytes.is_some_and(|it| it < replayed.bytes) {
         return Err(ForkError::TooLarge {
             bytes: replayed.bytes,
         });

@@ -11,6 +11,7 @@ use druid_core::backup::listing::Listing;
 use druid_core::backup::names::Key;
 use tokio::runtime::Handle;
 
+use super::flags::{Provider, StoreFlags};
 use super::location::Location;
 use super::one_file::{NoSnapshot, OneFile};
 use super::read::ObjectReader;
@@ -121,6 +122,37 @@ impl StoreSelection {
             naming: Naming::default(),
             damage: None,
         })
+    }
+}
+
+impl Input {
+    /// Opens one snapshot file below the prefix of a store. A download needs space in `temporary`.
+    pub async fn of_file(
+        flags: &StoreFlags,
+        store: &Location,
+        path: &str,
+        temporary: &Path,
+    ) -> Result<Self, StoreSelectionError> {
+        let key = store.prefix.to_list() + path.trim_start_matches('/');
+        let single = if flags.provider == Some(Provider::Local) {
+            Single::Path(Path::new(&store.address).join(key.trim_start_matches('/')))
+        } else {
+            Single::Object(ObjectReader::open(
+                &Handle::current(),
+                Arc::clone(&store.store),
+                key,
+                None,
+            ))
+        };
+        let mut input = single
+            .list(
+                path,
+                store.store.keys().cloned(),
+                temporary,
+                Preparation::FindRevision,
+            )
+            .await?;
+        input.damage.take().map_or(Ok(input), Err)
     }
 }
 

@@ -1,5 +1,6 @@
 //! Phase 3 of a reconcile: changes the Etcd's objects and members. `reconcile.rs` has the order of the steps.
 
+mod auth;
 pub(super) mod broken_pods;
 pub(super) mod budget;
 pub(super) mod children;

@@ -99,8 +99,8 @@ impl Cluster {
         objects: &ClusterObjects,
         has_fresh_lease: bool,
     ) -> Result<(Vec<(MemberName, MemberClient)>, ClusterState), TaskFailure> {
-        let (namespace, network) = (&spec.identity.namespace, &PodNetwork);
-        let certificates = certificates(&self.apis, namespace, objects.pods.values()).await;
+        let network = &PodNetwork;
+        let certificates = certificates(&self.apis, spec, objects.pods.values()).await;
         let may_serve = has_fresh_lease || objects.pods.values().any(is_serving);
         self.clients.relay = None;
         if !(self.is_blocked && may_serve) {

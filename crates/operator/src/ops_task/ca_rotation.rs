@@ -98,7 +98,7 @@ impl Work<'_> {
         spec: &Spec,
         pods: Option<BTreeMap<String, Pod>>,
     ) -> Result<Step, Blocker> {
-        let mut secrets = ManagedSecrets::read(&self.task.apis.client, &spec.identity).await?;
+        let mut secrets = ManagedSecrets::read(&self.task.apis.client, spec).await?;
         let rotation = secrets.rotation()?;
         self.phase = Some(rotation.phase);
         let step = rotation.step(&self.task.attempt.owner.uid, self.client_wait, now());
@@ -137,15 +137,20 @@ async fn verify_members(
 ) -> Result<(), Blocker> {
     let (identity, ports) = (&spec.identity, spec.ports);
     for probe in phase.probes() {
-        let etcd = [
-            (ManagedSecret::Server, ports.client),
-            (ManagedSecret::Peer, ports.peer),
-        ];
         // A sidecar checks client certificates per request, so its handshake rejects none.
-        let sidecar = probe
-            .is_accepted
-            .then_some((ManagedSecret::Server, ports.backup));
-        for (leaf, port) in etcd.into_iter().chain(sidecar) {
+        let all = [
+            (
+                ManagedSecret::Server,
+                ports.client,
+                !spec.config.server_only_tls,
+            ),
+            (ManagedSecret::Peer, ports.peer, true),
+            (ManagedSecret::Server, ports.backup, false),
+        ];
+        for (leaf, port, _) in all
+            .into_iter()
+            .filter(|(_, _, can_reject)| *can_reject || probe.is_accepted)
+        {
             let prober = match secrets.credentials(leaf, probe.presents, now()) {
                 Some(client) => Prober::new(&secrets.ca(leaf, phase.signer()), &client)?,
                 None if probe.is_accepted => {

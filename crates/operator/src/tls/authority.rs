@@ -25,7 +25,7 @@ impl Pair {
     /// Issues a client certificate from this CA. With `names`, it is also a server certificate.
     pub(super) fn issue(
         &self,
-        subject: &str,
+        common_name: Option<&str>,
         names: &[String],
         now: Timestamp,
     ) -> Result<Self, rcgen::Error> {
@@ -33,7 +33,7 @@ impl Pair {
         let ca_key = KeyPair::from_pem(&String::from_utf8_lossy(&self.key))
             .map_err(|_| rcgen::Error::CouldNotParseKeyPair)?;
         let issuer = Issuer::new(ca_params(&ca_key, now)?, ca_key);
-        let mut leaf = params(subject, names, now, LEAF_VALIDITY)?;
+        let mut leaf = params(common_name, names, now, LEAF_VALIDITY)?;
         leaf.use_authority_key_identifier_extension = true;
         leaf.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         leaf.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
@@ -57,21 +57,27 @@ impl Pair {
 /// depend on this format.
 fn ca_params(key: &KeyPair, now: Timestamp) -> Result<CertificateParams, rcgen::Error> {
     let subject = format!("etcd CA {}", bundle_digest(&[key.public_key_raw()]));
-    let mut params = params(&subject, &[], now, CA_VALIDITY)?;
+    let mut params = params(Some(&subject), &[], now, CA_VALIDITY)?;
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
     Ok(params)
 }
 
 fn params(
-    subject: &str,
+    common_name: Option<&str>,
     names: &[String],
     now: Timestamp,
     validity: SignedDuration,
 ) -> Result<CertificateParams, rcgen::Error> {
     let mut params = CertificateParams::new(names)?;
     params.distinguished_name = DistinguishedName::new();
-    params.distinguished_name.push(DnType::CommonName, subject);
+    match common_name {
+        Some(name) => params.distinguished_name.push(DnType::CommonName, name),
+        // Without alternative names, the subject must not be empty.
+        None => params
+            .distinguished_name
+            .push(DnType::OrganizationName, "etcd clients"),
+    }
     let now =
         rcgen::date_time_ymd(1970, 1, 1) + Duration::from_secs(now.as_second().unsigned_abs());
     (params.not_before, params.not_after) = (

@@ -1,4 +1,4 @@
-//! The Secrets of `spec.tls.managed`. The CA Secret is the source of the other three, and no pod mounts it.
+//! The Secrets of `spec.tls.managed`. The CA Secret is the source of the others, and no pod mounts it.
 //!
 //! Like PVCs, the Secrets have no owner reference: applications still trust a recreated Etcd.
 
@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use druid_common::web::certificates::{certificates, key, provider};
 use druid_core::api::{ManagedSecret, names};
 use druid_core::certificate::not_after;
-use druid_core::operator::render::{Identity, TLS_CERTIFICATE, owner_labels};
-use druid_core::operator::tls::managed::{is_renewal_due, subject_names};
+use druid_core::operator::render::{Identity, Spec, TLS_CERTIFICATE, owner_labels};
+use druid_core::operator::tls::managed::{common_name, is_renewal_due, subject_names};
 use druid_core::operator::tls::rotation::{Generation, Phase, Rotation};
 use jiff::Timestamp;
 use k8s_openapi::ByteString;
@@ -59,20 +59,22 @@ pub(crate) enum SecretsError {
 pub(crate) struct ManagedSecrets<'a> {
     api: Api<Secret>,
     etcd: &'a Identity,
+    leaves: Vec<ManagedSecret>,
     /// The existing Secrets, by name.
     pub(crate) stored: BTreeMap<String, Secret>,
 }
 
 impl<'a> ManagedSecrets<'a> {
-    pub(crate) async fn read(
-        client: &kube::Client,
-        etcd: &'a Identity,
-    ) -> Result<Self, SecretsError> {
+    pub(crate) async fn read(client: &kube::Client, spec: &'a Spec) -> Result<Self, SecretsError> {
+        let (etcd, leaves) = (
+            &spec.identity,
+            ManagedSecret::all(spec.auth.is_some(), spec.config.grpc_gateway),
+        );
         let api = Api::<Secret>::namespaced(client.clone(), &etcd.namespace);
         let mut stored = BTreeMap::new();
         // The CA Secret comes last, so a write that is based on an outdated phase conflicts.
-        let leaves = ManagedSecret::ALL.map(|it| it.name(&etcd.name));
-        for name in leaves
+        let names: Vec<_> = leaves.iter().map(|it| it.name(&etcd.name)).collect();
+        for name in names
             .into_iter()
             .chain([ManagedSecret::ca_name(&etcd.name)])
         {
@@ -87,7 +89,12 @@ impl<'a> ManagedSecrets<'a> {
             }
             stored.insert(name, secret);
         }
-        Ok(Self { api, etcd, stored })
+        Ok(Self {
+            api,
+            etcd,
+            leaves,
+            stored,
+        })
     }
 
     /// Creates, renews and repairs the Secrets. While members are serving, their CAs are never replaced.
@@ -122,7 +129,7 @@ impl<'a> ManagedSecrets<'a> {
     ) -> Result<Vec<Secret>, SecretsError> {
         let phase = self.rotation()?.phase;
         let mut outdated = Vec::new();
-        for leaf in ManagedSecret::ALL {
+        for &leaf in &self.leaves {
             let mut secret = self.leaf_secret(leaf);
             let bundle: Vec<_> = phase
                 .trusted()
@@ -137,7 +144,7 @@ impl<'a> ManagedSecrets<'a> {
             );
             let has_names = secret.annotations().get(ISSUED_FOR) == Some(&names.join(","));
             if !has_names || !is_fresh(&leaf_pair(&secret), &ca, now) {
-                match ca.issue(&secret.name_any(), &names, now) {
+                match ca.issue(common_name(leaf, self.etcd).as_deref(), &names, now) {
                     Ok(pair) if is_fresh(&pair, &ca, now) => {
                         set(&mut secret, TLS_CERTIFICATE, pair.certificate);
                         set(&mut secret, KEY, pair.key);
@@ -223,7 +230,7 @@ impl<'a> ManagedSecrets<'a> {
         let found = [stored, old]
             .into_iter()
             .find(|it| is_issued_by(it, &ca, now));
-        found.or_else(|| ca.issue("druid-probe", &[], now).ok())
+        found.or_else(|| ca.issue(None, &[], now).ok())
     }
 
     /// Detects a CA Secret that was restored from before a rotation.
@@ -234,7 +241,7 @@ impl<'a> ManagedSecrets<'a> {
                 [Generation::Current, Generation::Next].map(|it| self.ca(leaf, it).certificate);
             Some(Bundle::parse(&cas.concat()).ok()?.overlaps(&published))
         };
-        ManagedSecret::ALL.into_iter().filter_map(is_related).max() == Some(false)
+        self.leaves.iter().copied().filter_map(is_related).max() == Some(false)
     }
 
     fn ca_name(&self) -> String {

@@ -813,6 +813,7 @@ impl Members {
             downgrade: members.iter().map(off).collect(),
             terms: Answered::Known((1, 1)),
             write: None,
+            has_users: None,
             verifier: None,
             files: BTreeMap::new(),
             forced_snapshots: ForcedSnapshots::default(),

@@ -63,6 +63,10 @@ impl Network for Members {
         Answered::Known(())
     }
 
+    async fn has_users(&self, _: &MemberClient) -> Answered<bool> {
+        Answered::Known(false)
+    }
+
     async fn preflight(
         &self,
         members: &Clients,

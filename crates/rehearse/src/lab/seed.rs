@@ -146,7 +146,11 @@ impl Seed {
             target: Target::Latest,
             spool,
         };
-        let options = RestoreOptions::default();
+        // A backup has only the hashes of the passwords.
+        let options = RestoreOptions {
+            omits_users: true,
+            ..RestoreOptions::default()
+        };
         let restored = restore(&source, identity, options, data, clock::now(), &*self.ui)?;
         Ok(Seeded {
             replayed: restored.replayed,

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use druid_core::etcd::member::MemberId;
 use druid_core::sidecar::initialize::{Action, LeaseInstruction};
 use druid_core::sidecar::membership::{Listed, PeerState};
 use druid_core::sidecar::metrics::Work;
@@ -87,15 +88,32 @@ impl Parts {
         (seen != PeerState::Silent || !needs_list).then_some(seen)
     }
 
-    /// Returns the clients through which the learner requests its promotion. The Service may lead to another cluster,
-    /// and that of a single source has no ready pod.
-    pub(crate) async fn promoters(&self) -> Vec<Client> {
-        if let Ok(config) = self.source.member_config()
-            && let Ok((client, _)) = self.cluster_to_join(&config).await
+    /// Promotes this member. With authentication, a follower cannot forward the request, so it goes to the leader if that is
+    /// reachable.
+    pub(crate) async fn promote(&self) -> Result<MemberId, InitError> {
+        let config = self.source.member_config()?;
+        let (mut client, cluster) = self.cluster_to_join(&config).await?;
+        let own = cluster
+            .members
+            .iter()
+            .find(|it| it.is(&config.name, &config.peer_urls))
+            .ok_or(InitError::Silent)?;
+        let status = client
+            .status(MEMBERSHIP_TIMEOUT)
+            .await
+            .map_err(InitError::Join)?;
+        if let Some(leader) = cluster
+            .members
+            .iter()
+            .find(|it| it.id == status.leader && it.id != status.id)
         {
-            return vec![client];
+            client = self.client_of(leader).await.unwrap_or(client);
         }
-        self.clients.service()
+        client
+            .member_promote(own.id, MEMBERSHIP_TIMEOUT)
+            .await
+            .map_err(InitError::Join)?;
+        Ok(own.id)
     }
 
     pub(crate) async fn cluster_to_join(&self, config: &MemberConfig) -> Result<Found, InitError> {
@@ -173,7 +191,7 @@ impl Parts {
         let mut down = Vec::new();
         if let Kind::Refused(_) = error.kind {
             for member in &cluster.members {
-                if !member.name.0.is_empty() && !self.responds(member).await {
+                if !member.name.0.is_empty() && self.client_of(member).await.is_none() {
                     down.push(member.name.to_string());
                 }
             }
@@ -188,8 +206,8 @@ impl Parts {
         })
     }
 
-    /// Returns whether a member responds at one of its client URLs.
-    pub(super) async fn responds(&self, member: &Listed) -> bool {
+    /// Returns a client for the first of its client URLs at which a member responds.
+    pub(super) async fn client_of(&self, member: &Listed) -> Option<Client> {
         for url in &member.client_urls {
             if let Ok(client) = self.clients.at(url)
                 && client
@@ -197,9 +215,9 @@ impl Parts {
                     .await
                     .is_ok_and(|it| it.id == member.id)
             {
-                return true;
+                return Some(client);
             }
         }
-        false
+        None
     }
 }

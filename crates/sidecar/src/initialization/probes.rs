@@ -189,7 +189,7 @@ impl Parts {
         // The local etcd is stopped, so a response comes from another process.
         let mut is_taken = false;
         for member in &response.members {
-            is_taken |= member.name == config.name && self.responds(member).await;
+            is_taken |= member.name == config.name && self.client_of(member).await.is_some();
         }
         let seen = PeerState::List(response.members.clone());
         let status = member_status(

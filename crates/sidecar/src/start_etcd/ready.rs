@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use druid_common::web::serve::{self, ServerResponse, Service};
-use druid_etcd::{Client, Endpoint, Error, Kind, Tls};
+use druid_etcd::{Client, Endpoint, Tls};
 use http::{Method, Request, StatusCode};
 use hyper::body::Incoming;
 use tokio::sync::mpsc;
@@ -104,7 +104,8 @@ async fn watch(probe: std::sync::Weak<Probe>) {
             None => (false, "no etcd client".to_owned()),
             Some(client) => match client.get(KEY, true, DEADLINE).await {
                 Ok(_) => (true, String::new()),
-                Err(error) => (is_auth_error(&error), error.to_string()),
+                // A denial also proves readiness, because etcd confirms quorum before it checks permissions.
+                Err(error) => (error.is_access_denied(), error.to_string()),
             },
         };
         probe.record(ready, &why);
@@ -117,14 +118,6 @@ async fn watch(probe: std::sync::Weak<Probe>) {
         })
         .await;
     }
-}
-
-/// An authorization error also proves readiness, because etcd confirms quorum before it checks permissions.
-fn is_auth_error(error: &Error) -> bool {
-    matches!(
-        error.kind,
-        Kind::Unauthenticated(_) | Kind::PermissionDenied(_)
-    )
 }
 
 /// Serves `/readyz` and `/stop`.

@@ -21,7 +21,7 @@ pub(crate) struct Settings {
     pub(crate) client_tls: bool,
     /// The CA of clients and, by convention, of the server.
     pub(crate) ca: Option<PathBuf>,
-    /// The server certificate and key. Set only if a client CA is configured.
+    /// The server certificate and key. Set only if a CA is configured.
     pub(crate) server_pair: Option<(PathBuf, PathBuf)>,
 }
 
@@ -34,7 +34,8 @@ impl Settings {
         };
         let cert = path("/client-transport-security/cert-file");
         let key = path("/client-transport-security/key-file");
-        let ca = path("/client-transport-security/trusted-ca-file");
+        let ca = path("/client-transport-security/trusted-ca-file")
+            .or_else(|| path("/client-transport-security/server-ca-file"));
         Ok(Self {
             data_dir: path("/data-dir").ok_or(SettingsError::NoDataDir)?,
             client_tls: cert.is_some(),

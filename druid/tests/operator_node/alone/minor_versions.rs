@@ -3,7 +3,10 @@
 use serde_json::json;
 
 use super::image::change_images;
+use crate::operator_node::auth::application::{Application, TIMEOUT};
+use crate::operator_node::auth::{adopt, set_root_password};
 use crate::operator_node::docs::Shell;
+use crate::operator_node::recovery::{await_loss, await_recovered, destroy};
 use test_support::cluster::Cluster;
 use test_support::docs::example;
 use test_support::operator::etcd::{self, Address};
@@ -155,4 +158,77 @@ fn a_never_written_cluster_upgrades_from_3_4_to_3_7_and_rolls_back() {
     }
     Writer::start(client).finish();
     ns.operator.install(false);
+}
+
+/// Adopts an authenticated cluster, and runs every operation under the load of a restricted user.
+fn operate_with_authentication(namespace: &'static str, edit: impl Fn(String) -> String) {
+    let Some(operator) = Operator::shared() else {
+        return;
+    };
+    let _alone = Operator::alone();
+    install_with_versions(&operator, &LATER[..2]);
+    let ns = Namespace::new(operator, namespace);
+    let shell = Shell::new(&ns);
+    adopt(&ns, &shell, edit);
+    let application = Application::new(&ns);
+    for (minor, version) in [("3.6", LATER[1]), ("3.5", LATER[0])] {
+        application.during(minor, || {
+            ns.patch(
+                "main",
+                &json!({ "spec": { "upgrade": { "version": minor } } }),
+            );
+            ns.await_release("main", version);
+        });
+    }
+    application.during("tasks", || {
+        for task in [
+            "replace main main-1",
+            "compact main",
+            "defrag main",
+            "verify main",
+        ] {
+            shell.run(&format!("kubectl druid {task} --wait --timeout 3m"), 0);
+        }
+    });
+    let (keys, revision) = (
+        application.keys("app:app"),
+        etcd::block(async { application.client("root:secret").revision(TIMEOUT).await }).unwrap(),
+    );
+    destroy(&ns, &["main-0", "main-2"]);
+    await_loss(&ns);
+    application.after(keys.clone(), "recovery", || {
+        shell.run(
+            "kubectl druid recover main --confirm --wait --timeout 5m",
+            0,
+        );
+        await_recovered(&ns);
+    });
+
+    // The restore brings back the old root password.
+    set_root_password(&ns, "rotated-password");
+    shell.run(
+        &format!(
+            "kubectl druid restore main --to-revision {revision} --confirm --wait --timeout 5m"
+        ),
+        0,
+    );
+    assert_eq!(application.keys("root:rotated-password"), keys);
+    assert_eq!(application.denials(), 9);
+    ns.operator.install(false);
+}
+
+#[test]
+#[ignore = "slow: every operation in turn"]
+fn authentication_by_password_survives_every_operation() {
+    operate_with_authentication("auth-password", |it| {
+        it.replace("jwtKeySecretRef", "# jwtKeySecretRef")
+    });
+}
+
+#[test]
+#[ignore = "slow: every operation in turn"]
+fn authentication_by_certificate_survives_every_operation() {
+    operate_with_authentication("auth-certificate", |it| {
+        it.replace("  auth:", "  tls: { managed: true }\n  auth:")
+    });
 }

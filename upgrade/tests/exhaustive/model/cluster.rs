@@ -246,6 +246,7 @@ impl Cluster {
                     .collect(),
                 terms: Answered::Known((1, 1)),
                 write: None,
+                has_users: None,
                 verifier: None,
                 files: BTreeMap::new(),
                 forced_snapshots: ForcedSnapshots::default(),

@@ -61,6 +61,7 @@ pub(super) fn owner(key: &str) -> Option<&'static str> {
     Some(match key.split('.').next()? {
         "quota-backend-bytes" => "spec.etcd.quota",
         "snapshot-count" => "spec.etcd.snapshotCount",
+        "auth-token" => "spec.auth.jwtKeySecretRef",
         "metrics" => "spec.etcd.metrics",
         "enable-grpc-gateway" => "spec.etcd.enableGRPCGateway",
         "backend-bbolt-freelist-type" => "spec.etcd.backendBboltFreelistType",

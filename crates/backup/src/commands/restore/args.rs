@@ -131,6 +131,7 @@ impl Args {
             (Some(_), false) => Err("--bump-revision requires --mark-compacted"),
             (None, true) => Err("--mark-compacted requires a --bump-revision above 0"),
             (Some(_), true) | (None, false) => Ok(RestoreOptions {
+                omits_users: false,
                 unknown_ttl: self.lease_ttl,
                 bump,
             }),

@@ -10,7 +10,7 @@ use druid_etcd::data_dir::DataDir;
 use druid_etcd::{Keys, Kind, Kv};
 use test_support::etcd::Release;
 
-use super::super::fork::{self, Fork, ForkError, Forked};
+use super::super::fork::{self, Fork, ForkError, ForkLimits, Forked};
 use super::etcd::D;
 use super::member::{Member, WRITER};
 use super::*;
@@ -23,7 +23,7 @@ pub(super) fn to(destination: &Location, reason: Reason) -> Fork<'_> {
         task: None,
         writer: Some(WRITER.to_owned()),
         seen: Revision::FIRST,
-        max_bytes: None,
+        limits: ForkLimits::default(),
     }
 }
 
@@ -111,7 +111,10 @@ fn failed_fork_keeps_the_data_directory_and_can_be_repeated() {
         ForkError::Restore(_)
     ));
     let small = Fork {
-        max_bytes: Some(4096),
+        limits: ForkLimits {
+            bytes: Some(4096),
+            version: None,
+        },
         ..fork.clone()
     };
     assert!(matches!(

@@ -59,6 +59,7 @@ impl Platform for PodPlatform<'_, '_> {
         if let DeepReads::Preflight(deep) = &mut seen.deep_reads {
             deep.verifier = Box::pin(verifier(view)).await;
             deep.files = Box::pin(inspect_member_files(view)).await;
+            Box::pin(super::auth::complete_preflight(view, deep)).await?;
             deep.forced_snapshots = wal_preparation(view).forced_snapshots;
         }
         require_complete_observation(view)?;

@@ -263,6 +263,7 @@ async fn read_secrets(
         }
     }
     progress.expiries = Some(expiries);
+    super::auth::check_secrets(view, &mut secrets, progress).await?;
     if is_issued {
         let missing =
             render::missing_secrets(&view.desired.etcd, &secrets.keys().cloned().collect());

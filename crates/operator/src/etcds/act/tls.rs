@@ -44,7 +44,7 @@ pub(crate) async fn issue_certificates(
     let mut serving = view.pods().filter(|it| ready(it));
     let is_serving = serving.any(|it| connection(it).tls.is_some_and(|it| it.ca == server));
     let synced = async {
-        let mut secrets = ManagedSecrets::read(&view.apis.client, &spec.identity).await?;
+        let mut secrets = ManagedSecrets::read(&view.apis.client, spec).await?;
         secrets
             .sync(dns_names, is_serving, now())
             .await
@@ -143,7 +143,21 @@ pub(crate) fn follow_ca_bundles(
         let client = pods.client_tls.iter().map(|it| (&it.ca, &it.server));
         let all = client.chain(pods.peer_tls.iter().map(|it| (&it.ca, &it.server)));
         let digests = all.map(|(ca, server)| Ok((ca, check_bundle(view, secrets, ca, server)?)));
-        match digests.collect::<Result<Vec<_>, String>>() {
+        // Members with different JWT keys reject each other's tokens, and etcd reads the key only at start.
+        let jwt = view.desired.spec.jwt_key().cloned().map(|it| Ca {
+            secret: it.secret,
+            key: it.key,
+        });
+        let jwt = jwt.as_ref().and_then(|it| {
+            Some((
+                it,
+                bundle_digest(&[value(secrets.get(&it.secret)?, &it.key)]),
+            ))
+        });
+        match digests
+            .chain(jwt.map(Ok))
+            .collect::<Result<Vec<_>, String>>()
+        {
             Ok(digests) => view.state.current.tls.note_bundles(&digests),
             Err(why) => progress.refuse(view.key, [why]),
         }

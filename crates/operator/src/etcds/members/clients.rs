@@ -7,7 +7,8 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use druid_core::etcd::member::MemberName;
 use druid_core::operator::etcds::{ClientTls, Connection, connection, endpoint};
 use druid_core::operator::render::{Spec, TLS_CERTIFICATE};
-use druid_etcd::{Client, Pem, TlsConfig, TlsError};
+use druid_core::sidecar::auth::{Credentials, Password};
+use druid_etcd::{Client, Login, Pem, TlsConfig, TlsError};
 use k8s_openapi::api::core::v1::{Pod, Secret};
 use thiserror::Error;
 
@@ -28,9 +29,14 @@ enum MembersError {
     NoKey { secret: String, key: String },
 }
 
-/// The client certificates, or the error from reading them, by the Secrets that hold them.
+/// What the operator needs to call the members.
 #[derive(Default)]
-pub(crate) struct Certificates(BTreeMap<ClientTls, Result<Pair, String>>);
+pub(crate) struct Certificates {
+    /// The client certificates, or the error from reading them, by the Secrets that hold them.
+    pairs: BTreeMap<ClientTls, Result<Pair, String>>,
+    /// The usable passwords of `spec.auth`.
+    passwords: Credentials,
+}
 
 /// A CA, a client certificate and its key, in PEM format.
 struct Pair {
@@ -41,19 +47,29 @@ struct Pair {
     fingerprint: u64,
 }
 
-/// Reads the client certificates for these pods. Makes no request if no pod uses TLS.
+/// Reads the client certificates for these pods, and the passwords. Makes no request without TLS and `spec.auth`.
 pub(crate) async fn certificates(
     apis: &Apis,
-    namespace: &str,
+    spec: &Spec,
     pods: impl Iterator<Item = &Pod>,
 ) -> Certificates {
-    let mut all = BTreeMap::new();
+    let (namespace, mut all) = (&spec.identity.namespace, Certificates::default());
     let needed: BTreeSet<_> = pods.filter_map(|it| connection(it).tls).collect();
     for tls in needed {
         let found = pair(apis, namespace, &tls).await;
-        all.insert(tls, found.map_err(|it| it.to_string()));
+        all.pairs.insert(tls, found.map_err(|it| it.to_string()));
     }
-    Certificates(all)
+    if let Some(auth) = &spec.auth {
+        for (user, at) in auth.passwords() {
+            let found = secret(apis, namespace, &at.secret)
+                .await
+                .and_then(|it| value(&it, &at.secret, &at.key));
+            if let Ok(Ok(password)) = found.map(Password::parse) {
+                all.passwords.push((user.to_owned(), password));
+            }
+        }
+    }
+    all
 }
 
 /// Returns the TLS configuration for members of a source cluster, using the certificates of the Etcd's own sidecars.
@@ -130,6 +146,7 @@ fn value(secret: &Secret, name: &str, key: &str) -> Result<Vec<u8>, MembersError
 #[derive(Debug, Default)]
 pub(crate) struct Clients {
     known: BTreeMap<MemberName, CachedClient>,
+    login: Option<Login>,
     /// Set while the members are called through their Leases.
     pub(crate) relay: Option<Box<Relay>>,
 }
@@ -162,6 +179,11 @@ impl Clients {
         pods: &BTreeMap<String, Pod>,
         certificates: &Certificates,
     ) -> ReachableMembers {
+        if !certificates.passwords.is_empty() {
+            self.login
+                .get_or_insert_default()
+                .replace(certificates.passwords.clone());
+        }
         let mut known = std::mem::take(&mut self.known);
         let mut reached = ReachableMembers::default();
         for ordinal in 0..spec.replicas {
@@ -175,7 +197,7 @@ impl Clients {
             match found {
                 Ok(it) => {
                     let client = MemberClient {
-                        direct: it.client.clone(),
+                        direct: it.client.clone().with_login(self.login.as_ref()),
                         relay: self
                             .relay
                             .as_ref()
@@ -205,7 +227,7 @@ fn reach(
     let before = before.filter(|it| it.of == of);
     let pair = match &connection.tls {
         None => None,
-        Some(tls) => match certificates.0.get(tls) {
+        Some(tls) => match certificates.pairs.get(tls) {
             Some(Ok(pair)) => Some((tls, pair)),
             // Keep the cached client until its certificates are known to have changed.
             Some(Err(why)) => return before.ok_or_else(|| why.clone()),
@@ -258,7 +280,10 @@ mod tests {
             serde_json::from_value(json!({ "data": data })).unwrap()
         };
         let pair = Pair::read(tls, &of("ca"), &of("client"));
-        Certificates([(tls.clone(), pair.map_err(|it| it.to_string()))].into())
+        Certificates {
+            pairs: [(tls.clone(), pair.map_err(|it| it.to_string()))].into(),
+            passwords: Vec::new(),
+        }
     }
 
     #[tokio::test]

@@ -56,6 +56,9 @@ pub(crate) trait Network: Send + Sync {
     async fn preflight(&self, members: &Members, survey: &Survey, hashes: Hashes)
     -> PreflightReads;
 
+    /// Calls the member directly.
+    async fn has_users(&self, member: &MemberClient) -> Answered<bool>;
+
     /// Compares the data of all members, or of a restarted member and one other.
     fn compare(
         &self,
@@ -142,6 +145,10 @@ impl Network for PodNetwork {
         hashes: Hashes,
     ) -> PreflightReads {
         observe::deep(members, survey, hashes, DEADLINE, false).await
+    }
+
+    async fn has_users(&self, member: &MemberClient) -> Answered<bool> {
+        member.direct.has_users(DEADLINE).await
     }
 
     fn compare(

@@ -84,7 +84,7 @@ impl ObservedCluster {
     ) -> Self {
         let (apis, namespace) = (&context.apis, &spec.identity.namespace);
         let claims = claims(apis, namespace, &objects).await;
-        let certificates = certificates(apis, namespace, objects.pods.values()).await;
+        let certificates = certificates(apis, spec, objects.pods.values()).await;
         let mut relayed = None;
         if cache.clients.relay.take().is_some() {
             let (network, clients) = (&*context.network, &mut cache.clients);

@@ -33,6 +33,8 @@ pub(crate) struct Progress {
     /// The certificate expiry times, once the Secrets have been read.
     pub(crate) expiries: Option<Expiries>,
     pub(crate) handshakes: Handshakes,
+    /// Why a Secret of `spec.auth` cannot be used.
+    pub(crate) unusable_auth_secret: Option<String>,
     pub(crate) pruning: Pruning,
     /// Errors that block all changes to pods.
     pub(crate) failures: Vec<Failure>,

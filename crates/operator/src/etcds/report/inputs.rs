@@ -12,6 +12,7 @@ use druid_core::operator::render::has_source_store;
 use druid_core::operator::status::{
     Backup, BackupPlan, Lookup, MemberLease, Pod, SnapshotLease, StatefulSet, StatusInputs,
 };
+use druid_core::sidecar::auth::AuthReport;
 use druid_core::sidecar::backup_report::{FAILURE, RestoreReport, standing};
 use druid_core::sidecar::lease::START;
 use jiff::SignedDuration;
@@ -173,6 +174,7 @@ fn member_lease(lease: &Lease) -> MemberLease {
         backup_failure: annotations.get(FAILURE).cloned(),
         standing: standing(annotations),
         restore: RestoreReport::of(annotations),
+        auth: AuthReport::of(annotations),
         holder: spec.holder_identity,
         renewed: spec.renew_time.map(|it| it.0),
     }

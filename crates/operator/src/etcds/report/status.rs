@@ -10,7 +10,9 @@ use druid_core::operator::maintenance::Reports;
 use druid_core::operator::rollout::record_history;
 use druid_core::operator::status::metrics::EtcdSeries;
 use druid_core::operator::status::operation::{Operation, OperationKind};
-use druid_core::operator::status::{StatusInputs, backup_events, next_change, not_started, status};
+use druid_core::operator::status::{
+    StatusInputs, auth, backup_events, next_change, not_started, status,
+};
 use druid_core::upgrade::StatusPhase;
 use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::Lease;
@@ -194,6 +196,13 @@ fn compute_status(
     }
     progress.maintenance.apply(&mut after, at);
     progress.verification.apply(&mut after, at);
+    auth::note(
+        view.spec(),
+        progress.unusable_auth_secret.as_deref(),
+        inputs,
+        &mut after,
+        at,
+    );
     progress.handshakes.apply(&mut after, at);
     progress.pruning.apply(&mut after, at);
     let operation = Operation {
