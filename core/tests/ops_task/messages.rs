@@ -31,6 +31,7 @@ fn before() -> Vec<TaskFailure> {
             why: text(" (QuorumLost: 1 of 3)"),
         },
         TaskFailure::Hibernated(text("main")),
+        TaskFailure::AccessDenied(text("etcd denies access to druid. Set spec.auth")),
         TaskFailure::Unsupported(Unsupported::Unreadable(text("missing field"))),
         TaskFailure::Unsupported(Unsupported::Unknown),
         TaskFailure::Unsupported(Unsupported::Unconfirmed),

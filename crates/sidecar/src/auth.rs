@@ -14,7 +14,7 @@ use druid_core::sidecar::auth::{
     AuthProgress, AuthReport, AuthStep, Credentials, DesiredAuth, OWN_USER, Password, REPORT, ROOT,
     empty_passwords, next_step,
 };
-use druid_core::sidecar::lease::{LeaseState, RunHistory};
+use druid_core::sidecar::lease::{LeaseState, RunHistory, START};
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
@@ -224,7 +224,14 @@ impl AuthWatcher {
             );
         }
         if let Some(api) = self.shared.leases.api() {
-            let patch = json!({"metadata": {"annotations": {REPORT: report.as_ref().map(|it| json!(it).to_string())}}});
+            let mut patch = json!({"metadata": {"annotations": {REPORT: report.as_ref().map(|it| json!(it).to_string())}}});
+            if report
+                .as_ref()
+                .is_some_and(|it| it.progress == AuthProgress::Denied)
+            {
+                // etcd has started, but there may be no heartbeat to withdraw the report of a failed start.
+                patch["metadata"]["annotations"][START] = json!(null);
+            }
             api.patch(
                 &self.shared.source.member_config()?.name.0,
                 &patch,

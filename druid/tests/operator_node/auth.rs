@@ -16,7 +16,7 @@ use test_support::workdir::{druid, succeed};
 
 use self::application::{Application, TIMEOUT};
 use super::docs::Shell;
-use super::recovery::claim_directory;
+use super::recovery::{await_end, claim_directory, recover};
 use super::tls::managed::{credentials, read};
 
 /// Returns a snapshot of an etcd with the root password `secret`, and a user `app` that may use the prefix `app/`.
@@ -101,6 +101,11 @@ pub(crate) fn adopt(ns: &Namespace, shell: &Shell, edit: impl Fn(String) -> Stri
         "{message}"
     );
     assert_ne!(condition(&ns.etcd("main"), "Ready"), "False");
+    ns.until("main", "counts the pod as ready", |it| {
+        (it["status"]["readyReplicas"] == 1).then_some(())
+    });
+    recover(ns, "denied", &json!({}));
+    assert!(await_end(ns, "denied", "Rejected", "ERR_ETCD_NOT_READY").contains("denies access"));
     set_root_password(ns, "secret");
     shell.follow(guide);
     assert_eq!(Application::new(ns).keys("app:app"), [b"app/adopted"]);

@@ -43,6 +43,9 @@ pub enum TaskFailure {
     },
     #[error("Etcd {0} is hibernated (spec.replicas is 0); resume it and create a new task")]
     Hibernated(String),
+    /// Contains the message of the condition `AuthenticationReady`.
+    #[error("{0}; then create a new task")]
+    AccessDenied(String),
     #[error(transparent)]
     Unsupported(#[from] Unsupported),
     #[error(transparent)]
@@ -222,7 +225,9 @@ impl TaskFailure {
             }
             Self::Forbidden { .. } => "ERR_INSUFFICIENT_PERMISSIONS",
             Self::NoStore(_) => "ERR_BACKUP_NOT_ENABLED",
-            Self::NotReady { .. } | Self::Hibernated(_) => "ERR_ETCD_NOT_READY",
+            Self::NotReady { .. } | Self::Hibernated(_) | Self::AccessDenied(_) => {
+                "ERR_ETCD_NOT_READY"
+            }
             Self::Unsupported(_) | Self::Spec(_) | Self::OneMember(_) => "ERR_UNSUPPORTED_CONFIG",
             Self::Recovery(blocker) => blocker.code(),
             Self::CaRotationRefused(_) => "ERR_CA_ROTATION_REFUSED",
@@ -271,7 +276,9 @@ impl TaskFailure {
             Self::EtcdDeleting(_) => "etcd object is being deleted",
             Self::Forbidden { .. } => "insufficient permissions",
             Self::NoStore(_) => "backup is not enabled for etcd",
-            Self::NotReady { .. } | Self::Hibernated(_) => "etcd is not ready",
+            Self::NotReady { .. } | Self::Hibernated(_) | Self::AccessDenied(_) => {
+                "etcd is not ready"
+            }
             Self::Unsupported(Unsupported::Unconfirmed | Unsupported::RestoreUnconfirmed) => {
                 "operation is not confirmed"
             }
@@ -359,6 +366,7 @@ impl TaskFailure {
             | Self::NoStore(_)
             | Self::NotReady { .. }
             | Self::Hibernated(_)
+            | Self::AccessDenied(_)
             | Self::Unsupported(_)
             | Self::Spec(_)
             | Self::Recovery(_)

@@ -11,6 +11,7 @@ use crate::api::conditions::{self, Truth, find};
 use crate::api::{Condition, Etcd};
 use crate::operator::arbiter::{Activity, Arbiter, Claim, Grants};
 use crate::operator::render::{Source, SpecError};
+use crate::operator::status::auth;
 
 /// The StatefulSet volume that contains the sidecars' CA.
 pub const CA_VOLUME: &str = "backup-restore-ca";
@@ -45,6 +46,8 @@ pub struct Cluster {
     port: Result<(), i64>,
     /// Whether the condition `DatabaseSpaceAvailable` is false.
     is_full: bool,
+    /// Why druid could not restart or add a member that it stops.
+    denial: Option<String>,
     pub(super) grants: Grants,
     pub sidecar: Sidecar,
 }
@@ -114,6 +117,10 @@ impl Cluster {
             is_full: status
                 .and_then(|it| find(it, conditions::Kind::DatabaseSpaceAvailable))
                 .is_some_and(|it| it.status == Truth::False.word()),
+            // Without quorum, no login can confirm a corrected Secret, so an earlier denial must not block the recovery.
+            denial: status
+                .and_then(auth::denial)
+                .filter(|_| serves || spec.auth.is_none()),
             grants: Grants::default(),
             sidecar: Sidecar {
                 namespace: metadata.namespace.clone().unwrap_or_default(),
@@ -206,6 +213,12 @@ impl EtcdLookup {
         }
         if let Some((status, why)) = cluster.not_ready.clone().filter(|_| needs_ready) {
             return Err(TaskFailure::NotReady { name, status, why });
+        }
+        if let Some(why) = &cluster.denial
+            && !has_started
+            && matches!(operation.kind, Kind::Recovery(_) | Kind::Replacement(_))
+        {
+            return Err(TaskFailure::AccessDenied(why.clone()));
         }
         if let Err(port) = cluster.port {
             return Err(TaskFailure::Port { name, port });

@@ -10,6 +10,7 @@ use crate::operator::render::Spec;
 use crate::sidecar::auth::{AuthProgress, AuthReport, OWN_USER};
 
 const KIND: Kind = Kind::AuthenticationReady;
+const DENIED: &str = "AccessDenied";
 const DISABLED: &str = "AuthenticationDisabled";
 
 /// Updates the condition. `unusable` describes a Secret of `spec.auth` that the operator cannot use.
@@ -52,6 +53,13 @@ pub(crate) fn needs_credentials(status: &EtcdStatus) -> bool {
         && find(status, KIND).is_none_or(|it| it.reason != DISABLED)
 }
 
+/// Returns the message of the condition while etcd denies access.
+pub(crate) fn denial(status: &EtcdStatus) -> Option<String> {
+    find(status, KIND)
+        .filter(|it| it.reason == DENIED)
+        .map(|it| it.message.clone())
+}
+
 type Reports<'a> = [(Option<&'a AuthReport>, MemberName)];
 
 fn problem(spec: &Spec, reports: &Reports<'_>) -> Option<(&'static str, String)> {
@@ -71,7 +79,7 @@ fn problem(spec: &Spec, reports: &Reports<'_>) -> Option<(&'static str, String)>
         .max()?
     {
         AuthProgress::Denied => Some((
-            "AccessDenied",
+            DENIED,
             format!(
                 "etcd denies access to druid, so backups and updates have stopped. {}",
                 missing_grant(spec)
@@ -125,7 +133,7 @@ fn progress(spec: &Spec, reports: &Reports<'_>) -> Option<Finding> {
                 .iter()
                 .all(|it| it.0.map_or(!is_enabled, is_applied))
         {
-            let message = "spec.auth takes effect once all pods run with it and its current passwords, and not while etcd 3.4 and 3.5 are mixed";
+            let message = "Waiting until all members run with spec.auth and its current passwords, after any version change";
             Finding::new(KIND, Truth::Unknown, "AuthenticationPending", message)
         } else if is_enabled {
             Finding::new(

@@ -59,12 +59,19 @@ pub(crate) async fn check_secrets(
         .map(|it| {
             (
                 it,
-                "has no RSA private key of at least 2048 bits in PEM format",
+                "has no RSA private key of at least 2048 bits in PEM format, so a member that stops cannot restart",
             )
         });
-    progress.unusable_auth_secret = password
-        .or(jwt)
-        .map(|(it, why)| format!("The {it} {why}; correct the Secret or spec.auth"));
+    progress.unusable_auth_secret = password.or(jwt).map(|(it, why)| {
+        if secrets.contains_key(&it.secret) {
+            format!("The {it} {why}; correct the Secret or spec.auth")
+        } else {
+            format!(
+                "Secret {} does not exist; create it with the key `{}`",
+                it.secret, it.key
+            )
+        }
+    });
     progress.refuse(view.key, progress.unusable_auth_secret.clone());
     Ok(())
 }
