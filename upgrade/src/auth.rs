@@ -8,8 +8,6 @@
 
 use crate::etcd::cluster::{Answered, PreflightReads, Switch};
 use crate::etcd::version::{Minor, Version};
-use crate::preflight::Preflight;
-use crate::refusal::Refusal;
 
 /// For each change of etcd's permission checks, the first patch versions that have it. 3.7 has all of them.
 const PERMISSION_CHANGES: [[Version; 3]; 2] = [
@@ -40,21 +38,6 @@ fn changes_permission_checks(from: Version, to: Version) -> bool {
         };
         lacks(from) != lacks(to)
     })
-}
-
-pub(crate) fn check(from: Version, to: Version, reads: &PreflightReads, found: &mut Preflight) {
-    found.warnings.extend(warning(from, to, reads));
-    if !changes_password_format(from, to) {
-        return;
-    }
-    match (&reads.auth, reads.has_users.as_ref().filter(|_| to < from)) {
-        (Answered::Known(Switch::On), _) => found.refusals.push(Refusal::AuthEnabled),
-        (Answered::Unknown(why), _) | (_, Some(Answered::Unknown(why))) => {
-            found.unknowns.push(format!("authentication: {why}"));
-        }
-        (_, Some(Answered::Known(true))) => found.refusals.push(Refusal::UsersExist),
-        (_, Some(Answered::Known(false)) | None) => {}
-    }
 }
 
 /// Describes the risk of a version change that is allowed.

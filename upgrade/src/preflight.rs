@@ -109,7 +109,7 @@ pub fn evaluate(
     if needs_space {
         check_quota(etcd, &mut found);
     }
-    auth::check(from, request.to, reads, &mut found);
+    check_auth(from, request.to, reads, &mut found);
     check_downgrade_job(etcd, reads, &mut found);
     check_probe_write(reads, &mut found);
     check_verifier(direction, reads, &mut found);
@@ -402,6 +402,21 @@ fn check_quota(etcd: &ClusterState, found: &mut Preflight) {
                 }
             }
         }
+    }
+}
+
+fn check_auth(from: Version, to: Version, reads: &PreflightReads, found: &mut Preflight) {
+    found.warnings.extend(auth::warning(from, to, reads));
+    if !auth::changes_password_format(from, to) {
+        return;
+    }
+    match (&reads.auth, reads.has_users.as_ref().filter(|_| to < from)) {
+        (Answered::Known(Switch::On), _) => found.refusals.push(Refusal::AuthEnabled),
+        (Answered::Unknown(why), _) | (_, Some(Answered::Unknown(why))) => {
+            found.unknowns.push(format!("authentication: {why}"));
+        }
+        (_, Some(Answered::Known(true))) => found.refusals.push(Refusal::UsersExist),
+        (_, Some(Answered::Known(false)) | None) => {}
     }
 }
 

@@ -46,6 +46,10 @@ pub(crate) enum Fault {
 
 #[derive(Debug, Error)]
 pub(crate) enum FaultError {
+    #[error(
+        "--fault auth requires an upgrade from etcd 3.4 to 3.5, because authentication blocks no other"
+    )]
+    AuthAllowed,
     #[error("{0}")]
     Lab(#[from] LabError),
     #[error("{0}")]

@@ -43,6 +43,7 @@ use druid_core::rehearse::oracle::fill::{FillSpec, Filled};
 use druid_core::rehearse::oracle::findings::{Evidence, Findings};
 use druid_core::rehearse::oracle::linearizability;
 use druid_core::rehearse::report::{HashKv, Pass, Report, Snapshot, Source, StepResult};
+use druid_core::upgrade::auth::changes_password_format;
 use druid_core::upgrade::{Limits, Record, SnapshotState};
 use druid_etcd::shim::Shim;
 use druid_etcd::{Client, Endpoint};
@@ -165,6 +166,9 @@ async fn hold(args: Args, ui: Arc<Ui>) -> Result<Report, RehearseError> {
         .iter()
         .map(|fault| (fault.needs_members(), *fault))
         .max();
+    if args.has(Fault::Auth) && !changes_password_format(args.from, args.to) {
+        return Err(faults::FaultError::AuthAllowed.into());
+    }
     if let Some((needed, fault)) = needed.filter(|(needed, _)| *needed > args.members.count()) {
         return Err(faults::FaultError::TooFewMembers {
             fault: fault.name(),

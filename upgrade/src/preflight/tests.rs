@@ -863,7 +863,7 @@ fn users_block_only_the_rollback_to_3_4_and_changed_permission_checks_are_a_warn
     ] {
         let (mut reads, mut found) = (healthy(OLD, NEW).deep, Preflight::default());
         (reads.auth, reads.has_users) = (Answered::Known(auth), Some(Answered::Known(true)));
-        auth::check(
+        check_auth(
             from.parse().unwrap(),
             to.parse().unwrap(),
             &reads,
