@@ -199,7 +199,7 @@ fn a_running_cluster_gets_authentication_serves_the_gateway_and_rolls_back_to_3_
     let await_refusal = |code: &str| {
         ns.until("main", code, |it| {
             (it["status"]["upgrade"]["reason"] == code).then_some(())
-        })
+        });
     };
     ns.patch("main", &enabled(false));
     await_refusal("AuthEnabled");
