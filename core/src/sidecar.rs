@@ -10,8 +10,8 @@
 //! - The HTTP API: [`caller`] (authorization), [`snapshot`], [`member`] and [`metrics`].
 
 pub mod argv;
-#[cfg(feature = "kubernetes")]
 pub mod auth;
+#[cfg(feature = "kubernetes")]
 pub mod backup_report;
 pub mod caller;
 pub mod config;
