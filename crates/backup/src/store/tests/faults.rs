@@ -101,8 +101,9 @@ async fn denied_requests_are_not_retried() {
         assert!(matches!(error.kind, ErrorKind::Denied(_)), "{error}");
         assert!(!error.kind.is_transient());
     }
-    // The listing was retried once without versions.
-    assert_eq!(proxy.seen().len(), errors.len() + 1);
+    // The listing is repeated without versions, and the deletion is followed by a check for an object lock.
+    assert_eq!(proxy.count(|it| it.starts_with("HEAD")), 2);
+    assert_eq!(proxy.seen().len(), errors.len() + 2);
 }
 
 #[tokio::test]
