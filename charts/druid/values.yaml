@@ -83,7 +83,7 @@ operatorConfig:
   controllers:
     etcd:
       enableEtcdSpecAutoReconcile: true
-      backupVerificationSchedule: ""  # restore tests for all Etcds, such as "0 3 * * *"; see docs/restore-tests.md
+      backupVerificationSchedule: ""  # restore tests for all Etcds, such as "0 3 * * *"; see docs/guides/restore-tests.md
     compaction:
       enabled: true  # a Job merges delta snapshots into a full snapshot after 1,000,000 events
     etcdCopyBackupsTask:

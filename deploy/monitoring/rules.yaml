@@ -13,7 +13,7 @@ spec:
   # No alert fires for a hibernated Etcd: the operator exports no conditions for it, the metrics of etcd and the sidecar
   # disappear with the pods, and the remaining rules require druid_etcd_members > 0.
   #
-  # Each alert has a promtool test in druid/tests/monitoring/alerts and a row in docs/monitoring.md.
+  # Each alert has a promtool test in druid/tests/monitoring/alerts and a row in docs/guides/monitoring.md.
   groups:
   - name: druid-upgrades
     rules:

@@ -128,7 +128,7 @@ fn age_decrypts_every_object_and_every_command_takes_the_key() {
 
     for key in ["key.txt", "recovery.txt"] {
         let instead = [("key.txt", key), ("OBJECT", full.as_str())];
-        it.shell(&example("encryption.md", "age --decrypt", &instead));
+        it.shell(&example("guides/encryption.md", "age --decrypt", &instead));
         assert_eq!(
             it.report("verify snapshot.db")["restore"]["revision"],
             first
@@ -145,11 +145,11 @@ fn age_decrypts_every_object_and_every_command_takes_the_key() {
     assert!(reveals(&it.path("plain"), marker.as_bytes()));
 
     let store = [("s3://my-bucket/production", "store")];
-    let listed = it.shell(&example("encryption.md", "druid inspect", &store));
+    let listed = it.shell(&example("guides/encryption.md", "druid inspect", &store));
     assert!(listed.contains(&it.public("recovery.txt")), "{listed}");
-    it.shell(&example("encryption.md", "druid verify", &store));
+    it.shell(&example("guides/encryption.md", "druid verify", &store));
     it.shell(&example(
-        "encryption.md",
+        "guides/encryption.md",
         "--encryption-key recovery.txt",
         &store,
     ));

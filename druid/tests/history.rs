@@ -141,14 +141,14 @@ fn history_finds_the_revision_before_a_mistake_and_get_reads_it() {
     let run = |command: String| run_in(&workdir.path(""), &command, 0);
     assert!(
         run(example(
-            "point-in-time-restore.md",
+            "runbooks/point-in-time-restore.md",
             "druid inspect",
             &[store]
         ))
         .contains("Timeline 1 (current)")
     );
     let text = run(example(
-        "point-in-time-restore.md",
+        "runbooks/point-in-time-restore.md",
         "druid history",
         &[store],
     ));
@@ -156,10 +156,14 @@ fn history_finds_the_revision_before_a_mistake_and_get_reads_it() {
         text.contains("Burst of 5 deletions with prefix \"/app/\"") && text.contains(&advice),
         "{text}"
     );
-    run(example("point-in-time-restore.md", "druid get", &target));
+    run(example(
+        "runbooks/point-in-time-restore.md",
+        "druid get",
+        &target,
+    ));
     assert_eq!(fs::read(workdir.path("value")).unwrap(), value);
     run(example(
-        "point-in-time-restore.md",
+        "runbooks/point-in-time-restore.md",
         "restored.etcd",
         &target,
     ));

@@ -1588,7 +1588,7 @@ async fn move_creates_the_target_in_another_cluster() {
     create(&client, "shoot", &source).await;
     set(&client, "shoot", "Etcd", "main", &healthy()).await;
     let plugin = [("kubectl druid", "KUBECONFIG=this:other druid kubectl")];
-    let command = test_support::docs::example("move.md", "--to-context", &plugin);
+    let command = test_support::docs::example("guides/move.md", "--to-context", &plugin);
     // No operator runs there, so no member ever joins.
     let run =
         || test_support::docs::run_in(directory.path(), &format!("{command} --timeout 1s 2>&1"), 1);

@@ -16,15 +16,34 @@ use test_support::docs::{Block, blocks, example, repository, run_in};
 /// The sample backup store that the examples use.
 const STORE: &str = "druid/tests/data/store";
 
+/// Returns the Markdown files in a directory, and with `recursive` in its subdirectories.
+fn markdown_files(directory: &Path, recursive: bool) -> Vec<PathBuf> {
+    let mut files = Vec::new();
+    for entry in fs::read_dir(directory).unwrap() {
+        let path = entry.unwrap().path();
+        if recursive && path.is_dir() {
+            files.extend(markdown_files(&path, true));
+        } else if path.extension().is_some_and(|it| it == "md") {
+            files.push(path);
+        }
+    }
+    files
+}
+
+/// Returns the path of every page of the manual, relative to `docs/`.
+fn manual_pages() -> BTreeSet<String> {
+    let docs = repository().join("docs");
+    markdown_files(&docs, true)
+        .iter()
+        .map(|it| it.strip_prefix(&docs).unwrap().display().to_string())
+        .collect()
+}
+
 /// Returns the text of every page, by path.
 fn pages() -> BTreeMap<PathBuf, String> {
-    let directories = ["", "docs", "docs/reference"].map(|it| repository().join(it));
-    let files = directories
-        .iter()
-        .flat_map(|it| fs::read_dir(it).unwrap())
-        .map(|it| it.unwrap().path());
-    let pages = files.filter(|it| it.extension().is_some_and(|it| it == "md"));
-    pages
+    markdown_files(&repository(), false)
+        .into_iter()
+        .chain(markdown_files(&repository().join("docs"), true))
         .map(|it| (it.clone(), fs::read_to_string(&it).unwrap()))
         .collect()
 }
@@ -168,7 +187,7 @@ fn documented_druid_commands_and_flags_exist() {
 #[test]
 fn every_alert_is_in_the_manual() {
     let rules = fs::read_to_string(repository().join("deploy/monitoring/rules.yaml")).unwrap();
-    let page = fs::read_to_string(repository().join("docs/monitoring.md")).unwrap();
+    let page = fs::read_to_string(repository().join("docs/guides/monitoring.md")).unwrap();
     let alerts = rules
         .lines()
         .filter_map(|it| it.trim().strip_prefix("- alert: "));
@@ -196,7 +215,7 @@ fn checkout_with_store() -> tempfile::TempDir {
 #[test]
 fn copy_example_runs() {
     let checkout = checkout_with_store();
-    for block in blocks("stores.md") {
+    for block in blocks("guides/stores.md") {
         let Block::Shell(commands, code) = block else {
             continue;
         };
@@ -209,9 +228,9 @@ fn backup_tool_examples_run() {
     let checkout = checkout_with_store();
     let store = [("s3://my-bucket/production", STORE)];
     for command in [
-        example("backup-restore.md", "druid inspect", &store),
-        example("backup-restore.md", "druid verify", &store),
-        example("backup-restore.md", "druid compact", &store),
+        example("guides/backup-restore.md", "druid inspect", &store),
+        example("guides/backup-restore.md", "druid verify", &store),
+        example("guides/backup-restore.md", "druid compact", &store),
     ] {
         run_in(checkout.path(), &command, 0);
     }
@@ -223,12 +242,12 @@ fn plugin_installation_example_runs() {
     let here = [("/usr/local/bin", ".")];
     run_in(
         dir.path(),
-        &example("plugin.md", "/kubectl-druid", &here),
+        &example("guides/plugin.md", "/kubectl-druid", &here),
         0,
     );
     run_in(
         dir.path(),
-        &example("plugin.md", "/kubectl_complete-druid", &here),
+        &example("guides/plugin.md", "/kubectl_complete-druid", &here),
         0,
     );
     assert!(run_in(dir.path(), "./kubectl-druid --help", 0).contains("doctor"));
@@ -254,12 +273,10 @@ fn every_example_is_run_by_a_test() {
     let tests = ["druid", "testbed", "xtask"].map(|it| repository().join(it).join("tests"));
     let sources: String = tests.iter().map(|it| sources(it)).collect();
     let sources = sources.replace("(README,", &format!("(\"{README}\","));
-    let pages = fs::read_dir(repository().join("docs")).unwrap();
-    let pages = pages.map(|it| it.unwrap().file_name().into_string().unwrap());
-    let pages = pages.filter(|it| Path::new(it).extension().is_some_and(|it| it == "md"));
     let mut not_run = Vec::new();
     // The commands in development.md are the test suite itself, or take too long for it.
-    for page in pages
+    for page in manual_pages()
+        .into_iter()
         .filter(|it| it != "development.md")
         .chain([README.to_owned()])
     {

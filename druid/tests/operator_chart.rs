@@ -34,7 +34,10 @@ fn install(cluster: &Cluster) {
     let file = cluster.layout().directory().join("values.json");
     std::fs::write(&file, values.to_string()).unwrap();
     let values = [("values.yaml", file.to_str().unwrap())];
-    helm(cluster, &example("production.md", "helm install", &values));
+    helm(
+        cluster,
+        &example("guides/production.md", "helm install", &values),
+    );
 }
 
 /// Defines the Prometheus operator's CRDs, without their fields.
@@ -74,7 +77,10 @@ fn remove_settings(cluster: &Cluster, file: &str, names: &[&str]) {
 
 /// The options of the other guides. The webhook is on in `operator_node`.
 fn options_are_taken(cluster: &Cluster) {
-    helm(cluster, &example("monitoring.md", "helm upgrade", &[]));
+    helm(
+        cluster,
+        &example("guides/monitoring.md", "helm upgrade", &[]),
+    );
     let get = [
         "get",
         "prometheusrules",
@@ -85,9 +91,12 @@ fn options_are_taken(cluster: &Cluster) {
     assert!(cluster.kubectl(&get).ends_with("/druid\n"));
     helm(
         cluster,
-        &(example("security.md", "helm upgrade", &[]) + " --dry-run=server"),
+        &(example("guides/security.md", "helm upgrade", &[]) + " --dry-run=server"),
     );
-    kubectl(cluster, &example("production.md", "rollout restart", &[]));
+    kubectl(
+        cluster,
+        &example("guides/production.md", "rollout restart", &[]),
+    );
 }
 
 /// Lists the operator's resources in all namespaces.
@@ -132,9 +141,12 @@ fn helm_installs_the_operator_switches_its_gate_and_removes_it() {
     let before = generation();
     kubectl(
         &cluster,
-        &example("production.md", "charts/druid/crds", &[]),
+        &example("guides/production.md", "charts/druid/crds", &[]),
     );
-    helm(&cluster, &example("production.md", "helm upgrade", &[]));
+    helm(
+        &cluster,
+        &example("guides/production.md", "helm upgrade", &[]),
+    );
     assert_eq!(generation(), before);
 
     // The secure defaults are not applied to an installation that predates them.
@@ -147,7 +159,7 @@ fn helm_installs_the_operator_switches_its_gate_and_removes_it() {
 
     helm(
         &cluster,
-        &example("production.md", "UpgradeEtcdVersion", &[]),
+        &example("guides/production.md", "UpgradeEtcdVersion", &[]),
     );
     assert!(!safe.iter().any(|it| file().contains(it)), "{}", file());
     let second = eventually("another leads", || {
@@ -161,7 +173,10 @@ fn helm_installs_the_operator_switches_its_gate_and_removes_it() {
     });
 
     options_are_taken(&cluster);
-    helm(&cluster, &example("production.md", "helm uninstall", &[]));
+    helm(
+        &cluster,
+        &example("guides/production.md", "helm uninstall", &[]),
+    );
     eventually("nothing of it is left", || {
         of_the_operator(&cluster).is_empty().then_some(())
     });

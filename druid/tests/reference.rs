@@ -264,7 +264,7 @@ fn metrics(text: &str, page: &mut String) {
 #[test]
 fn every_metric_is_described() {
     let introduction = "The operator and the sidecar expose these Prometheus metrics at `/metrics`. See \
-        [Monitoring](../monitoring.md) for alerts and the dashboard, and etcd's documentation for its own metrics.";
+        [Monitoring](../guides/monitoring.md) for alerts and the dashboard, and etcd's documentation for its own metrics.";
     let mut text = page("Metrics", introduction);
     text.push_str("\n## Operator metrics\n");
     metrics(&exported::operator_text(), &mut text);
@@ -477,6 +477,6 @@ fn threat_model_matches_the_certificate_alert_thresholds() {
         days(&rules, soon),
         days(&rules, urgent)
     );
-    let text = std::fs::read_to_string(repository().join("docs/threat-model.md")).unwrap();
+    let text = std::fs::read_to_string(repository().join("docs/concepts/threat-model.md")).unwrap();
     assert!(text.contains(&output), "{output}");
 }

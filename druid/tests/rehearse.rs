@@ -18,7 +18,11 @@ fn documented(command: &str) -> RehearsalRun {
 fn three_members_go_up_back_and_up_again() {
     // The test harness already sets the report path.
     let instead = [("--report report", "--seed 7 --writes-per-second 450")];
-    let rehearsal = documented(&example("rehearsal.md", "--report", &instead));
+    let rehearsal = documented(&example(
+        "getting-started/rehearsal.md",
+        "--report",
+        &instead,
+    ));
     let report = passed(&rehearsal, ALL);
     assert_eq!(report.seed, 7);
     let preflight = report.steps.iter().find(|it| it.name == "preflight");
@@ -86,7 +90,7 @@ fn restored_member_upgrades_through_every_minor_version_and_rolls_back() {
         ("binaries", etcds.path().to_str().unwrap()),
         ("s3://bucket/etcd-main", STORE),
     ];
-    let command = example("minor-versions.md", "druid rehearse", &instead);
+    let command = example("guides/minor-versions.md", "druid rehearse", &instead);
     let later = [(5, 34), (6, 15), (7, 2)].map(|(minor, patch)| Version::new(3, minor, patch));
     there_and_back(&[[OLD].as_slice(), &later].concat(), &command);
 }
@@ -107,7 +111,8 @@ fn five_members_go_up_and_back() {
 
 #[test]
 fn the_leader_is_killed() {
-    let rehearsal = documented(&(example("rehearsal.md", "kill-leader", &[]) + " --keys 500"));
+    let rehearsal =
+        documented(&(example("getting-started/rehearsal.md", "kill-leader", &[]) + " --keys 500"));
     let report = passed(&rehearsal, &ALL[..2]);
     let recovered: u64 = report.members.iter().map(|member| member.restarts).sum();
     assert_eq!(recovered, 3 * 2 + 2, "two kills and six demanded restarts");
@@ -175,7 +180,7 @@ const STORE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/store");
 #[test]
 fn a_backup_goes_up_back_and_up_again_and_its_keys_survive() {
     let rehearsal = documented(&example(
-        "rehearsal.md",
+        "getting-started/rehearsal.md",
         "--from-store",
         &[("druid/tests/data/store", STORE)],
     ));

@@ -249,13 +249,13 @@ fn the_manual_asks_a_member_and_its_sidecar_with_certificates() {
     ];
     run_in(
         dir,
-        &example("upgrade.md", "druid preflight", &instead[..2]),
+        &example("guides/upgrade.md", "druid preflight", &instead[..2]),
         0,
     );
     fs::write(dir.join("etcd.yaml"), "name: a-0\n").unwrap();
     let refused = run_in(
         dir,
-        &example("minor-versions.md", "druid preflight", &instead),
+        &example("guides/minor-versions.md", "druid preflight", &instead),
         3,
     );
     assert!(refused.contains("VersionStepUnsupported"), "{refused}");
@@ -267,7 +267,7 @@ fn the_manual_asks_a_member_and_its_sidecar_with_certificates() {
         ("ca.crt", "sidecar-ca.crt"),
         ("main-client.default.svc:8080", &sidecar),
     ];
-    let snapshot = run_in(dir, &example("security.md", "curl", &instead), 0);
+    let snapshot = run_in(dir, &example("guides/security.md", "curl", &instead), 0);
     assert!(snapshot.contains("\"kind\":\"Full\""), "{snapshot}");
 }
 

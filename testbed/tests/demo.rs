@@ -128,7 +128,7 @@ fn the_demo_loses_nothing_restarts_each_member_once_and_leaves_nothing_behind() 
     let directory = tempfile::tempdir().unwrap();
     let place = directory.path().join("report");
     let command = example(
-        "first-cluster.md",
+        "getting-started/first-cluster.md",
         "--report",
         &[("DIR", place.to_str().unwrap())],
     );
@@ -182,10 +182,10 @@ fn first_cluster(cluster: &Named) {
     let upgraded =
         "$KUBECTL wait etcd/main --timeout=300s --for=jsonpath={.status.upgrade.phase}=Succeeded";
     let lines = [
-        example("first-cluster.md", "cluster up", &[]),
-        example("first-cluster.md", "xtask deploy", &[]),
-        example("first-cluster.md", "cluster env", &[]),
-        example("first-cluster.md", "alias", &[]),
+        example("getting-started/first-cluster.md", "cluster up", &[]),
+        example("getting-started/first-cluster.md", "xtask deploy", &[]),
+        example("getting-started/first-cluster.md", "cluster env", &[]),
+        example("getting-started/first-cluster.md", "alias", &[]),
         "kubectl get etcds".to_owned(),
         example(README, "cluster up", &[]),
         example(README, "builds the images", &[]),
@@ -238,7 +238,7 @@ fn on_an_external_cluster(cluster: &Named, directory: &Path) {
     ];
     let lines = [
         r#"eval "$(cargo xtask cluster env)"; unset AUDIT_LOG CONTAINERD_SOCK"#.to_owned(),
-        example("first-cluster.md", "--kubeconfig", &instead),
+        example("getting-started/first-cluster.md", "--kubeconfig", &instead),
     ];
     let program = testbed::cluster::helm(directory).unwrap();
     succeeds(shell(cluster, &lines).env("HELM", program.get_program()));

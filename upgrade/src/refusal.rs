@@ -300,7 +300,7 @@ impl Diagnostic for Refusal {
             Self::AuthEnabled => {
                 "disable authentication (Etcd: spec.auth.enabled; other clusters: `etcdctl auth disable`), and before a \
                  rollback delete all users; afterwards, set every password again before you enable authentication \
-                 (docs/authentication.md)"
+                 (docs/guides/authentication.md)"
                     .to_owned()
             }
             Self::UsersExist => {

@@ -104,7 +104,7 @@ impl Diagnostic for Warning {
                 "find the cause of the corruption and take a new full snapshot; run druid verify to check the \
                  entire store"
             }
-            Self::UsersOmitted => "run druid preflight on the real cluster; between 3.4 and 3.5, follow docs/authentication.md",
+            Self::UsersOmitted => "run druid preflight on the real cluster; between 3.4 and 3.5, follow docs/guides/authentication.md",
             Self::Lost { .. } => "take a new full snapshot and rehearse again",
         }
         .to_owned()

@@ -200,7 +200,7 @@ fn replacement() -> Vec<TaskFailure> {
     all.extend([
         TaskFailure::ReplacementFailed(ReplacementBlocker::NewMemberDiffers),
         TaskFailure::ReplacementFailed(ReplacementBlocker::TimedOut(text("pod main-1 to get a node and a volume"))),
-        TaskFailure::CaRotationRefused(text("the Etcd does not use spec.tls.managed; rotate your own CAs in their Secrets (docs/tls.md)")),
+        TaskFailure::CaRotationRefused(text("the Etcd does not use spec.tls.managed; rotate your own CAs in their Secrets (docs/guides/tls.md)")),
         TaskFailure::CaRotationFailed(text("the Etcd is hibernated; fix the cause, and create a new task, which continues the rotation")),
         TaskFailure::BackupMismatch(text("the restored backup differs from the cluster at revision 42")),
         TaskFailure::BackupNotRestorable(text("the backup store has no snapshot")),

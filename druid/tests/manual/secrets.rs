@@ -18,7 +18,7 @@ const MISSING_CONTAINER: &str = "--store-container";
 /// Returns the data of the example Secret for a provider.
 fn example_secret(provider: &str) -> SecretData {
     let name = format!("backup-{}", provider.to_lowercase());
-    let mut objects = blocks("stores.md")
+    let mut objects = blocks("guides/stores.md")
         .into_iter()
         .filter_map(|block| match block {
             Block::Object(yaml) => Some(serde_saphyr::from_str::<Value>(&yaml).unwrap()),

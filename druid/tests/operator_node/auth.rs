@@ -1,4 +1,4 @@
-//! `spec.auth`, following `docs/adoption.md` and `docs/authentication.md`.
+//! `spec.auth`, following `docs/guides/adoption.md` and `docs/guides/authentication.md`.
 
 pub(crate) mod application;
 
@@ -81,7 +81,10 @@ pub(crate) fn adopt(ns: &Namespace, shell: &Shell, edit: impl Fn(String) -> Stri
         "metadata": { "name": "snapshots", "namespace": ns.name },
         "spec": { "accessModes": ["ReadWriteOnce"], "resources": { "requests": { "storage": "1Gi" } } },
     })]);
-    let (snapshot, mut guide) = (authenticated_snapshot(), blocks("adoption.md").into_iter());
+    let (snapshot, mut guide) = (
+        authenticated_snapshot(),
+        blocks("guides/adoption.md").into_iter(),
+    );
     let Some(Block::Shell(create, _)) = guide.next() else {
         panic!("the guide starts with the creation");
     };
@@ -187,7 +190,7 @@ fn a_running_cluster_gets_authentication_serves_the_gateway_and_rolls_back_to_3_
     assert!(await_reason(&ns, "EmptyPassword").contains(&user()));
     change(AuthStep::SetPassword(user(), Password("unused".to_owned())));
 
-    shell.follow(blocks("authentication.md"));
+    shell.follow(blocks("guides/authentication.md"));
     assert_eq!(application.denials(), 9);
     for (secret, expected) in [
         ("main-client-tls", "CommonName"),

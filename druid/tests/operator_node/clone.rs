@@ -1,4 +1,4 @@
-//! Creates an Etcd from an earlier revision of another Etcd's backup, following `docs/clone.md`.
+//! Creates an Etcd from an earlier revision of another Etcd's backup, following `docs/guides/clone.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -61,7 +61,7 @@ fn three_members_start_from_an_earlier_revision_of_another_backup() {
     let revision = back_up_source(&ns, &shell);
     let source = contents(&ns.bucket("main"));
 
-    let mut guide = blocks("clone.md").into_iter();
+    let mut guide = blocks("guides/clone.md").into_iter();
     let Some(Block::Shell(create, _)) = guide.next() else {
         panic!("the guide starts with the creation");
     };

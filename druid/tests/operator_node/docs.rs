@@ -101,9 +101,9 @@ fn plugin_and_upgrade_guides_lose_no_write_and_keep_an_api_server_running() {
     let (writer, shell) = (backed_up(&ns), Shell::new(&ns));
     let report = shell.output("kubectl druid switch-back main 2>&1");
     assert!(report.contains("stored a full snapshot"), "{report}");
-    shell.follow(blocks("plugin.md"));
+    shell.follow(blocks("guides/plugin.md"));
     ns.await_ready("main");
-    super::api_server::serves_during(&ns, || shell.follow(blocks("upgrade.md")));
+    super::api_server::serves_during(&ns, || shell.follow(blocks("guides/upgrade.md")));
     ns.await_release("main", OLD);
     assert!(!ns.versions("main", None).contains(NEW));
     writer.finish();
@@ -112,7 +112,7 @@ fn plugin_and_upgrade_guides_lose_no_write_and_keep_an_api_server_running() {
 /// Follows backup-restore.md, checks that the new Etcd has the data of `main`, and deletes the new Etcd.
 fn restore_into_a_new_etcd(ns: &Namespace, shell: &Shell) {
     put_marker(&Address::plain(ns.client("main")));
-    shell.follow(blocks("backup-restore.md"));
+    shell.follow(blocks("guides/backup-restore.md"));
     assert_marker(&Address::plain(ns.client("restored")));
     ns.await_ready("restored");
     assert_eq!(ns.pods("restored").len(), 3);
@@ -145,7 +145,7 @@ fn tls_guide_creates_a_cluster_that_accepts_its_client_certificate() {
     let _shared = Operator::share();
     let ns = Namespace::new(operator, "guide-tls");
     let shell = Shell::new(&ns);
-    shell.follow(blocks("tls.md"));
+    shell.follow(blocks("guides/tls.md"));
     let read = |file: &str| std::fs::read_to_string(shell.dir.path().join(file)).unwrap();
     let address = Address {
         ip: ns.client("secure"),
@@ -168,13 +168,13 @@ fn first_cluster_is_created_restored_reconfigured_and_deleted() {
     let _shared = Operator::share();
     let ns = Namespace::new(operator, "guide-first");
     let shell = Shell::new(&ns);
-    let mut first = blocks("first-cluster.md");
+    let mut first = blocks("getting-started/first-cluster.md");
     let end = first.pop();
     shell.follow(first);
-    shell.follow(blocks("troubleshooting.md"));
+    shell.follow(blocks("runbooks/troubleshooting.md"));
     restore_into_a_new_etcd(&ns, &shell);
-    shell.follow(blocks("security.md"));
-    shell.follow(blocks("etcd.md"));
+    shell.follow(blocks("guides/security.md"));
+    shell.follow(blocks("guides/etcd.md"));
     shell.follow(end);
     assert!(ns.list("persistentvolumeclaims").is_empty());
 }

@@ -1,4 +1,4 @@
-//! Encrypted backups. The slow test follows `docs/encryption.md`, and upgrades, recovers and clones under write load.
+//! Encrypted backups. The slow test follows `docs/guides/encryption.md`, and upgrades, recovers and clones under write load.
 
 use std::path::Path;
 use std::time::Duration;
@@ -104,7 +104,7 @@ fn encrypted_etcd_is_upgraded_recovered_and_cloned_and_its_key_is_rotated() {
     };
     let _shared = Operator::share();
     let ns = Namespace::new(operator, "encryption");
-    let (shell, mut guide) = (Shell::new(&ns), blocks("encryption.md").into_iter());
+    let (shell, mut guide) = (Shell::new(&ns), blocks("guides/encryption.md").into_iter());
     create_with_secondary_store(&ns);
     let [store, secondary] =
         ["main", "second"].map(|it| ns.bucket(it).join(format!("{}--{it}", ns.name)));

@@ -1,4 +1,4 @@
-//! Moves a cluster to another Etcd under write load, following `docs/move.md`.
+//! Moves a cluster to another Etcd under write load, following `docs/guides/move.md`.
 
 mod faults;
 
@@ -70,7 +70,7 @@ fn three_members_move_to_another_etcd_after_a_rollback_and_lose_no_write() {
         ip: ns.client(etcd),
         tls: Some(tls.clone()),
     };
-    let (shell, mut guide) = (Shell::new(&ns), blocks("move.md").into_iter());
+    let (shell, mut guide) = (Shell::new(&ns), blocks("guides/move.md").into_iter());
     wrong_certificates_change_nothing(&ns, &shell);
     let before = ns.pods("main");
     let old = Writer::start(address("main"));

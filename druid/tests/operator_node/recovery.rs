@@ -162,7 +162,7 @@ fn the_guide_recovers_a_cluster_from_its_only_surviving_member() {
         "{output}"
     );
 
-    let mut guide = blocks("recovery.md").into_iter();
+    let mut guide = blocks("runbooks/recovery.md").into_iter();
     shell.follow(guide.by_ref().take(2));
     writer.gap();
     let began = Instant::now();

@@ -90,7 +90,7 @@ fn a_diverged_leader_is_replaced_and_the_corrupt_alarm_is_cleared() {
         "{after:?}"
     );
 
-    Shell::new(&ns).follow(blocks("replace-member.md"));
+    Shell::new(&ns).follow(blocks("runbooks/replace-member.md"));
     ns.await_ready("main");
     writer.finish();
 }

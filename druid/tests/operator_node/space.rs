@@ -111,7 +111,7 @@ fn nospace_heals_and_an_altered_member_is_named_until_it_is_replaced() {
     let _shared = Operator::share();
     let ns = Namespace::new(operator, "space");
     heals_and_names_an_altered_member(&ns, with_fast_heartbeat(ns.spec("main")));
-    Shell::new(&ns).follow(blocks("maintenance.md"));
+    Shell::new(&ns).follow(blocks("guides/maintenance.md"));
     await_cleared(&ns, CONSISTENT);
 }
 

@@ -120,7 +120,7 @@ fn scheduled_test_finds_and_heals_an_altered_delta_and_the_rpo_follows_the_store
         });
     };
     await_rpo("the RPO grows", |it| it > 2.0);
-    Shell::new(&ns).follow(blocks("restore-tests.md"));
+    Shell::new(&ns).follow(blocks("guides/restore-tests.md"));
     await_rpo("the RPO is 0", |it| it <= 0.0);
     altered_delta_is_found_and_healed(&ns, |schedule| {
         ns.patch(

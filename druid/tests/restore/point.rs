@@ -91,12 +91,12 @@ fn documented_examples_run() {
     for (name, command) in [
         (
             "restored.etcd",
-            example("restore.md", "restored.etcd", &store),
+            example("guides/restore.md", "restored.etcd", &store),
         ),
-        ("m0.etcd", example("restore.md", "m0.etcd", &store)),
+        ("m0.etcd", example("guides/restore.md", "m0.etcd", &store)),
         (
             "earlier.etcd",
-            example("restore.md", "earlier.etcd", &store),
+            example("guides/restore.md", "earlier.etcd", &store),
         ),
     ] {
         run_in(&workdir.path(""), &command, 0);

@@ -164,8 +164,8 @@ fn documented_image_vectors_match_the_build() {
     let mut lines = vec!["imageVectorOverwrite:"];
     lines.extend(file.lines().filter(|it| !it.starts_with('#')));
     for (path, separator) in [
-        ("docs/production.md", "\n  "),
-        ("docs/migration.md", "\n  "),
+        ("docs/guides/production.md", "\n  "),
+        ("docs/guides/migration.md", "\n  "),
         ("charts/druid/values.yaml", "\n#     "),
     ] {
         let values = lines.join(separator);

@@ -341,7 +341,7 @@ impl Finding {
             | Self::CertificateExpires { secret, key, .. }
             | Self::NoCertificate { secret, key } => of.certificate(secret, key),
             Self::TlsHandshakeFailed(_) => vec![run("check the TLS Secrets", of.edit("spec.etcd", "get -o yaml"))],
-            Self::AuthenticationNotReady(_) => vec![run("follow the message, and docs/authentication.md", of.edit("spec.auth", "edit"))],
+            Self::AuthenticationNotReady(_) => vec![run("follow the message, and docs/guides/authentication.md", of.edit("spec.auth", "edit"))],
             Self::SecretMissing(secret) => of.secret(secret),
             Self::BackupOld { quorate: true, .. } => of.snapshot("take a full snapshot now"),
             Self::BackupOld { quorate: false, .. } => of.snapshot("take a full snapshot as soon as quorum is restored"),

@@ -415,7 +415,7 @@ impl Diagnostic for SpecError {
             Self::ConfigKeyReserved { field, .. } => format!("remove the key, and use {field}"),
             Self::ConfigKeyUnknown { similar: Some(name), .. } => format!("rename it to {name}"),
             Self::ConfigKeyUnknown { .. } | Self::ConfigKeyNotTunable { .. } => {
-                "remove the key; docs/etcd.md lists the supported keys".to_owned()
+                "remove the key; docs/guides/etcd.md lists the supported keys".to_owned()
             }
             Self::ConfigKeyRepeated { .. } => "remove the key with the prefix experimental-".to_owned(),
             Self::ConfigValue { expected, .. } => format!("use {expected}"),

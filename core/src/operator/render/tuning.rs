@@ -206,7 +206,7 @@ mod tests {
     fn every_setting_is_documented_and_exists_from_3_5_on() {
         for (name, _) in SETTINGS {
             assert!(
-                include_str!("../../../../docs/etcd.md").contains(&format!("`{name}`")),
+                include_str!("../../../../docs/guides/etcd.md").contains(&format!("`{name}`")),
                 "{name}"
             );
             assert!(

@@ -58,7 +58,7 @@ impl Operation for Work<'_> {
     async fn step(&mut self) -> Result<Outcome, TaskFailure> {
         let step = match self.cluster.updated_pods().await {
             Ok((spec, _)) if spec.managed_tls.is_none() => {
-                let why = "the Etcd does not use spec.tls.managed; rotate your own CAs in their Secrets (docs/tls.md)";
+                let why = "the Etcd does not use spec.tls.managed; rotate your own CAs in their Secrets (docs/guides/tls.md)";
                 return Err(TaskFailure::CaRotationRefused(why.to_owned()));
             }
             Ok((spec, _)) if spec.replicas == 0 => {

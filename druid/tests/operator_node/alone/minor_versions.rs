@@ -39,7 +39,11 @@ fn upgrade_to_3_6_and_rollback_lose_no_write() {
     let shell = Shell::new(&ns);
     for (minor, attempt, version) in [("3.6", 1, LATER[1]), ("3.5", 2, LATER[0])] {
         shell.run(
-            &example("minor-versions.md", "kubectl patch", &[("3.6", minor)]),
+            &example(
+                "guides/minor-versions.md",
+                "kubectl patch",
+                &[("3.6", minor)],
+            ),
             0,
         );
         ns.await_phase("main", attempt, version, "Succeeded");
@@ -50,8 +54,11 @@ fn upgrade_to_3_6_and_rollback_lose_no_write() {
         writer.check_gap(&format!("to {version}"));
     }
     // Requesting a repair of a healthy cluster has no effect.
-    shell.run(&example("minor-versions.md", "kubectl annotate", &[]), 0);
-    let watch = example("minor-versions.md", "upgrade status", &[]);
+    shell.run(
+        &example("guides/minor-versions.md", "kubectl annotate", &[]),
+        0,
+    );
+    let watch = example("guides/minor-versions.md", "upgrade status", &[]);
     shell.run(
         &format!(
             "grep -m1 {} <(exec timeout 60 {watch}); kill $! || true",

@@ -1,4 +1,4 @@
-//! A two-wave rollout that follows `docs/fleet.md`. An image with the wrong etcd binary stops both waves until it is
+//! A two-wave rollout that follows `docs/guides/fleet.md`. An image with the wrong etcd binary stops both waves until it is
 //! corrected.
 
 use serde_json::{Value, json};
@@ -66,7 +66,7 @@ fn a_wrong_binary_is_refused_without_a_restart_and_stops_the_rollout_until_it_is
             (condition(it, "ClusterIDMismatch") != "Unknown").then_some(())
         });
     }
-    let (shell, mut guide) = (Shell::new(&ns), blocks("fleet.md").into_iter());
+    let (shell, mut guide) = (Shell::new(&ns), blocks("guides/fleet.md").into_iter());
     shell.follow(guide.next());
     let untouched = ns.pods("other");
     let before = ns.pods("main");

@@ -23,7 +23,9 @@ fn an_etcd_druid_cluster_is_taken_over_without_a_restart_and_handed_back() {
     };
     let ns = Namespace::new(operator, SPACE);
     let shell = Shell::new(&ns);
-    let mut guide = blocks("migration.md").into_iter().map(|it| it.about(NAME));
+    let mut guide = blocks("guides/migration.md")
+        .into_iter()
+        .map(|it| it.about(NAME));
     // Other tests set the feature gate explicitly, which would request a version.
     let _alone = Operator::alone();
     ns.operator.install(None);
