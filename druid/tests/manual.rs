@@ -185,19 +185,33 @@ fn documented_druid_commands_and_flags_exist() {
 }
 
 #[test]
-fn every_alert_is_in_the_manual() {
-    let rules = fs::read_to_string(repository().join("deploy/monitoring/rules.yaml")).unwrap();
-    let page = fs::read_to_string(repository().join("docs/guides/monitoring.md")).unwrap();
-    let alerts = rules
-        .lines()
-        .filter_map(|it| it.trim().strip_prefix("- alert: "));
-    let alerts: BTreeSet<_> = alerts.collect();
-    let rows = page.lines().filter_map(|it| it.strip_prefix("| `"));
-    let rows: BTreeSet<_> = rows
-        .filter_map(|it| it.split_once('`'))
-        .map(|it| it.0)
-        .collect();
-    assert_eq!(rows, alerts);
+fn every_alert_links_to_a_runbook_that_starts_with_a_command() {
+    let path = "docs/runbooks/alerts.md";
+    let page = fs::read_to_string(repository().join(path)).unwrap();
+    let sections = page.split("\n### ").skip(1);
+    let mut runbooks: BTreeMap<_, _> = sections.filter_map(|it| it.split_once("\n\n")).collect();
+    let rules = testbed::deploy::monitoring::rules();
+    let groups = rules["spec"]["groups"].as_array().unwrap();
+    for rule in groups.iter().flat_map(|it| it["rules"].as_array().unwrap()) {
+        let name = rule["alert"].as_str().unwrap();
+        let link = format!("{path}#{}", anchor(name));
+        assert_eq!(rule["annotations"]["runbook_url"], link);
+        let runbook = runbooks.remove(name).unwrap_or_default();
+        assert!(runbook.starts_with("```text\nkubectl "), "{link}");
+    }
+    assert!(runbooks.is_empty(), "no such alerts: {runbooks:#?}");
+}
+
+#[test]
+fn every_page_is_in_the_summary() {
+    let summary = fs::read_to_string(repository().join("SUMMARY.md")).unwrap();
+    let mut unlisted = manual_pages();
+    unlisted.retain(|it| !summary.contains(&format!("](docs/{it})")));
+    // Error messages of earlier builds name these two files, which only point to the guides.
+    assert_eq!(
+        unlisted,
+        BTreeSet::from(["etcd.md", "tls.md"].map(str::to_owned))
+    );
 }
 
 /// Creates a directory with a writable copy of the sample store.

@@ -36,7 +36,7 @@ fn install(cluster: &Cluster) {
     let values = [("values.yaml", file.to_str().unwrap())];
     helm(
         cluster,
-        &example("guides/production.md", "helm install", &values),
+        &example("getting-started/installation.md", "helm install", &values),
     );
 }
 
@@ -95,7 +95,7 @@ fn options_are_taken(cluster: &Cluster) {
     );
     kubectl(
         cluster,
-        &example("guides/production.md", "rollout restart", &[]),
+        &example("getting-started/installation.md", "rollout restart", &[]),
     );
 }
 
@@ -141,11 +141,11 @@ fn helm_installs_the_operator_switches_its_gate_and_removes_it() {
     let before = generation();
     kubectl(
         &cluster,
-        &example("guides/production.md", "charts/druid/crds", &[]),
+        &example("getting-started/installation.md", "charts/druid/crds", &[]),
     );
     helm(
         &cluster,
-        &example("guides/production.md", "helm upgrade", &[]),
+        &example("getting-started/installation.md", "helm upgrade", &[]),
     );
     assert_eq!(generation(), before);
 
@@ -159,7 +159,7 @@ fn helm_installs_the_operator_switches_its_gate_and_removes_it() {
 
     helm(
         &cluster,
-        &example("guides/production.md", "UpgradeEtcdVersion", &[]),
+        &example("guides/fleet.md", "UpgradeEtcdVersion", &[]),
     );
     assert!(!safe.iter().any(|it| file().contains(it)), "{}", file());
     let second = eventually("another leads", || {
@@ -175,7 +175,7 @@ fn helm_installs_the_operator_switches_its_gate_and_removes_it() {
     options_are_taken(&cluster);
     helm(
         &cluster,
-        &example("guides/production.md", "helm uninstall", &[]),
+        &example("getting-started/installation.md", "helm uninstall", &[]),
     );
     eventually("nothing of it is left", || {
         of_the_operator(&cluster).is_empty().then_some(())

@@ -90,7 +90,7 @@ fn restored_member_upgrades_through_every_minor_version_and_rolls_back() {
         ("binaries", etcds.path().to_str().unwrap()),
         ("s3://bucket/etcd-main", STORE),
     ];
-    let command = example("guides/minor-versions.md", "druid rehearse", &instead);
+    let command = example("guides/upgrade.md", "druid rehearse", &instead);
     let later = [(5, 34), (6, 15), (7, 2)].map(|(minor, patch)| Version::new(3, minor, patch));
     there_and_back(&[[OLD].as_slice(), &later].concat(), &command);
 }

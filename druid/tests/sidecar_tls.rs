@@ -255,7 +255,7 @@ fn the_manual_asks_a_member_and_its_sidecar_with_certificates() {
     fs::write(dir.join("etcd.yaml"), "name: a-0\n").unwrap();
     let refused = run_in(
         dir,
-        &example("guides/minor-versions.md", "druid preflight", &instead),
+        &example("guides/upgrade.md", "--data-dir", &instead),
         3,
     );
     assert!(refused.contains("VersionStepUnsupported"), "{refused}");

@@ -71,7 +71,7 @@ fn by_name(list: &Value) -> Vec<Value> {
 fn images_component_overrides_the_member_images() {
     let build = Build::pulled("registry.example/druid");
     let ours = deploy::objects(false, Some(&build)).unwrap();
-    let found = built("guides/production.md", OURS);
+    let found = built("getting-started/installation.md", OURS);
     assert_eq!(found.len(), ours.len());
     let map = of(&found, "ConfigMap", "druid-images");
     assert_eq!(images(map), images(of(&ours, "ConfigMap", "druid-images")));

@@ -1,4 +1,4 @@
-//! Runs the image build, push, SBOM and signing commands of production.md against a local registry.
+//! Runs the image build, push, SBOM and signing commands of images.md against a local registry.
 //!
 //! The first stage of the `Containerfile` needs internet access and a release build, so the test assembles that
 //! stage's files from the binary under test.
@@ -131,28 +131,28 @@ fn image_examples_build_push_and_sign() {
     let new = (" build ", " build --build-context build=../3.5.27 ");
     let commands = [
         environment(here, &tools),
-        example("guides/production.md", "ETCD=3.4.34", &[ours, old]),
-        example("guides/production.md", "ETCD=3.5.27", &[ours, new]),
+        example("guides/images.md", "ETCD=3.4.34", &[ours, old]),
+        example("guides/images.md", "ETCD=3.5.27", &[ours, new]),
         example(
-            "guides/production.md",
+            "guides/images.md",
             "push registry.example/druid:etcd-3.4.34",
             &[ours],
         ),
         example(
-            "guides/production.md",
+            "guides/images.md",
             "push registry.example/druid:etcd-3.5.27",
             &[ours],
         ),
-        example("guides/production.md", "generate-key-pair", &[]),
-        example("guides/production.md", "--digestfile", &[ours]),
-        example("guides/production.md", "IMAGE=", &[ours]),
-        example("guides/production.md", "syft", &[]),
-        example("guides/production.md", "cosign sign", &[]),
-        example("guides/production.md", "cosign attest", &[]),
-        example("guides/production.md", "cosign verify --", &[ours]),
-        example("guides/production.md", "verify-attestation", &[ours]),
+        example("guides/images.md", "generate-key-pair", &[]),
+        example("guides/images.md", "--digestfile", &[ours]),
+        example("guides/images.md", "IMAGE=", &[ours]),
+        example("guides/images.md", "syft", &[]),
+        example("guides/images.md", "cosign sign", &[]),
+        example("guides/images.md", "cosign attest", &[]),
+        example("guides/images.md", "cosign verify --", &[ours]),
+        example("guides/images.md", "verify-attestation", &[ours]),
         example(
-            "guides/production.md",
+            "guides/images.md",
             "ETCD_SHA256",
             &[ours, old, ("$DIGEST", "0")],
         ),

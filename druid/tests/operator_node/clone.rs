@@ -83,7 +83,7 @@ fn three_members_start_from_an_earlier_revision_of_another_backup() {
         "clone",
         &json!({ "spec": { "bootstrap": { "restore": { "revision": revision } } } }),
     );
-    shell.follow(guide);
+    shell.follow(guide.next());
 
     let pods = ns.pods("clone");
     assert_eq!(pods.len(), 3);

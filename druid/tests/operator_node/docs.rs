@@ -102,6 +102,7 @@ fn plugin_and_upgrade_guides_lose_no_write_and_keep_an_api_server_running() {
     let report = shell.output("kubectl druid switch-back main 2>&1");
     assert!(report.contains("stored a full snapshot"), "{report}");
     shell.follow(blocks("guides/plugin.md"));
+    shell.follow(blocks("reference/concurrency.md"));
     ns.await_ready("main");
     super::api_server::serves_during(&ns, || shell.follow(blocks("guides/upgrade.md")));
     ns.await_release("main", OLD);
@@ -109,10 +110,12 @@ fn plugin_and_upgrade_guides_lose_no_write_and_keep_an_api_server_running() {
     writer.finish();
 }
 
-/// Follows backup-restore.md, checks that the new Etcd has the data of `main`, and deletes the new Etcd.
+/// Restores from a copy of the backups, checks that the new Etcd has the data of `main`, and deletes the new Etcd.
 fn restore_into_a_new_etcd(ns: &Namespace, shell: &Shell) {
     put_marker(&Address::plain(ns.client("main")));
     shell.follow(blocks("guides/backup-restore.md"));
+    // The module `clone` runs the first two blocks.
+    shell.follow(blocks("guides/clone.md").into_iter().skip(2));
     assert_marker(&Address::plain(ns.client("restored")));
     ns.await_ready("restored");
     assert_eq!(ns.pods("restored").len(), 3);

@@ -182,7 +182,7 @@ fn the_guide_recovers_a_cluster_from_its_only_surviving_member() {
         result["backupRevision"].as_i64().unwrap() >= 1,
         "{status:#}"
     );
-    shell.follow(guide);
+    shell.follow(guide.chain(blocks("reference/recovery-task.md")));
     await_recovered(&ns);
     // The leader had every acknowledged write.
     writer.finish();

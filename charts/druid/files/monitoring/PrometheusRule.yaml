@@ -3,7 +3,7 @@
 # No alert fires for a hibernated Etcd: the operator exports no conditions for it, the metrics of etcd and the sidecar
 # disappear with the pods, and the remaining rules require druid_etcd_members > 0.
 #
-# Each alert has a promtool test in druid/tests/monitoring/alerts and a row in docs/guides/monitoring.md.
+# Each alert has a promtool test in druid/tests/monitoring/alerts and a runbook in docs/runbooks/alerts.md.
 groups:
 - name: druid-upgrades
   rules:
@@ -21,6 +21,7 @@ groups:
         The operator halted the rolling update and restarts no further member until the halt is acknowledged. Three
         snapshot attempts failed, a member failed to start on the target version and was reverted, or the members'
         data differed. The other members continue to serve requests.
+      runbook_url: docs/runbooks/alerts.md#etcdupgradehalted
       runbook: >-
         Find the cause with `kubectl druid upgrade status {{ $labels.etcd }} -n {{ $labels.etcd_namespace }}` and fix
         it. `kubectl druid preflight {{ $labels.etcd }} -n {{ $labels.etcd_namespace }}` lists the remaining blockers.
@@ -40,6 +41,7 @@ groups:
       description: >-
         The upgrade has been in phase Refused or Waiting for an hour. This does not harm the cluster, and the upgrade
         resumes automatically when the blocker is resolved.
+      runbook_url: docs/runbooks/alerts.md#etcdupgradestuck
       runbook: >-
         Find the reason with `kubectl druid upgrade status {{ $labels.etcd }} -n {{ $labels.etcd_namespace }}`.
         `kubectl druid preflight {{ $labels.etcd }} -n {{ $labels.etcd_namespace }}` lists the blockers.
@@ -57,6 +59,7 @@ groups:
         Etcd {{ $labels.etcd_namespace }}/{{ $labels.etcd }} has lost quorum
       description: >-
         A majority of the members is not ready. Writes and linearizable reads fail.
+      runbook_url: docs/runbooks/alerts.md#etcdquorumlost
       runbook: >-
         Find the unready members with `kubectl druid list -n {{ $labels.etcd_namespace }}` and `kubectl get etcd
         {{ $labels.etcd }} -n {{ $labels.etcd_namespace }} -o yaml` (status.members). Check their pods, nodes and
@@ -78,6 +81,7 @@ groups:
       description: >-
         Members have been unready for 10 minutes, which is longer than a restart in a rolling update takes. The number
         of ready members is at or below quorum, so one more failure stops writes.
+      runbook_url: docs/runbooks/alerts.md#etcdquorumatrisk
       runbook: >-
         Find the unready members with `kubectl druid list -n {{ $labels.etcd_namespace }}` and `kubectl get etcd
         {{ $labels.etcd }} -n {{ $labels.etcd_namespace }} -o yaml` (status.members). Check their pods, nodes and
@@ -94,6 +98,7 @@ groups:
         Member {{ $labels.pod }} of Etcd {{ $labels.etcd_namespace }}/{{ $labels.etcd }} has no leader
       description: >-
         The member reports no leader. It is partitioned from the other members, or the cluster has lost quorum.
+      runbook_url: docs/runbooks/alerts.md#etcdmemberwithoutleader
       runbook: >-
         If the alert fires for all members, quorum is lost: check `kubectl druid list -n
         {{ $labels.etcd_namespace }}`. Otherwise check the network between this member's node and the other members,
@@ -111,6 +116,7 @@ groups:
       description: >-
         Members report different cluster IDs. Two clusters may be acknowledging writes behind one Service, and the
         writes to one of them will be lost.
+      runbook_url: docs/runbooks/alerts.md#etcdclusteridmismatch
       runbook: >-
         Stop the clients, and run `kubectl druid doctor {{ $labels.etcd }} -n {{ $labels.etcd_namespace }}`. The
         holders in `kubectl get leases -n {{ $labels.etcd_namespace }}` show the member ID, cluster ID and role of
@@ -128,6 +134,7 @@ groups:
       description: >-
         The scheduled hash comparison found the same difference twice. Clients can read wrong data, and backups
         contain it while the diverged member is the leader. No member is replaced automatically.
+      runbook_url: docs/runbooks/alerts.md#etcdmemberdatamismatch
       runbook: >-
         `kubectl druid doctor {{ $labels.etcd }} -n {{ $labels.etcd_namespace }}` names the member in the minority,
         and the command that replaces it with a replaceMember task. Check the disk of its node. Afterwards, take a
@@ -147,6 +154,7 @@ groups:
       description: >-
         The sidecar that takes snapshots reports two consecutive failures, or a backup store that lags by more than
         three delta snapshot periods. Recent writes are not backed up.
+      runbook_url: docs/runbooks/alerts.md#etcdbackupfailing
       runbook: >-
         Check the log of the leader's sidecar: `kubectl logs -n {{ $labels.etcd_namespace }} -c backup-restore -l
         app.kubernetes.io/part-of={{ $labels.etcd }} --prefix`. Common causes are the backup store's credentials,
@@ -165,6 +173,7 @@ groups:
       description: >-
         According to the snapshot Leases, the latest snapshot is older than the backup schedule allows. A restore
         would lose all writes since that snapshot.
+      runbook_url: docs/runbooks/alerts.md#etcdbackuptooold
       runbook: >-
         Check the age of the backup with `kubectl druid list -n {{ $labels.etcd_namespace }}`. Take a snapshot with
         `kubectl druid snapshot {{ $labels.etcd }} -n {{ $labels.etcd_namespace }} --full --wait`, which reports the
@@ -184,6 +193,7 @@ groups:
       description: >-
         The oldest acknowledged write that is not in the backup store is older than the snapshot settings explain. A
         restore would lose that write and all later ones.
+      runbook_url: docs/runbooks/alerts.md#etcdbackuprpoexceeded
       runbook: >-
         Run `kubectl druid snapshot {{ $labels.etcd }} -n {{ $labels.etcd_namespace }} --full --wait`, which stores the
         writes or reports the error. Then check the log of the leader's sidecar.
@@ -199,6 +209,7 @@ groups:
         The backup of Etcd {{ $labels.etcd_namespace }}/{{ $labels.etcd }} fails its restore test
       description: >-
         The backup is not restorable, or differs from the cluster, and no new full snapshot has passed the test yet.
+      runbook_url: docs/runbooks/alerts.md#etcdbackupnotverified
       runbook: >-
         Run `kubectl druid doctor {{ $labels.etcd }} -n {{ $labels.etcd_namespace }}`, which names the cause. Then take
         and test a full snapshot with `kubectl druid verify {{ $labels.etcd }} -n {{ $labels.etcd_namespace }} --full
@@ -217,6 +228,7 @@ groups:
       description: >-
         A backup was not restorable, or differed from the cluster. The operator takes a new full snapshot, but the
         earlier snapshots may still be bad.
+      runbook_url: docs/runbooks/alerts.md#etcdrestoretestfailed
       runbook: >-
         Read the condition BackupVerified and the Events with `kubectl describe etcd {{ $labels.etcd }} -n
         {{ $labels.etcd_namespace }}`. Find out what has changed or deleted snapshots in the backup store.
@@ -233,6 +245,7 @@ groups:
       description: >-
         Two scheduled times have passed without a successful test. The tests fail, are inconclusive, or wait for an
         upgrade or for unready members.
+      runbook_url: docs/runbooks/alerts.md#etcdrestoretestoverdue
       runbook: >-
         Run `kubectl druid verify {{ $labels.etcd }} -n {{ $labels.etcd_namespace }} --wait`, which verifies the backup
         or reports the cause.
@@ -249,6 +262,7 @@ groups:
       description: >-
         The cluster has diverged from its backups, or a second cluster writes to the same prefix. Snapshots continue
         on a separate timeline, but the store may hold writes that the cluster lacks.
+      runbook_url: docs/runbooks/alerts.md#etcdbackuphistoryconflict
       runbook: >-
         Run `kubectl druid doctor {{ $labels.etcd }} -n {{ $labels.etcd_namespace }}`, which names the timelines. Do
         not delete any snapshot. Stop a second writer, or give it its own prefix. Then decide which timeline to keep.
@@ -264,6 +278,7 @@ groups:
         The authentication of Etcd {{ $labels.etcd_namespace }}/{{ $labels.etcd }} needs manual intervention
       description: >-
         etcd denies access to druid, a user has an empty password, or spec.auth cannot be applied.
+      runbook_url: docs/runbooks/alerts.md#etcdauthenticationfailing
       runbook: >-
         Run `kubectl druid doctor {{ $labels.etcd }} -n {{ $labels.etcd_namespace }}`, which reports the cause and the
         remedy.
@@ -279,6 +294,7 @@ groups:
         The backups of Etcd {{ $labels.etcd_namespace }}/{{ $labels.etcd }} are not copied to the secondary store
       description: >-
         Copies have failed or been refused for 30 minutes. If the primary store is lost, the latest backups are lost too.
+      runbook_url: docs/runbooks/alerts.md#etcdsecondarybackupfailing
       runbook: >-
         Run `kubectl druid doctor {{ $labels.etcd }} -n {{ $labels.etcd_namespace }}`, which reports the cause and the
         remedy.
@@ -295,6 +311,7 @@ groups:
       description: >-
         Neither a snapshot compaction nor a full snapshot in its place has succeeded for an hour. No data is lost, but
         a restore takes longer as delta snapshots accumulate.
+      runbook_url: docs/runbooks/alerts.md#etcdsnapshotcompactionfailing
       runbook: >-
         Check the condition LastSnapshotCompactionSucceeded in `kubectl get etcd {{ $labels.etcd }} -n
         {{ $labels.etcd_namespace }} -o yaml`. Retry with `kubectl druid snapshot {{ $labels.etcd }} -n
@@ -316,6 +333,7 @@ groups:
       description: >-
         An EtcdOpsTask created by a user or the operator failed and will not be retried. The alert resolves when the
         task is deleted, which happens automatically after spec.ttlSecondsAfterFinished.
+      runbook_url: docs/runbooks/alerts.md#etcdtaskfailed
       runbook: >-
         Find the failed task with `kubectl get etcdopstasks -n {{ $labels.etcd_namespace }}`. Its status.lastErrors
         has the cause and a remedy. Fix the cause, then create a new task.
@@ -335,6 +353,7 @@ groups:
       description: >-
         An EtcdOpsTask has been pending or in progress for two hours. A running task blocks the other tasks of the
         Etcd, including the snapshot before an upgrade.
+      runbook_url: docs/runbooks/alerts.md#etcdtaskstuck
       runbook: >-
         Check status.lastOperation in `kubectl get etcdopstasks -n {{ $labels.etcd_namespace }} -o yaml`, and the
         operator's log: `kubectl logs -n druid-system deployment/druid`. To cancel the task, delete it.
@@ -355,6 +374,7 @@ groups:
       description: >-
         More than half of the database file is free space, and the file uses more than 25% of the quota. Free space
         counts toward the quota and the size of full snapshots.
+      runbook_url: docs/runbooks/alerts.md#etcddatabasefragmented
       runbook: >-
         Defragment the members one at a time: `kubectl druid defrag {{ $labels.etcd }} -n {{ $labels.etcd_namespace }}
         --wait`. Set spec.etcd.defragmentationSchedule to defragment regularly. If it is set and the file does not
@@ -374,6 +394,7 @@ groups:
       description: >-
         The database file uses more than 85% of the quota. At the quota, etcd raises the NOSPACE alarm and rejects
         writes until the alarm is disarmed. The alarm also blocks upgrades.
+      runbook_url: docs/runbooks/alerts.md#etcddatabasenearquota
       runbook: >-
         If much of the file is free space (see the dashboard), defragment: `kubectl druid defrag {{ $labels.etcd }} -n
         {{ $labels.etcd_namespace }} --wait`. If old revisions fill it, compact the history too: `kubectl druid
@@ -393,6 +414,7 @@ groups:
       description: >-
         The NOSPACE alarm has rejected writes for 5 minutes, or live data uses more than 80% of the quota after
         compaction and defragmentation.
+      runbook_url: docs/runbooks/alerts.md#etcddatabasefull
       runbook: >-
         `kubectl druid doctor {{ $labels.etcd }} -n {{ $labels.etcd_namespace }}` reports what blocks the maintenance,
         or the largest key prefixes. Raise spec.etcd.quota, or delete keys and run `kubectl druid compact
@@ -415,6 +437,7 @@ groups:
         The certificate in key {{ $labels.key }} of the Secret is about to expire or has expired. After expiry, TLS
         connections between members, sidecars, clients or the operator fail and the Etcd is unavailable. A CA bundle
         expires with its last certificate, a chain with its first.
+      runbook_url: docs/runbooks/alerts.md#etcdcertificateexpiressoon
       runbook: >-
         Inspect the certificate: `kubectl get secret {{ $labels.secret }} -n {{ $labels.etcd_namespace }} -o yaml`.
         Have the issuer renew it in the same Secret. Pods reload it automatically, and the operator detects the
@@ -436,6 +459,7 @@ groups:
         The certificate in key {{ $labels.key }} of the Secret is about to expire or has expired. After expiry, TLS
         connections between members, sidecars, clients or the operator fail and the Etcd is unavailable. A CA bundle
         expires with its last certificate, a chain with its first.
+      runbook_url: docs/runbooks/alerts.md#etcdcertificateexpires
       runbook: >-
         Inspect the certificate: `kubectl get secret {{ $labels.secret }} -n {{ $labels.etcd_namespace }} -o yaml`.
         Have the issuer renew it in the same Secret. Pods reload it automatically, and the operator detects the
@@ -456,6 +480,7 @@ groups:
       description: >-
         No operator is running, or no replica is the leader. Etcds continue to serve requests and take backups, but
         are not repaired or upgraded, and most other druid alerts cannot fire.
+      runbook_url: docs/runbooks/alerts.md#druidoperatorabsent
       runbook: >-
         Check `kubectl get pods -n druid-system` and `kubectl logs -n druid-system deployment/druid`. `kubectl get
         lease -n druid-system` shows the holder of the leader election Lease.
@@ -474,6 +499,7 @@ groups:
       description: >-
         The webhook cannot evaluate requests to update or delete the resources of Etcds, so these requests are
         rejected. This also affects Kubernetes controllers.
+      runbook_url: docs/runbooks/alerts.md#druidwebhookfailing
       runbook: >-
         Find the cause with `kubectl logs -n druid-system deployment/druid | grep 'admission review failed'`. If
         legitimate requests are blocked and there is no quick fix, remove the webhook: `kubectl delete
@@ -491,6 +517,7 @@ groups:
       description: >-
         After expiry, the resources of Etcds cannot be updated or deleted. The operator renews a certificate that it
         generated a month before expiry. A certificate in server.webhooks.serverCertDir must be renewed by its issuer.
+      runbook_url: docs/runbooks/alerts.md#druidwebhookcertificateexpires
       runbook: >-
         Find out why renewal fails with `kubectl logs -n druid-system deployment/druid | grep certificate`. To replace
         a generated certificate, delete its Secret.

@@ -39,11 +39,7 @@ fn upgrade_to_3_6_and_rollback_lose_no_write() {
     let shell = Shell::new(&ns);
     for (minor, attempt, version) in [("3.6", 1, LATER[1]), ("3.5", 2, LATER[0])] {
         shell.run(
-            &example(
-                "guides/minor-versions.md",
-                "kubectl patch",
-                &[("3.6", minor)],
-            ),
+            &example("guides/upgrade.md", "kubectl patch", &[("3.6", minor)]),
             0,
         );
         ns.await_phase("main", attempt, version, "Succeeded");
@@ -55,10 +51,10 @@ fn upgrade_to_3_6_and_rollback_lose_no_write() {
     }
     // Requesting a repair of a healthy cluster has no effect.
     shell.run(
-        &example("guides/minor-versions.md", "kubectl annotate", &[]),
+        &example("runbooks/stuck-upgrade.md", "kubectl annotate", &[]),
         0,
     );
-    let watch = example("guides/minor-versions.md", "upgrade status", &[]);
+    let watch = example("guides/upgrade.md", "upgrade status", &[]);
     shell.run(
         &format!(
             "grep -m1 {} <(exec timeout 60 {watch}); kill $! || true",
