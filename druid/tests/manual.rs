@@ -312,7 +312,15 @@ fn documented_xtask_commands_parse() {
         let words = written.split(" -- ").next().unwrap_or_default();
         let words = words.split([')', '#', '&']).next().unwrap_or_default();
         let own = [
-            "rehearse", "test", "mutants", "fuzz", "etcd", "image", "--help",
+            "rehearse",
+            "test",
+            "mutants",
+            "fuzz",
+            "etcd",
+            "image",
+            "release",
+            "advisories",
+            "--help",
         ];
         let is_own = own.iter().any(|it| words.starts_with(it));
         let program = if is_own { "xtask" } else { "testbed" };
