@@ -1,7 +1,18 @@
-# The operator's image. Build it with `cargo xtask image` or the Containerfile, and push it to your registry.
+# Selects druid's images for all members and Jobs, for etcd 3.4 to 3.7.
+#
+#   memberImages:
+#     repository: registry.example/druid  # has a tag etcd-VERSION for each version in files/member-images.json
+#     tagSuffix: -r2                      # optional; selects tags such as etcd-3.5.27-r2
+#
+# A released chart names its own images by digest, and `repository` selects a mirror of them. They are its default,
+# unless image.repository or imageVectorOverwrite is set, or the installation already runs etcd-druid's images.
+# Otherwise, and with `repository: ""`, members use etcd-druid's images, which support neither upgrades nor recovery.
+memberImages: {}
+
+# The operator's image. Default: the image of memberImages, or of the release, with etcd 3.5.27.
 image:
-  repository: druid.local/druid
-  tag: etcd-3.5.27
+  # repository: registry.example/druid
+  # tag: etcd-3.5.27
   imagePullPolicy: IfNotPresent
 
 # Registry credentials, as in any pod: `[{ name: regcred }]`. Members and Jobs use Secrets of the same names in
@@ -48,17 +59,12 @@ networkPolicy:
 # 3.4.34 to 3.5.27, and `false` rolls them back. If the gate is unset, each Etcd keeps its current version.
 featureGates: {}
 
-# Overrides the built-in member images. Each entry has a name, and either ref or repository and tag. The built-in images
-# are etcd-druid's, whose sidecar supports neither snapshot verification before an upgrade nor quorum recovery. To use
-# druid images from your registry everywhere:
+# Overrides or adds single member images. Each entry has a name, and either ref or repository and tag. It replaces the
+# entry of the same name that memberImages.repository selects.
 #
 #   imageVectorOverwrite:
 #     images:
-#     - { name: etcd-wrapper, ref: "registry.example/druid:etcd-3.4.34", etcdVersion: 3.4.34 }
-#     - { name: etcd-wrapper-next, ref: "registry.example/druid:etcd-3.5.27", etcdVersion: 3.5.27 }
-#     - { name: etcd-backup-restore, ref: "registry.example/druid:etcd-3.4.34", etcdVersion: 3.4.34 }
-#     - { name: etcd-backup-restore-next, ref: "registry.example/druid:etcd-3.5.27", etcdVersion: 3.5.27 }
-#     - { name: alpine, ref: "registry.example/druid:etcd-3.5.27", etcdVersion: 3.5.27 }
+#     - { name: etcd-wrapper, ref: "registry.example/druid:etcd-3.4.45", etcdVersion: 3.4.45 }
 imageVectorOverwrite: {}
 
 # Installs alerts, a ServiceMonitor, a PodMonitor and a Grafana dashboard. Requires the Prometheus operator's CRDs

@@ -8,6 +8,7 @@ pub mod monitoring;
 
 use std::io;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use druid_core::api::Kind;
 use serde_json::{Value, json};
@@ -18,7 +19,7 @@ use xtask::command::CommandError;
 pub use generate::manifests;
 
 use crate::cluster::ToolsError;
-use crate::image::{self, RELEASES};
+use crate::image::{self, ALL_RELEASES, RELEASES};
 
 /// The chart's directory, relative to the repository root.
 pub const CHART: &str = "charts/druid";
@@ -41,7 +42,7 @@ pub enum DeployError {
     #[error(transparent)]
     Tools(#[from] ToolsError),
     #[error(transparent)]
-    Helm(#[from] CommandError),
+    Command(#[from] CommandError),
 }
 
 /// A set of druid images, one per etcd version.
@@ -51,6 +52,8 @@ pub struct Build {
     pub repository: String,
     /// Identifies the content of the images. A new stamp restarts the operator.
     pub stamp: String,
+    /// The etcd versions beyond the two that the feature gate selects.
+    later_versions: Vec<&'static str>,
 }
 
 impl Build {
@@ -58,9 +61,15 @@ impl Build {
     pub fn of(archive: &Path) -> Result<Self, DeployError> {
         let path = archive.to_owned();
         let digest = xtask::fetch::digest(archive);
-        digest
-            .map(Self::loaded)
-            .map_err(|source| DeployError::File { path, source })
+        let digest = digest.map_err(|source| DeployError::File { path, source })?;
+        let mut tar = Command::new("tar");
+        tar.args(["--extract", "--to-stdout", "--file"]);
+        let index = xtask::command::output(tar.arg(archive).arg("index.json"))?;
+        let is_included = |version: &&str| index.contains(&format!("{:?}", image::name(version)));
+        Ok(Self {
+            later_versions: later_versions().filter(is_included).collect(),
+            ..Self::loaded(digest)
+        })
     }
 
     /// Describes images that were loaded into the test node.
@@ -68,6 +77,7 @@ impl Build {
         Self {
             repository: image::REPOSITORY.to_owned(),
             stamp,
+            later_versions: Vec::new(),
         }
     }
 
@@ -76,6 +86,7 @@ impl Build {
         Self {
             repository: repository.to_owned(),
             stamp: "pulled".to_owned(),
+            later_versions: later_versions().collect(),
         }
     }
 
@@ -98,8 +109,16 @@ impl Build {
             ("etcd-backup-restore-next", next),
             ("alpine", next),
         ];
-        json!({ "images": images.map(entry) })
+        let mut images = images.map(entry).to_vec();
+        for version in &self.later_versions {
+            images.push(entry((&format!("etcd-wrapper-{version}"), version)));
+        }
+        json!({ "images": images })
     }
+}
+
+fn later_versions() -> impl Iterator<Item = &'static str> {
+    ALL_RELEASES.into_iter().filter(|it| !RELEASES.contains(it))
 }
 
 /// Returns the objects in `deploy/`, in the order in which to apply them.

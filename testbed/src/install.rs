@@ -59,7 +59,7 @@ impl Images {
             } else {
                 Profile::Release
             };
-            image::druid(&build_druid(profile)?, &image::RELEASES, &archive)?;
+            image::druid(&build_druid(profile)?, &image::ALL_RELEASES, &archive)?;
         }
         Ok(archive)
     }

@@ -8,4 +8,6 @@ pub mod goldens;
 pub mod promtool;
 pub mod relay;
 
-pub use xtask::{CROWDED, cache, debian, etcd, hex, image, light_load_if_crowded, packages, root};
+pub use xtask::{
+    CROWDED, cache, debian, etcd, hex, image, light_load_if_crowded, packages, root, tools,
+};

@@ -26,7 +26,7 @@ pub(crate) struct Options {
     kubeconfig: Option<PathBuf>,
     /// The image repository for an external cluster
     ///
-    /// Push the images from `cargo xtask image` or the Containerfile to this repository, with the tags etcd-3.4.34 and
+    /// Push the images from `cargo xtask image` or the Containerfile to this repository, with their tags, such as
     /// etcd-3.5.27.
     #[arg(long, value_name = "REPOSITORY", requires = "kubeconfig")]
     image: Option<String>,

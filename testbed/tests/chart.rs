@@ -400,6 +400,34 @@ fn each_value_arrives_where_it_belongs() {
     assert_eq!(stored, images);
 }
 
+/// Returns the entries of the image vector, sorted by name.
+fn member_images(objects: &Objects) -> Vec<Value> {
+    let file = &of(objects, "ConfigMap", "druid-images")["data"]["images.yaml"];
+    let vector: Value = serde_saphyr::from_str(file.as_str().unwrap()).unwrap();
+    let mut images = vector["images"].as_array().unwrap().clone();
+    images.sort_by_key(|it| it["name"].to_string());
+    images
+}
+
+#[test]
+fn member_repository_selects_every_image_unless_it_is_overridden() {
+    let build = Build::pulled("r.example:5000/druid");
+    let expected = by_name(deploy::objects(None, Some(&build)).unwrap());
+    let mut values = json!({ "memberImages": { "repository": build.repository } });
+    let objects = rendered(&values);
+    assert_eq!(member_images(&objects), member_images(&expected));
+    assert_eq!(container(&objects), container(&expected));
+
+    let own = json!({ "name": "alpine", "tag": "3" });
+    values["imageVectorOverwrite"] = json!({ "images": [own] });
+    values["memberImages"]["tagSuffix"] = json!("-r2");
+    let objects = rendered(&values);
+    let images = member_images(&objects);
+    assert_eq!(images[0], own);
+    assert_eq!(images[1]["ref"], build.image("3.4.34-r2"));
+    assert_eq!(container(&objects)["image"], build.image("3.5.27-r2"));
+}
+
 #[test]
 fn configuration_changes_replace_the_pod() {
     let template = |values: Value| pod(&rendered(&values)).clone();
@@ -483,6 +511,10 @@ fn unknown_or_invalid_values_are_rejected_by_name() {
         ("image.tags=a", "'/image': additional properties 'tags'"),
         ("image.repository=", "'/image/repository'"),
         ("image.imagePullPolicy=Ever", "'/image/imagePullPolicy'"),
+        (
+            "memberImages.repository=r.example/druid:1",
+            "'/memberImages/repository'",
+        ),
         ("nodeSelector.disk=true", "'/nodeSelector/disk'"),
         ("tolerations=all", "'/tolerations'"),
         ("serviceAccount.create=false", "'create' not allowed"),

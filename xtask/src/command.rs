@@ -135,12 +135,14 @@ pub fn build_druid(profile: Profile) -> Result<PathBuf, CommandError> {
     build("druid", profile)
 }
 
-/// Builds druid for production images, with an embedded dependency list for vulnerability scanners.
-pub fn build_auditable_druid() -> Result<PathBuf, CommandError> {
+/// Builds a binary of the package `druid` for production, with an embedded dependency list for vulnerability scanners.
+pub fn build_auditable(program: &'static str) -> Result<PathBuf, CommandError> {
     let mut build = Command::new(installed("cargo-auditable", "0.7.7")?);
     build.args(["auditable", "build", "--locked", "--package=druid"]);
-    build.args(["--bin=druid", "--release"]).current_dir(root());
-    run_build(&mut build, "druid")
+    build
+        .args(["--release", "--bin", program])
+        .current_dir(root());
+    run_build(&mut build, program)
 }
 
 /// Builds a reduced druid that supports rehearsals with local stores, and returns its path. A separate target directory

@@ -1,8 +1,7 @@
 //! Checks dependencies against the policy in `deny.toml` with cargo-deny.
 
-use std::env;
 use std::path::PathBuf;
-use std::process::Command;
+use std::process::{Command, ExitCode};
 
 use xtask::packages::{Package, PackageError, Packages};
 use xtask::{debian, root};
@@ -19,23 +18,22 @@ const PACKAGES: Packages = Packages {
     otherwise: "install it with `cargo install --locked cargo-deny`",
 };
 
-/// If this variable is set, security advisories are checked too. The check is optional because it needs the network,
-/// and a new advisory must not fail an unrelated change.
-const ADVISORIES: &str = "DRUID_ADVISORIES";
-
-/// Returns the cargo-deny command.
+/// Returns the test suite's check. It omits advisories, because they need the network, and a new advisory must not fail
+/// an unrelated change.
 pub(crate) fn command() -> Result<Command, PackageError> {
-    let mut deny = Command::new(program()?);
-    deny.args(arguments(env::var_os(ADVISORIES).is_some()))
-        .current_dir(root());
-    Ok(deny)
+    check(&["bans", "licenses", "sources"])
 }
 
-fn arguments(advisories: bool) -> Vec<&'static str> {
-    let mut all = vec!["--locked", "--log-level=error", "check"];
-    all.extend(["bans", "licenses", "sources"]);
-    all.extend(advisories.then_some("advisories"));
-    all
+/// `cargo xtask advisories`.
+pub(crate) fn advisories() -> Result<ExitCode, Box<dyn std::error::Error>> {
+    Ok(xtask::command::exec(check(&["advisories"])?)?)
+}
+
+fn check(checks: &[&str]) -> Result<Command, PackageError> {
+    let mut deny = Command::new(program()?);
+    deny.args(["--locked", "--log-level=error", "check"]);
+    deny.args(checks).current_dir(root());
+    Ok(deny)
 }
 
 /// Returns the installed cargo-deny, or downloads it.
@@ -43,16 +41,5 @@ fn program() -> Result<PathBuf, PackageError> {
     match debian::find(NAME) {
         Some(program) => Ok(program),
         None => Ok(PACKAGES.directory()?.join(NAME)),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn advisories_are_opt_in() {
-        assert!(!arguments(false).contains(&"advisories"));
-        assert_eq!(arguments(true).last(), Some(&"advisories"));
     }
 }

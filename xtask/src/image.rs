@@ -14,8 +14,9 @@ use std::process::{Command, Stdio};
 use serde_json::json;
 use thiserror::Error;
 
+pub use archive::architecture;
 use archive::{Content, Entry, Image, Layer};
-pub use etcd::{EtcdError, RELEASES, of_archives, vendored_etcd};
+pub use etcd::{ALL_RELEASES, EtcdError, RELEASES, of_archives, vendored_etcd};
 
 /// The UID and GID that containers run as.
 const USER: u32 = 65532;
@@ -84,6 +85,34 @@ pub fn druid_with(
     archive: &Path,
 ) -> Result<(), ImageError> {
     write_images(program, etcds, &config(), archive)
+}
+
+/// Writes an archive with one image of a release: it has a version label, and the license files.
+pub fn released(
+    program: &Path,
+    (etcd_version, etcd): (&str, &Path),
+    version: &str,
+    licenses: &[PathBuf],
+    archive: &Path,
+) -> Result<(), ImageError> {
+    let mut base = base(program)?;
+    base.push(directory("licenses"));
+    base.extend(licenses.iter().map(|path| {
+        let name = path.file_name().unwrap_or_default().display();
+        Entry {
+            mode: 0o644,
+            ..program_at(&format!("licenses/{name}"), path)
+        }
+    }));
+    let mut config = config();
+    config["Labels"] = json!({ "org.opencontainers.image.version": version });
+    let etcd = etcd_layer(etcd)?;
+    let image = Image {
+        name: name(etcd_version),
+        layers: vec![&base, &etcd],
+        config,
+    };
+    write(&[image], archive)
 }
 
 fn write_images(

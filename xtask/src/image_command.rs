@@ -5,7 +5,7 @@ use std::error::Error;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 
-use xtask::command::{Profile, build, build_auditable_druid, build_druid, exec};
+use xtask::command::{Profile, build, build_auditable, build_druid, exec};
 use xtask::{image, root};
 
 #[derive(Debug, clap::Args)]
@@ -13,7 +13,7 @@ pub(crate) struct Image {
     /// Build druid without optimization: a faster build and a larger image
     #[arg(long)]
     debug: bool,
-    /// The etcd version to include; repeat for more images [default: 3.4.34 and 3.5.27]
+    /// The etcd version to include; repeat for more images [default: 3.4.34, 3.5.27, 3.5.34, 3.6.15 and 3.7.2]
     #[arg(long = "etcd", value_name = "VERSION", value_parser = parse_version)]
     releases: Vec<String>,
     /// The SHA-256 of the release archive, as published with the release; once for each --etcd, in
@@ -53,7 +53,7 @@ pub(crate) fn run(options: &Image) -> Result<ExitCode, Box<dyn Error>> {
     }
     let mut releases: Vec<_> = options.releases.iter().map(String::as_str).collect();
     if releases.is_empty() {
-        releases = image::RELEASES.to_vec();
+        releases = image::ALL_RELEASES.to_vec();
     }
     let scratch = tempfile::tempdir()?;
     let etcds = releases.iter().enumerate().map(|(index, release)| {
@@ -66,7 +66,7 @@ pub(crate) fn run(options: &Image) -> Result<ExitCode, Box<dyn Error>> {
     });
     let etcds = etcds.collect::<Result<Vec<_>, _>>()?;
     let druid = match &options.archives {
-        Some(_) => build_auditable_druid()?,
+        Some(_) => build_auditable("druid")?,
         None if options.debug => build_druid(Profile::Dev)?,
         None => build_druid(Profile::Release)?,
     };

@@ -1,12 +1,14 @@
 //! Shared code of the developer commands: running cargo, downloading tools and building images.
 
 pub mod cache;
+pub mod chart;
 pub mod command;
 pub mod debian;
 pub mod etcd;
 pub mod fetch;
 pub mod image;
 pub mod packages;
+pub mod tools;
 
 use std::fmt::Write as _;
 use std::path::PathBuf;

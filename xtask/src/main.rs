@@ -5,6 +5,7 @@ mod fuzz;
 mod image_command;
 mod mutants;
 mod rehearse;
+mod release;
 mod suite;
 
 use std::ffi::OsString;
@@ -65,6 +66,8 @@ enum Task {
     /// under libFuzzer for --seconds (cargo-fuzz is installed into target/tools if missing). A failing input is saved
     /// in fuzz/artifacts; turn it into a regression test.
     Fuzz(fuzz::Fuzz),
+    /// Check the dependencies for security advisories and yanked versions
+    Advisories,
     /// Run benchmarks
     Bench(Rest),
     /// Manage a local Kubernetes cluster for manual testing
@@ -74,6 +77,7 @@ enum Task {
     /// Requires no container engine. Writes target/image/druid.tar, which `docker load` and `podman load` accept, and
     /// loads the images into the local cluster if it is up.
     Image(image_command::Image),
+    Release(release::Options),
     /// Install the operator in a running cluster, or set its feature gate
     Deploy(Rest),
     /// Demonstrate the operator in a running cluster
@@ -99,7 +103,9 @@ fn main() -> ExitCode {
         Task::Test(options) => suite::run(&options),
         Task::Mutants { args } => mutants::run(&args),
         Task::Fuzz(options) => fuzz::run(&options),
+        Task::Advisories => deny::advisories(),
         Task::Image(options) => image_command::run(&options),
+        Task::Release(options) => release::run(&options),
         Task::Etcd { version } => etcd::run(version.as_deref()),
         Task::Bench(_)
         | Task::Cluster(_)

@@ -9,7 +9,7 @@ data:
   # See operatorConfig in charts/druid/values.yaml, and docs/reference/configuration.md.
   config.yaml: |
     {{- include "druid.config" . | nindent 4 }}
-{{- with .Values.imageVectorOverwrite }}
+{{- with include "druid.imageVector" . }}
 ---
 apiVersion: v1
 kind: ConfigMap
@@ -18,7 +18,11 @@ metadata:
   namespace: {{ $.Release.Namespace }}
   labels:
     {{- include "druid.labels" $ | nindent 4 }}
+  {{- with include "druid.memberRepository" $ }}
+  annotations:
+    druid.gardener.cloud/member-images: {{ quote . }}
+  {{- end }}
 data:
   images.yaml: |
-    {{- toYaml . | nindent 4 }}
+    {{- . | nindent 4 }}
 {{- end }}

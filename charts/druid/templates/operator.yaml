@@ -1,4 +1,5 @@
 {{- include "druid.check" . -}}
+{{- $imageVector := include "druid.imageVector" . -}}
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -23,8 +24,8 @@ spec:
       annotations:
         # The operator reads its configuration only at startup, so a change must replace the pod.
         checksum/config: {{ include "druid.config" . | sha256sum }}
-        {{- with .Values.imageVectorOverwrite }}
-        checksum/images: {{ toYaml . | sha256sum }}
+        {{- with $imageVector }}
+        checksum/images: {{ sha256sum . }}
         {{- end }}
         {{- with .Values.podAnnotations }}
         {{- toYaml . | nindent 8 }}
@@ -63,14 +64,14 @@ spec:
       - name: druid-config
         configMap:
           name: druid-config
-      {{- if .Values.imageVectorOverwrite }}
+      {{- if $imageVector }}
       - name: druid-images
         configMap:
           name: druid-images
       {{- end }}
       containers:
       - name: druid
-        image: "{{ .Values.image.repository }}:{{ .Values.image.tag }}"
+        image: {{ include "druid.operatorImage" . | quote }}
         imagePullPolicy: {{ .Values.image.imagePullPolicy }}
         args:
         - operator
@@ -91,7 +92,7 @@ spec:
           valueFrom:
             fieldRef:
               fieldPath: metadata.uid
-        {{- if .Values.imageVectorOverwrite }}
+        {{- if $imageVector }}
         - name: IMAGEVECTOR_OVERWRITE
           value: /etc/druid-images/images.yaml
         {{- end }}
@@ -126,7 +127,7 @@ spec:
         - name: druid-config
           mountPath: /etc/druid
           readOnly: true
-        {{- if .Values.imageVectorOverwrite }}
+        {{- if $imageVector }}
         - name: druid-images
           mountPath: /etc/druid-images
           readOnly: true

@@ -154,26 +154,13 @@ fn webhook_manifests_match_the_webhook_server() {
 }
 
 #[test]
-fn documented_image_vectors_match_the_build() {
+fn kustomize_image_vector_matches_the_build() {
     let file = read("deploy/images/images.yaml").unwrap();
     let example: Value = serde_saphyr::from_str(&file).unwrap();
     assert_eq!(
         example,
         Build::pulled("registry.example/druid").image_vector()
     );
-    let mut lines = vec!["imageVectorOverwrite:"];
-    lines.extend(file.lines().filter(|it| !it.starts_with('#')));
-    for (path, separator) in [
-        ("docs/guides/production.md", "\n  "),
-        ("docs/guides/migration.md", "\n  "),
-        ("charts/druid/values.yaml", "\n#     "),
-    ] {
-        let values = lines.join(separator);
-        assert!(
-            read(path).unwrap().contains(&values),
-            "{path} does not contain\n{values}"
-        );
-    }
 }
 
 #[test]

@@ -132,7 +132,7 @@ pub(crate) fn unpack(layers: &[&Layer], directory: &Path) -> io::Result<()> {
 }
 
 /// Returns the OCI name of this machine's architecture.
-pub(super) fn architecture() -> &'static str {
+pub fn architecture() -> &'static str {
     match std::env::consts::ARCH {
         "x86_64" => "amd64",
         "aarch64" => "arm64",

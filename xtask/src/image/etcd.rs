@@ -13,7 +13,7 @@ use crate::fetch;
 /// The etcd versions that the feature gate chooses between.
 pub const RELEASES: [&str; 2] = ["3.4.34", "3.5.27"];
 /// The versions whose digests are built in.
-const ALL_RELEASES: [&str; 5] = ["3.4.34", "3.5.27", "3.5.34", "3.6.15", "3.7.2"];
+pub const ALL_RELEASES: [&str; 5] = ["3.4.34", "3.5.27", "3.5.34", "3.6.15", "3.7.2"];
 
 const DOWNLOAD_URL: &str = "https://github.com/etcd-io/etcd/releases/download";
 
