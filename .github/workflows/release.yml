@@ -1,0 +1,89 @@
+# See docs/releasing.md.
+name: Release
+on:
+  push:
+    tags: ["v*"]
+permissions:
+  contents: read
+env:
+  TEST: ${{ endsWith(github.ref_name, '-test') && 'true' || '' }}
+jobs:
+  ci:
+    uses: ./.github/workflows/ci.yml
+  build:
+    strategy:
+      matrix:
+        runner: [ubuntu-24.04, ubuntu-24.04-arm]
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 90
+    # The Containerfile's base image. Binaries that are linked with its glibc run on more systems than the runner's.
+    container: docker.io/library/rust:1.95.0-bookworm@sha256:6258907abe69656e41cd992e0b705cdcfabcbbe3db374f92ed2d47121282d4a1
+    env:
+      RUSTUP_TOOLCHAIN: 1.95.0
+    steps:
+    - uses: actions/checkout@v6
+      with:
+        persist-credentials: false
+    - run: cargo xtask release --tag "$GITHUB_REF_NAME" ${TEST:+--test} --build-only
+    - uses: actions/upload-artifact@v7
+      with:
+        name: build-${{ matrix.runner }}
+        path: target/dist
+  push:
+    needs: [ci, build]
+    runs-on: ubuntu-24.04
+    timeout-minutes: 45
+    permissions:
+      contents: read
+      packages: write
+    steps:
+    - uses: actions/checkout@v6
+      with:
+        persist-credentials: false
+    - uses: actions/download-artifact@v8
+      with:
+        pattern: build-*
+        merge-multiple: true
+        path: target/builds
+    - run: docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$TOKEN"
+      env:
+        TOKEN: ${{ github.token }}
+    - run: >-
+        cargo xtask release --tag "$GITHUB_REF_NAME" ${TEST:+--test} --builds target/builds
+        --registry "ghcr.io/${GITHUB_REPOSITORY,,}"
+        --download-url "$GITHUB_SERVER_URL/$GITHUB_REPOSITORY/releases/download/$GITHUB_REF_NAME"
+    - uses: actions/upload-artifact@v7
+      with:
+        name: dist
+        path: target/dist
+  # A separate job can be retried without a second push, which `cargo xtask release` refuses.
+  draft:
+    needs: push
+    runs-on: ubuntu-24.04
+    timeout-minutes: 15
+    permissions:
+      contents: write
+      id-token: write
+      attestations: write
+    steps:
+    - uses: actions/download-artifact@v8
+      with:
+        name: dist
+    - uses: actions/attest-build-provenance@v3
+      with:
+        subject-checksums: SHA256SUMS
+    - run: gh release create "$GITHUB_REF_NAME" --draft --verify-tag ${TEST:+--prerelease} --notes "See CHANGELOG.md." ./*
+      env:
+        GH_REPO: ${{ github.repository }}
+        GH_TOKEN: ${{ github.token }}
+  site:
+    needs: push
+    if: ${{ !endsWith(github.ref_name, '-test') }}
+    runs-on: ubuntu-24.04
+    timeout-minutes: 15
+    environment: github-pages
+    permissions:
+      pages: write
+      id-token: write
+    steps:
+    - uses: actions/deploy-pages@v5
