@@ -32,4 +32,4 @@ pub use layout::Layout;
 pub use name::{ClusterName, NameError};
 pub use node::{NoContainerSupport, Node, NodeError, Partition, Traces, Worker};
 pub use store::{alibaba, fake_gcs_server, versitygw};
-pub use tools::ToolsError;
+pub use tools::{COREDNS, ToolsError};

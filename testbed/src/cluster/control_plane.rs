@@ -178,13 +178,15 @@ impl Plan {
             "--authorization-mode=Node,RBAC".to_owned(),
             "--allow-privileged".to_owned(),
             "--profiling=false".to_owned(),
-            // This feature reads all objects from etcd every five minutes, only for a metric.
-            "--feature-gates=DetectCacheInconsistency=false".to_owned(),
             flag("--audit-policy-file", &files.audit_policy())?,
             flag("--audit-log-path", &files.audit_log())?,
             // In MB. Tests count requests in the audit log, so it must not be rotated.
             "--audit-log-maxsize=4096".to_owned(),
         ];
+        if self.tools.sets_feature_gates {
+            // This feature reads all objects from etcd every five minutes, only for a metric.
+            arguments.push("--feature-gates=DetectCacheInconsistency=false".to_owned());
+        }
         if std::env::var_os(xtask::CROWDED).is_some() {
             // Fair queueing costs CPU time, and only benchmarks send enough requests to need it.
             arguments.push("--enable-priority-and-fairness=false".to_owned());

@@ -275,6 +275,7 @@ fn bring_up(
     ];
     remember(&resources).map_err(NodeError::Record)?;
     let plan = Plan {
+        sets_feature_gates: tools.sets_feature_gates,
         layout,
         network: started.network,
         cgroup: &cgroup::name(started.namespaces.init()),

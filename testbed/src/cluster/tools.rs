@@ -36,20 +36,18 @@ const KUBERNETES: Packages = Packages {
             megabytes: 26,
             programs: &["kubectl"],
         },
-        Package {
-            file: "coredns-1.8.4-ha8f183a_0.tar.bz2",
-            sha256: "c08a38880c25d4e5ac2be81f308530d3be55a25b7ee6cbeea67552a449273c7e",
-            megabytes: 14,
-            programs: &["coredns"],
-        },
-        Package {
-            file: "kubernetes-helm-3.19.0-h519d9b9_0.conda",
-            sha256: "fe3c66055645592d83f85603ad03392cb1df5fa205786f6b3dd5e8548009a899",
-            megabytes: 13,
-            programs: &["helm"],
-        },
+        COREDNS,
+        xtask::tools::HELM,
     ],
     otherwise: "set DRUID_KUBERNETES to a directory with the binaries of Kubernetes 1.34, coredns and helm",
+};
+
+/// The DNS server of every Kubernetes version.
+pub const COREDNS: Package = Package {
+    file: "coredns-1.8.4-ha8f183a_0.tar.bz2",
+    sha256: "c08a38880c25d4e5ac2be81f308530d3be55a25b7ee6cbeea67552a449273c7e",
+    megabytes: 14,
+    programs: &["coredns"],
 };
 
 /// Helpers that supervise processes and make volumes writable.
@@ -91,6 +89,8 @@ pub(crate) struct Tools {
     pub(crate) kubernetes: PathBuf,
     /// The directory of the helper binaries.
     pub(crate) processes: PathBuf,
+    /// Whether to set the feature gates that speed up tests. Older Kubernetes versions reject them.
+    pub(crate) sets_feature_gates: bool,
 }
 
 impl Tools {
@@ -104,6 +104,16 @@ impl Tools {
         Ok(Self {
             kubernetes,
             processes,
+            sets_feature_gates: true,
+        })
+    }
+
+    /// Like [`Self::find`], for another Kubernetes version.
+    pub(crate) fn with_kubernetes(packages: &Packages) -> Result<Self, ToolsError> {
+        Ok(Self {
+            kubernetes: packages.directory()?,
+            processes: go::built(&PROCESSES, &[HELPERS])?,
+            sets_feature_gates: false,
         })
     }
 

@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use nix::sched::{CloneFlags, setns};
 use rustix::process::Signal;
+use xtask::packages::Packages;
 
 use super::super::control_plane::kubectl;
 use super::super::layout::Layout;
@@ -33,7 +34,12 @@ impl Node {
     /// Starts a node and waits until it can run pods: about 15 s, plus a few minutes on first use. Returns
     /// [`NodeError::NoContainerSupport`] if the machine cannot run containers.
     pub fn start() -> Result<Self, NodeError> {
-        Self::start_nodes(1)
+        Self::start_nodes(1, None)
+    }
+
+    /// Like [`Self::start`], with the binaries of another Kubernetes version and `coredns`.
+    pub fn start_with_kubernetes(packages: &Packages) -> Result<Self, NodeError> {
+        Self::start_nodes(1, Some(packages))
     }
 
     /// Starts a control plane that runs no pods, and `count` nodes that do. The control plane, DNS and this machine's
@@ -42,12 +48,12 @@ impl Node {
         if !WORKERS.contains(&count) {
             return Err(NodeError::WorkerCount { count });
         }
-        Self::start_nodes(count)
+        Self::start_nodes(count, None)
     }
 
-    fn start_nodes(nodes: u8) -> Result<Self, NodeError> {
+    fn start_nodes(nodes: u8, kubernetes: Option<&Packages>) -> Result<Self, NodeError> {
         machine::prepare()?;
-        let tools = Tools::find()?;
+        let tools = kubernetes.map_or_else(Tools::find, Tools::with_kubernetes)?;
         let layout = Layout::new(&fresh_directory()?);
         let mut server = String::new();
         let started = start(&layout, &tools, nodes, Hold::WhileWeRun, &mut |resources| {
@@ -139,12 +145,20 @@ impl Node {
 
     /// Listens on a free port of the node's 127.0.0.1, from which containerd pulls without TLS.
     pub fn listen(&self) -> io::Result<TcpListener> {
+        self.in_network(|| TcpListener::bind((Ipv4Addr::LOCALHOST, 0)))
+    }
+
+    /// Calls `open` in the node's network namespace. Threads that it starts stay there.
+    pub fn in_network<T: Send + 'static>(
+        &self,
+        open: impl FnOnce() -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
         let init = self.started.namespaces.init().pid();
         let network = File::open(format!("/proc/{init}/ns/net"))?;
         // `setns` affects only this thread. The socket stays in the node's network namespace.
         let thread = std::thread::spawn(move || {
             setns(network, CloneFlags::CLONE_NEWNET)?;
-            TcpListener::bind((Ipv4Addr::LOCALHOST, 0))
+            open()
         });
         let panicked = |_| io::Error::other("a thread has panicked");
         thread.join().map_err(panicked)?

@@ -78,6 +78,7 @@ pub(crate) struct Plan<'a> {
     /// The parent cgroup of all pods.
     pub(crate) cgroup: &'a str,
     pub(crate) role: Role,
+    pub(crate) sets_feature_gates: bool,
 }
 
 impl Plan<'_> {
@@ -284,9 +285,6 @@ state = "/run/containerd"
             "clusterDNS": [self.network.node()],
             "clusterDomain": DOMAIN,
             "containerRuntimeEndpoint": format!("unix://{}", self.containerd_socket().display()),
-            // The default crash loop backoff would leave tests idle for minutes.
-            "featureGates": { "KubeletCrashLoopBackOffMax": true },
-            "crashLoopBackOff": { "maxContainerRestartPeriod": "10s" },
             // Disk or memory pressure on the test machine must not evict pods.
             "enforceNodeAllocatable": [],
             "evictionHard": {},
@@ -298,6 +296,11 @@ state = "/run/containerd"
             "resolvConf": self.path("resolv.conf"),
             "serializeImagePulls": false,
         });
+        if self.sets_feature_gates {
+            // The default crash loop backoff would leave tests idle for minutes.
+            config["featureGates"] = json!({ "KubeletCrashLoopBackOffMax": true });
+            config["crashLoopBackOff"] = json!({ "maxContainerRestartPeriod": "10s" });
+        }
         if let Role::Worker(_) = self.role {
             // The kubelet renews its Lease four times per duration, so five times per grace period.
             config["nodeLeaseDurationSeconds"] = 16.into();

@@ -63,6 +63,7 @@ impl Worker {
 
     fn boot(&self) -> Result<(), NodeError> {
         let plan = Plan {
+            sets_feature_gates: true,
             layout: &self.cluster,
             network: self.network,
             cgroup: &self.cgroup(),

@@ -1,0 +1,128 @@
+//! Installs the release, follows the tutorial, and then upgrades, restores and recovers its cluster.
+
+use test_support::docs::{Block, blocks, example};
+use test_support::operator::writer::Writer;
+use test_support::operator::{etcd, eventually};
+use testbed::cluster::{COREDNS, Node};
+use testbed::packages::{Package, Packages};
+
+use crate::user::User;
+
+/// The first version in which the validation rules of CRDs are generally available.
+const OLDEST_KUBERNETES: Packages = Packages {
+    name: "oldest-kubernetes",
+    packages: &[
+        Package {
+            file: "kubernetes-server-1.29.4-hca7a7c1_0.conda",
+            sha256: "5faca8d0481bde579f00d1fda0b4a97e0b33f36526a9ea1188a75a0fbfe381d3",
+            megabytes: 73,
+            programs: &[
+                "kube-apiserver",
+                "kube-controller-manager",
+                "kube-scheduler",
+            ],
+        },
+        Package {
+            file: "kubernetes-node-1.29.4-hca7a7c1_0.conda",
+            sha256: "1b2c35e8f021cb8aa0f98c54456645bb42dd646ad32a060bf58ab0fb7942db6b",
+            megabytes: 46,
+            programs: &["kube-proxy", "kubelet"],
+        },
+        Package {
+            file: "kubernetes-client-1.29.4-hca7a7c1_0.conda",
+            sha256: "ca4a46621883ace084fc4ce3ccc36850f15f0e860b1e997f04aa88b3aeb664c9",
+            megabytes: 23,
+            programs: &["kubectl"],
+        },
+        COREDNS,
+    ],
+    otherwise: "skip this test with `--skip oldest`",
+};
+
+#[test]
+#[ignore = "slow: publishes a release and starts a node"]
+fn chart_needs_no_values() {
+    let Some(user) = User::with(Node::start) else {
+        return;
+    };
+    let chart = concat!(
+        "oci://registry.example/druid/charts/druid --version ",
+        env!("CARGO_PKG_VERSION")
+    );
+    let install = example(
+        "getting-started/installation.md",
+        "oci://",
+        &[(chart, "$CHART")],
+    );
+    let notes = user.run(&install);
+    assert!(notes.contains("This is a test release"));
+    run_lifecycle(&user);
+}
+
+#[test]
+#[ignore = "slow: publishes a release and starts a node"]
+fn manifest_works_on_the_oldest_kubernetes() {
+    let Some(user) = User::with(|| Node::start_with_kubernetes(&OLDEST_KUBERNETES)) else {
+        return;
+    };
+    user.run("kubectl apply --server-side -f install.yaml");
+    run_lifecycle(&user);
+}
+
+fn run_lifecycle(user: &User) {
+    user.run("kubectl -n druid-system rollout status deployment/druid --timeout=3m");
+    let follow = |block: &Block| match block {
+        Block::Shell(commands, 0) => drop(user.run(commands)),
+        Block::Shell(..) | Block::Object(_) => panic!("the tutorial has an unsupported block"),
+    };
+    let tutorial = blocks("getting-started/first-cluster.md");
+    let (clean_up, steps) = tutorial.split_last().unwrap();
+    steps.iter().for_each(follow);
+    upgrade(user);
+    assert_pulled_by_digest(user);
+    recover_from_backup(user);
+    follow(clean_up);
+}
+
+fn upgrade(user: &User) {
+    let writer = Writer::start(user.client("main"));
+    user.run(
+        r#"kubectl patch etcd main --type merge -p '{"spec":{"upgrade":{"version":"3.7"}}}'
+        kubectl wait etcd/main --for=jsonpath={.status.upgrade.to}=3.7.2 --timeout=5m
+        kubectl wait etcd/main --for=jsonpath={.status.upgrade.phase}=Succeeded --timeout=5m"#,
+    );
+    writer.finish();
+    assert_eq!(etcd::version(&user.client("main")).unwrap(), "3.7.2");
+}
+
+fn assert_pulled_by_digest(user: &User) {
+    let released = user.run("cat images.txt");
+    let pulls = user.run("kubectl get events -A --field-selector=reason=Pulling");
+    let images = user.run("kubectl get pods -A -o jsonpath={.items[*].spec..image}");
+    assert!(images.contains(":etcd-3.7.2-"));
+    for image in images.split_whitespace() {
+        assert!(released.lines().any(|it| it == image), "{image}");
+        assert!(pulls.contains(image), "{image}");
+    }
+}
+
+/// Deletes every volume, so that only the backup has the data.
+fn recover_from_backup(user: &User) {
+    let client = user.client("main");
+    let read = || {
+        eventually("all keys are read", || {
+            etcd::block(async { etcd::beginning(&client.channel(), "release/").await.ok() })
+        })
+    };
+    etcd::block(async { etcd::put(&client.channel(), "release/marker", "1").await }).unwrap();
+    user.run(
+        "kubectl druid snapshot main --full --wait
+        kubectl delete pvc,pods -l app.kubernetes.io/part-of=main --timeout=2m
+        kubectl wait etcd/main --for=condition=Ready=false --timeout=3m",
+    );
+    user.run(
+        "kubectl druid recover main --confirm --wait
+        kubectl wait etcd/main --for=condition=AllMembersReady --timeout=3m",
+    );
+    assert_eq!(read(), [("release/marker".to_owned(), "1".to_owned())]);
+}
