@@ -134,6 +134,7 @@ impl Input {
         temporary: &Path,
     ) -> Result<Self, StoreSelectionError> {
         let key = store.prefix.to_list() + path.trim_start_matches('/');
+        // A file on a PVC is read in place, because the data volume may have no space for a copy.
         let single = if flags.provider == Some(Provider::Local) {
             Single::Path(Path::new(&store.address).join(key.trim_start_matches('/')))
         } else {

@@ -1,7 +1,5 @@
 //! Block blobs in Azure Blob Storage.
 
-use std::sync::Once;
-
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
@@ -20,14 +18,10 @@ use crate::store::{ErrorKind, Listed};
 
 const API_VERSION: &str = "2022-11-02";
 
-/// Microsoft Defender's malware scanning adds two tags to every blob, and the usual role for backups cannot read tags.
-const SCANNER_TAGS: u32 = 2;
-
 #[derive(Debug)]
 pub(super) struct Azure {
     http: Transport,
     service: String,
-    warning: Once,
 }
 
 #[derive(Deserialize)]
@@ -85,7 +79,6 @@ impl Azure {
         let service = site.endpoint.as_ref().unwrap_or(&account.endpoint);
         Self {
             http,
-            warning: Once::new(),
             service: service.trim_end_matches('/').to_owned(),
         }
     }
@@ -98,17 +91,10 @@ impl Azure {
         let mut all = Vec::new();
         let pages = paginate(&self.http, call(Method::GET, url), prefix, |response| {
             let Page { blobs, next_marker } = xml_page(response.body())?;
-            if blobs
-                .all
-                .iter()
-                .any(|it| it.tags.is_none() && it.properties.tags == SCANNER_TAGS)
-            {
-                self.warning.call_once(|| tracing::warn!("blobs with two unreadable tags count as scanned by Microsoft Defender, and not as excluded; grant the permission to read tags"));
-            }
             all.extend(blobs.all.into_iter().map(|it| Listed {
                 may_be_excluded: match it.tags {
                     Some(tags) => tags.tag_set.tag.iter().any(|it| it.key == EXCLUDE),
-                    None => !matches!(it.properties.tags, 0 | SCANNER_TAGS),
+                    None => it.properties.tags > 0,
                 },
                 ..Listed::new(
                     it.name,

@@ -192,7 +192,7 @@ ok(&serde_json::json!({ "items": [item], "kind": "storage#objects", "nextPageTok
 }
 
 #[tokio::test]
-async fn unreadable_azure_tags_block_a_restore_unless_they_are_those_of_the_malware_scan() {
+async fn unreadable_azure_tags_block_a_restore() {
     for tags in 0..4 {
         let server = Scripted::start(move |head, _| {
             if head.contains("=tags") {
@@ -207,7 +207,7 @@ async fn unreadable_azure_tags_block_a_restore_unless_they_are_those_of_the_malw
         .await;
         let files = [("storageAccount", "a"), ("storageKey", "aw==")];
         let location = server.location(Provider::Abs, "AZURE_APPLICATION_CREDENTIALS", &files);
-        assert_eq!(location.listing().await.is_ok(), matches!(tags, 0 | 2));
+        assert_eq!(location.listing().await.is_ok(), tags == 0);
     }
 }
 
