@@ -67,7 +67,7 @@ impl Service for Health {
             // The metrics of 10,000 Etcds are 35 MB of text.
             "/metrics" => {
                 let metrics = fmt::from_fn(|f| self.write_metrics(f));
-                gzip::reply(request.headers(), METRICS, metrics)
+                gzip::reply(METRICS, metrics)
             }
             _ => serve::text(StatusCode::NOT_FOUND, "404 page not found\n"),
         }

@@ -149,11 +149,13 @@ async fn requests<S: Service>(
             request.extensions_mut().insert(busy.clone());
             request.extensions_mut().insert(caller);
             let _working = busy.begin();
+            let accepts_gzip = gzip::is_accepted(request.headers());
             let mut answer = service.answer(request).await;
             if tls {
                 secure(&mut answer);
             }
-            Ok::<_, Infallible>(response_budget.hold(answer, &late).await)
+            let answer = response_budget.hold(answer, &late).await;
+            Ok::<_, Infallible>(gzip::negotiate(answer, accepts_gzip))
         }
     });
     let serving = http1::Builder::new()

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::StatusCode;
-use http_body_util::{BodyExt as _, Collected, Full};
+use http::{Response, StatusCode};
+use http_body_util::{BodyExt as _, Collected};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
 use super::{ServerResponse, text};
@@ -41,18 +41,18 @@ impl AsRef<[u8]> for BudgetedBody {
 
 impl ResponseBudget {
     /// Reserves capacity for a response, or returns status 503. Notifies `late` if the client does not read it in time.
-    pub(super) async fn hold(&self, answer: ServerResponse, late: &Arc<Notify>) -> ServerResponse {
+    pub(super) async fn hold(&self, answer: ServerResponse, late: &Arc<Notify>) -> Response<Bytes> {
         let (head, body) = answer.into_parts();
         // The body is already in memory, so this does not wait.
         let bytes = body.collect().await.map(Collected::to_bytes);
         let bytes = bytes.unwrap_or_default();
         if bytes.len() <= SMALL {
-            return ServerResponse::from_parts(head, Full::new(bytes));
+            return Response::from_parts(head, bytes);
         }
         let permit = Arc::clone(&self.0).acquire_many_owned(kib(bytes.len()));
         let Ok(Ok(permit)) = tokio::time::timeout(ACQUIRE_TIMEOUT, permit).await else {
             let why = "too many large responses in progress; retry later\n";
-            return text(StatusCode::SERVICE_UNAVAILABLE, why);
+            return text(StatusCode::SERVICE_UNAVAILABLE, "").map(|_| why.into());
         };
         let taken = Arc::new(());
         let (is_held, late) = (Arc::downgrade(&taken), Arc::clone(late));
@@ -67,6 +67,6 @@ impl ResponseBudget {
             _permit: permit,
             _taken: taken,
         };
-        ServerResponse::from_parts(head, Full::new(Bytes::from_owner(held)))
+        Response::from_parts(head, Bytes::from_owner(held))
     }
 }
