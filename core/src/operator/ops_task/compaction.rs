@@ -69,7 +69,14 @@ fn lacks_pod(job: &Job, now: Timestamp) -> bool {
         .start_time
         .as_ref()
         .is_some_and(|it| now.duration_since(it.0) >= POD_TIMEOUT);
+    // The Job controller lists a finished pod here before it counts that pod.
+    let mut uncounted = status
+        .uncounted_terminated_pods
+        .iter()
+        .flat_map(|it| [&it.succeeded, &it.failed])
+        .flatten();
     is_due
+        && uncounted.all(Vec::is_empty)
         && [status.active, status.succeeded, status.failed]
             .iter()
             .all(|it| it.unwrap_or(0) == 0)
@@ -186,6 +193,10 @@ mod tests {
             [14, 15].map(|it| seen(&job, it)),
             [JobState::Running, JobState::WithoutPod]
         );
+        let mut finished = job.clone();
+        let uncounted = &mut finished.status.as_mut().unwrap().uncounted_terminated_pods;
+        uncounted.get_or_insert_default().succeeded = Some(vec!["pod".to_owned()]);
+        assert!(!lacks_pod(&finished, Timestamp::MAX));
         job.status.as_mut().unwrap().active = Some(1);
         assert_eq!(seen(&job, 15), JobState::Running);
     }
