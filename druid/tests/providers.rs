@@ -328,9 +328,15 @@ fn collects(store: &StoreAccess, url: &str, log: &Path) -> i64 {
         .stderr(File::create(log).unwrap());
     store.once("full", url);
     let mut running = KillOnDrop(snapshot.spawn().unwrap());
-    until("expired snapshots are deleted", || {
-        store.listed().len() == 1
-    });
+    // The timeout applies to each deletion, because Swift shares the CPUs with other tests.
+    let mut left = usize::MAX;
+    while left > 1 {
+        let before = left;
+        until("an expired snapshot is deleted", || {
+            left = store.listed().len();
+            left < before
+        });
+    }
     assert_eq!(running.0.try_wait().unwrap(), None);
     last
 }
