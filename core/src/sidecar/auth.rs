@@ -283,6 +283,21 @@ mod tests {
     }
 
     #[test]
+    fn a_follower_only_sets_a_password_and_only_if_it_has_an_empty_one() {
+        let report = |empty: Option<&str>| AuthReport {
+            desired: Some(true),
+            version: Version::new(3, 4, 34),
+            has_users: true,
+            empty_passwords: empty.map(str::to_owned),
+            progress: AuthProgress::Pending,
+        };
+        let set = AuthStep::SetPassword(ROOT.to_owned(), Password("a".to_owned()));
+        assert!(report(Some(ROOT)).is_repaired_by(&set));
+        assert!(!report(None).is_repaired_by(&set));
+        assert!(!report(Some(ROOT)).is_repaired_by(&AuthStep::Enable));
+    }
+
+    #[test]
     fn a_saved_password_equals_a_typed_one() {
         for saved in [
             &b" a"[..],

@@ -3,6 +3,7 @@
 use serde_json::{Value, json};
 use test_support::operator::etcd::{self, Address};
 use test_support::operator::namespace::Namespace;
+use test_support::operator::writer::Writer;
 use test_support::operator::{NEW, Operator, eventually};
 
 use super::docs::Shell;
@@ -76,4 +77,35 @@ fn an_etcd_is_recreated_on_the_version_of_its_volumes() {
         report.contains("cannot restore encrypted backups"),
         "{report}"
     );
+}
+
+#[test]
+#[ignore = "slow: replaces three members"]
+fn the_storage_class_is_changed_by_recreating_the_etcd_and_replacing_its_members() {
+    let Some(operator) = Operator::shared().filter(|_| has_age()) else {
+        return;
+    };
+    let _shared = Operator::share();
+    let ns = Namespace::new(operator, "storage-class");
+    let shell = Shell::new(&ns);
+    let mut spec = start(&ns, &shell);
+    check_and_write(&ns, &shell, 1);
+    let certificate = credentials(&ns, "main-client-tls");
+    let class = ns.kubectl(&["get", "storageclass", "host-path", "-o", "json"]);
+    let mut class: Value = serde_json::from_str(&class).unwrap();
+    class["metadata"] = json!({ "name": "faster" });
+    ns.operator.cluster.apply(&[class]);
+
+    ns.kubectl(&["delete", "etcd", "main"]);
+    spec["storageClass"] = json!("faster");
+    ns.ready("main", &spec);
+    let writer = Writer::start(address(&ns, certificate));
+    shell.run(
+        "for n in 0 1 2; do kubectl druid replace main main-$n --wait; done",
+        0,
+    );
+    writer.finish();
+    check_and_write(&ns, &shell, 2);
+    let classes = shell.output("kubectl get pvc -o jsonpath='{.items[*].spec.storageClassName}'");
+    assert_eq!(classes, "faster faster faster");
 }
