@@ -21,6 +21,17 @@ pub(super) fn changes(before: &Value, after: &Value) -> Value {
     Value::Object(patch)
 }
 
+/// Like [`changes`], but repeats the unchanged fields, because the stored object may lack some fields of `before`.
+pub(super) fn replacement(before: &Value, mut after: Value) -> Value {
+    if let (Value::Object(before), Value::Object(after)) = (before, &mut after) {
+        for (name, old) in before {
+            let new = after.entry(name).or_insert(Value::Null);
+            *new = replacement(old, new.take());
+        }
+    }
+    after
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::json;
@@ -34,5 +45,12 @@ mod tests {
         let patch = json!({ "b": { "c": 4, "d": null }, "e": [1], "f": { "g": 5 } });
         assert_eq!(changes(&before, &after), patch);
         assert_eq!(changes(&Value::Null, &after), after);
+    }
+
+    #[test]
+    fn replacement_removes_nested_fields_and_repeats_the_others() {
+        let before = json!({ "a": 1, "b": { "c": 2, "d": { "e": 3 } } });
+        let patch = replacement(&before, json!({ "a": 1, "b": { "c": 2 } }));
+        assert_eq!(patch, json!({ "a": 1, "b": { "c": 2, "d": null } }));
     }
 }

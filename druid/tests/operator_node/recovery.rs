@@ -178,6 +178,7 @@ fn the_guide_recovers_a_cluster_from_its_only_surviving_member() {
     let result = &status["result"];
     assert_eq!(text(&result["recoveredFrom"]), survivor, "{status:#}");
     assert_eq!(result["recoveredWith"], "Member", "{status:#}");
+    assert!(result["backupVersion"].is_null(), "{result:#}");
     assert!(
         result["backupRevision"].as_i64().unwrap() >= 1,
         "{status:#}"
@@ -232,6 +233,7 @@ fn members_whose_volumes_are_older_than_the_store_recover_from_the_backup() {
     recover(&ns, "recover", &json!({}));
     let result = &await_success(&ns, "recover")["result"];
     assert_eq!(result["recoveredWith"], "Backup", "{result:#}");
+    assert!(result["backupVersion"].is_null(), "{result:#}");
     assert_eq!(result["sourceRevision"], latest, "{result:#}");
     await_recovered(&ns);
 }

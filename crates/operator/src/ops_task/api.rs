@@ -17,6 +17,7 @@ use serde_json::{Value, json};
 use super::watches::parse;
 use super::{Counts, Object, Settings};
 use crate::events::EventRecorder;
+use crate::merge_patch::replacement;
 use crate::permissions;
 use crate::request::{ApiError, ignore_not_found, with_timeout};
 use crate::store::{Namespaces, api};
@@ -101,8 +102,11 @@ impl Apis {
     ) -> Result<(), ApiError> {
         let (api, name) = self.of(object);
         let status = match &object.0 {
-            Ok(task) => task.status_to_store(status.clone()),
-            Err(_) => status.clone(),
+            Ok(task) => replacement(
+                &json!(task.status),
+                json!(task.status_to_store(status.clone())),
+            ),
+            Err(_) => json!(status),
         };
         let patch = json!({
             "metadata": { "resourceVersion": object.meta().resource_version },
