@@ -72,6 +72,7 @@ imageVectorOverwrite: {}
 monitoring:
   enabled: false
   labels: {}  # labels by which your Prometheus selects monitors and rules
+  runbookURL: ""  # the URL of docs/runbooks/alerts.md in your repository or on your site, for the annotation runbook_url
 
 # The operator's configuration file (etcd-druid's OperatorConfiguration), without apiVersion and kind. Changing it
 # restarts the operator.

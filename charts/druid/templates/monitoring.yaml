@@ -13,7 +13,11 @@ metadata:
     {{- end }}
 spec:
   {{- /* Runbook commands name the default namespace; substitute the release's namespace. */}}
-  {{- $.Files.Get (printf "files/monitoring/%s.yaml" $kind) | replace "druid-system" $.Release.Namespace | nindent 2 }}
+  {{- $spec := $.Files.Get (printf "files/monitoring/%s.yaml" $kind) | replace "druid-system" $.Release.Namespace }}
+  {{- with $.Values.monitoring.runbookURL }}
+  {{- $spec = replace "docs/runbooks/alerts.md#" (print . "#") $spec }}
+  {{- end }}
+  {{- $spec | nindent 2 }}
 {{- end }}
 ---
 apiVersion: v1
