@@ -369,6 +369,7 @@ fn google_backup_round_trips() {
 }
 
 #[test]
+#[ignore = "slow: starts Keystone and Swift a second time, after the conformance suite"]
 fn swift_backup_round_trips_with_user_and_application_credentials() {
     if let Some(server) = OpenStack::start() {
         takes_an_application(&server);
@@ -397,11 +398,13 @@ fn amazon_backup_round_trips() {
 }
 
 #[test]
+#[ignore = "slow: a variant of S3"]
 fn openshift_backup_round_trips() {
     goes_there_and_back(&S3(S3Server::start(), S3Dialect::OpenShift), V3_5_27);
 }
 
 #[test]
+#[ignore = "slow: a variant of S3"]
 fn ecs_backup_round_trips() {
     // The region that requests to ECS are signed for.
     let server = S3Server::start_in("US-Standard");

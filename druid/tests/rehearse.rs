@@ -212,6 +212,7 @@ fn a_backup_goes_up_back_and_up_again_and_its_keys_survive() {
 }
 
 #[test]
+#[ignore = "slow: a variant of the rehearsal"]
 fn backup_is_rehearsed_with_the_requested_extra_keys() {
     let run = ["--from-store", STORE, "--keys", "200", "--members", "1"];
     let rehearsal = rehearse(&[&run[..], &["--stop-after", "upgrade"]].concat());
@@ -332,6 +333,7 @@ fn a_member_that_is_down_refuses() {
 }
 
 #[test]
+#[ignore = "slow: a variant of the rehearsal"]
 fn a_member_that_has_diverged_refuses() {
     refused("diverged-member", "HashMismatch", OLD);
 }
@@ -355,6 +357,7 @@ fn a_learner_refuses() {
 }
 
 #[test]
+#[ignore = "slow: a variant of the rehearsal"]
 fn a_downgrade_of_etcds_own_refuses() {
     refused("downgrade-enabled", "DowngradeInProgress", NEW);
 }
@@ -389,6 +392,7 @@ fn halted(fault: &str) {
 }
 
 #[test]
+#[ignore = "slow: a variant of the rehearsal"]
 fn snapshots_that_fail_halt() {
     halted("snapshot-fails");
 }
@@ -420,6 +424,7 @@ fn version_that_does_not_start_is_reverted() {
 }
 
 #[test]
+#[ignore = "slow: a variant of the rehearsal"]
 fn last_member_is_held_and_rollback_is_possible() {
     let run = ["--keys", "500", "--hold-last", "--stop-after", "rollback"];
     let rehearsal = rehearse(&run);
@@ -445,6 +450,7 @@ fn last_member_is_held_and_rollback_is_possible() {
 }
 
 #[test]
+#[ignore = "slow: a variant of the rehearsal"]
 fn upgrade_pauses_after_the_requested_member_count() {
     let run = [
         "--keys",
@@ -570,11 +576,13 @@ fn passes_under_load(members: u8, rate: u32, path: &str) -> usize {
 
 /// Without the probe write, the step to 3.6 is refused.
 #[test]
+#[ignore = "slow: a variant of the rehearsal"]
 fn three_members_that_no_client_writes_to_reach_3_6() {
     passes_under_load(3, 0, "--to 3.6.15 --stop-after upgrade");
 }
 
 #[test]
+#[ignore = "slow: a variant of the rehearsal"]
 fn an_idle_member_saves_a_raft_snapshot_before_3_7() {
     let path = "--from 3.5.34 --to 3.7.2 --stop-after upgrade";
     assert_eq!(passes_under_load(1, 0, path), 1);

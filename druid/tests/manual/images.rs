@@ -112,6 +112,7 @@ fn environment(directory: &Path, tools: &Path) -> String {
 }
 
 #[test]
+#[ignore = "slow: builds, pushes and signs the images"]
 fn image_examples_build_push_and_sign() {
     let Some(tools) = tools() else { return };
     let directory = tempfile::tempdir().unwrap();

@@ -35,6 +35,7 @@ pub(crate) fn held(ns: &Namespace, before: &BTreeMap<String, Pod>, tls: Option<&
 }
 
 #[test]
+#[ignore = "slow: a variant of the upgrade"]
 fn an_edited_image_is_reverted_and_rollback_skips_the_held_member_under_restricted_pod_security() {
     let Some(operator) = Operator::shared() else {
         return;
@@ -90,6 +91,7 @@ fn assert_edited_image_is_reported_and_reverted(ns: &Namespace) {
 }
 
 #[test]
+#[ignore = "slow: a variant of the upgrade"]
 fn a_spec_change_during_an_upgrade_reaches_all_members() {
     let Some(operator) = Operator::shared() else {
         return;

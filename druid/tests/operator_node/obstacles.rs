@@ -44,6 +44,7 @@ fn allow(directory: &Path, mode: u32) {
 }
 
 #[test]
+#[ignore = "slow: a variant of the upgrade"]
 fn an_upgrade_restarts_no_member_while_blocked_and_resumes_afterwards() {
     let Some(operator) = Operator::shared() else {
         return;

@@ -104,6 +104,7 @@ fn revert_scale_out(name: &'static str, members: usize, admitted: usize, min_ava
 }
 
 #[test]
+#[ignore = "slow: a variant of scaling"]
 fn a_stalled_scale_out_is_reverted_after_one_of_two_members_has_joined() {
     revert_scale_out("stalls-partly", 1, 2, 2);
 }

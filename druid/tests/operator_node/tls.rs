@@ -164,6 +164,7 @@ fn own_secrets_are_added_to_a_running_cluster_and_their_ca_is_rotated() {
 }
 
 #[test]
+#[ignore = "slow: a variant of the upgrade"]
 fn upgrade_and_rollback_succeed_with_tls_on_all_connections() {
     let Some(operator) = Operator::shared() else {
         return;

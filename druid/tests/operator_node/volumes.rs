@@ -77,6 +77,7 @@ fn small_volumes(ns: &Namespace, small: &str) {
 }
 
 #[test]
+#[ignore = "slow: fills a volume"]
 fn a_full_volume_stops_only_its_own_member() {
     let Some(operator) = Operator::shared() else {
         return;

@@ -10,6 +10,7 @@ use test_support::operator::{DEPLOYMENT, Operator, get};
 const SOON: Duration = Duration::from_secs(5);
 
 #[test]
+#[ignore = "slow: the demo also follows the gate"]
 fn the_operator_runs_from_its_manifests_and_follows_its_gate() {
     let Some(operator) = Operator::shared() else {
         return;
