@@ -8,6 +8,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
+use druid_core::api::names::{ETCD_SCHEME, SIDECAR_SCHEME};
 use exported::Exported;
 use expression::Expression;
 use serde_json::{Value, json};
@@ -194,6 +195,72 @@ fn tool() -> Option<PathBuf> {
         }
         Err(why) => panic!("{why}"),
     }
+}
+
+/// Returns the `container` label and the URL of each target that Prometheus derives from a pod. `tls` are its annotations.
+fn targets(promtool: &Path, tls: &[&str]) -> Vec<String> {
+    let monitors = monitoring::monitors();
+    let mut found = Vec::new();
+    for endpoint in monitors[1]["spec"]["podMetricsEndpoints"]
+        .as_array()
+        .unwrap()
+    {
+        let ports = [
+            ("etcd", "client", 2379),
+            ("etcd", "server", 2380),
+            ("backup-restore", "server", 8080),
+        ];
+        let discovered = ports.iter().filter(|it| endpoint["port"] == it.1).map(|(container, _, port)| {
+            let mut labels = json!({ "container": container, "__meta_kubernetes_pod_container_name": container });
+            for name in tls {
+                let name = name.replace(['.', '/', '-'], "_");
+                labels[format!("__meta_kubernetes_pod_annotation_{name}")] = json!("https");
+            }
+            json!({ "targets": [format!("localhost:{port}")], "labels": labels })
+        });
+        let config = json!({ "scrape_configs": [{
+            "job_name": "job", "metrics_path": endpoint["path"], "relabel_configs": endpoint["relabelings"],
+            "static_configs": discovered.collect::<Vec<_>>(),
+        }] });
+        let file = tempfile::NamedTempFile::new().unwrap();
+        fs::write(&file, config.to_string().replace("Label", "_label")).unwrap();
+        let mut check = Command::new(promtool);
+        check.args(["check", "service-discovery", "--timeout=1s"]);
+        let output = check.arg(file.path()).arg("job").output().unwrap();
+        let all: Vec<Value> = serde_json::from_slice(&output.stdout).unwrap();
+        found.extend(all.iter().filter_map(|target| {
+            let label = |name: &str| target["labels"][name].as_str();
+            let (scheme, address, path) = (
+                label("__scheme__")?,
+                label("__address__")?,
+                label("__metrics_path__")?,
+            );
+            Some(format!(
+                "{} {scheme}://{address}{path}",
+                label("container")?
+            ))
+        }));
+    }
+    found
+}
+
+#[test]
+fn prometheus_scrapes_each_container_once_without_a_client_certificate() {
+    let Some(promtool) = tool() else { return };
+    assert_eq!(
+        targets(&promtool, &[]),
+        [
+            "etcd http://localhost:2379/metrics",
+            "backup-restore http://localhost:8080/metrics"
+        ]
+    );
+    assert_eq!(
+        targets(&promtool, &[ETCD_SCHEME, SIDECAR_SCHEME]),
+        [
+            "backup-restore https://localhost:8080/metrics",
+            "etcd https://localhost:8080/member/metrics"
+        ]
+    );
 }
 
 /// Writes a Prometheus rule file.

@@ -111,7 +111,7 @@ async fn applying_twice_changes_nothing_and_drift_is_what_applying_would_change(
     // The API server normalizes these user-defined values.
     etcd["spec"]["volumes"] = json!([
         { "name": "scratch", "emptyDir": { "sizeLimit": "1024Mi", "medium": "" } },
-        { "name": "host", "hostPath": { "path": "/x" } },
+        { "name": "host", "hostPath": { "path": "/etc/gardener/local-backupbuckets/x" } },
         { "name": "token", "projected": { "sources": [
             { "serviceAccountToken": { "path": "token", "audience": "" } },
         ] } },

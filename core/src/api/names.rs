@@ -73,6 +73,10 @@ pub const CONFIG_CHECKSUM: &str = "checksum/etcd-configmap";
 pub const CONFIG_REFRESH: &str = "druid.gardener.cloud/config-refresh";
 /// Annotation of a pod: its state when its images were last patched.
 pub const PATCHED: &str = "druid.gardener.cloud/images-patched";
+/// `https` on a pod whose etcd uses TLS for clients. The chart's `PodMonitor` reads it.
+pub const ETCD_SCHEME: &str = "druid.gardener.cloud/etcd-scheme";
+/// `https` on a pod whose sidecar uses TLS.
+pub const SIDECAR_SCHEME: &str = "druid.gardener.cloud/sidecar-scheme";
 /// Label of a pod: its StatefulSet revision.
 pub const REVISION: &str = "controller-revision-hash";
 /// Annotation of a member Lease, set by the sidecar: whether the member uses peer TLS.

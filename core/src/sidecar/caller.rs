@@ -1,12 +1,21 @@
-//! Authorization for the sidecar's HTTP API. Read-only routes are open to every client, except the hash of the data.
+//! Authorization for the sidecar's HTTP API. Routes that only report status or metrics are open to every client.
 
 use thiserror::Error;
+
+use super::recovery::test_restore::POINT_ROUTE;
+use super::relay::RESTORE_TEST_ROUTE;
+
+/// Carries the UID of the member Lease, which shows that the caller may read that Lease. `kubectl druid` cannot present
+/// a certificate, because the API server proxies its requests.
+pub const LEASE_UID_HEADER: &str = "druid-lease-uid";
 
 /// The client that sent a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Caller {
     /// Whether the request comes from the sidecar's own pod.
     pub in_pod: bool,
+    /// Whether the request has the correct [`LEASE_UID_HEADER`].
+    pub reads_lease: bool,
     /// Whether the client has a trusted certificate. `None` if the sidecar does not request client certificates.
     pub known: Option<bool>,
 }
@@ -17,30 +26,25 @@ pub struct Caller {
     "ClientCertificate: {path} requires a client certificate signed by the CA in \
      spec.backup.tls; use the certificate in clientTLSSecretRef"
 )]
-pub struct Unknown {
-    path: &'static str,
+pub struct Unknown<'a> {
+    path: &'a str,
 }
-
-/// Each protected route, and whether `start-etcd` calls it. `start-etcd` has no client certificate.
-const PROTECTED_ROUTES: [(&str, bool); 5] = [
-    ("/initialization/start", true),
-    // In etcd-backup-restore, reading the result resets it.
-    ("/initialization/status", true),
-    // The hashes of two consecutive revisions reveal a checksum of the write between them.
-    ("/member/hash", false),
-    ("/snapshot/delta", false),
-    ("/snapshot/full", false),
-];
 
 /// Checks that `caller` may request `path`.
 ///
 /// # Errors
 /// Fails if the route requires a client certificate that the caller lacks.
-pub fn allowed(caller: Caller, path: &str) -> Result<(), Unknown> {
-    let Some((path, starts_etcd)) = PROTECTED_ROUTES.into_iter().find(|it| it.0 == path) else {
-        return Ok(());
+pub fn allowed(caller: Caller, path: &str) -> Result<(), Unknown<'_>> {
+    let is_exempt = match path {
+        // `start-etcd` has no client certificate. In etcd-backup-restore, reading the result resets it.
+        "/initialization/start" | "/initialization/status" => caller.in_pod,
+        "/backup/restorable" => caller.reads_lease,
+        // The hashes of two consecutive revisions reveal a checksum of the write between them.
+        "/member/hash" | "/snapshot/delta" | "/snapshot/full" | "/snapshot/verify"
+        | POINT_ROUTE | RESTORE_TEST_ROUTE => false,
+        _ => true,
     };
-    if caller.known.unwrap_or(true) || (starts_etcd && caller.in_pod) {
+    if is_exempt || caller.known.unwrap_or(true) {
         return Ok(());
     }
     Err(Unknown { path })
@@ -52,9 +56,26 @@ mod tests {
 
     #[test]
     fn protected_routes_require_a_trusted_client() {
-        let known = |known, in_pod| Caller { in_pod, known };
+        let known = |known, in_pod| Caller {
+            in_pod,
+            reads_lease: false,
+            known,
+        };
+        let plugin = Caller {
+            reads_lease: true,
+            ..known(Some(false), false)
+        };
         let may = |caller, path| allowed(caller, path).is_ok();
-        for path in ["/snapshot/full", "/snapshot/delta", "/member/hash"] {
+        for path in [
+            "/snapshot/full",
+            "/snapshot/delta",
+            "/member/hash",
+            "/snapshot/verify",
+            "/backup/restorable",
+            POINT_ROUTE,
+            RESTORE_TEST_ROUTE,
+        ] {
+            assert_eq!(may(plugin, path), path == "/backup/restorable");
             assert!(may(known(None, false), path));
             assert!(may(known(Some(true), false), path));
             assert!(!may(known(Some(false), false), path));

@@ -109,15 +109,19 @@ impl Http {
         Ok(Err(why))
     }
 
+    pub async fn metrics(&self, deadline: Duration) -> Result<Bytes, Error> {
+        self.ok("GET /metrics", "/metrics", deadline).await
+    }
+
     /// Returns the database quota in bytes, or `None` if the metric is missing.
     pub async fn quota(&self, deadline: Duration) -> Result<Option<u64>, Error> {
-        let body = self.ok("GET /metrics", "/metrics", deadline).await?;
+        let body = self.metrics(deadline).await?;
         Ok(quota_of(&body))
     }
 
     /// Returns the number of raft snapshots that the member has saved since it started.
     pub(crate) async fn raft_snapshots(&self, deadline: Duration) -> Result<Option<u64>, Error> {
-        let body = self.ok("GET /metrics", "/metrics", deadline).await?;
+        let body = self.metrics(deadline).await?;
         Ok(metric(
             &body,
             "etcd_debugging_snap_save_total_duration_seconds_count",
@@ -126,13 +130,13 @@ impl Http {
 
     /// Returns the start time of the process in Unix seconds, or `None` if the metric is missing.
     pub async fn start_time(&self, deadline: Duration) -> Result<Option<u64>, Error> {
-        let body = self.ok("GET /metrics", "/metrics", deadline).await?;
+        let body = self.metrics(deadline).await?;
         Ok(metric(&body, "process_start_time_seconds"))
     }
 
     /// Returns the auth revision, or `None` if the metric is missing.
     pub(super) async fn auth_revision(&self, deadline: Duration) -> Result<Option<u64>, Error> {
-        let body = self.ok("GET /metrics", "/metrics", deadline).await?;
+        let body = self.metrics(deadline).await?;
         Ok(metric(&body, "etcd_debugging_auth_revision"))
     }
 
@@ -142,7 +146,7 @@ impl Http {
         deadline: Duration,
     ) -> Result<Option<Compactions>, Error> {
         const ENDED: &str = "etcd_debugging_mvcc_db_compaction_total_duration_milliseconds_count";
-        let body = self.ok("GET /metrics", "/metrics", deadline).await?;
+        let body = self.metrics(deadline).await?;
         let both = metric(&body, ENDED).zip(metric(&body, "process_start_time_seconds"));
         Ok(both.map(|(ended, started)| Compactions { ended, started }))
     }

@@ -16,6 +16,8 @@ use druid_core::operator::ops_task::{
     restore_check,
 };
 use druid_core::operator::render::Spec;
+use druid_core::operator::status::Lookup;
+use druid_core::sidecar::caller::LEASE_UID_HEADER;
 use druid_core::sidecar::member::{merge, parse_answer};
 use druid_etcd::members::Members;
 use futures_util::future::join_all;
@@ -29,6 +31,7 @@ use super::output::eprint_line;
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(5);
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(8);
 const LIST_TIMEOUT: Duration = Duration::from_secs(15);
+const TEST_RESTORE_PATH: &str = "backup/restorable";
 /// Allows for the largest backups.
 const TEST_RESTORE_TIMEOUT: Duration = Duration::from_mins(30);
 /// Responses are untrusted, because the tenant chooses the sidecar image.
@@ -153,13 +156,7 @@ impl Cluster {
             eprint_line(format_args!(
                 "running a test restore of the latest backup on {pod}"
             ));
-            let answer = self.ask(
-                &client,
-                spec,
-                pod,
-                "backup/restorable",
-                TEST_RESTORE_TIMEOUT,
-            );
+            let answer = self.ask(&client, spec, pod, TEST_RESTORE_PATH, TEST_RESTORE_TIMEOUT);
             check.tested = match answer.await {
                 // etcd-backup-restore has no such route.
                 Ok((404, _)) => continue,
@@ -194,6 +191,15 @@ impl Cluster {
         chain(status, &body)
     }
 
+    async fn lease_uid(&self, spec: &Spec, pod: &str) -> Option<String> {
+        let member = spec.member((0..spec.replicas).find(|at| spec.pod(*at) == pod)?);
+        let Lookup::Found(leases) = self.leases(&spec.identity.name).await else {
+            return None;
+        };
+        let mut all = leases.into_iter().map(|it| it.metadata);
+        all.find(|it| it.name.as_ref() == Some(&member))?.uid
+    }
+
     async fn ask(
         &self,
         client: &Client,
@@ -206,8 +212,14 @@ impl Cluster {
         let scheme = if tls { "https:" } else { "" };
         let (namespace, port) = (&self.namespace, spec.ports.backup);
         let url = format!("/api/v1/namespaces/{namespace}/pods/{scheme}{pod}:{port}/proxy/{path}");
-        let request = Request::get(url).body(Body::empty());
-        let request = request.map_err(|it| it.to_string())?;
+        let mut request = Request::get(url);
+        if tls
+            && path == TEST_RESTORE_PATH
+            && let Some(uid) = self.lease_uid(spec, pod).await
+        {
+            request = request.header(LEASE_UID_HEADER, uid);
+        }
+        let request = request.body(Body::empty()).map_err(|it| it.to_string())?;
         let answered = tokio::time::timeout(deadline, async {
             let response = client.send(request).await;
             let response = response.map_err(|it| it.to_string())?;

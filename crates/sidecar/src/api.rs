@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use druid_common::web::serve::{self, ServerResponse, Service};
 use druid_core::etcd::Revision;
-use druid_core::sidecar::caller::{Caller, allowed};
+use druid_core::sidecar::caller::{Caller, LEASE_UID_HEADER, allowed};
 use druid_core::sidecar::initialize::Mode;
 use druid_core::sidecar::metrics::Gauge;
 use druid_core::sidecar::recovery::test_restore::{
@@ -25,6 +25,7 @@ use super::clients::Clients;
 use super::delegate::{self, Delegate};
 use super::initialization::Initialization;
 use super::leadership::{Leadership, Refresh};
+use super::leases::{self, Leases};
 use super::metrics::SharedMetrics;
 use super::mounted_config::{MountedError, Source};
 use super::parts::{self, BoxFuture, NoSnapshot, Snapshots};
@@ -33,6 +34,8 @@ use super::seed::Seed;
 const JSON: &str = "application/json";
 /// The timeout of each request to the local member. `/member` takes three times as long if the member hangs.
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(2);
+/// Prometheus's default scrape timeout.
+const METRICS_TIMEOUT: Duration = Duration::from_secs(10);
 const METRICS_CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 #[derive(Debug, Error)]
@@ -51,6 +54,7 @@ enum RenderError {
 pub(crate) struct Api {
     pub(crate) source: Source,
     pub(crate) clients: Arc<Clients>,
+    pub(crate) leases: Arc<Leases>,
     pub(crate) initialization: Arc<Initialization>,
     pub(crate) leadership: watch::Receiver<Leadership>,
     pub(crate) refresh: Refresh,
@@ -63,7 +67,12 @@ impl Service for Api {
     async fn answer(&self, request: Request<Incoming>) -> ServerResponse {
         let uri = request.uri();
         let caller = request.extensions().get::<serve::Caller>();
+        let reads_lease = match request.headers().get(LEASE_UID_HEADER) {
+            Some(sent) => self.lease_uid().await.is_some_and(|it| it == *sent),
+            None => false,
+        };
         let caller = Caller {
+            reads_lease,
             in_pod: caller.is_some_and(|it| it.address.is_loopback()),
             known: caller.and_then(|it| it.known),
         };
@@ -75,6 +84,17 @@ impl Service for Api {
 }
 
 impl Api {
+    async fn lease_uid(&self) -> Option<String> {
+        let member = self.source.member_config().ok()?.name;
+        let lease = self
+            .leases
+            .api()?
+            .lease(&member.0, leases::DEADLINE)
+            .await
+            .ok()?;
+        lease["metadata"]["uid"].as_str().map(str::to_owned)
+    }
+
     /// Answers a request whose caller is authorized.
     pub(super) async fn route(&self, request: &Request<()>) -> ServerResponse {
         let uri = request.uri();
@@ -97,6 +117,7 @@ impl Api {
             },
             "/metrics" => self.metrics().await,
             "/member" => self.member().await,
+            "/member/metrics" => self.member_metrics().await,
             "/member/files" => self.member_files().await,
             hashing::ROUTE => self.hash(query).await,
             delegate::HISTORY => self.history(query).await,
@@ -253,6 +274,14 @@ impl Api {
         match serde_json::to_value(&seen) {
             Ok(seen) => json(StatusCode::OK, &seen),
             Err(error) => serve::text(StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n")),
+        }
+    }
+
+    /// Forwards etcd's metrics, so that Prometheus needs no client certificate, which would give it access to the data.
+    async fn member_metrics(&self) -> ServerResponse {
+        match self.clients.local().http().metrics(METRICS_TIMEOUT).await {
+            Ok(text) => serve::reply(StatusCode::OK, METRICS_CONTENT_TYPE, text),
+            Err(error) => serve::text(StatusCode::BAD_GATEWAY, format!("{error}\n")),
         }
     }
 

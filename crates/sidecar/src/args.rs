@@ -91,7 +91,7 @@ pub struct Args {
     /// Private key for --server-cert (PEM)
     #[arg(long, value_name = "FILE", requires = "server_cert")]
     pub(super) server_key: Option<PathBuf>,
-    /// Require a client certificate signed by this CA (PEM) for on-demand snapshots and hashes. Default: allow all clients
+    /// Require a client certificate signed by this CA (PEM) for on-demand snapshots, test restores and hashes. Default: allow all clients
     #[arg(
         long,
         env = "SERVER_CLIENT_CA",

@@ -377,6 +377,7 @@ impl Shared {
             refresh,
             source: self.source.clone(),
             clients: Arc::clone(&self.clients),
+            leases: Arc::clone(&self.leases),
             initialization,
             leadership: self.leadership.clone(),
             snapshots,

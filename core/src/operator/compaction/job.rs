@@ -35,7 +35,7 @@ pub fn job(
         images: &images,
         live_images: &images,
         settings,
-        host_paths,
+        host_paths: &host_paths.with_mounts_of(pod),
     };
     let rendered = compaction_job(spec, &inputs);
     let rendered = rendered.map_err(|problems| TaskFailure::JobNotCreated(problems.to_string()))?;

@@ -200,9 +200,9 @@ pub const FIELDS: [Field; 54] = [
     ),
     without_default(
         "localStores.hostPaths",
-        "The host directories that may directly contain the buckets of Local stores. An empty list forbids Local \
-         stores. If unset, any directory is allowed, so any user who can create an Etcd can write to any directory \
-         of a node.",
+        "The host directories that may directly contain the buckets of Local stores and the `hostPath` volumes of \
+         `spec.volumes`. An empty list forbids both. If unset, `/etc/gardener/local-backupbuckets` is allowed, and for a \
+         store also the `hostPath` in its Secret.",
     ),
     field("logging.logFormat", "json", "The log format."),
     field("logging.logLevel", "info", "The minimum log level."),
@@ -256,7 +256,7 @@ pub const FIELDS: [Field; 54] = [
         "sidecars.requireClientCertificate",
         "false",
         "Makes sidecars with TLS require a client certificate from the CA in `spec.backup.tls` for on-demand \
-         snapshots and hashes. Applies to pods at their next restart.",
+         snapshots, test restores and hashes. Applies to pods at their next restart.",
     ),
     field(
         "webhooks.etcdComponentProtection.enabled",

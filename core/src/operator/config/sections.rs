@@ -254,7 +254,7 @@ fn compaction_fields(section: &mut Section, notes: &mut Notes) -> Compaction {
     }
 }
 
-/// An empty list forbids Local stores, whereas an absent list allows any directory.
+/// An empty list forbids Local stores, whereas an absent list selects the default.
 fn local_stores(root: &mut Section, notes: &mut Notes) -> Option<Vec<String>> {
     let mut section = root.section("localStores", notes);
     let given = section.has("hostPaths");

@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::{
 use super::config_map::minor;
 use super::conflicts::check_mount;
 use super::encryption::{self, BOOTSTRAP_SECRET, Encryption};
-use super::inputs::HostPaths;
+use super::host_paths::HostPaths;
 use super::inputs::Release;
 use super::problem::SpecError;
 use super::reader::Reader;

@@ -10,7 +10,8 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use super::encryption::{COPY_SECRET, Encryption};
 use super::eviction::mark_evictable;
-use super::inputs::{HostPaths, Images};
+use super::host_paths::HostPaths;
+use super::inputs::Images;
 use super::meta::{self, Owner};
 use super::problem::{SpecError, SpecErrors};
 use super::pull_secrets::pull_secrets;

@@ -100,12 +100,23 @@ const JOB: &str = "Job";
 const ROLE: &str = "Role";
 const SET: &str = "StatefulSet";
 
-pub const FIELDS: [Deviation; 41] = [
+pub const FIELDS: [Deviation; 43] = [
     // With etcd-druid, a Job's pod counts as a member, which allows one eviction too many.
     added(
         BUDGET,
         "/spec/selector/matchLabels/app.kubernetes.io~1component",
         r#""etcd-statefulset""#,
+    ),
+    // Prometheus's service discovery sees no other sign of TLS.
+    added(
+        SET,
+        "/spec/template/metadata/annotations/druid.gardener.cloud~1etcd-scheme",
+        r#""https""#,
+    ),
+    added(
+        SET,
+        "/spec/template/metadata/annotations/druid.gardener.cloud~1sidecar-scheme",
+        r#""https""#,
     ),
     // Scratch volumes do not block the cluster autoscaler: `eviction.rs`.
     added(SET, EVICTABLE, r#""etcd-home,backup-restore-home""#),

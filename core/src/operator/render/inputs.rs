@@ -1,13 +1,10 @@
 //! The inputs of rendering besides the Etcd: version, images, operator settings and Secret contents.
 
-use std::collections::BTreeMap;
-use std::path::{Component, Path};
+use k8s_openapi::api::core::v1::LocalObjectReference;
 
-use k8s_openapi::api::core::v1::{LocalObjectReference, Secret};
-
+use super::host_paths::HostPaths;
 use crate::duration::GoDuration;
 use crate::etcd::version::Version;
-use crate::operator::render::problem::SpecError;
 
 /// Selects an etcd version in the image vector.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -51,65 +48,6 @@ impl Default for Settings {
             metrics_scrape_wait: GoDuration::seconds(0),
         }
     }
-}
-
-/// The host directories of Local stores.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct HostPaths {
-    /// The `hostPath` of each existing Secret in the namespace that a Local store references.
-    pub by_secret: BTreeMap<String, Option<String>>,
-    /// The host directories that may contain buckets; `None` allows any.
-    pub allowed: Option<Vec<String>>,
-}
-
-/// The default host directory for buckets.
-pub const BUCKETS: &str = "/etc/gardener/local-backupbuckets";
-
-impl HostPaths {
-    pub fn add(&mut self, name: &str, secret: &Secret) {
-        let data = secret.data.as_ref();
-        let path = data.and_then(|it| it.get("hostPath"));
-        let path = path.map(|it| String::from_utf8_lossy(&it.0).into());
-        self.by_secret.insert(name.to_owned(), path);
-    }
-
-    /// Returns the host directory of a store's bucket.
-    pub(super) fn bucket(
-        &self,
-        secret: Option<&str>,
-        container: Option<&str>,
-        field: &'static str,
-    ) -> Result<String, SpecError> {
-        let by_secret = match secret.map(|name| (name, self.by_secret.get(name))) {
-            None => None,
-            Some((name, None)) => {
-                let name = name.to_owned();
-                return Err(SpecError::SecretMissing { field, name });
-            }
-            Some((_, Some(by_secret))) => by_secret.as_deref().filter(|it| !it.is_empty()),
-        };
-        let (buckets, container) = (by_secret.unwrap_or(BUCKETS), container.unwrap_or_default());
-        let path = format!("{buckets}/{container}");
-        match &self.allowed {
-            Some(allowed) if !is_within(allowed, buckets, container) => Err(SpecError::HostPath {
-                field,
-                path,
-                allowed: allowed.clone(),
-            }),
-            Some(_) | None => Ok(path),
-        }
-    }
-}
-
-/// Returns whether the bucket is a direct child of an allowed directory. With deeper paths, a user who can write to a
-/// bucket could escape it through a symlink.
-fn is_within(allowed: &[String], buckets: &str, container: &str) -> bool {
-    let mut steps = Path::new(container).components();
-    let below = matches!(
-        (steps.next(), steps.next()),
-        (Some(Component::Normal(_)), None)
-    );
-    below && allowed.iter().any(|it| Path::new(it) == Path::new(buckets))
 }
 
 #[derive(Clone, Copy, Debug)]

@@ -203,9 +203,9 @@ pub enum SpecError {
     /// A referenced Secret does not exist.
     #[error("Secret `{name}`, referenced by {field}, does not exist")]
     SecretMissing { field: &'static str, name: String },
-    /// A Local store uses a host path that the operator's `localStores.hostPaths` does not allow.
+    /// A Local store or a volume uses a host path that the operator's `localStores.hostPaths` does not allow.
     #[error(
-        "{field} and the bucket resolve to the host path {path}, but Local stores are {}",
+        "{field} leads to the host path {path}, but host paths are {}",
         allowed_locations(allowed)
     )]
     HostPath {
@@ -452,7 +452,7 @@ impl Diagnostic for SpecError {
             Self::BootstrapUnfinished => "set the field again; for an empty cluster, recreate the Etcd".to_owned(),
             Self::SecretMissing { field, name } => format!("create Secret `{name}`, or set {field} to an existing Secret"),
             Self::HostPath { .. } => {
-                "use an object store, or add the bucket's parent directory to localStores.hostPaths in the \
+                "avoid the host path, or add its parent directory to localStores.hostPaths in the \
                  operator's configuration"
                     .to_owned()
             }

@@ -2,7 +2,7 @@
 
 use k8s_openapi::api::core::v1::{Container, EnvVar, Volume, VolumeMount};
 
-use super::inputs::HostPaths;
+use super::host_paths::HostPaths;
 use super::problem::SpecError;
 use super::reader::Reader;
 use super::spec::SecondaryStore;

@@ -65,6 +65,12 @@ fn template(
     let mut annotations = pods.annotations.clone();
     let checksum = config_map::checksum(&config_map::config_map(spec, inputs.release));
     annotations.insert(names::CONFIG_CHECKSUM.to_owned(), checksum);
+    for (name, tls) in [
+        (names::ETCD_SCHEME, &pods.client_tls),
+        (names::SIDECAR_SCHEME, &pods.backup_tls),
+    ] {
+        annotations.extend(tls.is_some().then(|| (name.to_owned(), "https".to_owned())));
+    }
     if pods.user == User::Nonroot {
         mark_evictable(&mut annotations, &HOMES);
     }
@@ -191,6 +197,12 @@ fn volumes(spec: &Spec, pods: &Pods, inputs: &RenderInputs<'_>) -> Result<Vec<Vo
     }
     if pods.user == User::Nonroot {
         volumes.extend(HOMES.map(security::home_volume));
+    }
+    if spec.has_pods() {
+        inputs
+            .host_paths
+            .check_volumes(&pods.volumes)
+            .map_err(SpecErrors::one)?;
     }
     volumes.extend(pods.volumes.iter().cloned());
     Ok(volumes)

@@ -5,7 +5,7 @@ use k8s_openapi::api::core::v1::{
     Volume, VolumeMount,
 };
 
-use super::inputs::HostPaths;
+use super::host_paths::HostPaths;
 use super::problem::SpecError;
 use crate::api;
 

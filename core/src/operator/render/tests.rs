@@ -222,7 +222,7 @@ fn local_store_uses_the_host_path_of_its_secret() {
     };
     let says = |it: Option<&str>| HostPaths {
         by_secret: [("s".to_owned(), it.map(str::to_owned))].into(),
-        allowed: None,
+        ..HostPaths::default()
     };
     assert_eq!(path(&says(Some("/b"))), Ok(json!("/b/c")));
     let default = json!("/etc/gardener/local-backupbuckets/c");
@@ -236,6 +236,50 @@ fn local_store_uses_the_host_path_of_its_secret() {
 }
 
 #[test]
+fn an_etcd_cannot_add_a_host_path_by_default_but_keeps_those_that_it_mounts() {
+    let store = json!({ "prefix": "p", "provider": "Local", "container": "../../cron.d" });
+    let volumes = json!([{ "name": "own", "hostPath": { "path": "/etc" } }]);
+    for (change, path) in [
+        (
+            ("/spec/backup/store", store),
+            format!("{BUCKETS}/../../cron.d"),
+        ),
+        (("/spec/volumes", volumes), "/etc".to_owned()),
+    ] {
+        let (spec, default) = (spec(&[change]), HostPaths::default());
+        let refused = render(&spec, &default, stateful_set).unwrap_err();
+        assert_eq!(refused.0[0].code(), "HostPath");
+        let earlier = HostPaths {
+            mounted: [path].into(),
+            ..HostPaths::default()
+        };
+        let set = render(&spec, &earlier, stateful_set).unwrap();
+        assert_eq!(
+            default.with_mounts_of(&set.spec.unwrap().template.spec),
+            earlier
+        );
+    }
+}
+
+#[test]
+fn a_host_path_volume_must_be_directly_under_an_allowed_directory() {
+    let paths = HostPaths {
+        allowed: Some(vec!["/a".to_owned()]),
+        ..HostPaths::default()
+    };
+    let is_allowed = |path: &&str| {
+        let volumes = json!([{ "name": "own", "hostPath": { "path": path } }]);
+        render(&spec(&[("/spec/volumes", volumes)]), &paths, stateful_set).is_ok()
+    };
+    assert!(["/a/b", "/a/b/"].iter().all(is_allowed));
+    assert!(
+        !["/", "", "a", "/a", "/a/..", "/a/b/c", "/b/c"]
+            .iter()
+            .any(is_allowed)
+    );
+}
+
+#[test]
 fn local_store_must_be_directly_under_an_allowed_directory() {
     let there = |allowed: &[&str], bucket: &str, says: &str| {
         let store = json!({
@@ -245,6 +289,7 @@ fn local_store_must_be_directly_under_an_allowed_directory() {
         let paths = HostPaths {
             by_secret: [("s".to_owned(), Some(says.to_owned()))].into(),
             allowed: Some(allowed.iter().map(|&it| it.to_owned()).collect()),
+            ..HostPaths::default()
         };
         let set = render(&spec, &paths, stateful_set).map(drop);
         // The Job has the same directory.
@@ -317,7 +362,7 @@ fn pods_are_restricted_except_for_root_and_host_paths() {
     let store = |provider: &str| json!({ "prefix": "p", "provider": provider, "container": "c", "secretRef": { "name": "s" } });
     let paths = HostPaths {
         by_secret: [("s".to_owned(), None)].into(),
-        allowed: None,
+        ..HostPaths::default()
     };
     let pods = |changes: &[(&str, Value)]| {
         let spec = spec(changes);

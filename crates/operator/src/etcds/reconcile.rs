@@ -204,8 +204,10 @@ async fn observe_and_plan<'a>(
         cache,
         desired,
         state,
+        host_paths: context
+            .host_paths
+            .with_mounts_of(observed.objects.pod_specs()),
         observed,
-        host_paths: context.host_paths.clone(),
         revisions,
         template: MemberTemplate::plain(context.releases.base.0),
         inherited_version: None,

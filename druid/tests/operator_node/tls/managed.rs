@@ -176,4 +176,23 @@ fn a_client_with_the_generated_secret_loses_no_write_during_a_renewal_and_a_ca_r
 
     rotate(&ns, writer, "0s", |_| {}).finish();
     Shell::new(&ns).run("kubectl druid snapshot main --full --wait", 0);
+    check_access_without_a_certificate(&ns);
+}
+
+/// Prometheus and the plugin have no client certificate.
+fn check_access_without_a_certificate(ns: &Namespace) {
+    let shell = Shell::new(ns);
+    let get = format!(
+        "kubectl get --raw /api/v1/namespaces/{}/pods/https:main-0:8080/proxy",
+        ns.name
+    );
+    shell.run(
+        &format!("{get}/member/metrics | grep '^etcd_server_has_leader 1'"),
+        0,
+    );
+    let refusal = shell.output(&format!("! {get}/backup/restorable 2>&1"));
+    assert!(refusal.contains("ClientCertificate"), "{refusal}");
+    let plan = shell.output("kubectl druid restore-plan main -o json");
+    let plan: serde_json::Value = serde_json::from_str(&plan).unwrap();
+    assert!(plan["restoredSize"].is_u64(), "{plan:#}");
 }

@@ -23,6 +23,7 @@ fn pod(etcd: &api::Etcd, source_path: &str) -> Result<Value, SpecErrors> {
         ]
         .into(),
         allowed: Some(vec![BUCKETS.to_owned()]),
+        ..HostPaths::default()
     };
     let set = render(&Spec::parse(etcd)?, &host_paths, stateful_set)?;
     Ok(json!(set)["spec"]["template"]["spec"].take())

@@ -15,7 +15,7 @@ use druid_core::sidecar::lease::Membership;
 use druid_etcd::observe::Survey;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::coordination::v1::Lease;
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::core::v1::{Pod, PodSpec};
 use kube::ResourceExt as _;
 
 use crate::etcds::apis::Apis;
@@ -77,6 +77,15 @@ impl ClusterObjects {
         let status = set.status.as_ref()?;
         let seen = status.observed_generation >= set.metadata.generation;
         status.update_revision.as_deref().filter(|_| seen)
+    }
+
+    /// Returns the specs of the pod template and of the pods, which outlive a StatefulSet that is recreated.
+    pub(crate) fn pod_specs(&self) -> impl Iterator<Item = &PodSpec> {
+        let template = self
+            .set
+            .as_ref()
+            .and_then(|it| it.spec.as_ref()?.template.spec.as_ref());
+        self.pods.values().flat_map(|it| &it.spec).chain(template)
     }
 
     /// Returns `spec.replicas` of the StatefulSet, or 0 if it does not exist.
