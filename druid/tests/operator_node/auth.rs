@@ -211,6 +211,10 @@ fn a_running_cluster_gets_authentication_serves_the_gateway_and_rolls_back_to_3_
     await_refusal("UsersExist");
     change(AuthStep::DeleteUser(user()));
     change(AuthStep::DeleteUser("root".to_owned()));
+    // The pause before the next preflight must not count against the timeout of the rollback.
+    ns.until("main", "passes the preflight", |it| {
+        (it["status"]["upgrade"]["reason"] != "UsersExist").then_some(())
+    });
     ns.await_release("main", OLD);
     ns.patch(
         "main",
