@@ -26,7 +26,7 @@ pub(super) async fn attempt(task: &TaskContext) -> Result<TaskOutput, TaskFailur
         ..Settings::default()
     };
     let job = cluster.compaction_job(&settings, task.apis.host_paths.clone());
-    let job = &job_of_task(job.await?, &task.attempt.owner);
+    let job = &job_of_task(Box::pin(job).await?, &task.attempt.owner);
     run(&mut Work { task, job }).await
 }
 
