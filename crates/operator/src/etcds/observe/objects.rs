@@ -81,10 +81,10 @@ impl ClusterObjects {
 
     /// Returns the specs of the pod template and of the pods, which outlive a StatefulSet that is recreated.
     pub(crate) fn pod_specs(&self) -> impl Iterator<Item = &PodSpec> {
-        let template = self
-            .set
-            .as_ref()
-            .and_then(|it| it.spec.as_ref()?.template.spec.as_ref());
+        let set = self.set.as_ref().and_then(|it| it.spec.as_ref());
+        // A StatefulSet without a Service creates no pods, so its volumes were not checked.
+        let set = set.filter(|it| it.service_name.as_ref().is_some_and(|it| !it.is_empty()));
+        let template = set.and_then(|it| it.template.spec.as_ref());
         self.pods.values().flat_map(|it| &it.spec).chain(template)
     }
 
@@ -255,6 +255,18 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn a_template_that_creates_no_pods_mounts_nothing() {
+        for (service, expected) in [("main-peer", 1), ("", 0)] {
+            let set = json!({ "spec": { "serviceName": service, "template": { "spec": {} } } });
+            let objects = ClusterObjects {
+                set: serde_json::from_value(set).unwrap(),
+                ..ClusterObjects::default()
+            };
+            assert_eq!(objects.pod_specs().count(), expected);
+        }
+    }
 
     #[test]
     fn a_dual_stack_pod_takes_traffic_in_either_ip_family() {
