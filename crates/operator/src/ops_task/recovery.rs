@@ -105,7 +105,8 @@ impl Operation for Work<'_> {
                 || next.to_string(),
                 |why| format!("{next}; retrying, because {why}"),
             ),
-            result: result.clone(),
+            // This keeps the stored result, which may be newer than the one that this step has read.
+            result: TaskResult::default(),
         };
         if let RecoveryStep::Record(result) = &next {
             progress.result = result.as_ref().clone();
@@ -217,7 +218,7 @@ impl Work<'_> {
                 });
                 let progress = |it| {
                     let step = format!("{}: {it}", RecoveryStep::Compare);
-                    self.task.report(step, cluster.result);
+                    self.task.report(step, &TaskResult::default());
                 };
                 self.hashes = Some(compare::hashes(&members, cluster.etcd, None, &progress).await);
             }
