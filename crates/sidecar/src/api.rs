@@ -19,7 +19,7 @@ use http::{HeaderValue, Request, StatusCode};
 use hyper::body::Incoming;
 use serde_json::{Value, json};
 use thiserror::Error;
-use tokio::sync::watch;
+use tokio::sync::{Mutex, watch};
 
 use super::clients::Clients;
 use super::delegate::{self, Delegate};
@@ -34,6 +34,7 @@ use super::seed::Seed;
 const JSON: &str = "application/json";
 /// The timeout of each request to the local member. `/member` takes three times as long if the member hangs.
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(2);
+const LEASE_LOOKUP_PAUSE: Duration = Duration::from_millis(500);
 /// Prometheus's default scrape timeout.
 const METRICS_TIMEOUT: Duration = Duration::from_secs(10);
 const METRICS_CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
@@ -55,6 +56,7 @@ pub(crate) struct Api {
     pub(crate) source: Source,
     pub(crate) clients: Arc<Clients>,
     pub(crate) leases: Arc<Leases>,
+    pub(crate) lease_lookup: Mutex<()>,
     pub(crate) initialization: Arc<Initialization>,
     pub(crate) leadership: watch::Receiver<Leadership>,
     pub(crate) refresh: Refresh,
@@ -67,15 +69,16 @@ impl Service for Api {
     async fn answer(&self, request: Request<Incoming>) -> ServerResponse {
         let uri = request.uri();
         let caller = request.extensions().get::<serve::Caller>();
-        let reads_lease = match request.headers().get(LEASE_UID_HEADER) {
-            Some(sent) => self.lease_uid().await.is_some_and(|it| it == *sent),
-            None => false,
-        };
-        let caller = Caller {
-            reads_lease,
+        let mut caller = Caller {
             in_pod: caller.is_some_and(|it| it.address.is_loopback()),
+            reads_lease: false,
             known: caller.and_then(|it| it.known),
         };
+        if allowed(caller, uri.path()).is_err()
+            && let Some(sent) = request.headers().get(LEASE_UID_HEADER)
+        {
+            caller.reads_lease = self.lease_uid().await.is_some_and(|it| it == *sent);
+        }
         if let Err(unknown) = allowed(caller, uri.path()) {
             return serve::text(StatusCode::FORBIDDEN, format!("{unknown}\n"));
         }
@@ -84,7 +87,10 @@ impl Service for Api {
 }
 
 impl Api {
+    /// Any client can cause this API request, so its rate is limited.
     async fn lease_uid(&self) -> Option<String> {
+        let _turn = self.lease_lookup.lock().await;
+        tokio::time::sleep(LEASE_LOOKUP_PAUSE).await;
         let member = self.source.member_config().ok()?.name;
         let lease = self
             .leases

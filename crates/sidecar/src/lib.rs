@@ -378,6 +378,7 @@ impl Shared {
             source: self.source.clone(),
             clients: Arc::clone(&self.clients),
             leases: Arc::clone(&self.leases),
+            lease_lookup: <_>::default(),
             initialization,
             leadership: self.leadership.clone(),
             snapshots,
