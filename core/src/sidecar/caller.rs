@@ -2,7 +2,7 @@
 
 use thiserror::Error;
 
-use super::recovery::test_restore::POINT_ROUTE;
+use super::recovery::test_restore::{LATEST_ROUTE, POINT_ROUTE};
 use super::relay::RESTORE_TEST_ROUTE;
 
 /// Carries the UID of the member Lease, which shows that the caller may read that Lease. `kubectl druid` cannot present
@@ -38,7 +38,7 @@ pub fn allowed(caller: Caller, path: &str) -> Result<(), Unknown<'_>> {
     let is_exempt = match path {
         // `start-etcd` has no client certificate. In etcd-backup-restore, reading the result resets it.
         "/initialization/start" | "/initialization/status" => caller.in_pod,
-        "/backup/restorable" => caller.reads_lease,
+        LATEST_ROUTE => caller.reads_lease,
         // The hashes of two consecutive revisions reveal a checksum of the write between them.
         "/member/hash" | "/snapshot/delta" | "/snapshot/full" | "/snapshot/verify"
         | POINT_ROUTE | RESTORE_TEST_ROUTE => false,

@@ -22,18 +22,16 @@ pub(super) async fn run(
     let members = Members::new(&args.endpoints, &args.reach)?;
     let (cluster, name) = cluster.for_etcd(&args.etcd.name);
     let etcd = cluster.etcd(&name).await?;
+    let leases = cluster.leases(&name).await;
     let sidecar = async {
         let etcd = etcd.etcd.as_ref().map_err(Clone::clone);
         match etcd.and_then(|it| Spec::parse(it).map_err(|it| it.to_string())) {
-            Ok(spec) => cluster.store_report(&spec).await,
+            Ok(spec) => cluster.store_report(&spec, &leases).await,
             Err(why) => (StoreReport::Silent(why), RestoreCheck::default()),
         }
     };
-    let (leases, (sidecar, check), asked) = tokio::join!(
-        cluster.leases(&name),
-        sidecar,
-        cluster.asked(members, args.reach.timeout, &etcd),
-    );
+    let ((sidecar, check), asked) =
+        tokio::join!(sidecar, cluster.asked(members, args.reach.timeout, &etcd),);
     let now = clock::now();
     let observed = RestorePlanInputs {
         etcd,

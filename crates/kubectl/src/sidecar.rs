@@ -19,9 +19,11 @@ use druid_core::operator::render::Spec;
 use druid_core::operator::status::Lookup;
 use druid_core::sidecar::caller::LEASE_UID_HEADER;
 use druid_core::sidecar::member::{merge, parse_answer};
+use druid_core::sidecar::recovery::test_restore::{CAPACITY_ROUTE, LATEST_ROUTE};
 use druid_etcd::members::Members;
 use futures_util::future::join_all;
-use http::Request;
+use http::request::{Builder, Request};
+use k8s_openapi::api::coordination::v1::Lease;
 use kube::Client;
 use kube::client::Body;
 
@@ -31,11 +33,13 @@ use super::output::eprint_line;
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(5);
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(8);
 const LIST_TIMEOUT: Duration = Duration::from_secs(15);
-const TEST_RESTORE_PATH: &str = "backup/restorable";
 /// Allows for the largest backups.
 const TEST_RESTORE_TIMEOUT: Duration = Duration::from_mins(30);
 /// Responses are untrusted, because the tenant chooses the sidecar image.
 const MAX_RESPONSE_BYTES: usize = 16 << 20;
+
+/// A status code and a body, or the cause of the failure.
+type Response = Result<(u16, Vec<u8>), String>;
 
 #[derive(Debug, Default)]
 pub(super) struct MemberAnswers {
@@ -72,7 +76,7 @@ impl Cluster {
             let request = async {
                 let client = client.as_ref().map_err(Clone::clone)?;
                 let pod = spec.pod(at);
-                let answers = self.ask(client, spec, &pod, "member", MEMBER_TIMEOUT);
+                let answers = self.ask(client, spec, &pod, "/member", MEMBER_TIMEOUT);
                 answers
                     .await
                     .and_then(|(status, body)| parse_answer(status, &body))
@@ -110,7 +114,7 @@ impl Cluster {
         };
         for at in 0..spec.running() {
             let pod = spec.pod(at);
-            let answers = self.ask(&client, &spec, &pod, "backup/access", LIST_TIMEOUT);
+            let answers = self.ask(&client, &spec, &pod, "/backup/access", LIST_TIMEOUT);
             if let Ok((200, body)) = answers.await
                 && let Ok(access) = serde_json::from_slice(&body)
             {
@@ -121,7 +125,11 @@ impl Cluster {
     }
 
     /// Returns the store listing of the leader's sidecar, and the first successful test restore.
-    pub(super) async fn store_report(&self, spec: &Spec) -> (StoreReport, RestoreCheck) {
+    pub(super) async fn store_report(
+        &self,
+        spec: &Spec,
+        leases: &Lookup<Vec<Lease>>,
+    ) -> (StoreReport, RestoreCheck) {
         let mut check = RestoreCheck::default();
         let client = match self.direct().await {
             Ok(client) => client,
@@ -130,7 +138,7 @@ impl Cluster {
         let pods = (0..spec.replicas).map(|at| spec.pod(at));
         let asked = pods.map(async |pod| {
             let says = match self
-                .ask(&client, spec, &pod, "healthz", HEALTH_TIMEOUT)
+                .ask(&client, spec, &pod, "/healthz", HEALTH_TIMEOUT)
                 .await
             {
                 Ok((status, body)) => SidecarRole::through(status, &body),
@@ -140,7 +148,7 @@ impl Cluster {
         });
         let answers: BTreeMap<_, _> = join_all(asked).await.into_iter().collect();
         for pod in answering(&answers) {
-            let answer = self.ask(&client, spec, pod, "member/capacity", HEALTH_TIMEOUT);
+            let answer = self.ask(&client, spec, pod, CAPACITY_ROUTE, HEALTH_TIMEOUT);
             if let Ok((status, body)) = answer.await
                 && let Ok(capacity) = restore_check(status, &body)
             {
@@ -156,8 +164,7 @@ impl Cluster {
             eprint_line(format_args!(
                 "running a test restore of the latest backup on {pod}"
             ));
-            let answer = self.ask(&client, spec, pod, TEST_RESTORE_PATH, TEST_RESTORE_TIMEOUT);
-            check.tested = match answer.await {
+            check.tested = match self.test_restore(&client, spec, pod, leases).await {
                 // etcd-backup-restore has no such route.
                 Ok((404, _)) => continue,
                 Ok((status, body)) => {
@@ -186,18 +193,28 @@ impl Cluster {
         spec: &Spec,
         leader: Result<&str, TaskFailure>,
     ) -> Result<Latest, TaskFailure> {
-        let listed = self.ask(client, spec, leader?, "snapshot/latest", LIST_TIMEOUT);
+        let listed = self.ask(client, spec, leader?, "/snapshot/latest", LIST_TIMEOUT);
         let (status, body) = listed.await.map_err(TaskFailure::BackupsUnknown)?;
         chain(status, &body)
     }
 
-    async fn lease_uid(&self, spec: &Spec, pod: &str) -> Option<String> {
-        let member = spec.member((0..spec.replicas).find(|at| spec.pod(*at) == pod)?);
-        let Lookup::Found(leases) = self.leases(&spec.identity.name).await else {
-            return None;
-        };
-        let mut all = leases.into_iter().map(|it| it.metadata);
-        all.find(|it| it.name.as_ref() == Some(&member))?.uid
+    async fn test_restore(
+        &self,
+        client: &Client,
+        spec: &Spec,
+        pod: &str,
+        leases: &Lookup<Vec<Lease>>,
+    ) -> Response {
+        let mut request = self.proxy_request(spec, pod, LATEST_ROUTE);
+        if let Some(uid) = lease_uid(spec, pod, leases) {
+            request = request.header(LEASE_UID_HEADER, uid);
+        }
+        match (send(client, request, TEST_RESTORE_TIMEOUT).await?, leases) {
+            ((403, _), Lookup::Unknown(why)) => Err(format!(
+                "a test restore requires the permission to list Leases: {why}"
+            )),
+            (response, _) => Ok(response),
+        }
     }
 
     async fn ask(
@@ -205,30 +222,43 @@ impl Cluster {
         client: &Client,
         spec: &Spec,
         pod: &str,
-        path: &str,
+        route: &str,
         deadline: Duration,
-    ) -> Result<(u16, Vec<u8>), String> {
+    ) -> Response {
+        send(client, self.proxy_request(spec, pod, route), deadline).await
+    }
+
+    fn proxy_request(&self, spec: &Spec, pod: &str, route: &str) -> Builder {
         let tls = spec.pods.as_ref().is_ok_and(|it| it.backup_tls.is_some());
         let scheme = if tls { "https:" } else { "" };
         let (namespace, port) = (&self.namespace, spec.ports.backup);
-        let url = format!("/api/v1/namespaces/{namespace}/pods/{scheme}{pod}:{port}/proxy/{path}");
-        let mut request = Request::get(url);
-        if tls
-            && path == TEST_RESTORE_PATH
-            && let Some(uid) = self.lease_uid(spec, pod).await
-        {
-            request = request.header(LEASE_UID_HEADER, uid);
-        }
-        let request = request.body(Body::empty()).map_err(|it| it.to_string())?;
-        let answered = tokio::time::timeout(deadline, async {
-            let response = client.send(request).await;
-            let response = response.map_err(|it| it.to_string())?;
-            let status = response.status().as_u16();
-            let body = body_budget::collect(response.into_body(), MAX_RESPONSE_BYTES).await;
-            Ok((status, body.map_err(|it| it.to_string())?.to_vec()))
-        });
-        answered
-            .await
-            .map_err(|_| format!("no response within {} s", deadline.as_secs()))?
+        Request::get(format!(
+            "/api/v1/namespaces/{namespace}/pods/{scheme}{pod}:{port}/proxy{route}"
+        ))
     }
+}
+
+fn lease_uid<'a>(spec: &Spec, pod: &str, leases: &'a Lookup<Vec<Lease>>) -> Option<&'a str> {
+    let member = spec.member((0..spec.replicas).find(|at| spec.pod(*at) == pod)?);
+    let Lookup::Found(leases) = leases else {
+        return None;
+    };
+    let mut all = leases.iter().map(|it| &it.metadata);
+    all.find(|it| it.name.as_ref() == Some(&member))?
+        .uid
+        .as_deref()
+}
+
+async fn send(client: &Client, request: Builder, deadline: Duration) -> Response {
+    let request = request.body(Body::empty()).map_err(|it| it.to_string())?;
+    let answered = tokio::time::timeout(deadline, async {
+        let response = client.send(request).await;
+        let response = response.map_err(|it| it.to_string())?;
+        let status = response.status().as_u16();
+        let body = body_budget::collect(response.into_body(), MAX_RESPONSE_BYTES).await;
+        Ok((status, body.map_err(|it| it.to_string())?.to_vec()))
+    });
+    answered
+        .await
+        .map_err(|_| format!("no response within {} s", deadline.as_secs()))?
 }

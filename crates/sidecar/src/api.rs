@@ -9,7 +9,7 @@ use druid_core::sidecar::caller::{Caller, LEASE_UID_HEADER, allowed};
 use druid_core::sidecar::initialize::Mode;
 use druid_core::sidecar::metrics::Gauge;
 use druid_core::sidecar::recovery::test_restore::{
-    CAPACITY_ROUTE, Capacity, POINT_ROUTE, RestoreTarget,
+    CAPACITY_ROUTE, Capacity, LATEST_ROUTE, POINT_ROUTE, RestoreTarget,
 };
 use druid_core::sidecar::relay::RESTORE_TEST_ROUTE;
 use druid_etcd::compare::hash_timeout;
@@ -19,13 +19,12 @@ use http::{HeaderValue, Request, StatusCode};
 use hyper::body::Incoming;
 use serde_json::{Value, json};
 use thiserror::Error;
-use tokio::sync::{Mutex, watch};
+use tokio::sync::watch;
 
 use super::clients::Clients;
 use super::delegate::{self, Delegate};
 use super::initialization::Initialization;
 use super::leadership::{Leadership, Refresh};
-use super::leases::{self, Leases};
 use super::metrics::SharedMetrics;
 use super::mounted_config::{MountedError, Source};
 use super::parts::{self, BoxFuture, NoSnapshot, Snapshots};
@@ -34,7 +33,6 @@ use super::seed::Seed;
 const JSON: &str = "application/json";
 /// The timeout of each request to the local member. `/member` takes three times as long if the member hangs.
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(2);
-const LEASE_LOOKUP_PAUSE: Duration = Duration::from_millis(500);
 /// Prometheus's default scrape timeout.
 const METRICS_TIMEOUT: Duration = Duration::from_secs(10);
 const METRICS_CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
@@ -55,8 +53,8 @@ enum RenderError {
 pub(crate) struct Api {
     pub(crate) source: Source,
     pub(crate) clients: Arc<Clients>,
-    pub(crate) leases: Arc<Leases>,
-    pub(crate) lease_lookup: Mutex<()>,
+    /// The UID of the member Lease, from the relay's watch.
+    pub(crate) lease_uid: watch::Sender<Option<String>>,
     pub(crate) initialization: Arc<Initialization>,
     pub(crate) leadership: watch::Receiver<Leadership>,
     pub(crate) refresh: Refresh,
@@ -69,16 +67,14 @@ impl Service for Api {
     async fn answer(&self, request: Request<Incoming>) -> ServerResponse {
         let uri = request.uri();
         let caller = request.extensions().get::<serve::Caller>();
-        let mut caller = Caller {
+        let sent_uid = request.headers().get(LEASE_UID_HEADER);
+        let caller = Caller {
             in_pod: caller.is_some_and(|it| it.address.is_loopback()),
-            reads_lease: false,
+            reads_lease: sent_uid
+                .zip(self.lease_uid.borrow().as_ref())
+                .is_some_and(|(sent, uid)| sent == uid),
             known: caller.and_then(|it| it.known),
         };
-        if allowed(caller, uri.path()).is_err()
-            && let Some(sent) = request.headers().get(LEASE_UID_HEADER)
-        {
-            caller.reads_lease = self.lease_uid().await.is_some_and(|it| it == *sent);
-        }
         if let Err(unknown) = allowed(caller, uri.path()) {
             return serve::text(StatusCode::FORBIDDEN, format!("{unknown}\n"));
         }
@@ -87,20 +83,6 @@ impl Service for Api {
 }
 
 impl Api {
-    /// Any client can cause this API request, so its rate is limited.
-    async fn lease_uid(&self) -> Option<String> {
-        let _turn = self.lease_lookup.lock().await;
-        tokio::time::sleep(LEASE_LOOKUP_PAUSE).await;
-        let member = self.source.member_config().ok()?.name;
-        let lease = self
-            .leases
-            .api()?
-            .lease(&member.0, leases::DEADLINE)
-            .await
-            .ok()?;
-        lease["metadata"]["uid"].as_str().map(str::to_owned)
-    }
-
     /// Answers a request whose caller is authorized.
     pub(super) async fn route(&self, request: &Request<()>) -> ServerResponse {
         let uri = request.uri();
@@ -142,7 +124,7 @@ impl Api {
                     serve::text(StatusCode::BAD_REQUEST, why)
                 }
             },
-            "/backup/restorable" => self.restorable(RestoreTarget::default()).await,
+            LATEST_ROUTE => self.restorable(RestoreTarget::default()).await,
             POINT_ROUTE => match RestoreTarget::parse(query) {
                 Some(target) => self.restorable(target).await,
                 None => serve::text(StatusCode::BAD_REQUEST, INVALID_TARGET),

@@ -43,17 +43,24 @@ pub(super) async fn serve(leases: Arc<Leases>, api: Arc<Api>) {
         }
     };
     let (sender, annotations) = watch::channel(Annotations::new());
+    let following = follow(server, &lease, sender, api.lease_uid.clone());
     let worker = Worker {
         leases: Arc::clone(&leases),
         api,
         lease: lease.clone(),
     };
-    tokio::join!(follow(server, &lease, sender), respond(worker, annotations));
+    tokio::join!(following, respond(worker, annotations));
 }
 
-/// Publishes the annotations of the Lease whenever they change.
-async fn follow(server: &ApiServer, name: &str, sender: watch::Sender<Annotations>) {
+/// Publishes the annotations and the UID of the Lease whenever they change.
+async fn follow(
+    server: &ApiServer,
+    name: &str,
+    sender: watch::Sender<Annotations>,
+    uid: watch::Sender<Option<String>>,
+) {
     let publish = |lease: &Value| {
+        uid.send_replace(lease["metadata"]["uid"].as_str().map(str::to_owned));
         let annotations = lease["metadata"]["annotations"].clone();
         sender.send_replace(serde_json::from_value(annotations).unwrap_or_default());
     };

@@ -9,7 +9,9 @@ use crate::backup::timeline::{TaskFingerprint, TimelineSelector};
 use crate::etcd::Revision;
 use crate::quantity::format_bytes;
 
-/// Runs a test restore to a [`RestoreTarget`]. An older sidecar would ignore the parameters on `/backup/restorable`.
+/// Runs a test restore of the latest backup.
+pub const LATEST_ROUTE: &str = "/backup/restorable";
+/// Runs a test restore to a [`RestoreTarget`]. An older sidecar would ignore the parameters on [`LATEST_ROUTE`].
 pub const POINT_ROUTE: &str = "/backup/restorable/point";
 /// Returns the [`Capacity`].
 pub const CAPACITY_ROUTE: &str = "/member/capacity";

@@ -3,7 +3,9 @@
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::sidecar::recovery::test_restore::{CAPACITY_ROUTE, POINT_ROUTE, RestoreTarget};
+use crate::sidecar::recovery::test_restore::{
+    CAPACITY_ROUTE, LATEST_ROUTE, POINT_ROUTE, RestoreTarget,
+};
 
 /// The sidecar's route that runs a restore test.
 pub const RESTORE_TEST_ROUTE: &str = "/backup/verify";
@@ -71,7 +73,7 @@ impl SidecarRequest {
             Self::FullSnapshot { is_final: false } => "/snapshot/full",
             Self::DeltaSnapshot => "/snapshot/delta",
             Self::LatestSnapshots => "/snapshot/latest",
-            Self::Restorable => "/backup/restorable",
+            Self::Restorable => LATEST_ROUTE,
             Self::RestorableTo(target) => return format!("{POINT_ROUTE}?{}", target.query()),
             Self::Capacity => CAPACITY_ROUTE,
             Self::RestoreTest => RESTORE_TEST_ROUTE,
