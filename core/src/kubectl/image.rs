@@ -3,13 +3,14 @@
 use k8s_openapi::api::core::v1::PodSpec;
 
 use crate::lines::without_passwords;
+use crate::operator::etcds::tagged_version;
 use crate::operator::images::ImageVector;
 use crate::operator::render::Release;
 
 const CONTAINER: &str = "etcd";
 
-/// Returns the etcd version if the image is in the built-in image vector, regardless of the registry. Otherwise returns
-/// the image tag, which may not be a version.
+/// Returns the etcd version if the image is in the built-in image vector, regardless of the registry, or if its tag
+/// starts with one. Otherwise returns the tag.
 pub(crate) fn version(pod: &PodSpec) -> Option<String> {
     let etcd = pod.containers.iter().find(|it| it.name == CONTAINER)?;
     // A password in the reference would be mistaken for the tag.
@@ -20,7 +21,7 @@ pub(crate) fn version(pod: &PodSpec) -> Option<String> {
         let images = vector.images(it).ok()?;
         (base_name(&images.etcd) == image).then(|| vector.etcd_version(it))?
     });
-    if let Some(version) = known {
+    if let Some(version) = known.or_else(|| tagged_version(image)) {
         return Some(version.to_string());
     }
     let (tag, digest) = image
@@ -65,7 +66,7 @@ mod tests {
             ),
             ("mirror:5000/etcd-wrapper:v0.8.0", "3.5.27"),
             ("etcd-wrapper:v0.9.0", "v0.9.0"),
-            ("druid.local/druid:etcd-3.4.34", "etcd-3.4.34"),
+            ("druid:etcd-3.6.15-druid-0.1.0@sha256:01", "3.6.15"),
             (digest, "sha256:0123456789abcdef"),
             ("localhost:5000/etcd", "latest"),
         ] {

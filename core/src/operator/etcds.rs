@@ -55,6 +55,7 @@ pub use processes::{
     Process, endpoint, etcd_restarts, incarnation, manually_changed_template, process, stranded,
 };
 pub use readiness_update::{MemberObjects, ReadinessStep, readiness_step};
+pub(crate) use releases::tagged_version;
 pub use releases::{Releases, UnknownRelease, template_image};
 pub use revisions::{MemberTemplate, RevisionHistory};
 pub use roll_plan::{ReadinessUpdate, RollInputs, RollPlan, needs_spec_now};

@@ -125,7 +125,7 @@ impl Releases {
     }
 }
 
-fn tagged_version(image: &str) -> Option<Version> {
+pub(crate) fn tagged_version(image: &str) -> Option<Version> {
     let name = image.split('@').next()?;
     let (_, tag) = name
         .rsplit_once(':')
