@@ -75,7 +75,7 @@ pub fn druid(program: &Path, releases: &[&str], archive: &Path) -> Result<(), Im
     if let Some(variables) = config["Env"].as_array_mut() {
         variables.extend(crate::go_environment().map(|(name, it)| json!(format!("{name}={it}"))));
     }
-    write_images(program, &etcds, &config, archive)
+    write_images(&base(program)?, &etcds, &config, archive)
 }
 
 /// Writes an archive with one image per etcd binary. The images share their base layer.
@@ -84,13 +84,13 @@ pub fn druid_with(
     etcds: &[(&str, PathBuf)],
     archive: &Path,
 ) -> Result<(), ImageError> {
-    write_images(program, etcds, &config(), archive)
+    write_images(&base(program)?, etcds, &config(), archive)
 }
 
 /// Writes an archive with one image of a release: it has a version label, and the license files.
 pub fn released(
     program: &Path,
-    (etcd_version, etcd): (&str, &Path),
+    etcd: (&str, PathBuf),
     version: &str,
     licenses: &[PathBuf],
     archive: &Path,
@@ -106,22 +106,15 @@ pub fn released(
     }));
     let mut config = config();
     config["Labels"] = json!({ "org.opencontainers.image.version": version });
-    let etcd = etcd_layer(etcd)?;
-    let image = Image {
-        name: name(etcd_version),
-        layers: vec![&base, &etcd],
-        config,
-    };
-    write(&[image], archive)
+    write_images(&base, &[etcd], &config, archive)
 }
 
 fn write_images(
-    program: &Path,
+    base: &Layer,
     etcds: &[(&str, PathBuf)],
     config: &serde_json::Value,
     archive: &Path,
 ) -> Result<(), ImageError> {
-    let base = base(program)?;
     let layers = etcds.iter().map(|(_, etcd)| etcd_layer(etcd));
     let layers = layers.collect::<Result<Vec<_>, _>>()?;
     let images: Vec<_> = etcds
@@ -129,7 +122,7 @@ fn write_images(
         .zip(&layers)
         .map(|((release, _), etcd)| Image {
             name: name(release),
-            layers: vec![&base, etcd],
+            layers: vec![base, etcd],
             config: config.clone(),
         })
         .collect();

@@ -72,7 +72,7 @@ impl Build {
             };
             image::released(
                 &druid,
-                (etcd, &binary),
+                (etcd, binary),
                 version,
                 &license_files,
                 &build.image(etcd),
