@@ -39,6 +39,18 @@ pub fn start_time(job: &Job) -> Option<Timestamp> {
     started.or(created).map(|it| it.0)
 }
 
+pub fn has_had_pod(job: &Job) -> bool {
+    job.status.as_ref().is_some_and(|status| {
+        // The Job controller lists a finished pod here before it counts that pod.
+        let uncounted = status.uncounted_terminated_pods.iter();
+        let mut uncounted = uncounted
+            .flat_map(|it| [&it.succeeded, &it.failed])
+            .flatten();
+        status.active.max(status.succeeded).max(status.failed) > Some(0)
+            || uncounted.any(|it| !it.is_empty())
+    })
+}
+
 /// Returns a condition if its status is `True`.
 pub fn condition<'a>(job: &'a Job, kind: &str) -> Option<&'a JobCondition> {
     let all = job.status.as_ref().and_then(|it| it.conditions.as_deref());

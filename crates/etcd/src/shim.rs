@@ -16,6 +16,13 @@ pub const NAME: &str = "__exec-etcd";
 /// Replaces `--` to make the shim exit immediately, which simulates a version that cannot start.
 const BROKEN: &str = "--broken";
 
+/// Without this variable, etcd 3.4 does not even print its version on arm64.
+pub const ARCHITECTURE_VARIABLE: Option<(&str, &str)> = if cfg!(target_arch = "aarch64") {
+    Some(("ETCD_UNSUPPORTED_ARCH", "arm64"))
+} else {
+    None
+};
+
 /// The command that starts the shim.
 #[derive(Clone, Debug)]
 pub struct Shim {
@@ -91,6 +98,9 @@ fn become_etcd(mut args: impl Iterator<Item = OsString>) -> Result<Infallible, S
     if mode != "--" {
         return Err(ShimError::Usage);
     }
-    let source = Command::new(&program).args(args).exec();
+    let source = Command::new(&program)
+        .args(args)
+        .envs(ARCHITECTURE_VARIABLE)
+        .exec();
     Err(ShimError::Exec { program, source })
 }

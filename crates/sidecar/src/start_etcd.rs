@@ -103,6 +103,7 @@ fn write_version(binary: &Path, file: &Path) -> Result<u8, StartError> {
 fn version_output(binary: &Path) -> Result<std::process::Output, StartError> {
     std::process::Command::new(binary)
         .arg("--version")
+        .envs(druid_etcd::shim::ARCHITECTURE_VARIABLE)
         .stderr(std::process::Stdio::inherit())
         .output()
         .map_err(|source| StartError::Spawn {

@@ -35,13 +35,14 @@ pub struct ParseVersionError {
 impl Version {
     /// Parses the output of `etcd --version`.
     pub fn from_output(output: &str) -> Option<Self> {
+        Self::text_in_output(output)?.parse().ok()
+    }
+
+    /// Finds the version in the output of `etcd --version`. On arm64, etcd 3.4 prints a warning before it.
+    pub fn text_in_output(output: &str) -> Option<&str> {
         output
             .lines()
-            .next()?
-            .strip_prefix("etcd Version: ")?
-            .trim()
-            .parse()
-            .ok()
+            .find_map(|it| Some(it.strip_prefix("etcd Version: ")?.trim()))
     }
 
     pub const fn new(major: u16, minor: u16, patch: u16) -> Self {

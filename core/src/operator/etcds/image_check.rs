@@ -10,6 +10,7 @@ use super::in_place::{Fallback, Patchability, has_images, statuses};
 use super::processes::NO_IMAGE;
 use crate::etcd::cluster::ImageCheck;
 use crate::etcd::version::Version;
+use crate::operator::jobs;
 
 /// A quota or admission has rejected the pod of a Job that has none after this time.
 const POD_TIMEOUT: SignedDuration = SignedDuration::from_secs(15);
@@ -49,10 +50,8 @@ impl Verdict {
         }
         let name = job.metadata.name.as_deref().unwrap_or_default();
         let (age, limit) = (age(job, now), CHECK_TIMEOUT.as_secs());
-        let status = job.status.as_ref();
-        let had_pod = status.is_some_and(|it| it.failed.max(it.succeeded).max(it.active) > Some(0));
         match pod {
-            None if had_pod => Self::Lost,
+            None if jobs::has_had_pod(job) => Self::Lost,
             None if age > POD_TIMEOUT => {
                 Self::NotRun(format!("Job {name} has no pod; see its Events"))
             }
@@ -197,10 +196,9 @@ fn judge_container(
             ))),
         };
     };
-    let output = ended.message.as_deref().and_then(|it| it.lines().next());
-    let (output, code) = (output.unwrap_or_default(), ended.exit_code);
-    let reported = output.strip_prefix("etcd Version: ").map(str::trim);
-    let reported = reported.filter(|_| container.name == "etcd");
+    let output = ended.message.as_deref().unwrap_or_default();
+    let reported = Version::text_in_output(output).filter(|_| container.name == "etcd");
+    let (output, code) = (output.lines().next().unwrap_or_default(), ended.exit_code);
     Some(match (code, ended.reason.as_deref(), reported) {
         (_, _, Some(found)) if found != version.to_string() => {
             Verdict::Unusable(format!("{image} contains etcd {found}"))

@@ -62,24 +62,8 @@ pub fn job_of_task(mut job: Job, owner: &Owner) -> Job {
 }
 
 fn lacks_pod(job: &Job, now: Timestamp) -> bool {
-    let Some(status) = &job.status else {
-        return false;
-    };
-    let is_due = status
-        .start_time
-        .as_ref()
-        .is_some_and(|it| now.duration_since(it.0) >= POD_TIMEOUT);
-    // The Job controller lists a finished pod here before it counts that pod.
-    let mut uncounted = status
-        .uncounted_terminated_pods
-        .iter()
-        .flat_map(|it| [&it.succeeded, &it.failed])
-        .flatten();
-    is_due
-        && uncounted.all(Vec::is_empty)
-        && [status.active, status.succeeded, status.failed]
-            .iter()
-            .all(|it| it.unwrap_or(0) == 0)
+    let started = job.status.as_ref().and_then(|it| it.start_time.as_ref());
+    started.is_some_and(|it| now.duration_since(it.0) >= POD_TIMEOUT) && !jobs::has_had_pod(job)
 }
 
 impl JobState {

@@ -452,8 +452,8 @@ impl Diagnostic for SpecError {
             Self::BootstrapUnfinished => "set the field again; for an empty cluster, recreate the Etcd".to_owned(),
             Self::SecretMissing { field, name } => format!("create Secret `{name}`, or set {field} to an existing Secret"),
             Self::HostPath { .. } => {
-                "avoid the host path, or add its parent directory to localStores.hostPaths in the \
-                 operator's configuration"
+                "use a direct child of an allowed directory, or add the parent directory to \
+                 localStores.hostPaths in the operator's configuration"
                     .to_owned()
             }
             Self::FewerThanMembers { members, .. } => format!(

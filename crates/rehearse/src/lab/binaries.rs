@@ -298,7 +298,7 @@ impl Binaries {
                 path: owned,
             });
         }
-        let output = match first_line(&absolute(owned.clone()), self.deadline).await {
+        let output = match version_output(&absolute(owned.clone()), self.deadline).await {
             Ok(Some(output)) => output,
             Ok(None) => {
                 return Err(BinaryError::Silent {
@@ -318,7 +318,12 @@ impl Binaries {
         Version::from_output(&output).ok_or(BinaryError::NotEtcd {
             origin,
             path: owned,
-            output,
+            output: output
+                .lines()
+                .take(1)
+                .flat_map(str::chars)
+                .take(80)
+                .collect(),
         })
     }
 }
@@ -328,11 +333,12 @@ fn absolute(path: PathBuf) -> PathBuf {
     std::path::absolute(&path).unwrap_or(path)
 }
 
-/// Returns the first line of the binary's `--version` output, or `None` on timeout.
-async fn first_line(path: &Path, deadline: Duration) -> std::io::Result<Option<String>> {
+/// Returns the binary's `--version` output, or `None` on timeout.
+async fn version_output(path: &Path, deadline: Duration) -> std::io::Result<Option<String>> {
     let child = Command::new(path)
         .arg("--version")
         .env_clear()
+        .envs(druid_etcd::shim::ARCHITECTURE_VARIABLE)
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
         .stderr(Stdio::null())
@@ -347,15 +353,7 @@ async fn first_line(path: &Path, deadline: Duration) -> std::io::Result<Option<S
         }
         return Ok(None);
     };
-    let text = String::from_utf8_lossy(&output?.stdout).into_owned();
-    let line: String = text
-        .lines()
-        .next()
-        .unwrap_or_default()
-        .chars()
-        .take(80)
-        .collect();
-    Ok(Some(line))
+    Ok(Some(String::from_utf8_lossy(&output?.stdout).into_owned()))
 }
 
 #[cfg(test)]

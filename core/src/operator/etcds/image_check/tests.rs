@@ -32,7 +32,7 @@ fn negative_evidence_is_told_apart_from_a_check_that_could_not_be_made() {
         |code: i32, text: &str| json!({ "terminated": { "exitCode": code, "message": text } });
     let killed = |reason: &str| json!({ "terminated": { "exitCode": 137, "reason": reason } });
     let waits = |reason: &str| json!({ "waiting": { "reason": reason } });
-    let right = "etcd Version: 3.5.27\nGit SHA: 1";
+    let right = "running etcd on unsupported architecture\netcd Version: 3.5.27\nGit SHA: 1";
     for (image, state, age, expected) in [
         ("new", exits(0, right), 99, "Passed"),
         ("mirror/new", exits(0, right), 1, "Rewritten"),

@@ -11,7 +11,7 @@ fn script(dir: &Path, name: &str, text: &str, mode: u32) -> PathBuf {
 }
 
 fn says(version: &str) -> String {
-    format!("#!/bin/sh\necho etcd Version: {version}\necho Git SHA: x\n")
+    format!("#!/bin/sh\necho a warning\necho etcd Version: {version}\necho Git SHA: x\n")
 }
 
 fn named(path: &Path) -> Binaries {
