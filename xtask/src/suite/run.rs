@@ -13,18 +13,19 @@ use super::durations::TestDurations;
 use super::group::{Group, SLOTS};
 use super::outcome::{FAILURES, Outcome};
 
-/// The prefixes of the groups that start first, so that no long group runs alone at the end.
+/// The prefixes of the groups that start first, so that no long group runs alone at the end. The two nodes of
+/// `operator_node` leave other tests little CPU time, so the groups without deadlines run beside them.
 const START_FIRST: [&str; 10] = [
     "druid stores_installed",
     "druid operator_node",
-    "operator lib",
+    "operator simulation",
+    "upgrade exhaustive",
+    "testbed demo",
     "backup lib",
     "rehearse lib",
-    "upgrade exhaustive",
     "druid rehearse",
-    "testbed demo",
-    "operator simulation",
     "druid providers",
+    "operator lib",
 ];
 
 const SLOWEST_TESTS: usize = 20;
