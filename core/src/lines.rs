@@ -117,6 +117,11 @@ pub fn is_command(character: char) -> bool {
 
 /// Escapes control characters and redacts URL credentials in serialized JSON.
 pub fn json(text: &str) -> String {
+    without_passwords(escape_json(text))
+}
+
+/// Escapes control characters in serialized JSON, without changing any value.
+pub fn escape_json(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for character in text.chars() {
         // Raw newlines occur only between tokens. Those in strings are already escaped.
@@ -126,7 +131,7 @@ pub fn json(text: &str) -> String {
             escaped.push(character);
         }
     }
-    without_passwords(escaped)
+    escaped
 }
 
 /// Redacts URL credentials: `https://user:password@host` becomes `https://…@host`.

@@ -16,6 +16,7 @@ mod kubernetes;
 mod kubernetes_node;
 mod manual;
 mod monitoring;
+mod objects;
 mod operator_chart;
 mod operator_command;
 mod operator_node;

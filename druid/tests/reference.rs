@@ -349,6 +349,11 @@ fn documented_codes(text: &mut String) {
             "Finding",
         ),
         ("Rehearsal warnings", "rehearse/warnings.rs", "Warning"),
+        (
+            "Incomplete results of `druid objects` and `druid diff`",
+            "../../objects/src/problem.rs",
+            "ObjectProblem",
+        ),
     ] {
         writeln!(text, "\n## {title}").unwrap();
         head(text, &["Code", "Meaning"]);

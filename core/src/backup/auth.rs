@@ -52,7 +52,7 @@ impl StoredUser {
     fn decode(record: &[u8]) -> Result<Self, WireError> {
         let (mut fields, mut hash, mut has_password, mut is_root) =
             (Fields::of(record), &[][..], true, false);
-        while let Some(field) = fields.next()? {
+        while let Some(field) = fields.next_field()? {
             match field.number {
                 2 => hash = field.bytes()?,
                 3 => is_root |= field.bytes()? == b"root",

@@ -14,7 +14,7 @@ pub use alarm::{Alarm, AlarmKind};
 pub use key_value::KeyValue;
 pub use lease::Lease;
 pub use row_key::{RowKey, RowKeyBytes};
-pub use wire::WireError;
+pub use wire::{Field, Fields, WireError};
 
 use crate::etcd::Revision;
 

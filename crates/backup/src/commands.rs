@@ -2,9 +2,13 @@
 
 pub mod check_store;
 pub mod copy;
+mod decoding;
+pub mod diff;
 pub mod get;
 pub mod history;
 pub mod inspect;
+mod key_reader;
+pub mod objects;
 pub mod output;
 pub mod recipients;
 pub mod restore;

@@ -1,6 +1,6 @@
 //! Restores from a backup store. [`read`] verifies one object and [`survey`] all objects. [`database`] replays a chain
 //! into a file, which [`data_dir`] turns into a data directory, [`fork`] into the start of a new timeline, and
-//! [`compact`] into a smaller full snapshot.
+//! [`compact`] into a smaller full snapshot. [`keyspace`] replays only selected keys.
 //!
 //! All functions block. `druid_core::backup::restorable` decides which object to read next and which data loss is
 //! acceptable.
@@ -13,6 +13,7 @@ pub mod database;
 mod evidence;
 pub mod fork;
 mod hasher;
+pub(crate) mod keyspace;
 mod output;
 mod prefetch;
 pub mod progress;

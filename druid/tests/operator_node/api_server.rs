@@ -23,7 +23,7 @@ const LAST: &str = "last";
 pub(super) fn serves_during(ns: &Namespace, update: impl FnOnce() + Send) {
     let directory = tempfile::tempdir().unwrap();
     let url = format!("http://{}:2379", ns.client("main"));
-    let server = ControlPlane::start_with_etcd(directory.path(), url).unwrap();
+    let server = ControlPlane::start_with_etcd(directory.path(), url, &[]).unwrap();
     std::thread::scope(|scope| {
         let (client_ready, start) = std::sync::mpsc::channel();
         let rolls = scope.spawn(move || {

@@ -82,7 +82,7 @@ fn deleted_objects_return_under_a_running_api_server_and_the_restore_can_be_undo
     let (writer, shell) = (backed_up(&ns), Shell::new(&ns));
     let directory = tempfile::tempdir().unwrap();
     let url = format!("http://{}:2379", ns.client("main"));
-    let server = ControlPlane::start_with_etcd(directory.path(), url).unwrap();
+    let server = ControlPlane::start_with_etcd(directory.path(), url, &[]).unwrap();
     let kubectl = |line: &str| {
         eventually(line, || {
             let output = server

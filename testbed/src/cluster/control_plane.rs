@@ -1,6 +1,6 @@
-//! Runs kube-apiserver and etcd, which provide objects, watches, authentication, authorization and admission. No
-//! controllers run: a `StatefulSet` gets no pods, there is no garbage collection, and a deleted namespace stays
-//! `Terminating`.
+//! Runs kube-apiserver and etcd, which provide objects, watches, authentication, authorization and admission. By
+//! default, no controllers run: a `StatefulSet` gets no pods, there is no garbage collection, and a deleted
+//! namespace stays `Terminating`.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -303,11 +303,38 @@ impl ControlPlane {
     }
 
     /// Starts only an API server, which stores its objects in the etcd at `etcd_url`.
-    pub fn start_with_etcd(directory: &Path, etcd_url: String) -> Result<Self, ControlPlaneError> {
+    pub fn start_with_etcd(
+        directory: &Path,
+        etcd_url: String,
+        flags: &[String],
+    ) -> Result<Self, ControlPlaneError> {
         let mut plan = Plan::prepare(Layout::new(directory), Tools::find()?, Site::Machine)?;
         plan.etcd_url = etcd_url;
-        let [_, api_server] = plan.components()?;
+        let [_, mut api_server] = plan.components()?;
+        api_server.arguments.extend_from_slice(flags);
         Self::launch(&plan, &[api_server])
+    }
+
+    /// Adds kube-controller-manager. Without a scheduler and a node, pods stay `Pending`.
+    pub fn start_controllers(&mut self) -> Result<(), ControlPlaneError> {
+        let name = "kube-controller-manager";
+        let arguments = vec![
+            flag("--kubeconfig", &self.layout.kubeconfig())?,
+            flag(
+                "--service-account-private-key-file",
+                &self.layout.key(pki::SERVICE_ACCOUNT),
+            )?,
+            "--leader-elect=false".to_owned(),
+            "--secure-port=0".to_owned(),
+        ];
+        let component = Component {
+            name,
+            program: self.tools.kubernetes.join(name),
+            arguments,
+        };
+        self.running
+            .push((name, component.leashed(&self.tools.leash(), &self.layout)?));
+        Ok(())
     }
 
     fn launch(plan: &Plan, components: &[Component]) -> Result<Self, ControlPlaneError> {

@@ -12,6 +12,8 @@ use super::{Result, files};
 const HEADER: &str = "\
 The images and druid-etcd contain etcd, under the Apache License 2.0 (see LICENSE).
 The images also contain the C runtime libraries and the CA certificates of the build machine.
+druid contains a field table that is derived from k8s.io/api and k8s.io/apimachinery,
+copyright The Kubernetes Authors, under the Apache License 2.0.
 druid contains these crates, whose sources are on crates.io:
 
 ";

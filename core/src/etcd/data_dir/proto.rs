@@ -41,7 +41,7 @@ mod tests {
         let message = Message::default().number(1, 0).number(100, u64::MAX);
         let message = message.bytes(3, b"x").bytes(4, b"").done();
         let mut fields = Fields::of(&message);
-        let mut next = || fields.next().unwrap();
+        let mut next = || fields.next_field().unwrap();
         let first = next().unwrap();
         assert_eq!((first.number, first.unsigned()), (1, Ok(0)));
         let second = next().unwrap();

@@ -94,7 +94,7 @@ pub fn read(file: &[u8]) -> Result<Snap<'_>, SnapDamage> {
 fn outer(file: &[u8]) -> Result<(u64, &[u8]), WireError> {
     let (mut crc, mut data) = (0, &[][..]);
     let mut fields = Fields::of(file);
-    while let Some(field) = fields.next()? {
+    while let Some(field) = fields.next_field()? {
         match field.number {
             1 => crc = field.unsigned()?,
             2 => data = field.bytes()?,
@@ -107,12 +107,12 @@ fn outer(file: &[u8]) -> Result<(u64, &[u8]), WireError> {
 fn inner(data: &[u8]) -> Result<Snap<'_>, WireError> {
     let mut snap = Snap::default();
     let mut fields = Fields::of(data);
-    while let Some(field) = fields.next()? {
+    while let Some(field) = fields.next_field()? {
         match field.number {
             1 => snap.v2_store = field.bytes()?,
             2 => {
                 let mut fields = Fields::of(field.bytes()?);
-                while let Some(field) = fields.next()? {
+                while let Some(field) = fields.next_field()? {
                     match field.number {
                         1 => snap.raft = raft_members(field.bytes()?)?,
                         2 => snap.position.index = field.unsigned()?,
@@ -130,7 +130,7 @@ fn inner(data: &[u8]) -> Result<Snap<'_>, WireError> {
 fn raft_members(message: &[u8]) -> Result<ConfState, WireError> {
     let mut members = Vec::new();
     let mut fields = Fields::of(message);
-    while let Some(field) = fields.next()? {
+    while let Some(field) = fields.next_field()? {
         if let (1 | 2, Ok(id)) = (field.number, field.unsigned()) {
             members.push((MemberId(id), field.number == 1));
         }

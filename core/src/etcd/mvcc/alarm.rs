@@ -24,7 +24,7 @@ impl Alarm {
     pub fn decode(record: &[u8]) -> Result<Self, WireError> {
         let (mut member, mut kind) = (0, 0);
         let mut fields = Fields::of(record);
-        while let Some(field) = fields.next()? {
+        while let Some(field) = fields.next_field()? {
             match field.number {
                 1 => member = field.unsigned()?,
                 2 => kind = field.signed()?,

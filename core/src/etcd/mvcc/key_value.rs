@@ -22,7 +22,7 @@ impl<'a> KeyValue<'a> {
     pub fn decode(record: &'a [u8]) -> Result<Self, WireError> {
         let mut found = Self::default();
         let mut fields = Fields::of(record);
-        while let Some(field) = fields.next()? {
+        while let Some(field) = fields.next_field()? {
             match field.number {
                 1 => found.key = field.bytes()?,
                 2 => found.create_revision = field.signed()?,

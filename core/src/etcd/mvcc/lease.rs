@@ -17,7 +17,7 @@ impl Lease {
     pub fn decode(record: &[u8]) -> Result<Self, WireError> {
         let mut found = Self::default();
         let mut fields = Fields::of(record);
-        while let Some(field) = fields.next()? {
+        while let Some(field) = fields.next_field()? {
             match field.number {
                 1 => found.id = field.signed()?,
                 2 => found.ttl = field.signed()?,

@@ -1,4 +1,4 @@
-//! The subset of the protobuf wire format that etcd's records use: varints and byte strings.
+//! The subset of the protobuf wire format that etcd and Kubernetes store: varints and byte strings.
 
 use thiserror::Error;
 
@@ -28,14 +28,14 @@ enum Content<'a> {
 
 /// A field of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Field<'a> {
-    pub(crate) number: u64,
+pub struct Field<'a> {
+    pub number: u64,
     content: Content<'a>,
 }
 
 impl<'a> Field<'a> {
     /// Returns an `int64`. Negative values are ten-byte varints in two's complement.
-    pub(crate) fn signed(&self) -> Result<i64, WireError> {
+    pub fn signed(&self) -> Result<i64, WireError> {
         self.unsigned().map(u64::cast_signed)
     }
 
@@ -47,7 +47,7 @@ impl<'a> Field<'a> {
         }
     }
 
-    pub(crate) fn bytes(&self) -> Result<&'a [u8], WireError> {
+    pub fn bytes(&self) -> Result<&'a [u8], WireError> {
         match self.content {
             Content::Bytes(bytes) => Ok(bytes),
             Content::Number(_) => Err(self.other_type(VARINT)),
@@ -67,17 +67,16 @@ const BYTES: u8 = 2;
 const FIXED_32: u8 = 5;
 
 /// The fields of a record, in wire order.
-pub(crate) struct Fields<'a> {
+pub struct Fields<'a> {
     rest: &'a [u8],
 }
 
 impl<'a> Fields<'a> {
-    pub(crate) fn of(record: &'a [u8]) -> Self {
+    pub fn of(record: &'a [u8]) -> Self {
         Self { rest: record }
     }
 
-    /// Returns the next field.
-    pub(crate) fn next(&mut self) -> Result<Option<Field<'a>>, WireError> {
+    pub fn next_field(&mut self) -> Result<Option<Field<'a>>, WireError> {
         if self.rest.is_empty() {
             return Ok(None);
         }

@@ -63,7 +63,7 @@ struct Message<'a>(Vec<Field<'a>>);
 impl<'a> Message<'a> {
     fn parse(bytes: &'a [u8]) -> Result<Self, WireError> {
         let mut fields = Fields::of(bytes);
-        std::iter::from_fn(|| fields.next().transpose())
+        std::iter::from_fn(|| fields.next_field().transpose())
             .collect::<Result<_, _>>()
             .map(Self)
     }

@@ -1,34 +1,21 @@
-//! `druid get`: prints the value that a key had in a backup. It restores into a temporary file, so that its result and
-//! its refusals are exactly those of `druid restore`.
+//! `druid get`: prints the value that a key had in a backup.
 
-use std::convert::Infallible;
 use std::ffi::OsString;
 use std::io::{self, IsTerminal as _, Write};
 use std::os::unix::ffi::OsStrExt as _;
-use std::path::PathBuf;
 use std::process::ExitCode;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use druid_common::files::read_at::FileAt;
 use druid_common::output::Stdout;
-use druid_core::backup::CopyError;
-use druid_core::backup::changes::{Escaped, Lookup, lookup, unescape};
+use druid_core::backup::changes::{Escaped, unescape};
 use druid_core::backup::point::Point;
-use druid_core::backup::replay::Plan;
-use druid_core::backup::restorable::{BaseChoice, Loss};
-use druid_core::backup::timeline::SelectError;
 use druid_core::etcd::Revision;
 use serde::Serialize;
-use thiserror::Error;
-use tokio::runtime::Handle;
 
-use super::output::{self, Format, RestoreProgress};
-use super::restore::target::TargetArgs;
-use crate::restore::database::replay;
-use crate::restore::source::RestoreSource;
-use crate::store::input::{Input, Naming};
-use crate::store::selection::{StoreSelection, StoreSelectionError};
+use super::key_reader::{EXIT_NOT_FOUND, KeyReadError, KeyReader, KeyReaderArgs, not_found};
+use super::output::{self, Format};
+use crate::store::selection::StoreSelectionError;
 
 /// Print the value that a key has in a backup, at the latest or an earlier revision.
 ///
@@ -47,38 +34,13 @@ Examples:
 )]
 pub struct Args {
     #[command(flatten)]
-    at: StoreSelection,
+    source: KeyReaderArgs,
     /// The key, as `druid history` prints it: `\xNN` is one byte, and two backslashes are one.
     #[arg(value_name = "KEY")]
     key: OsString,
-    #[command(flatten)]
-    target: TargetArgs,
-    /// Directory with space for the uncompressed database and its deltas. Default: the system's temporary directory.
-    #[arg(long, value_name = "DIR")]
-    temp_dir: Option<PathBuf>,
     /// Output format.
     #[arg(long, short, value_enum, default_value_t)]
     output: Format,
-}
-
-#[derive(Debug, Error)]
-enum Error {
-    #[error(
-        "specify a backup store and a non-empty key, for example `druid get /backups/etcd-main /config/app`"
-    )]
-    MissingArgument,
-    #[error(transparent)]
-    At(#[from] StoreSelectionError),
-    #[error(transparent)]
-    Timeline(#[from] SelectError),
-    #[error("{0}")]
-    Restore(String),
-    #[error("{}: {source}; specify a --temp-dir with enough space for the database", path.display())]
-    Temporary { path: PathBuf, source: io::Error },
-    #[error("cannot read the restored database: {0}")]
-    Lookup(#[from] CopyError<io::Error, Infallible>),
-    #[error("the restore task terminated unexpectedly: {0}")]
-    Died(#[from] tokio::task::JoinError),
 }
 
 /// The JSON output.
@@ -97,26 +59,38 @@ struct Report<'a> {
     delete_revision: Option<Revision>,
 }
 
-/// Exit code for a key that does not exist at the target.
-const EXIT_NOT_FOUND: u8 = 3;
-
 pub async fn run(args: Args) -> ExitCode {
-    let key = Escaped(unescape(args.key.as_bytes()));
-    let (point, found) = match get(&args, key.0.clone()).await {
-        Ok(result) => result,
-        Err(error) => return output::fail("get", &error),
-    };
-    let (value, delete_revision) = match &found {
-        Lookup::Found(value) => (Some(value), None),
-        Lookup::Deleted(revision) => (None, Some(*revision)),
-        Lookup::Absent => (None, None),
-    };
+    // A single argument is parsed as the key, because the store flags can replace `STORE`.
+    if args.key.is_empty() || matches!(args.source.store.flags(), Err(StoreSelectionError::Missing))
+    {
+        let usage = "specify a backup store and a non-empty key, for example `druid get /backups/etcd-main /config/app`";
+        return output::fail("get", &usage);
+    }
+    let result = args
+        .source
+        .clone()
+        .open("get", move |it| get(&args, &it))
+        .await;
+    result
+        .flatten()
+        .unwrap_or_else(|error| output::fail("get", &error))
+}
+
+fn get(args: &Args, reader: &KeyReader) -> Result<ExitCode, KeyReadError> {
+    let (key, mut buffer) = (Escaped(unescape(args.key.as_bytes())), Vec::new());
+    let (point, keyspace) = reader.read(args.source.target.target(), &|it| it == key.0)?;
+    let value = keyspace.get(&key.0, &mut buffer)?;
+    let delete_revision = keyspace
+        .index
+        .values()
+        .find(|it| it.is_deletion)
+        .map(|it| it.revision);
     match (args.output, value) {
         (Format::Json, _) => output::json(&Report {
             key: &key,
             point,
             found: value.is_some(),
-            value: value.map(|it| STANDARD.encode(&it.bytes)),
+            value: value.map(|it| STANDARD.encode(it.value)),
             create_revision: value.map(|it| it.create_revision),
             mod_revision: value.map(|it| it.mod_revision),
             version: value.map(|it| it.version),
@@ -125,81 +99,16 @@ pub async fn run(args: Args) -> ExitCode {
         }),
         (Format::Text, Some(value)) => {
             // `exit::after_output` reports a failure.
-            let _ = write_value(&mut Stdout, &value.bytes, io::stdout().is_terminal());
+            let _ = write_value(&mut Stdout, value.value, io::stdout().is_terminal());
         }
         (Format::Text, None) => {
-            let remedy = delete_revision.map_or_else(
-                || "list its changes with `druid history`".to_owned(),
-                |it| {
-                    format!(
-                        "it was deleted at revision {it}; use --to-revision {}",
-                        it.get() - 1
-                    )
-                },
+            output::warn(
+                "get",
+                &not_found(&format!("key \"{key}\""), point, delete_revision),
             );
-            let Point {
-                revision, timeline, ..
-            } = point;
-            let message = format!(
-                "key \"{key}\" does not exist at revision {revision} of timeline {timeline}: {remedy}"
-            );
-            output::warn("get", &message);
         }
     }
-    value.map_or(EXIT_NOT_FOUND.into(), |_| ExitCode::SUCCESS)
-}
-
-async fn get(args: &Args, key: Vec<u8>) -> Result<(Point, Lookup), Error> {
-    // A single argument is parsed as the key, because the store flags can replace `STORE`.
-    if key.is_empty() || matches!(args.at.flags(), Err(StoreSelectionError::Missing)) {
-        return Err(Error::MissingArgument);
-    }
-    let directory = args.temp_dir.clone().unwrap_or_else(std::env::temp_dir);
-    let Input {
-        location,
-        listing,
-        naming,
-        damage,
-    } = args.at.read(&directory).await?;
-    if let Some(damage) = damage {
-        return Err(damage.into());
-    }
-    let listing = listing.select(args.target.timeline, None)?;
-    let (runtime, target) = (Handle::current(), args.target.target());
-    let work = tokio::task::spawn_blocking(move || {
-        let source = RestoreSource {
-            runtime: &runtime,
-            location: &location,
-            listing: &listing,
-            begin: BaseChoice::Newest,
-            target,
-            loss: Loss::Refused,
-            spool: &directory,
-        };
-        restore_and_look_up(&source, &naming, &key)
-    });
-    work.await?
-}
-
-fn restore_and_look_up(
-    source: &RestoreSource<'_>,
-    naming: &Naming,
-    key: &[u8],
-) -> Result<(Point, Lookup), Error> {
-    let unusable = |error| Error::Temporary {
-        path: source.spool.to_owned(),
-        source: error,
-    };
-    let file = tempfile::tempfile_in(source.spool).map_err(unusable)?;
-    let replayed = replay(source, &Plan::nobody(), &file, &RestoreProgress::start());
-    let replayed = replayed.map_err(|it| Error::Restore(naming.apply(&it.to_string())))?;
-    if let Some(time_warning) = &replayed.time_warning {
-        output::warn("get", &format!("warning: {time_warning}"));
-    }
-    Ok((
-        replayed.point,
-        lookup(FileAt::new(file).map_err(unusable)?, key)?,
-    ))
+    Ok(value.map_or(EXIT_NOT_FOUND.into(), |_| ExitCode::SUCCESS))
 }
 
 fn write_value(out: &mut impl Write, value: &[u8], is_terminal: bool) -> io::Result<()> {

@@ -16,10 +16,12 @@ use druid_core::backup::origin::Origin;
 use druid_core::backup::point::{Point, TimeWarning};
 use druid_core::backup::replay::{Plan, Report};
 use druid_core::backup::restorable::{ReadSoFar, Refusal, Request, Route, Step};
+use druid_core::etcd::bolt::{DrainError, Sink};
 use druid_core::etcd::snapshot_file::{Database, SnapshotSummary};
 use thiserror::Error;
 
 use super::evidence::Evidence;
+use super::output::{close, into_file};
 use super::progress::{Observer, Progress};
 use super::read::ReadError;
 use super::replay::{Failure, Pass};
@@ -74,40 +76,53 @@ impl RestoreError {
     }
 }
 
-/// Replays the chain to the target into a file, which is truncated first. Every object is verified. If an object is
-/// corrupt, the replay restarts without it. If garbage collection deletes one, it restarts from a new listing.
+/// Replays the chain to the target into a file, which is truncated first.
 pub fn replay(
     source: &RestoreSource<'_>,
     plan: &Plan,
     into: &File,
     progress: &dyn Observer,
 ) -> Result<Replayed, RestoreError> {
-    let replayed = replay_listed(source, plan, into, progress);
+    let open = || into.set_len(0).map(|()| into_file(into));
+    let (replayed, sink) = replay_into(source, plan, &open, progress)?;
+    let bytes = close(sink, into).map_err(RestoreError::output)?;
+    Ok(Replayed { bytes, ..replayed })
+}
+
+/// Verifies every object. If one is corrupt, the replay restarts without it. If garbage collection deletes one, it restarts
+/// from a new listing. `open` returns an empty sink for each attempt. The result's `bytes` is 0.
+pub(super) fn replay_into<K: Sink<Error = DrainError<io::Error>>>(
+    source: &RestoreSource<'_>,
+    plan: &Plan,
+    open: &dyn Fn() -> io::Result<K>,
+    progress: &dyn Observer,
+) -> Result<(Replayed, K), RestoreError> {
+    let replayed = replay_listed(source, plan, open, progress);
     if matches!(&replayed, Err(RestoreError::Store(error)) if error.kind == ErrorKind::NotFound)
         && let Some(listing) = source
             .runtime
             .block_on(source.location.listing_after_deletions(source.listing))
     {
         let listing = &listing.on(source.listing.timeline().id);
-        return replay(
+        return replay_into(
             &RestoreSource {
                 listing,
                 ..source.clone()
             },
             plan,
-            into,
+            open,
             progress,
         );
     }
     replayed
 }
 
-fn replay_listed(
+fn replay_listed<K: Sink<Error = DrainError<io::Error>>>(
     source: &RestoreSource<'_>,
     plan: &Plan,
-    into: &File,
+    open: &dyn Fn() -> io::Result<K>,
     progress: &dyn Observer,
-) -> Result<Replayed, RestoreError> {
+) -> Result<(Replayed, K), RestoreError> {
     let request = Request::new(
         source.listing,
         &source.begin,
@@ -123,23 +138,21 @@ fn replay_listed(
     let mut evidence = Evidence::new(source.runtime, source.location, source.spool, &mut known);
     loop {
         // The volume may not have room for an abandoned attempt beside the next download.
-        into.set_len(0).map_err(RestoreError::output)?;
+        let mut sink = open().map_err(RestoreError::output)?;
         let done = match request.next(evidence.known)? {
             Step::Read(read) => evidence
                 .read(read, progress)
                 .map(|()| None)
                 .map_err(Failure::from),
             Step::Replay(route) => {
-                follow(source, route, &mut evidence, plan, into, progress).map(Some)
+                follow(source, route, &mut evidence, plan, &mut sink, progress).map(Some)
             }
         };
         match done {
-            Ok(Some(replayed)) => {
-                let time_warning = request.time_warning(evidence.known, replayed.point.revision);
-                return Ok(Replayed {
-                    time_warning,
-                    ..replayed
-                });
+            Ok(Some(mut replayed)) => {
+                replayed.time_warning =
+                    request.time_warning(evidence.known, replayed.point.revision);
+                return Ok((replayed, sink));
             }
             Ok(None) => {}
             Err(Failure::Object(key, error)) => {
@@ -156,7 +169,7 @@ fn follow(
     Route { chain, lost }: Route,
     evidence: &mut Evidence<'_>,
     plan: &Plan,
-    into: &File,
+    into: &mut impl Sink<Error = DrainError<io::Error>>,
     progress: &dyn Observer,
 ) -> Result<Replayed, Failure> {
     let (listing, bumped_to) = (
@@ -203,7 +216,7 @@ fn follow(
         rows: written.rows,
         base,
         auth,
-        bytes: written.bytes,
+        bytes: 0,
     })
 }
 

@@ -1,7 +1,6 @@
-//! Replays one chain into a file. Decompression is half of the work, so it runs on a separate thread.
+//! Replays one chain into a sink. Decompression is half of the work, so it runs on a separate thread.
 
 use std::convert::Infallible;
-use std::fs::File;
 use std::io::{self, Read};
 use std::ops::ControlFlow;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
@@ -18,7 +17,6 @@ use druid_core::etcd::snapshot_file::Database;
 use jiff::Timestamp;
 
 use super::evidence::Unreadable;
-use super::output::{close, into_file};
 use super::prefetch;
 use super::progress::{ObservedFile, Observer, Progress};
 use super::read::{self, Base, Events, PIECE, ReadError};
@@ -56,8 +54,6 @@ impl From<Unreadable> for Failure {
 pub(super) struct Written {
     pub(super) report: Report,
     pub(super) rows: u64,
-    /// The size of the database.
-    pub(super) bytes: u64,
     /// See [`Replay::times`].
     pub(super) times: [Option<Timestamp>; 2],
 }
@@ -95,15 +91,14 @@ impl Pass<'_> {
         Ok(scan.finish(report.revision))
     }
 
-    /// Writes the database into an empty file. The base is freed while it is copied.
+    /// Writes the database into an empty sink. The base is freed while it is copied.
     pub(super) fn write(
         &self,
         base: Base,
         selection: RowSelection,
-        into: &File,
+        into: &mut impl Sink<Error = DrainError<io::Error>>,
     ) -> Result<Written, Failure> {
-        let mut file = into_file(into);
-        let mut sink = SelectingSink::new(&mut file, selection);
+        let mut sink = SelectingSink::new(into, selection);
         self.progress
             .start_stage("writing the database", Some(base.summary.bytes_in_use))?;
         let mut replay = self.begin(&ShrinkingFile::new(base.file)?, &mut sink)?;
@@ -114,7 +109,6 @@ impl Pass<'_> {
                 .finish(&mut sink)
                 .map_err(|error| of_replay(&self.chain.base.key, error))?,
             rows: sink.kept(),
-            bytes: close(file, into)?,
             times,
         })
     }

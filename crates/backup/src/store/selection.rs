@@ -83,6 +83,12 @@ impl StoreSelection {
         self.store.as_deref()
     }
 
+    /// If the flags select the store, `STORE` has received the command's next argument. Removes and returns it.
+    pub(crate) fn take_other_argument(&mut self) -> Option<String> {
+        self.store
+            .take_if(|_| self.flags.flags().provider.is_some())
+    }
+
     /// Returns whether `STORE` selects standard input or output.
     pub(crate) fn is_pipe(&self) -> bool {
         self.spelled() == Some(PIPE)

@@ -46,17 +46,21 @@ const WORDS: [&str; 32] = [
 /// Returns the key and the value of an object. The number determines the key and the kind.
 pub(super) fn object(number: u64, random: &mut SmallRng) -> (Vec<u8>, Vec<u8>) {
     let mut fields = Fields(random);
-    let (resource, body) = match number % 10 {
-        0..=3 => ("pods", fields.pod()),
-        4..=6 => ("events", fields.event()),
-        7 => ("secrets", fields.secret()),
-        8 => ("configmaps", fields.config_map()),
-        _ => ("leases", fields.lease()),
+    let (kind, body) = match number % 10 {
+        0..=3 => ("Pod", fields.pod()),
+        4..=6 => ("Event", fields.event()),
+        7 => ("Secret", fields.secret()),
+        8 => ("ConfigMap", fields.config_map()),
+        _ => ("Lease", fields.lease()),
     };
-    let key = format!("/registry/{resource}/team-{}/{number:09}", number % 499);
+    let key = format!(
+        "/registry/{}s/team-{}/{number:09}",
+        kind.to_lowercase(),
+        number % 499
+    );
     let value = format!(
-        r#"{{"apiVersion":"v1","metadata":{},{body}}}"#,
-        fields.metadata()
+        r#"{{"apiVersion":"v1","kind":"{kind}","metadata":{},{body}}}"#,
+        fields.metadata(kind == "Pod")
     );
     (key.into_bytes(), value.into_bytes())
 }
@@ -93,11 +97,11 @@ impl Fields<'_> {
         (0..count).map(|_| item(self)).collect::<Vec<_>>().join(",")
     }
 
-    fn metadata(&mut self) -> String {
+    fn metadata(&mut self, has_controller: bool) -> String {
         format!(
             concat!(
                 r#"{{"name":"{}","uid":"{}","creationTimestamp":"{}","labels":{{"app.kubernetes.io/name":"{}"}},"#,
-                r#""ownerReferences":[{{"apiVersion":"apps/v1","name":"{}","uid":"{}","controller":true}}],"#,
+                r#""ownerReferences":[{{"apiVersion":"apps/v1","name":"{}","uid":"{}","controller":{}}}],"#,
                 r#""managedFields":[{}]}}"#
             ),
             self.name(),
@@ -106,6 +110,7 @@ impl Fields<'_> {
             self.word(),
             self.name(),
             self.uid(),
+            has_controller,
             self.list(3, Self::managed_fields),
         )
     }

@@ -82,7 +82,8 @@ pub(super) fn run(bench: &Bench, bytes: u64) -> Result<()> {
     let (disk, saves) = comparison.save(&etcd, original, &full)?;
     drop(etcd);
     fs::remove_dir_all(data)?;
-    let restores = comparison.restore(original, &[&full[..], &chains].concat())?;
+    let mut restores = comparison.restore(original, &[&full[..], &chains].concat())?;
+    restores.push(comparison.export(&chains[0])?);
 
     println!(
         "\nDatabase of {}, {} compressed. The chain with {} deltas has {}. A plain write with fsync takes {}.\n",
@@ -219,6 +220,22 @@ impl Comparison<'_> {
             }
         }
         Ok(rows)
+    }
+
+    fn export(&self, store: &Store) -> Result<Row> {
+        let mut export = self.bench.druid("objects");
+        export
+            .args(&store.args)
+            .arg("--temp-dir")
+            .arg(&self.bench.dir);
+        export.args(["--namespace=team-1", "--export", "--show-secrets"]);
+        Ok(Row {
+            name: format!("Export of a namespace, {}", store.name),
+            costs: (0..self.bench.runs)
+                .map(|_| self.measure(&mut export))
+                .collect::<Result<_>>()?,
+            ..Row::default()
+        })
     }
 
     fn measure(&self, command: &mut Command) -> Result<Cost> {

@@ -72,7 +72,7 @@ pub(in crate::etcd::data_dir) fn record(
 fn numbers<const N: usize>(message: &[u8]) -> Result<[u64; N], WireError> {
     let mut numbers = [0; N];
     let mut fields = Fields::of(message);
-    while let Some(field) = fields.next()? {
+    while let Some(field) = fields.next_field()? {
         let place = usize::try_from(field.number).ok();
         let slot = place.and_then(|it| numbers.get_mut(it.checked_sub(1)?));
         if let Some(slot) = slot {
@@ -85,7 +85,7 @@ fn numbers<const N: usize>(message: &[u8]) -> Result<[u64; N], WireError> {
 fn entry_of(data: &[u8]) -> Result<Entry, WireError> {
     let (mut kind, mut at, mut request) = (entry::NORMAL, Position::default(), &[][..]);
     let mut fields = Fields::of(data);
-    while let Some(field) = fields.next()? {
+    while let Some(field) = fields.next_field()? {
         match field.number {
             1 => kind = field.unsigned()?,
             2 => at.term = field.unsigned()?,
@@ -134,7 +134,7 @@ pub(super) fn may_add(request: &[u8]) -> bool {
     let (mut v2, mut v3, mut writes) = (false, false, false);
     let mut fields = Fields::of(request);
     loop {
-        let field = match fields.next() {
+        let field = match fields.next_field() {
             Ok(Some(field)) => field,
             Ok(None) => return writes && (v3 || !v2),
             Err(_) => return true,
@@ -171,6 +171,6 @@ fn v2_origin(request: &[u8]) -> Option<V2Origin> {
 
 pub(in crate::etcd::data_dir) fn bytes_of(message: &[u8], number: u64) -> Option<&[u8]> {
     let mut fields = Fields::of(message);
-    let mut all = std::iter::from_fn(|| fields.next().ok()?);
+    let mut all = std::iter::from_fn(|| fields.next_field().ok()?);
     all.find(|it| it.number == number)?.bytes().ok()
 }

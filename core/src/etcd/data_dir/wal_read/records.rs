@@ -147,7 +147,7 @@ impl<'a> Record<'a> {
     fn read(bytes: &'a [u8]) -> Result<Self, WireError> {
         let (mut kind, mut crc, mut data) = (0, 0, &[][..]);
         let mut fields = Fields::of(bytes);
-        while let Some(field) = fields.next()? {
+        while let Some(field) = fields.next_field()? {
             match field.number {
                 1 => kind = field.unsigned()?,
                 2 => crc = field.unsigned()?,

@@ -21,15 +21,18 @@ pub(crate) struct TargetArgs {
 
 impl TargetArgs {
     pub(crate) fn target(&self) -> Target {
-        match (self.to_revision, self.to_time) {
-            (Some(revision), _) => Target::Revision(revision),
-            (None, Some(time)) => Target::Time(time),
-            (None, None) => Target::Latest,
-        }
+        target(self.to_revision, self.to_time)
     }
 }
 
-fn revision(text: &str) -> Result<Revision, &'static str> {
+pub(crate) fn target(revision: Option<Revision>, time: Option<Timestamp>) -> Target {
+    revision
+        .map(Target::Revision)
+        .or(time.map(Target::Time))
+        .unwrap_or(Target::Latest)
+}
+
+pub(crate) fn revision(text: &str) -> Result<Revision, &'static str> {
     let number = text.trim().parse().ok();
     number
         .and_then(Revision::new)

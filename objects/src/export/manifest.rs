@@ -1,0 +1,190 @@
+//! Removes the fields with which a recreated object would be rejected, garbage-collected or left without its volume.
+
+use serde_json::{Value, json};
+use thiserror::Error;
+
+use super::crd;
+use crate::decode::remove;
+use crate::key::{API_SERVICES, CRDS};
+
+/// An owner has a new UID after its recreation, so the garbage collector would delete its dependents.
+const SERVER_METADATA: [&str; 9] = [
+    "creationTimestamp",
+    "deletionGracePeriodSeconds",
+    "deletionTimestamp",
+    "generation",
+    "managedFields",
+    "ownerReferences",
+    "resourceVersion",
+    "selfLink",
+    "uid",
+];
+const ANNOTATIONS: &str = "/metadata/annotations";
+
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+pub enum ExportWarning {
+    #[error("the workload will run again; remove it from the export if it must run only once")]
+    RunsAgain,
+    #[error(
+        "the PVC stays Pending until PersistentVolume {0} exists and has no spec.claimRef.uid; the backup does not contain the volume's data"
+    )]
+    Volume(String),
+    #[error("the API server may no longer serve {0}; if it does not, use `kubectl convert`")]
+    ApiVersion(String),
+    #[error(
+        "kubectl may reject this CRD's custom resources in the same run; if it does, repeat the command"
+    )]
+    Definition,
+    #[error(
+        "the Service gets new node ports, and a load balancer may get a new address; update its clients"
+    )]
+    NodePorts,
+    #[error(
+        "the token is bound to the old ServiceAccount, so the Secret gets a new one; update its clients"
+    )]
+    Token,
+    #[error(
+        "the object was already being deleted; select an earlier revision to include its dependents"
+    )]
+    Terminating,
+    #[error(
+        "omitted because a controller manages it; to get its old values back, export it by name"
+    )]
+    Omitted,
+    #[error("the owner references were removed, so the object is no longer deleted with its owner")]
+    Orphaned,
+    #[error(
+        "v1 rejects spec.preserveUnknownFields; replace it by a schema with x-kubernetes-preserve-unknown-fields"
+    )]
+    LegacyDefinition,
+}
+
+pub(super) fn prepare(resource: &str, object: &mut Value) -> Vec<ExportWarning> {
+    let mut warnings = Vec::from_iter(prepare_resource(resource, object));
+    if object["metadata"]["deletionTimestamp"].is_string() {
+        warnings.push(ExportWarning::Terminating);
+    }
+    if object["metadata"]["ownerReferences"].is_array() {
+        warnings.push(ExportWarning::Orphaned);
+    }
+    let api_version = object["apiVersion"].as_str().unwrap_or_default();
+    if !resource.contains('/') && ["alpha", "beta"].iter().any(|it| api_version.contains(it)) {
+        warnings.push(ExportWarning::ApiVersion(api_version.to_owned()));
+    }
+    remove(object, "", &["status"]);
+    remove(object, "/metadata", &SERVER_METADATA);
+    // `kubectl create` would store the whole manifest there, so the next `kubectl apply` would remove a PVC's volume name.
+    remove(
+        object,
+        ANNOTATIONS,
+        &["kubectl.kubernetes.io/last-applied-configuration"],
+    );
+    if object["metadata"]["annotations"] == json!({}) {
+        remove(object, "/metadata", &["annotations"]);
+    }
+    warnings
+}
+
+fn prepare_resource(resource: &str, object: &mut Value) -> Option<ExportWarning> {
+    match resource {
+        CRDS => {
+            crd::convert_to_v1(object);
+            let is_legacy = object["spec"]["preserveUnknownFields"] == true;
+            return Some(if is_legacy {
+                ExportWarning::LegacyDefinition
+            } else {
+                ExportWarning::Definition
+            });
+        }
+        // Both versions have the same fields.
+        API_SERVICES => object["apiVersion"] = "apiregistration.k8s.io/v1".into(),
+        "services" => return prepare_service(object),
+        "jobs" => {
+            if object["spec"]["manualSelector"] != true {
+                remove(object, "/spec", &["selector"]);
+                for labels in ["/metadata/labels", "/spec/template/metadata/labels"] {
+                    remove(
+                        object,
+                        labels,
+                        &["controller-uid", "batch.kubernetes.io/controller-uid"],
+                    );
+                }
+            }
+            return Some(ExportWarning::RunsAgain);
+        }
+        "pods" => {
+            remove(
+                object,
+                "/spec",
+                &[
+                    "ephemeralContainers",
+                    "overhead",
+                    "preemptionPolicy",
+                    "priority",
+                ],
+            );
+            if !is_set_by_client(object, "nodeName") {
+                remove(object, "/spec", &["nodeName"]);
+            }
+            return (object["spec"]["restartPolicy"] != "Always")
+                .then_some(ExportWarning::RunsAgain);
+        }
+        "persistentvolumeclaims" => {
+            remove(
+                object,
+                ANNOTATIONS,
+                &[
+                    "pv.kubernetes.io/bind-completed",
+                    "pv.kubernetes.io/bound-by-controller",
+                    "volume.kubernetes.io/selected-node",
+                ],
+            );
+            return Some(ExportWarning::Volume(
+                object["spec"]["volumeName"].as_str()?.to_owned(),
+            ));
+        }
+        "persistentvolumes" => remove(object, "/spec/claimRef", &["resourceVersion", "uid"]),
+        "secrets" if object["type"] == "kubernetes.io/service-account-token" => {
+            remove(object, ANNOTATIONS, &["kubernetes.io/service-account.uid"]);
+            remove(object, "/data", &["token"]);
+            return Some(ExportWarning::Token);
+        }
+        _ => {}
+    }
+    None
+}
+
+/// Another Service may have received the allocated addresses and ports. Those that a client has chosen are kept.
+fn prepare_service(service: &mut Value) -> Option<ExportWarning> {
+    if service["spec"]["clusterIP"] != "None" && !is_set_by_client(service, "clusterIP") {
+        remove(service, "/spec", &["clusterIP", "clusterIPs"]);
+    }
+    if !is_set_by_client(service, "healthCheckNodePort") {
+        remove(service, "/spec", &["healthCheckNodePort"]);
+    }
+    let mut warning = None;
+    for (index, port) in service["spec"]["ports"]
+        .as_array()?
+        .clone()
+        .iter()
+        .enumerate()
+    {
+        let field = format!(
+            r#"ports/k:{{"port":{},"protocol":{}}}/f:nodePort"#,
+            port["port"], port["protocol"]
+        );
+        if port["nodePort"].is_number() && !is_set_by_client(service, &field) {
+            remove(service, &format!("/spec/ports/{index}"), &["nodePort"]);
+            warning = Some(ExportWarning::NodePorts);
+        }
+    }
+    warning
+}
+
+/// A field of the spec that the API server has allocated, or the scheduler has bound, has no field manager. If the object
+/// records no managers, any field may be from a client.
+fn is_set_by_client(object: &Value, field: &str) -> bool {
+    let pointer = format!("/fieldsV1/f:spec/f:{field}");
+    let managers = object["metadata"]["managedFields"].as_array();
+    managers.is_none_or(|all| all.iter().any(|it| it.pointer(&pointer).is_some()))
+}

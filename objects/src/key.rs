@@ -1,0 +1,65 @@
+//! Parses the etcd key of an object: `PREFIX/[GROUP/]RESOURCE/[NAMESPACE/]NAME`.
+
+/// The resources that are stored under another name.
+const RENAMED: [(&str, &str); 6] = [
+    ("controllers/", "replicationcontrollers"),
+    ("ingress/", "ingresses"),
+    ("minions/", "nodes"),
+    ("podsecuritypolicy/", "podsecuritypolicies"),
+    ("services/endpoints/", "endpoints"),
+    ("services/specs/", "services"),
+];
+
+/// The API server's own state, which it does not serve.
+const INTERNAL: [&str; 3] = ["masterleases", "peerserverleases", "ranges"];
+
+pub(crate) const CRDS: &str = "apiextensions.k8s.io/customresourcedefinitions";
+pub(crate) const API_SERVICES: &str = "apiregistration.k8s.io/apiservices";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ObjectKey<'a> {
+    /// `[GROUP/]PLURAL`. Of the built-in resources, only CRDs and `APIServices` have a group in their keys.
+    pub(crate) resource: &'a str,
+    pub namespace: Option<&'a str>,
+    pub name: &'a str,
+}
+
+impl<'a> ObjectKey<'a> {
+    /// Returns `None` for a key that holds no object.
+    pub fn parse(prefix: &str, key: &'a [u8]) -> Option<Self> {
+        let path = str::from_utf8(key).ok()?.strip_prefix('/')?;
+        let path = match prefix.trim_matches('/') {
+            "" => path,
+            prefix => path.strip_prefix(prefix)?.strip_prefix('/')?,
+        };
+        let renamed = RENAMED
+            .iter()
+            .find_map(|(stored, it)| Some((*it, path.strip_prefix(stored)?)));
+        let (resource, rest) = renamed.or_else(|| {
+            // The group of a custom resource must contain a dot.
+            let has_group = path.split_once('/')?.0.contains('.');
+            let (end, _) = path.match_indices('/').nth(has_group.into())?;
+            Some((&path[..end], &path[end + 1..]))
+        })?;
+        let (namespace, name) = rest
+            .split_once('/')
+            .map_or((None, rest), |(namespace, name)| (Some(namespace), name));
+        (!INTERNAL.contains(&resource)).then_some(Self {
+            resource,
+            namespace,
+            name,
+        })
+    }
+
+    pub fn is_crd(&self) -> bool {
+        self.resource == CRDS
+    }
+
+    /// Returns the type as kubectl accepts it.
+    pub fn type_name(&self) -> String {
+        match self.resource.split_once('/') {
+            Some((group, plural)) => format!("{plural}.{group}"),
+            None => self.resource.to_owned(),
+        }
+    }
+}

@@ -1,0 +1,257 @@
+//! `druid/tests/objects/` checks decoding, decryption and exports against a real API server.
+
+use std::path::Path;
+use std::process::Command;
+
+use druid_core::problem::Diagnostic as _;
+use serde_json::{Value, json};
+
+use super::*;
+
+fn field(number: u8, content: &[u8]) -> Vec<u8> {
+    [
+        &[number << 3 | 2, content.len().try_into().unwrap()],
+        content,
+    ]
+    .concat()
+}
+
+/// Returns an object named `a`, with further encoded fields.
+fn protobuf(kind: &str, fields: &[u8]) -> Vec<u8> {
+    let type_meta = [field(1, b"v1"), field(2, kind.as_bytes())].concat();
+    let object = [&field(1, &field(1, b"a")), fields].concat();
+    [b"k8s\0".to_vec(), field(1, &type_meta), field(2, &object)].concat()
+}
+
+fn decoded(value: &[u8]) -> Result<Decoded, ObjectProblem> {
+    decode(b"", value, &EncryptionKeys::default())
+}
+
+fn key(path: &str) -> ObjectKey<'_> {
+    ObjectKey::parse("/", path.as_bytes()).unwrap()
+}
+
+#[test]
+fn zero_is_kept_only_in_a_pointer_and_an_unknown_field_is_reported() {
+    // `replicas` is field 1, and `minReadySeconds` is field 4.
+    let found = decoded(&protobuf(
+        "ReplicationController",
+        &field(2, &[1 << 3, 0, 4 << 3, 0, 15 << 3, 1]),
+    ))
+    .unwrap();
+    assert_eq!(found.object["spec"], json!({ "replicas": 0 }));
+    assert_eq!(
+        found.problems,
+        [ObjectProblem::UnknownField {
+            message: "v1.ReplicationControllerSpec",
+            number: 15
+        }]
+    );
+}
+
+#[test]
+fn unreadable_value_has_a_code_and_is_not_quoted() {
+    for (value, code) in [
+        (&b"k8s:enc:kms:v1:a:SECRET"[..], "UnsupportedEncoding"),
+        (b"\xd9\xd9\xf7SECRET", "UnsupportedEncoding"),
+        (b"k8s:enc:aescbc:v1:a:SECRET", "Encrypted"),
+        (&protobuf("Future", b"SECRET"), "UnknownKind"),
+        (&protobuf("Secret", b"SECRET"), "MalformedValue"),
+        (br#"{"metadata":"SECRET"}"#, "MalformedValue"),
+        (&vec![b'['; 1 << 20], "MalformedValue"),
+        (&vec![b' '; 5 << 20], "MalformedValue"),
+    ] {
+        let problem = decoded(value).unwrap_err();
+        assert_eq!(
+            (problem.code(), problem.to_string().contains("SECRET")),
+            (code, false)
+        );
+        let hidden = patch(
+            b"/a/secrets/b",
+            [None, Some(value)],
+            &EncryptionKeys::default(),
+            Secrets::Hidden,
+        );
+        assert_eq!((hidden.text.as_str(), hidden.problems.len()), ("", 1));
+    }
+}
+
+#[test]
+fn invalid_keys_and_forged_ciphertexts_are_refused() {
+    for provider in ["aescbc", "aesgcm", "secretbox"] {
+        let parse = |secret: &str| {
+            let keys = json!([{ "name": "a", "secret": secret }]);
+            EncryptionKeys::parse(
+                &json!({ "resources": [{ "providers": [{ provider: { "keys": keys } }] }] }),
+            )
+        };
+        assert!(parse("AAAA").is_err() && parse("?").is_err());
+        let keys = parse(&format!("{:A>44}", "=")).unwrap();
+        for length in 0..70 {
+            let value = format!("k8s:enc:{provider}:v1:a:{}", "x".repeat(length));
+            assert!(
+                keys.decrypt(b"", value.as_bytes(), |_| provider != "aescbc")
+                    .is_err()
+            );
+        }
+    }
+}
+
+#[test]
+fn patch_shows_which_value_of_a_secret_has_changed() {
+    let [earlier, later] = ["AAAA", "BBBB"].map(|it| {
+        json!({ "apiVersion": "v1", "kind": "Secret", "metadata": { "name": "a" }, "data": { "a": "AAAA", "b": it } }).to_string()
+    });
+    let text = patch(
+        b"a",
+        [&earlier, &later].map(|it| Some(it.as_bytes())),
+        &EncryptionKeys::default(),
+        Secrets::Hidden,
+    )
+    .text;
+    assert!(
+        text.contains("   a: \"<hidden>\"\n-  b: \"<hidden>\"\n+  b: \"<hidden, changed>\"\n"),
+        "{text}"
+    );
+}
+
+#[test]
+fn types_and_namespaces_are_selected_as_by_kubectl() {
+    let keys = [
+        "/namespaces/a",
+        "/minions/n",
+        "/services/specs/a/s",
+        "/services/specs/b/s",
+        "/x.io/services/a/k",
+        "/ingress/a/i",
+    ];
+    let crd = json!({ "spec": { "group": "x.io", "names": { "plural": "services", "kind": "Service", "shortNames": ["ksvc"] } } });
+    for (line, expected) in [
+        ("", "aski"),
+        ("all", "s"),
+        ("Service", "s"),
+        ("no,ksvc", "nk"),
+        ("service.v1.x.io", "k"),
+        ("svc/s", "s"),
+        ("svc t", ""),
+        ("services k", "k"),
+        ("ingresses.networking.k8s.io", "i"),
+        ("ingresses.k8s.io", ""),
+    ] {
+        let mut query =
+            Query::parse(&line.split_whitespace().collect::<Vec<_>>(), Some("a")).unwrap();
+        let kept: Vec<_> = keys
+            .map(key)
+            .into_iter()
+            .filter(|it| query.needs(it))
+            .collect();
+        let resolved = query.resolve(kept.iter().copied(), [crd.clone()].into_iter());
+        assert_eq!(resolved.is_err(), line == "ingresses.k8s.io");
+        let names: String = kept
+            .iter()
+            .filter(|it| query.selects(it))
+            .map(|it| it.name)
+            .collect();
+        assert_eq!(names, expected, "{line}");
+    }
+    for other in [
+        "compact_rev_key",
+        "/registry/health",
+        "/registry/ranges/serviceips",
+        "/registry-b/pods/a/b",
+    ] {
+        assert_eq!(ObjectKey::parse("/registry", other.as_bytes()), None);
+    }
+}
+
+#[test]
+fn label_selectors_have_the_syntax_of_kubectl() {
+    let object = json!({ "metadata": { "labels": { "a": "1", "x.io/b": "" } } });
+    for (selectors, expected) in [
+        (
+            ";a;!c;a=1;a == 1,x.io/b=;c!=1;a in (2, 1),c notin(1)",
+            Some(true),
+        ),
+        ("c;!a;a=;c=;a!=1;a,c in (1);a notin (1,2)", Some(false)),
+        ("=1;a in (1;a on (1);a=1=2;!a=1;a b;a>1;,", None),
+    ] {
+        for text in selectors.split(';') {
+            assert_eq!(
+                text.parse::<LabelSelector>()
+                    .ok()
+                    .map(|it| it.matches(&object)),
+                expected,
+                "{text}"
+            );
+        }
+    }
+}
+
+#[test]
+fn owned_object_is_exported_only_by_name_or_for_its_data() {
+    let object = json!({ "apiVersion": "a/v1beta1", "metadata": { "ownerReferences": [{ "controller": true }] } });
+    let export = |path, is_named| {
+        Export::new(Secrets::Shown, is_named)
+            .add(&key(path), object.clone())
+            .unwrap()
+    };
+    assert_eq!(
+        export("/secrets/a/b", false),
+        Exported {
+            manifest: None,
+            warnings: vec![ExportWarning::Omitted]
+        }
+    );
+    for exported in [
+        export("/secrets/a/b", true),
+        export("/persistentvolumeclaims/a/b", false),
+    ] {
+        assert_eq!(exported.manifest.unwrap()["metadata"], json!({}));
+        assert_eq!(
+            exported.warnings,
+            [
+                ExportWarning::Orphaned,
+                ExportWarning::ApiVersion("a/v1beta1".to_owned())
+            ]
+        );
+    }
+}
+
+/// Each fixture sets every field of its kind.
+#[test]
+#[ignore = "slow: downloads Go modules"]
+fn fixtures_of_kubernetes_decode_to_their_json() {
+    for minor in [24, 29, 34, 37] {
+        let module = format!("k8s.io/api@v0.{minor}.0");
+        let download = Command::new("go")
+            .args(["mod", "download", "-json", &module])
+            .output()
+            .unwrap();
+        let download: Value = serde_json::from_slice(&download.stdout).unwrap();
+        let files = Path::new(download["Dir"].as_str().unwrap())
+            .join("testdata/HEAD")
+            .read_dir()
+            .unwrap();
+        let mut compared = 0;
+        for path in files
+            .map(|it| it.unwrap().path())
+            .filter(|it| it.extension().is_some_and(|it| it == "pb"))
+        {
+            let expected: Value =
+                serde_json::from_slice(&std::fs::read(path.with_extension("json")).unwrap())
+                    .unwrap();
+            match decoded(&std::fs::read(&path).unwrap()) {
+                // The table omits the kinds that are never stored.
+                Err(ObjectProblem::UnknownKind(_)) => continue,
+                Err(_) if expected["kind"].is_null() => continue,
+                found => assert_eq!(
+                    found.unwrap().object.to_string(),
+                    expected.to_string(),
+                    "{path:?}"
+                ),
+            }
+            compared += 1;
+        }
+        assert!(compared >= 90, "{module}: {compared}");
+    }
+}
