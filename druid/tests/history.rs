@@ -227,7 +227,11 @@ fn corrupt_or_missing_delta_is_reported_and_never_listed() {
         column(&history["notes"], "kind"),
         json!(["collected", "damaged", "hole"])
     );
-    assert!(exits(&mut on(&workdir, "get", &["a"]), 1).stdout.is_empty());
+    let refusal = exits(&mut on(&workdir, "get", &["a"]), 1);
+    assert!(
+        refusal.stdout.is_empty() && stderr(&refusal).contains("use --to-revision 102"),
+        "{refusal:?}"
+    );
     succeed(&mut on(&workdir, "get", &["a", "--to-revision=102"]));
     fs::remove_file(path).unwrap();
     let text = stderr(&exits(&mut on(&workdir, "history", &[]), 2));

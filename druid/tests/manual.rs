@@ -288,10 +288,12 @@ fn every_example_is_run_by_a_test() {
     let sources: String = tests.iter().map(|it| sources(it)).collect();
     let sources = sources.replace("(README,", &format!("(\"{README}\","));
     let mut not_run = Vec::new();
-    // The commands in development.md are the test suite itself, or take too long for it.
+    // The commands in development.md are the test suite itself, or take too long for it. A test that calls
+    // `examples` runs the whole page.
     for page in manual_pages()
         .into_iter()
         .filter(|it| it != "development.md")
+        .filter(|it| !sources.contains(&format!("examples(\"{it}\")")))
         .chain([README.to_owned()])
     {
         let mut all = examples(&page);

@@ -46,28 +46,7 @@ fn diff_lists_net_changes_also_across_a_compaction() {
         ))
     };
     let from_deltas = patch();
-    expect_test::expect![[r#"
-        added    /a/added
-        --- /dev/null
-        +++ /a/added
-        @@ -0,0 +1 @@
-        +
-        changed  /a/changed
-        --- /a/changed
-        +++ /a/changed
-        @@ -1,2 +1,2 @@
-         one
-        -two
-        +\x1b
-        deleted  /a/deleted
-        --- /a/deleted
-        +++ /dev/null
-        @@ -1,2 +0,0 @@
-        -one
-        -two
-        From revision 304 to 311: 1 added, 1 changed, 1 deleted.
-    "#]]
-    .assert_eq(&from_deltas);
+    expect_test::expect_file!["golden/diff.txt"].assert_eq(&from_deltas);
     let report = json(&run(
         &live,
         "diff store --from-revision=304 --to-revision=306 -o json",
@@ -118,15 +97,7 @@ fn unreadable_values_are_reported_and_the_other_objects_printed() {
     };
 
     let table = objects("store -A", 2);
-    expect_test::expect![[r#"
-        NAMESPACE   TYPE         NAME   CREATED                REVISION
-        default     configmaps   cut    <unknown>              305
-        default     configmaps   good   <unknown>              303
-        default     configmaps   kms    <unknown>              304
-        druid objects: /tenant/configmaps/default/cut: MalformedValue: the value is not a valid Kubernetes object: truncated in field 1; select another revision, or read the stored bytes with `druid get`
-        druid objects: /tenant/configmaps/default/kms: UnsupportedEncoding: the value uses KMS encryption, which druid cannot read; restore the backup to a separate etcd, and start an API server on it
-        druid objects: the result is incomplete for 2 keys
-    "#]].assert_eq(&(stdout(&table) + &stderr(&table)));
+    expect_test::expect_file!["golden/objects.txt"].assert_eq(&(stdout(&table) + &stderr(&table)));
     assert_eq!(
         json(&objects("store --export -o json", 2))["items"],
         json!([object("good")])
@@ -134,7 +105,7 @@ fn unreadable_values_are_reported_and_the_other_objects_printed() {
     let yaml: Value = serde_saphyr::from_str(&stdout(&objects("store -o yaml", 2))).unwrap();
     assert_eq!(yaml, json(&objects("store -o json", 2)));
     assert_eq!(json(&objects("store pods -o json", 0))["items"], json!([]));
-    assert!(stderr(&objects("store cm gone", 3)).contains("use --to-revision 305"));
+    assert!(stderr(&objects("store cm good gone", 3)).contains("use --to-revision 305"));
     objects("store -n other --export", 3);
 
     let file = live

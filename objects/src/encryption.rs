@@ -121,7 +121,13 @@ impl EncryptionKeys {
                 .take(3)
                 .map(String::from_utf8_lossy)
                 .collect();
-            ObjectProblem::Encrypted(format!("{:.80}", header.join(":")))
+            ObjectProblem::Encrypted {
+                key: format!("{:.80}", header.join(":")),
+                is_known: self
+                    .0
+                    .iter()
+                    .any(|it| value.starts_with(it.header.as_bytes())),
+            }
         })
     }
 }

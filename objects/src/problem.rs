@@ -8,8 +8,8 @@ use thiserror::Error;
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum ObjectProblem {
     /// The value is encrypted at rest, and `--encryption-provider-config` is missing or lacks the key.
-    #[error("the value is encrypted at rest, and no key decrypts {0}")]
-    Encrypted(String),
+    #[error("the value is encrypted with the key {key}, {}", if *is_known { "but the given secret does not decrypt it" } else { "which was not given" })]
+    Encrypted { key: String, is_known: bool },
     /// The value is encrypted with KMS, or encoded as CBOR.
     #[error("the value uses {0}, which druid cannot read")]
     UnsupportedEncoding(&'static str),
@@ -42,7 +42,7 @@ impl From<WireError> for ObjectProblem {
 impl Diagnostic for ObjectProblem {
     fn code(&self) -> &'static str {
         match self {
-            Self::Encrypted(_) => "Encrypted",
+            Self::Encrypted { .. } => "Encrypted",
             Self::UnsupportedEncoding(_) => "UnsupportedEncoding",
             Self::UnknownKind(_) => "UnknownKind",
             Self::UnknownField { .. } => "UnknownField",
@@ -53,7 +53,7 @@ impl Diagnostic for ObjectProblem {
 
     fn remedy(&self) -> String {
         let remedy = match self {
-            Self::Encrypted(_) => {
+            Self::Encrypted { .. } => {
                 "pass the --encryption-provider-config that the API server used at that time"
             }
             Self::UnsupportedEncoding(_) => {

@@ -25,12 +25,10 @@ const CATEGORY_ALL: [&str; 10] = [
 
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum QueryError {
-    #[error(
-        "expected TYPE, TYPE NAME or TYPE/NAME after the backup store; separate several types by commas"
-    )]
+    #[error("expected TYPE[,TYPE...] [NAME...] or one TYPE/NAME after the backup store")]
     Arguments,
     #[error(
-        "the backup has no resource type \"{0}\" at this revision; omit the type and use -A to list all objects"
+        "the backup has no resource type \"{0}\" at this revision; check the spelling, or select a revision at which its CRD existed"
     )]
     UnknownType(String),
 }
@@ -41,7 +39,8 @@ pub struct Query {
     types: Vec<TypeName>,
     /// `None` for all namespaces.
     namespace: Option<String>,
-    name: Option<String>,
+    /// Empty for all names.
+    names: Vec<String>,
 }
 
 #[derive(Clone, Debug)]
@@ -55,19 +54,19 @@ struct TypeName {
 impl Query {
     pub fn parse(arguments: &[&str], namespace: Option<&str>) -> Result<Self, QueryError> {
         let parts: Vec<_> = arguments.iter().flat_map(|it| it.split('/')).collect();
-        if parts.len() > 2 || parts.contains(&"") {
+        if parts.len() > arguments.len().max(2) || parts.contains(&"") {
             return Err(QueryError::Arguments);
         }
         let types = parts.iter().take(1).flat_map(|it| it.split(','));
         Ok(Self {
             types: types.map(TypeName::parse).collect(),
             namespace: namespace.map(str::to_owned),
-            name: parts.get(1).map(|&it| it.to_owned()),
+            names: parts.iter().skip(1).map(|&it| it.to_owned()).collect(),
         })
     }
 
-    pub fn has_name(&self) -> bool {
-        self.name.is_some()
+    pub fn names(&self) -> &[String] {
+        &self.names
     }
 
     pub fn needs(&self, key: &ObjectKey<'_>) -> bool {
@@ -128,7 +127,7 @@ impl Query {
                 !self.types.is_empty() || (key.resource, key.name) == ("namespaces", wanted)
             }
         };
-        is_in_namespace && self.name.as_ref().is_none_or(|it| it == key.name)
+        is_in_namespace && (self.names.is_empty() || self.names.iter().any(|it| it == key.name))
     }
 }
 

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 use test_support::cluster::eventually;
-use test_support::docs::{example, run_in};
+use test_support::docs::{examples::examples, run_in};
 use test_support::etcd::Release;
 use test_support::etcd_gateway as gateway;
 use test_support::snapshotter::Live;
@@ -65,13 +65,11 @@ impl Fixture {
         self.shell("druid snapshot store --encryption-key key.txt --endpoints $ETCD --once delta");
     }
 
-    fn runbook(&self, part: &str, revision: i64) -> String {
-        let command = example("runbooks/deleted-objects.md", part, &[]);
-        self.shell(
-            &command
-                .replace("s3://my-bucket/production", "store")
-                .replace("4710", &revision.to_string()),
-        )
+    fn runbook(&self, commands: &[&str], revision: i64) -> String {
+        let script = commands
+            .join("\n")
+            .replace("s3://my-bucket/production", "store");
+        self.shell(&script.replace("4710", &revision.to_string()))
     }
 
     fn await_controllers(&self) {
@@ -185,7 +183,7 @@ fn assert_hides_secrets(it: &Fixture) {
 }
 
 /// Returns the exported revision.
-fn delete_and_recover_namespace(it: &Fixture) -> i64 {
+fn delete_and_recover_namespace(it: &Fixture, history: &str, recovery: &[&str]) -> i64 {
     let export = || {
         it.back_up();
         it.shell(&format!(
@@ -204,7 +202,7 @@ fn delete_and_recover_namespace(it: &Fixture) -> i64 {
     ));
     it.back_up();
     // The header and the creation precede the start of the deletion.
-    let history = it.runbook("druid history", 0);
+    let history = it.runbook(&[history], 0);
     let marked = history
         .lines()
         .nth(2)
@@ -213,14 +211,7 @@ fn delete_and_recover_namespace(it: &Fixture) -> i64 {
         .next()
         .unwrap();
     let revision = marked.parse::<i64>().unwrap() - 1;
-    for part in [
-        "> shop.yaml",
-        "kubectl wait",
-        "kubectl create",
-        "kubectl patch",
-    ] {
-        it.runbook(part, revision);
-    }
+    it.runbook(recovery, revision);
     it.await_controllers();
     assert_eq!(export(), before);
     it.shell(&format!("kubectl apply -n shop -f {FILES}/shop.yaml"));
@@ -232,11 +223,16 @@ fn runbook_recovers_objects_and_keeps_all_other_writes() {
     if !has_age() {
         return;
     }
+    let commands = examples("runbooks/deleted-objects.md");
+    let commands: Vec<_> = commands.iter().map(String::as_str).collect();
+    let [history, namespace @ .., diff, list, export, replace] = &commands[..] else {
+        panic!("{commands:?}");
+    };
     let it = &Fixture::start();
     assert_decodes_like_the_api(it);
     assert_hides_secrets(it);
     let (revision, written) = std::thread::scope(|scope| {
-        let recovery = scope.spawn(|| delete_and_recover_namespace(it));
+        let recovery = scope.spawn(|| delete_and_recover_namespace(it, history, namespace));
         let numbers = (0..).take_while(|_| !recovery.is_finished());
         let written = numbers.map(|n| {
             it.shell(&format!(
@@ -264,19 +260,22 @@ fn runbook_recovers_objects_and_keeps_all_other_writes() {
 
     it.shell(r#"kubectl patch -n shop cm settings -p '{"data":{"color":"red"}}'"#);
     it.back_up();
-    let patch = it.runbook("druid diff", revision);
+    let patch = it.runbook(&[diff], revision);
     assert!(
         patch.contains("\n-  color: blue\n+  color: red\n") && !patch.contains("fieldsV1"),
         "{patch}"
     );
-    assert_eq!(it.runbook("deploy,cm", revision).lines().count(), 4);
-    it.runbook("> settings.yaml", revision);
-    it.runbook("kubectl replace", revision);
+    assert_eq!(it.runbook(&[list], revision).lines().count(), 4);
+    it.runbook(&[export, replace], revision);
     assert_eq!(
         get("cm settings")["data"],
         json!({ "color": "blue", "url": "postgres://a:b@c/d" })
     );
+    delete_and_recover_crd(it);
+}
 
+fn delete_and_recover_crd(it: &Fixture) {
+    let get = |object| it.json(&format!("kubectl get -n shop {object}"));
     let (definition, revision) = (
         get("crd widgets.example.com"),
         gateway::put(it.live.url(), "marker", b""),

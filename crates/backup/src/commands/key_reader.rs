@@ -4,7 +4,7 @@ use std::io;
 use std::path::PathBuf;
 
 use druid_core::backup::point::{Point, Target};
-use druid_core::backup::restorable::{BaseChoice, Loss};
+use druid_core::backup::restorable::{BaseChoice, Loss, Refusal};
 use druid_core::backup::timeline::SelectError;
 use druid_core::etcd::Revision;
 use thiserror::Error;
@@ -12,6 +12,7 @@ use tokio::runtime::Handle;
 
 use super::output::RestoreProgress;
 use super::restore::target::TargetArgs;
+use crate::restore::database::RestoreError;
 use crate::restore::keyspace::Keyspace;
 use crate::restore::source::RestoreSource;
 use crate::store::input::Input;
@@ -99,11 +100,40 @@ impl KeyReader {
             spool: &self.directory,
         };
         let (replayed, keyspace) = Keyspace::replay(&source, is_wanted, &RestoreProgress::start())
-            .map_err(|it| KeyReadError::Restore(self.input.naming.apply(&it.to_string())))?;
+            .map_err(|it| self.explain(it))?;
         if let Some(warning) = &replayed.time_warning {
             super::output::warn(self.command, &format!("warning: {warning}"));
         }
+        let (found, selected) = (replayed.point.timeline, self.input.listing.timeline().id);
+        if found != selected {
+            super::output::warn(
+                self.command,
+                &format!("{target} is on timeline {found}, not on timeline {selected}"),
+            );
+        }
         Ok((replayed.point, keyspace))
+    }
+
+    /// Replaces the remedies that apply only to `druid restore`.
+    fn explain(&self, error: RestoreError) -> KeyReadError {
+        let (what, last) = match error {
+            RestoreError::Disk { source, .. } => {
+                return KeyReadError::Directory {
+                    path: self.directory.clone(),
+                    source,
+                };
+            }
+            RestoreError::Refused(Refusal::Damaged { reached, .. }) => ("corrupt", reached.get()),
+            RestoreError::Refused(Refusal::Hole { missing_from, .. }) => {
+                ("missing", missing_from.get() - 1)
+            }
+            RestoreError::Refused(_) | RestoreError::Store(_) | RestoreError::Plan(_) => {
+                return KeyReadError::Restore(self.input.naming.apply(&error.to_string()));
+            }
+        };
+        KeyReadError::Restore(format!(
+            "a snapshot after revision {last} is {what}; use --to-revision {last}, and run `druid verify`"
+        ))
     }
 }
 

@@ -31,7 +31,7 @@ const COMMAND: &str = "objects";
 // With the store flags, the first argument is the type.
 #[command(mut_args = |it| if it.get_id() == "store" { it.conflicts_with(clap::builder::Resettable::Reset) } else { it })]
 #[command(after_long_help = "\
-Exit codes: 0 success, 1 the revision could not be read or the type is unknown, 2 the result is incomplete, 3 the named \
+Exit codes: 0 success, 1 the revision could not be read or the type is unknown, 2 the result is incomplete, 3 a named \
 object does not exist or the export is empty.
 
 Examples:
@@ -44,8 +44,9 @@ pub struct Args {
     /// Resource types, separated by commas, or TYPE/NAME. Default: every type, and the Namespace itself.
     #[arg(value_name = "TYPE")]
     types: Option<String>,
-    /// The name of one object.
-    name: Option<String>,
+    /// The names of the objects. Default: all.
+    #[arg(value_name = "NAME")]
+    names: Vec<String>,
     /// The namespace of the objects.
     #[arg(long, short, default_value = "default")]
     namespace: String,
@@ -85,17 +86,18 @@ enum Error {
 
 pub async fn run(mut args: Args) -> ExitCode {
     let result = async {
-        let words = [
-            args.source.store.take_other_argument(),
-            args.types.take(),
-            args.name.take(),
-        ];
-        let words: Vec<_> = words.iter().filter_map(Option::as_deref).collect();
+        let words = [args.source.store.take_other_argument(), args.types.take()];
+        let words: Vec<_> = words
+            .iter()
+            .flatten()
+            .chain(&args.names)
+            .map(String::as_str)
+            .collect();
         let query = Query::parse(&words, (!args.all_namespaces).then_some(&args.namespace))?;
         let (source, decoding) = (args.source.clone(), args.decoding.load(COMMAND)?);
         let export = args
             .export
-            .then(|| Export::new(decoding.secrets, query.has_name()));
+            .then(|| Export::new(decoding.secrets, !query.names().is_empty()));
         let mut request = Request {
             args,
             query,
@@ -167,7 +169,7 @@ impl Request {
             selected.retain(|(it, _)| !export.ignores(it));
             selected.sort_by_cached_key(|(it, _)| Export::position(it));
         }
-        let is_single = self.query.has_name() && selected.len() <= 1;
+        let is_single = self.query.names().len() == 1 && selected.len() <= 1;
         let mut printer = Printer::new(match (self.args.output, self.args.export) {
             (None, false) => {
                 Layout::table(selected.iter().map(|it| it.0), self.args.all_namespaces)
@@ -234,50 +236,46 @@ impl Request {
 
     /// Summarizes the result on standard error, and returns the exit code.
     fn conclude(&self, point: Point, keyspace: &Keyspace, printed: u64) -> ExitCode {
-        let (revision, args) = (point.revision, &self.args);
-        if args.export && printed > 0 {
+        let (args, mut is_missing) = (&self.args, self.args.export && printed == 0);
+        let at = format!(
+            "at revision {} of timeline {}",
+            point.revision, point.timeline
+        );
+        let scope = if args.all_namespaces {
+            "-A".to_owned()
+        } else {
+            format!("-n {}", args.namespace)
+        };
+        let changes = || {
+            keyspace
+                .index
+                .iter()
+                .filter_map(|(key, it)| Some((self.selected(key)?.name, it)))
+        };
+        for name in self.query.names() {
+            let mut own = changes().filter(|it| it.0 == name).map(|it| it.1);
+            if own.clone().all(|it| it.is_deletion) {
+                is_missing = true;
+                let deleted = own.next().map(|it| it.revision);
+                output::warn(
+                    COMMAND,
+                    &not_found(&format!("\"{name}\" ({scope})"), point, deleted),
+                );
+            }
+        }
+        if args.export {
+            let existing = changes().filter(|it| !it.1.is_deletion).count();
+            let existing = counted(existing as u64, "object");
             output::warn(
                 COMMAND,
-                &format!(
-                    "exported {} at revision {revision}",
-                    counted(printed, "object")
-                ),
+                &format!("exported {printed} of {existing} ({scope}) {at}"),
             );
+        } else if printed == 0 && !is_missing {
+            output::warn(COMMAND, &format!("no objects to print ({scope}) {at}"));
         }
-        if let Some(code) = self
-            .decoding
+        self.decoding
             .finish()
-            .or((printed > 0).then_some(ExitCode::SUCCESS))
-        {
-            return code;
-        }
-        let changes = keyspace
-            .index
-            .iter()
-            .filter(|(key, _)| self.selected(key).is_some());
-        let (deleted, existing): (Vec<_>, Vec<_>) = changes.partition(|(_, it)| it.is_deletion);
-        let scope = if args.all_namespaces {
-            String::new()
-        } else {
-            format!(" with -n {}", args.namespace)
-        };
-        let message = match (deleted.as_slice(), existing.is_empty()) {
-            ([(key, it)], true) if self.query.has_name() => {
-                not_found(&Escaped(key.to_vec()).to_string(), point, Some(it.revision))
-            }
-            (_, false) if args.selector.is_none() => {
-                "controllers recreate all selected objects; to export one, specify its name"
-                    .to_owned()
-            }
-            _ => format!(
-                "no objects found{scope} at revision {revision}; `druid history` lists deletions"
-            ),
-        };
-        output::warn(COMMAND, &message);
-        if args.export || self.query.has_name() {
-            EXIT_NOT_FOUND.into()
-        } else {
-            ExitCode::SUCCESS
-        }
+            .or(is_missing.then(|| EXIT_NOT_FOUND.into()))
+            .unwrap_or(ExitCode::SUCCESS)
     }
 }

@@ -28,7 +28,8 @@ pub struct StoreSelection {
     store: Option<String>,
     #[command(flatten)]
     flags: StoreArgs,
-    #[command(flatten)]
+    // Otherwise the command's own arguments would be listed under the heading of the store flags.
+    #[command(flatten, next_help_heading = None::<&str>)]
     encryption: EncryptionArgs,
 }
 

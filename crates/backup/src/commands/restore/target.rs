@@ -14,7 +14,7 @@ pub(crate) struct TargetArgs {
     /// Use the state at this time: RFC 3339, or relative such as `15m ago`.
     #[arg(long, value_name = "TIME", value_parser = time)]
     to_time: Option<Timestamp>,
-    /// Timeline to read, as `druid inspect` lists it. Default: the current timeline.
+    /// Timeline to read, as `druid inspect` lists it. Default: the current timeline, or the one that was current at the given time.
     #[arg(long, value_name = "ID")]
     pub(crate) timeline: Option<TimelineSelector>,
 }
