@@ -10,9 +10,10 @@ use xtask::command::cargo;
 use xtask::root;
 
 /// The packages of the binary, in dependency order.
-const PACKAGES: [&str; 11] = [
+const PACKAGES: [&str; 12] = [
     "druid-upgrade",
     "druid-etcd-core",
+    "druid-objects",
     "druid-common",
     "druid-etcd",
     "druid-backup",
