@@ -625,7 +625,8 @@ fn members(fixture: &Fixture, name: &str, port: u16) {
 /// Clients send nothing, send half a request, or never read, while an Etcd's members send endless responses.
 #[test]
 fn a_thousand_open_connections_do_not_block_requests() {
-    let fixture = Fixture::shared();
+    // These clients have the API server's address, so they would evict its connections in a concurrent test.
+    let fixture = Fixture::new();
     fixture.etcd("operated", "held");
     let of = [
         "--namespace",
