@@ -391,7 +391,7 @@ impl Finding {
             Self::CrdPrunesFields(_) => vec![run("to use these fields, install druid's CRDs; gardenlet would revert that", INSTALL_CRDS.to_owned())],
             Self::CertificateName { .. } => vec![only("issue the certificate again with that DNS name, in the same Secret")],
             Self::NoPodReady => vec![run("if the cluster is not just starting, find the cause", of.describe(&format!("-l {}={}", names::PART_OF, of.name)))],
-            Self::Deleting => vec![only("wait for the deletion to complete")],
+            Self::Deleting => vec![only("if the deletion does not complete, check that the operator is running")],
             Self::Suspended => of.reconciliation("resume"),
             Self::NotReconciled => of.reconciliation("trigger"),
             Self::NoStore => vec![run("configure a backup store", of.edit("spec.backup.store", "edit"))],
