@@ -173,19 +173,14 @@ fn estimate_uses_the_measured_rate() {
         estimate.seconds
     };
     assert_eq!(
-        [0, 30_000_000, 30_000_001].map(|size| of(".gz", size)),
+        [0, 15_000_000, 15_000_001].map(|size| of(".gz", size)),
         [1, 1, 2]
     );
 
-    // The last such row is that of the 8 GiB database.
     let benchmarks = include_str!("../../BENCHMARKS.md");
-    let (_, row) = benchmarks.rsplit_once("| Restore, S3 | ").unwrap();
+    let (_, row) = benchmarks.split_once("| Restore, S3 | ").unwrap();
     let measured: u64 = row.split_once('.').unwrap().0.parse().unwrap();
-    for (suffix, size) in [
-        ("", 8 << 30),
-        (".gz", 1_710_000_000),
-        (".age", 1_710_000_000),
-    ] {
+    for (suffix, size) in [("", 1 << 30), (".gz", 215_000_000), (".age", 215_000_000)] {
         let estimated = of(suffix, size);
         assert!(
             estimated.abs_diff(measured) <= measured / 4,

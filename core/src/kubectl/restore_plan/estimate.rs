@@ -6,8 +6,8 @@ use crate::backup::codec::Codec;
 use crate::backup::names::{Name, Suffix};
 use crate::operator::ops_task::Link;
 
-/// The median rate of the restores of 8 GiB in `BENCHMARKS.md`, rounded. Smaller databases restore faster.
-const DATABASE_BYTES_PER_SECOND: u64 = 150_000_000;
+/// The rate of the restore from S3 in `BENCHMARKS.md`, rounded.
+const DATABASE_BYTES_PER_SECOND: u64 = 75_000_000;
 /// How well the benchmark's Kubernetes-like objects compress.
 const COMPRESSION_RATIO: u64 = 5;
 
