@@ -11,6 +11,7 @@ use druid_common::text::time;
 use druid_core::backup::changes::{Escaped, unescape};
 use druid_core::backup::point::{Point, Target};
 use druid_core::etcd::Revision;
+use druid_core::lines::escape_json;
 use druid_core::problem::{Diagnostic, Problem};
 use jiff::Timestamp;
 use serde::Serialize;
@@ -167,7 +168,10 @@ impl Printer {
         let patch = change.patch.as_deref().unwrap_or_default();
         match self.format {
             Format::Text => write!(self.out, "{:7}  {}\n{patch}", change.kind, change.key),
-            Format::Json => write!(self.out, "{separator}\n{}", json!(change)),
+            Format::Json => {
+                let line = escape_json(&json!(change).to_string());
+                write!(self.out, "{separator}\n{line}")
+            }
         }
     }
 
