@@ -71,6 +71,8 @@ fn diff_lists_net_changes_also_across_a_compaction() {
         ))
         .contains("swap")
     );
+    let typo = run(&live, "diff store --from-revision=304 --prefix=a/", 0);
+    assert!(stderr(&typo).contains("no key starts with a/"));
     compact(url, last);
     live.once("full");
     assert_eq!(patch(), from_deltas);
@@ -133,4 +135,20 @@ fn unreadable_values_are_reported_and_the_other_objects_printed() {
         &mut druid(&["objects", &live.workdir.text("store")]),
         "--etcd-prefix",
     );
+}
+
+#[test]
+fn diff_escapes_control_characters_in_the_problems_of_its_json() {
+    let live = Live::start(Release::V3_5_27);
+    live.once("full");
+    put(
+        live.url(),
+        "/registry/pods/a/b",
+        "k8s:enc:aescbc:v1:key\u{9b}:".as_bytes(),
+    );
+    live.once("delta");
+    let output = run(&live, "diff store --from-revision=301 --patch -o json", 2);
+    let problems = json(&output)["changes"][0]["problems"].to_string();
+    assert!(problems.contains("key\u{9b}"), "{problems}");
+    assert!(!(stdout(&output) + &stderr(&output)).contains('\u{9b}'));
 }

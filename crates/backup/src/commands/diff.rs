@@ -73,7 +73,7 @@ enum Error {
 #[derive(Serialize)]
 struct KeyChange {
     #[serde(rename = "type")]
-    kind: &'static str,
+    kind: ChangeKind,
     key: Escaped,
     /// The last change. Unknown for a compacted deletion.
     revision: Option<Revision>,
@@ -83,7 +83,13 @@ struct KeyChange {
     problems: Vec<Problem>,
 }
 
-const KINDS: [&str; 3] = ["added", "changed", "deleted"];
+#[derive(Clone, Copy, Serialize)]
+#[serde(rename_all = "lowercase")]
+enum ChangeKind {
+    Added,
+    Changed,
+    Deleted,
+}
 
 pub async fn run(args: Args) -> ExitCode {
     let result = async {
@@ -103,12 +109,20 @@ fn compare(args: &Args, reader: &KeyReader, mut decoding: Decoding) -> Result<Ex
     let read = |target: Target| reader.read(target, &|key| key.starts_with(&prefix));
     let (from, earlier) = read(target(args.from_revision, args.from_time))?;
     let (to, later) = read(args.source.target.target())?;
+    // Only the replay resolves a time to a revision.
     if from.timeline == to.timeline && from.revision > to.revision {
         return Err(Error::Reversed(from.revision, to.revision));
     }
     let mut keys: Vec<_> = earlier.keys().chain(later.keys()).collect();
     keys.sort();
     keys.dedup();
+    if keys.is_empty() && !prefix.is_empty() {
+        let prefix = Escaped(prefix);
+        output::warn(
+            "diff",
+            &format!("warning: no key starts with {prefix} at either revision; check --prefix"),
+        );
+    }
     let mut printer = Printer {
         out: BufWriter::new(Stdout),
         format: args.output,
@@ -121,9 +135,9 @@ fn compare(args: &Args, reader: &KeyReader, mut decoding: Decoding) -> Result<Ex
         let values = [before, after].map(|it| it.map(|it| it.value));
         let kind = match values {
             [before, after] if before == after => continue,
-            [None, _] => "added",
-            [_, Some(_)] => "changed",
-            [_, None] => "deleted",
+            [None, _] => ChangeKind::Added,
+            [_, Some(_)] => ChangeKind::Changed,
+            [_, None] => ChangeKind::Deleted,
         };
         let patch = args
             .patch
@@ -151,7 +165,7 @@ fn compare(args: &Args, reader: &KeyReader, mut decoding: Decoding) -> Result<Ex
 struct Printer {
     out: BufWriter<Stdout>,
     format: Format,
-    /// In the order of [`KINDS`].
+    /// The number of added, changed and deleted keys.
     counts: [u64; 3],
 }
 
@@ -162,12 +176,16 @@ impl Printer {
         } else {
             ","
         };
-        for (kind, count) in KINDS.iter().zip(&mut self.counts) {
-            *count += u64::from(*kind == change.kind);
-        }
+        let [added, changed, deleted] = &mut self.counts;
+        let (kind, count) = match change.kind {
+            ChangeKind::Added => ("added", added),
+            ChangeKind::Changed => ("changed", changed),
+            ChangeKind::Deleted => ("deleted", deleted),
+        };
+        *count += 1;
         let patch = change.patch.as_deref().unwrap_or_default();
         match self.format {
-            Format::Text => write!(self.out, "{:7}  {}\n{patch}", change.kind, change.key),
+            Format::Text => write!(self.out, "{kind:7}  {}\n{patch}", change.key),
             Format::Json => {
                 let line = escape_json(&json!(change).to_string());
                 write!(self.out, "{separator}\n{line}")

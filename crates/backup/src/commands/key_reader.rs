@@ -99,19 +99,20 @@ impl KeyReader {
             loss: Loss::Refused,
             spool: &self.directory,
         };
-        let (replayed, keyspace) = Keyspace::replay(&source, is_wanted, &RestoreProgress::start())
-            .map_err(|it| self.explain(it))?;
-        if let Some(warning) = &replayed.time_warning {
+        let (point, time_warning, keyspace) =
+            Keyspace::replay(&source, is_wanted, &RestoreProgress::start())
+                .map_err(|it| self.explain(it))?;
+        if let Some(warning) = time_warning {
             super::output::warn(self.command, &format!("warning: {warning}"));
         }
-        let (found, selected) = (replayed.point.timeline, self.input.listing.timeline().id);
+        let (found, selected) = (point.timeline, self.input.listing.timeline().id);
         if found != selected {
             super::output::warn(
                 self.command,
                 &format!("{target} is on timeline {found}, not on timeline {selected}"),
             );
         }
-        Ok((replayed.point, keyspace))
+        Ok((point, keyspace))
     }
 
     /// Replaces the remedies that apply only to `druid restore`.

@@ -137,20 +137,27 @@ impl Request {
         if !has_objects.get() {
             return Err(Error::NoObjects(prefix.clone()));
         }
-        // The objects of an unreadable CRD still match by their plural name.
+        let mut read = Ok(());
+        // The objects of an undecodable CRD still match by their plural name.
         let crds = keyspace.keys().filter_map(|key| {
             ObjectKey::parse(prefix, key).filter(ObjectKey::is_crd)?;
             let mut buffer = Vec::new();
-            let record = keyspace.get(key, &mut buffer).ok()??;
-            Some(decode(key, record.value, &self.decoding.keys).ok()?.object)
+            let record = keyspace.get(key, &mut buffer).map_err(|it| read = Err(it));
+            Some(
+                decode(key, record.ok()??.value, &self.decoding.keys)
+                    .ok()?
+                    .object,
+            )
         });
-        self.query.resolve(
+        let resolved = self.query.resolve(
             keyspace
                 .index
                 .keys()
                 .filter_map(|it| ObjectKey::parse(prefix, it)),
             crds,
-        )?;
+        );
+        read.map_err(KeyReadError::from)?;
+        resolved?;
         Ok((point, keyspace))
     }
 

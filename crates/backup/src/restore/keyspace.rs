@@ -6,12 +6,13 @@ use std::fs::File;
 use std::io::{self, BufWriter, Write as _};
 use std::os::unix::fs::FileExt as _;
 
+use druid_core::backup::point::{Point, TimeWarning};
 use druid_core::backup::replay::Plan;
 use druid_core::etcd::Revision;
 use druid_core::etcd::bolt::{DrainError, Sink};
 use druid_core::etcd::mvcc::{KeyValue, RowKey, bucket};
 
-use super::database::{Replayed, RestoreError, replay_into};
+use super::database::{RestoreError, replay_into};
 use super::progress::Observer;
 use super::read::PIECE;
 use super::source::RestoreSource;
@@ -37,7 +38,7 @@ impl Keyspace {
         source: &RestoreSource<'_>,
         is_wanted: &dyn Fn(&[u8]) -> bool,
         progress: &dyn Observer,
-    ) -> Result<(Replayed, Self), RestoreError> {
+    ) -> Result<(Point, Option<TimeWarning>, Self), RestoreError> {
         let open = || {
             Ok(Indexer {
                 is_wanted,
@@ -52,7 +53,11 @@ impl Keyspace {
         let records = records
             .into_inner()
             .map_err(|it| RestoreError::output(it.into_error()))?;
-        Ok((replayed, Self { index, records }))
+        Ok((
+            replayed.point,
+            replayed.time_warning,
+            Self { index, records },
+        ))
     }
 
     /// Returns the existing keys in ascending order.
