@@ -183,6 +183,7 @@ fn healthy() -> DoctorInputs {
         live: None,
         unasked: BTreeMap::new(),
         access: Access::default(),
+        election_leases: Vec::new(),
         has_several_nodes: false,
         missing_name: None,
     }
@@ -1049,6 +1050,32 @@ fn a_dead_member_that_blocks_a_join_is_to_be_replaced() {
         (codes(&report)[0], commands(&report)[0]),
         ("JoinBlocked", replace)
     );
+}
+
+#[test]
+fn the_operator_is_down_if_every_leader_election_lease_is_stale() {
+    for (ages, is_down) in [
+        ([300, 9000], false),
+        ([9000, 2], false),
+        ([9000, 301], true),
+    ] {
+        let leases = ages.map(|age| {
+            let mut lease = lease("druid-leader-election", "", age);
+            lease["metadata"]["namespace"] = json!(format!("ns-{age}"));
+            serde_json::from_value(lease).unwrap()
+        });
+        let seen = DoctorInputs {
+            election_leases: leases.into(),
+            ..healthy()
+        };
+        let report = diagnose(&seen, now());
+        let found = report.findings.iter().find(|it| it.code == "OperatorDown");
+        assert_eq!(
+            found.map(|it| it.known_from.as_str()),
+            is_down.then_some("Lease ns-301/druid-leader-election")
+        );
+        assert_eq!(report.verdict == OverallHealth::Action, is_down);
+    }
 }
 
 #[test]

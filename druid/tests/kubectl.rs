@@ -898,6 +898,29 @@ async fn doctor_exit_code_reflects_findings() {
 }
 
 #[tokio::test]
+async fn doctor_finds_the_lease_of_a_stopped_operator_in_another_namespace() {
+    // The Lease would affect every test of a shared API server.
+    let cluster = Cluster::start();
+    let client = client(&cluster).await;
+    define(&client).await;
+    create_etcd(&client, "default", "main", &healthy()).await;
+    pods_of(&cluster, "default", 3);
+    leases_of(&cluster, "default");
+    cluster.apply(&[json!({
+        "apiVersion": "coordination.k8s.io/v1", "kind": "Lease",
+        "metadata": { "name": "druid-leader-election", "namespace": "kube-system" },
+        "spec": { "renewTime": "2020-01-01T00:00:00.000000Z" },
+    })]);
+    let doctor = || druid(&cluster, "default", &["doctor", "main", "-o", "json"]);
+    let report: Value = serde_json::from_str(&ends(doctor(), 3)).unwrap();
+    let finding = &report["findings"][0];
+    assert_eq!(finding["code"], "OperatorDown");
+    let delete = finding["remedy"][1]["command"].as_str().unwrap();
+    cluster.kubectl(&delete.split(' ').skip(1).collect::<Vec<_>>());
+    assert!(!ends(doctor(), 1).contains("OperatorDown"));
+}
+
+#[tokio::test]
 async fn doctor_reports_quorum_loss_first() {
     let cluster = Cluster::shared();
     let client = client(&cluster).await;

@@ -22,6 +22,7 @@ pub fn remedies(etcd: &Value, now: Timestamp) -> Result<Vec<String>, String> {
         live: None,
         unasked: [].into(),
         access: <_>::default(),
+        election_leases: Vec::new(),
         has_several_nodes: false,
     };
     let report = diagnose(&inputs, now);

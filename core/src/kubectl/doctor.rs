@@ -7,6 +7,7 @@ pub(crate) mod backups;
 mod certificates;
 mod cluster;
 mod databases;
+mod election;
 mod events;
 mod finding;
 mod judge;
@@ -49,6 +50,8 @@ pub struct DoctorInputs {
     pub pods: Lookup<Vec<Pod>>,
     /// The member Leases and the snapshot Leases.
     pub leases: Lookup<Vec<Lease>>,
+    /// The operators' leader election Leases in all namespaces. Empty without the permission to list them.
+    pub election_leases: Vec<Lease>,
     /// The certificates that the pods mount.
     pub certificates: Vec<Certificate>,
     /// The Secret of the sidecars' certificate and the name that the operator verifies, if the certificate lacks that name.

@@ -6,6 +6,9 @@
 
 use jiff::{SignedDuration, Timestamp};
 
+/// The default of `leaderElection.resourceName`, as in etcd-druid.
+pub const DEFAULT_LEASE: &str = "druid-leader-election";
+
 /// The timing of leader election.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Terms {

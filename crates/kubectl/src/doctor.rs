@@ -8,11 +8,13 @@ use druid_common::expiry::expiry;
 use druid_core::api::Etcd;
 use druid_core::kubectl::EtcdObject;
 use druid_core::kubectl::doctor::{Certificate, DoctorInputs, OverallHealth, diagnose};
+use druid_core::operator::election::DEFAULT_LEASE;
 use druid_core::operator::ops_task;
 use druid_core::operator::render::{CertificateReference, Spec, certificates};
 use druid_core::operator::status::Lookup;
 use druid_etcd::members::Members;
 use futures_util::future::join_all;
+use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::Node;
 use kube::api::{Api, ListParams};
 
@@ -29,9 +31,20 @@ pub(super) async fn run(cluster: &Cluster, args: &DoctorArgs) -> Result<ExitCode
     let members = Members::new(&args.endpoints, &args.reach)?;
     let (cluster, name) = cluster.for_etcd(&args.etcd.name);
     let etcd = cluster.restored_etcd(&name).await?;
-    let (pods, leases, tasks, events, certificates, asked, access, has_several_nodes) = tokio::join!(
+    let (
+        pods,
+        leases,
+        election_leases,
+        tasks,
+        events,
+        certificates,
+        asked,
+        access,
+        has_several_nodes,
+    ) = tokio::join!(
         cluster.pods(&name),
         cluster.leases(&name),
+        cluster.election_leases(),
         cluster.namespace_tasks(),
         cluster.warnings(),
         cluster.certificates(etcd.etcd.as_deref().ok()),
@@ -45,6 +58,7 @@ pub(super) async fn run(cluster: &Cluster, args: &DoctorArgs) -> Result<ExitCode
         etcd,
         pods,
         leases,
+        election_leases,
         certificates,
         tasks,
         events,
@@ -72,6 +86,14 @@ impl Cluster {
             return None;
         };
         (!certificate_covers(&secret, &host)?).then_some((name, host))
+    }
+
+    async fn election_leases(&self) -> Vec<Lease> {
+        let api = Api::<Lease>::all(self.client.clone());
+        let named = ListParams::default().fields(&format!("metadata.name={DEFAULT_LEASE}"));
+        self.listed("list Leases", &api, named)
+            .await
+            .unwrap_or_default()
     }
 
     async fn has_several_nodes(&self) -> bool {

@@ -194,6 +194,15 @@ pub enum Finding {
     /// The operator failed to reconcile the Etcd.
     #[error("the operator failed to reconcile this Etcd: {0}")]
     OperatorFailed(String),
+    /// No operator has renewed its leader election Lease for 5 minutes.
+    #[error(
+        "the operator last renewed its leader election Lease {age} ago, so the status may be outdated"
+    )]
+    OperatorDown {
+        namespace: String,
+        lease: String,
+        age: String,
+    },
     /// No operator is reconciling the Etcd.
     #[error("no operator is reconciling this Etcd: {0}")]
     OperatorSilent(String),
@@ -382,6 +391,7 @@ impl Finding {
             Self::UpgradeHalted { .. } => "UpgradeHalted",
             Self::UpgradeRefused { .. } => "UpgradeRefused",
             Self::OperatorFailed(_) => "OperatorFailed",
+            Self::OperatorDown { .. } => "OperatorDown",
             Self::OperatorSilent(_) => "OperatorSilent",
             Self::Spec(_) => "SpecProblem",
             Self::NearQuota { .. } => "NearQuota",
@@ -471,6 +481,7 @@ impl Finding {
             | Self::UpgradeHalted { .. }
             | Self::UpgradeRefused { .. }
             | Self::OperatorFailed(_)
+            | Self::OperatorDown { .. }
             | Self::OperatorSilent(_)
             | Self::Spec(_)
             | Self::PodNotReady { .. }

@@ -10,7 +10,8 @@ use super::finding::{EvidenceSource, Finding};
 use super::members::{Member, live_state, members};
 use super::remedy::Target;
 use super::{
-    Diagnosis, DoctorInputs, Gap, OverallHealth, Report, databases, events, orders, tasks, upgrade,
+    Diagnosis, DoctorInputs, Gap, OverallHealth, Report, databases, election, events, orders,
+    tasks, upgrade,
 };
 use crate::api::conditions::{self, Kind};
 use crate::api::{Etcd, EtcdSpec, EtcdStatus, Time, names};
@@ -108,6 +109,8 @@ impl Judge {
         report: &Report,
         now: Timestamp,
     ) {
+        self.found
+            .extend(election::finding(&observed.election_leases, now));
         self.operator(etcd, status);
         if report.replicas > 0 {
             self.check_conditions(status);

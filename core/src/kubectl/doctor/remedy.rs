@@ -67,6 +67,19 @@ fn operator() -> Act {
     )
 }
 
+fn start_operator(namespace: &str, lease: &str) -> Vec<Act> {
+    vec![
+        run(
+            "start or reinstall the operator",
+            format!("kubectl get deployments -n {namespace}"),
+        ),
+        run(
+            "only if the operator is running without this Lease, delete the Lease",
+            format!("kubectl delete lease {lease} -n {namespace}"),
+        ),
+    ]
+}
+
 impl Target<'_> {
     /// Formats `kubectl druid VERB NAME -n NAMESPACE FLAGS`.
     fn druid(self, verb: &str, flags: &str) -> String {
@@ -358,6 +371,7 @@ impl Finding {
                 "fix the reported error; the operator retries automatically",
                 of.edit("status.lastErrors", "get -o yaml"),
             )],
+            Self::OperatorDown { namespace, lease, .. } => start_operator(namespace, lease),
             Self::OperatorSilent(_) => vec![operator()],
             Self::Spec(problem) => vec![run(&problem.remedy(), of.edit("spec", "edit"))],
             Self::NearQuota { fragmented: true, .. } | Self::Fragmented { .. } => {

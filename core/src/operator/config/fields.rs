@@ -190,7 +190,7 @@ pub const FIELDS: [Field; 54] = [
     ),
     field(
         "leaderElection.resourceName",
-        "druid-leader-election",
+        crate::operator::election::DEFAULT_LEASE,
         "The name of the Lease.",
     ),
     field(

@@ -8,7 +8,7 @@ use super::{
     LogLevel, Logging, OpsTaskController, Protection, ServiceAccount, WebhookServer,
 };
 use crate::duration::GoDuration;
-use crate::operator::election::Terms;
+use crate::operator::election::{DEFAULT_LEASE, Terms};
 use crate::operator::gates::{Gates, is_foreign};
 use crate::operator::reader::{ConfigWarning, FieldProblem, Notes, Section};
 use crate::operator::rollout::Policy;
@@ -146,7 +146,7 @@ fn election_fields(section: &mut Section, notes: &mut Notes) -> Election {
     let lease = section.text("resourceName", notes);
     Election {
         terms,
-        lease: lease.unwrap_or_else(|| "druid-leader-election".to_owned()),
+        lease: lease.unwrap_or_else(|| DEFAULT_LEASE.to_owned()),
     }
 }
 
