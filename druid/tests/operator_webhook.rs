@@ -622,60 +622,64 @@ fn members(fixture: &Fixture, name: &str, port: u16) {
     }
 }
 
-/// Clients send nothing, send half a request, or never read, while an Etcd's members send endless responses.
-#[test]
-fn a_thousand_open_connections_do_not_block_requests() {
-    // These clients have the API server's address, so they would evict its connections in a concurrent test.
-    let fixture = Fixture::new();
-    fixture.etcd("operated", "held");
-    let of = [
-        "--namespace",
-        "operated",
-        "get",
-        "configmap",
-        "--output=name",
-    ];
-    let its = "--selector=app.kubernetes.io/part-of=held";
-    let map = eventually("its configuration is made", || {
-        let found = fixture.cluster.kubectl(&[&of[..], &[its]].concat());
-        found.lines().next().map(str::to_owned)
-    });
-    let (port, taken) = flood();
-    members(&fixture, "held", port);
-    eventually("its members are asked, and say more than is taken", || {
-        (taken.load(Ordering::Relaxed) > 64 << 20).then_some(())
-    });
-    let ports: Vec<_> = {
-        let replicas = fixture.replicas.lock().unwrap();
-        replicas
-            .iter()
-            .flat_map(|it| [it.webhook, it.metrics])
-            .collect()
-    };
-    let says = [
-        "",
-        "POST /webhooks",
-        "GET /metrics HTTP/1.1\r\nHost: a\r\n\r\n",
-    ];
-    let hold = |it: usize| {
-        let mut held = TcpStream::connect(("127.0.0.1", ports[it % 4])).unwrap();
-        // The server may have closed the connection to admit others.
-        let _ = held.write_all(says[it % 3].as_bytes());
-        held
-    };
-    let held: Vec<_> = (0..1000).map(hold).collect();
-    for replica in &*fixture.replicas.lock().unwrap() {
-        let began = Instant::now();
-        assert!(replica.get("/healthz").unwrap().contains(" 200 "));
-        assert!(began.elapsed() < Duration::from_secs(1));
-        assert!(replica.memory() < 100 << 10, "{} KiB", replica.memory());
-    }
-    let change = [&["annotate", &map][..], &CHANGE].concat();
-    fixture.denies(PERSON, "operated", &change, "belongs to Etcd operated/held");
-    drop(held);
-}
-
 fn base64(text: &str) -> String {
     use base64::Engine as _;
     base64::engine::general_purpose::STANDARD.encode(text)
+}
+
+mod timing {
+    use super::*;
+
+    /// Clients send nothing, send half a request, or never read, while an Etcd's members send endless responses.
+    #[test]
+    fn a_thousand_open_connections_do_not_block_requests() {
+        // These clients have the API server's address, so they would evict its connections to a shared operator.
+        let fixture = Fixture::new();
+        fixture.etcd("operated", "held");
+        let of = [
+            "--namespace",
+            "operated",
+            "get",
+            "configmap",
+            "--output=name",
+        ];
+        let its = "--selector=app.kubernetes.io/part-of=held";
+        let map = eventually("its configuration is made", || {
+            let found = fixture.cluster.kubectl(&[&of[..], &[its]].concat());
+            found.lines().next().map(str::to_owned)
+        });
+        let (port, taken) = flood();
+        members(&fixture, "held", port);
+        eventually("its members are asked, and say more than is taken", || {
+            (taken.load(Ordering::Relaxed) > 64 << 20).then_some(())
+        });
+        let ports: Vec<_> = {
+            let replicas = fixture.replicas.lock().unwrap();
+            replicas
+                .iter()
+                .flat_map(|it| [it.webhook, it.metrics])
+                .collect()
+        };
+        let says = [
+            "",
+            "POST /webhooks",
+            "GET /metrics HTTP/1.1\r\nHost: a\r\n\r\n",
+        ];
+        let hold = |it: usize| {
+            let mut held = TcpStream::connect(("127.0.0.1", ports[it % 4])).unwrap();
+            // The server may have closed the connection to admit others.
+            let _ = held.write_all(says[it % 3].as_bytes());
+            held
+        };
+        let held: Vec<_> = (0..1000).map(hold).collect();
+        for replica in &*fixture.replicas.lock().unwrap() {
+            let began = Instant::now();
+            assert!(replica.get("/healthz").unwrap().contains(" 200 "));
+            assert!(began.elapsed() < Duration::from_secs(1));
+            assert!(replica.memory() < 100 << 10, "{} KiB", replica.memory());
+        }
+        let change = [&["annotate", &map][..], &CHANGE].concat();
+        fixture.denies(PERSON, "operated", &change, "belongs to Etcd operated/held");
+        drop(held);
+    }
 }

@@ -496,28 +496,6 @@ fn a_full_disk_replaces_nothing() {
 }
 
 #[test]
-fn a_decompression_bomb_is_refused_at_once() {
-    let workdir = Workdir::new();
-    let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
-    for _ in 0..1024 {
-        encoder.write_all(&vec![0; 1 << 20]).unwrap();
-    }
-    let name = "Full-00000000-00000009-1795360000.gz";
-    workdir.put(name, &encoder.finish().unwrap());
-    let began = Instant::now();
-    let refused = workdir.restore(&[]);
-    assert!(
-        began.elapsed() < Duration::from_secs(2),
-        "{:?}",
-        began.elapsed()
-    );
-    assert_eq!(refused.status.code(), Some(1), "{refused:?}");
-    assert!(stderr(&refused).contains(name), "{refused:?}");
-    assert_eq!(workdir.verify(&[]).status.code(), Some(2));
-    assert_eq!(workdir.volume(), Vec::<String>::new());
-}
-
-#[test]
 fn three_members_restored_apart_by_the_command_form_a_cluster() {
     let workdir = Workdir::genuine();
     let mut cluster = Cluster::prepare(&[Release::V3_5_27; 3], "http", &[]);
@@ -604,5 +582,31 @@ fn store_with_two_writers_is_restored_only_with_a_timeline() {
             json(&workdir.restore(&[flag, "-o=json"]))["revision"],
             revision
         );
+    }
+}
+
+mod timing {
+    use super::*;
+
+    #[test]
+    fn a_decompression_bomb_is_refused_at_once() {
+        let workdir = Workdir::new();
+        let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
+        for _ in 0..1024 {
+            encoder.write_all(&vec![0; 1 << 20]).unwrap();
+        }
+        let name = "Full-00000000-00000009-1795360000.gz";
+        workdir.put(name, &encoder.finish().unwrap());
+        let began = Instant::now();
+        let refused = workdir.restore(&[]);
+        assert!(
+            began.elapsed() < Duration::from_secs(2),
+            "{:?}",
+            began.elapsed()
+        );
+        assert_eq!(refused.status.code(), Some(1), "{refused:?}");
+        assert!(stderr(&refused).contains(name), "{refused:?}");
+        assert_eq!(workdir.verify(&[]).status.code(), Some(2));
+        assert_eq!(workdir.volume(), Vec::<String>::new());
     }
 }

@@ -43,30 +43,6 @@ fn config_line(member: &Pod, key: &str) -> String {
 }
 
 #[test]
-fn three_members_without_data_are_given_their_configuration_within_three_seconds() {
-    for release in [V3_4_34, V3_5_27] {
-        let mut pods = Pods::new(release, 3);
-        let began = Instant::now();
-        pods.members.iter_mut().for_each(Pod::start);
-        let reported = |it: &Pod| it.log("etcd").contains("configuration received");
-        let given = time("all have it", || pods.members.iter().all(reported));
-        pods.members.iter().for_each(Pod::await_ready);
-        let ready = began.elapsed();
-        println!("{release:?}: initialisation and configuration {given:?}, all ready {ready:?}");
-        assert!(given < Duration::from_secs(3), "{given:?}");
-        until("one leads", || pods.members.iter().any(Pod::leads));
-        let leaders = pods.members.iter().filter(|it| it.leads()).count();
-        assert_eq!(leaders, 1);
-        for member in &pods.members {
-            assert!(
-                member.log("server").contains("action=Begin")
-                    || member.log("server").contains("action=Follow")
-            );
-        }
-    }
-}
-
-#[test]
 fn the_cluster_size_and_the_log_format_are_right_before_etcd_starts() {
     let mut pods = Pods::new(V3_5_27, 3);
     let member = &mut pods.members[0];
@@ -491,5 +467,35 @@ fn invalid_flag_is_named_in_the_error() {
             !output.status.success() && reply.contains(says),
             "{arg}: {reply}"
         );
+    }
+}
+
+mod timing {
+    use super::*;
+
+    #[test]
+    fn three_members_without_data_are_given_their_configuration_within_three_seconds() {
+        for release in [V3_4_34, V3_5_27] {
+            let mut pods = Pods::new(release, 3);
+            let began = Instant::now();
+            pods.members.iter_mut().for_each(Pod::start);
+            let reported = |it: &Pod| it.log("etcd").contains("configuration received");
+            let given = time("all have it", || pods.members.iter().all(reported));
+            pods.members.iter().for_each(Pod::await_ready);
+            let ready = began.elapsed();
+            println!(
+                "{release:?}: initialisation and configuration {given:?}, all ready {ready:?}"
+            );
+            assert!(given < Duration::from_secs(3), "{given:?}");
+            until("one leads", || pods.members.iter().any(Pod::leads));
+            let leaders = pods.members.iter().filter(|it| it.leads()).count();
+            assert_eq!(leaders, 1);
+            for member in &pods.members {
+                assert!(
+                    member.log("server").contains("action=Begin")
+                        || member.log("server").contains("action=Follow")
+                );
+            }
+        }
     }
 }

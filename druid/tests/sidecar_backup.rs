@@ -372,27 +372,6 @@ fn new_leader_continues_the_snapshots() {
 }
 
 #[test]
-fn period_and_size_limit_trigger_delta_snapshots() {
-    let mut pods = with_store(V3_4_34, &["--delta-snapshot-memory-limit=4096"]);
-    let member = &mut pods.members[0];
-    member
-        .server_args
-        .retain(|it| !it.starts_with("--delta-snapshot-period"));
-    member
-        .server_args
-        .push("--delta-snapshot-period=2s".to_owned());
-    member.start();
-    member.await_ready();
-    await_based(member);
-    let last = put(member, "a", "1");
-    let period = test_support::sidecar::time("the period has passed", || is_covered(member, last));
-    let last = put(member, "b", &"x".repeat(8000));
-    let limit = test_support::sidecar::time("the limit was reached", || is_covered(member, last));
-    println!("after {period:?} by the period, after {limit:?} by the limit");
-    assert!(period < Duration::from_secs(5) && limit < Duration::from_millis(1500));
-}
-
-#[test]
 fn verification_reads_the_entire_snapshot() {
     let mut pods = with_store(V3_5_27, &[]);
     let member = &mut pods.members[0];
@@ -427,4 +406,31 @@ fn verification_reads_the_entire_snapshot() {
         reply.body
     );
     assert_eq!(member.ask("/snapshot/verify").status, 400);
+}
+
+mod timing {
+    use super::*;
+
+    #[test]
+    fn period_and_size_limit_trigger_delta_snapshots() {
+        let mut pods = with_store(V3_4_34, &["--delta-snapshot-memory-limit=4096"]);
+        let member = &mut pods.members[0];
+        member
+            .server_args
+            .retain(|it| !it.starts_with("--delta-snapshot-period"));
+        member
+            .server_args
+            .push("--delta-snapshot-period=2s".to_owned());
+        member.start();
+        member.await_ready();
+        await_based(member);
+        let last = put(member, "a", "1");
+        let period =
+            test_support::sidecar::time("the period has passed", || is_covered(member, last));
+        let last = put(member, "b", &"x".repeat(8000));
+        let limit =
+            test_support::sidecar::time("the limit was reached", || is_covered(member, last));
+        println!("after {period:?} by the period, after {limit:?} by the limit");
+        assert!(period < Duration::from_secs(5) && limit < Duration::from_millis(1500));
+    }
 }

@@ -142,27 +142,6 @@ fn stop_requires_post() {
 }
 
 #[test]
-fn readiness_follows_the_majority_both_ways() {
-    let mut pods = Pods::new(V3_5_27, 3);
-    pods.members
-        .iter_mut()
-        .for_each(test_support::sidecar::Pod::start);
-    pods.members
-        .iter()
-        .for_each(test_support::sidecar::Pod::await_ready);
-    for index in [1, 2] {
-        pods.members[index].signal_etcd(Signal::SIGTERM);
-        pods.members[index].etcd_ended();
-    }
-    let down = test_support::sidecar::time("the rest is not ready", || !pods.members[0].is_ready());
-    pods.members[1].start_etcd();
-    pods.members[1].await_ready();
-    let up = test_support::sidecar::time("the rest is ready again", || pods.members[0].is_ready());
-    println!("not ready {down:?} after the majority was lost, ready {up:?} after it was back");
-    assert!(down < Duration::from_secs(5) && up < Duration::from_secs(2));
-}
-
-#[test]
 fn late_sidecar_is_awaited_and_the_reason_is_logged() {
     let mut pods = Pods::new(V3_5_27, 1);
     let member = &mut pods.members[0];
@@ -266,5 +245,28 @@ mod timing {
                 "{took:?} against {bare:?}"
             );
         }
+    }
+
+    #[test]
+    fn readiness_follows_the_majority_both_ways() {
+        let mut pods = Pods::new(V3_5_27, 3);
+        pods.members
+            .iter_mut()
+            .for_each(test_support::sidecar::Pod::start);
+        pods.members
+            .iter()
+            .for_each(test_support::sidecar::Pod::await_ready);
+        for index in [1, 2] {
+            pods.members[index].signal_etcd(Signal::SIGTERM);
+            pods.members[index].etcd_ended();
+        }
+        let down =
+            test_support::sidecar::time("the rest is not ready", || !pods.members[0].is_ready());
+        pods.members[1].start_etcd();
+        pods.members[1].await_ready();
+        let up =
+            test_support::sidecar::time("the rest is ready again", || pods.members[0].is_ready());
+        println!("not ready {down:?} after the majority was lost, ready {up:?} after it was back");
+        assert!(down < Duration::from_secs(5) && up < Duration::from_secs(2));
     }
 }

@@ -66,57 +66,6 @@ async fn equal_data_has_equal_hashes_across_versions_and_compactions() {
     assert_eq!(kept.unwrap().version, 3);
 }
 
-#[tokio::test]
-async fn hung_member_times_out_without_hiding_the_others() {
-    let cluster = Cluster::start(&[Release::V3_5_27; 3]);
-    let members = members(&cluster);
-    let seen = survey(&members, D).await;
-    assert_eq!(seen.etcd.answers().count(), 3);
-    assert_eq!(seen.etcd.alarms, Answered::Known(Vec::new()));
-    assert!(seen.listed.iter().all(|member| member.id != MemberId::NONE));
-
-    let leader = seen.etcd.leader().unwrap().clone();
-    let hung = members
-        .iter()
-        .position(|(name, _)| *name != leader)
-        .unwrap();
-    cluster.nodes[hung].signal(Signal::SIGSTOP);
-    let started = Instant::now();
-    let seen = survey(&members, D).await;
-    assert!(
-        started.elapsed() < D + Duration::from_millis(500),
-        "{:?}",
-        started.elapsed()
-    );
-    assert_eq!(seen.etcd.answers().count(), 2);
-    assert!(
-        matches!(&seen.etcd.members[&members[hung].0], Answer::Silent(why) if why.contains("no response"))
-    );
-    assert!(matches!(&seen.etcd.membership, Answered::Known(listed) if listed.len() == 3));
-
-    let started = Instant::now();
-    let hashes = hashes(&members, &seen.etcd, None, &drop).await;
-    let deep = deep(&members, &seen, hashes, D, true).await;
-    assert!(started.elapsed() < D * 2, "{:?}", started.elapsed());
-    assert!(matches!(deep.hashes, Hashes::Unknown(why) if why.contains(&members[hung].0.0)));
-    assert_eq!(deep.write, Some(Answered::Known(())));
-    assert_eq!(deep.downgrade.len(), 2);
-    assert!(
-        matches!(deep.terms, Answered::Known((before, after)) if before > 0 && before == after)
-    );
-    let silent = [(leader, members[hung].1.clone())];
-    let terms = terms(&silent, &seen.etcd, D / 10).await;
-    assert!(matches!(terms, Answered::Unknown(_)), "{terms:?}");
-
-    let other = (0..3).find(|i| *i != hung).unwrap();
-    cluster.nodes[other].signal(Signal::SIGSTOP);
-    let started = Instant::now();
-    let seen = etcd(&members, D).await;
-    assert!(started.elapsed() < D * 3, "{:?}", started.elapsed());
-    assert!(matches!(seen.membership, Answered::Unknown(_)));
-    assert!(matches!(seen.alarms, Answered::Unknown(_)));
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn busy_cluster_is_comparable_and_not_reported_as_lagging() {
     use druid_core::upgrade::preflight::{PreflightRequest, PreflightVerdict, evaluate};
@@ -223,5 +172,56 @@ mod timing {
         }
         eprintln!("an observation took {observation:?}, a request to each member {one_each:?}");
         assert!(observation < 12 * one_each);
+    }
+
+    #[tokio::test]
+    async fn hung_member_times_out_without_hiding_the_others() {
+        let cluster = Cluster::start(&[Release::V3_5_27; 3]);
+        let members = members(&cluster);
+        let seen = survey(&members, D).await;
+        assert_eq!(seen.etcd.answers().count(), 3);
+        assert_eq!(seen.etcd.alarms, Answered::Known(Vec::new()));
+        assert!(seen.listed.iter().all(|member| member.id != MemberId::NONE));
+
+        let leader = seen.etcd.leader().unwrap().clone();
+        let hung = members
+            .iter()
+            .position(|(name, _)| *name != leader)
+            .unwrap();
+        cluster.nodes[hung].signal(Signal::SIGSTOP);
+        let started = Instant::now();
+        let seen = survey(&members, D).await;
+        assert!(
+            started.elapsed() < D + Duration::from_millis(500),
+            "{:?}",
+            started.elapsed()
+        );
+        assert_eq!(seen.etcd.answers().count(), 2);
+        assert!(
+            matches!(&seen.etcd.members[&members[hung].0], Answer::Silent(why) if why.contains("no response"))
+        );
+        assert!(matches!(&seen.etcd.membership, Answered::Known(listed) if listed.len() == 3));
+
+        let started = Instant::now();
+        let hashes = hashes(&members, &seen.etcd, None, &drop).await;
+        let deep = deep(&members, &seen, hashes, D, true).await;
+        assert!(started.elapsed() < D * 2, "{:?}", started.elapsed());
+        assert!(matches!(deep.hashes, Hashes::Unknown(why) if why.contains(&members[hung].0.0)));
+        assert_eq!(deep.write, Some(Answered::Known(())));
+        assert_eq!(deep.downgrade.len(), 2);
+        assert!(
+            matches!(deep.terms, Answered::Known((before, after)) if before > 0 && before == after)
+        );
+        let silent = [(leader, members[hung].1.clone())];
+        let terms = terms(&silent, &seen.etcd, D / 10).await;
+        assert!(matches!(terms, Answered::Unknown(_)), "{terms:?}");
+
+        let other = (0..3).find(|i| *i != hung).unwrap();
+        cluster.nodes[other].signal(Signal::SIGSTOP);
+        let started = Instant::now();
+        let seen = etcd(&members, D).await;
+        assert!(started.elapsed() < D * 3, "{:?}", started.elapsed());
+        assert!(matches!(seen.membership, Answered::Unknown(_)));
+        assert!(matches!(seen.alarms, Answered::Unknown(_)));
     }
 }

@@ -49,38 +49,6 @@ impl One {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "tools: an API server"]
-async fn leadership_moves_when_the_leader_exits() {
-    let cluster = Cluster::shared();
-    let mut a = one(&cluster, "handed-over", "a").await;
-    a.until_it_leads().await;
-    let mut b = one(&cluster, "handed-over", "b").await;
-    // Wait longer than the lease duration to verify that the Lease is renewed.
-    tokio::time::sleep(Duration::from_secs(5)).await;
-    assert!(a.leads() && !b.leads() && !a.election.task.is_finished());
-    a.stop.send_replace(true);
-    assert_eq!(a.ended().await, ElectionEnd::Stopped);
-    // The Lease was released, so the successor does not wait for it to expire.
-    assert!(b.until_it_leads().await < Duration::from_millis(2500));
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "tools: an API server"]
-async fn lease_of_a_killed_leader_is_acquired_after_expiry() {
-    let cluster = Cluster::shared();
-    let mut a = one(&cluster, "killed", "a").await;
-    a.until_it_leads().await;
-    let mut b = one(&cluster, "killed", "b").await;
-    tokio::time::sleep(Duration::from_secs(1)).await;
-    a.election.task.abort();
-    assert!(b.until_it_leads().await > Duration::from_secs(2));
-    let api = Api::<Lease>::namespaced(kube_api::client(&cluster).await, "default");
-    let spec = api.get("killed").await.unwrap().spec.unwrap();
-    assert_eq!(spec.holder_identity.as_deref(), Some("b"));
-    assert_eq!(spec.lease_transitions, Some(1));
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "tools: an API server"]
 async fn leader_stops_after_losing_its_lease() {
     let cluster = Cluster::shared();
     let mut a = one(&cluster, "taken", "a").await;
@@ -106,4 +74,40 @@ async fn disconnected_leader_stops_before_its_lease_expires() {
     assert_eq!(a.ended().await, ElectionEnd::Lost);
     let took = began.elapsed();
     assert!(took < Duration::from_secs(8), "{took:?}");
+}
+
+mod timing {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    #[ignore = "tools: an API server"]
+    async fn leadership_moves_when_the_leader_exits() {
+        let cluster = Cluster::shared();
+        let mut a = one(&cluster, "handed-over", "a").await;
+        a.until_it_leads().await;
+        let mut b = one(&cluster, "handed-over", "b").await;
+        // Wait longer than the lease duration to verify that the Lease is renewed.
+        tokio::time::sleep(Duration::from_secs(5)).await;
+        assert!(a.leads() && !b.leads() && !a.election.task.is_finished());
+        a.stop.send_replace(true);
+        assert_eq!(a.ended().await, ElectionEnd::Stopped);
+        // The Lease was released, so the successor does not wait for it to expire.
+        assert!(b.until_it_leads().await < Duration::from_millis(2500));
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    #[ignore = "tools: an API server"]
+    async fn lease_of_a_killed_leader_is_acquired_after_expiry() {
+        let cluster = Cluster::shared();
+        let mut a = one(&cluster, "killed", "a").await;
+        a.until_it_leads().await;
+        let mut b = one(&cluster, "killed", "b").await;
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        a.election.task.abort();
+        assert!(b.until_it_leads().await > Duration::from_secs(2));
+        let api = Api::<Lease>::namespaced(kube_api::client(&cluster).await, "default");
+        let spec = api.get("killed").await.unwrap().spec.unwrap();
+        assert_eq!(spec.holder_identity.as_deref(), Some("b"));
+        assert_eq!(spec.lease_transitions, Some(1));
+    }
 }

@@ -129,34 +129,6 @@ async fn store_without_version_listing_uses_current_objects() {
     }
 }
 
-#[tokio::test]
-#[ignore = "tools: object store servers"]
-async fn unresponsive_store_times_out() {
-    let server = S3Server::start();
-    let proxy = Proxy::start(&server, |_| Act::Hang).await;
-    let store = behind(&proxy, &server, SHORT).store;
-    let start = Instant::now();
-    let errors = [
-        store.list("p/").await.unwrap_err(),
-        store.head("p/a").await.unwrap_err(),
-        store.get("p/a", 0..1).await.unwrap_err(),
-        store
-            .put("p/a", body(&noise(1, 1), true))
-            .await
-            .unwrap_err(),
-        store.delete("p/a").await.unwrap_err(),
-    ];
-    for error in &errors {
-        assert!(
-            matches!(error.kind, ErrorKind::TimedOut { tries: 3, .. }),
-            "{error}"
-        );
-    }
-    let most = (SHORT * 3 + Duration::from_millis(300)) * 5;
-    assert!(start.elapsed() < most, "{:?}", start.elapsed());
-    assert_eq!(proxy.seen().len(), 3 * errors.len());
-}
-
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "tools: object store servers"]
 async fn download_resumes_after_a_dropped_connection() {
@@ -374,5 +346,37 @@ async fn listing_fails_if_a_later_page_fails() {
         let error = error.unwrap_err();
         assert!(error.kind.is_transient(), "{fault:?}: {error}");
         assert_eq!(proxy.seen().len(), 4, "{:#?}", proxy.seen());
+    }
+}
+
+mod timing {
+    use super::*;
+
+    #[tokio::test]
+    #[ignore = "tools: object store servers"]
+    async fn unresponsive_store_times_out() {
+        let server = S3Server::start();
+        let proxy = Proxy::start(&server, |_| Act::Hang).await;
+        let store = behind(&proxy, &server, SHORT).store;
+        let start = Instant::now();
+        let errors = [
+            store.list("p/").await.unwrap_err(),
+            store.head("p/a").await.unwrap_err(),
+            store.get("p/a", 0..1).await.unwrap_err(),
+            store
+                .put("p/a", body(&noise(1, 1), true))
+                .await
+                .unwrap_err(),
+            store.delete("p/a").await.unwrap_err(),
+        ];
+        for error in &errors {
+            assert!(
+                matches!(error.kind, ErrorKind::TimedOut { tries: 3, .. }),
+                "{error}"
+            );
+        }
+        let most = (SHORT * 3 + Duration::from_millis(300)) * 5;
+        assert!(start.elapsed() < most, "{:?}", start.elapsed());
+        assert_eq!(proxy.seen().len(), 3 * errors.len());
     }
 }
