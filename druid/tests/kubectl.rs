@@ -15,6 +15,7 @@ use kube::api::{DeleteParams, DynamicObject, ListParams, Patch, PatchParams, Pos
 use serde_json::{Value, json};
 use test_support::ca::Authority;
 use test_support::cluster::Cluster;
+use test_support::etcd::until_async;
 use test_support::kube_api::{client, define, resources};
 
 const AT: &str = "2026-11-24T10:20:30Z";
@@ -607,19 +608,21 @@ fn ended(state: &str, more: &Value) -> Value {
     status
 }
 
-/// Requests a snapshot in a new namespace, finishes the task, and returns the output.
+/// Requests a snapshot in a new namespace, finishes the task, and returns the exit code and the output.
 async fn followed(
     cluster: &Cluster,
     client: &Client,
     (namespace, flags): (&str, &[&str]),
     end: &Value,
-) -> Output {
+) -> (Option<i32>, String) {
     cluster.kubectl(&["create", "namespace", namespace]);
     create_etcd(client, namespace, "main", &healthy()).await;
-    let args = [&["snapshot", "main", "--wait"], flags].concat();
+    let args = [&["snapshot", "main", "--wait", "--timeout=2m"], flags].concat();
     let mut command = druid(cluster, namespace, &args);
-    let piped = command.stdout(Stdio::piped()).stderr(Stdio::piped());
-    let child = piped.spawn().unwrap();
+    let (log, path) = tempfile::NamedTempFile::new().unwrap().into_parts();
+    let printed = || std::fs::read_to_string(&path).unwrap();
+    command.stdout(log.try_clone().unwrap()).stderr(log);
+    let mut child = command.spawn().unwrap();
     let name = task(client, namespace).await;
     let tasks = resources(client, namespace, "EtcdOpsTask");
     let created = tasks.get(&name).await.unwrap().data;
@@ -634,9 +637,12 @@ async fn followed(
     );
     let going = ended("InProgress", &json!({}));
     set(client, namespace, "EtcdOpsTask", &name, &going).await;
-    tokio::time::sleep(Duration::from_secs(1)).await;
+    until_async("the progress is printed", async || {
+        printed().contains("InProgress: so it was")
+    })
+    .await;
     set(client, namespace, "EtcdOpsTask", &name, end).await;
-    child.wait_with_output().unwrap()
+    (child.wait().unwrap().code(), printed())
 }
 
 #[tokio::test]
@@ -678,11 +684,9 @@ async fn snapshot_wait_exits_with_0_only_on_success() {
             &["Failed: so it was"],
         ),
     ] {
-        let output = followed(&cluster, &client, asked, &ended(state, more)).await;
-        let (out, error) = output_text(&output);
-        assert_eq!(output.status.code(), Some(code), "{out}{error}");
-        let all = out + &error;
-        for word in [says, &["InProgress: so it was"]].concat() {
+        let (exit, all) = followed(&cluster, &client, asked, &ended(state, more)).await;
+        assert_eq!(exit, Some(code), "{all}");
+        for word in says {
             assert!(all.contains(word), "{word} in {all}");
         }
     }
@@ -705,20 +709,15 @@ async fn snapshot_wait_ends_on_timeout_or_deletion() {
     );
     let left = task(&client, "snapshot-late").await;
     let tasks = resources(&client, "snapshot-late", "EtcdOpsTask");
-    let deleted = async {
-        tokio::time::sleep(Duration::from_secs(1)).await;
-        let all = tasks.list(&ListParams::default()).await.unwrap().items;
-        for task in all.iter().filter_map(|it| it.metadata.name.as_deref()) {
-            let params = DeleteParams::default();
-            tasks.delete(task, &params).await.unwrap();
-        }
-        all.iter()
-            .any(|it| it.metadata.name.as_ref() == Some(&left))
-    };
-    let args = ["snapshot", "main", "--delta", "--wait"];
+    tasks.delete(&left, &DeleteParams::default()).await.unwrap();
+    let args = ["snapshot", "main", "--delta", "--wait", "--timeout=2m"];
     let mut waits = druid(&cluster, "snapshot-late", &args);
     let waits = waits.stderr(Stdio::piped()).spawn().unwrap();
-    assert!(deleted.await);
+    let awaited = task(&client, "snapshot-late").await;
+    tasks
+        .delete(&awaited, &DeleteParams::default())
+        .await
+        .unwrap();
     let error = output_text(&waits.wait_with_output().unwrap()).1;
     assert!(error.contains("deleted before it finished"), "{error}");
     let without = succeeds(druid(

@@ -1,7 +1,6 @@
 //! Tests of the `druid operator` process: startup, logging, RBAC, leader election and shutdown.
 
 use std::fs::File;
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
@@ -12,7 +11,7 @@ use nix::unistd::Pid;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use test_support::cluster::{Cluster, eventually};
-use test_support::etcd::http_get;
+use test_support::etcd::{free_ports, http_get};
 use test_support::tcp_proxy::{Mode, relay};
 
 const HEAD: &str =
@@ -72,9 +71,7 @@ impl Operator {
     /// Starts the operator with additional controllers.
     fn with(kubeconfig: &Path, namespace: &str, pod: &str, election: &str, more: &str) -> Self {
         let dir = tempfile::tempdir().unwrap();
-        let free = TcpListener::bind(("127.0.0.1", 0)).unwrap();
-        let port = free.local_addr().unwrap().port();
-        drop(free);
+        let port = free_ports(1)[0];
         let text = format!(
             "{HEAD}server: {{ metrics: {{ bindAddress: 127.0.0.1, port: {port} }} }}\n\
              leaderElection: {election}\n\
@@ -305,9 +302,7 @@ fn missing_crds_end_the_operator_and_crds_without_our_fields_are_logged() {
 #[test]
 fn an_api_server_that_is_away_is_waited_for() {
     let dir = tempfile::tempdir().unwrap();
-    let nobody = TcpListener::bind(("127.0.0.1", 0)).unwrap();
-    let server = format!("https://{}", nobody.local_addr().unwrap());
-    drop(nobody);
+    let server = format!("https://127.0.0.1:{}", free_ports(1)[0]);
     let kubeconfig = json!({
         "apiVersion": "v1", "kind": "Config", "current-context": "c",
         "clusters": [{ "name": "c", "cluster": { "server": server } }],

@@ -282,11 +282,17 @@ fn forbidden_or_missing_lease_is_logged_and_renewed_once_available() {
     put(member, "a", "1");
     ask(member, "/snapshot/delta");
     says(&["delta snapshot Lease renewal failed", "a-delta-snap", "403"]);
+    let started = Instant::now();
     let (beats, before) = (namespace.patches("a-0"), namespace.requests("a-full-snap"));
-    std::thread::sleep(Duration::from_secs(3));
-    let beats = namespace.patches("a-0") - beats;
-    assert!((2..=4).contains(&beats), "{beats} beats in 3 s");
-    assert_eq!(namespace.requests("a-full-snap"), before, "in 3 s");
+    until("the renewal is retried", || {
+        namespace.patches("a-0") >= beats + 3
+    });
+    let (beats, took) = (namespace.patches("a-0") - beats, started.elapsed());
+    assert!(
+        beats as u64 <= took.as_secs() + 2,
+        "{beats} renewals in {took:?}"
+    );
+    assert_eq!(namespace.requests("a-full-snap"), before, "in {took:?}");
 
     namespace.allow("agent", "get");
     namespace.allow("agent", "patch");

@@ -197,9 +197,8 @@ fn a_user_of_etcd_is_logged_in() {
         let output = live.snapshot(&flags).output().unwrap();
         assert_eq!(output.status.code(), Some(1), "{output:?}");
         assert_eq!(stdout(&output), "");
-        let root = [&flags[..], &["--etcd-username=root"]].concat();
-        for (word, code) in [("wrong", 1), ("secret", 0)] {
-            let mut command = live.snapshot(&root);
+        for (word, flags, code) in [("wrong", &flags[..], 1), ("secret", &flags[..2], 0)] {
+            let mut command = live.snapshot(&[flags, &["--etcd-username=root"]].concat());
             let output = command.env("ETCD_PASSWORD", word).output().unwrap();
             assert_eq!(
                 output.status.code(),

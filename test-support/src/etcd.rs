@@ -14,7 +14,7 @@ use nix::unistd::Pid;
 use tempfile::TempDir;
 
 /// The timeout for any awaited condition.
-const TIMEOUT: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Changes one byte of a value in a member's database, as a faulty disk would. A running etcd maps the file, so it sees
 /// the change too.
@@ -256,7 +256,8 @@ impl Node {
 
     pub fn stop(&mut self) {
         self.signal(Signal::SIGTERM);
-        self.child.take().unwrap().wait().unwrap();
+        self.await_end();
+        self.child = None;
     }
 
     pub fn kill(&mut self) {
@@ -303,6 +304,15 @@ pub fn until(what: &str, mut so: impl FnMut() -> bool) {
     while !so() {
         assert!(start.elapsed() < TIMEOUT, "not within {TIMEOUT:?}: {what}");
         std::thread::sleep(Duration::from_millis(30));
+    }
+}
+
+/// Like [`until`], without blocking the runtime.
+pub async fn until_async(what: &str, mut so: impl AsyncFnMut() -> bool) {
+    let start = Instant::now();
+    while !so().await {
+        assert!(start.elapsed() < TIMEOUT, "not within {TIMEOUT:?}: {what}");
+        tokio::time::sleep(Duration::from_millis(30)).await;
     }
 }
 

@@ -47,8 +47,9 @@ impl Shell {
 
     fn execute(&self, commands: &str, code: i32) -> String {
         let path = std::env::var("PATH").unwrap_or_default();
-        let output = Command::new("bash")
-            .args(["-euo", "pipefail", "-c", commands])
+        // The plugin's own timeouts are 30 minutes or more.
+        let output = Command::new("timeout")
+            .args(["10m", "bash", "-euo", "pipefail", "-c", commands])
             .env("PATH", format!("{}:{path}", self.dir.path().display()))
             .env("KUBECONFIG", self.dir.path().join("config"))
             .env("KUBECACHEDIR", self.dir.path().join("cache"))

@@ -63,7 +63,11 @@ fn whatever_happens_in_the_lives_of_an_etcd_no_acknowledged_write_is_lost() {
     let Some(minutes) = number("LIFE_MINUTES") else {
         return std::thread::scope(|scope| {
             for seed in [1, 2] {
-                scope.spawn(move || lives(seed, &Life::of(seed, 12)));
+                // Shrinking a failure can take hours.
+                scope.spawn(move || {
+                    TestCluster::live(&Life::of(seed, 12))
+                        .unwrap_or_else(|why| panic!("seed {seed}: {why}"))
+                });
             }
         });
     };

@@ -1,6 +1,6 @@
 //! Compares each method with the `HashKV` of real etcd.
 
-use test_support::etcd::{Cluster, Node, Release, hashes_in_etcd, http_get};
+use test_support::etcd::{Cluster, Node, Release, hashes_in_etcd, http_get, until_async};
 
 use super::*;
 use crate::Keys;
@@ -18,9 +18,10 @@ async fn filled(node: &Node) -> Client {
         etcd.txn_put(&pairs, D).await.unwrap();
     }
     // The reported size includes only committed transactions.
-    while etcd.status(D).await.unwrap().db_size < MIN_OFFLOADED_BYTES {
-        sleep(CATCH_UP_INTERVAL).await;
-    }
+    until_async("the database has grown", async || {
+        etcd.status(D).await.unwrap().db_size >= MIN_OFFLOADED_BYTES
+    })
+    .await;
     etcd
 }
 

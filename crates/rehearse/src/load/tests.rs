@@ -10,7 +10,7 @@ use nix::unistd::Pid;
 use tempfile::TempDir;
 
 use super::*;
-use test_support::etcd::free_ports;
+use test_support::etcd::{free_ports, until_async};
 
 static TURN: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
 
@@ -77,9 +77,10 @@ impl Cluster {
     }
 
     async fn answers(&self, at: usize) {
-        while self.clients[at].get(b"x", true, SECOND).await.is_err() {
-            tokio::time::sleep(SECOND / 20).await;
-        }
+        until_async("the member responds", async || {
+            self.clients[at].get(b"x", true, SECOND).await.is_ok()
+        })
+        .await;
     }
 
     fn signal(&self, at: usize, signal: Signal) {

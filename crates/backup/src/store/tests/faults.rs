@@ -14,6 +14,7 @@ use crate::store::read::{ObjectReader, store_error};
 use crate::store::timeouts::Timeouts;
 use crate::store::{Body, ErrorKind, Piece, Store, StoreError};
 use druid_core::backoff::Backoff;
+use test_support::etcd::until_async;
 use test_support::stores::proxy::{Act, Proxy};
 use test_support::stores::{S3_SECRET, S3Server};
 
@@ -228,7 +229,7 @@ async fn an_upload_that_fails_leaves_neither_an_object_nor_parts() {
             () = watching => unreachable!(),
         };
         match (ended, fault) {
-            (Err(_), Act::Hang) => deleted(&proxy).await,
+            (Err(_), Act::Hang) => aborted(&proxy, &server).await,
             (Ok(Err(error)), Act::Status(403)) => {
                 assert!(matches!(error.kind, ErrorKind::Denied(_)), "{error}");
             }
@@ -270,29 +271,20 @@ async fn dropped_upload_is_aborted() {
         () = async {
             // The second part is buffered until a third starts, so no request is in flight when the upload is dropped.
             sender.send(Piece::Bytes(noise(10 << 20, 4))).await.unwrap();
-            while server.open_uploads().is_empty() {
-                tokio::time::sleep(Duration::from_millis(5)).await;
-            }
+            until_async("the upload starts", async || !server.open_uploads().is_empty()).await;
             tokio::time::sleep(Duration::from_millis(100)).await;
         } => {}
     }
-    deleted(&proxy).await;
-    assert_eq!(server.open_uploads(), Vec::<PathBuf>::new());
+    aborted(&proxy, &server).await;
     assert_eq!(s3(&server, "p").store.list("").await.unwrap(), []);
 }
 
 /// Waits until the server confirms that an upload is aborted.
-async fn deleted(proxy: &Proxy) {
-    let start = Instant::now();
-    while proxy.count(|it| it.starts_with("DELETE")) == 0 {
-        assert!(
-            start.elapsed() < Duration::from_secs(5),
-            "{:#?}",
-            proxy.seen()
-        );
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
-    tokio::time::sleep(Duration::from_millis(200)).await;
+async fn aborted(proxy: &Proxy, server: &S3Server) {
+    until_async("the upload is aborted", async || {
+        proxy.count(|it| it.starts_with("DELETE")) > 0 && server.open_uploads().is_empty()
+    })
+    .await;
 }
 
 #[tokio::test]

@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 
 use super::namespace::{TestNamespace, a_while};
 use crate::ops_task::tests::scripted::{Scripted, SnapshotBehavior};
+use test_support::etcd::until_async;
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "tools: an API server"]
@@ -71,14 +72,12 @@ async fn job_timeout_triggers_a_full_snapshot() {
 async fn hanging_sidecar_times_out_without_blocking_other_etcds() {
     let ns = TestNamespace::new("hangs-long").await;
     let sidecar = Scripted::new(&[SnapshotBehavior::Hangs]).await;
-    let backup = json!({ "etcdSnapshotTimeout": "4s",
+    let backup = json!({ "etcdSnapshotTimeout": "10s",
         "store": { "prefix": "p", "provider": "Local", "container": "bucket" } });
     ns.etcd_with("slow", sidecar.port, backup, 300).await;
     // There is one worker.
     let _operator = ns.operator();
-    while sidecar.posts() == 0 {
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    until_async("the snapshot is requested", async || sidecar.posts() > 0).await;
     ns.etcd("quick", 1, 100).await;
     ns.job("quick", &Value::Null).await;
     // A watch event in the meantime does not repeat the request.
@@ -89,5 +88,5 @@ async fn hanging_sidecar_times_out_without_blocking_other_etcds() {
         .await_condition("slow", "ErrorTriggeringFullSnapshot")
         .await;
     let message = concluded["message"].as_str().unwrap();
-    assert!(message.contains("timed out after 4 s"), "{message}");
+    assert!(message.contains("timed out after 10 s"), "{message}");
 }

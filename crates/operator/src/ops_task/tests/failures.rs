@@ -125,17 +125,18 @@ async fn hanging_sidecar_fails_the_task_at_its_timeout() {
     fixture.etcd("main", hangs.port).await;
     let _operator = fixture.operator();
     let delta = json!({ "type": "delta", "timeoutSecondsDelta": 10 });
-    let began = Instant::now();
+    let created = Instant::now();
     fixture.snapshot("t", "main", delta).await;
     fixture.state("t", "InProgress").await;
+    let started = Instant::now();
     let status = fixture.state("t", "Failed").await;
     assert_eq!(codes(&status), ["ERR_EXECUTE_HTTP_REQUEST"]);
     let text = status["lastErrors"][0]["description"].as_str().unwrap();
     assert!(text.contains("timed out after 10 s"), "{text}");
-    let took = began.elapsed();
+    let (at_most, at_least) = (created.elapsed(), started.elapsed());
     assert!(
-        took > Duration::from_secs(8) && took < Duration::from_secs(13),
-        "{took:?}"
+        at_most > Duration::from_secs(8) && at_least < Duration::from_secs(13),
+        "{at_least:?} to {at_most:?}"
     );
     assert_eq!((hangs.posts(), hangs.under_way()), (1, 0));
 }

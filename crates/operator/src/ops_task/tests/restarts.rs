@@ -10,6 +10,7 @@ use serde_json::json;
 use super::fixture::Fixture;
 use super::scripted::{Scripted, SnapshotBehavior};
 use super::sidecar::Sidecar;
+use test_support::etcd::until_async;
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "tools: an API server"]
@@ -78,14 +79,10 @@ async fn deleting_a_running_task_cancels_its_request() {
         .snapshot("t", "main", json!({ "type": "full" }))
         .await;
     fixture.state("t", "InProgress").await;
-    while sidecar.under_way() == 0 {
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
+    until_async("the request starts", async || sidecar.under_way() > 0).await;
     fixture.delete("t").await;
     fixture.gone("t").await;
-    while sidecar.under_way() > 0 {
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
+    until_async("the request ends", async || sidecar.under_way() == 0).await;
     fixture.await_event("t", "Cancelled").await;
     // The execution slot is free again.
     fixture

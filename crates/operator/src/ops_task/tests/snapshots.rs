@@ -105,10 +105,10 @@ async fn finished_task_is_kept_for_its_ttl_without_writes() {
     fixture.etcd("main", sidecar.port).await;
     let _operator = fixture.operator();
     let full = json!({ "onDemandSnapshot": { "type": "full" } });
-    fixture.task("short", "main", full.clone(), 4).await;
-    fixture.task("long", "main", full, 3600).await;
-    fixture.state("short", "Succeeded").await;
+    fixture.task("long", "main", full.clone(), 3600).await;
     fixture.state("long", "Succeeded").await;
+    fixture.task("short", "main", full, 8).await;
+    fixture.state("short", "Succeeded").await;
     let before = fixture.read("long").await;
     tokio::time::sleep(Duration::from_millis(1500)).await;
     assert!(fixture.read("short").await.is_object());

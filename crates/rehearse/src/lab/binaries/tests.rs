@@ -19,7 +19,7 @@ fn named(path: &Path) -> Binaries {
         version: V35,
         path: path.to_owned(),
     };
-    Binaries::new(vec![at], None, Vec::new()).with_deadline(Duration::from_millis(500))
+    Binaries::new(vec![at], None, Vec::new())
 }
 
 #[tokio::test]
@@ -79,7 +79,10 @@ async fn unusable_binaries_are_reported_with_a_remedy() {
             named(&other),
             &["other", "should be etcd 3.5.27", "reports 3.4.34"],
         ),
-        (named(&hangs), &["hangs", "within 0.5 s"]),
+        (
+            named(&hangs).with_deadline(Duration::from_millis(500)),
+            &["hangs", "within 0.5 s"],
+        ),
         (named(&noise), &["noise", "`hello`", "not etcd"]),
         (
             named(&not_runnable),
