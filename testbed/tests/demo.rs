@@ -120,6 +120,7 @@ fn interrupted(cluster: &Named, report: &Path) {
 }
 
 #[test]
+#[ignore = "slow: `operator_node::gardener` upgrades and rolls back in CI"]
 fn the_demo_loses_nothing_restarts_each_member_once_and_leaves_nothing_behind() {
     let cluster = Named::new("demo");
     if !cluster.up() {

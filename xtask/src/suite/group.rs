@@ -165,7 +165,8 @@ impl Group {
     pub(super) fn slots(&self) -> usize {
         match (self.kind, self.scope.as_str()) {
             (Kind::Timing, _) => SLOTS,
-            (_, SHARED_NODE | ZONES) => 2,
+            (_, SHARED_NODE) => 3,
+            (_, ZONES) => 2,
             _ => 1,
         }
     }
@@ -259,7 +260,7 @@ mod tests {
             ("druid kill timing".to_owned(), Tier::Quick, 1, SLOTS),
             ("druid kill slow".to_owned(), Tier::Full, 1, 1),
             ("druid kill".to_owned(), Tier::Manual, 1, 1),
-            ("druid operator_node".to_owned(), Tier::Default, 1, 2),
+            ("druid operator_node".to_owned(), Tier::Default, 1, 3),
             ("druid operator_node alone".to_owned(), Tier::Default, 1, 1),
         ];
         assert_eq!(found, expected);

@@ -13,14 +13,13 @@ use super::durations::TestDurations;
 use super::group::{Group, SLOTS};
 use super::outcome::{FAILURES, Outcome};
 
-/// The prefixes of the groups that start first, so that no long group runs alone at the end. The two nodes of
-/// `operator_node` leave other tests little CPU time, so the groups without deadlines run beside them.
-const START_FIRST: [&str; 10] = [
+/// The prefixes of the groups that start first, so that no long group runs alone at the end. A node leaves other
+/// tests little CPU time, so the groups without short deadlines directly follow `operator_node`.
+const START_FIRST: [&str; 9] = [
     "druid stores_installed",
     "druid operator_node",
     "operator simulation",
     "upgrade exhaustive",
-    "testbed demo",
     "backup lib",
     "rehearse lib",
     "druid rehearse",

@@ -74,6 +74,7 @@ fn both_ways(ns: &Namespace, points: impl IntoIterator<Item = CrashPoint>) {
 }
 
 #[test]
+#[ignore = "slow: the simulation and a rehearsal cover crashes in CI"]
 fn repeated_operator_crashes_restart_each_member_once() {
     let Some(operator) = Operator::shared() else {
         return;
