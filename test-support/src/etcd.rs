@@ -216,8 +216,9 @@ impl Cluster {
 }
 
 impl Node {
-    /// Starts the member without waiting for it.
+    /// Starts the member without waiting for it. Kills its previous process, if that is still running.
     pub fn begin(&mut self, initial: &str, state: &str, token: &str) {
+        self.kill();
         let log = File::options()
             .create(true)
             .append(true)

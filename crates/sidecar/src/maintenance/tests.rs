@@ -60,6 +60,7 @@ async fn only_an_altered_member_differs(release: Release) {
         let ((), groups) = tokio::join!(churn(), conclusive(&own));
         assert_eq!(groups.len(), 1, "{release:?}");
     }
+    cluster.nodes[1].stop();
     cluster.restart(1, release);
     assert_eq!(conclusive(&own).await.len(), 1, "{release:?}");
 
