@@ -6,6 +6,7 @@
 //!   [`marker`] (clean shutdown), [`continuity`] (whether the backups continue the data), [`set_back`] (volumes from a
 //!   snapshot), [`shared`] (a move), and [`recovery`] and [`fence`] (orders after quorum loss).
 //! - Starting etcd: [`argv`] (Go-style flags), [`handshake`] (when etcd may start) and [`config`].
+//! - Stopping etcd: [`shutdown`].
 //! - Communication with the operator: [`lease`] and [`relay`] (calls through the Lease).
 //! - The HTTP API: [`caller`] (authorization), [`snapshot`], [`member`] and [`metrics`].
 
@@ -34,5 +35,6 @@ pub mod recovery;
 pub mod relay;
 pub mod set_back;
 pub mod shared;
+pub mod shutdown;
 pub mod snapshot;
 pub mod yaml;

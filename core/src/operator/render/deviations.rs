@@ -6,18 +6,23 @@ use serde_json::Value;
 
 use super::difference::Difference;
 use super::spec::Spec;
+use crate::sidecar::shutdown::{PROBE_FAILURE_THRESHOLD, PROBE_PERIOD_SECONDS};
 
 /// The operator chooses which pod restarts. etcd-druid uses `RollingUpdate`, which is not quorum-aware.
 pub const UPDATE_STRATEGY: &str = "OnDelete";
 
 /// Probes every second. etcd-druid waits 15 s and then probes every 5 s, which adds up to 20 s to each restart and a
 /// minute to each rolling update.
+///
+/// The failure threshold is low, because a member that stops waits for it to leave the client Service. The longer
+/// timeout keeps a member on an overloaded node ready.
 pub(super) fn readiness(probe: Probe) -> Probe {
     Probe {
         // An explicit 0 overwrites an existing delay.
         initial_delay_seconds: Some(0),
-        period_seconds: Some(1),
-        failure_threshold: Some(5),
+        period_seconds: Some(PROBE_PERIOD_SECONDS.into()),
+        failure_threshold: Some(PROBE_FAILURE_THRESHOLD.into()),
+        timeout_seconds: Some(3),
         ..probe
     }
 }
@@ -100,7 +105,7 @@ const JOB: &str = "Job";
 const ROLE: &str = "Role";
 const SET: &str = "StatefulSet";
 
-pub const FIELDS: [Deviation; 43] = [
+pub const FIELDS: [Deviation; 45] = [
     // With etcd-druid, a Job's pod counts as a member, which allows one eviction too many.
     added(
         BUDGET,
@@ -146,6 +151,18 @@ pub const FIELDS: [Deviation; 43] = [
         "/spec/template/spec/containers/0/readinessProbe/periodSeconds",
         "5",
         "1",
+    ),
+    changed(
+        SET,
+        "/spec/template/spec/containers/0/readinessProbe/failureThreshold",
+        "5",
+        "2",
+    ),
+    changed(
+        SET,
+        "/spec/template/spec/containers/0/readinessProbe/timeoutSeconds",
+        "1",
+        "3",
     ),
     // The sidecar reloads rotated ECS credentials.
     added(
