@@ -20,6 +20,7 @@ mod login;
 pub mod members;
 pub mod observe;
 pub mod shim;
+pub mod shutdown;
 mod tls;
 pub mod transport;
 mod types;
