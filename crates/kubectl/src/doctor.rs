@@ -77,15 +77,19 @@ pub(super) async fn run(cluster: &Cluster, args: &DoctorArgs) -> Result<ExitCode
 }
 
 impl Cluster {
-    /// Returns the Secret of the sidecars' certificate and the name that the operator verifies, if that name is missing.
+    /// Returns the Secret of the sidecars' certificate and the name to add, if the operator accepts none of its names.
     pub(super) async fn missing_sidecar_name(&self, etcd: &EtcdObject) -> Option<(String, String)> {
         let parsed = etcd.etcd.as_deref().ok()?;
         let name = Spec::parse(parsed).ok()?.pods.ok()?.backup_tls?.server;
-        let host = ops_task::Cluster::of(parsed).sidecar.server_name();
+        let sidecar = ops_task::Cluster::of(parsed).sidecar;
         let Lookup::Found(secret) = self.at(&etcd.namespace).secret(&name).await else {
             return None;
         };
-        (!certificate_covers(&secret, &host)?).then_some((name, host))
+
+        let host = sidecar.server_name();
+        let is_accepted = certificate_covers(&secret, &host)?
+            || certificate_covers(&secret, &sidecar.local_name())?;
+        (!is_accepted).then_some((name, host))
     }
 
     async fn election_leases(&self) -> Vec<Lease> {

@@ -356,7 +356,7 @@ pub(crate) async fn client_trusting(
     if !trust.is_any() {
         return Err(unusable("it contains no certificate".to_owned()));
     }
-    let http_client = HttpClient::for_server(&trust, &sidecar.server_name());
+    let http_client = HttpClient::for_server(&trust, &sidecar.server_name(), &sidecar.local_name());
     http_client.map_err(|error| unusable(error.to_string()))
 }
 

@@ -56,8 +56,7 @@ impl Delegate {
 
     /// Forwards a request to the leader's sidecar, and returns its response.
     pub(crate) async fn try_forward(&self, path_and_query: &str) -> Result<ServerResponse, String> {
-        let trust = self.trust().map_err(|error| error.to_string())?;
-        let http_client = HttpClient::new(&trust).map_err(|error| error.to_string())?;
+        let http_client = self.http_client().map_err(|error| error.to_string())?;
         // Not every advertised URL reaches the member's pod.
         let mut base = Err("the leader has no client URL".to_owned());
         for sidecar_url in self.leader().await? {
@@ -125,7 +124,7 @@ impl Delegate {
     /// Returns a client and the base URL for the sidecar on the host of a member's URL.
     pub(crate) fn at(&self, url: &str) -> Result<(HttpClient, String), String> {
         let base = self.sidecar_url(url).ok_or("the member's URL is invalid")?;
-        let http_client = self.trust().and_then(|it| HttpClient::new(&it));
+        let http_client = self.http_client();
         Ok((http_client.map_err(|error| error.to_string())?, base))
     }
 
@@ -141,9 +140,12 @@ impl Delegate {
     }
 
     /// Trusts etcd's CA and the issuer of this sidecar's certificate, which also signs those of the other sidecars.
-    fn trust(&self) -> Result<Trust, HttpError> {
+    ///
+    /// The container may not mount that issuer, and the certificate may not name the pods. All sidecars of an Etcd serve
+    /// the same Secret, so this sidecar's own certificate is accepted too.
+    fn http_client(&self) -> Result<HttpClient, HttpError> {
         let Some(own) = &self.certificate else {
-            return Ok(Trust::default());
+            return HttpClient::new(&Trust::default());
         };
         // A TLS Secret has the CA in `ca.crt` or in the certificate chain.
         let ca_file = own.with_file_name("ca.crt");
@@ -169,7 +171,7 @@ impl Delegate {
             Some((cert, key)) => Some((read(cert)?, read(key)?)),
             None => None,
         };
-        Ok(Trust { ca, pair })
+        HttpClient::with_pinned(&Trust { ca, pair }, &read(own)?)
     }
 
     /// Returns the candidate URLs of the leader's sidecar.
@@ -195,6 +197,7 @@ mod tests {
     use tokio::sync::watch;
 
     use super::*;
+    use test_support::ca::Authority;
     use test_support::etcd::{Cluster, Release};
 
     /// A leader's sidecar.
@@ -263,6 +266,39 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn leader_with_the_same_certificate_is_trusted_without_its_ca_and_host_name() {
+        let cluster = Cluster::start(&[Release::V3_5_27]);
+        let directory = tempfile::tempdir().unwrap();
+        let [cert, key] = ["tls.crt", "tls.key"].map(|it| directory.path().join(it));
+        let (cert_pem, key_pem) = Authority::new().issue(&["main-local".to_owned()]);
+        std::fs::write(&cert, cert_pem).unwrap();
+        std::fs::write(&key, key_pem).unwrap();
+
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let port = listener.local_addr().unwrap().port();
+        let certificates = Certificates::read(&cert, &key).unwrap();
+        let (_stop, stopped) = watch::channel(false);
+        tokio::spawn(serve::serve(
+            listener,
+            Some(certificates),
+            Arc::new(Leader),
+            stopped,
+        ));
+
+        let local = cluster.nodes[0].client_url.parse().unwrap();
+        let clients = Clients::new(local, Vec::new(), druid_etcd::Tls::default(), None);
+        let delegate = Delegate {
+            clients: Arc::new(clients.unwrap()),
+            port,
+            certificate: Some(cert),
+            own: None,
+            deadline: LOOKUP_TIMEOUT,
+        };
+        let answer = delegate.forward("/snapshot/full").await;
+        assert_eq!(answer.status(), StatusCode::OK, "{}", body(answer).await);
+    }
+
+    #[tokio::test]
     async fn leader_is_trusted_if_its_certificate_has_the_same_ca() {
         use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
         let cluster = Cluster::start(&[Release::V3_5_27]);
@@ -277,6 +313,8 @@ mod tests {
         let own = params.signed_by(&key, &issuer).unwrap().pem();
         let at = |name: &str| directory.path().join(name);
         std::fs::write(at("tls.crt"), own).unwrap();
+        let renewed = params.signed_by(&KeyPair::generate().unwrap(), &issuer);
+        std::fs::write(at("renewed.crt"), renewed.unwrap().pem()).unwrap();
         std::fs::write(at("tls.key"), key.serialize_pem()).unwrap();
         std::fs::write(at("clients.crt"), &ca).unwrap();
 
@@ -293,7 +331,7 @@ mod tests {
         let mut delegate = Delegate {
             clients: Arc::new(Clients::new(local, Vec::new(), tls, None).unwrap()),
             port,
-            certificate: Some(cert.clone()),
+            certificate: Some(at("renewed.crt")),
             own: Some((cert, key)),
             deadline: LOOKUP_TIMEOUT,
         };

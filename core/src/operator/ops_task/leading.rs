@@ -1,5 +1,5 @@
 //! Selects the leader's sidecar, which receives all snapshot requests. Any other sidecar would have to forward the
-//! request, and may not trust the leader's certificate because it verifies with etcd's CA.
+//! request, and may not trust the leader's certificate during a renewal.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -47,6 +47,12 @@ impl Sidecar {
     /// Returns the TLS server name of every sidecar: the name of the client Service, which etcd-druid connects to.
     pub fn server_name(&self) -> String {
         format!("{}-client.{}", self.etcd, self.namespace)
+    }
+
+    /// Returns the name that a sidecar's certificate may have instead. The etcd container verifies this name, and kcp's
+    /// certificates have no other.
+    pub fn local_name(&self) -> String {
+        format!("{}-local", self.etcd)
     }
 }
 

@@ -141,20 +141,48 @@ pub fn also_themselves(
     usual: Arc<dyn ServerCertVerifier>,
     authorities: &[CertificateDer<'static>],
 ) -> Arc<dyn ServerCertVerifier> {
-    Arc::new(SelfSignedVerifier {
-        usual,
-        authorities: authorities.to_vec(),
-    })
+    AlsoAccept::Authorities(authorities.to_vec()).extend(usual)
 }
 
 pub fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::aws_lc_rs::default_provider())
 }
 
+/// Server certificates that are accepted although the usual verification rejects them.
 #[derive(Debug)]
-struct SelfSignedVerifier {
+pub(super) enum AlsoAccept {
+    /// One of these CA certificates, if it has the server's name.
+    Authorities(Vec<CertificateDer<'static>>),
+    /// A trusted certificate for this name.
+    Name(ServerName<'static>),
+    /// This certificate while it is valid, regardless of its issuer and names. The handshake proves that the server has
+    /// its key.
+    Pinned(CertificateDer<'static>),
+}
+
+impl AlsoAccept {
+    pub(super) fn extend(self, usual: Arc<dyn ServerCertVerifier>) -> Arc<dyn ServerCertVerifier> {
+        Arc::new(ExtendedVerifier { usual, also: self })
+    }
+}
+
+#[derive(Debug)]
+struct ExtendedVerifier {
     usual: Arc<dyn ServerCertVerifier>,
-    authorities: Vec<CertificateDer<'static>>,
+    also: AlsoAccept,
+}
+
+/// webpki checks the validity period first, so no error about the issuer or the name hides this one.
+fn is_outside_validity_period(error: &rustls::Error) -> bool {
+    matches!(
+        error,
+        rustls::Error::InvalidCertificate(
+            CertificateError::Expired
+                | CertificateError::ExpiredContext { .. }
+                | CertificateError::NotValidYet
+                | CertificateError::NotValidYetContext { .. }
+        )
+    )
 }
 
 /// Returns whether verification failed because the certificate is a CA. webpki has checked the encoding and the
@@ -167,7 +195,7 @@ fn is_authority(error: &rustls::Error) -> bool {
     matches!(cause.downcast_ref(), Some(webpki::Error::CaUsedAsEndEntity))
 }
 
-impl ServerCertVerifier for SelfSignedVerifier {
+impl ServerCertVerifier for ExtendedVerifier {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,
@@ -176,19 +204,27 @@ impl ServerCertVerifier for SelfSignedVerifier {
         ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
-        let verified = self.usual.verify_server_cert(
-            end_entity,
-            intermediates,
-            server_name,
-            ocsp_response,
-            now,
-        );
-        match verified {
-            Err(error) if is_authority(&error) && self.authorities.contains(end_entity) => {
+        let verify = |name| {
+            self.usual
+                .verify_server_cert(end_entity, intermediates, name, ocsp_response, now)
+        };
+        let error = match verify(server_name) {
+            Ok(verified) => return Ok(verified),
+            Err(error) => error,
+        };
+
+        match &self.also {
+            AlsoAccept::Authorities(all) if is_authority(&error) && all.contains(end_entity) => {
                 verify_server_name(&ParsedCertificate::try_from(end_entity)?, server_name)?;
                 Ok(ServerCertVerified::assertion())
             }
-            verified => verified,
+            AlsoAccept::Name(name) => verify(name).or(Err(error)),
+            AlsoAccept::Pinned(pinned)
+                if pinned == end_entity && !is_outside_validity_period(&error) =>
+            {
+                Ok(ServerCertVerified::assertion())
+            }
+            AlsoAccept::Authorities(_) | AlsoAccept::Pinned(_) => Err(error),
         }
     }
 
@@ -245,23 +281,56 @@ mod tests {
         )
     }
 
+    /// Mid-2026 and mid-2027, in days since the Unix epoch.
+    const VALID: u64 = 20_600;
+    const EXPIRED: u64 = 20_965;
+
+    fn accepts(
+        verifier: &Arc<dyn ServerCertVerifier>,
+        certificate: &CertificateDer<'_>,
+        name: &str,
+        day: u64,
+    ) -> bool {
+        let name = ServerName::try_from(name).unwrap();
+        let now = UnixTime::since_unix_epoch(Duration::from_hours(day * 24));
+        let verified = verifier.verify_server_cert(certificate, &[], &name, &[], now);
+        verified.is_ok()
+    }
+
     #[test]
     fn server_may_present_the_trusted_certificate_itself() {
         let (_, _, trusted) = own(&["etcd.example"]);
         let (_, _, other) = own(&["etcd.example"]);
         let verifier = trust(std::slice::from_ref(&trusted)).unwrap();
-        let takes = |certificate: &CertificateDer<'_>, name: &'static str, day: u64| {
-            let name = ServerName::try_from(name).unwrap();
-            let now = UnixTime::since_unix_epoch(Duration::from_hours(day * 24));
-            let verified = verifier.verify_server_cert(certificate, &[], &name, &[], now);
-            verified.is_ok()
-        };
-        // Mid-2026 and mid-2027, in days since the Unix epoch.
-        let (valid, expired) = (20_600, 20_965);
-        assert!(takes(&trusted, "etcd.example", valid));
-        assert!(!takes(&trusted, "etcd.example", expired));
-        assert!(!takes(&trusted, "other.example", valid));
-        assert!(!takes(&other, "etcd.example", valid));
+
+        assert!(accepts(&verifier, &trusted, "etcd.example", VALID));
+        assert!(!accepts(&verifier, &trusted, "etcd.example", EXPIRED));
+        assert!(!accepts(&verifier, &trusted, "other.example", VALID));
+        assert!(!accepts(&verifier, &other, "etcd.example", VALID));
+    }
+
+    #[test]
+    fn alternative_name_requires_a_trusted_certificate() {
+        let [usual, alternative, unrelated, untrusted] =
+            ["a", "b", "c", "b"].map(|it| own(&[it]).2);
+        let trusted = trust(&[usual.clone(), alternative.clone(), unrelated.clone()]).unwrap();
+        let verifier = AlsoAccept::Name("b".try_into().unwrap()).extend(trusted);
+
+        assert!(accepts(&verifier, &usual, "a", VALID));
+        assert!(accepts(&verifier, &alternative, "a", VALID));
+        assert!(!accepts(&verifier, &unrelated, "a", VALID));
+        assert!(!accepts(&verifier, &untrusted, "a", VALID));
+    }
+
+    #[test]
+    fn pinned_certificate_is_accepted_for_any_name_while_it_is_valid() {
+        let [ca, pinned, other] = ["ca", "a", "a"].map(|it| own(&[it]).2);
+        let verifier = AlsoAccept::Pinned(pinned.clone()).extend(trust(&[ca]).unwrap());
+
+        assert!(accepts(&verifier, &pinned, "b", VALID));
+        assert!(!accepts(&verifier, &pinned, "a", EXPIRED));
+        assert!(!accepts(&verifier, &pinned, "a", 0));
+        assert!(!accepts(&verifier, &other, "a", VALID));
     }
 
     #[test]

@@ -18,11 +18,11 @@ use hyper_util::client::legacy::{Client, ResponseFuture};
 use hyper_util::rt::TokioExecutor;
 use rustls::RootCertStore;
 use rustls::client::Resumption;
-use rustls::pki_types::{InvalidDnsNameError, ServerName};
+use rustls::pki_types::ServerName;
 use thiserror::Error;
 
 use crate::body_budget;
-use crate::web::certificates::{self, Unreadable, certificates};
+use crate::web::certificates::{self, AlsoAccept, Unreadable, certificates};
 pub use unix::UnixConnector;
 
 /// The maximum response size in bytes. `/metrics` of a busy member is on the order of 100 KiB.
@@ -120,7 +120,7 @@ impl Trust {
         certificates(&self.ca).is_ok()
     }
 
-    fn config(&self) -> Result<rustls::ClientConfig, HttpError> {
+    fn config(&self, also: Option<AlsoAccept>) -> Result<rustls::ClientConfig, HttpError> {
         let pem = |what| move |why| HttpError::Pem { what, why };
         // An empty CA bundle is valid, because plain HTTP does not need one.
         let authorities = match certificates(&self.ca) {
@@ -132,9 +132,13 @@ impl Trust {
         let config = if authorities.is_empty() {
             config.with_root_certificates(RootCertStore::empty())
         } else {
+            let mut verifier = certificates::trust(&authorities)?;
+            if let Some(also) = also {
+                verifier = also.extend(verifier);
+            }
             config
                 .dangerous()
-                .with_custom_certificate_verifier(certificates::trust(&authorities)?)
+                .with_custom_certificate_verifier(verifier)
         };
         let mut config = match &self.pair {
             None => config.with_no_client_auth(),
@@ -155,17 +159,28 @@ impl Trust {
 impl HttpClient {
     /// Creates a client for `http`, and for `https` servers that `trust` covers.
     pub fn new(trust: &Trust) -> Result<Self, HttpError> {
-        Self::with_tls(trust.config()?, None, 1)
+        Self::with_tls(trust.config(None)?, None, 1)
     }
 
-    /// Creates a client that verifies certificates against `name`, for servers that are reached by IP address.
-    pub fn for_server(trust: &Trust, name: &str) -> Result<Self, HttpError> {
-        Self::with_tls(trust.config()?, Some(name), 1)
+    /// Creates a client that accepts a certificate for either name, for servers that are reached by IP address.
+    pub fn for_server(trust: &Trust, name: &str, alternative: &str) -> Result<Self, HttpError> {
+        let also = AlsoAccept::Name(parse_server_name(alternative)?);
+        Self::with_tls(trust.config(Some(also))?, Some(name), 1)
+    }
+
+    /// Creates a client that also accepts the first certificate of the PEM `chain`, regardless of its issuer and names.
+    pub fn with_pinned(trust: &Trust, chain: &[u8]) -> Result<Self, HttpError> {
+        let chain = certificates(chain).map_err(|why| HttpError::Pem {
+            what: "the server certificate",
+            why,
+        })?;
+        let also = chain.into_iter().next().map(AlsoAccept::Pinned);
+        Self::with_tls(trust.config(also)?, None, 1)
     }
 
     /// Creates a client without TLS or connection pooling.
     pub fn plain() -> Result<Self, HttpError> {
-        Self::with_tls(Trust::default().config()?, None, 0)
+        Self::with_tls(Trust::default().config(None)?, None, 0)
     }
 
     /// Keeps up to `max_idle` connections to each server.
@@ -178,11 +193,7 @@ impl HttpClient {
             .with_tls_config(tls)
             .https_or_http();
         if let Some(name) = server_name {
-            let invalid = |error: InvalidDnsNameError| HttpError::Name {
-                name: name.to_owned(),
-                why: error.to_string(),
-            };
-            let name = ServerName::try_from(name.to_owned()).map_err(invalid)?;
+            let name = parse_server_name(name)?;
             builder = builder.with_server_name_resolver(FixedServerNameResolver::new(name));
         }
         let mut tcp = HttpConnector::new();
@@ -204,7 +215,7 @@ impl HttpClient {
 
     /// Creates a client that sends every request to a unix socket, without connection pooling.
     pub fn for_socket(path: PathBuf, tls: Option<rustls::ClientConfig>) -> Result<Self, HttpError> {
-        let tls = tls.map_or_else(|| Trust::default().config(), Ok)?;
+        let tls = tls.map_or_else(|| Trust::default().config(None), Ok)?;
         let builder = HttpsConnectorBuilder::new()
             .with_tls_config(tls)
             .https_or_http();
@@ -270,6 +281,13 @@ impl HttpResponse {
         let text = String::from_utf8_lossy(&self.body);
         excerpt(text.trim(), 300)
     }
+}
+
+fn parse_server_name(name: &str) -> Result<ServerName<'static>, HttpError> {
+    ServerName::try_from(name.to_owned()).map_err(|error| HttpError::Name {
+        name: name.to_owned(),
+        why: error.to_string(),
+    })
 }
 
 /// Returns whether a certificate was rejected. `io::Error::source` skips the wrapped error, so this uses `get_ref`.

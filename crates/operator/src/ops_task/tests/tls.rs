@@ -82,7 +82,7 @@ async fn sidecar_is_verified_with_the_ca_of_its_pods() {
         ca: ca.clone().into_bytes(),
         pair: None,
     };
-    let http_client = HttpClient::for_server(&trust, "main-client.tls").unwrap();
+    let http_client = HttpClient::for_server(&trust, "main-client.tls", "main-local").unwrap();
     let sidecar = Sidecar::start(&http_client, "https", &flags).await;
     let backup = json!({
         "store": { "prefix": "p" },
@@ -171,7 +171,8 @@ async fn pod(fixture: &Fixture, name: &str, address: &str) {
 async fn only_the_leaders_sidecar_gets_the_request() {
     let fixture = Fixture::new("leading").await;
     let directory = tempfile::tempdir().unwrap();
-    let (ca, [cert, key]) = certificates(directory.path(), "main-client.leading");
+    // As with kcp, the certificate lacks the name of the client Service.
+    let (ca, [cert, key]) = certificates(directory.path(), "main-local");
     let port = free_ports(1)[0];
     // The response of a sidecar that cannot verify the leader's certificate.
     let no = [SnapshotBehavior::Says(405, "BadSignature")];
@@ -242,7 +243,7 @@ async fn sidecar_with_client_authentication_accepts_the_operator() {
     let read = |path: &Path| std::fs::read(path).unwrap();
     let unknown_member = |pair| {
         let ca = ca.clone().into_bytes();
-        HttpClient::for_server(&Trust { ca, pair }, "main-client.known").unwrap()
+        HttpClient::for_server(&Trust { ca, pair }, "main-client.known", "main-local").unwrap()
     };
     let nobody = unknown_member(None);
     let sidecar = Sidecar::start(&nobody, "https", &flags).await;
