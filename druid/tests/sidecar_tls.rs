@@ -303,3 +303,26 @@ fn a_peer_behind_nat_is_accepted_only_if_san_verification_is_skipped() {
         assert!(!accepts(Some(&untrusted)) && !accepts(None), "{release:?}");
     }
 }
+
+#[test]
+fn preflight_allows_authentication_if_no_user_has_a_password() {
+    let (mut pods, etcd_ca, sidecar_ca) = set_up(V3_4_34);
+    pods.members[0].start();
+    await_leading(&pods.members[0], &etcd_ca, &sidecar_ca);
+
+    // The second name is the common name of the client certificate.
+    for name in ["root", "rcgen self signed cert"] {
+        let user = json!({ "name": name, "options": { "no_password": true } });
+        call(&pods, &etcd_ca, "/v3/auth/user/add", &user);
+        let grant = json!({ "user": name, "role": "root" });
+        call(&pods, &etcd_ca, "/v3/auth/user/grant", &grant);
+    }
+    call(&pods, &etcd_ca, "/v3/auth/enable", &json!({}));
+
+    let preflight = format!(
+        "druid preflight --to 3.5.27 --endpoints {} --cacert etcd-ca.crt --cert client.crt --key client.key",
+        pods.members[0].service
+    );
+    let report = run_in(pods.dir.path(), &preflight, 0);
+    assert!(report.contains("--no-password"), "{report}");
+}

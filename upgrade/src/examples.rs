@@ -140,6 +140,7 @@ impl Changed for Observation {
             terms: Answered::Known((2, 2)),
             write: None,
             has_users: None,
+            has_passwords: None,
             verifier: None,
             files: [].into(),
             forced_snapshots: ForcedSnapshots::default(),

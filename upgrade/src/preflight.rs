@@ -72,6 +72,7 @@ pub fn quick_refusals(request: &PreflightRequest, etcd: &ClusterState) -> Vec<Re
         terms: Answered::Unknown("not queried".to_owned()),
         write: None,
         has_users: None,
+        has_passwords: None,
         verifier: None,
         files: BTreeMap::new(),
         forced_snapshots: ForcedSnapshots::default(),
@@ -407,8 +408,12 @@ fn check_quota(etcd: &ClusterState, found: &mut Preflight) {
 
 fn check_auth(from: Version, to: Version, reads: &PreflightReads, found: &mut Preflight) {
     found.warnings.extend(auth::warning(from, to, reads));
-    if !auth::changes_password_format(from, to) {
+    if !auth::changes_password_format(from, to) || auth::is_passwordless(reads) {
         return;
+    }
+
+    if let Some(Answered::Unknown(why)) = &reads.has_passwords {
+        found.unknowns.push(format!("passwords of users: {why}"));
     }
     match (&reads.auth, reads.has_users.as_ref().filter(|_| to < from)) {
         (Answered::Known(Switch::On), _) => found.refusals.push(Refusal::AuthEnabled),

@@ -1,6 +1,8 @@
 //! Collects the cluster state on which [`druid_core`] decides. Every read has a timeout, and the members are queried
 //! concurrently, so a hanging member delays each step by one timeout.
 
+mod passwords;
+
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::time::Duration;
@@ -14,6 +16,7 @@ use druid_core::etcd::version::Minor;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
+pub use self::passwords::has_passwords;
 pub use crate::transport::PROBE_KEY;
 use crate::transport::{Membership, Probe, Transport, call, status};
 use crate::{Client, Error, Member};
@@ -143,6 +146,7 @@ pub async fn deep(
         terms,
         write,
         has_users: None,
+        has_passwords: None,
         verifier: None,
         files: BTreeMap::new(),
         forced_snapshots: ForcedSnapshots::default(),

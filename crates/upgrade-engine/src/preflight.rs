@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::ValueEnum;
-use druid_core::etcd::cluster::{Answered, ClusterState};
+use druid_core::etcd::cluster::{Answered, ClusterState, Switch};
 use druid_core::etcd::member::MemberName;
 use druid_core::etcd::member_files::MemberFiles;
 use druid_core::etcd::version::Version;
@@ -218,7 +218,10 @@ async fn run_checks(inputs: &Inputs, args: &Args) -> (ClusterState, Preflight) {
             .any(|(member, it)| member == name && changes_password_format(it.version, request.to))
     };
     if let Some((_, client)) = members.iter().find(|it| crosses(&it.0)) {
-        deep.has_users = Some(client.has_users(args.connection.timeout).await);
+        deep.has_users = Some(client.has_users(timeout).await);
+        if deep.auth == Answered::Known(Switch::On) {
+            deep.has_passwords = Some(observe::has_passwords(client, timeout).await);
+        }
     }
     let mut found = manual::evaluate(request, &seen.etcd, &deep);
     found.unknowns.extend(unread);

@@ -207,6 +207,9 @@ pub struct PreflightReads {
     /// Whether etcd has users. Set only for a version change between 3.4 and 3.5.
     #[serde(default)]
     pub has_users: Option<Answered<bool>>,
+    /// Whether any user can log in with a password. Set only for such a version change, with authentication enabled.
+    #[serde(default)]
+    pub has_passwords: Option<Answered<bool>>,
     /// Whether each member reports an enabled downgrade job. Members on 3.4, which has no such job, are omitted.
     pub downgrade: BTreeMap<MemberName, Answered<Switch>>,
     /// The raft terms of two readings, at least a second apart.

@@ -70,6 +70,7 @@ fn sized(members: u64, from: Version, to: Version) -> Scenario {
             terms: Answered::Known((5, 5)),
             write: None,
             has_users: None,
+            has_passwords: None,
             verifier: None,
             files: BTreeMap::new(),
             forced_snapshots: ForcedSnapshots::default(),
@@ -646,6 +647,31 @@ fn authentication_is_refused_in_both_directions() {
         let mut scenario = healthy(from, to);
         scenario.deep.auth = Answered::Known(Switch::On);
         only(&scenario, "AuthEnabled");
+        scenario.deep.auth = Answered::Unknown("no answer".to_owned());
+        unknown(&scenario);
+    }
+}
+
+#[test]
+fn authentication_is_allowed_only_if_all_users_are_known_to_have_no_password() {
+    for (from, to) in [(OLD, NEW), (NEW, OLD)] {
+        let mut scenario = healthy(from, to);
+        scenario.deep.auth = Answered::Known(Switch::On);
+        scenario.deep.has_users = Some(Answered::Known(true));
+
+        scenario.deep.has_passwords = Some(Answered::Known(true));
+        only(&scenario, "AuthEnabled");
+        assert_eq!(auth::warning(from, to, &scenario.deep), None);
+
+        scenario.deep.has_passwords = Some(Answered::Unknown("denied".to_owned()));
+        only(&scenario, "AuthEnabled");
+        assert_eq!(scenario.judge().unknowns, ["passwords of users: denied"]);
+
+        scenario.deep.has_passwords = Some(Answered::Known(false));
+        allowed(&scenario);
+        let risks = auth::warning(OLD, Version::new(3, 5, 34), &scenario.deep).unwrap();
+        assert!(risks.contains("--no-password") && risks.contains("permissions"));
+
         scenario.deep.auth = Answered::Unknown("no answer".to_owned());
         unknown(&scenario);
     }

@@ -136,6 +136,8 @@ pub(super) struct FakeCluster {
     pub(super) is_former_leader_acting: bool,
     /// When authentication was enabled.
     pub(super) auth: Option<Timestamp>,
+    /// Whether any user has a password, while authentication is enabled.
+    pub(super) has_passwords: Answered<bool>,
     /// Etcds whose template changed without requiring a restart: by a takeover from etcd-druid, or by scaling.
     pub(super) older_pods_stay: BTreeSet<String>,
     /// The time of the operator's first pending restart request, by pod.
@@ -185,6 +187,7 @@ impl FakeCluster {
             attempts: Vec::new(),
             is_former_leader_acting: false,
             auth: None,
+            has_passwords: Answered::Known(true),
             older_pods_stay: BTreeSet::new(),
             restart_began: BTreeMap::new(),
             asked: now,
@@ -590,9 +593,10 @@ impl FakeCluster {
         }
         // A passed preflight is valid for one minute, and for all members once the first has restarted.
         let began = self.restart_began.remove(pod).unwrap_or(self.now);
-        let refused = self
-            .auth
-            .is_some_and(|it| began.duration_since(it) > SignedDuration::from_secs(70));
+        let refused = self.has_passwords != Answered::Known(false)
+            && self
+                .auth
+                .is_some_and(|it| began.duration_since(it) > SignedDuration::from_secs(70));
         let first = self
             .listed(etcd)
             .iter()
@@ -814,10 +818,15 @@ impl Members {
             terms: Answered::Known((1, 1)),
             write: None,
             has_users: None,
+            has_passwords: None,
             verifier: None,
             files: BTreeMap::new(),
             forced_snapshots: ForcedSnapshots::default(),
         }
+    }
+
+    pub(in super::super) fn has_passwords(&self) -> Answered<bool> {
+        self.cluster().has_passwords.clone()
     }
 
     pub(in super::super) fn verifier(&self) -> Verifier {

@@ -67,6 +67,10 @@ impl Network for Members {
         Answered::Known(false)
     }
 
+    async fn has_passwords(&self, _: &MemberClient) -> Answered<bool> {
+        self.has_passwords()
+    }
+
     async fn preflight(
         &self,
         members: &Clients,

@@ -247,6 +247,7 @@ impl Cluster {
                 terms: Answered::Known((1, 1)),
                 write: None,
                 has_users: None,
+                has_passwords: None,
                 verifier: None,
                 files: BTreeMap::new(),
                 forced_snapshots: ForcedSnapshots::default(),

@@ -121,9 +121,11 @@ pub(crate) async fn complete_preflight(
         return Ok(());
     };
     if changes_password_format(from, to) {
-        // The leader's sidecar could enable authentication at any moment after the preflight.
+        // The leader's sidecar could set passwords and enable authentication at any moment after the preflight.
         if view.spec().auth.as_ref().is_some_and(|it| it.is_enabled) {
             reads.auth = Answered::Known(Switch::On);
+        } else if reads.auth == Answered::Known(Switch::On) {
+            reads.has_passwords = Some(has_passwords(view).await);
         }
         reads.has_users = Some(has_users(view).await?);
     }
@@ -131,6 +133,14 @@ pub(crate) async fn complete_preflight(
         view.warn("Upgrade", "AuthenticationRisk", &warning).await;
     }
     Ok(())
+}
+
+async fn has_passwords(view: &mut EtcdView<'_>) -> Answered<bool> {
+    let members = view.members().members;
+    match members.iter().find(|(_, member)| member.relay.is_none()) {
+        Some((_, member)) => view.context.network.has_passwords(member).await,
+        None => Answered::Unknown("the operator reaches no member directly".to_owned()),
+    }
 }
 
 /// Behind the relay, the sidecars' reports stand in for a call, because an older sidecar would fail it and block a rollback.

@@ -59,6 +59,9 @@ pub(crate) trait Network: Send + Sync {
     /// Calls the member directly.
     async fn has_users(&self, member: &MemberClient) -> Answered<bool>;
 
+    /// Calls the member directly.
+    async fn has_passwords(&self, member: &MemberClient) -> Answered<bool>;
+
     /// Compares the data of all members, or of a restarted member and one other.
     fn compare(
         &self,
@@ -149,6 +152,10 @@ impl Network for PodNetwork {
 
     async fn has_users(&self, member: &MemberClient) -> Answered<bool> {
         member.direct.has_users(DEADLINE).await
+    }
+
+    async fn has_passwords(&self, member: &MemberClient) -> Answered<bool> {
+        observe::has_passwords(&member.direct, DEADLINE).await
     }
 
     fn compare(

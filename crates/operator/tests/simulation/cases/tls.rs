@@ -1,6 +1,8 @@
-//! Changed CA bundles, and the Secrets of managed certificates.
+//! Changed CA bundles, the Secrets of managed certificates, and users that have only certificates.
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
+use druid_core::etcd::cluster::Answered;
+use druid_core::etcd::version::Version;
 use http::Method;
 use jiff::SignedDuration;
 use serde_json::{Value, json};
@@ -163,5 +165,26 @@ fn leaves_are_renewed_during_hibernation_and_before_resuming() {
         }
         assert_eq!(it.get("secrets", "b-ca-keys"), ca);
         assert_eq!(it.versions("b").len(), 1);
+    });
+}
+
+#[test]
+fn upgrade_with_authentication_waits_until_no_user_has_a_password() {
+    case(true, async |simulation| {
+        simulation.perform(Action::Auth);
+        simulation.perform(Action::Series(1, 5));
+        for answer in [
+            Answered::Known(true),
+            Answered::Unknown("denied".to_owned()),
+        ] {
+            simulation.cluster().has_passwords = answer;
+            simulation.wait(150).await;
+            let etcd = simulation.get("etcds", "b");
+            assert_eq!(etcd["status"]["upgrade"]["reason"], "AuthEnabled");
+        }
+
+        simulation.cluster().has_passwords = Answered::Known(false);
+        simulation.wait(150).await;
+        assert_eq!(simulation.versions("b"), [Version::new(3, 5, 34)]);
     });
 }
