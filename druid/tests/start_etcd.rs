@@ -1,5 +1,7 @@
 //! Tests of `druid start-etcd` with real etcd and `druid server`.
 
+mod shutdown;
+
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::process::{Command, Stdio};
@@ -267,6 +269,8 @@ mod timing {
         let up =
             test_support::sidecar::time("the rest is ready again", || pods.members[0].is_ready());
         println!("not ready {down:?} after the majority was lost, ready {up:?} after it was back");
-        assert!(down < Duration::from_secs(5) && up < Duration::from_secs(2));
+        // A member stays ready for the duration of an election.
+        assert!((Duration::from_secs(2)..Duration::from_secs(7)).contains(&down));
+        assert!(up < Duration::from_secs(2));
     }
 }

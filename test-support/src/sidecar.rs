@@ -37,12 +37,14 @@ pub struct Pod {
     pub etcd_args: Vec<String>,
     /// Whether the sidecar serves TLS.
     pub sidecar_tls: bool,
+    /// Whether etcd serves its clients with TLS.
+    pub client_tls: bool,
     pub service: String,
     /// `POD_NAMESPACE`.
     pub namespace: String,
     /// `KUBECONFIG`. If unset, the sidecar runs without an API server.
     pub kubeconfig: Option<PathBuf>,
-    /// Additional environment variables for the sidecar.
+    /// Additional environment variables for both processes.
     pub environment: Vec<(String, String)>,
     /// The directory of the backup store.
     pub store: PathBuf,
@@ -141,6 +143,7 @@ impl Pod {
             server_args: Vec::new(),
             etcd_args: Vec::new(),
             sidecar_tls: false,
+            client_tls: false,
             service: String::new(),
             namespace: "ns".to_owned(),
             kubeconfig: None,
@@ -156,7 +159,8 @@ impl Pod {
     }
 
     pub fn client_url(&self) -> String {
-        format!("http://127.0.0.1:{}", self.client)
+        let scheme = if self.client_tls { "https" } else { "http" };
+        format!("{scheme}://127.0.0.1:{}", self.client)
     }
 
     pub fn peer_url(&self) -> String {
@@ -192,6 +196,8 @@ impl Pod {
             .env("POD_NAME", &self.name)
             .env("POD_NAMESPACE", &self.namespace)
             .env_remove("KUBECONFIG")
+            .env_remove("KUBERNETES_SERVICE_HOST")
+            .envs(self.environment.iter().cloned())
             .stdin(Stdio::null())
             .stdout(log.try_clone().unwrap())
             .stderr(log);
@@ -204,7 +210,6 @@ impl Pod {
             command.env("KUBECONFIG", kubeconfig);
         }
         command
-            .envs(self.environment.iter().cloned())
             .arg("server")
             .arg(format!("--server-port={}", self.sidecar))
             .arg(format!("--service-endpoints={}", self.service))

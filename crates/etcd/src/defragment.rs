@@ -48,8 +48,9 @@ pub async fn defragment(
 }
 
 impl Client {
-    /// etcd would take all its locks and then wait for the open transaction, which lasts as long as a snapshot's upload.
-    pub(super) async fn defragment_unless_read(&self, deadline: Duration) -> Result<(), Error> {
+    /// Fails while the member streams a snapshot or computes a hash. A defragmentation would take all of etcd's locks
+    /// and then wait for the open transaction, which lasts as long as a snapshot's upload.
+    pub async fn require_no_open_read(&self) -> Result<(), Error> {
         // A member may serve HTTP on another port only.
         if self
             .http
@@ -59,6 +60,11 @@ impl Client {
         {
             return Err(self.error(Call::Defragment.name(), Kind::Refused(OPEN_READ.to_owned())));
         }
+        Ok(())
+    }
+
+    pub(super) async fn defragment_unless_read(&self, deadline: Duration) -> Result<(), Error> {
+        self.require_no_open_read().await?;
         self.defragment(deadline).await
     }
 }

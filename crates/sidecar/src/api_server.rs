@@ -323,6 +323,11 @@ fn read_kubeconfig(path: PathBuf) -> Result<Kubeconfig, ApiError> {
     Ok(access)
 }
 
+/// Returns whether kubelet has started this process.
+pub(crate) fn runs_in_pod() -> bool {
+    in_pod().is_some()
+}
+
 fn in_pod() -> Option<Kubeconfig> {
     let host = std::env::var("KUBERNETES_SERVICE_HOST").ok()?;
     let port = std::env::var("KUBERNETES_SERVICE_PORT").unwrap_or_else(|_| "443".to_owned());

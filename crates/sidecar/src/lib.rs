@@ -31,6 +31,7 @@ mod members;
 mod metrics;
 mod mounted_config;
 pub mod old_data;
+mod out_of_service;
 mod parts;
 mod peer_urls;
 mod recovery;
@@ -54,8 +55,10 @@ use druid_common::web::serve::certificate_error::CertificateError;
 use druid_common::web::serve::tls::Certificates;
 use druid_core::sidecar::handshake::Status;
 use druid_core::sidecar::initialize::{LeaseInstruction, Mode};
+use druid_core::sidecar::shutdown::SERVICE_REMOVAL_TIME;
 use druid_core::sidecar::{config_file, continuity};
 use druid_etcd::data_dir::{DataDir, DataDirError};
+use druid_etcd::shutdown::DRAIN_TIME;
 use druid_etcd::{Endpoint, Login, Tls};
 use serde_json::json;
 use thiserror::Error;
@@ -267,14 +270,11 @@ pub async fn serve(args: &Args) -> Result<ExitCode, ServerError> {
     let server = tokio::spawn(serve::serve(listener, certificates, api, stopped));
     until_stopped(&stop).await?;
     if let Some(snapshots) = snapshots {
+        shared.await_last_writes().await;
         flush(snapshots.as_ref()).await;
     }
-    if let Some(lease_updates) = lease_updates
-        && tokio::time::timeout(REPORT_TIMEOUT, lease_updates)
-            .await
-            .is_err()
-    {
-        tracing::warn!("final update of the snapshot Leases timed out");
+    if let Some(lease_updates) = lease_updates {
+        await_final_report(lease_updates).await;
     }
     tasks.abort_all();
     let _ = server.await;
@@ -438,6 +438,15 @@ impl Shared {
         }
     }
 
+    /// Delays the leader's final delta snapshot while etcd leaves the Service and finishes its requests. If all pods are
+    /// deleted at once, no later leader backs up the writes of that time.
+    async fn await_last_writes(&self) {
+        let leads = *self.leadership.borrow() == Leadership::Leads;
+        if leads && self.source.has_several_members() && api_server::runs_in_pod() {
+            tokio::time::sleep(SERVICE_REMOVAL_TIME + DRAIN_TIME).await;
+        }
+    }
+
     /// Spawns the task that updates the snapshot Leases. It ends after reporting the final snapshot.
     fn report_snapshots(
         &self,
@@ -473,6 +482,13 @@ async fn flush(snapshots: &dyn Snapshots) {
     let finished = tokio::time::timeout(SNAPSHOTTER_STOP_TIMEOUT, snapshots.finish()).await;
     if finished.is_err() {
         tracing::error!("final delta snapshot timed out; the latest revisions are not backed up");
+    }
+}
+
+async fn await_final_report(lease_updates: JoinHandle<()>) {
+    let reported = tokio::time::timeout(REPORT_TIMEOUT, lease_updates).await;
+    if reported.is_err() {
+        tracing::warn!("final update of the snapshot Leases timed out");
     }
 }
 

@@ -9,7 +9,7 @@ use druid_core::etcd::call::Call;
 use druid_core::sidecar::relay::{
     Action, Annotations, Nonce, Operation, Request, Responder, Response, SidecarRequest,
 };
-use druid_etcd::transport::Transport as _;
+use druid_etcd::transport::{Reply, Transport as _};
 use http::StatusCode;
 use http_body_util::BodyExt as _;
 use serde_json::{Value, json};
@@ -20,6 +20,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::api::Api;
 use super::api_server::{ApiError, ApiServer};
 use super::leases::Leases;
+use super::out_of_service::OutOfService;
 
 /// The deadline for one request to the API server.
 const API_DEADLINE: Duration = Duration::from_secs(10);
@@ -146,18 +147,47 @@ impl Worker {
         let deadline = request.timeout;
         match request.operation {
             Operation::Etcd(call) => {
-                let (local, began) = (self.api.clients.local(), std::time::Instant::now());
-                let reply = local.execute(call, deadline).await;
-                if call == Call::Defragment {
-                    let error = reply.clone().err().map(Into::into);
-                    super::defragment::record(&self.api.metrics, &local, error.as_ref(), began);
-                }
+                let reply = if call == Call::Defragment {
+                    self.defragment(deadline).await
+                } else {
+                    self.api.clients.local().execute(call, deadline).await
+                };
                 Response::Done(json!(reply.map_err(|error| error.kind)))
             }
             Operation::Sidecar(request) => timeout(deadline, self.route(&request))
                 .await
                 .unwrap_or_else(|_| Response::Failed(format!("timed out after {deadline:?}"))),
         }
+    }
+
+    /// Defragments the local member while it gets no new connections.
+    async fn defragment(&self, deadline: Duration) -> Result<Reply, druid_etcd::Error> {
+        let requested = Instant::now();
+        let local = self.api.clients.local();
+
+        // The member stays in the Service while its defragmentation is postponed.
+        local.require_no_open_read().await?;
+        let _out_of_service = self.leave_service().await;
+
+        let began = std::time::Instant::now();
+        let remaining = deadline.saturating_sub(requested.elapsed());
+        let reply = local.execute(Call::Defragment, remaining).await;
+
+        let error = reply.clone().err().map(Into::into);
+        super::defragment::record(&self.api.metrics, &local, error.as_ref(), began);
+        reply
+    }
+
+    /// A single member stays in the Service, so that its clients wait instead of being refused.
+    async fn leave_service(&self) -> Option<OutOfService> {
+        if !self.api.source.has_several_members() {
+            return None;
+        }
+        let database = self.api.clients.database.as_ref()?;
+        OutOfService::request(database)
+            .await
+            .inspect_err(|error| tracing::warn!(%error, "the member stays in the Service during its defragmentation"))
+            .ok()
     }
 
     /// The API server has authorized the caller, so no client certificate is required.

@@ -6,6 +6,7 @@ mod child;
 mod files;
 mod ready;
 mod settings;
+mod shutdown;
 mod sidecar;
 mod stderr;
 
@@ -22,7 +23,7 @@ use druid_common::web::serve::tls::Certificates;
 use druid_core::etcd::version::Version;
 use druid_core::sidecar::fence;
 use druid_core::sidecar::marker::{self, End, Signal};
-use druid_etcd::data_dir::{DataDir, DataDirError};
+use druid_etcd::data_dir::{DataDir, DataDirError, database_of};
 use nix::sys::signal::Signal as Kill;
 use thiserror::Error;
 use tokio::net::TcpListener;
@@ -35,10 +36,14 @@ use child::Child;
 use files::{FileError, Files};
 use ready::Probe;
 use settings::{Settings, SettingsError};
+use shutdown::Etcd;
 use sidecar::Sidecar;
 use stderr::Stderr;
 
-const FENCE_POLL_INTERVAL: Duration = Duration::from_secs(1);
+use crate::out_of_service::OutOfService;
+
+/// How often the volume is checked for requests of the sidecar.
+pub(crate) const VOLUME_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 #[derive(Debug, Error)]
 enum StartError {
@@ -71,7 +76,8 @@ enum StartError {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum StopRequest {
     Signal(Signal),
-    /// `POST /stop`, or the sidecar's fence marker.
+    /// `POST /stop`, or the sidecar's fence marker. etcd stops at once, because it may belong to a cluster that a
+    /// recovery has replaced, and must then accept no further write.
     Stop,
 }
 
@@ -100,6 +106,16 @@ fn write_version(binary: &Path, file: &Path) -> Result<u8, StartError> {
     Ok(u8::from(!output.status.success()))
 }
 
+fn write_data_summary(binary: &Path, data_dir: &Path, file: &Path) -> Result<u8, StartError> {
+    let mut summary = DataDir::new(data_dir)?.summary()?;
+    let output = version_output(binary)?.stdout;
+    summary.binary_version =
+        Version::from_output(&String::from_utf8_lossy(&output)).map(|it| it.minor);
+    std::fs::write(file, serde_json::json!(summary).to_string())
+        .map_err(StartError::SummaryFile)?;
+    Ok(0)
+}
+
 fn version_output(binary: &Path) -> Result<std::process::Output, StartError> {
     std::process::Command::new(binary)
         .arg("--version")
@@ -117,13 +133,7 @@ async fn start(args: &Args) -> Result<u8, StartError> {
         return write_version(&args.etcd_binary, file);
     }
     if let (Some(file), Some(dir)) = (&args.write_data_summary, &args.data_dir) {
-        let mut summary = DataDir::new(dir)?.summary()?;
-        let output = version_output(&args.etcd_binary)?.stdout;
-        summary.binary_version =
-            Version::from_output(&String::from_utf8_lossy(&output)).map(|it| it.minor);
-        std::fs::write(file, serde_json::json!(summary).to_string())
-            .map_err(StartError::SummaryFile)?;
-        return Ok(0);
+        return write_data_summary(&args.etcd_binary, dir, file);
     }
     nix::sys::stat::umask(nix::sys::stat::Mode::from_bits_truncate(0o077));
     // Reap etcd's orphans even if this process is not PID 1.
@@ -142,12 +152,11 @@ async fn start(args: &Args) -> Result<u8, StartError> {
         }
     };
     let settings = Settings::parse(&prepared)?;
-    let config = files.write_config(&settings::translate_skip_san(prepared.into())?)?;
+    let config = files.write_config(&settings.complete(&prepared)?)?;
     files::protect_data(&settings.data_dir)?;
     files.remove_marker()?;
     files::clear_set_back(&settings.data_dir)?;
     files::clear_fence(&settings.data_dir)?;
-    watch_fence(settings.data_dir.join(fence::MARKER), stop_sender.clone());
     let certificates = settings
         .server_pair
         .as_ref()
@@ -165,12 +174,19 @@ async fn start(args: &Args) -> Result<u8, StartError> {
         .map_err(|source| StartError::Spawn { binary, source })?;
     tracing::info!(pid = child.pid, "etcd was started");
     let probe = Probe::start(args, &settings);
+    watch_volume(&settings.data_dir, Arc::clone(&probe), stop_sender.clone());
     let serving = Serving {
         listener,
         certificates,
-        stop_sender,
+        answers: ready::Answers::new(Arc::clone(&probe), stop_sender),
     };
-    let code = supervise(args, &files, &child, probe, serving, asked).await;
+    let etcd = Etcd {
+        child: &child,
+        probe: &probe,
+        settings: &settings,
+        client_port: args.etcd_client_port,
+    };
+    let code = supervise(args, &files, &etcd, serving, asked).await;
     if stderr.found_missing_entry().await {
         tracing::warn!(
             "the volume lacks entries that this member has acknowledged; the member will rejoin"
@@ -183,27 +199,28 @@ async fn start(args: &Args) -> Result<u8, StartError> {
 struct Serving {
     listener: TcpListener,
     certificates: Option<Certificates>,
-    stop_sender: mpsc::Sender<StopRequest>,
+    answers: ready::Answers,
 }
 
 /// Serves readiness and handles stop requests until etcd exits.
 async fn supervise(
     args: &Args,
     files: &Files,
-    child: &Child,
-    probe: Arc<Probe>,
+    etcd: &Etcd<'_>,
     serving: Serving,
     mut asked: mpsc::Receiver<StopRequest>,
 ) -> Result<u8, StartError> {
     let (stop, stopped) = watch::channel(false);
-    let service = ready::Answers::new(Arc::clone(&probe), serving.stop_sender);
     let server = tokio::spawn(serve::serve(
         serving.listener,
         serving.certificates,
-        Arc::new(service),
+        Arc::new(serving.answers),
         stopped,
     ));
+    let Etcd { child, probe, .. } = etcd;
     let mut first_request = None;
+    let mut graceful_stop = Box::pin(etcd.stop_gracefully());
+    let mut is_stopping_gracefully = false;
     let limit = args.etcd_ready_timeout.0;
     let mut ready_timeout = std::pin::pin!(tokio::time::sleep(limit));
     let mut waiting = !limit.is_zero();
@@ -216,13 +233,19 @@ async fn supervise(
                     tracing::error!(patience = ?limit, "etcd is not ready; still waiting");
                 }
             }
+            () = &mut graceful_stop, if is_stopping_gracefully => is_stopping_gracefully = false,
             Some(ask) = asked.recv() => match (first_request, ask) {
-                (None, ask) => {
+                (None, StopRequest::Signal(_)) => {
                     tracing::info!(?ask, "stopping etcd");
                     first_request = Some(ask);
-                    child.signal(Kill::SIGTERM);
+                    is_stopping_gracefully = true;
                 }
-                (Some(_), StopRequest::Stop) => {}
+                // etcd ignores a repeated SIGTERM.
+                (_, StopRequest::Stop) => {
+                    tracing::info!(?ask, "stopping etcd");
+                    first_request.get_or_insert(ask);
+                    etcd.stop_now();
+                }
                 (Some(_), StopRequest::Signal(_)) => {
                     tracing::warn!("second stop request; killing etcd");
                     child.signal(Kill::SIGKILL);
@@ -255,11 +278,15 @@ fn finish(
     Ok(exit_record.code)
 }
 
-/// Polls on a thread of its own, so that a hanging disk blocks neither signals nor the exit.
-fn watch_fence(marker: PathBuf, stop_sender: mpsc::Sender<StopRequest>) {
+/// Follows the sidecar's requests to leave the Service or to stop. Polls on a thread of its own, so that a hanging disk
+/// blocks neither signals nor the exit.
+fn watch_volume(data_dir: &Path, probe: Arc<Probe>, stop_sender: mpsc::Sender<StopRequest>) {
+    let fence_marker = data_dir.join(fence::MARKER);
+    let database = database_of(data_dir);
     std::thread::spawn(move || {
-        while !marker.exists() {
-            std::thread::sleep(FENCE_POLL_INTERVAL);
+        while !fence_marker.exists() {
+            probe.set_defragmenting(OutOfService::is_requested(&database));
+            std::thread::sleep(VOLUME_POLL_INTERVAL);
         }
         // A full queue already contains a stop request.
         let _ = stop_sender.try_send(StopRequest::Stop);

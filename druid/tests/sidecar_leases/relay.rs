@@ -163,7 +163,14 @@ fn every_kind_of_call_works_through_the_lease() {
     leader.call(Call::Compact(written));
     let again = leader.exchange(Operation::Etcd(Call::Compact(written)));
     assert_eq!(again, json!({ "Err": { "compacted": null } }));
-    third.call(Call::Defragment);
+    let defragmented = &pods.members[(first + 2) % 3];
+    std::thread::scope(|scope| {
+        scope.spawn(|| third.call(Call::Defragment));
+        until("the member leaves the Service", || !defragmented.is_ready());
+        assert!(!defragmented.log("etcd").contains("starting defragment"));
+    });
+    assert!(defragmented.log("etcd").contains("starting defragment"));
+    defragmented.await_ready();
     leader.call(Call::Disarm(third.id()));
     let no_job = leader.exchange(Operation::Etcd(Call::SetDowngradeJob(None)));
     assert!(no_job.to_string().contains("Ok") || no_job.to_string().contains("downgrade"));

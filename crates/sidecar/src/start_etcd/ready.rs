@@ -1,23 +1,27 @@
-//! The readiness probe: etcd is ready while it serves a periodic linearizable read.
+//! The readiness probe: etcd is ready while it serves a periodic linearizable read. `/readyz` also fails while
+//! the member is stopping or being defragmented, which takes it out of the client Service.
 
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use druid_common::web::serve::{self, ServerResponse, Service};
-use druid_etcd::{Client, Endpoint, Tls};
+use druid_etcd::Tls;
 use http::{Method, Request, StatusCode};
 use hyper::body::Incoming;
 use tokio::sync::mpsc;
 
 use super::settings::Settings;
 use super::{Args, StopRequest};
+use crate::clients::{Clients, ClientsError};
 
 const INTERVAL_WHILE_UNREADY: Duration = Duration::from_millis(100);
 const INTERVAL_WHILE_READY: Duration = Duration::from_secs(1);
 /// The timeout of a read. A read that waits for quorum succeeds as soon as quorum is reached.
 const DEADLINE: Duration = Duration::from_secs(2);
+/// How long reads may fail before etcd counts as not ready. An election must not take all members out of the Service.
+const FAILURE_TOLERANCE: Duration = Duration::from_secs(4);
 /// The certificates are reloaded after this many failures, because they may have been renewed.
 const RELOAD_AFTER_FAILURES: u32 = 10;
 /// The key to read. It does not have to exist.
@@ -30,6 +34,8 @@ pub(crate) struct Probe {
     tls: Tls,
     ready: AtomicBool,
     ever: AtomicBool,
+    stopping: AtomicBool,
+    defragmenting: AtomicBool,
 }
 
 impl Probe {
@@ -50,12 +56,14 @@ impl Probe {
             },
             ready: AtomicBool::new(false),
             ever: AtomicBool::new(false),
+            stopping: AtomicBool::new(false),
+            defragmenting: AtomicBool::new(false),
         });
         tokio::spawn(watch(Arc::downgrade(&probe)));
         probe
     }
 
-    /// Returns whether the last read succeeded.
+    /// Returns whether a read has succeeded recently.
     pub(crate) fn is_ready(&self) -> bool {
         self.ready.load(Ordering::Relaxed)
     }
@@ -65,13 +73,31 @@ impl Probe {
         self.ever.load(Ordering::Relaxed)
     }
 
-    fn client(&self) -> Result<Client, String> {
-        let endpoint: Endpoint = self
+    pub(crate) fn set_stopping(&self) {
+        self.stopping.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn set_defragmenting(&self, is_defragmenting: bool) {
+        self.defragmenting
+            .store(is_defragmenting, Ordering::Relaxed);
+    }
+
+    fn belongs_in_service(&self) -> bool {
+        self.is_ready()
+            && !self.stopping.load(Ordering::Relaxed)
+            && !self.defragmenting.load(Ordering::Relaxed)
+    }
+
+    /// Creates etcd clients with the current certificates.
+    pub(crate) fn clients(&self) -> Result<Clients, ClientsError> {
+        let endpoint = self
             .endpoint
             .parse()
-            .map_err(|error| format!("--etcd-server-name and --etcd-client-port: {error}"))?;
-        let tls = self.tls.read().map_err(|error| error.to_string())?;
-        Client::new(endpoint, tls.as_ref()).map_err(|error| error.to_string())
+            .map_err(|source| ClientsError::Endpoint {
+                flag: "--etcd-server-name and --etcd-client-port",
+                source,
+            })?;
+        Clients::new(endpoint, Vec::new(), self.tls.clone(), None)
     }
 
     fn record(&self, ready: bool, why: &dyn std::fmt::Display) {
@@ -89,13 +115,14 @@ impl Probe {
 async fn watch(probe: std::sync::Weak<Probe>) {
     let mut client = None;
     let mut failures: u32 = 0;
+    let mut last_success = Instant::now();
     loop {
         let Some(probe) = probe.upgrade() else { return };
         if client.is_none() || failures % RELOAD_AFTER_FAILURES == RELOAD_AFTER_FAILURES - 1 {
-            match probe.client() {
-                Ok(new) => client = Some(new),
+            match probe.clients() {
+                Ok(clients) => client = Some(clients.local()),
                 Err(why) if failures.is_multiple_of(RELOAD_AFTER_FAILURES * 60) => {
-                    tracing::error!(why, "creating the readiness probe client failed");
+                    tracing::error!(%why, "creating the readiness probe client failed");
                 }
                 Err(_) => {}
             }
@@ -108,7 +135,12 @@ async fn watch(probe: std::sync::Weak<Probe>) {
                 Err(error) => (error.is_access_denied(), error.to_string()),
             },
         };
-        probe.record(ready, &why);
+        if ready {
+            last_success = Instant::now();
+        }
+        if ready || last_success.elapsed() > FAILURE_TOLERANCE {
+            probe.record(ready, &why);
+        }
         failures = if ready { 0 } else { failures.wrapping_add(1) };
         drop(probe);
         tokio::time::sleep(if ready {
@@ -136,7 +168,7 @@ impl Answers {
 impl Service for Answers {
     async fn answer(&self, request: Request<Incoming>) -> ServerResponse {
         match request.uri().path() {
-            "/readyz" if self.probe.is_ready() => serve::empty(StatusCode::OK),
+            "/readyz" if self.probe.belongs_in_service() => serve::empty(StatusCode::OK),
             "/readyz" => serve::empty(StatusCode::SERVICE_UNAVAILABLE),
             "/stop" => {
                 if request.method() == Method::POST {

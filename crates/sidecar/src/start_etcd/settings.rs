@@ -1,8 +1,10 @@
-//! Extracts the settings that `start-etcd` requires from etcd's configuration.
+//! Extracts the settings that `start-etcd` requires from etcd's configuration, and adds the keys that depend on them.
 
 use std::path::PathBuf;
 
 use druid_common::text::place_in_yaml;
+use druid_core::sidecar::config::MountedConfig;
+use druid_etcd::shutdown::enable_disconnected_gateway;
 use serde_json::{Value, json};
 use thiserror::Error;
 
@@ -23,6 +25,8 @@ pub(crate) struct Settings {
     pub(crate) ca: Option<PathBuf>,
     /// The server certificate and key. Set only if a CA is configured.
     pub(crate) server_pair: Option<(PathBuf, PathBuf)>,
+    /// Whether the cluster has other members at the start of etcd.
+    pub(crate) has_peers: bool,
 }
 
 impl Settings {
@@ -41,7 +45,26 @@ impl Settings {
             client_tls: cert.is_some(),
             server_pair: cert.zip(key).filter(|_| ca.is_some()),
             ca,
+            has_peers: MountedConfig::new(config).is_ok_and(|file| file.several()),
         })
+    }
+
+    /// Returns the file that etcd starts with.
+    pub(crate) fn complete(&self, yaml: &[u8]) -> Result<Vec<u8>, SettingsError> {
+        let original = parse_yaml(yaml)?;
+        let mut config = original.clone();
+
+        translate_skip_san(&mut config);
+        // The wait for open watches would prolong the outage of a single member.
+        if self.client_tls && self.has_peers {
+            enable_disconnected_gateway(&mut config);
+        }
+
+        if config == original {
+            return Ok(yaml.to_vec());
+        }
+        // JSON is valid YAML.
+        Ok(format!("{config:#}\n").into_bytes())
     }
 }
 
@@ -49,22 +72,19 @@ fn parse_yaml(yaml: &[u8]) -> Result<Value, SettingsError> {
     serde_saphyr::from_slice(yaml).map_err(|error| SettingsError::Yaml(place_in_yaml(&error)))
 }
 
-/// Makes `skip-client-san-verification` effective on etcd 3.4 and 3.5. Any other configuration is returned unchanged.
+/// Makes `skip-client-san-verification` effective on etcd 3.4 and 3.5.
 ///
 /// These versions have only a flag for the setting, and ignore all flags when they get a file. However, they decode
 /// the file into `embed.Config`, whose untagged field `PeerTLSInfo` is the one that the flag sets. etcd 3.6 and
 /// later overwrite that field from the documented key, so one file serves all versions.
-pub(crate) fn translate_skip_san(yaml: Vec<u8>) -> Result<Vec<u8>, SettingsError> {
-    let mut config = parse_yaml(&yaml)?;
+fn translate_skip_san(config: &mut Value) {
     if config["peer-transport-security"]["skip-client-san-verification"] != true {
-        return Ok(yaml);
+        return;
     }
     match &mut config["PeerTLSInfo"] {
         tls if tls.is_object() => tls["SkipClientSANVerify"] = json!(true),
         tls => *tls = json!({ "SkipClientSANVerify": true }),
     }
-    // JSON is valid YAML.
-    Ok(format!("{config:#}\n").into_bytes())
 }
 
 #[cfg(test)]
@@ -79,10 +99,29 @@ mod tests {
             client_tls: true,
             ca: Some("/ca".into()),
             server_pair: Some(("/c".into(), "/k".into())),
+            has_peers: false,
         };
         assert_eq!(Settings::parse(yaml).unwrap(), expected);
         let plain = Settings::parse(b"data-dir: /d\n").unwrap();
         assert_eq!((plain.client_tls, plain.server_pair), (false, None));
+    }
+
+    #[test]
+    fn only_a_disabled_gateway_of_a_member_with_tls_and_peers_is_changed() {
+        let is_changed = |members: &str, certificate: &str, has_gateway: bool| {
+            let file = json!({
+                "data-dir": "/d",
+                "initial-cluster": members,
+                "client-transport-security": { "cert-file": certificate },
+                "enable-grpc-gateway": has_gateway,
+            });
+            let file = file.to_string().into_bytes();
+            Settings::parse(&file).unwrap().complete(&file).unwrap() != file
+        };
+        assert!(is_changed("a=http://a,b=http://b", "/c", false));
+        assert!(!is_changed("a=http://a,a=http://b", "/c", false));
+        assert!(!is_changed("a=http://a,b=http://b", "", false));
+        assert!(!is_changed("a=http://a,b=http://b", "/c", true));
     }
 
     #[test]
@@ -102,8 +141,9 @@ mod tests {
             )
             .into_bytes()
         };
-        assert_eq!(translate_skip_san(file(false)).unwrap(), file(false));
-        let translated = translate_skip_san(file(true)).unwrap();
+        let settings = Settings::parse(b"data-dir: /d").unwrap();
+        assert_eq!(settings.complete(&file(false)).unwrap(), file(false));
+        let translated = settings.complete(&file(true)).unwrap();
         let expected = json!({
             "auto-compaction-retention": "1000",
             "quota-backend-bytes": 8_589_934_592_u64,

@@ -1,0 +1,134 @@
+//! Stops etcd in the order that [`druid_core::sidecar::shutdown`] describes. Every step is bounded, and a step that
+//! fails is skipped, because kubelet kills etcd at the end of the pod's grace period.
+
+use std::net::Ipv4Addr;
+use std::time::Duration;
+
+use druid_core::sidecar::shutdown::{Candidate, SERVICE_REMOVAL_TIME, successor};
+use druid_etcd::Member;
+use druid_etcd::shutdown::IdleConnection;
+use nix::sys::signal::Signal;
+use thiserror::Error;
+use tokio::time::{sleep, timeout};
+
+use super::child::Child;
+use super::ready::Probe;
+use super::settings::Settings;
+use crate::api_server::runs_in_pod;
+use crate::clients::{Clients, ClientsError};
+
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
+/// The limit for finding a successor and transferring leadership to it.
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
+
+#[derive(Debug, Error)]
+enum TransferError {
+    #[error(transparent)]
+    Clients(#[from] ClientsError),
+    #[error(transparent)]
+    Etcd(#[from] druid_etcd::Error),
+    #[error("no other voting member responds")]
+    NoSuccessor,
+    #[error("timed out after {TRANSFER_TIMEOUT:?}")]
+    Timeout,
+}
+
+/// A running etcd.
+pub(super) struct Etcd<'a> {
+    pub(super) child: &'a Child,
+    pub(super) probe: &'a Probe,
+    pub(super) settings: &'a Settings,
+    pub(super) client_port: u16,
+}
+
+impl Etcd<'_> {
+    /// Sends SIGTERM without regard to clients.
+    pub(super) fn stop_now(&self) {
+        self.probe.set_stopping();
+        self.child.signal(Signal::SIGTERM);
+    }
+
+    /// Moves the clients to the other members, and sends SIGTERM.
+    pub(super) async fn stop_gracefully(&self) {
+        self.probe.set_stopping();
+
+        // A member that is not ready serves no clients, and the clients of a single member have nowhere to go.
+        if !self.probe.is_ready() || !self.has_other_voters().await {
+            return self.stop_now();
+        }
+
+        if runs_in_pod() {
+            tracing::info!(wait = ?SERVICE_REMOVAL_TIME, "leaving the client Service");
+            sleep(SERVICE_REMOVAL_TIME).await;
+        }
+
+        let transfer = timeout(TRANSFER_TIMEOUT, self.transfer_leadership()).await;
+        if let Err(error) = transfer.unwrap_or(Err(TransferError::Timeout)) {
+            tracing::info!(%error, "leaving any leadership transfer to etcd");
+        }
+
+        let idle_connection = self.open_idle_connection().await;
+        self.stop_now();
+        if let Some(connection) = idle_connection {
+            connection.release_when_drained().await;
+        }
+    }
+
+    /// Scaling restarts no member, so the configuration counts only if etcd does not return its member list.
+    async fn has_other_voters(&self) -> bool {
+        if let Ok(clients) = self.probe.clients()
+            && let Ok(members) = clients.local().member_list(REQUEST_TIMEOUT).await
+        {
+            return members.iter().filter(|member| !member.learner).count() > 1;
+        }
+        self.settings.has_peers
+    }
+
+    /// etcd transfers leadership too, but only seconds after it has closed its client port, and to a member that may
+    /// lag.
+    async fn transfer_leadership(&self) -> Result<(), TransferError> {
+        let clients = self.probe.clients()?;
+        let local = clients.local();
+        let own = local.status(REQUEST_TIMEOUT).await?;
+        if own.leader != own.id {
+            return Ok(());
+        }
+
+        let mut candidates = Vec::new();
+        for member in local.member_list(REQUEST_TIMEOUT).await? {
+            if member.id != own.id {
+                candidates.extend(query_candidate(&clients, &member).await);
+            }
+        }
+
+        let to = successor(own.id, &candidates).ok_or(TransferError::NoSuccessor)?;
+        local.move_leader(to, TRANSFER_TIMEOUT).await?;
+        tracing::info!(%to, "leadership transferred");
+        Ok(())
+    }
+
+    async fn open_idle_connection(&self) -> Option<IdleConnection> {
+        if self.settings.client_tls {
+            return None;
+        }
+        IdleConnection::open((Ipv4Addr::LOCALHOST, self.client_port).into())
+            .await
+            .inspect_err(|error| tracing::warn!(%error, "cannot connect to etcd; requests in flight may fail"))
+            .ok()
+    }
+}
+
+/// Returns `None` if the member does not respond.
+async fn query_candidate(clients: &Clients, member: &Member) -> Option<Candidate> {
+    let client = clients
+        .one_of(&member.client_urls, REQUEST_TIMEOUT)
+        .await
+        .ok()?;
+    let status = client.status(REQUEST_TIMEOUT).await.ok()?;
+    Some(Candidate {
+        id: status.id,
+        leader: status.leader,
+        is_learner: status.learner,
+        applied_index: status.raft_applied_index,
+    })
+}
