@@ -28,10 +28,10 @@ use kube::api::{ApiResource, DynamicObject};
 use super::apis::Apis;
 use super::members::clients::{Clients, certificates};
 use super::members::hash_routes::HashRoutes;
-use super::members::network::PodNetwork;
+use super::members::network::{Network as _, PodNetwork};
 use super::observe::objects::{ClusterObjects, cluster_objects};
 use crate::object_key::ObjectKey;
-use crate::relay::{MemberClient, is_serving};
+use crate::relay::{Channel, MemberClient, Relay, is_serving};
 
 /// A sidecar renews its Lease only while its member knows a leader. A member whose Lease is younger than this may
 /// be serving, whatever its pod's readiness.
@@ -64,9 +64,25 @@ impl Cluster {
         }
     }
 
-    /// Calls the members through their Leases, for as long as that works.
-    pub(crate) fn prefer_relay(&mut self) {
-        self.is_blocked = true;
+    /// Returns the relay to a member's sidecar, or `None` if that sidecar cannot relay calls.
+    ///
+    /// # Errors
+    /// Fails if the Etcd or its objects cannot be read.
+    pub(crate) async fn relay_to(
+        &self,
+        member: &MemberName,
+    ) -> Result<Option<Channel>, TaskFailure> {
+        let etcd = self.etcd().await?;
+        let (spec, objects) = self.objects(&etcd).await?;
+        let ObjectKey { namespace, name } = &self.key;
+        let relay = Relay::open(&self.apis.client, namespace, name, PodNetwork.timer()).await;
+        let relay = relay.map_err(|error| failed(&error))?;
+
+        let ordinal = (0..spec.replicas).find(|ordinal| spec.member(*ordinal) == member.0);
+        let pod = ordinal.and_then(|ordinal| objects.pods.get(&spec.pod(ordinal)));
+        Ok(pod
+            .map(|pod| relay.channel(pod))
+            .filter(Channel::is_available))
     }
 
     /// Queries the members, and returns their clients and the cluster state.

@@ -9,7 +9,6 @@ use druid_core::api::TaskResult;
 use druid_core::etcd::call::Call;
 use druid_core::etcd::cluster::{Answer, ClusterState};
 use druid_core::etcd::member::MemberName;
-use druid_core::operator::maintenance::is_scheduled_task;
 use druid_core::operator::ops_task::{
     Backups, Covered, Maintenance, Next, Progress, SnapshotRequest, TaskFailure, TaskOutput,
     covered, restore_check,
@@ -24,7 +23,7 @@ use tokio::time::{Instant, sleep};
 
 use super::runner::{Operation, Outcome, TaskContext, run};
 use crate::etcds::Cluster;
-use crate::relay::MemberClient;
+use crate::relay::{Channel, MemberClient};
 use crate::sidecar_client::SidecarClient;
 
 /// The timeout of inexpensive etcd requests.
@@ -44,6 +43,9 @@ pub(super) trait MemberSource {
     async fn observe(
         &mut self,
     ) -> Result<(Vec<(MemberName, MemberClient)>, ClusterState), TaskFailure>;
+
+    /// Returns the relay to a member's sidecar, if it has one.
+    async fn sidecar_relay(&self, member: &MemberName) -> Result<Option<Channel>, TaskFailure>;
 }
 
 impl MemberSource for Cluster {
@@ -51,6 +53,10 @@ impl MemberSource for Cluster {
         &mut self,
     ) -> Result<(Vec<(MemberName, MemberClient)>, ClusterState), TaskFailure> {
         self.ask().await
+    }
+
+    async fn sidecar_relay(&self, member: &MemberName) -> Result<Option<Channel>, TaskFailure> {
+        Box::pin(self.relay_to(member)).await
     }
 }
 
@@ -68,10 +74,6 @@ pub(super) async fn attempt(
     };
     if wanted.defragment {
         Box::pin(cluster.await_tight_budget()).await?;
-    }
-    // The sidecars export the metrics of scheduled defragmentation, so they make the calls.
-    if is_scheduled_task(&task.attempt.sidecar.etcd, &task.attempt.owner.name) {
-        cluster.prefer_relay();
     }
     let mut work = Work {
         cluster,
@@ -172,7 +174,7 @@ impl<P: MemberSource, T: Fn(Progress)> Operation for Work<'_, P, T> {
     const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
     async fn step(&mut self) -> Result<Outcome, TaskFailure> {
-        let (members, state) = self.cluster.observe().await?;
+        let (mut members, state) = self.cluster.observe().await?;
         let next = self
             .wanted
             .next(&self.result, &state, &self.backups, now())?;
@@ -183,6 +185,13 @@ impl<P: MemberSource, T: Fn(Progress)> Operation for Work<'_, P, T> {
         }
         if let Next::Compact(revision) = next {
             self.result.begin_compaction(revision, &self.backups);
+        }
+        // The member's own sidecar takes it out of the client Service, and exports the defragmentation metrics.
+        if let Next::Defragment(member) = &next
+            && let Some((_, client)) = members.iter_mut().find(|(name, _)| name == member)
+            && client.relay.is_none()
+        {
+            client.relay = self.cluster.sidecar_relay(member).await?;
         }
         if self.postponed.take().as_ref() != Some(&next) {
             tracing::info!(possible_loss = self.result.possible_loss, "{next}");

@@ -41,6 +41,10 @@ impl MemberSource for Fixed {
         let members = self.0.iter().cloned().map(|(name, it)| (name, it.into()));
         Ok((members.collect(), observe::etcd(&self.0, D).await))
     }
+
+    async fn sidecar_relay(&self, _: &MemberName) -> Result<Option<Channel>, TaskFailure> {
+        Ok(None)
+    }
 }
 
 /// Returns the reported steps, without duplicates and waits.
