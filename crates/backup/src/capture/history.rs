@@ -7,6 +7,7 @@ use druid_core::backup::origin::{Origin, PAGE_BYTES, SEARCH_BYTES};
 use druid_core::etcd::Revision;
 use druid_etcd::{Client, Error, Event, Kind};
 use jiff::Timestamp;
+use tokio::time::Instant;
 
 use super::leases::Leases;
 use super::spool;
@@ -45,8 +46,12 @@ pub(crate) async fn of_etcd(
         Err(error) if matches!(error.kind, Kind::Compacted(_)) => return Ok(None),
         watch => watch?,
     };
+
+    // Progress notifications must not extend the wait: they can arrive more often than the timeout, indefinitely.
+    let deadline = Instant::now() + ETCD_CALL_TIMEOUT;
     loop {
-        let batch = match watch.next(ETCD_CALL_TIMEOUT).await {
+        let remaining = deadline.saturating_duration_since(Instant::now());
+        let batch = match watch.next(remaining).await {
             // Older etcd versions never deliver a deletion at the compaction revision.
             Err(error) if matches!(error.kind, Kind::Compacted(_) | Kind::DeadlineExceeded(_)) => {
                 return Ok(None);
@@ -69,4 +74,22 @@ pub(super) fn fingerprint(events: &[Event]) -> Option<Fingerprint> {
         last.push(&spool::event(event, Timestamp::UNIX_EPOCH, 0, &leases).ok()?);
     }
     last.fingerprint()
+}
+
+#[cfg(test)]
+mod tests {
+    use test_support::etcd::{Cluster, Release};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn progress_notifications_do_not_prolong_the_wait_for_a_revision_without_events() {
+        let flags = ["--experimental-watch-progress-notify-interval=200ms".to_owned()];
+        let cluster = Cluster::start_with(&[Release::V3_4_34], "http", &flags);
+        let client = Client::new(cluster.endpoints().parse().unwrap(), None).unwrap();
+
+        let read = of_etcd(&client, Revision::FIRST);
+        let found = tokio::time::timeout(3 * ETCD_CALL_TIMEOUT, read).await;
+        assert!(matches!(found, Ok(Ok(None))), "{found:?}");
+    }
 }
