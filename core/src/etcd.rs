@@ -8,6 +8,7 @@ pub mod data_dir;
 pub mod mvcc;
 pub mod offline_hash;
 mod revision;
+pub mod settings;
 pub mod snapshot_file;
 
 pub use druid_upgrade::etcd::{

@@ -185,9 +185,10 @@ async fn takeover_changes_only_intended_deviations() {
         let kind = ours["kind"].as_str().unwrap();
         for found in &drifted {
             let mut meant = deviations::FIELDS.iter();
-            assert!(meant.any(|it| it.is(kind, found)), "{name} {found}");
+            let is_listed = meant.any(|it| it.is(kind, found));
+            assert!(is_listed || case.is_imitated(name, found), "{name} {found}");
         }
-        let differs = ["StatefulSet", "PodDisruptionBudget", "Role"].contains(&kind);
+        let differs = ["StatefulSet", "PodDisruptionBudget", "Role", "ConfigMap"].contains(&kind);
         assert_eq!(!drifted.is_empty(), differs, "{name}");
         let delay = "/spec/template/spec/containers/0/readinessProbe/initialDelaySeconds";
         assert_eq!(first.pointer(delay), None);

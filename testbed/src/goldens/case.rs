@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use druid_core::api::names::CONFIG_CHECKSUM;
 use druid_core::api::{Etcd, EtcdCopyBackupsTask};
 use druid_core::operator::images::ImageVector;
 use druid_core::operator::render::{
@@ -41,8 +42,8 @@ pub struct Case {
     pub ours: Objects,
     /// Objects of druid that may be absent from etcd-druid's output.
     pub occasional: Objects,
-    /// The objects that druid renders when it reproduces etcd-druid's known misreadings of the spec.
-    pub misread: Objects,
+    /// The objects that druid renders when it reproduces etcd-druid's defaults and known misreadings of the spec.
+    pub imitated: Objects,
 }
 
 /// Reads and renders a case.
@@ -123,14 +124,19 @@ impl Case {
         self.occasional.extend::<Objects>(newer);
     }
 
-    /// Records a difference. It is intended if it matches a listed deviation or a known misreading by etcd-druid.
+    /// Returns whether a difference disappears when druid imitates etcd-druid.
+    pub fn is_imitated(&self, name: &str, difference: &Difference) -> bool {
+        let object = self.imitated.get(name).map(as_stored);
+        let value = object.and_then(|it| it.pointer(&difference.path).cloned());
+        value.is_some() && value == difference.theirs
+    }
+
+    /// Records a difference. It is intended if it matches a listed deviation or the imitation of etcd-druid.
     fn judge(&self, name: &str, difference: Difference, report: &mut Report) {
         let kind = name.split('/').next().unwrap_or_default();
         let mut listed = deviations::FIELDS.iter();
         let listed = listed.find(|it| it.is(kind, &difference));
-        let misread = self.misread.get(name).map(as_stored);
-        let misread = misread.and_then(|it| it.pointer(&difference.path).cloned());
-        if listed.is_some() || (misread.is_some() && misread == difference.theirs) {
+        if listed.is_some() || self.is_imitated(name, &difference) {
             let path = listed.map_or(difference.path.as_str(), |it| it.path);
             let meant = format!("{kind} {path}");
             *report.meant.entry(meant).or_default() += 1;
@@ -192,16 +198,27 @@ fn of_etcd(case: &mut Case, etcd: Value, release: Release) -> Result<(), Goldens
         settings: &Settings::default(),
         host_paths: &host_paths(store.and_then(render::Store::secret)),
     };
-    let misread = deviations::as_etcd_druid_reads(&spec);
     case.ours = rendered(&spec, &inputs);
-    if misread != spec {
-        case.misread = rendered(&misread, &inputs);
-    }
+    case.imitated = imitated(&spec, &inputs);
     add(&mut case.occasional, render::compaction_job(&spec, &inputs));
     if store.is_some_and(is_by_identity) {
         case.mark_optional("StatefulSet/");
     }
     Ok(())
+}
+
+/// Renders the objects of an Etcd with etcd-druid's configuration file and its checksum.
+fn imitated(spec: &Spec, inputs: &RenderInputs<'_>) -> Objects {
+    let spec = deviations::as_etcd_druid_reads(spec);
+    let config_map = deviations::without_added_defaults(render::config_map(&spec, inputs.release));
+
+    let mut objects = rendered(&spec, inputs);
+    insert(&mut objects, &config_map);
+    if let Some(set) = objects.get_mut(&format!("StatefulSet/{}", spec.identity.name)) {
+        set["spec"]["template"]["metadata"]["annotations"][CONFIG_CHECKSUM] =
+            json!(render::checksum(&config_map));
+    }
+    objects
 }
 
 /// Returns whether a store uses workload identity. etcd-druid v0.37.1 created no pods in that case.

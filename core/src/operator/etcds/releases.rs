@@ -8,6 +8,7 @@ use super::pinned_images::is_same_name;
 use crate::api::names;
 use crate::etcd::version::{Minor, Version};
 use crate::operator::images::{BASE, ImageVector, ImageVectorError, NEXT};
+use crate::operator::render::deviations::without_added_defaults;
 use crate::operator::render::{Images, Release, checksum};
 
 /// The available etcd versions, with their images.
@@ -110,7 +111,10 @@ impl Releases {
             .as_ref()?
             .annotations
             .as_ref()?;
-        if *annotations.get(names::CONFIG_CHECKSUM)? != checksum(config) {
+        // An interrupted takeover may have updated the ConfigMap, but not yet the StatefulSet.
+        let before_takeover = without_added_defaults(config.clone());
+        let checksums = [config, &before_takeover].map(checksum);
+        if !checksums.contains(annotations.get(names::CONFIG_CHECKSUM)?) {
             return None;
         }
         let mut lines = config.data.as_ref()?.values().flat_map(|it| it.lines());
@@ -207,8 +211,10 @@ mod tests {
         };
         let gate_off = config("name: a\n");
         let gate_on = config("name: a\nbackend-bbolt-freelist-type: map\n");
+        let taken_over = config("name: a\npre-vote: true\n");
         for (tag, rendered_with, found, expected) in [
             ("v0.6.2", &gate_off, &gate_off, Some(BASE)),
+            ("v0.6.2", &gate_off, &taken_over, Some(BASE)),
             ("v0.7.0", &gate_off, &gate_off, Some(NEXT)),
             ("latest", &gate_on, &gate_on, Some(NEXT)),
             ("v0.6.2", &gate_off, &gate_on, None),

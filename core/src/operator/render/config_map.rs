@@ -9,7 +9,8 @@ use serde_json::json;
 use super::go_yaml::{self, Yaml};
 use super::inputs::Release;
 use super::meta;
-use super::spec::{AdvertisedUrls, Spec};
+use super::spec::{AdvertisedUrls, Config, Spec};
+use crate::etcd::settings::EtcdSettings;
 use crate::etcd::snapshot_file::hex;
 use crate::etcd::version::Minor;
 use crate::sha256::Sha256;
@@ -57,27 +58,12 @@ fn file(spec: &Spec, release: Release) -> String {
     let client = scheme(config.client_ca.is_some());
     let peer = scheme(config.peer_ca.as_ref().is_some_and(|it| it.listens));
     let ports = spec.ports;
-    let mut keys = config.tuning.keys(minor(release));
+    let mut keys = go_yaml::mapping(settings(config).keys(minor(release)));
     let mut set = |key: &str, value: Yaml| keys.insert(key.to_owned(), value);
     set(
         "advertise-client-urls",
         Yaml::Mapping(by_member(client_urls(spec))),
     );
-    set(
-        "auto-compaction-mode",
-        config.auto_compaction_mode.clone().into(),
-    );
-    set(
-        "auto-compaction-retention",
-        config.auto_compaction_retention.clone().into(),
-    );
-    // etcd 3.4 does not support this key.
-    if release != Release::Base {
-        set(
-            "backend-bbolt-freelist-type",
-            config.freelist_type.clone().into(),
-        );
-    }
     if spec.jwt_key().is_some() {
         set("auth-token", JWT_TOKENS.into());
     }
@@ -86,7 +72,6 @@ fn file(spec: &Spec, release: Release) -> String {
         set("client-transport-security", tls);
     }
     set("data-dir", DATA_DIR.into());
-    set("enable-grpc-gateway", Yaml::Bool(config.grpc_gateway));
     let urls = peer_urls(spec);
     set("initial-cluster", initial_cluster(spec, &urls).into());
     set(
@@ -100,7 +85,6 @@ fn file(spec: &Spec, release: Release) -> String {
         "existing"
     };
     set("initial-cluster-state", state.into());
-    set("initial-cluster-token", "etcd-cluster".into());
     set(
         "listen-client-urls",
         format!("{client}://0.0.0.0:{}", ports.client).into(),
@@ -112,10 +96,7 @@ fn file(spec: &Spec, release: Release) -> String {
     if let Some(prefix) = &spec.member_prefix {
         set("member-name-prefix", prefix.clone().into());
     }
-    set("metrics", config.metrics.clone().into());
     set("name", "etcd-config".into());
-    // Always set, so that a rollback from 3.5 needs no configuration change.
-    set("next-cluster-version-compatible", Yaml::Bool(true));
     if let Some(ca) = &config.peer_ca {
         let skip = ca.skip_san_verification;
         set(
@@ -123,9 +104,20 @@ fn file(spec: &Spec, release: Release) -> String {
             security("/var/etcd/ssl/peer", &ca.key, true, skip),
         );
     }
-    set("quota-backend-bytes", Yaml::Number(config.quota));
-    set("snapshot-count", Yaml::Number(config.snapshot_count));
     go_yaml::write(&keys)
+}
+
+fn settings(config: &Config) -> EtcdSettings<'_> {
+    EtcdSettings {
+        auto_compaction_mode: &config.auto_compaction_mode,
+        auto_compaction_retention: &config.auto_compaction_retention,
+        freelist_type: &config.freelist_type,
+        grpc_gateway: config.grpc_gateway,
+        metrics: &config.metrics,
+        quota: config.quota,
+        snapshot_count: config.snapshot_count,
+        tuning: &config.tuning.0,
+    }
 }
 
 pub(super) fn minor(release: Release) -> Minor {

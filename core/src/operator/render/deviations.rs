@@ -1,7 +1,7 @@
 //! The intended differences from the objects that etcd-druid v0.37.1 renders. There are no others, unless the
 //! operator's configuration enables them.
 
-use k8s_openapi::api::core::v1::Probe;
+use k8s_openapi::api::core::v1::{ConfigMap, Probe};
 use serde_json::Value;
 
 use super::difference::Difference;
@@ -302,6 +302,25 @@ const SECCOMP: &str = r#"{"type":"RuntimeDefault"}"#;
 const NO_CAPABILITIES: &str = r#"{"drop":["ALL"]}"#;
 const CHOWN_CAPABILITIES: &str = r#"{"add":["CHOWN","DAC_OVERRIDE"],"drop":["ALL"]}"#;
 const HOME_MOUNT: &str = r#"{"mountPath":"/home/nonroot","name":"home"}"#;
+
+/// The lines that [`crate::etcd::settings`] adds to etcd's configuration by default, on the versions that etcd-druid
+/// runs. They also change the checksum in the pod template, which restarts no member.
+const ADDED_DEFAULTS: [&str; 2] = [
+    "experimental-watch-progress-notify-interval: 5000000000",
+    "pre-vote: true",
+];
+
+/// Returns the ConfigMap without the defaults that etcd-druid does not set.
+#[must_use]
+pub fn without_added_defaults(mut config_map: ConfigMap) -> ConfigMap {
+    for (_, file) in config_map.data.iter_mut().flatten() {
+        *file = file
+            .split_inclusive('\n')
+            .filter(|line| !ADDED_DEFAULTS.contains(&line.trim_end()))
+            .collect();
+    }
+    config_map
+}
 
 /// Returns the spec as etcd-druid interprets it. etcd-druid looks up additional peer URLs by pod name, which the API
 /// server rejects if members have a name prefix.

@@ -1,12 +1,14 @@
 //! Writes YAML exactly like `sigs.k8s.io/yaml`, which etcd-druid uses: keys are sorted, sequences are not indented, and
 //! long lines are not folded.
 //!
-//! The output must match byte for byte, because its checksum is in the pod template. Any difference would restart every
-//! member of a cluster that is taken over.
+//! The output must match byte for byte, because its checksum is in the pod template. A takeover compares that
+//! checksum with the ConfigMap to infer the etcd version.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
+
+use crate::etcd::settings::Scalar;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Yaml {
@@ -27,6 +29,23 @@ impl From<String> for Yaml {
     fn from(text: String) -> Self {
         Self::Text(text)
     }
+}
+
+impl From<Scalar> for Yaml {
+    fn from(scalar: Scalar) -> Self {
+        match scalar {
+            Scalar::Bool(value) => Self::Bool(value),
+            Scalar::Number(value) => Self::Number(value),
+            Scalar::Text(value) => Self::Text(value),
+        }
+    }
+}
+
+pub(super) fn mapping(scalars: BTreeMap<String, Scalar>) -> BTreeMap<String, Yaml> {
+    scalars
+        .into_iter()
+        .map(|(key, value)| (key, value.into()))
+        .collect()
 }
 
 pub(super) fn write(mapping: &BTreeMap<String, Yaml>) -> String {

@@ -18,6 +18,7 @@ use super::tuning::Tuning;
 use super::{advertised, bootstrap, external_members, managed_tls, secondary};
 use crate::api::upgrade_settings::{parse_timeout, upgrade_settings};
 use crate::api::{self, names};
+use crate::etcd::settings::EtcdSettings;
 use crate::quantity::Quantity;
 
 const DEFAULT_CA_KEY: &str = "ca.crt";
@@ -35,7 +36,7 @@ impl Spec {
         let quota = reader.positive(
             "spec.etcd.quota",
             wanted.etcd.quota.as_ref(),
-            Quantity::binary(8 << 30),
+            Quantity::binary(EtcdSettings::DEFAULT.quota),
         );
         let most = i64::from(api::MAX_MEMBERS);
         let pods = match etcd.specified_encryption() {
@@ -160,6 +161,7 @@ fn ca_key(reference: &api::CaReference) -> String {
 fn config(wanted: &api::EtcdSpec, quota: Quantity, reader: &mut Reader) -> Config {
     let etcd = &wanted.etcd;
     let shared = wanted.shared_config.clone().unwrap_or_default();
+    let default = EtcdSettings::DEFAULT;
     Config {
         client_ca: etcd.client_url_tls.as_ref().map(|it| ca_key(&it.ca)),
         server_only_tls: etcd.server_only_tls == Some(true),
@@ -177,13 +179,13 @@ fn config(wanted: &api::EtcdSpec, quota: Quantity, reader: &mut Reader) -> Confi
         ),
         auto_compaction_retention: shared
             .auto_compaction_retention
-            .unwrap_or_else(|| "30m".to_owned()),
+            .unwrap_or_else(|| default.auto_compaction_retention.to_owned()),
         freelist_type: reader.word(
             "spec.etcd.backendBboltFreelistType",
             etcd.backend_bbolt_freelist_type.as_ref(),
             &["array", "map"],
         ),
-        grpc_gateway: etcd.enable_grpc_gateway.unwrap_or(false),
+        grpc_gateway: etcd.enable_grpc_gateway.unwrap_or(default.grpc_gateway),
         metrics: reader.word(
             "spec.etcd.metrics",
             etcd.metrics.as_ref(),
@@ -196,7 +198,7 @@ fn config(wanted: &api::EtcdSpec, quota: Quantity, reader: &mut Reader) -> Confi
             etcd.snapshot_count.map(api::Int32),
             0,
             i64::MAX,
-            10_000,
+            default.snapshot_count,
         ),
     }
 }

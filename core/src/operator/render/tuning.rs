@@ -1,4 +1,4 @@
-//! Validates `spec.etcd.config`, and translates it for an etcd version.
+//! Validates `spec.etcd.config`.
 
 mod settings;
 
@@ -7,16 +7,15 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 
 use self::settings::{ELECTION_TIMEOUT, HEARTBEAT_INTERVAL, SETTINGS, owner};
-use super::go_yaml::Yaml;
 use super::problem::SpecError;
 use super::reader::Reader;
-use crate::etcd::version::Minor;
+use crate::etcd::settings::Scalar;
 use crate::text::edit_distance;
-use crate::upgrade::config_keys::{self, Spelling};
+use crate::upgrade::config_keys;
 
 /// Valid settings by their stable names, in the units of etcd's configuration file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Tuning(BTreeMap<&'static str, Yaml>);
+pub struct Tuning(pub(super) BTreeMap<&'static str, Scalar>);
 
 impl Tuning {
     pub(super) fn parse(config: Option<&BTreeMap<String, Value>>, reader: &mut Reader) -> Self {
@@ -56,7 +55,7 @@ impl Tuning {
     /// etcd does not start unless the election timeout spans five heartbeats.
     fn check_timeouts(&self) -> Option<SpecError> {
         let milliseconds = |key, default| match self.0.get(key) {
-            Some(Yaml::Number(value)) => *value,
+            Some(Scalar::Number(value)) => *value,
             _ => default,
         };
         let heartbeat = milliseconds(HEARTBEAT_INTERVAL, 100);
@@ -65,28 +64,6 @@ impl Tuning {
             heartbeat,
             election,
         })
-    }
-
-    /// Returns the keys of the configuration file. A setting that `minor` lacks is omitted, so that it blocks no
-    /// rollback.
-    pub(super) fn keys(&self, minor: Minor) -> BTreeMap<String, Yaml> {
-        let mut keys = BTreeMap::new();
-        let mut gates = Vec::new();
-        for (name, value) in &self.0 {
-            match config_keys::translate(name, minor) {
-                Some(Spelling::Key(key)) => {
-                    keys.insert(key, value.clone());
-                }
-                Some(Spelling::Gate(gate)) => {
-                    gates.push(format!("{gate}={}", *value == Yaml::Bool(true)));
-                }
-                None => {}
-            }
-        }
-        if !gates.is_empty() {
-            keys.insert("feature-gates".to_owned(), gates.join(",").into());
-        }
-        keys
     }
 }
 
@@ -115,6 +92,8 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::etcd::settings::translate;
+    use crate::etcd::version::Minor;
     use crate::operator::render::go_yaml;
     use crate::operator::render::problem::SpecErrors;
 
@@ -130,7 +109,12 @@ mod tests {
         let config =
             json!({ "warning-apply-duration": "1ms", "stop-grpc-service-on-defrag": true });
         let tuning = parse(config).unwrap();
-        let file = |minor| go_yaml::write(&tuning.keys(Minor::new(3, minor)));
+        let file = |minor| {
+            go_yaml::write(&go_yaml::mapping(translate(
+                &tuning.0,
+                Minor::new(3, minor),
+            )))
+        };
         assert_eq!(file(4), "experimental-warning-apply-duration: 1000000\n");
         assert_eq!(
             file(5),

@@ -18,6 +18,7 @@ mod waves;
 use druid_core::api::names;
 use druid_core::etcd::version::Version;
 use druid_core::operator::etcds::{BASE, NEXT};
+use druid_core::operator::render::{checksum, deviations};
 use http::Method;
 use serde_json::{Value, json};
 
@@ -90,12 +91,39 @@ impl Simulation {
         self.get("etcds", etcd)["status"]["lastErrors"].to_string()
     }
 
+    /// Removes druid's defaults from etcd's configuration, as if all pods had been created without them.
+    fn remove_added_defaults(&self, etcd: &str) {
+        let name = format!("{etcd}-config");
+        let (data, pods) = self.members(etcd);
+        let config_map = serde_json::from_value(json!({ "data": data })).unwrap();
+        let config_map = deviations::without_added_defaults(config_map);
+
+        let now = self.now;
+        let mut cluster = self.cluster();
+        cluster.older_pods_stay.insert(etcd.to_owned());
+        cluster.server.edit("configmaps", &name, now, |stored| {
+            stored["data"] = json!(config_map.data);
+        });
+        cluster.server.edit("statefulsets", etcd, now, |set| {
+            set["spec"]["template"]["metadata"]["annotations"][names::CONFIG_CHECKSUM] =
+                json!(checksum(&config_map));
+        });
+        cluster.advance(now);
+
+        let set = cluster.server.get("statefulsets", etcd).unwrap();
+        let revision = set["status"]["updateRevision"].clone();
+        for (name, _) in pods {
+            cluster.server.edit("pods", &name, now, |pod| {
+                pod["metadata"]["labels"][names::REVISION] = revision.clone();
+            });
+        }
+    }
+
     /// Puts a cluster into the state that etcd-druid leaves: its images, its pod template, and a status without our
     /// fields.
     fn left_by_etcd_druid(&mut self, etcd: &str, wrapper: &str) {
         let now = self.now;
         let mut cluster = self.cluster();
-        cluster.older_pods_stay.insert(etcd.to_owned());
         cluster.server.edit("statefulsets", etcd, now, |it| {
             let containers = &mut it["spec"]["template"]["spec"]["containers"];
             containers[0]["image"] = json!(format!("registry.example/etcd-wrapper:{wrapper}"));
@@ -104,18 +132,10 @@ impl Simulation {
             let env = containers[1]["env"].as_array_mut().unwrap();
             env.push(json!({ "name": "GOOGLE_APPLICATION_CREDENTIALS", "value": "/none" }));
         });
-        cluster.advance(now);
-        let set = cluster.server.get("statefulsets", etcd).unwrap();
-        let revision = set["status"]["updateRevision"].clone();
-        let pods = cluster.server.all("pods").map(|(pod, _)| pod.clone());
-        let pods: Vec<_> = pods
-            .filter(|it| it.starts_with(&format!("{etcd}-")))
-            .collect();
-        for pod in pods {
-            cluster.server.edit("pods", &pod, now, |it| {
-                it["metadata"]["labels"]["controller-revision-hash"] = revision.clone();
-            });
-        }
+        drop(cluster);
+        self.remove_added_defaults(etcd);
+
+        let mut cluster = self.cluster();
         cluster.server.edit("statefulsets", etcd, now, |it| {
             it["spec"]["updateStrategy"] = json!({ "type": "RollingUpdate" });
         });
@@ -309,6 +329,7 @@ fn a_takeover_from_etcd_druid_restarts_no_member() {
         assert_eq!(it.operation("a")["state"], "Succeeded");
         let set = it.get("statefulsets", "a");
         assert_eq!(set["spec"]["updateStrategy"]["type"], "OnDelete");
+        assert_eq!(it.condition("a", "AllMembersUpdated")["status"], "True");
         // The new template takes effect with the next requested restart.
         it.perform(Action::Edit(0));
         it.wait(60).await;

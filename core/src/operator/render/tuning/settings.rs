@@ -9,7 +9,7 @@ use std::time::Duration;
 use serde_json::Value;
 
 use crate::duration::GoDuration;
-use crate::operator::render::go_yaml::Yaml;
+use crate::etcd::settings::Scalar;
 use crate::quantity::Quantity;
 
 pub(super) const HEARTBEAT_INTERVAL: &str = "heartbeat-interval";
@@ -94,18 +94,18 @@ pub(super) enum Kind {
 
 impl Kind {
     /// Accepts quoted numbers and booleans too, because templates often produce them.
-    pub(super) fn parse(self, value: &Value) -> Option<Yaml> {
+    pub(super) fn parse(self, value: &Value) -> Option<Scalar> {
         let text = value
             .as_str()
             .map_or_else(|| value.to_string(), |it| it.trim().to_owned());
         let within = |number, min, max| {
             (min..=max)
                 .contains(&number)
-                .then_some(Yaml::Number(number))
+                .then_some(Scalar::Number(number))
         };
         let duration = text.parse::<GoDuration>().ok().map(|it| it.0);
         match self {
-            Self::Bool => text.parse().ok().map(Yaml::Bool),
+            Self::Bool => text.parse().ok().map(Scalar::Bool),
             Self::Count(min) => within(text.parse().ok()?, min, MAX_COUNT),
             Self::Bytes(min, max) => within(text.parse::<Quantity>().ok()?.value(), min, max),
             Self::Milliseconds(min, max) => {
@@ -120,8 +120,10 @@ impl Kind {
                 .as_nanos()
                 .try_into()
                 .ok()
-                .map(Yaml::Number),
-            Self::Word(allowed) => allowed.contains(&text.as_str()).then_some(Yaml::Text(text)),
+                .map(Scalar::Number),
+            Self::Word(allowed) => allowed
+                .contains(&text.as_str())
+                .then_some(Scalar::Text(text)),
         }
     }
 }

@@ -211,6 +211,53 @@ fn new_images_and_placement_arrive_with_the_reconcile_annotation() {
     });
 }
 
+/// Replaces an operator that did not set druid's defaults for etcd, and then requests a reconcile.
+async fn add_defaults_by_operator_upgrade(simulation: &mut Simulation) {
+    let with_defaults = simulation.members("a");
+    let revision = || simulation.get("statefulsets", "a")["status"]["updateRevision"].take();
+    let new_revision = revision();
+    simulation.remove_added_defaults("a");
+    let old_revision = revision();
+    assert_ne!(old_revision, new_revision);
+
+    // The previous operator has recorded the revision that it rendered.
+    let rename_revision = |object: &mut Value| {
+        let text = object.to_string().replace(
+            new_revision.as_str().unwrap(),
+            old_revision.as_str().unwrap(),
+        );
+        *object = serde_json::from_str(&text).unwrap();
+    };
+    for (kind, name) in [("etcds", "a"), ("configmaps", &state::config_map_name("a"))] {
+        simulation
+            .cluster()
+            .server
+            .edit(kind, name, simulation.now, rename_revision);
+    }
+
+    simulation.restart();
+    for _ in 0..60 {
+        simulation.wait(1).await;
+        assert!(simulation.is_deployed("a"), "{}", simulation.operation("a"));
+    }
+    assert_eq!(simulation.members("a"), with_defaults);
+
+    simulation.deploy(0, |_| {}).await;
+    simulation.wait(60).await;
+    assert!(simulation.is_deployed("a"));
+    assert_eq!(simulation.members("a"), with_defaults);
+    for (pod, _) in with_defaults.1 {
+        let pod = simulation.get("pods", &pod);
+        assert_eq!(pod["metadata"]["labels"][names::REVISION], old_revision);
+    }
+}
+
+#[test]
+fn new_defaults_for_etcd_restart_no_member_and_keep_the_etcd_updated() {
+    case(true, add_defaults_by_operator_upgrade);
+    under_gardener(add_defaults_by_operator_upgrade);
+}
+
 #[test]
 fn a_takeover_replaces_the_sidecars_on_pod_readiness_and_then_upgrades() {
     under_gardener(async |it| {
