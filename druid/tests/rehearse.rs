@@ -29,6 +29,9 @@ fn three_members_go_up_back_and_up_again() {
     assert!(report.rolls[0].started_ms <= report.since_start_ms(preflight.unwrap().started));
     for roll in &report.rolls {
         assert_eq!(roll.leader_changes, 1, "{roll:?}");
+        let impact = roll.client_impact.as_ref().unwrap();
+        assert!(rehearsal.text.contains(&impact.to_string()), "{roll:?}");
+        assert_eq!(impact.ended_watches, 0, "{roll:?}");
     }
     let golden = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/rehearsal.txt");
     expect_test::expect_file![golden].assert_eq(&rehearsal.transcript());

@@ -7,6 +7,7 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use crate::etcd::version::Version;
+use crate::rehearse::oracle::client_impact::ClientImpact;
 use crate::rehearse::oracle::gaps::Gaps;
 use crate::rehearse::report::{
     Durations, HashKv, Lane, LeaderChanges, LeaderSince, Load, LogLine, Mark, Member,
@@ -56,6 +57,7 @@ pub enum LoadResponse {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClientObservations {
     pub gaps: Gaps,
+    pub client_impact: Option<ClientImpact>,
     pub leader_changes: u64,
     /// The HashKV comparison after the rolling update.
     pub hash_kv: HashKv,
@@ -278,6 +280,7 @@ fn roll(passed: &ObservedPass, since: &impl Fn(Timestamp) -> u64) -> Roll {
         gap_total_ms: gaps.gaps_over_100ms_total_ms,
         leader_changes: passed.seen.leader_changes,
         restarts: passed.restarts.values().sum(),
+        client_impact: passed.seen.client_impact.clone(),
         partial: false,
     }
 }
@@ -316,6 +319,10 @@ mod tests {
                     longest_gap_ms: 41,
                     ..Gaps::default()
                 },
+                client_impact: Some(ClientImpact {
+                    failed_requests: 2,
+                    ..ClientImpact::default()
+                }),
                 leader_changes: 1,
                 hash_kv: HashKv {
                     revision: Some(7),
@@ -376,6 +383,7 @@ mod tests {
         let json = serde_json::to_value(&report).unwrap();
         assert_eq!(json["durations"]["create"], 4.001);
         assert_eq!(json["durations"]["upgrade"], 9.25);
+        assert_eq!(json["rolls"][0]["client_impact"]["failed_requests"], 2);
         assert_eq!(json["snapshots_taken"], 1);
         assert_eq!(json["writes"]["longest_gap_ms"], 41);
         assert_eq!(json["operator_writes"]["upgrade"]["patch etcds/status"], 9);

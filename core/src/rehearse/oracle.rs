@@ -8,6 +8,7 @@ use std::str::FromStr;
 
 use serde::Serialize;
 
+pub mod client_impact;
 pub mod fill;
 pub mod findings;
 pub mod foreign;

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::etcd::version::Version;
 use crate::problem::Problem;
+use crate::rehearse::oracle::client_impact::ClientImpact;
 use crate::rehearse::oracle::findings::Findings;
 use crate::rehearse::oracle::gaps::Bucket;
 use crate::rehearse::oracle::linearizability::Linearizability;
@@ -229,6 +230,8 @@ pub struct Roll {
     pub gap_total_ms: u64,
     pub leader_changes: u64,
     pub restarts: u64,
+    /// `None` if the pass ran without load.
+    pub client_impact: Option<ClientImpact>,
     /// Whether the pass stopped early on request (`--hold-last`, `--pause-after`).
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub partial: bool,

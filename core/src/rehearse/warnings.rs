@@ -90,7 +90,7 @@ impl Diagnostic for Warning {
             Self::Fragmented(_) => "defragment each member before the upgrade, one after another",
             Self::FreelistType => {
                 "set backend-bbolt-freelist-type and experimental-backend-bbolt-freelist-type to array \
-                 in the configuration, as the rehearsal does, and monitor the database size for \
+                 in the configuration, and monitor the database size for \
                  a few days"
             }
             Self::MetricsRemoved => {

@@ -4,13 +4,13 @@ use std::ops::RangeInclusive;
 use std::path::PathBuf;
 
 use clap::ValueEnum;
+use druid_core::etcd::settings::EtcdSettings;
 use druid_core::etcd::version::{Version, upgrade_path};
 use druid_core::quantity::bytes;
 
 use super::faults::Fault;
 use crate::lab::binaries::{EtcdFlag, offered};
 use crate::lab::cluster::Size;
-use crate::lab::config::Tuning;
 
 /// Rehearse an upgrade and a rollback on a temporary cluster of real etcd processes.
 ///
@@ -77,7 +77,7 @@ pub struct Args {
     pub(super) accept_loss: bool,
     /// Database quota of each member, in bytes. Set this to your cluster's quota.
     ///
-    /// Default: 2 GiB (as in etcd), or 8 GiB with --from-store (as in etcd-druid).
+    /// Default: 8 GiB, as for an Etcd.
     #[arg(long, value_name = "BYTES", value_parser = quota)]
     pub(super) quota_backend_bytes: Option<u64>,
     /// Number of keys to write before the load starts.
@@ -190,11 +190,8 @@ impl Args {
 
     /// Returns the database quota in bytes.
     pub(super) fn quota(&self) -> u64 {
-        match (self.quota_backend_bytes, &self.from_store) {
-            (Some(quota), _) => quota,
-            (None, None) => Tuning::default().quota_backend_bytes,
-            (None, Some(_)) => 8 << 30,
-        }
+        self.quota_backend_bytes
+            .unwrap_or(EtcdSettings::DEFAULT.quota.unsigned_abs())
     }
 
     /// Returns a shell command that reproduces this rehearsal.

@@ -21,6 +21,7 @@ pub mod load;
 mod pass;
 mod report;
 mod sampler;
+mod service;
 mod source;
 mod verdict;
 mod wire;
@@ -37,6 +38,7 @@ use druid_common::terminal::Mode;
 use druid_common::units::{counted, duration};
 use druid_core::etcd::cluster::Switch;
 use druid_core::etcd::member::MemberName;
+use druid_core::etcd::settings::EtcdSettings;
 use druid_core::etcd::version::Version;
 use druid_core::problem::Problem;
 use druid_core::rehearse::oracle::fill::{FillSpec, Filled};
@@ -61,8 +63,8 @@ use wire::Kind;
 
 use crate::lab::binaries::Binaries;
 use crate::lab::cluster::{Lab, Spec};
-use crate::lab::config::Tuning;
 use crate::lab::seed::Seed;
+use crate::lab::supervisor::StopMode;
 use crate::load::{Load, LoadSpec};
 use crate::report::terminal::{self, Counters, Ui};
 use crate::witness::check::check;
@@ -277,6 +279,7 @@ async fn prepare(
     journal.begin("load", None);
     let load = Load::start_on_thread(
         || self::clients(&host.lab),
+        host.lab.service(),
         LoadSpec::with_seed(seed).at(args.rate),
         journal.origin,
     )
@@ -383,9 +386,14 @@ async fn start_lab(
         shim: Shim::of_this_binary().map_err(RehearseError::Program)?,
         parent: args.dir.clone(),
         broken: args.has(Fault::BadImage).then_some(args.to),
-        tuning: Tuning {
-            quota_backend_bytes: args.quota(),
-            ..Tuning::default()
+        settings: EtcdSettings {
+            quota: i64::try_from(args.quota()).unwrap_or(i64::MAX),
+            ..EtcdSettings::DEFAULT
+        },
+        stop_mode: if args.naive_roll {
+            StopMode::Plain
+        } else {
+            StopMode::Graceful
         },
         seed,
     };

@@ -9,6 +9,7 @@ pub mod command;
 mod evidence;
 mod fill;
 mod log;
+mod request;
 mod roster;
 mod watcher;
 
@@ -32,6 +33,8 @@ pub(crate) use log::Counters;
 
 use log::Log;
 use roster::Roster;
+
+use crate::service::Service;
 
 /// The request timeout.
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -194,13 +197,14 @@ impl Load {
     /// Starts the load, with one client per member. All times are relative to `origin`.
     pub(crate) async fn start(
         members: Vec<(MemberName, Client)>,
+        service: Service,
         spec: LoadSpec,
         origin: Instant,
     ) -> Result<Self, Error> {
         if members.is_empty() {
             return Err(Error::NoMembers);
         }
-        let roster = Roster::new(members);
+        let roster = Roster::new(members, service);
         let after = evidence::empty_at(&roster).await?;
         let began = u64::try_from(origin.elapsed().as_nanos()).unwrap_or(u64::MAX);
         let shared = Arc::new(Shared {
@@ -238,6 +242,7 @@ impl Load {
     /// would delay the clients and appear as a write gap.
     pub(crate) async fn start_on_thread<E: From<Error>>(
         connect: impl FnOnce() -> Result<Vec<(MemberName, Client)>, E>,
+        service: Service,
         spec: LoadSpec,
         origin: Instant,
     ) -> Result<Self, E> {
@@ -253,7 +258,9 @@ impl Load {
             let _context = handle.enter();
             connect()?
         };
-        let started = handle.spawn(Self::start(members, spec, origin)).await;
+        let started = handle
+            .spawn(Self::start(members, service, spec, origin))
+            .await;
         let mut load = started.map_err(Error::ClientDied)??;
         load.thread = Some(running);
         Ok(load)

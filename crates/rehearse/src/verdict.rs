@@ -15,7 +15,6 @@ use druid_core::rehearse::report::{
     self, LeaderChanges, Outcome, Pass, Report, Roll, Timeline, WriteBucket,
 };
 use druid_core::upgrade::Halt;
-use jiff::Timestamp;
 
 use super::pass::{PassEnd, demanded, result};
 use super::wire::Kind;
@@ -153,13 +152,9 @@ impl Rehearsal {
         (pass, [from, to], end): &(Pass, [Version; 2], PassEnd),
         record: &Record,
     ) -> Roll {
-        let nanoseconds = |moment: Timestamp| {
-            u64::try_from(moment.duration_since(self.journal.started).as_nanos()).unwrap_or(0)
-        };
-        let window = Window {
-            from: nanoseconds(end.began),
-            to: nanoseconds(end.to),
-        };
+        let origin = self.journal.started;
+        let window = Window::since(origin, end.began..end.to);
+        let leader_changes = self.sampler.seen().leader_change_windows(origin);
         let gaps = record.gaps_under_load(window);
         let gaps = gaps.as_ref();
         Roll {
@@ -175,6 +170,7 @@ impl Rehearsal {
             gap_total_ms: gaps.map_or(0, |it| it.gaps_over_100ms_total_ms),
             leader_changes: self.sampler.seen().leader_changes(end.began, end.to),
             restarts: demanded(&self.host.lab.events(), end.began, end.to).len() as u64,
+            client_impact: record.clients.measure(window, &leader_changes),
             partial: matches!(end.kind, Kind::Waits { .. }),
         }
     }

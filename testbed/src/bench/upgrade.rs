@@ -81,7 +81,28 @@ struct Measured {
 
 type Figure = (&'static str, fn(&Sample) -> Option<u64>);
 
-const FIGURES: [Figure; 12] = [
+const FIGURES: [Figure; 17] = [
+    ("Failed requests outside a leader change", |sample| {
+        Some(
+            sample
+                .roll
+                .client_impact
+                .as_ref()?
+                .failed_outside_leader_change(),
+        )
+    }),
+    ("Failed requests in a leader change", |sample| {
+        Some(sample.roll.client_impact.as_ref()?.failed_in_leader_change)
+    }),
+    ("Slowest request, ms", |sample| {
+        Some(sample.roll.client_impact.as_ref()?.slowest_request_ms)
+    }),
+    ("Slowest successful request, ms", |sample| {
+        Some(sample.roll.client_impact.as_ref()?.slowest_success_ms)
+    }),
+    ("Ended watches", |sample| {
+        Some(sample.roll.client_impact.as_ref()?.ended_watches)
+    }),
     ("Longest write gap, ms", |it| it.roll.longest_gap_ms),
     ("Write gaps over 100 ms, total ms", |it| {
         it.roll.longest_gap_ms.and(Some(it.roll.gap_total_ms))
@@ -302,7 +323,11 @@ mod tests {
             naive: Vec::new(),
         };
         let text = table(Cache::Cold, &measured);
-        for row in ["gap, ms | 38 | - | 41 | - |", "KiB | - | - | - | - |"] {
+        for row in [
+            "outside a leader change | 1 | - | - | - |",
+            "gap, ms | 38 | - | 41 | - |",
+            "KiB | - | - | - | - |",
+        ] {
             assert!(text.contains(row), "{text}");
         }
     }

@@ -48,6 +48,9 @@ pub(super) fn summary(report: &Report) -> String {
                 Pass::Upgrade | Pass::UpgradeAgain => it.upgrade.values().sum(),
             });
         row(&roll.direction.to_string(), of_roll(roll, writes));
+        if let Some(impact) = &roll.client_impact {
+            row("clients", impact.to_string());
+        }
     }
     let writes = &report.writes;
     row(

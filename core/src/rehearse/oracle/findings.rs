@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Serialize;
 
 use super::Key;
+use super::client_impact::ClientHistory;
 use super::fill::FillFindings;
 use super::gaps::{self, Bucket, Gaps, Window};
 use super::ledger::{Contents, KeyState, Ledger, Loss};
@@ -40,6 +41,7 @@ pub struct Record {
     /// Reads that are provably stale in isolation. Register reads are checked through `history`.
     pub stale: Vec<StaleRead>,
     pub watchers: Vec<Watcher>,
+    pub clients: ClientHistory,
     /// When the load started, in nanoseconds.
     pub began: u64,
     /// When the stop was requested, or otherwise the cutoff, in nanoseconds.
@@ -283,6 +285,7 @@ mod tests {
             }],
             reads: 1,
             stale: Vec::new(),
+            clients: ClientHistory::default(),
             watchers: vec![Watcher {
                 name: "m1".into(),
                 after: 0,

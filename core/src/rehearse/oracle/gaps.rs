@@ -6,12 +6,14 @@
 //! overlaps a window counts with its full length.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
+use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::ledger::Acknowledged;
 
-const MS: u64 = 1_000_000;
+pub(super) const MS: u64 = 1_000_000;
 
 /// A gap longer than this is counted.
 pub const LONG_GAP_MS: u64 = 100;
@@ -27,6 +29,16 @@ pub struct Window {
 }
 
 impl Window {
+    /// Converts a time range. Times before `origin` count as `origin`.
+    pub fn since(origin: Timestamp, range: Range<Timestamp>) -> Self {
+        let nanoseconds =
+            |at: Timestamp| u64::try_from(at.duration_since(origin).as_nanos()).unwrap_or(0);
+        Self {
+            from: nanoseconds(range.start),
+            to: nanoseconds(range.end),
+        }
+    }
+
     pub fn overlaps(self, other: Self) -> bool {
         self.from < other.to && other.from < self.to
     }

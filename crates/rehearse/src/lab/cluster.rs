@@ -15,6 +15,7 @@ use druid_core::etcd::member::MemberName;
 use druid_core::etcd::member_template::MemberTemplate;
 #[cfg(test)]
 use druid_core::etcd::member_template::TemplateHash;
+use druid_core::etcd::settings::{CLUSTER_TOKEN, EtcdSettings};
 use druid_core::etcd::size::read_allowance;
 use druid_core::etcd::version::Version;
 use druid_etcd::shim::Shim;
@@ -23,14 +24,15 @@ use thiserror::Error;
 use tokio::time::{Instant, sleep};
 
 use super::binaries::{Binaries, BinaryError};
-use super::config::{Config, InitialClusterState, TOKEN, Tuning};
+use super::config::{Config, InitialClusterState};
 use super::events::{Event, EventKind, Events};
 use super::ports::{Addresses, PortClaims, ReservedPorts};
 use super::seed::{Seed, SeedError, Seeded};
 use super::snapshot::Snapshots;
-use super::supervisor::{Image, MemberError, Plan, Shared, Supervisor};
+use super::supervisor::{Image, MemberError, Plan, Shared, StopMode, Supervisor};
 use super::workdir::WorkDir;
 use super::{lock, probe};
+use crate::service::Service;
 
 /// The number of members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -88,7 +90,8 @@ pub(crate) struct Spec {
     pub(crate) parent: Option<PathBuf>,
     /// The fault `bad-image`: a version that exits on startup.
     pub(crate) broken: Option<Version>,
-    pub(crate) tuning: Tuning,
+    pub(crate) settings: EtcdSettings<'static>,
+    pub(crate) stop_mode: StopMode,
     /// The backup to restore. `None` starts an empty cluster.
     pub(crate) seed: Option<Seed>,
 }
@@ -228,7 +231,7 @@ impl Lab {
                 (name.clone(), at.peer_url())
             };
             let planted = seed
-                .plant(dir, founders.iter().map(urls).collect(), TOKEN)
+                .plant(dir, founders.iter().map(urls).collect(), CLUSTER_TOKEN)
                 .await;
             let (back, what) = planted.map_err(|error| unseeded(&spec, error))?;
             dir = back;
@@ -239,6 +242,7 @@ impl Lab {
                 template: Arc::new(Mutex::new(image.clone())),
                 processes: Arc::default(),
                 events: Events::default(),
+                service: Service::default(),
             },
             members: BTreeMap::new(),
             strays: Mutex::default(),
@@ -262,7 +266,7 @@ impl Lab {
         Ok(lab)
     }
 
-    /// Creates the member's directory and configuration file.
+    /// Creates the member's directory and configuration.
     fn plan(
         &self,
         name: &MemberName,
@@ -271,20 +275,28 @@ impl Lab {
         joins: InitialClusterState,
     ) -> Result<Plan, LabError> {
         let home = self.dir.path().join(&name.0);
-        let plan = Plan {
+        // The directory already exists if the member was restored.
+        fs::create_dir_all(&home).map_err(|error| unwritable(&home, error))?;
+
+        let data = home.join("data");
+        let config = Config::new(name, &data, addresses, cluster, joins, self.spec.settings)
+            .map_err(|error| unwritable(&home, error.into()))?;
+        let stop_mode = match self.spec.members {
+            // Clients have no other member to turn to, so a graceful stop would only prolong the outage.
+            Size::One => StopMode::Plain,
+            Size::Three | Size::Five => self.spec.stop_mode,
+        };
+        Ok(Plan {
             name: name.clone(),
             shim: self.spec.shim.clone(),
             broken: self.spec.broken,
-            config: home.join("etcd.yaml"),
+            stop_mode,
+            client_address: addresses.client.into(),
+            config: Arc::new(Mutex::new(config)),
+            config_file: home.join("etcd.yaml"),
             log: home.join("etcd.log"),
-            data: home.join("data"),
-        };
-        let tuning = &self.spec.tuning;
-        let config = Config::new(name, &plan.data, addresses, cluster, joins, tuning);
-        // The directory already exists if the member was restored.
-        fs::create_dir_all(&home).map_err(|error| unwritable(&home, error))?;
-        write(&config, &plan.config)?;
-        Ok(plan)
+            data,
+        })
     }
 
     async fn formed(&self, attempt: u32) -> Result<(), LabError> {
@@ -331,7 +343,10 @@ impl Lab {
                 last_words,
             });
         }
-        if last_words.contains("no space left on device") {
+        if last_words
+            .to_lowercase()
+            .contains("no space left on device")
+        {
             return Err(LabError::DiskFull {
                 path: self.dir.path().to_owned(),
                 need: self.spec.members.count() as u64 * DISK_PER_MEMBER,
@@ -363,6 +378,10 @@ impl Lab {
 
     pub(crate) fn events(&self) -> Vec<Event> {
         self.shared.events.all()
+    }
+
+    pub(crate) fn service(&self) -> Service {
+        self.shared.service.clone()
     }
 
     pub(crate) fn client_urls(&self) -> BTreeMap<MemberName, String> {
@@ -419,6 +438,13 @@ impl Lab {
     #[cfg(test)]
     pub(crate) fn ask_for(&self, template: TemplateHash) {
         lock(&self.shared.template).member_template.template = template;
+    }
+
+    /// Sets a key in a member's configuration, from its next start on.
+    #[cfg(test)]
+    pub(crate) fn configure(&self, name: &MemberName, key: &'static str, value: serde_json::Value) {
+        let config = &self.members[name].supervisor.config;
+        lock(config).own_keys.insert(key, value);
     }
 
     /// Changes the template's version. Restarts no process.
@@ -555,17 +581,6 @@ fn founders(
         Ok((MemberName(format!("etcd-{number}")), (addresses, held)))
     };
     held.into_iter().enumerate().map(founder).collect()
-}
-
-/// Replaces the file atomically, because a member may be about to read it.
-fn write(config: &Config<'_>, path: &Path) -> Result<(), LabError> {
-    let draft = path.with_extension("new");
-    let text = config
-        .to_yaml()
-        .map_err(|error| unwritable(path, error.into()))?;
-    fs::write(&draft, text)
-        .and_then(|()| fs::rename(&draft, path))
-        .map_err(|error| unwritable(path, error))
 }
 
 fn unseeded(spec: &Spec, error: SeedError) -> LabError {

@@ -161,6 +161,8 @@ fn last_line(path: &Path, from: u64) -> io::Result<String> {
 
 fn is_fatal(line: &str) -> bool {
     line.starts_with("panic: ")
+        // etcd 3.4 logs plain text, in which this marks the level "critical".
+        || line.contains(" C | ")
         || line.starts_with("{\"level\":\"fatal\"")
         || line.starts_with("{\"level\":\"panic\"")
 }

@@ -3,9 +3,11 @@
 //!
 //! One task does all the work and callers only send it requests, so a canceled caller leaves no partial state.
 
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
+use std::{fs, io};
 
 use druid_core::backoff::Backoff;
 use druid_core::etcd::cluster;
@@ -13,15 +15,18 @@ use druid_core::etcd::member::MemberName;
 use druid_core::etcd::member_template::MemberTemplate;
 use druid_core::etcd::version::Version;
 use druid_etcd::shim::Shim;
+use druid_etcd::shutdown::IdleConnection;
 use nix::sys::signal::Signal;
 use thiserror::Error;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep_until};
 
+use super::config::Config;
 use super::events::{Cause, EventKind, Events};
 use super::process::{Launch, Process, Processes, describe};
 use super::{corruption, lock};
+use crate::service::Service;
 
 /// The time between SIGTERM and SIGKILL. It exceeds the 7 s that etcd waits for client streams. Under load, 3.5.27 can
 /// hang indefinitely after that, because `embed.Etcd.Close` waits for a serving goroutine. Killing it then is as safe
@@ -39,6 +44,15 @@ pub(crate) struct Image {
     pub(crate) program: PathBuf,
 }
 
+/// How a member is stopped for a requested restart.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum StopMode {
+    /// As in an Etcd's pod: the member leaves the Service, and finishes its requests.
+    Graceful,
+    /// Only SIGTERM, on which etcd aborts the requests in flight.
+    Plain,
+}
+
 /// The configuration of a supervised member.
 #[derive(Clone, Debug)]
 pub(crate) struct Plan {
@@ -46,7 +60,11 @@ pub(crate) struct Plan {
     pub(crate) shim: Shim,
     /// The version that exits on startup.
     pub(crate) broken: Option<Version>,
-    pub(crate) config: PathBuf,
+    pub(crate) stop_mode: StopMode,
+    pub(crate) client_address: SocketAddr,
+    /// Written to `config_file` at each start, because the keys depend on the version.
+    pub(crate) config: Arc<Mutex<Config>>,
+    pub(crate) config_file: PathBuf,
     pub(crate) log: PathBuf,
     pub(crate) data: PathBuf,
 }
@@ -58,6 +76,7 @@ pub(crate) struct Shared {
     pub(crate) template: Arc<Mutex<Image>>,
     pub(crate) processes: Arc<Processes>,
     pub(crate) events: Events,
+    pub(crate) service: Service,
 }
 
 #[derive(Debug, Error)]
@@ -103,6 +122,8 @@ pub(crate) struct Supervisor {
     commands: mpsc::UnboundedSender<SupervisorCommand>,
     seen: watch::Receiver<ProcessStatus>,
     task: JoinHandle<()>,
+    #[cfg(test)]
+    pub(super) config: Arc<Mutex<Config>>,
 }
 
 #[derive(Clone, Debug)]
@@ -121,6 +142,8 @@ impl Supervisor {
     /// Starts the member's first process.
     pub(crate) fn start(plan: Plan, image: Image, shared: Shared) -> Self {
         let name = plan.name.clone();
+        #[cfg(test)]
+        let config = Arc::clone(&plan.config);
         let (commands, inbox) = mpsc::unbounded_channel();
         let mut member = Member {
             plan,
@@ -140,6 +163,8 @@ impl Supervisor {
             commands,
             seen,
             task,
+            #[cfg(test)]
+            config,
         }
     }
 
@@ -314,17 +339,27 @@ impl Member {
         ProcessStatus { process, pid }
     }
 
-    /// Starts a process with the current image.
-    fn begin(&mut self, cause: Cause) {
+    fn start_process(&self) -> io::Result<Arc<Process>> {
+        let version = self.image.member_template.version;
+        let config = lock(&self.plan.config).render(version.minor);
+        fs::write(&self.plan.config_file, config)?;
+
         let launch = Launch {
             shim: self.plan.shim.clone(),
             program: self.image.program.clone(),
-            broken: self.plan.broken == Some(self.image.member_template.version),
-            config: self.plan.config.clone(),
+            broken: self.plan.broken == Some(version),
+            config: self.plan.config_file.clone(),
             log: self.plan.log.clone(),
         };
-        match self.shared.processes.start(&launch) {
+        self.shared.processes.start(&launch)
+    }
+
+    /// Starts a process with the current image.
+    fn begin(&mut self, cause: Cause) {
+        match self.start_process() {
             Ok(process) => {
+                // The load itself waits until the member serves requests.
+                self.shared.service.add(&self.plan.name);
                 self.shared.events.push(EventKind::Started {
                     member: self.plan.name.clone(),
                     version: self.image.member_template.version,
@@ -485,9 +520,16 @@ impl Member {
     fn stop(&mut self, then: AfterExit) {
         match std::mem::replace(&mut self.phase, Phase::Held) {
             Phase::Up { process, .. } => {
-                process.signal(Signal::SIGTERM);
-                // A paused process must resume before it can exit.
-                process.signal(Signal::SIGCONT);
+                let is_restart = matches!(then, AfterExit::Restart);
+                if is_restart && self.plan.stop_mode == StopMode::Graceful {
+                    self.shared.service.remove(&self.plan.name);
+                    tokio::spawn(terminate_gracefully(
+                        Arc::clone(&process),
+                        self.plan.client_address,
+                    ));
+                } else {
+                    terminate(&process);
+                }
                 self.phase = Phase::Stopping {
                     process,
                     kill_at: Some(Instant::now() + GRACE),
@@ -505,6 +547,22 @@ impl Member {
             }
             Phase::Waiting { .. } | Phase::Held | Phase::Over => self.carry_on(then),
         }
+    }
+}
+
+fn terminate(process: &Process) {
+    process.signal(Signal::SIGTERM);
+    // A paused process must resume before it can exit.
+    process.signal(Signal::SIGCONT);
+}
+
+async fn terminate_gracefully(process: Arc<Process>, client_address: SocketAddr) {
+    let hold = IdleConnection::open(client_address).await;
+    terminate(&process);
+
+    // A member that accepts no connection has no requests to finish.
+    if let Ok(hold) = hold {
+        hold.release_when_drained().await;
     }
 }
 

@@ -1,6 +1,7 @@
 //! Tests the lab on real etcd processes. The test binary is also the shim: an ignored test, run by name, executes etcd.
 
 mod engine;
+mod like_a_pod;
 
 use std::collections::BTreeMap;
 use std::env;
@@ -15,17 +16,17 @@ use std::time::Duration;
 use druid_core::etcd::cluster::Process;
 use druid_core::etcd::member::MemberName;
 use druid_core::etcd::member_template::MemberTemplate;
+use druid_core::etcd::settings::EtcdSettings;
 use druid_core::etcd::version::Version;
 use druid_etcd::shim::{Shim, shim};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::binaries::{Binaries, EtcdFlag};
 use super::cluster::{Lab, LabError, Size, Spec};
-use super::config::Tuning;
 use super::events::{Cause, Event, EventKind};
 use super::ports::ReservedPorts;
 use super::probe;
-use super::supervisor::MemberError;
+use super::supervisor::{MemberError, StopMode};
 use super::workdir::WorkDir;
 
 pub(crate) const V34: Version = Version::new(3, 4, 34);
@@ -81,7 +82,12 @@ pub(crate) fn spec(members: Size, version: Version) -> Spec {
         shim: test_shim(),
         parent: None,
         broken: None,
-        tuning: Tuning::default(),
+        // Tests send requests through the gateway.
+        settings: EtcdSettings {
+            grpc_gateway: true,
+            ..EtcdSettings::DEFAULT
+        },
+        stop_mode: StopMode::Plain,
         seed: None,
     }
 }

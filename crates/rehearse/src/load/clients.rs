@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use super::log::{Answer, DELETE_EVERY, Effect, Running, is_deleted_later};
 use super::roster::RosterMember;
-use super::{Shared, TIMEOUT};
+use super::{Shared, request};
 
 const RETRY_DELAY: Duration = Duration::from_millis(10);
 
@@ -67,11 +67,8 @@ impl Session {
         self.shared.log.end(self.id, answer, now);
     }
 
-    /// Records a failure on `seat`. The next operation goes to another member after a short delay.
-    fn failed(&mut self, seat: &RosterMember, error: &Error) -> Answer {
-        if error.is_retryable() || error.is_ambiguous() {
-            seat.failed();
-        }
+    /// Classifies a failure, and schedules the next operation after a short delay.
+    fn failed(&mut self, error: &Error) -> Answer {
         self.next = Instant::now() + RETRY_DELAY;
         if error.is_ambiguous() {
             Answer::Unknown
@@ -80,14 +77,24 @@ impl Session {
         }
     }
 
+    async fn get(&self, seat: &RosterMember, key: &Key) -> Result<(Option<Kv>, i64), Error> {
+        let name = &key.to_string();
+        request::send(&self.shared, self.id, seat, |client, timeout| async move {
+            client.get(name.as_bytes(), true, timeout).await
+        })
+        .await
+    }
+
     async fn put(&mut self, seat: &RosterMember, key: &Key, tag: Tag) -> bool {
-        let value = tag.encode(self.shared.spec.value_size);
-        let name = key.to_string();
+        let value = &tag.encode(self.shared.spec.value_size);
+        let name = &key.to_string();
         self.begin(key, Some(Effect::Put(tag)));
-        let answer = seat.client.put(name.as_bytes(), &value, None, TIMEOUT);
+        let answer = request::send(&self.shared, self.id, seat, |client, timeout| async move {
+            client.put(name.as_bytes(), value, None, timeout).await
+        });
         let answer = match answer.await {
             Ok(revision) => Answer::Done { revision },
-            Err(error) => self.failed(seat, &error),
+            Err(error) => self.failed(&error),
         };
         let done = matches!(answer, Answer::Done { .. });
         self.end(answer);
@@ -95,14 +102,16 @@ impl Session {
     }
 
     async fn delete(&mut self, seat: &RosterMember, key: &Key) {
-        let name = key.to_string();
+        let name = &key.to_string();
         self.begin(key, Some(Effect::Delete));
-        let answer = seat.client.delete(Keys::One(name.as_bytes()), TIMEOUT);
+        let answer = request::send(&self.shared, self.id, seat, |client, timeout| async move {
+            client.delete(Keys::One(name.as_bytes()), timeout).await
+        });
         let answer = match answer.await {
             Ok((1.., revision)) => Answer::Done { revision },
             // The key was already missing, so an acknowledged write was lost. The final check reports the loss.
             Ok(_) => Answer::Failed,
-            Err(error) => self.failed(seat, &error),
+            Err(error) => self.failed(&error),
         };
         self.end(answer);
     }
@@ -116,14 +125,16 @@ impl Session {
         new: Tag,
     ) -> Option<Option<Tag>> {
         let size = self.shared.spec.value_size;
-        let name = key.to_string();
-        let (old, value) = (expect.map(|tag| tag.encode(size)), new.encode(size));
+        let name = &key.to_string();
+        let old = &expect.map(|tag| tag.encode(size));
+        let value = &new.encode(size);
         self.begin(key, Some(Effect::Swap { expect, new }));
-        let answer = seat
-            .client
-            .txn_cas(name.as_bytes(), old.as_deref(), &value, TIMEOUT)
-            .await;
-        let (answer, known) = match answer {
+        let answer = request::send(&self.shared, self.id, seat, |client, timeout| async move {
+            client
+                .txn_cas(name.as_bytes(), old.as_deref(), value, timeout)
+                .await
+        });
+        let (answer, known) = match answer.await {
             Ok(cas) if cas.succeeded => {
                 let revision = cas.revision;
                 (Answer::Done { revision }, Some(Some(new)))
@@ -132,7 +143,7 @@ impl Session {
                 let found = cas.current.as_deref().map(Tag::decode);
                 (Answer::Refused { found }, Some(found))
             }
-            Err(error) => (self.failed(seat, &error), None),
+            Err(error) => (self.failed(&error), None),
         };
         self.end(answer);
         known
@@ -140,14 +151,13 @@ impl Session {
 
     /// Returns the register's current value, if known.
     async fn read(&mut self, seat: &RosterMember, key: &Key) -> Option<Option<Tag>> {
-        let name = key.to_string();
         self.begin(key, None);
-        let (answer, known) = match seat.client.get(name.as_bytes(), true, TIMEOUT).await {
+        let (answer, known) = match self.get(seat, key).await {
             Ok((kv, _)) => {
                 let found = kv.map(|kv| Tag::decode(&kv.value));
                 (Answer::Found(found), Some(found))
             }
-            Err(error) => (self.failed(seat, &error), None),
+            Err(error) => (self.failed(&error), None),
         };
         self.end(answer);
         known
@@ -156,10 +166,9 @@ impl Session {
     /// Reads a key that was acknowledged at `revision`.
     async fn check(&mut self, seat: &RosterMember, tag: Tag, revision: i64) {
         let key = Key::Unique(tag);
-        let name = key.to_string();
         let call = self.shared.now();
         self.begin(&key, None);
-        let answer = match seat.client.get(name.as_bytes(), true, TIMEOUT).await {
+        let answer = match self.get(seat, &key).await {
             Ok((kv, _)) => {
                 let found = kv.as_ref().map(held);
                 let stale = (found != Some(KeyState { tag, revision })).then_some(StaleRead {
@@ -171,7 +180,7 @@ impl Session {
                 });
                 Answer::Checked(stale)
             }
-            Err(error) => self.failed(seat, &error),
+            Err(error) => self.failed(&error),
         };
         self.end(answer);
     }
@@ -194,7 +203,7 @@ pub(super) async fn write(shared: Arc<Shared>, id: u16) {
         if !session.turn().await {
             return;
         }
-        let seat = shared.roster.pick(id.into());
+        let seat = shared.roster.keep_or_pick(id.into());
         if let Some(key) = to_delete.take_if(|_| seq % DELETE_EVERY == DELETE_EVERY - 1) {
             session.delete(seat, &key).await;
             continue;

@@ -23,6 +23,7 @@ use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::{Load, LoadSpec, Rate, evidence};
+use crate::service::Service;
 use crate::witness::check::check;
 use crate::witness::timeline::{MemberPoller, MemberTimeline};
 
@@ -222,7 +223,7 @@ impl Running {
             .ok_or(LoadError::Origin(args.origin))?;
         let poller = MemberPoller::start(members.clone(), MemberTimeline::note_all);
         let spec = LoadSpec::with_seed(args.seed).at(args.rate);
-        let load = Load::start(members.clone(), spec, origin).await?;
+        let load = Load::start(members.clone(), Service::default(), spec, origin).await?;
         Ok(Self {
             load,
             poller,
@@ -230,10 +231,6 @@ impl Running {
             origin: args.origin,
             seed: args.seed,
         })
-    }
-
-    fn nanoseconds(&self, moment: Timestamp) -> u64 {
-        u64::try_from(moment.duration_since(self.origin).as_nanos()).unwrap_or(0)
     }
 
     async fn pass(
@@ -244,15 +241,16 @@ impl Running {
     ) -> Result<ClientObservations, LoadError> {
         let checked = check(&self.members, Some(runs), NAMES).await;
         let evidence = self.load.checkpoint().await?;
-        let gaps = evidence.record.gaps(Window {
-            from: self.nanoseconds(from),
-            to: self.nanoseconds(to),
-        });
+        let window = Window::since(self.origin, from..to);
+        let gaps = evidence.record.gaps(window);
+        let leader_changes = self.poller.seen().leader_change_windows(self.origin);
+        let client_impact = evidence.record.clients.measure(window, &leader_changes);
         let (findings, _) = judge(evidence).await?;
         let mut broken = checked.broken;
         broken.extend(findings.faults());
         Ok(ClientObservations {
             gaps,
+            client_impact,
             leader_changes: self.poller.seen().leader_changes(from, to),
             hash_kv: checked.hash_kv,
             broken,

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use druid_core::rehearse::oracle::client_impact::Request;
 use druid_core::rehearse::oracle::findings::{Record, StaleRead};
 use druid_core::rehearse::oracle::ledger::{Acknowledged, IndeterminateWrite};
 use druid_core::rehearse::oracle::linearizability::{Action, End, Intent, Operation};
@@ -146,6 +147,14 @@ impl Log {
         if let Some(running) = inner.running.remove(&client) {
             inner.end(client, running, answer, now);
         }
+    }
+
+    pub(super) fn request_ended(&self, request: Request) {
+        self.lock().record.clients.requests.push(request);
+    }
+
+    pub(super) fn watch_ended(&self, now: u64) {
+        self.lock().record.clients.watch_ends.push(now);
     }
 
     /// Returns a recently acknowledged key.

@@ -9,6 +9,7 @@ use druid_core::rehearse::oracle::Key;
 use druid_etcd::Client;
 
 use super::Shared;
+use crate::service::Service;
 
 /// The interval between probes of a failed member.
 const PROBE_INTERVAL: Duration = Duration::from_millis(100);
@@ -19,6 +20,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_millis(300);
 #[derive(Debug)]
 pub(super) struct Roster {
     seats: Vec<RosterMember>,
+    service: Service,
 }
 
 #[derive(Debug)]
@@ -29,7 +31,7 @@ pub(super) struct RosterMember {
 }
 
 impl Roster {
-    pub(super) fn new(members: Vec<(MemberName, Client)>) -> Self {
+    pub(super) fn new(members: Vec<(MemberName, Client)>, service: Service) -> Self {
         let seats = members.into_iter().map(|(name, client)| RosterMember {
             name,
             client,
@@ -37,6 +39,7 @@ impl Roster {
         });
         Self {
             seats: seats.collect(),
+            service,
         }
     }
 
@@ -46,23 +49,39 @@ impl Roster {
 
     /// Returns the number of available members.
     pub(super) fn up(&self) -> usize {
-        let up = |seat: &&RosterMember| seat.up.load(Ordering::Relaxed);
-        self.seats.iter().filter(up).count()
+        self.seats.iter().filter(|seat| seat.is_up()).count()
     }
 
-    /// Returns the first available member from `preferred` on, wrapping around, or else the preferred member.
+    /// Chooses the member for a new connection: the first from `preferred` on that is available and in the Service,
+    /// wrapping around, or else the preferred member.
     pub(super) fn pick(&self, preferred: usize) -> &RosterMember {
-        let seats = self.seats.len();
-        let order = (0..seats).map(|step| &self.seats[(preferred + step) % seats]);
-        let up = |seat: &&RosterMember| seat.up.load(Ordering::Relaxed);
-        order
-            .clone()
-            .find(up)
-            .unwrap_or(&self.seats[preferred % seats])
+        (0..self.seats.len())
+            .map(|step| self.seat(preferred + step))
+            .find(|seat| seat.is_up() && self.service.contains(&seat.name))
+            .unwrap_or(self.seat(preferred))
+    }
+
+    /// Chooses the member for a client with a long-lived connection. That client does not notice that its member has
+    /// left the Service, so a member that stops still has requests to finish.
+    pub(super) fn keep_or_pick(&self, connected: usize) -> &RosterMember {
+        let seat = self.seat(connected);
+        if seat.is_up() {
+            seat
+        } else {
+            self.pick(connected)
+        }
+    }
+
+    fn seat(&self, index: usize) -> &RosterMember {
+        &self.seats[index % self.seats.len()]
     }
 }
 
 impl RosterMember {
+    fn is_up(&self) -> bool {
+        self.up.load(Ordering::Relaxed)
+    }
+
     /// Excludes the member until it responds again.
     pub(super) fn failed(&self) {
         self.up.store(false, Ordering::Relaxed);
@@ -74,7 +93,7 @@ pub(super) async fn monitor(shared: Arc<Shared>) {
     let key = Key::Register(0).to_string();
     loop {
         for seat in shared.roster.seats() {
-            if seat.up.load(Ordering::Relaxed) {
+            if seat.is_up() || !shared.roster.service.contains(&seat.name) {
                 continue;
             }
             let answer = seat.client.get(key.as_bytes(), true, PROBE_TIMEOUT).await;

@@ -123,7 +123,7 @@ impl Drop for Cluster {
 #[tokio::test]
 async fn load_does_not_start_without_a_reachable_member() {
     let spec = LoadSpec::with_seed(1);
-    let none = Load::start(Vec::new(), spec, Instant::now()).await;
+    let none = Load::start(Vec::new(), Service::default(), spec, Instant::now()).await;
     assert!(matches!(none, Err(Error::NoMembers)));
 }
 
@@ -150,4 +150,36 @@ fn fill_is_read_in_bounded_ranges_that_cover_its_prefix() {
         (4..5, spec.key(4).."rehearse/fill0".to_owned()),
     ];
     assert_eq!(evidence::fill_pages(spec).collect::<Vec<_>>(), expected);
+}
+
+#[tokio::test]
+async fn a_watch_ends_if_its_revision_is_compacted_but_not_if_it_resumes() {
+    let mut cluster = Cluster::start(1).await;
+    let client = cluster.clients[0].clone();
+    let idle = LoadSpec {
+        watchers: 1,
+        ..LoadSpec::with_seed(1).at(Rate {
+            writes_per_second: 0,
+        })
+    };
+    let load = Load::start(cluster.members(), Service::default(), idle, Instant::now())
+        .await
+        .unwrap();
+    let ended_watches = || load.shared.log.cut(load.now()).clients.watch_ends.len();
+    let key = druid_core::rehearse::oracle::LOAD_PREFIX.as_bytes();
+
+    client.put(key, b"", None, DEADLINE).await.unwrap();
+    until_async("the watch is open", async || load.progress().events == 1).await;
+    cluster.end(0, Signal::SIGKILL);
+    cluster.run(0, etcd34::etcd_bin_path().unwrap());
+    cluster.answers(0).await;
+    client.put(key, b"", None, DEADLINE).await.unwrap();
+    until_async("the watch resumes", async || load.progress().events == 2).await;
+    assert_eq!(ended_watches(), 0);
+
+    // The watcher does not see these writes, so its next stream starts before them.
+    client.put(b"other", b"", None, DEADLINE).await.unwrap();
+    let revision = client.put(b"other", b"", None, DEADLINE).await.unwrap();
+    client.compact(revision, true, DEADLINE).await.unwrap();
+    until_async("the watch ends", async || ended_watches() == 1).await;
 }

@@ -24,15 +24,30 @@ const RETRY_DELAY: Duration = Duration::from_millis(20);
 /// Watches all events after a revision, indefinitely.
 pub(super) async fn run(shared: Arc<Shared>, index: u16, after: i64) {
     let mut next = after + 1;
+    // Whether an application would hold a watch that clientv3 is resuming. Otherwise the next stream starts a new
+    // watch, which cannot end before it has opened.
+    let mut is_resuming = false;
     for member in usize::from(index).. {
         let seat = shared.roster.pick(member);
-        let opened = seat.client.watch(LOAD_PREFIX.as_bytes(), next, TIMEOUT);
-        let ended = match opened.await {
+        let opened = seat
+            .client
+            .watch(LOAD_PREFIX.as_bytes(), next, TIMEOUT)
+            .await;
+        let had_watch = is_resuming || opened.is_ok();
+        let ended = match opened {
             Ok(watch) => follow(&shared, index, watch, &mut next).await,
             Err(error) => Err(error),
         };
         shared.log.reconnects(index);
+
+        is_resuming = false;
         if let Err(error) = ended {
+            if is_resumable(&error.kind) {
+                is_resuming = had_watch;
+            } else if had_watch {
+                shared.log.watch_ended(shared.now());
+            }
+
             seat.failed();
             // Resume after the gap. The missing events are reported later.
             if let Kind::Compacted(Some(first)) = error.kind {
@@ -41,6 +56,18 @@ pub(super) async fn run(shared: Arc<Shared>, index: u16, after: i64) {
             tokio::time::sleep(RETRY_DELAY).await;
         }
     }
+}
+
+/// clientv3 resumes a watch after a broken connection, but reports to the application that etcd has canceled it.
+fn is_resumable(kind: &Kind) -> bool {
+    !matches!(
+        kind,
+        Kind::Compacted(_)
+            | Kind::NoLeader
+            | Kind::Refused(_)
+            | Kind::Unauthenticated(_)
+            | Kind::PermissionDenied(_)
+    )
 }
 
 /// Receives events until the stream closes or its lifetime expires. `next` is the revision to resume from.

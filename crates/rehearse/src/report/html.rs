@@ -25,6 +25,7 @@ pub(crate) fn render(report: &Report) -> String {
     page += &refusals(report);
     page += &warnings(report);
     page += &promises(report);
+    page += &client_impact(report);
     page += &timeline(report);
     page += &steps(report);
     page += &rolls(report);
@@ -306,6 +307,42 @@ fn rolls(report: &Report) -> String {
     }
     html + "</table></div>\n<p class=\"note\">A write gap is a period in which no write was \
             acknowledged.</p>\n"
+}
+
+fn client_impact(report: &Report) -> String {
+    let mut rows = String::new();
+    for roll in &report.rolls {
+        let Some(impact) = &roll.client_impact else {
+            continue;
+        };
+        let cells = [
+            grouped(impact.requests),
+            grouped(impact.failed_requests),
+            grouped(impact.failed_in_leader_change),
+            duration(impact.slowest_request_ms),
+            duration(impact.slowest_success_ms),
+            grouped(impact.ended_watches),
+        ];
+        let cells = cells.map(|cell| format!("<td class=\"n\">{cell}</td>"));
+        let _ = writeln!(
+            rows,
+            "<tr><td>{} to {}</td>{}</tr>",
+            roll.direction,
+            roll.to,
+            cells.concat()
+        );
+    }
+    if rows.is_empty() {
+        return rows;
+    }
+
+    format!(
+        "<h2>Client impact</h2>\n<div class=\"wide\"><table>\n<tr><th>Rolling update</th>\
+         <th class=\"n\">Requests</th><th class=\"n\">Failed</th><th class=\"n\">Failed in a leader change</th>\
+         <th class=\"n\">Slowest request</th><th class=\"n\">Slowest success</th>\
+         <th class=\"n\">Ended watches</th></tr>\n{rows}</table></div>\n<p class=\"note\">Failures are counted \
+         before any retry. etcd can drop the requests that are in flight while its leader changes.</p>\n"
+    )
 }
 
 fn members(report: &Report) -> String {

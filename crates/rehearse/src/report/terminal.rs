@@ -583,6 +583,9 @@ fn figures(report: &Report) -> Vec<(&'static str, String)> {
                 counted(roll.restarts, "restart")
             ),
         ));
+        if let Some(impact) = &roll.client_impact {
+            figures.push(("clients", impact.to_string()));
+        }
     }
     figures.push(("duration", duration(report.duration_ms())));
     figures.push(("seed", report.seed.to_string()));
@@ -709,6 +712,7 @@ mod tests {
         for text in [
             "Failed: ",
             "  - 3 of 4210 acknowledged writes were lost\n",
+            "3 of 2150 requests failed (2 in a leader change), slowest 55 ms",
             refusal.remedy.as_str(),
             "report: /x/report.html\n",
         ] {

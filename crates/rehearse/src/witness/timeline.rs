@@ -1,11 +1,13 @@
 //! Samples each member's availability, version and leadership ten times per second.
 
+use std::ops::Range;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use druid_common::clock;
 use druid_core::etcd::member::{MemberId, MemberName};
 use druid_core::etcd::version::Version;
+use druid_core::rehearse::oracle::gaps::Window;
 use druid_core::rehearse::report::{Lane, LeaderSince, Span, UpDown};
 use druid_etcd::{Client, MemberStatus};
 use jiff::Timestamp;
@@ -24,6 +26,16 @@ pub(crate) struct MemberTimeline {
     members: Vec<(MemberName, Vec<Change>)>,
     /// Each leader and the start of its leadership.
     leaders: Vec<(Timestamp, Option<MemberName>)>,
+    /// The last sample in which the cluster had a leader.
+    last_leader: Option<LeaderSample>,
+    /// For each leader change, the time from the last sample of the old leader to the first sample of the new one.
+    transitions: Vec<Range<Timestamp>>,
+}
+
+#[derive(Clone, Debug)]
+struct LeaderSample {
+    at: Timestamp,
+    member: MemberName,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -153,29 +165,36 @@ impl MemberTimeline {
     /// Records the current leader.
     pub(crate) fn note_leader(&mut self, at: Timestamp, answers: &Answers) {
         let leader = leader(answers).cloned();
+        if let Some(member) = leader.clone() {
+            self.note_transition(LeaderSample { at, member });
+        }
         if self.leaders.last().is_none_or(|(_, last)| *last != leader) {
             self.leaders.push((at, leader));
         }
     }
 
+    fn note_transition(&mut self, sample: LeaderSample) {
+        if let Some(last) = &self.last_leader
+            && last.member != sample.member
+        {
+            self.transitions.push(last.at..sample.at);
+        }
+        self.last_leader = Some(sample);
+    }
+
+    /// Returns when the leader changed, with a margin of one sample on each side: a leader that hands over drops
+    /// proposals while it is still the leader, and a minority can learn of its successor late.
+    pub(crate) fn leader_change_windows(&self, origin: Timestamp) -> Vec<Window> {
+        self.transitions
+            .iter()
+            .map(|change| Window::since(origin, change.start - PERIOD..change.end + PERIOD))
+            .collect()
+    }
+
     /// Counts the leader changes in a time range. A period without a leader does not count as a change.
     pub(crate) fn leader_changes(&self, from: Timestamp, to: Timestamp) -> u64 {
-        let known = self
-            .leaders
-            .iter()
-            .filter_map(|(at, leader)| Some((*at, leader.as_ref()?)));
-        let (before, within): (Vec<_>, Vec<_>) = known
-            .filter(|(at, _)| *at < to)
-            .partition(|(at, _)| *at < from);
-        let mut last = before.last().map(|(_, leader)| *leader);
-        let mut changes = 0;
-        for (_, leader) in within {
-            if last.is_some_and(|last| last != leader) {
-                changes += 1;
-            }
-            last = Some(leader);
-        }
-        changes
+        let changes = self.transitions.iter();
+        changes.filter(|it| (from..to).contains(&it.end)).count() as u64
     }
 
     /// Returns the timeline, with times in milliseconds since the start.
@@ -207,5 +226,30 @@ impl MemberTimeline {
                 member: leader.as_ref().map(ToString::to_string),
             })
             .collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_leader_change_spans_the_samples_around_it() {
+        let at = |ms| Timestamp::from_millisecond(ms).unwrap();
+        let mut timeline = MemberTimeline::default();
+        for (ms, member) in [(100, "a"), (500, "a"), (700, "b"), (800, "b")] {
+            timeline.note_transition(LeaderSample {
+                at: at(ms),
+                member: member.into(),
+            });
+        }
+
+        let expected = Window {
+            from: 400_000_000,
+            to: 800_000_000,
+        };
+        assert_eq!(timeline.leader_change_windows(at(0)), [expected]);
+        assert_eq!(timeline.leader_changes(at(0), at(700)), 0);
+        assert_eq!(timeline.leader_changes(at(700), at(900)), 1);
     }
 }

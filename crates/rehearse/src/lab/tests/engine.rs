@@ -3,8 +3,6 @@
 mod remedies;
 mod slow_members;
 
-use std::fs;
-use std::path::PathBuf;
 use std::time::Duration;
 
 use druid_common::clock;
@@ -20,10 +18,10 @@ use druid_etcd::observe;
 use druid_etcd::{Client, Kind};
 use druid_upgrade_engine::checks::{Checks, MemberReads, Subject};
 use druid_upgrade_engine::engine::*;
+use serde_json::json;
 use tokio::time::{sleep, timeout};
 
 use crate::lab::cluster::{Lab, Size, Spec};
-use crate::lab::config::Tuning;
 use crate::lab::tests::{V34, spec};
 
 const DEADLINE: Duration = Duration::from_secs(2);
@@ -129,10 +127,6 @@ impl LabPlatform {
         seen.leader().unwrap().clone()
     }
 
-    fn config(&self, name: &MemberName) -> PathBuf {
-        self.lab.dir().join(&name.0).join("etcd.yaml")
-    }
-
     /// Changes the desired template.
     fn ask_for(&self, template: &str) -> DesiredState {
         let template = TemplateHash(template.to_owned());
@@ -236,13 +230,8 @@ async fn a_hung_member_is_restarted_first() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_larger_quota_is_rolled_out_although_the_database_is_full() {
-    let small = Spec {
-        tuning: Tuning {
-            quota_backend_bytes: 4 * MIB,
-            ..Tuning::default()
-        },
-        ..spec(Size::Three, V34)
-    };
+    let mut small = spec(Size::Three, V34);
+    small.settings.quota = (4 * MIB).cast_signed();
     let mut here = LabPlatform::start(small).await;
     let value = vec![7; 1_000_000];
     let mut key = 0_u8;
@@ -256,11 +245,8 @@ async fn a_larger_quota_is_rolled_out_although_the_database_is_full() {
     };
     assert_eq!(full.kind, Kind::NoSpace);
     for (name, _) in &here.clients {
-        let config = here.config(name);
-        let text = fs::read_to_string(&config).unwrap();
-        let more = text.replace(&(4 * MIB).to_string(), &(64 * MIB).to_string());
-        assert_ne!(text, more);
-        fs::write(config, more).unwrap();
+        here.lab
+            .configure(name, "quota-backend-bytes", json!(64 * MIB));
     }
     let want = here.ask_for("64 MiB");
     assert_eq!(here.roll(&want, &mut started()).await, Step::Done);
@@ -285,9 +271,8 @@ async fn a_template_that_does_not_start_stops_at_one_member_until_it_is_correcte
     let mut names = here.clients.iter().map(|(name, _)| name);
     let first = names.rfind(|name| **name != leader);
     let first = first.unwrap().clone();
-    let config = here.config(&first);
-    let good = fs::read_to_string(&config).unwrap();
-    fs::write(&config, "name: [").unwrap();
+    here.lab
+        .configure(&first, "max-txn-ops", json!("not a number"));
 
     let mut record = started();
     let bad = here.ask_for("bad");
@@ -303,7 +288,7 @@ async fn a_template_that_does_not_start_stops_at_one_member_until_it_is_correcte
     assert!(matches!(again, Step::Halt(Halt::StaysDown { .. })));
     assert_eq!(here.restarted().len(), 1);
 
-    fs::write(&config, good).unwrap();
+    here.lab.configure(&first, "max-txn-ops", json!(128));
     let corrected = here.ask_for("corrected");
     assert_eq!(here.roll(&corrected, &mut record).await, Step::Done);
     let restarted = here.restarted();

@@ -37,9 +37,14 @@ async fn undisturbed_load_is_clean_and_checks_detect_violations() {
     assert_eq!(done, total);
     println!("filled {total} writes in {:?}", origin.elapsed());
 
-    let load = Load::start(cluster.members(), LoadSpec::with_seed(1), origin)
-        .await
-        .unwrap();
+    let load = Load::start(
+        cluster.members(),
+        Service::default(),
+        LoadSpec::with_seed(1),
+        origin,
+    )
+    .await
+    .unwrap();
     let from = load.now();
     for_a_while(3 * SECOND).await;
     let window = Window {
@@ -165,9 +170,14 @@ async fn assert_detects_external_writes(
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn killed_leader_causes_only_a_write_gap() {
     let mut cluster = Cluster::start(3).await;
-    let load = Load::start(cluster.members(), LoadSpec::with_seed(2), Instant::now())
-        .await
-        .unwrap();
+    let load = Load::start(
+        cluster.members(),
+        Service::default(),
+        LoadSpec::with_seed(2),
+        Instant::now(),
+    )
+    .await
+    .unwrap();
     for_a_while(SECOND).await;
     let leader = cluster.leader().await;
     let from = load.now();
@@ -193,6 +203,15 @@ async fn killed_leader_causes_only_a_write_gap() {
     );
     assert!(findings.writes.ambiguous > 0, "what was under way");
     assert!(findings.watch.reconnects > 0);
+    let impact = evidence
+        .record
+        .clients
+        .measure(Window { from, to }, &[])
+        .unwrap();
+    assert!(
+        impact.failed_requests > 0 && impact.slowest_request_ms > 500,
+        "{impact:?}"
+    );
     assert!(findings.writes.acknowledged > without.acknowledged);
 }
 
@@ -202,9 +221,14 @@ async fn minor_upgrade_and_rollback_are_clean() {
     for at in 0..3 {
         cluster.arguments[at].push("--initial-cluster-state=existing".to_owned());
     }
-    let load = Load::start(cluster.members(), LoadSpec::with_seed(3), Instant::now())
-        .await
-        .unwrap();
+    let load = Load::start(
+        cluster.members(),
+        Service::default(),
+        LoadSpec::with_seed(3),
+        Instant::now(),
+    )
+    .await
+    .unwrap();
     for_a_while(SECOND).await;
     let (old, new) = (
         etcd34::etcd_bin_path().unwrap(),
@@ -233,9 +257,14 @@ async fn minor_upgrade_and_rollback_are_clean() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn hung_follower_of_five_is_avoided_until_it_recovers() {
     let cluster = Cluster::start(5).await;
-    let load = Load::start(cluster.members(), LoadSpec::with_seed(5), Instant::now())
-        .await
-        .unwrap();
+    let load = Load::start(
+        cluster.members(),
+        Service::default(),
+        LoadSpec::with_seed(5),
+        Instant::now(),
+    )
+    .await
+    .unwrap();
     for_a_while(SECOND).await;
     let follower = usize::from(cluster.leader().await == 0);
     let from = load.now();
@@ -270,12 +299,13 @@ async fn hung_follower_of_five_is_avoided_until_it_recovers() {
 async fn killed_single_member_keeps_acknowledged_writes() {
     let mut cluster = Cluster::start(1).await;
     let spec = LoadSpec::with_seed(4);
-    let load = Load::start(cluster.members(), spec, Instant::now())
+    let load = Load::start(cluster.members(), Service::default(), spec, Instant::now())
         .await
         .unwrap();
     for_a_while(SECOND).await;
     cluster.end(0, Signal::SIGKILL);
-    for_a_while(SECOND / 2).await;
+    // A request waits for a connection until its timeout.
+    for_a_while(TIMEOUT + SECOND / 2).await;
     let failing = load.progress();
     cluster.run(0, etcd34::etcd_bin_path().unwrap());
     cluster.answers(0).await;
@@ -286,7 +316,7 @@ async fn killed_single_member_keeps_acknowledged_writes() {
     assert!(findings.writes.acknowledged > failing.acknowledged);
     assert!(findings.writes.gaps.longest_gap_ms > 500);
 
-    let again = Load::start(cluster.members(), spec, Instant::now()).await;
+    let again = Load::start(cluster.members(), Service::default(), spec, Instant::now()).await;
     assert!(matches!(again, Err(Error::NotEmpty { .. })));
 }
 
@@ -294,7 +324,7 @@ async fn killed_single_member_keeps_acknowledged_writes() {
 async fn acknowledged_writes_are_checked_against_another_etcd() {
     let mut cluster = Cluster::start(1).await;
     let spec = LoadSpec::with_seed(5);
-    let load = Load::start(cluster.members(), spec, Instant::now())
+    let load = Load::start(cluster.members(), Service::default(), spec, Instant::now())
         .await
         .unwrap();
     for_a_while(SECOND).await;
@@ -329,9 +359,14 @@ async fn load_continues_while_the_caller_blocks() {
     let cluster = Cluster::start(1).await;
     let client = || Client::new(cluster.clients[0].endpoint().clone(), None).unwrap();
     let connect = || Ok::<_, Error>(vec![("m0".into(), client())]);
-    let load = Load::start_on_thread(connect, LoadSpec::with_seed(1), Instant::now())
-        .await
-        .unwrap();
+    let load = Load::start_on_thread(
+        connect,
+        Service::default(),
+        LoadSpec::with_seed(1),
+        Instant::now(),
+    )
+    .await
+    .unwrap();
     std::thread::sleep(2 * SECOND);
     assert!(load.progress().acknowledged > 50);
 }
@@ -351,7 +386,12 @@ async fn interrupted_fill_applies_every_write_once() {
         cluster.end(0, Signal::SIGKILL);
         cluster.run(0, etcd34::etcd_bin_path().unwrap());
     });
-    let load = Load::start(members.clone(), LoadSpec::with_seed(1), Instant::now());
+    let load = Load::start(
+        members.clone(),
+        Service::default(),
+        LoadSpec::with_seed(1),
+        Instant::now(),
+    );
     let mut evidence = load.await.unwrap().stop().await.unwrap();
     verify_fill(&members, &filled.unwrap(), &mut evidence, |_, _| ()).await;
     assert!(evidence.unread.is_empty() && evidence.fill.unwrap().is_complete());

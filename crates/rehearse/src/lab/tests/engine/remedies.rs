@@ -57,15 +57,9 @@ struct Upgrade {
 
 impl Upgrade {
     async fn paused(size: Size, from: Version, to: Version) -> Self {
-        let tuning = Tuning {
-            quota_backend_bytes: QUOTA,
-            ..Tuning::default()
-        };
-        let platform = LabPlatform::start(Spec {
-            tuning,
-            ..spec(size, from)
-        })
-        .await;
+        let mut small = spec(size, from);
+        small.settings.quota = QUOTA.cast_signed();
+        let platform = LabPlatform::start(small).await;
         let mut want = platform.ask_for("");
         (want.target.version, want.snapshot) = (to, false);
         want.policy = Policy {
@@ -182,11 +176,8 @@ impl Upgrade {
         }
     }
 
-    fn configure(&self, member: &MemberName, key: &str, value: Value) {
-        let path = self.platform.config(member);
-        let mut config: Value = serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();
-        config[key] = value;
-        fs::write(path, config.to_string()).unwrap();
+    fn configure(&self, member: &MemberName, key: &'static str, value: Value) {
+        self.platform.lab.configure(member, key, value);
     }
 
     async fn restart_on(&self, member: &MemberName, version: Version) {
@@ -230,7 +221,7 @@ impl Upgrade {
         let old = all.iter().find(|it| it.name == *member).unwrap();
         lab.hold_down(member).await.unwrap();
         eventually(async || client.member_remove(old.id, TIMEOUT).await).await;
-        fs::remove_dir_all(lab.dir().join(&member.0).join("data")).unwrap();
+        std::fs::remove_dir_all(lab.dir().join(&member.0).join("data")).unwrap();
         let id =
             eventually(async || client.member_add_learner(&old.peer_urls, TIMEOUT).await).await;
         self.configure(member, "initial-cluster-state", json!("existing"));
