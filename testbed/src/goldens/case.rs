@@ -114,7 +114,7 @@ impl Case {
         }
     }
 
-    /// Marks a kind as optional, because only later etcd-druid versions create it for this case.
+    /// Marks a kind as optional, because etcd-druid v0.37.1 does not create it for this case.
     fn mark_optional(&mut self, kind: &str) {
         let ours = std::mem::take(&mut self.ours);
         let (newer, ours) = ours
@@ -201,7 +201,7 @@ fn of_etcd(case: &mut Case, etcd: Value, release: Release) -> Result<(), Goldens
     case.ours = rendered(&spec, &inputs);
     case.imitated = imitated(&spec, &inputs);
     add(&mut case.occasional, render::compaction_job(&spec, &inputs));
-    if store.is_some_and(is_by_identity) {
+    if store.is_some_and(is_by_identity) || lacks_client_certificate(&etcd) {
         case.mark_optional("StatefulSet/");
     }
     Ok(())
@@ -224,6 +224,14 @@ fn imitated(spec: &Spec, inputs: &RenderInputs<'_>) -> Objects {
 /// Returns whether a store uses workload identity. etcd-druid v0.37.1 created no pods in that case.
 fn is_by_identity(store: &render::Store) -> bool {
     matches!(store.provider, Provider::Cloud { secret: None, .. })
+}
+
+/// Returns whether client TLS has no `clientTLSSecretRef`. The API server rejects etcd-druid's StatefulSet in that case.
+fn lacks_client_certificate(etcd: &Etcd) -> bool {
+    let Some(tls) = &etcd.spec.etcd.client_url_tls else {
+        return false;
+    };
+    tls.client.as_ref().is_none_or(|it| it.name.is_none())
 }
 
 /// Renders all objects of an Etcd except its Jobs.

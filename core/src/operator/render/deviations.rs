@@ -105,7 +105,7 @@ const JOB: &str = "Job";
 const ROLE: &str = "Role";
 const SET: &str = "StatefulSet";
 
-pub const FIELDS: [Deviation; 45] = [
+pub const FIELDS: [Deviation; 47] = [
     // With etcd-druid, a Job's pod counts as a member, which allows one eviction too many.
     added(
         BUDGET,
@@ -164,6 +164,9 @@ pub const FIELDS: [Deviation; 45] = [
         "1",
         "3",
     ),
+    // etcd-druid's probe follows the sidecar's TLS instead of etcd's, so a pod with only one of them is never ready.
+    changed(SET, PROBE_SCHEME, r#""HTTP""#, r#""HTTPS""#),
+    changed(SET, PROBE_SCHEME, r#""HTTPS""#, r#""HTTP""#),
     // The sidecar reloads rotated ECS credentials.
     added(
         SET,
@@ -298,6 +301,7 @@ pub const FIELDS: [Deviation; 45] = [
 ];
 
 const EVICTABLE: &str = "/spec/template/metadata/annotations/cluster-autoscaler.kubernetes.io~1safe-to-evict-local-volumes";
+const PROBE_SCHEME: &str = "/spec/template/spec/containers/0/readinessProbe/httpGet/scheme";
 const SECCOMP: &str = r#"{"type":"RuntimeDefault"}"#;
 const NO_CAPABILITIES: &str = r#"{"drop":["ALL"]}"#;
 const CHOWN_CAPABILITIES: &str = r#"{"add":["CHOWN","DAC_OVERRIDE"],"drop":["ALL"]}"#;

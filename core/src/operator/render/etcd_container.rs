@@ -45,8 +45,8 @@ pub(super) fn port(name: &str, port: u16) -> ContainerPort {
 }
 
 fn probe(spec: &Spec, pods: &Pods) -> Probe {
-    // The readiness endpoint uses TLS when the sidecar does.
-    let scheme = if pods.backup_tls.is_some() {
+    // `start-etcd` serves the endpoint with etcd's server certificate.
+    let scheme = if pods.client_tls.is_some() {
         "HTTPS"
     } else {
         "HTTP"

@@ -326,16 +326,21 @@ pub(super) const PEER_TLS: [&str; 2] = [
     "spec.etcd.peerUrlTls.serverTLSSecretRef.name",
 ];
 
-fn tls(tls: &api::Tls, [ca, server, client]: &[&'static str; 3], reader: &mut Reader) -> Tls {
-    let of_client = tls.client.as_ref().and_then(|it| it.name.as_ref());
-    Tls {
-        ca: Ca {
-            secret: reader.secret(ca, tls.ca.name.as_ref()),
-            key: ca_key(&tls.ca),
-        },
-        server: reader.secret(server, tls.server.name.as_ref()),
-        client: reader.secret(client, of_client),
-    }
+fn tls(tls: &api::Tls, [ca, server, _]: &[&'static str; 3], reader: &mut Reader) -> Tls {
+    let ca = Ca {
+        secret: reader.secret(ca, tls.ca.name.as_ref()),
+        key: ca_key(&tls.ca),
+    };
+    let server = reader.secret(server, tls.server.name.as_ref());
+
+    // Like a peer, a client without a certificate of its own presents the server's. Go clients write an absent
+    // reference as `{}`.
+    let client = tls
+        .client
+        .as_ref()
+        .and_then(|it| non_empty(it.name.as_ref()));
+    let client = client.unwrap_or_else(|| server.clone());
+    Tls { ca, server, client }
 }
 
 /// Returns the resources in the API server's canonical form, or etcd-druid's defaults.

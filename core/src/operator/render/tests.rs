@@ -4,6 +4,7 @@
 
 mod bootstrap;
 mod encryption;
+mod tls;
 
 use k8s_openapi::api::core::v1::PodTemplateSpec;
 use serde_json::{Value, json};
@@ -141,12 +142,8 @@ fn invalid_spec_is_rejected_with_every_field() {
 #[test]
 fn invalid_pod_spec_still_renders_other_objects() {
     let store = |store: Value| ("/spec/backup/store", store);
-    let tls = |client: Value| {
-        json!({
-            "tlsCASecretRef": { "name": "ca" }, "serverTLSSecretRef": { "name": "server" },
-            "clientTLSSecretRef": client,
-        })
-    };
+    let tls =
+        |server: Value| json!({ "tlsCASecretRef": { "name": "ca" }, "serverTLSSecretRef": server });
     let secret = "spec.backup.store.secretRef.name";
     let cases = [
         (
@@ -162,12 +159,12 @@ fn invalid_pod_spec_still_renders_other_objects() {
             ("NoCredentials", secret),
         ),
         (
-            ("/spec/etcd/clientUrlTls", tls(Value::Null)),
-            ("NoSecret", "spec.etcd.clientUrlTls.clientTLSSecretRef.name"),
+            ("/spec/etcd/clientUrlTls", tls(json!({ "name": "" }))),
+            ("NoSecret", "spec.etcd.clientUrlTls.serverTLSSecretRef.name"),
         ),
         (
             ("/spec/backup/tls", tls(json!({}))),
-            ("NoSecret", "spec.backup.tls.clientTLSSecretRef.name"),
+            ("NoSecret", "spec.backup.tls.serverTLSSecretRef.name"),
         ),
         (
             ("/spec/backup/deltaSnapshotPeriod", json!("9999999h")),
