@@ -29,6 +29,7 @@ pub mod locks;
 pub mod names;
 pub mod origin;
 pub mod point;
+pub mod raft_index;
 pub mod replay;
 pub mod restorable;
 pub mod retention;

@@ -94,6 +94,9 @@ fn count(steps: &[Step], call: Call) -> usize {
     steps.iter().filter(|it| it.call == call).count()
 }
 
+/// The default index depends on the clock, and these tests compare the files of several restores.
+const FIXED_INDEX: &str = "--raft-index=1000";
+
 #[test]
 fn restore_leaves_the_old_or_the_new_directory_intact() {
     let workdir = Workdir::genuine();
@@ -102,13 +105,13 @@ fn restore_leaves_the_old_or_the_new_directory_intact() {
         workdir.path("volume/data"),
         workdir.path("kept"),
     );
-    succeed(&mut workdir.restore_command(&[]));
+    succeed(&mut workdir.restore_command(&[FIXED_INDEX]));
     let old = tree(&data);
     fs::rename(&data, &kept).unwrap();
     put_back(&workdir.path("store"), &Objects::new());
     fs::create_dir_all(workdir.path("store/v2")).unwrap();
     large(&workdir, 900);
-    succeed(&mut workdir.restore_command(&[]));
+    succeed(&mut workdir.restore_command(&[FIXED_INDEX]));
     let new = tree(&data);
     assert!(old != new && new.len() == 3);
 
@@ -122,11 +125,11 @@ fn restore_leaves_the_old_or_the_new_directory_intact() {
                 let copy = Command::new("cp").arg("-a").args([&kept, &data]).status();
                 assert!(copy.unwrap().success());
             }
-            let traced = trace(&workdir.restore_command(&[]), &volume, question);
+            let traced = trace(&workdir.restore_command(&[FIXED_INDEX]), &volume, question);
             let found = tree(&data);
             assert!(found == *before || found == new, "{}", last(&traced));
             seen.insert(found == new);
-            succeed(&mut workdir.restore_command(&[]));
+            succeed(&mut workdir.restore_command(&[FIXED_INDEX]));
             assert!(tree(&data) == new, "{}", last(&traced));
             let names = workdir.volume();
             let part = names.iter().any(|it| it.contains(".part-"));
@@ -152,6 +155,7 @@ fn states_of_killed_restore(wal: &str, prepare: impl Fn(&Path)) -> BTreeSet<&'st
     // The token determines the member ID in the database and in the WAL.
     let restore = |token| {
         workdir.restore_command(&[
+            FIXED_INDEX,
             "--initial-cluster-token",
             token,
             "--wal-dir",

@@ -646,6 +646,36 @@ async fn followed(
 }
 
 #[tokio::test]
+async fn restore_wait_prints_the_warning_while_the_task_runs() {
+    let cluster = Cluster::shared();
+    let client = client(&cluster).await;
+    define(&client).await;
+    let namespace = "restore-warning";
+    cluster.kubectl(&["create", "namespace", namespace]);
+    create_etcd(&client, namespace, "main", &healthy()).await;
+
+    let args = ["restore", "main", "--to-revision=2", "--confirm", "--wait"];
+    let (log, path) = tempfile::NamedTempFile::new().unwrap().into_parts();
+    let mut command = druid(&cluster, namespace, &args);
+    let mut child = command.arg("--timeout=2m").stderr(log).spawn().unwrap();
+    let name = task(&client, namespace).await;
+
+    let result = json!({ "result": { "restore": {
+        "etcd": "main", "timeline": "1", "revision": 2, "warning": "users are dropped",
+    } } });
+    let running = ended("InProgress", &result);
+    set(&client, namespace, "EtcdOpsTask", &name, &running).await;
+    until_async("the warning is printed", async || {
+        let printed = std::fs::read_to_string(&path).unwrap();
+        printed.contains("warning: users are dropped")
+    })
+    .await;
+
+    child.kill().unwrap();
+    child.wait().unwrap();
+}
+
+#[tokio::test]
 async fn snapshot_wait_exits_with_0_only_on_success() {
     let cluster = Cluster::shared();
     let client = client(&cluster).await;

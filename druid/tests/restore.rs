@@ -3,6 +3,7 @@
 mod destination;
 mod flags;
 mod input;
+mod logins;
 mod point;
 
 use std::fs;

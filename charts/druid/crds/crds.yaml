@@ -4235,7 +4235,7 @@ spec:
                           data older than all backups.
                         type: string
                       warning:
-                        description: "Why the restored state may not be the requested one: the backups do not cover the time, or clocks disagree."
+                        description: "Why the restored state may not be the requested one: lost users or authentication, a gap, or wrong clocks."
                         type: string
                     required:
                     - etcd

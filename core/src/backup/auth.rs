@@ -1,7 +1,8 @@
 //! Detects changes of users and roles. They create no revision and no watch event, so only a full snapshot stores them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
+use std::fmt;
 
 use super::database::{self, CopyError};
 use crate::etcd::bolt::{ReadAt, Row};
@@ -28,6 +29,68 @@ pub struct StoredUser {
     /// The bcrypt hash, or `None` for a user that was added with `--no-password`.
     pub password: Option<Vec<u8>>,
     pub is_root: bool,
+}
+
+/// The users in a database, without their password hashes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct UserNames {
+    /// Whether authentication is enabled.
+    pub is_enabled: bool,
+    pub names: BTreeSet<String>,
+}
+
+impl From<StoredUsers> for UserNames {
+    fn from(stored: StoredUsers) -> Self {
+        Self {
+            is_enabled: stored.is_enabled,
+            names: stored.users.into_keys().collect(),
+        }
+    }
+}
+
+/// What a restore removes from the authentication settings of the data that it replaces.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AuthLoss {
+    pub disables_authentication: bool,
+    pub dropped_users: Vec<String>,
+}
+
+impl AuthLoss {
+    /// Returns `None` if the restore removes nothing.
+    pub fn between(current: &UserNames, restored: &UserNames) -> Option<Self> {
+        let loss = Self {
+            disables_authentication: current.is_enabled && !restored.is_enabled,
+            dropped_users: current.names.difference(&restored.names).cloned().collect(),
+        };
+        let is_loss = loss.disables_authentication || !loss.dropped_users.is_empty();
+        is_loss.then_some(loss)
+    }
+}
+
+/// The message names no user, because the sidecar returns it to clients that etcd has not authenticated.
+impl fmt::Display for AuthLoss {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut effects = Vec::new();
+        let mut remedies = Vec::new();
+        if !self.dropped_users.is_empty() {
+            effects.push(format!(
+                "drops {} of etcd's users",
+                self.dropped_users.len()
+            ));
+            remedies.push("add the users");
+        }
+        if self.disables_authentication {
+            effects.push("disables authentication".to_owned());
+            remedies.push("enable authentication");
+        }
+
+        write!(
+            f,
+            "the restore {}, because users and roles are those of the full snapshot; {} again afterwards",
+            effects.join(" and "),
+            remedies.join(" and ")
+        )
+    }
 }
 
 impl StoredUsers {
@@ -91,5 +154,40 @@ impl AuthState {
     pub fn differs_from(self, other: Self) -> bool {
         let toggled = self.enabled.is_some() && self.enabled != other.enabled;
         toggled || self.revision.max(1) != other.revision.max(1)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn users(is_enabled: bool, names: &[&str]) -> UserNames {
+        let names = names.iter().map(ToString::to_string).collect();
+        UserNames { is_enabled, names }
+    }
+
+    #[test]
+    fn only_dropped_users_and_disabled_authentication_are_a_loss() {
+        let current = users(true, &["root", "app"]);
+        assert_eq!(AuthLoss::between(&current, &current), None);
+        assert_eq!(AuthLoss::between(&users(false, &[]), &current), None);
+
+        for (restored, expected) in [
+            (
+                users(true, &["root", "former"]),
+                "restore drops 1 of etcd's users, ",
+            ),
+            (
+                users(false, &["root", "app"]),
+                "restore disables authentication, ",
+            ),
+            (
+                users(false, &[]),
+                "drops 2 of etcd's users and disables authentication",
+            ),
+        ] {
+            let message = AuthLoss::between(&current, &restored).unwrap().to_string();
+            assert!(message.contains(expected), "{message}");
+        }
     }
 }

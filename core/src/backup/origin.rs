@@ -42,9 +42,21 @@ pub struct Origin {
     pub store_end: (TimelineId, Option<Revision>),
     /// The time of a single member's restore. It also distinguishes restores from a file or an unchanged store.
     pub restored_at: Option<Timestamp>,
+    /// The [raft index](super::raft_index) at which the cluster started.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub raft_index: Option<u64>,
 }
 
 impl Origin {
+    /// An older snapshotter omits the raft index when it copies an origin into a timeline record.
+    pub(super) fn is_recorded_as(self, recorded: Self) -> bool {
+        let raft_index = recorded.raft_index.or(self.raft_index);
+        self == Self {
+            raft_index,
+            ..recorded
+        }
+    }
+
     pub(super) fn rows(self) -> Rows {
         let text = serde_json::json!(self).to_string();
         Rows::from([(KEY.to_vec(), format!("{text:PADDED_BYTES$}").into_bytes())])

@@ -35,6 +35,9 @@ pub struct Plan {
     pub members: BTreeMap<Vec<u8>, Vec<u8>>,
     /// The index in the new WAL up to which the database is applied.
     pub consistent_index: u64,
+    /// If set, the caller replaces `consistent_index` with a [start index](super::raft_index) once it has read the base.
+    /// The value is the highest start index that is known from outside the source store, or 0.
+    pub raise_index_above: Option<u64>,
     /// TTL in seconds for leases whose TTL the deltas do not record.
     pub unknown_ttl: NonZeroU32,
     pub bump: Option<Bump>,
@@ -78,6 +81,7 @@ impl Plan {
         Self {
             members: BTreeMap::new(),
             consistent_index: 1,
+            raise_index_above: None,
             unknown_ttl: Self::UNKNOWN_TTL,
             bump: None,
             retained: Retained::Everything,

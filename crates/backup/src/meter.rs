@@ -81,6 +81,15 @@ impl Meter {
         }
     }
 
+    pub(crate) fn print_warning(&self, warning: &str) {
+        match self.channel {
+            Channel::Stderr => {
+                self.suspend(|| output::eprint_line(format_args!("warning: {warning}")));
+            }
+            Channel::Log | Channel::Hidden => tracing::warn!("{warning}"),
+        }
+    }
+
     /// Hides the progress bar while `print` writes to the terminal.
     pub(crate) fn suspend(&self, print: impl FnOnce()) {
         match &self.bar {

@@ -18,6 +18,7 @@ mod output;
 mod prefetch;
 pub mod progress;
 pub mod read;
+pub mod replaced;
 mod replay;
 mod shrinking_file;
 pub mod source;

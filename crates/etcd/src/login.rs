@@ -143,7 +143,8 @@ impl Client {
             .is_err_and(|it| matches!(it.kind, Kind::DeadlineExceeded(_)))
         {
             // A token contains the raft index at which it was issued, and etcd waits until it has applied that index.
-            // After a restore from a backup, that can block forever.
+            // That can block forever if the index was set back: by etcdutl, by a volume snapshot, by an older sidecar, or
+            // by a recovery without a revision bump.
             self.token.set(None);
         }
         answer

@@ -59,6 +59,7 @@ pub(super) async fn follow(
 ) -> Result<Lines, KubectlError> {
     let began = Instant::now();
     let mut last_printed = String::new();
+    let mut has_warned = false;
     let mut print_if_changed = |line: String| {
         if line != last_printed {
             eprint_line(format_args!("{prefix}{line}"));
@@ -94,6 +95,9 @@ pub(super) async fn follow(
                     }
                     TaskSummary::Going(line) => {
                         print_if_changed(line.to_string());
+                        if !has_warned {
+                            has_warned = print_restore_warning(seen, &line, prefix);
+                        }
                         line.into()
                     }
                     TaskSummary::Unseen => {
@@ -120,4 +124,20 @@ pub(super) async fn follow(
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
+}
+
+/// Returns whether the task has a warning. The step that quotes it can pass between two polls, so it gets its own line.
+fn print_restore_warning(task: &EtcdOpsTask, step: &Line, prefix: &str) -> bool {
+    let Some(warning) = restore_warning(task) else {
+        return false;
+    };
+    if !step.contains(warning) {
+        eprint_line(format_args!("{prefix}warning: {warning}"));
+    }
+    true
+}
+
+fn restore_warning(task: &EtcdOpsTask) -> Option<&str> {
+    let result = task.status.as_ref()?.result.as_ref()?;
+    result.restore.as_ref()?.warning.as_deref()
 }

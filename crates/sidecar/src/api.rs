@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use druid_backup::restore::replaced;
 use druid_common::web::serve::{self, ServerResponse, Service};
 use druid_core::etcd::Revision;
 use druid_core::sidecar::caller::{Caller, LEASE_UID_HEADER, allowed};
@@ -189,9 +190,17 @@ impl Api {
         };
         // A member with unreadable data can still test the backup.
         let cluster = self.seed().blocking(|it, _| it.cluster()).await;
+        let users = self
+            .seed()
+            .blocking(|seed, _| Ok(replaced::users(&seed.dir)))
+            .await;
         to_response(
             verifier
-                .restorable(target, cluster.unwrap_or_default())
+                .restorable(
+                    target,
+                    cluster.unwrap_or_default(),
+                    users.unwrap_or_default(),
+                )
                 .await,
         )
     }

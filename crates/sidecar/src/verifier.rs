@@ -12,6 +12,7 @@ use druid_backup::restore::verification::RestoreTest;
 use druid_backup::store::location::Location;
 use druid_common::files::scratch::{Scratch, Volume};
 use druid_common::files::writeback;
+use druid_core::backup::auth::{AuthLoss, UserNames};
 use druid_core::backup::listing::{Listing, Object};
 use druid_core::backup::names::Kind;
 use druid_core::backup::point::Target;
@@ -118,11 +119,12 @@ impl Verifier {
 
     /// Runs a test restore for a member of `cluster`. Returns `revision`, `point`, `cluster`, `base`, `deltas`,
     /// `writtenAt` of the last snapshot, and the database's `bytes`. Fails with [`NoSnapshot::Damaged`] if the content
-    /// of the store prevents the restore.
+    /// of the store prevents the restore. A `warning` reports the loss of any `current_users`.
     pub(crate) async fn restorable(
         &self,
         wanted: RestoreTarget,
         cluster: Option<ClusterId>,
+        current_users: Option<UserNames>,
     ) -> Result<Value, NoSnapshot> {
         self.run_exclusively(move |this, runtime, listing| {
             let timeline = match wanted.timeline {
@@ -150,7 +152,7 @@ impl Verifier {
                 "writtenAt": newest.key.name.created().time().to_string(),
                 "bytes": replayed.bytes,
                 "baseBytes": replayed.base.bytes,
-                "warning": replayed.time_warning.as_ref().map(ToString::to_string),
+                "warning": warning(&replayed, current_users.as_ref()),
             }))
         })
         .await
@@ -243,6 +245,17 @@ impl Verifier {
     }
 }
 
+/// Joins the warnings of a test restore into the one field that every operator copies to the task's status.
+fn warning(replayed: &Replayed, current_users: Option<&UserNames>) -> Option<String> {
+    let mut warnings = Vec::new();
+    if let (Some(current), Some(restored)) = (current_users, &replayed.users) {
+        warnings.extend(AuthLoss::between(current, restored).map(|loss| loss.to_string()));
+    }
+    warnings.extend(replayed.time_warning.as_ref().map(ToString::to_string));
+
+    (!warnings.is_empty()).then(|| warnings.join("; "))
+}
+
 /// Returns the last segment of an object's key.
 fn last(object: &Object) -> String {
     let key = object.key.to_string();
@@ -322,14 +335,18 @@ mod tests {
         });
         store.reached.acquire().await.unwrap().forget();
         assert_eq!(
-            verifier.restorable(RestoreTarget::default(), None).await,
+            verifier
+                .restorable(RestoreTarget::default(), None, None)
+                .await,
             Err(NoSnapshot::Busy)
         );
         assert_eq!(verifier.verify(FULL).await, Err(NoSnapshot::Busy));
         first.abort();
         assert!(first.await.unwrap_err().is_cancelled());
         assert_eq!(
-            verifier.restorable(RestoreTarget::default(), None).await,
+            verifier
+                .restorable(RestoreTarget::default(), None, None)
+                .await,
             Err(NoSnapshot::Busy)
         );
         store.gate.add_permits(100);
@@ -340,7 +357,9 @@ mod tests {
             }
         };
         assert!(matches!(read, Err(NoSnapshot::Failed(_))), "{read:?}");
-        let restorable = verifier.restorable(RestoreTarget::default(), None).await;
+        let restorable = verifier
+            .restorable(RestoreTarget::default(), None, None)
+            .await;
         assert!(
             matches!(restorable, Err(NoSnapshot::Damaged(_))),
             "{restorable:?}"
@@ -387,7 +406,7 @@ mod tests {
     async fn full_disk_is_not_reported_as_a_corrupt_backup() {
         let spool = tempfile::tempdir().unwrap();
         genuine(spool.path())
-            .restorable(RestoreTarget::default(), None)
+            .restorable(RestoreTarget::default(), None, None)
             .await
             .unwrap();
         let output = Command::new("sh")
@@ -410,7 +429,7 @@ mod tests {
     async fn in_the_child_there_is_no_room() {
         let spool = std::env::var(CRAMPED).unwrap();
         let tried = genuine(Path::new(&spool))
-            .restorable(RestoreTarget::default(), None)
+            .restorable(RestoreTarget::default(), None, None)
             .await;
         let Err(NoSnapshot::Failed(why)) = tried else {
             panic!("{tried:?}");

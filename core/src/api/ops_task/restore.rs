@@ -46,7 +46,7 @@ pub struct RestoreResult {
     /// Time of the first write that is rolled back, if the backups record it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub next_write: Option<String>,
-    /// Why the restored state may not be the requested one: the backups do not cover the time, or clocks disagree.
+    /// Why the restored state may not be the requested one: lost users or authentication, a gap, or wrong clocks.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub warning: Option<String>,
     /// Timeline that has the state from before the restore.

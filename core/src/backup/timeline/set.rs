@@ -247,6 +247,7 @@ impl Timelines {
             bumped_to,
             store_end: (newest.id, newest.last()),
             restored_at: None,
+            raft_index: None,
         }
     }
 

@@ -34,16 +34,20 @@ pub struct Cluster {
 
 impl Cluster {
     /// Returns whether the cluster can have had the revision `earlier` since it was bootstrapped. A raft entry adds at most
-    /// one revision, and a restore by any tool restarts the raft log.
+    /// one revision, and a restore by another tool restarts the raft log. druid may raise the index instead, but records
+    /// an origin.
     pub(super) fn log_reaches_back_to(&self, earlier: Revision) -> bool {
         self.revision.get().saturating_sub_unsigned(self.raft_index) <= earlier.get()
     }
 
     /// Returns whether druid has restored the cluster since the timeline started.
     fn is_restored_since(&self, timeline: &Timeline) -> bool {
-        self.author
-            .origin
-            .is_some_and(|it| timeline.origin() != Some(it))
+        let Some(origin) = self.author.origin else {
+            return false;
+        };
+        !timeline
+            .origin()
+            .is_some_and(|recorded| origin.is_recorded_as(recorded))
     }
 
     /// Returns the timeline and the revision that the cluster was restored from, unless a record already names that restore.

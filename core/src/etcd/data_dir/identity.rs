@@ -1,6 +1,6 @@
 //! The member and cluster IDs of a restored cluster. etcd derives an initial member's ID from its peer URLs and the
 //! cluster token, and the cluster ID from the member IDs. Members that are restored separately therefore form one
-//! cluster if and only if they use the same flags.
+//! cluster if and only if they use the same flags and start at the same raft index.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -35,6 +35,8 @@ pub struct NewMember {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InitialCluster {
     members: Vec<NewMember>,
+    /// How far the raft index is above the one that etcdutl would write.
+    index_offset: u64,
 }
 
 /// A cluster, and the member that owns the data directory.
@@ -168,6 +170,7 @@ impl InitialCluster {
         }
         Ok(Self {
             members: members.into_values().collect(),
+            index_offset: 0,
         })
     }
 
@@ -175,6 +178,7 @@ impl InitialCluster {
     pub(super) fn alone(member: NewMember) -> Self {
         Self {
             members: vec![member],
+            index_offset: 0,
         }
     }
 
@@ -183,10 +187,14 @@ impl InitialCluster {
         &self.members
     }
 
-    /// Returns the number of members. The WAL starts with one entry for each, so this is also the raft index of a
-    /// restored database.
+    /// Returns the number of members.
     pub fn count(&self) -> u64 {
         self.members.len() as u64
+    }
+
+    /// Returns the raft index of a restored database. The WAL starts with one entry for each member.
+    pub fn raft_index(&self) -> u64 {
+        self.count() + self.index_offset
     }
 
     /// Derives the cluster ID from the member IDs.
@@ -194,6 +202,10 @@ impl InitialCluster {
         let mut hash = Sha1::new();
         for member in &self.members {
             hash.update(member.id.0.to_be_bytes());
+        }
+        // A member at a higher index would acknowledge entries that it never stores, so its peers must reject it.
+        if self.count() > 1 && self.index_offset > 0 {
+            hash.update(self.index_offset.to_be_bytes());
         }
         ClusterId(first_number(&hash.finalize()))
     }
@@ -225,6 +237,14 @@ impl InitialCluster {
 }
 
 impl Identity {
+    /// Returns this identity in a cluster that starts at `raft_index`, or at the lowest possible index above it.
+    #[must_use]
+    pub fn starting_at(&self, raft_index: u64) -> Self {
+        let mut identity = self.clone();
+        identity.cluster.index_offset = raft_index.saturating_sub(self.cluster.count());
+        identity
+    }
+
     pub fn cluster(&self) -> &InitialCluster {
         &self.cluster
     }

@@ -89,7 +89,7 @@ pub fn rows(cluster: &InitialCluster) -> Vec<Row> {
 /// Returns the `meta` rows that record the raft position: `consistent_index` and `term`. A restored database also keeps
 /// the compaction marks, but neither `confState` nor `storageVersion`.
 pub fn meta_rows(cluster: &InitialCluster) -> [Row; 2] {
-    [("consistent_index", cluster.count()), ("term", TERM)]
+    [("consistent_index", cluster.raft_index()), ("term", TERM)]
         .map(|(key, number)| (key.as_bytes().to_vec(), number.to_be_bytes().to_vec()))
 }
 

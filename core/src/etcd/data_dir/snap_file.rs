@@ -20,7 +20,7 @@ pub fn name(term: u64, index: u64) -> String {
 /// Returns the name and content of the file that a restore writes.
 pub fn restore_snap(identity: &Identity) -> (String, Vec<u8>) {
     let cluster = identity.cluster();
-    let index = cluster.count();
+    let index = cluster.raft_index();
     snap(cluster, Position { term: TERM, index })
 }
 

@@ -1,5 +1,5 @@
 //! The framing of the WAL, and the WAL that a restore writes. That WAL is byte-identical to the output of etcd's own
-//! tools (3.5 and later) for the same flags.
+//! tools (3.5 and later) for the same flags, unless the raft index is raised.
 
 use super::TERM;
 use super::identity::{Identity, InitialCluster};
@@ -78,7 +78,7 @@ impl Records {
 /// [`SEGMENT_BYTES`] follow them.
 ///
 /// The initial members are written as WAL entries as well as to the `.snap` file, so the member can still start if that
-/// file is lost.
+/// file is lost. With a raised raft index it needs the file, like a follower that has received a snapshot.
 pub fn restore_wal(identity: &Identity) -> Vec<u8> {
     let (cluster, own) = (identity.cluster(), identity.own());
     let mut wal = Records::default();
@@ -102,9 +102,9 @@ pub fn restore_wal(identity: &Identity) -> Vec<u8> {
     }
     let voted = cluster.members().first().map_or(0, |first| first.id.0);
     let state = Message::default().number(1, TERM).number(2, voted);
-    wal.record(kind::STATE, &state.number(3, cluster.count()).done());
+    wal.record(kind::STATE, &state.number(3, cluster.raft_index()).done());
     let snapshot = Message::default()
-        .number(1, cluster.count())
+        .number(1, cluster.raft_index())
         .number(2, TERM);
     let snapshot = snapshot.bytes(3, &conf_state(cluster));
     wal.record(kind::SNAPSHOT, &snapshot.done());

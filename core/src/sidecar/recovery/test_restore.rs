@@ -38,7 +38,7 @@ pub struct Tested {
     pub point: Point,
     #[serde(flatten)]
     pub size: RestoreSize,
-    /// Why the point may not be the one that the user means.
+    /// Why the point may not be the one that the user means, and whether the restore drops users.
     pub warning: Option<String>,
     /// The restore tasks that have started timelines in the store.
     #[serde(default)]

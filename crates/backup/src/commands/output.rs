@@ -55,6 +55,10 @@ impl RestoreProgress {
 }
 
 impl Observer for RestoreProgress {
+    fn warn(&self, warning: &str) {
+        self.0.warn(warning);
+    }
+
     fn observe(&self, progress: Progress<'_>) -> io::Result<()> {
         if let Progress::Damaged(key, why) = progress {
             let print = || output::eprint_line(format_args!("skipped: {key}: {why}"));

@@ -75,7 +75,7 @@ pub async fn run(args: Args) -> ExitCode {
                 Format::Json => output::json(&report),
                 Format::Text => output::say(report.text()),
             }
-            for warning in &report.warnings {
+            for warning in &report.unlogged_warnings {
                 output::warn("restore", &format!("warning: {warning}"));
             }
             ExitCode::SUCCESS
@@ -149,10 +149,11 @@ async fn input(args: &Args, spool: &Path) -> Result<Input, Error> {
     } else if input.listing.timeline().record.is_none()
         && input.listing.timelines().populated().count() > 1
     {
-        tracing::warn!(
+        let warning = format!(
             "the record of timeline {} is unreadable; if another cluster has used this prefix, check `druid inspect` and specify --timeline",
             input.listing.timeline().id
         );
+        output::warn("restore", &warning);
     }
     Ok(input)
 }

@@ -20,6 +20,7 @@ use thiserror::Error;
 
 use super::database::{self, Replayed, RestoreError};
 use super::progress::{ObservedFile, Observer};
+use super::replaced;
 use super::source::RestoreSource;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,6 +31,8 @@ pub struct RestoreOptions {
     pub bump: Option<NonZeroU64>,
     /// See [`Plan::omits_users`].
     pub omits_users: bool,
+    /// `--raft-index`.
+    pub raft_index: Option<u64>,
 }
 
 impl Default for RestoreOptions {
@@ -38,6 +41,7 @@ impl Default for RestoreOptions {
             unknown_ttl: Plan::UNKNOWN_TTL,
             bump: None,
             omits_users: false,
+            raft_index: None,
         }
     }
 }
@@ -47,6 +51,8 @@ pub struct Restored {
     pub replayed: Replayed,
     /// Where the previous data directory was moved.
     pub aside: Option<PathBuf>,
+    /// The warnings that were logged before that directory was replaced.
+    pub announced: Vec<String>,
 }
 
 /// A failed restore leaves the existing data directory unchanged.
@@ -76,6 +82,10 @@ pub fn restore(
         omits_users: options.omits_users,
         ..plan(identity)
     };
+    if let Some(index) = options.raft_index {
+        plan.consistent_index = identity.starting_at(index).cluster().raft_index();
+        plan.raise_index_above = None;
+    }
     if let Some(amount) = options.bump {
         plan = plan.compacted(Some(Bump::By(amount)));
     }
@@ -96,9 +106,14 @@ pub fn restore(
     if let Some(newest) = newest.filter(|it| *it > replayed.report.revision) {
         building.leave_in_store(newest)?;
     }
-    let built = building.finish(identity)?;
+    let built = building.finish(&identity.starting_at(replayed.raft_index))?;
+    let announced = replaced::announce(into, &replayed, progress);
     let aside = built.swap_in(now)?;
-    Ok(Restored { replayed, aside })
+    Ok(Restored {
+        replayed,
+        aside,
+        announced,
+    })
 }
 
 /// Returns the default plan for a member of a new cluster.
@@ -106,7 +121,7 @@ pub(super) fn plan(identity: &Identity) -> Plan {
     let cluster = identity.cluster();
     Plan {
         members: members::rows(cluster).into_iter().collect(),
-        consistent_index: cluster.count(),
+        raise_index_above: Some(0),
         ..Plan::nobody()
     }
 }

@@ -9,11 +9,12 @@ use std::fs::File;
 use std::io;
 
 use druid_common::clock;
-use druid_core::backup::auth::AuthState;
+use druid_core::backup::auth::{AuthState, StoredUsers, UserNames};
 use druid_core::backup::listing::Chain;
 use druid_core::backup::names::Key;
 use druid_core::backup::origin::Origin;
 use druid_core::backup::point::{Point, TimeWarning};
+use druid_core::backup::raft_index::{StartInputs, highest_start, recorded_start};
 use druid_core::backup::replay::{Plan, Report};
 use druid_core::backup::restorable::{ReadSoFar, Refusal, Request, Route, Step};
 use druid_core::etcd::bolt::{DrainError, Sink};
@@ -48,6 +49,9 @@ pub struct Replayed {
     pub base: SnapshotSummary,
     /// The users and roles, which are those of the full snapshot.
     pub auth: Option<AuthState>,
+    pub users: Option<UserNames>,
+    /// The raft index of the new database.
+    pub raft_index: u64,
     /// Size of the new database.
     pub bytes: u64,
 }
@@ -176,14 +180,37 @@ fn follow(
         source.listing,
         plan.bump.and_then(|it| it.applied_to(chain.to)),
     );
+    let base_database = Database::of(&evidence.base(&chain.base, progress)?.file);
+    let auth = AuthState::of_database(base_database).ok();
+    let users = StoredUsers::of_database(base_database)
+        .ok()
+        .map(UserNames::from);
+
+    let raft_index = match plan.raise_index_above {
+        None => plan.consistent_index,
+        Some(elsewhere) => {
+            let in_base = recorded_start(Origin::of_database(base_database).unwrap_or_default());
+            let inputs = StartInputs {
+                members: plan.members.len() as u64,
+                has_users: !plan.omits_users
+                    && users.as_ref().is_some_and(|it| !it.names.is_empty()),
+                earlier_start: elsewhere.max(in_base).max(highest_start(listing)),
+                now: clock::now(),
+            };
+            inputs.start_index()
+        }
+    };
+
     // A database without members is a snapshot of the same cluster.
     let origin = (!plan.members.is_empty()).then(|| Origin {
         restored_at: (plan.members.len() == 1).then(clock::now),
+        raft_index: Some(raft_index),
         ..listing
             .timelines()
             .origin(listing.timeline(), chain.to, bumped_to)
     });
     let plan = &Plan {
+        consistent_index: raft_index,
         origin,
         ..plan.clone()
     };
@@ -196,7 +223,6 @@ fn follow(
     let selection = pass.select_rows(evidence.base(&chain.base, progress)?)?;
     let downloaded = evidence.take_base(&chain.base, progress)?;
     let base = downloaded.summary.clone();
-    let auth = AuthState::of_database(Database::of(&downloaded.file)).ok();
     let written = pass.write(downloaded, selection, into)?;
     let [before, after] = written.times;
     let point = Point {
@@ -216,6 +242,8 @@ fn follow(
         rows: written.rows,
         base,
         auth,
+        users,
+        raft_index,
         bytes: 0,
     })
 }

@@ -7,7 +7,8 @@ use druid_common::clock;
 use druid_core::backup::codec::Codec;
 use druid_core::backup::names::{Name, UnixSeconds};
 use druid_core::backup::point::fork::{self, ForkRefusal};
-use druid_core::backup::replay::Bump;
+use druid_core::backup::raft_index::highest_start;
+use druid_core::backup::replay::{Bump, Plan};
 use druid_core::backup::timeline::{Placement, Reason, TaskFingerprint, TimelineId};
 use druid_core::etcd::Revision;
 use druid_core::etcd::data_dir::Identity;
@@ -17,7 +18,9 @@ use jiff::Timestamp;
 use thiserror::Error;
 
 use super::data_dir::{self, RestoreDirError, Restored};
+use super::database::Replayed;
 use super::progress::Observer;
+use super::replaced;
 use super::source::RestoreSource;
 use super::upload::{self, UploadError};
 use crate::store::StoreError;
@@ -46,6 +49,22 @@ pub struct ForkLimits {
     pub bytes: Option<u64>,
     /// The minor version of etcd.
     pub version: Option<Minor>,
+}
+
+impl ForkLimits {
+    fn require_runnable(self, replayed: &Replayed) -> Result<(), ForkError> {
+        if let Some((written, runs)) = replayed.report.version.zip(self.version)
+            && runs < written
+        {
+            return Err(ForkError::NewerVersion { written, runs });
+        }
+        if self.bytes.is_some_and(|it| it < replayed.bytes) {
+            return Err(ForkError::TooLarge {
+                bytes: replayed.bytes,
+            });
+        }
+        Ok(())
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -97,20 +116,15 @@ pub fn restore(
     };
     let before = fork.destination.map(list).transpose()?.unwrap_or_default();
     let revision = fork::bumped_revision(source.listing, &before, fork.seen);
-    let plan = data_dir::plan(identity).compacted(Some(Bump::To(revision)));
+    let plan = Plan {
+        raise_index_above: Some(highest_start(&before)),
+        ..data_dir::plan(identity).compacted(Some(Bump::To(revision)))
+    };
     let building = into.begin().map_err(RestoreDirError::from)?;
     let replayed = data_dir::replay_verified(source, &plan, building.database(), progress)?;
-    if let Some((written, runs)) = replayed.report.version.zip(fork.limits.version)
-        && runs < written
-    {
-        return Err(ForkError::NewerVersion { written, runs });
-    }
-    if fork.limits.bytes.is_some_and(|it| it < replayed.bytes) {
-        return Err(ForkError::TooLarge {
-            bytes: replayed.bytes,
-        });
-    }
+    fork.limits.require_runnable(&replayed)?;
     let database = data_dir::reader(building.database())?;
+    let identity = &identity.starting_at(replayed.raft_index);
     // A volume that is too small must fail the restore before the store changes.
     let built = building.finish(identity).map_err(RestoreDirError::from)?;
 
@@ -146,9 +160,14 @@ pub fn restore(
         Ok(timeline.id)
     };
     let timeline = fork.destination.map(start_timeline).transpose()?;
+    let announced = replaced::announce(into, &replayed, progress);
     let aside = built.swap_in(clock::now()).map_err(RestoreDirError::from)?;
     Ok(Forked {
-        restored: Restored { replayed, aside },
+        restored: Restored {
+            replayed,
+            aside,
+            announced,
+        },
         timeline,
         revision,
     })

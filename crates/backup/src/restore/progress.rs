@@ -34,6 +34,10 @@ pub trait Observer {
         self.observe(Progress::Bytes(bytes))
     }
 
+    fn warn(&self, warning: &str) {
+        tracing::warn!("{warning}");
+    }
+
     /// Returns who else uses the volume of the temporary files.
     fn volume(&self) -> Volume {
         Volume::Idle
@@ -63,6 +67,10 @@ impl Observer for Unobserved {
 }
 
 impl Observer for Meter {
+    fn warn(&self, warning: &str) {
+        self.print_warning(warning);
+    }
+
     fn observe(&self, progress: Progress<'_>) -> io::Result<()> {
         match progress {
             Progress::Stage(activity, total) => self.start(activity, total),

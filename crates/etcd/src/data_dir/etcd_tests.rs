@@ -111,7 +111,8 @@ fn restore(cluster: &Cluster, node: &Node, source: &Source) -> DataDir {
     let whole = InitialCluster::parse(&cluster.initial(), cluster.token()).unwrap();
     let identity = whole
         .member(&node.name.as_str().into(), &node.peer_url)
-        .unwrap();
+        .unwrap()
+        .starting_at(1 << 50);
     let dir = DataDir::new(&node.data).unwrap();
     let building = dir.begin().unwrap();
     let database = restored_database(&source.database, &identity);

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use druid_core::sidecar::recovery::test_restore::PARTIAL;
 use test_support::etcd::Release;
+use test_support::etcd_gateway as gateway;
 use test_support::sidecar::Pods;
 use test_support::sidecar::backed::{delete, everything, kill_all, names};
 use test_support::workdir::succeed;
@@ -130,6 +131,27 @@ fn undo_of_a_restore_has_the_writes_that_no_snapshotter_stored() {
 
     it.execute(&rewind("undo", &outcome["previous"]), "done");
     assert_eq!(everything(it.member()), present);
+}
+
+#[test]
+fn test_restore_warns_about_dropped_users() {
+    let mut pods = with_store(V3_5_27, &[]);
+    let member = &mut pods.members[0];
+    member.start();
+    member.await_ready();
+    await_based(member);
+    let revision = put(member, "a", "1");
+    put(member, "a", "2");
+    ask(member, "/snapshot/delta");
+    let route = format!("/backup/restorable/point?revision={revision}");
+    assert_eq!(ask(member, &route)["warning"], Value::Null);
+
+    let user = json!({"name": "tenant", "options": {"no_password": true}});
+    gateway::call(&member.client_url(), "/v3/auth/user/add", &user);
+    until("the test restore warns", || {
+        let warning = ask(member, &route)["warning"].to_string();
+        warning.contains("drops 1 of etcd's users")
+    });
 }
 
 #[test]

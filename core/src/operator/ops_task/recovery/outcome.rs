@@ -84,7 +84,7 @@ impl TaskResult {
         let bump = match self.source_revision {
             Some(_) => format!("the revision was bumped to {started}"),
             None => {
-                "the revision was not bumped, so restart all clients that watch or cache revisions"
+                "the revision was not bumped, so restart all clients that watch or cache revisions, or log in with a password"
                     .to_owned()
             }
         };

@@ -5,6 +5,7 @@ use std::num::{NonZeroU32, NonZeroU64};
 use std::path::{Path, PathBuf};
 
 use clap::ArgAction::Set;
+use druid_core::backup::raft_index::MAX_START;
 
 use super::target::TargetArgs;
 use crate::commands::output::Format;
@@ -65,6 +66,11 @@ pub struct Args {
     #[arg(long, num_args = 0..=1, require_equals = true, default_value_t = false,
         default_missing_value = "true", action = Set, value_parser = druid_common::text::boolean, value_name = "BOOL")]
     mark_compacted: bool,
+    /// Raft index at which the cluster starts, the same for all members; 0 selects etcdutl's. Default: automatic.
+    ///
+    /// Clients with a simple token log in again only if it exceeds the raft index of the previous cluster.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(..=MAX_START))]
+    raft_index: Option<u64>,
     /// TTL in seconds for leases whose TTL is not recorded in the backup.
     #[arg(long, value_name = "SECONDS", default_value_t = RestoreOptions::default().unknown_ttl)]
     pub(super) lease_ttl: NonZeroU32,
@@ -132,6 +138,7 @@ impl Args {
             (None, true) => Err("--mark-compacted requires a --bump-revision above 0"),
             (Some(_), true) | (None, false) => Ok(RestoreOptions {
                 omits_users: false,
+                raft_index: self.raft_index,
                 unknown_ttl: self.lease_ttl,
                 bump,
             }),

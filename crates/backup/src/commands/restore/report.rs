@@ -20,6 +20,8 @@ pub(super) struct Report {
     revision: i64,
     /// The last revision that was taken from the backup.
     restored_revision: i64,
+    /// The raft index at which etcd starts.
+    raft_index: u64,
     timeline: Option<TimelineId>,
     /// When the restored revision was backed up.
     before: Option<Timestamp>,
@@ -45,7 +47,10 @@ pub(super) struct Report {
     wal_moved_aside: Option<PathBuf>,
     lost: Option<String>,
     alarms: Vec<String>,
-    pub(super) warnings: Vec<String>,
+    warnings: Vec<String>,
+    /// The warnings that the restore has not logged already.
+    #[serde(skip)]
+    pub(super) unlogged_warnings: Vec<String>,
 }
 
 /// Deltas that add less than this, or less than a tenth of the full snapshot, cause no warning.
@@ -92,6 +97,7 @@ impl Report {
         Self {
             revision: report.revision.get(),
             restored_revision: point.revision.get(),
+            raft_index: replayed.raft_index,
             timeline: is_store.then_some(point.timeline),
             before: point.before.filter(|_| is_store),
             after: point.after.filter(|_| is_store),
@@ -112,7 +118,8 @@ impl Report {
             wal_moved_aside,
             lost: replayed.lost.as_ref().map(ToString::to_string),
             alarms: report.alarms.iter().map(|it| format!("{it:?}")).collect(),
-            warnings: warnings(replayed),
+            warnings: [warnings(replayed), restored.announced.clone()].concat(),
+            unlogged_warnings: warnings(replayed),
         }
     }
 
@@ -167,6 +174,7 @@ impl Report {
         if let Some(timeline) = self.timeline {
             text.add(format_args!("  Timeline:              {timeline}"));
         }
+        text.add(format_args!("  Raft index:            {}", self.raft_index));
         if let Some(before) = self.before {
             text.add(format_args!(
                 "  Last restored change:  backed up at {before}"

@@ -290,8 +290,6 @@ async fn authentication_stays_on(release: Release) {
         "{refused:?}"
     );
     let etcd = etcd.with_login(Some(&login));
-    // The old cluster's token is invalid, and the client must replace it.
-    let _ = etcd.get(b"before", true, Duration::from_secs(1)).await;
     let values = keys(&etcd).await.into_values().map(|(value, _)| value);
     assert_eq!(values.collect::<Vec<_>>(), [b"2", b"1"]);
     assert_eq!(etcd.hash_kv(last, D).await.unwrap(), hash);

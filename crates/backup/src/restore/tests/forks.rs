@@ -10,11 +10,13 @@ use druid_etcd::data_dir::DataDir;
 use druid_etcd::{Keys, Kind, Kv};
 use test_support::etcd::Release;
 
+use super::super::data_dir::{RestoreOptions, restore};
 use super::super::fork::{self, Fork, ForkError, ForkLimits, Forked};
 use super::etcd::D;
 use super::member::{Member, WRITER};
 use super::*;
 use crate::tests::store::Failing;
+use crate::timelines::write_record;
 
 pub(super) fn to(destination: &Location, reason: Reason) -> Fork<'_> {
     Fork {
@@ -83,6 +85,40 @@ fn fork_becomes_current_and_keeps_the_abandoned_revisions() {
         refused.contains("are 20 (") && refused.contains("and 1000000070"),
         "{refused}"
     );
+}
+
+#[test]
+fn raft_index_passes_that_of_a_restore_with_a_fast_clock() {
+    const AHEAD: u64 = 1 << 52;
+    let fixture = backed_up();
+    let location = fixture.location();
+    let fork = to(&location, Reason::PointInTime);
+    let first = fixture.fork(at_revision(15), &fork).unwrap();
+
+    let mut timeline = fixture.listing().timeline().clone();
+    let origin = timeline.record.as_mut().unwrap().origin.as_mut().unwrap();
+    assert_eq!(origin.raft_index, Some(first.restored.replayed.raft_index));
+    origin.raft_index = Some(AHEAD);
+    fixture.runtime.block_on(async {
+        let key = timeline.record_key(&location.prefix);
+        location.store.delete(&key).await.unwrap();
+        write_record(&location, &timeline).await.unwrap();
+    });
+
+    // The record counts in the source of a restore, and in its destination.
+    let restored = fixture.source(&fixture.listing(), at_revision(15), |source| {
+        restore(
+            &source,
+            &identity(),
+            RestoreOptions::default(),
+            &fixture.data_dir(),
+            second(0),
+            &Unobserved,
+        )
+    });
+    assert!(restored.unwrap().replayed.raft_index > AHEAD);
+    let forked = backed_up().fork(at_revision(15), &fork).unwrap();
+    assert!(forked.restored.replayed.raft_index > AHEAD);
 }
 
 #[test]
