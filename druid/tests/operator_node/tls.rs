@@ -1,6 +1,7 @@
 //! TLS for clients, peers and sidecars, each with its own CA. Only the leader's sidecar receives snapshot requests.
 //! During a rolling update, Secrets are deleted and then recreated with new certificates from the same CA.
 
+mod combinations;
 pub(crate) mod managed;
 
 use std::time::Duration;
