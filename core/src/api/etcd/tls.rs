@@ -18,7 +18,7 @@ pub struct Tls {
     /// Secret with the server certificate and key (`tls.crt` and `tls.key`).
     #[serde(rename = "serverTLSSecretRef")]
     pub server: SecretReference,
-    /// Secret with the client certificate and key (`tls.crt` and `tls.key`).
+    /// Secret with the client certificate and key (`tls.crt` and `tls.key`). Defaults to `serverTLSSecretRef`.
     #[serde(rename = "clientTLSSecretRef", skip_serializing_if = "Option::is_none")]
     pub client: Option<SecretReference>,
 }
