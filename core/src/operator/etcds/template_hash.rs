@@ -44,9 +44,18 @@ pub fn template_hash(spec: &EtcdSpec) -> Result<TemplateHash, serde_json::Error>
 
 /// Returns the fingerprint of the pod spec in a StatefulSet as the API server stores it, with its images and with
 /// whatever mutating webhooks have added. It ignores the configuration checksum, which changes with the number of
-/// members.
+/// members, and the limits of etcd's readiness probe, which do not justify a restart.
 pub fn pod_spec_hash(set: &StatefulSet) -> Result<String, serde_json::Error> {
-    let pod = set.spec.as_ref().map(|it| &it.template.spec);
+    let mut pod = set.spec.as_ref().and_then(|it| it.template.spec.clone());
+
+    let mut containers = pod.iter_mut().flat_map(|pod| &mut pod.containers);
+    let etcd = containers.find(|container| container.name == "etcd");
+    if let Some(probe) = etcd.and_then(|container| container.readiness_probe.as_mut()) {
+        // The fingerprints that earlier versions have stored contain these values.
+        probe.failure_threshold = Some(5);
+        probe.timeout_seconds = Some(1);
+    }
+
     Ok(fingerprint(&serde_json::to_value(pod)?))
 }
 
@@ -142,6 +151,19 @@ mod tests {
             spec.pointer_mut(parent).unwrap()[name] = value;
             assert_eq!(of(spec), base, "{path}");
         }
+    }
+
+    #[test]
+    fn new_probe_limits_keep_the_stored_fingerprint() {
+        let pod = |failures: i32, timeout: i32| {
+            let probe = json!({ "failureThreshold": failures, "timeoutSeconds": timeout });
+            json!({ "containers": [{ "name": "etcd", "readinessProbe": probe }] })
+        };
+        let stored = fingerprint(&pod(5, 1));
+
+        let set = json!({ "spec": { "selector": {}, "template": { "spec": pod(2, 3) } } });
+        let set = serde_json::from_value(set).unwrap();
+        assert_eq!(pod_spec_hash(&set).unwrap(), stored);
     }
 
     #[test]
