@@ -6,10 +6,12 @@
 use std::fs::{File, TryLockError};
 use std::io;
 use std::path::Path;
+use std::time::Duration;
 
 use druid_core::sidecar::shutdown::SERVICE_REMOVAL_TIME;
 
-use crate::start_etcd::VOLUME_POLL_INTERVAL;
+/// How often `start-etcd` checks the volume for requests of the sidecar.
+pub(crate) const VOLUME_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Keeps the member out of the Service until it is dropped.
 #[derive(Debug)]

@@ -40,10 +40,7 @@ use shutdown::Etcd;
 use sidecar::Sidecar;
 use stderr::Stderr;
 
-use crate::out_of_service::OutOfService;
-
-/// How often the volume is checked for requests of the sidecar.
-pub(crate) const VOLUME_POLL_INTERVAL: Duration = Duration::from_millis(250);
+use crate::out_of_service::{OutOfService, VOLUME_POLL_INTERVAL};
 
 #[derive(Debug, Error)]
 enum StartError {
