@@ -42,7 +42,7 @@ pub struct Origin {
     pub store_end: (TimelineId, Option<Revision>),
     /// The time of a single member's restore. It also distinguishes restores from a file or an unchanged store.
     pub restored_at: Option<Timestamp>,
-    /// The [raft index](super::raft_index) at which the cluster started.
+    /// The [raft index](super::raft_index) at which the cluster started, unless it is etcdutl's.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub raft_index: Option<u64>,
 }

@@ -4,14 +4,12 @@
 //! the token up. A restored cluster must therefore start above every index of the cluster that it replaces. Otherwise
 //! the requests of that cluster's clients hang, and the clients never log in again.
 //!
-//! The last index of a lost cluster is unknown, so there are two upper bounds:
+//! The last index of a lost cluster is unknown. The time in microseconds is an upper bound, because no cluster commits a
+//! million entries per second. It stays below 2^53, so etcd's metrics and JSON tools show the index exactly. If the
+//! clock is behind the recorded start of an earlier cluster, the index is [`INDEX_BUMP`] above that start.
 //!
-//! - The time in microseconds, because no cluster commits a million entries per second. It also covers earlier restores
-//!   that left no trace, but only a single member can use it.
-//! - [`INDEX_BUMP`] above the start of every restored cluster that the backups record. Members that are restored
-//!   separately compute the same value, from any snapshot of one cluster.
-//!
-//! Both stay below 2^53, so etcd's metrics and JSON tools show the index exactly.
+//! Members that are restored separately, at different times or by different tools, must agree on the index. They keep
+//! etcdutl's unless the user specifies one.
 
 use jiff::Timestamp;
 
@@ -28,8 +26,6 @@ pub const MAX_START: u64 = 1 << 62;
 #[derive(Clone, Copy, Debug)]
 pub struct StartInputs {
     pub members: u64,
-    /// Whether the restored database has users.
-    pub has_users: bool,
     /// The highest known start index of an earlier cluster, or 0.
     pub earlier_start: u64,
     pub now: Timestamp,
@@ -37,18 +33,20 @@ pub struct StartInputs {
 
 impl StartInputs {
     pub fn start_index(self) -> u64 {
-        let bumped = self.earlier_start.saturating_add(INDEX_BUMP);
-
         if self.members > 1 {
-            // Without users, etcd ignores tokens. etcdutl's index then lets other tools restore some of the members.
-            return if self.has_users { bumped } else { self.members };
+            return self.members;
         }
 
         match u64::try_from(self.now.as_microsecond()) {
             Ok(clock) if clock > self.earlier_start.max(INDEX_BUMP) => clock,
-            Ok(_) | Err(_) => bumped,
+            Ok(_) | Err(_) => self.earlier_start.saturating_add(INDEX_BUMP),
         }
     }
+}
+
+/// Returns whether a start index exceeds every index of a cluster that was never restored.
+pub fn is_raised(start_index: u64) -> bool {
+    start_index >= INDEX_BUMP
 }
 
 /// Returns the start index in an origin, or 0. A corrupt record must not exhaust the range of indexes.
@@ -75,7 +73,6 @@ mod tests {
     fn inputs(members: u64, earlier_start: u64, second: i64) -> StartInputs {
         StartInputs {
             members,
-            has_users: true,
             earlier_start,
             now: Timestamp::from_second(second).unwrap(),
         }
@@ -97,16 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn several_members_agree_at_any_time() {
-        for second in [0, NOW] {
-            assert_eq!(inputs(3, 7, second).start_index(), 7 + INDEX_BUMP);
-        }
-    }
-
-    #[test]
-    fn several_members_without_users_start_as_with_etcdutl() {
-        let mut inputs = inputs(3, INDEX_BUMP, NOW);
-        inputs.has_users = false;
-        assert_eq!(inputs.start_index(), 3);
+    fn several_members_start_as_with_etcdutl() {
+        assert_eq!(inputs(3, INDEX_BUMP, NOW).start_index(), 3);
     }
 }

@@ -119,18 +119,14 @@ async fn separately_restored_members_share_a_higher_raft_index() {
     let mut cluster = prepare(Release::V3_5_27, 3);
     start(&mut cluster);
     enable_authentication(&cluster).await;
-    let first = save(&cluster).await;
-    assert_login_survives(&mut cluster, first.path(), &[]).await;
-    let second = save(&cluster).await;
-    assert_login_survives(&mut cluster, second.path(), &[]).await;
-
-    // The first file has no record of the restores since.
-    assert_login_survives(&mut cluster, first.path(), &["--raft-index=9000000000000"]).await;
+    let backup = save(&cluster).await;
+    assert_login_survives(&mut cluster, backup.path(), &["--raft-index=9000000000000"]).await;
 
     // A member that is restored without the flag warns, and cannot join the others.
     cluster.nodes.iter_mut().for_each(Node::kill);
-    let output = restore(first.path(), &cluster, &cluster.nodes[0], &[]);
+    let output = restore(backup.path(), &cluster, &cluster.nodes[0], &[]);
     assert!(stderr(&output).contains("--raft-index"), "{output:?}");
+    assert_eq!(json(&output)["raft_index"], 3, "etcdutl's index");
     let cluster_id = |node: &Node| {
         DataDir::new(&node.data)
             .unwrap()

@@ -186,14 +186,13 @@ fn follow(
         .ok()
         .map(UserNames::from);
 
+    let members = plan.members.len() as u64;
     let raft_index = match plan.raise_index_above {
         None => plan.consistent_index,
         Some(elsewhere) => {
             let in_base = recorded_start(Origin::of_database(base_database).unwrap_or_default());
             let inputs = StartInputs {
-                members: plan.members.len() as u64,
-                has_users: !plan.omits_users
-                    && users.as_ref().is_some_and(|it| !it.names.is_empty()),
+                members,
                 earlier_start: elsewhere.max(in_base).max(highest_start(listing)),
                 now: clock::now(),
             };
@@ -204,7 +203,7 @@ fn follow(
     // A database without members is a snapshot of the same cluster.
     let origin = (!plan.members.is_empty()).then(|| Origin {
         restored_at: (plan.members.len() == 1).then(clock::now),
-        raft_index: Some(raft_index),
+        raft_index: (raft_index > members).then_some(raft_index),
         ..listing
             .timelines()
             .origin(listing.timeline(), chain.to, bumped_to)

@@ -2,7 +2,7 @@
 
 use druid_common::files::read_at::FileAt;
 use druid_core::backup::auth::{AuthLoss, StoredUsers, UserNames};
-use druid_core::backup::database::consistent_index;
+use druid_core::backup::raft_index::is_raised;
 use druid_etcd::data_dir::DataDir;
 
 use super::database::Replayed;
@@ -23,33 +23,33 @@ pub fn users(dir: &DataDir) -> Option<UserNames> {
 
 /// Logs and returns the effects on authentication that replacing `dir` will have.
 pub(super) fn announce(dir: &DataDir, replayed: &Replayed, progress: &dyn Observer) -> Vec<String> {
-    let mut warnings = Vec::new();
-    let (Some(current), Some(restored)) = (users(dir), &replayed.users) else {
-        return warnings;
-    };
-
-    if let Some(loss) = AuthLoss::between(&current, restored) {
-        warnings.push(match loss.dropped_users.as_slice() {
-            [] => loss.to_string(),
-            names => format!("{loss} (dropped: {})", names.join(", ")),
-        });
-    }
-
-    if current.is_enabled
-        && let Ok(database) = FileAt::open(&dir.database())
-        && let Ok(reached) = consistent_index(&database)
-        && reached > replayed.raft_index
-    {
-        let warning = format!(
-            "the restored cluster starts at raft index {}, but the replaced data had reached {reached}, so requests with \
-             its simple tokens can hang; restart the clients, or restore every member with a much higher --raft-index",
-            replayed.raft_index
-        );
-        warnings.push(warning);
-    }
+    let warnings: Vec<_> = [dropped_users(dir, replayed), hanging_tokens(replayed)]
+        .into_iter()
+        .flatten()
+        .collect();
 
     for warning in &warnings {
         progress.warn(warning);
     }
     warnings
+}
+
+fn dropped_users(dir: &DataDir, replayed: &Replayed) -> Option<String> {
+    let loss = AuthLoss::between(&users(dir)?, replayed.users.as_ref()?)?;
+    Some(match loss.dropped_users.as_slice() {
+        [] => loss.to_string(),
+        names => format!("{loss} (dropped: {})", names.join(", ")),
+    })
+}
+
+fn hanging_tokens(replayed: &Replayed) -> Option<String> {
+    let index = replayed.raft_index;
+    if !replayed.users.as_ref()?.is_enabled || is_raised(index) {
+        return None;
+    }
+    Some(format!(
+        "authentication is enabled and the restored cluster starts at raft index {index}, so requests with an earlier \
+         simple token can hang; restart the clients that log in with a password, or restore every member with the same \
+         --raft-index, such as the output of `date +%s000000`"
+    ))
 }

@@ -66,9 +66,10 @@ pub struct Args {
     #[arg(long, num_args = 0..=1, require_equals = true, default_value_t = false,
         default_missing_value = "true", action = Set, value_parser = druid_common::text::boolean, value_name = "BOOL")]
     mark_compacted: bool,
-    /// Raft index at which the cluster starts, the same for all members; 0 selects etcdutl's. Default: automatic.
+    /// Raft index at which the cluster starts, the same for all members; 0 selects etcdutl's.
     ///
-    /// Clients with a simple token log in again only if it exceeds the raft index of the previous cluster.
+    /// Clients with a simple token log in again only if it exceeds the raft index of the previous cluster. Default: the
+    /// time in microseconds for a single member, and 0 for several.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(..=MAX_START))]
     raft_index: Option<u64>,
     /// TTL in seconds for leases whose TTL is not recorded in the backup.
