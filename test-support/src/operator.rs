@@ -3,6 +3,7 @@
 //! Concurrent tests share one node and one operator. Each test has its own namespace, and its Etcds select their
 //! version in the spec, so that one test can change the feature gate without affecting the others.
 
+pub mod api_server;
 pub mod audit;
 pub mod etcd;
 pub mod gardener;

@@ -1,5 +1,6 @@
 //! A minimal etcd gRPC client. The members of an Etcd do not serve the JSON gateway.
 
+use std::collections::BTreeMap;
 use std::hash::{BuildHasher as _, RandomState};
 use std::net::IpAddr;
 use std::time::Duration;
@@ -46,6 +47,8 @@ struct Range {
 struct KeyValue {
     #[prost(bytes = "vec", tag = "1")]
     key: Vec<u8>,
+    #[prost(int64, tag = "3")]
+    mod_revision: i64,
     #[prost(bytes = "vec", tag = "5")]
     value: Vec<u8>,
 }
@@ -211,6 +214,21 @@ fn fill_as(writer: u8, address: &Address, bytes: u64) {
 
 /// Returns all keys with this prefix and their values, using a linearizable read.
 pub async fn beginning(channel: &Channel, prefix: &str) -> Result<Vec<(String, String)>, Status> {
+    let all = range(channel, prefix).await?.into_iter();
+    Ok(all.map(|it| (text(it.key), text(it.value))).collect())
+}
+
+/// Returns all keys with this prefix and the revisions of their last changes, using a linearizable read.
+pub fn mod_revisions(address: &Address, prefix: &str) -> Result<BTreeMap<String, i64>, Status> {
+    let all = block(async { range(&address.channel(), prefix).await })?.into_iter();
+    Ok(all.map(|it| (text(it.key), it.mod_revision)).collect())
+}
+
+fn text(bytes: Vec<u8>) -> String {
+    String::from_utf8(bytes).unwrap()
+}
+
+async fn range(channel: &Channel, prefix: &str) -> Result<Vec<KeyValue>, Status> {
     let mut range_end = prefix.as_bytes().to_vec();
     *range_end.last_mut().unwrap() += 1;
     let request = Range {
@@ -218,9 +236,7 @@ pub async fn beginning(channel: &Channel, prefix: &str) -> Result<Vec<(String, S
         range_end,
     };
     let answer: Ranged = call(channel, "/etcdserverpb.KV/Range", request).await?;
-    let text = |bytes| String::from_utf8(bytes).unwrap();
-    let all = answer.kvs.into_iter();
-    Ok(all.map(|it| (text(it.key), text(it.value))).collect())
+    Ok(answer.kvs)
 }
 
 /// Returns the version that a member reports.

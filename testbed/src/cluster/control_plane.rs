@@ -24,6 +24,7 @@ const READY_WITHIN: Duration = Duration::from_mins(4);
 pub(crate) const POLL_EVERY: Duration = Duration::from_millis(300);
 /// The time that a component has to exit after its stdin is closed.
 const ENDED_WITHIN: Duration = Duration::from_secs(5);
+const CONTROLLER_MANAGER: &str = "kube-controller-manager";
 
 #[derive(Debug, Error)]
 pub enum ControlPlaneError {
@@ -317,16 +318,21 @@ impl ControlPlane {
 
     /// Adds kube-controller-manager. Without a scheduler and a node, pods stay `Pending`.
     pub fn start_controllers(&mut self) -> Result<(), ControlPlaneError> {
-        let name = "kube-controller-manager";
-        let arguments = vec![
+        self.start_controllers_with(&["--leader-elect=false"])
+    }
+
+    /// Adds kube-controller-manager with these flags.
+    pub fn start_controllers_with(&mut self, flags: &[&str]) -> Result<(), ControlPlaneError> {
+        let name = CONTROLLER_MANAGER;
+        let mut arguments = vec![
             flag("--kubeconfig", &self.layout.kubeconfig())?,
             flag(
                 "--service-account-private-key-file",
                 &self.layout.key(pki::SERVICE_ACCOUNT),
             )?,
-            "--leader-elect=false".to_owned(),
             "--secure-port=0".to_owned(),
         ];
+        arguments.extend(flags.iter().copied().map(str::to_owned));
         let component = Component {
             name,
             program: self.tools.kubernetes.join(name),
@@ -335,6 +341,12 @@ impl ControlPlane {
         self.running
             .push((name, component.leashed(&self.tools.leash(), &self.layout)?));
         Ok(())
+    }
+
+    pub fn are_controllers_running(&mut self) -> bool {
+        self.running.iter_mut().any(|(name, child)| {
+            *name == CONTROLLER_MANAGER && matches!(child.try_wait(), Ok(None))
+        })
     }
 
     fn launch(plan: &Plan, components: &[Component]) -> Result<Self, ControlPlaneError> {
