@@ -1,7 +1,6 @@
 //! End-to-end tests of the operator on a real node: upgrades, rollbacks, faults and recovery.
 
 mod alone;
-mod api_server;
 mod auth;
 mod clone;
 mod copies;

@@ -1,6 +1,7 @@
 //! Tests that stop, crash or reconfigure the operator, or that change the node. The test suite runs them sequentially
 //! on a separate node.
 
+mod api_server;
 mod certificates;
 mod crashes;
 mod dead_node;

@@ -7,6 +7,7 @@ use assert_cmd::cargo::cargo_bin;
 use tempfile::TempDir;
 
 use test_support::docs::{Block, blocks};
+use test_support::operator::api_server::ApiServer;
 use test_support::operator::etcd::{self, Address, Tls};
 use test_support::operator::namespace::{Namespace, condition};
 use test_support::operator::writer::Writer;
@@ -93,19 +94,39 @@ pub(crate) fn backed_up(ns: &Namespace) -> Writer {
 }
 
 #[test]
-fn plugin_and_upgrade_guides_lose_no_write_and_keep_an_api_server_running() {
+fn plugin_guide_loses_no_write() {
     let Some(operator) = Operator::shared() else {
         return;
     };
     let _shared = Operator::share();
-    let ns = Namespace::new(operator, "guide-upgrade");
+    let ns = Namespace::new(operator, "guide-plugin");
     let (writer, shell) = (backed_up(&ns), Shell::new(&ns));
     let report = shell.output("kubectl druid switch-back main 2>&1");
     assert!(report.contains("stored a full snapshot"), "{report}");
     shell.follow(blocks("guides/plugin.md"));
     shell.follow(blocks("reference/concurrency.md"));
     ns.await_ready("main");
-    super::api_server::serves_during(&ns, || shell.follow(blocks("guides/upgrade.md")));
+    writer.finish();
+}
+
+#[test]
+#[ignore = "slow: `alone::api_server` upgrades and rolls back under an API server in CI"]
+fn upgrade_guide_loses_no_write_and_keeps_an_api_server_running() {
+    let Some(operator) = Operator::shared() else {
+        return;
+    };
+    let _shared = Operator::share();
+    let ns = Namespace::new(operator, "guide-upgrade");
+    let writer = backed_up(&ns);
+    let shell = Shell::new(&ns);
+    let writes_per_second = 5;
+    let mut server = ApiServer::start(&ns, "main", None, writes_per_second);
+
+    let report = server.measure(|| shell.follow(blocks("guides/upgrade.md")));
+    println!("{report}");
+    server.finish();
+
+    assert!(report.ended_watches.is_empty(), "{report}");
     ns.await_release("main", OLD);
     assert!(!ns.versions("main", None).contains(NEW));
     writer.finish();

@@ -44,7 +44,7 @@ pub(crate) fn address(ns: &Namespace, tls: Tls) -> Address {
 }
 
 /// A changed pod makes kubelet refresh its volumes, which otherwise takes up to 90 seconds.
-fn refresh_volumes(ns: &Namespace, marker: &str) {
+pub(crate) fn refresh_volumes(ns: &Namespace, marker: &str) {
     ns.kubectl(&["annotate", "pods", "--all", &format!("{marker}=true")]);
 }
 
