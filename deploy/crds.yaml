@@ -492,7 +492,9 @@ spec:
                     description: "TLS configuration of the sidecar's HTTP API. Default: TLS is disabled."
                     properties:
                       clientTLSSecretRef:
-                        description: Secret with the client certificate and key (`tls.crt` and `tls.key`). Defaults to `serverTLSSecretRef`.
+                        description: >-
+                          Secret with the client certificate and key (`tls.crt` and `tls.key`). Defaults
+                          to `serverTLSSecretRef`.
                         properties:
                           name:
                             description: Name of the Secret.
@@ -899,7 +901,9 @@ spec:
                     description: "TLS configuration for client traffic. Default: TLS is disabled."
                     properties:
                       clientTLSSecretRef:
-                        description: Secret with the client certificate and key (`tls.crt` and `tls.key`). Defaults to `serverTLSSecretRef`.
+                        description: >-
+                          Secret with the client certificate and key (`tls.crt` and `tls.key`). Defaults
+                          to `serverTLSSecretRef`.
                         properties:
                           name:
                             description: Name of the Secret.
