@@ -624,6 +624,26 @@ fn member_down_is_reported_with_quorum() {
 }
 
 #[test]
+fn one_unready_pod_is_expected_during_a_defragmentation() {
+    let unready = |ordinal| {
+        let mut pod = pod(ordinal);
+        pod["status"]["conditions"] = json!([{ "type": "Ready", "status": "False" }]);
+        pod
+    };
+    for (task_state, last_pod, warnings) in [
+        ("InProgress", pod(2), 0),
+        ("InProgress", unready(2), 2),
+        ("Succeeded", pod(2), 1),
+    ] {
+        let mut seen = healthy();
+        seen.pods = found(json!([pod(0), unready(1), last_pod]));
+        seen.tasks = found(json!([task("d", 5, &defrag(), &state(task_state, ""))]));
+        let report = diagnose(&seen, now());
+        assert_eq!(codes(&report), vec!["PodNotReady"; warnings]);
+    }
+}
+
+#[test]
 fn bad_versions_are_reported() {
     let of = |version: &str| {
         let mut seen = healthy();

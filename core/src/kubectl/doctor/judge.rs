@@ -310,6 +310,11 @@ impl Judge {
         let all = &report.members;
         let down = all.iter().filter(|it| it.is_down()).count();
         let spare = (all.len().saturating_sub(1) / 2).saturating_sub(down);
+
+        // A defragmentation takes one pod at a time out of the client Service.
+        let unready = all.iter().filter(|it| it.pod_ready == Some(false)).count();
+        let is_expected = unready == 1 && tasks::is_defragmenting(&report.tasks);
+
         for member in all.iter().filter(|it| !it.is_replacing) {
             match &member.serves {
                 Answered::Known(false) if quorate => self.add(
@@ -322,7 +327,7 @@ impl Judge {
                     },
                     report.cluster.how.clone(),
                 ),
-                Answered::Known(true) if member.pod_ready == Some(false) => {
+                Answered::Known(true) if member.pod_ready == Some(false) && !is_expected => {
                     let state = match &member.pod_state {
                         Answered::Known(state) | Answered::Unknown(state) => state.clone(),
                     };

@@ -59,6 +59,17 @@ pub(super) fn findings(rows: &[TaskRow], now: Timestamp) -> Vec<(Finding, Eviden
     found
 }
 
+/// Returns whether a task that defragments the members is in progress.
+pub(super) fn is_defragmenting(tasks: &Answered<Vec<TaskRow>>) -> bool {
+    let Answered::Known(rows) = tasks else {
+        return false;
+    };
+    rows.iter()
+        .filter(|row| row.state.as_deref().and_then(State::parse) == Some(State::InProgress))
+        .filter_map(|row| row.maintenance.as_ref())
+        .any(|maintenance| maintenance.defragment)
+}
+
 fn is_old(row: &TaskRow, now: Timestamp) -> bool {
     let created = row.created.as_ref().and_then(Time::at);
     created.is_some_and(|it| now.duration_since(it) > MAX_UNPROCESSED_AGE)
