@@ -165,7 +165,7 @@ pub enum TaskFailure {
     )]
     Repeated(String),
     /// A maintenance step failed.
-    #[error("{step}: {why}; check the etcd log, and create a new task")]
+    #[error("{step}: {why}; if the task fails, check the etcd log and create a new task")]
     Step { step: String, why: String },
     #[error("cannot create the compaction Job: {0}")]
     JobNotCreated(String),
