@@ -149,7 +149,7 @@ async fn start(args: &Args) -> Result<u8, StartError> {
         }
     };
     let settings = Settings::parse(&prepared)?;
-    let config = files.write_config(&settings.complete(&prepared)?)?;
+    let config = files.write_config(&settings.file)?;
     files::protect_data(&settings.data_dir)?;
     files.remove_marker()?;
     files::clear_set_back(&settings.data_dir)?;

@@ -27,6 +27,8 @@ pub(crate) struct Settings {
     pub(crate) server_pair: Option<(PathBuf, PathBuf)>,
     /// Whether the cluster has other members at the start of etcd.
     pub(crate) has_peers: bool,
+    /// The file that etcd starts with.
+    pub(crate) file: Vec<u8>,
 }
 
 impl Settings {
@@ -36,35 +38,35 @@ impl Settings {
             let text = config.pointer(pointer)?.as_str()?;
             (!text.is_empty()).then(|| PathBuf::from(text))
         };
+        let data_dir = path("/data-dir").ok_or(SettingsError::NoDataDir)?;
         let cert = path("/client-transport-security/cert-file");
         let key = path("/client-transport-security/key-file");
         let ca = path("/client-transport-security/trusted-ca-file")
             .or_else(|| path("/client-transport-security/server-ca-file"));
+        let client_tls = cert.is_some();
+        let has_peers = MountedConfig::new(config.clone()).is_ok_and(|file| file.several());
+
+        let mut completed = config.clone();
+        translate_skip_san(&mut completed);
+        // The wait for open watches would prolong the outage of a single member.
+        if client_tls && has_peers {
+            enable_disconnected_gateway(&mut completed);
+        }
+        let file = if completed == config {
+            yaml.to_vec()
+        } else {
+            // JSON is valid YAML.
+            format!("{completed:#}\n").into_bytes()
+        };
+
         Ok(Self {
-            data_dir: path("/data-dir").ok_or(SettingsError::NoDataDir)?,
-            client_tls: cert.is_some(),
+            data_dir,
+            client_tls,
             server_pair: cert.zip(key).filter(|_| ca.is_some()),
             ca,
-            has_peers: MountedConfig::new(config).is_ok_and(|file| file.several()),
+            has_peers,
+            file,
         })
-    }
-
-    /// Returns the file that etcd starts with.
-    pub(crate) fn complete(&self, yaml: &[u8]) -> Result<Vec<u8>, SettingsError> {
-        let original = parse_yaml(yaml)?;
-        let mut config = original.clone();
-
-        translate_skip_san(&mut config);
-        // The wait for open watches would prolong the outage of a single member.
-        if self.client_tls && self.has_peers {
-            enable_disconnected_gateway(&mut config);
-        }
-
-        if config == original {
-            return Ok(yaml.to_vec());
-        }
-        // JSON is valid YAML.
-        Ok(format!("{config:#}\n").into_bytes())
     }
 }
 
@@ -100,6 +102,7 @@ mod tests {
             ca: Some("/ca".into()),
             server_pair: Some(("/c".into(), "/k".into())),
             has_peers: false,
+            file: yaml.to_vec(),
         };
         assert_eq!(Settings::parse(yaml).unwrap(), expected);
         let plain = Settings::parse(b"data-dir: /d\n").unwrap();
@@ -116,7 +119,7 @@ mod tests {
                 "enable-grpc-gateway": has_gateway,
             });
             let file = file.to_string().into_bytes();
-            Settings::parse(&file).unwrap().complete(&file).unwrap() != file
+            Settings::parse(&file).unwrap().file != file
         };
         assert!(is_changed("a=http://a,b=http://b", "/c", false));
         assert!(!is_changed("a=http://a,a=http://b", "/c", false));
@@ -135,16 +138,16 @@ mod tests {
     fn skipping_san_verification_adds_one_key_and_keeps_all_others() {
         let file = |skip: bool| {
             format!(
-                "auto-compaction-retention: \"1000\"\nquota-backend-bytes: 8589934592\n\
+                "data-dir: /d\nauto-compaction-retention: \"1000\"\nquota-backend-bytes: 8589934592\n\
                  next-cluster-version-compatible: true\n\
                  peer-transport-security:\n  skip-client-san-verification: {skip}\n"
             )
             .into_bytes()
         };
-        let settings = Settings::parse(b"data-dir: /d").unwrap();
-        assert_eq!(settings.complete(&file(false)).unwrap(), file(false));
-        let translated = settings.complete(&file(true)).unwrap();
+        assert_eq!(Settings::parse(&file(false)).unwrap().file, file(false));
+        let translated = Settings::parse(&file(true)).unwrap().file;
         let expected = json!({
+            "data-dir": "/d",
             "auto-compaction-retention": "1000",
             "quota-backend-bytes": 8_589_934_592_u64,
             "next-cluster-version-compatible": true,
