@@ -136,8 +136,8 @@ fn set_up(release: Release) -> (Pods, Authority, Authority) {
     let etcd = issue(&etcd_ca, &dir, "etcd");
     let client = issue(&etcd_ca, &dir, "client");
     let sidecar = issue(&sidecar_ca, &dir, "sidecar");
-    let https_url = pods.members[0].client_url().replace("http://", "https://");
-    pods.mounted["advertise-client-urls"]["a-0"] = json!([https_url]);
+    pods.members[0].client_tls = true;
+    pods.mount(1);
     pods.mounted["enable-grpc-gateway"] = json!(true);
     pods.mounted["client-transport-security"] = json!({
         "auto-tls": false, "client-cert-auth": true, "trusted-ca-file": etcd_ca_file,
@@ -145,19 +145,8 @@ fn set_up(release: Release) -> (Pods, Authority, Authority) {
     });
     pods.write_mounted();
     let member = &mut pods.members[0];
-    let listen = fs::read_to_string(member.home.join("mounted.yaml")).unwrap();
-    let plain = format!("\"listen-client-urls\":\"{}\"", member.client_url());
-    let secure = format!("\"listen-client-urls\":\"{https_url}\"");
-    assert!(listen.contains(&plain));
-    fs::write(
-        member.home.join("mounted.yaml"),
-        listen.replace(&plain, &secure),
-    )
-    .unwrap();
     let flag = |name: &str, value: &Path| format!("--{name}={}", value.display());
-    member.service.clone_from(&https_url);
     member.server_args = vec![
-        format!("--endpoints={https_url}"),
         flag("cacert", &etcd_ca_file),
         flag("cert", &client.0),
         flag("key", &client.1),
