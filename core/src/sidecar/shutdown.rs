@@ -27,6 +27,9 @@ pub const SERVICE_REMOVAL_TIME: Duration = Duration::from_secs(
     (PROBE_PERIOD_SECONDS * PROBE_FAILURE_THRESHOLD + PROPAGATION_SECONDS) as u64,
 );
 
+/// The limit for finding a successor and transferring leadership to it.
+pub const TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// The status that another member has reported to a leader that is stopping.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Candidate {

@@ -72,14 +72,12 @@ pub(super) fn restorer(
     })
 }
 
-/// Spawns the store's background tasks. Does nothing without `--storage-provider`. `end` is the timeout of the final
-/// delta snapshot.
+/// Spawns the store's background tasks. Does nothing without `--storage-provider`.
 pub(super) fn services(
     args: &Args,
     shared: &Shared,
     restorer: Restorer,
     bootstrap: Option<Bootstrap>,
-    end: Duration,
     tasks: &mut JoinSet<()>,
 ) -> Result<BackupServices, StoredError> {
     let Some((provider, location)) = args.store.flags().provider.zip(restorer.own_store.clone())
@@ -114,7 +112,6 @@ pub(super) fn services(
     let deadlines = Deadlines {
         full: full_deadline(args),
         quick: args.etcd_connection_timeout.0,
-        end,
         rpo,
     };
     if args.secondary_backup_sync_enabled {

@@ -11,6 +11,8 @@ use thiserror::Error;
 
 /// The minimum interval between checks for changed certificate files.
 const RELOAD_CHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// The local member returns its member list without a quorum.
+const MEMBER_LIST_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Error)]
 pub enum ClientsError {
@@ -82,6 +84,14 @@ impl Clients {
             Some(path) => local.with_database(path.clone()),
             None => local,
         }
+    }
+
+    /// Returns whether the clients of the local member can move to another. The mounted configuration cannot show that:
+    /// it lags behind scaling, and it also lists members that have not joined.
+    pub(crate) async fn has_other_voters(&self) -> Result<bool, etcd::Error> {
+        let members = self.local().member_list(MEMBER_LIST_TIMEOUT).await?;
+        let voters = members.iter().filter(|member| !member.learner);
+        Ok(voters.count() > 1)
     }
 
     /// Returns one client per cluster endpoint.

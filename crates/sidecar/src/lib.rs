@@ -39,6 +39,7 @@ pub(crate) mod relay;
 mod restorer;
 mod secondary;
 mod seed;
+mod shutdown;
 mod snapshot_metrics;
 mod snapshots;
 pub mod start_etcd;
@@ -55,14 +56,11 @@ use druid_common::web::serve::certificate_error::CertificateError;
 use druid_common::web::serve::tls::Certificates;
 use druid_core::sidecar::handshake::Status;
 use druid_core::sidecar::initialize::{LeaseInstruction, Mode};
-use druid_core::sidecar::shutdown::SERVICE_REMOVAL_TIME;
 use druid_core::sidecar::{config_file, continuity};
 use druid_etcd::data_dir::{DataDir, DataDirError};
-use druid_etcd::shutdown::DRAIN_TIME;
 use druid_etcd::{Endpoint, Login, Tls};
 use serde_json::json;
 use thiserror::Error;
-use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
 
@@ -83,13 +81,6 @@ use members::Members;
 use metrics::SharedMetrics;
 use mounted_config::{MountedError, Source};
 use parts::Snapshots;
-
-/// The timeout of the final delta snapshot. The pod's termination grace period is 30 s.
-const FINAL_DELTA_TIMEOUT: Duration = Duration::from_secs(24);
-/// How long the shutdown waits for the snapshotter to exit.
-const SNAPSHOTTER_STOP_TIMEOUT: Duration = Duration::from_secs(26);
-/// How long the shutdown waits for the final update of the snapshot Leases.
-const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A forwarded snapshot request gets this much more time than the snapshot itself.
 const FORWARDING_MARGIN: Duration = Duration::from_secs(10);
@@ -268,13 +259,17 @@ pub async fn serve(args: &Args) -> Result<ExitCode, ServerError> {
     }
     tracing::info!(port = args.server_port, "serving");
     let server = tokio::spawn(serve::serve(listener, certificates, api, stopped));
-    until_stopped(&stop).await?;
+
+    shutdown::await_signal()
+        .await
+        .map_err(ServerError::Signals)?;
+    stop.send_replace(true);
     if let Some(snapshots) = snapshots {
-        shared.await_last_writes().await;
-        flush(snapshots.as_ref()).await;
+        let role = shared.leadership.borrow().clone();
+        shutdown::back_up_last_writes(snapshots.as_ref(), &shared.clients, role).await;
     }
     if let Some(lease_updates) = lease_updates {
-        await_final_report(lease_updates).await;
+        shutdown::await_final_report(lease_updates).await;
     }
     tasks.abort_all();
     let _ = server.await;
@@ -320,14 +315,7 @@ impl Prepared {
         });
         let restorer = backup_services::restorer(args, dir.clone(), environment.writer())?;
         let bootstrap = args.bootstrap.resolve(&args.store.flags(), &restorer);
-        let stored = backup_services::services(
-            args,
-            &shared,
-            restorer,
-            bootstrap.clone(),
-            FINAL_DELTA_TIMEOUT,
-            tasks,
-        )?;
+        let stored = backup_services::services(args, &shared, restorer, bootstrap.clone(), tasks)?;
         let initialization = Arc::new(Initialization::new(Parts {
             source: shared.source.clone(),
             clients: Arc::clone(&shared.clients),
@@ -438,15 +426,6 @@ impl Shared {
         }
     }
 
-    /// Delays the leader's final delta snapshot while etcd leaves the Service and finishes its requests. If all pods are
-    /// deleted at once, no later leader backs up the writes of that time.
-    async fn await_last_writes(&self) {
-        let leads = *self.leadership.borrow() == Leadership::Leads;
-        if leads && self.source.has_several_members() && api_server::runs_in_pod() {
-            tokio::time::sleep(SERVICE_REMOVAL_TIME + DRAIN_TIME).await;
-        }
-    }
-
     /// Spawns the task that updates the snapshot Leases. It ends after reporting the final snapshot.
     fn report_snapshots(
         &self,
@@ -476,40 +455,6 @@ fn certificates(args: &Args) -> Result<Option<Certificates>, CertificateError> {
         }
         (Some(_) | None, _) => Ok(None),
     }
-}
-
-async fn flush(snapshots: &dyn Snapshots) {
-    let finished = tokio::time::timeout(SNAPSHOTTER_STOP_TIMEOUT, snapshots.finish()).await;
-    if finished.is_err() {
-        tracing::error!("final delta snapshot timed out; the latest revisions are not backed up");
-    }
-}
-
-async fn await_final_report(lease_updates: JoinHandle<()>) {
-    let reported = tokio::time::timeout(REPORT_TIMEOUT, lease_updates).await;
-    if reported.is_err() {
-        tracing::warn!("final update of the snapshot Leases timed out");
-    }
-}
-
-/// Waits for the first signal, which starts a graceful shutdown. A second signal exits immediately.
-async fn until_stopped(stop: &watch::Sender<bool>) -> Result<(), ServerError> {
-    let mut terminate = signal(SignalKind::terminate()).map_err(ServerError::Signals)?;
-    let mut interrupt = signal(SignalKind::interrupt()).map_err(ServerError::Signals)?;
-    tokio::select! {
-        _ = terminate.recv() => {}
-        _ = interrupt.recv() => {}
-    }
-    tracing::info!("shutdown requested");
-    stop.send_replace(true);
-    tokio::spawn(async move {
-        tokio::select! {
-            _ = terminate.recv() => {}
-            _ = interrupt.recv() => {}
-        }
-        std::process::exit(1);
-    });
-    Ok(())
 }
 
 fn check(args: &Args) -> Result<(), ServerError> {

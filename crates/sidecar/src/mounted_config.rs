@@ -96,11 +96,6 @@ impl Source {
         MountedConfig::new(value).map_err(config(&self.path))
     }
 
-    /// Returns whether the configuration is readable and lists more than one member.
-    pub(crate) fn has_several_members(&self) -> bool {
-        self.read().is_ok_and(|file| file.several())
-    }
-
     /// Reads the configuration and resolves this member's name and URLs.
     pub(crate) fn member_config(&self) -> Result<MemberConfig, MountedError> {
         let pod = self.pod.as_deref().ok_or(MountedError::NoPodName)?;

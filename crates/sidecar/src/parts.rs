@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::path::PathBuf;
 use std::pin::Pin;
+use std::time::Duration;
 
 use druid_core::backup::history::History;
 use druid_core::backup::point;
@@ -194,5 +195,5 @@ pub(crate) trait Snapshots: fmt::Debug + Send + Sync {
     /// Subscribes to the state for the snapshot Leases.
     fn progress(&self) -> watch::Receiver<Progress>;
     /// Uploads the pending revisions during shutdown.
-    fn finish(&self) -> BoxFuture<'_, ()>;
+    fn finish(&self, timeout: Duration) -> BoxFuture<'_, ()>;
 }

@@ -180,7 +180,7 @@ impl Worker {
 
     /// A single member stays in the Service, so that its clients wait instead of being refused.
     async fn leave_service(&self) -> Option<OutOfService> {
-        if !self.api.source.has_several_members() {
+        if !self.api.clients.has_other_voters().await.unwrap_or(false) {
             return None;
         }
         let database = self.api.clients.database.as_ref()?;

@@ -32,8 +32,6 @@ pub(crate) struct Deadlines {
     pub(crate) full: Duration,
     /// A delta snapshot or a listing.
     pub(crate) quick: Duration,
-    /// The final delta snapshot during shutdown.
-    pub(crate) end: Duration,
     /// The age of an unstored write above which the backups are late.
     pub(crate) rpo: SignedDuration,
 }
@@ -237,14 +235,14 @@ impl parts::Snapshots for MemberSnapshots {
         self.progress.clone()
     }
 
-    fn finish(&self) -> BoxFuture<'_, ()> {
+    fn finish(&self, timeout: Duration) -> BoxFuture<'_, ()> {
         let task = self
             .task
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .take();
         Box::pin(async move {
-            self.handle.stop(self.deadlines.end).await;
+            self.handle.stop(timeout).await;
             if let Some(task) = task
                 && let Err(error) = task.await
             {

@@ -13,7 +13,7 @@ use serde_json::json;
 use test_support::ca::Authority;
 use test_support::etcd::Release::{self, V3_4_34, V3_5_27, V3_6_15, V3_7_2};
 use test_support::etcd::{until, until_async};
-use test_support::sidecar::backed::{await_based, is_covered};
+use test_support::sidecar::backed::{await_based, is_covered, terminate_server};
 use test_support::sidecar::{Pod, Pods, send};
 
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -243,9 +243,13 @@ async fn writes_after_the_deletion_of_all_pods_are_backed_up() {
     let leader = &cluster.pods.members[0];
     await_based(leader);
 
+    // The signals for etcd are late, so the members serve for longer than they usually do.
     for member in &cluster.pods.members {
         let sidecar = member.server.as_ref().unwrap().id();
         kill(Pid::from_raw(sidecar.cast_signed()), Signal::SIGTERM).unwrap();
+    }
+    tokio::time::sleep(SERVICE_REMOVAL_TIME).await;
+    for member in &cluster.pods.members {
         member.signal_etcd(Signal::SIGTERM);
     }
     tokio::time::sleep(SERVICE_REMOVAL_TIME / 2).await;
@@ -256,4 +260,26 @@ async fn writes_after_the_deletion_of_all_pods_are_backed_up() {
         .unwrap();
 
     until("the write is backed up", || is_covered(leader, revision));
+}
+
+/// In an in-place restart, kubelet stops one container at a time, so etcd keeps running until the sidecar has exited.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_sidecar_of_a_former_leader_or_a_single_member_does_not_wait_for_etcd() {
+    let start = async |members| {
+        let cluster = Cluster::new(V3_5_27, members).in_pods().with_store();
+        let cluster = cluster.start().await;
+        await_based(&cluster.pods.members[0]);
+        cluster
+    };
+    let single = start(1).await;
+    let deposed = start(2).await;
+    let successor = deposed.client(1).status(TIMEOUT).await.unwrap().id;
+    let leader = deposed.client(0);
+    leader.move_leader(successor, TIMEOUT).await.unwrap();
+
+    for mut cluster in [deposed, single] {
+        let member = &mut cluster.pods.members[0];
+        terminate_server(member);
+        assert!(!member.log("server").contains("waiting for etcd to stop"));
+    }
 }

@@ -4,7 +4,7 @@
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
-use druid_core::sidecar::shutdown::{Candidate, SERVICE_REMOVAL_TIME, successor};
+use druid_core::sidecar::shutdown::{Candidate, SERVICE_REMOVAL_TIME, TRANSFER_TIMEOUT, successor};
 use druid_etcd::Member;
 use druid_etcd::shutdown::IdleConnection;
 use nix::sys::signal::Signal;
@@ -18,8 +18,6 @@ use crate::api_server::runs_in_pod;
 use crate::clients::{Clients, ClientsError};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
-/// The limit for finding a successor and transferring leadership to it.
-const TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Error)]
 enum TransferError {
@@ -74,12 +72,12 @@ impl Etcd<'_> {
         }
     }
 
-    /// Scaling restarts no member, so the configuration counts only if etcd does not return its member list.
+    /// The configuration counts only if etcd does not return its member list, for example without a login.
     async fn has_other_voters(&self) -> bool {
         if let Ok(clients) = self.probe.clients()
-            && let Ok(members) = clients.local().member_list(REQUEST_TIMEOUT).await
+            && let Ok(has_other_voters) = clients.has_other_voters().await
         {
-            return members.iter().filter(|member| !member.learner).count() > 1;
+            return has_other_voters;
         }
         self.settings.has_peers
     }
