@@ -178,7 +178,7 @@ impl Worker {
         reply
     }
 
-    /// A single member stays in the Service, so that its clients wait instead of being refused.
+    /// A single member does not leave in advance, because its clients have no other member.
     async fn leave_service(&self) -> Option<OutOfService> {
         if !self.api.clients.has_other_voters().await.unwrap_or(false) {
             return None;

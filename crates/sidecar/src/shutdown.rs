@@ -63,7 +63,7 @@ pub(crate) async fn back_up_last_writes(
         match timeout(ETCD_STOP_TIMEOUT, await_closed_port(&clients.local())).await {
             Ok(()) => sleep(DRAIN_TIME).await,
             Err(_) => {
-                tracing::info!("etcd is still running; the next sidecar continues the backup")
+                tracing::info!("etcd is still running; the next sidecar continues the backup");
             }
         }
     }
