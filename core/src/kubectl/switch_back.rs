@@ -55,6 +55,7 @@ impl EtcdCheck {
             Ok(etcd) => {
                 check.check_backups(etcd);
                 check.check_members(etcd);
+                check.check_tls(etcd);
             }
         }
         for task in tasks
@@ -113,12 +114,33 @@ impl EtcdCheck {
         }
     }
 
+    /// The CRD accepts TLS settings with which etcd-druid starts no member.
+    fn check_tls(&mut self, etcd: &Etcd) {
+        if etcd.spec.has_managed_tls() {
+            return self.blockers.push(MANAGED_TLS.to_owned());
+        }
+
+        let of_etcd = etcd.spec.etcd.client_url_tls.as_ref();
+        let of_sidecar = etcd.spec.backup.tls.as_ref();
+        if of_etcd.is_some() != of_sidecar.is_some() {
+            self.blockers.push(PARTIAL_TLS.to_owned());
+        }
+
+        for (field, tls) in [
+            ("spec.etcd.clientUrlTls", of_etcd),
+            ("spec.backup.tls", of_sidecar),
+        ] {
+            if tls.is_some_and(|tls| tls.client_secret().is_none()) {
+                self.blockers.push(format!(
+                    "etcd-druid renders an invalid StatefulSet without a client certificate; set {field}.clientTLSSecretRef"
+                ));
+            }
+        }
+    }
+
     fn check_members(&mut self, etcd: &Etcd) {
         self.blockers
             .extend(busy(etcd).map(|why| format!("the Etcd has not settled: {why}")));
-        if etcd.spec.has_managed_tls() {
-            self.blockers.push(MANAGED_TLS.to_owned());
-        }
         if Role::of(etcd) != Role::Alone {
             self.blockers.push(
                 "the Etcd is part of a move; finish the move, and delete its source".to_owned(),
@@ -160,6 +182,8 @@ const ENCRYPTED: &str = "etcd-backup-restore cannot restore encrypted backups; r
     store and the secondary store";
 const MANAGED_TLS: &str = "etcd-druid would disable TLS, because it ignores spec.tls; with druid's CRDs, set \
     spec.tls.managed to false and reference the Secrets NAME-server-tls, NAME-peer-tls and NAME-client-tls in one change";
+const PARTIAL_TLS: &str = "etcd-druid's readiness probe would use the wrong scheme, so no new pod would become ready; \
+    set both spec.etcd.clientUrlTls and spec.backup.tls, or neither";
 const HIBERNATED: &str =
     "the Etcd is hibernated, so no snapshot is taken and its backup store is not checked";
 const OUTDATED_PODS: &str = "the pods have an earlier template, so etcd-druid reports the Etcd as not ready until its \
@@ -300,6 +324,33 @@ mod tests {
             );
             assert!(report.steps.is_empty());
         }
+    }
+
+    fn tls() -> Value {
+        let secret = json!({ "name": "s" });
+        json!({ "tlsCASecretRef": secret, "serverTLSSecretRef": secret, "clientTLSSecretRef": secret })
+    }
+
+    fn enable_all_tls(etcd: &mut Value) {
+        etcd["spec"]["etcd"]["clientUrlTls"] = tls();
+        etcd["spec"]["backup"]["tls"] = tls();
+    }
+
+    #[test]
+    fn tls_settings_that_etcd_druid_cannot_run_are_blockers() {
+        assert!(check("3.5.27", enable_all_tls).blockers.is_empty());
+
+        let only_etcd = check("3.5.27", |it| it["spec"]["etcd"]["clientUrlTls"] = tls());
+        let only_sidecar = check("3.5.27", |it| it["spec"]["backup"]["tls"] = tls());
+        assert_eq!(only_etcd.blockers, [PARTIAL_TLS]);
+        assert_eq!(only_sidecar.blockers, [PARTIAL_TLS]);
+
+        let no_client = check("3.5.27", |etcd| {
+            enable_all_tls(etcd);
+            etcd["spec"]["etcd"]["clientUrlTls"]["clientTLSSecretRef"] = json!({});
+        });
+        let remedy = "set spec.etcd.clientUrlTls.clientTLSSecretRef";
+        assert!(matches!(&no_client.blockers[..], [blocker] if blocker.ends_with(remedy)));
     }
 
     #[test]

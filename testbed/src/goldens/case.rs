@@ -231,7 +231,7 @@ fn lacks_client_certificate(etcd: &Etcd) -> bool {
     let Some(tls) = &etcd.spec.etcd.client_url_tls else {
         return false;
     };
-    tls.client.as_ref().is_none_or(|it| it.name.is_none())
+    tls.client_secret().is_none()
 }
 
 /// Renders all objects of an Etcd except its Jobs.

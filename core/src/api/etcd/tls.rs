@@ -23,6 +23,14 @@ pub struct Tls {
     pub client: Option<SecretReference>,
 }
 
+impl Tls {
+    /// Returns the name in `clientTLSSecretRef`. Go clients write an absent reference as `{}`.
+    pub fn client_secret(&self) -> Option<&str> {
+        let name = self.client.as_ref()?.name.as_deref();
+        name.filter(|name| !name.is_empty())
+    }
+}
+
 /// TLS configuration for peer traffic.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]

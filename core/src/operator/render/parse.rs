@@ -333,13 +333,8 @@ fn tls(tls: &api::Tls, [ca, server, _]: &[&'static str; 3], reader: &mut Reader)
     };
     let server = reader.secret(server, tls.server.name.as_ref());
 
-    // Like a peer, a client without a certificate of its own presents the server's. Go clients write an absent
-    // reference as `{}`.
-    let client = tls
-        .client
-        .as_ref()
-        .and_then(|it| non_empty(it.name.as_ref()));
-    let client = client.unwrap_or_else(|| server.clone());
+    // Like a peer, a client without a certificate of its own presents the server's.
+    let client = tls.client_secret().unwrap_or(&server).to_owned();
     Tls { ca, server, client }
 }
 
