@@ -21,6 +21,7 @@ use druid_core::sidecar::relay::{
 use druid_etcd::transport::{Reply, Transport};
 use druid_etcd::{self as etcd, Client, Endpoint, Kind};
 use http::StatusCode;
+use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
@@ -39,6 +40,8 @@ const MAX_POLL: Duration = Duration::from_secs(1);
 /// The transit time for the status of a member whose pod is not ready. Such a member is unhealthy whatever it
 /// answers, so an observation does not wait long for it.
 const UNREADY_TRANSIT: Duration = Duration::from_secs(1);
+/// A sidecar renews its Lease every 10 s by default.
+const MAX_HEARTBEAT_AGE: SignedDuration = SignedDuration::from_mins(1);
 const SIDECAR_CONTAINER: &str = "backup-restore";
 
 /// Why a relayed call has no result.
@@ -153,6 +156,7 @@ impl Relay {
             api: self.api.clone(),
             timer: self.timer.clone(),
             lease: name,
+            renewed: lease.and_then(renewed),
             unavailable,
             failure: is_serving.then(|| Arc::clone(&self.failure)),
         }
@@ -165,6 +169,7 @@ pub(super) struct Channel {
     api: Api<Lease>,
     timer: Arc<dyn Timer>,
     lease: String,
+    renewed: Option<Timestamp>,
     unavailable: Option<RelayError>,
     /// Where a lost call is recorded, if the member is serving.
     failure: Option<Arc<OnceLock<String>>>,
@@ -174,6 +179,12 @@ impl Channel {
     /// Returns whether a sidecar that supports the relay is running.
     pub(super) fn is_available(&self) -> bool {
         self.unavailable.is_none()
+    }
+
+    /// Returns whether the sidecar also reaches the API server, as far as its heartbeat shows.
+    pub(super) fn is_connected(&self, now: Timestamp) -> bool {
+        let is_recent = |renewed| now.duration_since(renewed) < MAX_HEARTBEAT_AGE;
+        self.is_available() && self.renewed.is_some_and(is_recent)
     }
 
     /// Makes a request to the sidecar itself.

@@ -82,7 +82,7 @@ impl Cluster {
         let pod = ordinal.and_then(|ordinal| objects.pods.get(&spec.pod(ordinal)));
         Ok(pod
             .map(|pod| relay.channel(pod))
-            .filter(Channel::is_available))
+            .filter(|channel| channel.is_connected(now())))
     }
 
     /// Queries the members, and returns their clients and the cluster state.

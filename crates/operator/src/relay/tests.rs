@@ -125,6 +125,16 @@ async fn a_lease_that_another_sidecar_renewed_is_not_written() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "tools: an API server"]
+async fn a_sidecar_without_a_recent_heartbeat_is_not_connected() {
+    let member = Member::new("relay-cut-off", RENEWED).await;
+    let after =
+        |seconds| RENEWED.parse::<Timestamp>().unwrap() + SignedDuration::from_secs(seconds);
+    assert!(member.channel.is_connected(after(10)));
+    assert!(!member.channel.is_connected(after(60)));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "tools: an API server"]
 async fn a_dropped_call_is_withdrawn() {
     let member = Member::new("relay-dropped", RENEWED).await;
     let has = async |count| while member.annotations().await.len() != count {};
