@@ -3076,6 +3076,12 @@ spec:
                         description: When that upgrade succeeded.
                         format: date-time
                         type: string
+                      healthySince:
+                        description: >-
+                          The start of the current healthy period, if a maintenance task has made a
+                          member unready since then.
+                        format: date-time
+                        type: string
                       longestHealthySeconds:
                         description: The longest completed period since that upgrade in which all members were ready.
                         format: int64

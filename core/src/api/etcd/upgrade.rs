@@ -125,6 +125,9 @@ pub struct UpgradeHistory {
     /// The longest completed period since that upgrade in which all members were ready.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub longest_healthy_seconds: Option<i64>,
+    /// The start of the current healthy period, if a maintenance task has made a member unready since then.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub healthy_since: Option<Time>,
     /// The highest version that the Etcd was rolled back from and has not reached again.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rolled_back_from: Option<String>,

@@ -43,6 +43,12 @@ impl Grants {
         self.holder.as_ref().map(|it| &it.claim)
     }
 
+    /// Returns whether a maintenance task is compacting or defragmenting the members.
+    pub fn is_held_for_maintenance(&self) -> bool {
+        self.holder()
+            .is_some_and(|claim| claim.activity == Activity::Maintenance)
+    }
+
     /// Returns whether the Etcd controller is restarting, removing or adding members.
     pub fn is_held_by_controller(&self) -> bool {
         self.holder().is_some_and(|it| it.task.is_none())

@@ -10,16 +10,35 @@ use crate::etcd::version::Version;
 use crate::operator::status::NOT_CHECKED;
 use crate::upgrade::StatusPhase;
 
-/// Carries the history over from the previous status, and adds what the new status shows.
-pub fn record_history(before: &EtcdStatus, after: &mut EtcdStatus, now: Timestamp) {
+/// Carries the history over from the previous status, and adds what the new status shows. `is_in_maintenance` is true
+/// while a maintenance task holds the arbiter's grant.
+pub fn record_history(
+    before: &EtcdStatus,
+    after: &mut EtcdStatus,
+    is_in_maintenance: bool,
+    now: Timestamp,
+) {
     let mut history = before.upgrade.as_ref().map(history_of).unwrap_or_default();
+
     // A healthy period is stored when it ends, so that an idle Etcd causes no writes.
-    if let Some(finished) = history.finished_at.as_ref().and_then(Time::at)
-        && let (Some(since), None) = (healthy_since(before), healthy_since(after))
-    {
-        let seconds = now.duration_since(since.max(finished)).as_secs();
-        history.longest_healthy_seconds = history.longest_healthy_seconds.max(Some(seconds));
+    if healthy_since(after).is_none() {
+        let since = healthy_since(before);
+        if let (Some(since), Some(finished)) =
+            (since, history.finished_at.as_ref().and_then(Time::at))
+        {
+            let seconds = now.duration_since(since.max(finished)).as_secs();
+            history.longest_healthy_seconds = history.longest_healthy_seconds.max(Some(seconds));
+        }
+
+        // A defragmentation makes each pod unready in turn. If that ended the period, an Etcd that is defragmented
+        // daily would never soak for a day. The task ends successfully only once all members are ready again.
+        history.healthy_since = if is_in_maintenance {
+            history.healthy_since.or(since.map(Time::seconds))
+        } else {
+            None
+        };
     }
+
     if let Some(upgrade) = &mut after.upgrade {
         let history = with_attempt(history, upgrade);
         upgrade.history = (history != UpgradeHistory::default()).then_some(history);
@@ -84,11 +103,18 @@ pub(super) fn was_healthy(status: &EtcdStatus) -> bool {
         && !phase.is_some_and(StatusPhase::is_halted)
 }
 
-/// Since when the members have been running and healthy. Hibernation keeps the status of a condition and changes
-/// only its reason, so `lastTransitionTime` would include the hibernation.
+/// Since when the members have been running and healthy, apart from maintenance. Returns `None` if they are not now.
 pub(super) fn healthy_since(status: &EtcdStatus) -> Option<Timestamp> {
-    let ready = find(status, Kind::AllMembersReady).filter(|it| it.reason != NOT_CHECKED)?;
-    ready.last_update_time.at().filter(|_| was_healthy(status))
+    let ready = find(status, Kind::AllMembersReady)?;
+    if ready.reason == NOT_CHECKED || !was_healthy(status) {
+        return None;
+    }
+
+    let history = status.upgrade.as_ref().and_then(|it| it.history.as_ref());
+    let before_maintenance = history.and_then(|it| it.healthy_since.as_ref());
+    // Hibernation keeps the status of a condition and changes only its reason, so `lastTransitionTime` would include
+    // the hibernation.
+    before_maintenance.unwrap_or(&ready.last_update_time).at()
 }
 
 pub(super) fn phase(upgrade: &UpgradeStatus) -> Option<StatusPhase> {

@@ -95,11 +95,51 @@ fn the_first_status_write_preserves_the_upgrade_of_an_older_operator() {
     let status = |mut etcd: Value| serde_json::from_value(etcd["status"].take()).unwrap();
     let before = status(without_history("3.4.34", "Upgrade"));
     let mut after = status(without_history("3.5.27", "Roll"));
-    record_history(&before, &mut after, at("2026-01-05T00:00Z"));
+    record_history(&before, &mut after, false, at("2026-01-05T00:00Z"));
     assert_eq!(
         json!(after)["upgrade"]["history"],
         json!({ "upgradedTo": "3.5.27", "finishedAt": "2026-01-01T01:00:00Z" })
     );
+}
+
+/// Writes the status of an upgraded Etcd once per step, an hour apart from 10:00. A step tells whether all members are
+/// ready, and whether a maintenance task runs. Returns the Etcd's state in a rollout that pauses for a day.
+fn state_after(steps: &[(bool, bool)]) -> State {
+    let mut etcd = without_history("3.4.34", "Upgrade");
+    let mut now = at("2026-01-01T10:00Z");
+    for &(is_ready, is_in_maintenance) in steps {
+        let before = serde_json::from_value(etcd["status"].clone()).unwrap();
+        let condition = &mut etcd["status"]["conditions"][0];
+        condition["status"] = json!(if is_ready { "True" } else { "False" });
+        condition["lastUpdateTime"] = json!(now.to_string());
+
+        let mut after = serde_json::from_value(etcd["status"].take()).unwrap();
+        record_history(&before, &mut after, is_in_maintenance, now);
+        etcd["status"] = json!(after);
+        now += SignedDuration::from_hours(1);
+    }
+
+    let policy = policy(&json!({ "pauseBetweenWaves": "24h" })).unwrap();
+    state_of(etcd, &policy, "3.5.27")
+}
+
+#[test]
+fn maintenance_does_not_restart_the_soak_time_unless_a_member_stays_unready() {
+    let [ready, unready] = [(true, false), (false, false)];
+    let [between_members, defragmenting] = [(true, true), (false, true)];
+
+    let round = [defragmenting, between_members, defragmenting, ready];
+    assert_eq!(state_after(&round), done("2026-01-02T01:00Z"));
+    assert!(matches!(state_after(&[defragmenting]), State::Unhealthy(_)));
+
+    for steps in [
+        [defragmenting, unready, ready],
+        [unready, defragmenting, ready],
+    ] {
+        assert_eq!(state_after(&steps), done("2026-01-02T12:00Z"));
+    }
+    let later_fault = [defragmenting, ready, unready, ready];
+    assert_eq!(state_after(&later_fault), done("2026-01-02T13:00Z"));
 }
 
 #[test]

@@ -252,7 +252,7 @@ impl Cluster {
         upgrade.pending_version = self.is_pending.then(|| self.target().to_string());
         upgrade.awaited_waves = awaited.filter(|_| !self.is_upgraded() && !self.is_pinned());
         upgrade.longest_write_gap_milliseconds = self.has_write_gap.then_some(9000);
-        record_history(&before, &mut status, now);
+        record_history(&before, &mut status, false, now);
         self.etcd.status = Some(status);
     }
 }

@@ -1,6 +1,5 @@
 //! Changes the disruption budget outside the sync of the Etcd's objects.
 
-use druid_core::operator::arbiter::Activity;
 use druid_core::operator::etcds::in_place::budget;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use kube::api::ApiResource;
@@ -22,8 +21,7 @@ pub(crate) async fn tighten_budget(view: &EtcdView<'_>) -> Result<(), ApiError> 
 /// While reconciliation is suspended, the budget still follows a maintenance task or a restart that has begun.
 pub(crate) async fn follow_disruptions(view: &EtcdView<'_>) -> Result<(), ApiError> {
     // The stored grant outlasts its task by one reconcile.
-    let holder = view.state.stored_grants().holder();
-    if holder.is_some_and(|it| it.activity == Activity::Maintenance)
+    if view.state.stored_grants().is_held_for_maintenance()
         || view.current_record().is_ok_and(|it| it.current.is_some())
     {
         let mut applied = view.spec().clone();

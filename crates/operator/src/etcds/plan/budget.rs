@@ -2,7 +2,6 @@
 //! budget afterwards, also after a crash.
 
 use druid_common::clock::now;
-use druid_core::operator::arbiter::Activity;
 use druid_core::operator::etcds::budget::{min_available, possible_voters};
 use druid_core::operator::etcds::in_place::budget;
 use druid_core::operator::render::{Objects, Spec};
@@ -15,12 +14,7 @@ use crate::request::ApiError;
 /// Returns `minAvailable` of the budget, if it must stay tightened.
 fn tightened_budget(view: &EtcdView<'_>, spec: &Spec) -> Option<i32> {
     // A pod stays ready during the first seconds of a defragmentation.
-    let is_needed = view
-        .state
-        .current
-        .grants
-        .holder()
-        .is_some_and(|it| it.activity == Activity::Maintenance)
+    let is_needed = view.state.current.grants.is_held_for_maintenance()
         || view.pods().any(budget::is_restarting);
     budget::min_available(spec)
         .filter(|_| is_needed || !view.spec().suspended && is_patch_due(view))

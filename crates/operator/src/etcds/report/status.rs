@@ -247,7 +247,8 @@ fn compute_status(
             upgrade.longest_write_gap_milliseconds = Some(gap.milliseconds());
         }
     }
-    record_history(&inputs.previous, &mut after, at);
+    let is_in_maintenance = view.state.current.grants.is_held_for_maintenance();
+    record_history(&inputs.previous, &mut after, is_in_maintenance, at);
     Ok((after, computed.next_change))
 }
 
