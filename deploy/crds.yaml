@@ -3078,12 +3078,14 @@ spec:
                         type: string
                       healthySince:
                         description: >-
-                          The start of the current healthy period, if a maintenance task has made a
-                          member unready since then.
+                          The start of the current healthy period. Set only after a maintenance task has
+                          made a member unready in it.
                         format: date-time
                         type: string
                       longestHealthySeconds:
-                        description: The longest completed period since that upgrade in which all members were ready.
+                        description: >-
+                          The longest completed period since that upgrade in which all members were
+                          ready, apart from maintenance.
                         format: int64
                         type: integer
                       rolledBackFrom:

@@ -122,10 +122,10 @@ pub struct UpgradeHistory {
     /// When that upgrade succeeded.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub finished_at: Option<Time>,
-    /// The longest completed period since that upgrade in which all members were ready.
+    /// The longest completed period since that upgrade in which all members were ready, apart from maintenance.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub longest_healthy_seconds: Option<i64>,
-    /// The start of the current healthy period, if a maintenance task has made a member unready since then.
+    /// The start of the current healthy period. Set only after a maintenance task has made a member unready in it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub healthy_since: Option<Time>,
     /// The highest version that the Etcd was rolled back from and has not reached again.
