@@ -8,6 +8,8 @@ use std::time::{Duration, SystemTime};
 
 use thiserror::Error;
 
+use crate::step_times::Step;
+
 /// A file in the cache could not be read, written or moved.
 #[derive(Debug, Error)]
 #[error(
@@ -91,6 +93,7 @@ impl Cache {
         let _alone = self.lock()?;
         let missing = missing();
         if !missing.is_empty() {
+            let _step = Step::start(format!("install {name}"));
             make(&missing, &directory)?;
         }
         mark_used(&directory);

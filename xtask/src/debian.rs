@@ -7,6 +7,8 @@ use std::process::{Command, Stdio};
 
 use thiserror::Error;
 
+use crate::step_times::Step;
+
 /// A binary is unavailable. Tests are skipped for `NotRoot` and `NoPackages`.
 #[derive(Debug, Error)]
 pub enum NoProgram {
@@ -81,6 +83,7 @@ pub fn find(program: &str) -> Option<PathBuf> {
 
 /// Runs `apt-get` quietly and without prompts. The error is the last line of stderr.
 pub fn apt_get(directory: &Path, words: &[&str]) -> Result<(), String> {
+    let _step = Step::start(format!("apt-get {}", words.join(" ")));
     let quiet = ["-qq", "-o", "DPkg::Lock::Timeout=300"];
     // That timeout does not cover the lock of the package lists, so concurrent tests would fail in `apt-get update`.
     run_exclusively(directory, "apt-get", &[&quiet[..], words].concat())

@@ -8,6 +8,7 @@ pub mod etcd;
 pub mod fetch;
 pub mod image;
 pub mod packages;
+pub mod step_times;
 pub mod tools;
 
 use std::fmt::Write as _;

@@ -5,6 +5,7 @@ mod build;
 mod durations;
 mod group;
 mod outcome;
+mod process_tree;
 mod run;
 
 use std::error::Error;
@@ -12,6 +13,7 @@ use std::process::{Command, ExitCode};
 use std::time::Instant;
 
 use xtask::command::{CommandError, cargo, line, succeed};
+use xtask::step_times::Step;
 
 use self::group::{Group, Tier};
 use self::outcome::Outcome;
@@ -28,6 +30,7 @@ The suite installs the following when a test first requires it:
 ///
 /// Tests run in groups, against real etcd and Kubernetes processes. The output of each group is in
 /// target/tests. A failed test is retried once, alone; if it passes then, it is counted as flaky.
+/// A group that exceeds its deadline is killed, and its unfinished tests fail without a retry.
 ///
 /// A test that this machine cannot run, for example without root, is counted as skipped. If the
 /// environment variable CI is set, such a skip fails the run.
@@ -112,6 +115,7 @@ fn static_checks() -> Result<(), Box<dyn Error>> {
 
 fn check(command: &mut Command) -> Result<(), CommandError> {
     let started = Instant::now();
+    let _step = Step::start(line(command));
     println!("== {}", line(command));
     succeed(command)?;
     println!("== passed in {} s\n", started.elapsed().as_secs());

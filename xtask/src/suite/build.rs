@@ -3,7 +3,8 @@
 use std::path::PathBuf;
 
 use serde::Deserialize;
-use xtask::command::{CommandError, cargo, output};
+use xtask::command::{CommandError, cargo, line, output};
+use xtask::step_times::Step;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct TestBinary {
@@ -53,10 +54,8 @@ pub(super) fn binaries(flags: &[&str]) -> Result<Vec<TestBinary>, CommandError> 
         "--no-run",
         "--message-format=json-render-diagnostics",
     ]);
-    Ok(output(build.args(flags))?
-        .lines()
-        .filter_map(parse)
-        .collect())
+    let _step = Step::start(line(build.args(flags)));
+    Ok(output(&mut build)?.lines().filter_map(parse).collect())
 }
 
 fn parse(message: &str) -> Option<TestBinary> {

@@ -26,6 +26,11 @@ impl TestDurations {
         }
     }
 
+    /// Returns the tests that have started and not ended.
+    pub(super) fn running(&self) -> Vec<String> {
+        self.running.keys().cloned().collect()
+    }
+
     /// Reads a complete line of output.
     pub(super) fn observe(&mut self, line: &str, now: Duration) {
         let ended = line

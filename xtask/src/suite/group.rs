@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::Command;
+use std::time::Duration;
 
 use rustix::fs::StatVfsMountFlags;
 use xtask::command::{CommandError, output};
@@ -18,6 +19,9 @@ pub(super) const SLOTS: usize = 4;
 
 /// The tests that share one node and one operator.
 const SHARED_NODE: &str = "druid operator_node";
+
+/// The tests that build and download the object store servers if the cache lacks them.
+pub(super) const INSTALLS_STORES: &str = "druid stores_installed";
 
 /// The tests that each start a cluster with three nodes.
 const ZONES: &str = "testbed zones";
@@ -32,6 +36,11 @@ const REQUIRE_ROOT: [&str; 7] = [
     "testbed fleet",
     ZONES,
 ];
+
+/// The deadlines detect a hang. They allow for a machine of half the usual speed, and for the installation of tools.
+const DEADLINE: Duration = Duration::from_mins(25);
+const LONG_DEADLINE: Duration = Duration::from_mins(40);
+const TIME_PER_SLOW_TEST: Duration = Duration::from_mins(10);
 
 /// Tests call fsync on thousands of small files, which takes minutes on a disk.
 const TMPFS: &str = "/dev/shm";
@@ -178,6 +187,18 @@ impl Group {
             (Kind::Timing, _) | (_, ZONES) => 1,
             (_, SHARED_NODE) => 3,
             _ => 2,
+        }
+    }
+
+    /// Returns how long the group may run before it is killed.
+    pub(super) fn deadline(&self) -> Duration {
+        match (self.kind, self.scope.as_str()) {
+            (Kind::Slow, _) => {
+                let tests = u32::try_from(self.len()).unwrap_or(u32::MAX);
+                DEADLINE + TIME_PER_SLOW_TEST * tests
+            }
+            (_, SHARED_NODE | INSTALLS_STORES) => LONG_DEADLINE,
+            _ => DEADLINE,
         }
     }
 

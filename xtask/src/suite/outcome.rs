@@ -43,6 +43,29 @@ impl Outcome {
         outcome
     }
 
+    /// Reads the output of a process that was killed at its deadline. Only the tests that it has reported as passed count.
+    pub(super) fn of_killed(tests: &[String], output: &str) -> Self {
+        let has_passed = |test: &&String| {
+            output.contains(&format!("test {test} ... ok"))
+                && !output.contains(&format!("SKIPPED {test}: "))
+        };
+        let mut failed: Vec<_> = tests
+            .iter()
+            .filter(|test| !has_passed(test))
+            .cloned()
+            .collect();
+
+        // The process hung after its last test, so any of them can be the cause.
+        if failed.is_empty() {
+            failed = tests.to_vec();
+        }
+        Self {
+            passed: tests.len() - failed.len(),
+            failed,
+            ..Self::default()
+        }
+    }
+
     /// Reclassifies the outcome of a retry of `tests`: a test that passed is flaky.
     pub(super) fn into_retry_of(self, tests: &[String]) -> Self {
         let is_skipped = |test| self.unsupported.iter().any(|(name, _)| name == test);
@@ -98,6 +121,16 @@ mod tests {
         );
         assert_eq!(outcome.failed, ["c"]);
         assert_eq!(outcome.unsupported, [("b".into(), "no containers".into())]);
+    }
+
+    #[test]
+    fn a_killed_group_never_passes() {
+        let killed = |output| Outcome::of_killed(&tests(), output).failed;
+        assert_eq!(killed("test a ... ok\ntest b ... "), ["b", "c"]);
+        assert_eq!(
+            killed("test a ... ok\ntest b ... ok\ntest c ... ok\n"),
+            tests()
+        );
     }
 
     #[test]

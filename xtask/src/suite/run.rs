@@ -1,4 +1,5 @@
-//! Runs the test groups concurrently, then retries each failed test once, alone.
+//! Runs the test groups concurrently, then retries each failed test once, alone. A group that exceeds its deadline is
+//! killed.
 
 use std::collections::VecDeque;
 use std::fs::{self, File};
@@ -7,16 +8,19 @@ use std::path::PathBuf;
 use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
 
+use rustix::process::Pid;
 use xtask::root;
+use xtask::step_times::{self, Step};
 
 use super::durations::TestDurations;
-use super::group::{Group, SLOTS};
+use super::group::{Group, INSTALLS_STORES, SLOTS};
 use super::outcome::{FAILURES, Outcome};
+use super::process_tree;
 
 /// The prefixes of the groups that start first, so that no long group runs alone at the end. A node leaves other
 /// tests little CPU time, so the groups without short deadlines directly follow `operator_node`.
 const START_FIRST: [&str; 9] = [
-    "druid stores_installed",
+    INSTALLS_STORES,
     "druid operator_node",
     "operator simulation",
     "upgrade exhaustive",
@@ -33,20 +37,25 @@ const PROGRESS_INTERVAL: Duration = Duration::from_mins(1);
 
 pub(super) fn all(groups: Vec<Group>) -> io::Result<Outcome> {
     let mut total = Outcome::default();
-    for (group, mut outcome) in run_concurrently(groups)? {
-        let failed = std::mem::take(&mut outcome.failed);
-        total += outcome;
-        if !failed.is_empty() {
+    for Finished {
+        group,
+        mut outcome,
+        was_killed,
+    } in run_concurrently(groups)?
+    {
+        // A retry after a hang could take as long again.
+        if !outcome.failed.is_empty() && !was_killed {
+            let failed = std::mem::take(&mut outcome.failed);
             println!("\nretrying {}: {}", group.name(), failed.join(", "));
-            let (group, retry) =
-                Running::start(group.with_tests(failed), 1, "retry.log")?.wait()?;
-            total += retry.into_retry_of(group.tests());
+            let retry = Running::start(group.with_tests(failed), 1, "retry.log")?.wait()?;
+            outcome += retry.outcome.into_retry_of(retry.group.tests());
         }
+        total += outcome;
     }
     Ok(total)
 }
 
-fn run_concurrently(mut groups: Vec<Group>) -> io::Result<Vec<(Group, Outcome)>> {
+fn run_concurrently(mut groups: Vec<Group>) -> io::Result<Vec<Finished>> {
     // Groups that occupy all slots run last, because the slots have to drain before they start.
     groups.sort_by_key(|group| {
         let rank = START_FIRST
@@ -98,6 +107,16 @@ struct Running {
     /// The start of a line that the process is still writing.
     line: Vec<u8>,
     durations: TestDurations,
+    deadline: Duration,
+    /// The tests that were running when the group was killed at its deadline.
+    hanging: Option<Vec<String>>,
+    _step: Step,
+}
+
+struct Finished {
+    group: Group,
+    outcome: Outcome,
+    was_killed: bool,
 }
 
 impl Running {
@@ -120,6 +139,9 @@ impl Running {
             output: BufReader::new(File::open(&log)?),
             line: Vec::new(),
             durations: TestDurations::new(group.tests(), threads),
+            deadline: group.deadline(),
+            hanging: None,
+            _step: Step::start(format!("test {}", group.name())),
             group,
             child,
             log,
@@ -127,7 +149,7 @@ impl Running {
         })
     }
 
-    /// Reads the new output, and returns whether the process has exited.
+    /// Reads the new output, kills the group if it has exceeded its deadline, and returns whether the process has exited.
     fn poll(&mut self) -> io::Result<bool> {
         let has_exited = self.child.try_wait()?.is_some();
         while self.output.read_until(b'\n', &mut self.line)? > 0 && self.line.ends_with(b"\n") {
@@ -135,19 +157,104 @@ impl Running {
                 .observe(&String::from_utf8_lossy(&self.line), self.started.elapsed());
             self.line.clear();
         }
+
+        if !has_exited && self.hanging.is_none() && self.started.elapsed() > self.deadline {
+            self.hanging = Some(self.durations.running());
+            process_tree::kill(Pid::from_child(&self.child));
+        }
         Ok(has_exited)
     }
 
     /// Waits for the process, and prints its counts and the output of its failed tests.
-    fn wait(mut self) -> io::Result<(Group, Outcome)> {
+    fn wait(mut self) -> io::Result<Finished> {
+        while !self.poll()? {
+            std::thread::sleep(POLL_INTERVAL);
+        }
         let succeeded = self.child.wait()?.success();
         let output = String::from_utf8_lossy(&fs::read(&self.log)?).into_owned();
-        let outcome = Outcome::parse(self.group.tests(), &output, succeeded);
+        let outcome = match self.hanging {
+            Some(_) => Outcome::of_killed(self.group.tests(), &output),
+            None => Outcome::parse(self.group.tests(), &output, succeeded),
+        };
+
         let seconds = self.started.elapsed().as_secs();
         println!("{seconds:5} s  {}: {outcome}", self.group.name());
-        if !outcome.failed.is_empty() {
+        if let Some(tests) = &self.hanging {
+            let message = format!(
+                "killed {} at its deadline; still running: {}",
+                self.group.name(),
+                tests.join(", ")
+            );
+            println!("error: {message}");
+            step_times::note(&message);
+        } else if !outcome.failed.is_empty() {
             println!("{}", &output[output.find(FAILURES).unwrap_or(0)..]);
         }
-        Ok((self.group, outcome))
+
+        Ok(Finished {
+            group: self.group,
+            outcome,
+            was_killed: self.hanging.is_some(),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Write as _;
+    use std::os::unix::process::CommandExt as _;
+    use std::process::Command;
+
+    use test_support::etcd::until;
+
+    use super::super::build::TestBinary;
+    use super::*;
+
+    const HANGS: &str = "suite::run::tests::hangs_with_a_child_process";
+    const CHILD: &str = "child process: ";
+
+    /// A killed orphan remains as a zombie until PID 1 reaps it. A zombie has no command line.
+    fn is_running(pid: i32) -> bool {
+        fs::read(format!("/proc/{pid}/cmdline")).is_ok_and(|line| !line.is_empty())
+    }
+
+    #[test]
+    #[ignore = "subprocess: of a_hanging_test_is_named_and_killed_with_its_processes"]
+    fn hangs_with_a_child_process() {
+        let mut sleep = Command::new("sleep");
+        let mut child = sleep.arg("120").process_group(0).spawn().unwrap();
+        // The harness would capture `println!`.
+        writeln!(io::stdout(), "{CHILD}{}", child.id()).unwrap();
+        child.wait().unwrap();
+    }
+
+    #[test]
+    fn a_hanging_test_is_named_and_killed_with_its_processes() {
+        let binary = TestBinary {
+            directory: root().join("xtask"),
+            target: "hanging".to_owned(),
+            path: std::env::current_exe().unwrap(),
+        };
+        let group = Group::list(&binary).unwrap().remove(0);
+        let group = group.with_tests(vec![HANGS.to_owned()]);
+        let mut running = Running::start(group, 2, "log").unwrap();
+
+        let child_pid = || {
+            let log = fs::read_to_string(&running.log).unwrap();
+            let (pid, _) = log.split_once(CHILD)?.1.split_once('\n')?;
+            pid.parse().ok()
+        };
+        until("the test has started its child", || child_pid().is_some());
+        let child = child_pid().unwrap();
+        running.poll().unwrap();
+        until("the child runs", || is_running(child));
+
+        running.deadline = Duration::ZERO;
+        running.poll().unwrap();
+        assert_eq!(running.hanging, Some(vec![HANGS.to_owned()]));
+        let finished = running.wait().unwrap();
+        assert!(finished.was_killed);
+        assert_eq!(finished.outcome.failed, [HANGS]);
+        until("the child is killed", || !is_running(child));
     }
 }
