@@ -29,6 +29,7 @@ pub mod certificate;
 pub mod duration;
 mod exposition;
 pub mod lines;
+pub mod logging;
 pub use druid_upgrade::problem;
 pub mod quantity;
 pub mod sha256;

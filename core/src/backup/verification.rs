@@ -93,27 +93,3 @@ impl Verdict {
         }
     }
 }
-
-impl VerificationResult {
-    /// Returns the result as aligned lines of names and values.
-    pub fn lines(&self) -> Vec<Line> {
-        let seconds = |it: i64| format!("{}.{:03} s", it / 1000, it % 1000);
-        let fields = [
-            ("verdict", Some(self.verdict.clone())),
-            ("reason", self.reason.clone()),
-            ("revision", self.revision.map(|it| it.to_string())),
-            ("full snapshot", self.full_snapshot.clone()),
-            (
-                "delta snapshots",
-                self.delta_snapshots.map(|it| it.to_string()),
-            ),
-            ("method", self.method.clone()),
-            ("duration", self.duration_milliseconds.map(seconds)),
-            ("message", Some(self.message.clone())),
-        ];
-        let line = |(name, value): (&str, Option<String>)| {
-            value.map(|value| Line::new(format_args!("{name:<17}{value}")))
-        };
-        fields.into_iter().filter_map(line).collect()
-    }
-}

@@ -16,6 +16,7 @@ use thiserror::Error;
 use super::gates::Gates;
 use super::reader::{ConfigProblem, ConfigWarning, Notes, Section};
 use crate::etcd::version::Minor;
+use crate::logging::Logging;
 use crate::operator::election::Terms;
 use crate::operator::rollout::Policy;
 use crate::operator::status::Thresholds;
@@ -155,25 +156,6 @@ impl fmt::Display for ServiceAccount {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "system:serviceaccount:{}:{}", self.namespace, self.name)
     }
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Logging {
-    pub level: LogLevel,
-    pub format: LogFormat,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum LogLevel {
-    Debug,
-    Info,
-    Error,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum LogFormat {
-    Json,
-    Text,
 }
 
 #[derive(Clone, Debug, PartialEq)]

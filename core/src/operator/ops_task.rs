@@ -52,7 +52,10 @@ pub use inputs::{
 };
 pub use kind::{Kind, Operation};
 pub use leading::{SidecarRole, answering, leading, pod_addresses};
-pub use maintenance::{Backups, CompactionTarget, Maintenance, Next};
+pub use maintenance::{
+    Backups, CompactionTarget, Maintenance, Next, begin_compaction, maintenance_summary,
+    record_cleared_no_space, record_compaction, record_defragmentation,
+};
 pub use metrics::{Labels, PresentTasks, TaskMetrics};
 pub use owner::Owner;
 pub use progress::Progress;
@@ -62,13 +65,13 @@ pub(crate) use recovery::model::two_etcds::recovery_seed;
 pub use recovery::{
     Backup, ClaimRemoval, Deletion, EtcdMembers, Joined, MemberResources, Phase, Recovery,
     RecoveryCluster, RecoveryInputs, RecoveryStep, RemovableObject, Restore, Side,
-    TEST_RESTORE_TIMEOUT, WindUp, wind_up,
+    TEST_RESTORE_TIMEOUT, WindUp, recovery_summary, wind_up,
 };
 pub use recovery_blocker::RecoveryBlocker;
 pub use status::TaskEvent;
 pub use task::{Stage, State, Task};
 pub use unsupported::Unsupported;
-pub use verification::{parse_verification, require_verified};
+pub use verification::{parse_verification, require_verified, verification_summary};
 
 use crate::api::{EtcdOpsTaskStatus, TaskResult};
 use crate::backoff::Backoff;

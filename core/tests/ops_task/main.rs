@@ -8,4 +8,5 @@
 mod goldens;
 mod messages;
 mod model;
+mod pruning;
 mod search;

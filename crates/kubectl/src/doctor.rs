@@ -122,7 +122,7 @@ impl Cluster {
                 secret: name.to_owned(),
                 key: of.key.to_owned(),
                 expires: match &secret {
-                    Lookup::Found(secret) => Lookup::Found(expiry(secret, &of)),
+                    Lookup::Found(secret) => Lookup::Found(expiry(secret, of.key, of.of)),
                     Lookup::Missing => Lookup::Missing,
                     Lookup::Unknown(why) => Lookup::Unknown(why.clone()),
                 },

@@ -312,7 +312,7 @@ async fn until(at: Option<Instant>) {
 mod tests {
     use std::sync::Arc;
 
-    use druid_core::operator::config::{LogFormat, LogLevel, Logging};
+    use druid_core::logging::{LogFormat, LogLevel, Logging};
     use serde_json::{Value, json};
     use tracing_subscriber::layer::SubscriberExt as _;
 

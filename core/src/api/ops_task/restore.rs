@@ -1,5 +1,7 @@
 //! The config and the result of a restore task.
 
+use std::fmt;
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -58,4 +60,24 @@ pub struct RestoreResult {
     /// Command that undoes the restore. Absent if the members had no usable data, or data older than all backups.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub undo: Option<String>,
+}
+
+impl fmt::Display for RestoreResult {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "revision {} of timeline {}",
+            self.revision, self.timeline
+        )?;
+        if let Some(time) = &self.last_write {
+            write!(f, ", written at {time}")?;
+        }
+        if let Some(time) = &self.next_write {
+            write!(f, ", before the write at {time}")?;
+        }
+        if let Some(warning) = &self.warning {
+            write!(f, " (warning: {warning})")?;
+        }
+        Ok(())
+    }
 }

@@ -4,10 +4,11 @@ use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::LocalObjectReference;
 
 use super::{
-    API_VERSION, Client, Compaction, Config, Election, EtcdController, KIND, Listen, LogFormat,
-    LogLevel, Logging, OpsTaskController, Protection, ServiceAccount, WebhookServer,
+    API_VERSION, Client, Compaction, Config, Election, EtcdController, KIND, Listen,
+    OpsTaskController, Protection, ServiceAccount, WebhookServer,
 };
 use crate::duration::GoDuration;
+use crate::logging::{LogFormat, LogLevel, Logging};
 use crate::operator::election::{DEFAULT_LEASE, Terms};
 use crate::operator::gates::{Gates, is_foreign};
 use crate::operator::reader::{ConfigWarning, FieldProblem, Notes, Section};

@@ -6,6 +6,7 @@ use serde_json::json;
 
 use super::super::gates::Gate;
 use super::*;
+use crate::logging::{LogFormat, LogLevel};
 
 fn seconds(seconds: i64) -> SignedDuration {
     SignedDuration::from_secs(seconds)

@@ -261,66 +261,64 @@ fn has_quota_headroom(cluster: &ClusterState) -> bool {
         .all(|(_, it)| has_headroom(it.db_size, it.quota.unwrap_or_default()))
 }
 
-impl TaskResult {
-    /// Records what the compaction up to `revision` discards. The record precedes the request, whose response can be
-    /// lost, and a retry keeps it.
-    pub fn begin_compaction(&mut self, revision: i64, backups: &Backups) {
-        if *backups == Backups::Failing {
-            self.possible_loss = Some(format!(
-                "point-in-time restores between the last snapshot and revision {revision}, because the backup \
-                 store failed"
-            ));
-        }
+/// Records what the compaction up to `revision` discards. The record precedes the request, whose response can be
+/// lost, and a retry keeps it.
+pub fn begin_compaction(result: &mut TaskResult, revision: i64, backups: &Backups) {
+    if *backups == Backups::Failing {
+        result.possible_loss = Some(format!(
+            "point-in-time restores between the last snapshot and revision {revision}, because the backup \
+             store failed"
+        ));
     }
+}
 
-    /// Records a compaction up to `revision`.
-    pub fn compacted(&mut self, revision: i64) {
-        self.compacted_revision = Some(revision);
-    }
+/// Records a compaction up to `revision`.
+pub fn record_compaction(result: &mut TaskResult, revision: i64) {
+    result.compacted_revision = Some(revision);
+}
 
-    /// Records a member's defragmentation, with its database sizes in bytes.
-    pub fn defragmented(&mut self, name: &MemberName, before: u64, after: u64) {
-        let number = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
-        let member = TaskMember {
-            name: name.0.clone(),
-            bytes_before: number(before),
-            bytes_after: number(after),
-        };
-        let members = self.members.get_or_insert_default();
-        members.push(member);
-        let reclaimed = members.iter().map(|it| it.bytes_before - it.bytes_after);
-        self.reclaimed_bytes = Some(reclaimed.sum());
-    }
+/// Records a member's defragmentation, with its database sizes in bytes.
+pub fn record_defragmentation(result: &mut TaskResult, name: &MemberName, before: u64, after: u64) {
+    let number = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
+    let member = TaskMember {
+        name: name.0.clone(),
+        bytes_before: number(before),
+        bytes_after: number(after),
+    };
+    let members = result.members.get_or_insert_default();
+    members.push(member);
+    let reclaimed = members.iter().map(|it| it.bytes_before - it.bytes_after);
+    result.reclaimed_bytes = Some(reclaimed.sum());
+}
 
-    pub fn cleared_no_space(&mut self) {
-        self.cleared_alarms = Some(vec![AlarmKind::NoSpace.to_string()]);
-    }
+pub fn record_cleared_no_space(result: &mut TaskResult) {
+    result.cleared_alarms = Some(vec![AlarmKind::NoSpace.to_string()]);
+}
 
-    /// Summarizes a maintenance result in one sentence.
-    pub fn maintenance_summary(&self) -> String {
-        let mut parts = Vec::new();
-        if let Some(revision) = self.compacted_revision {
-            parts.push(format!("compacted up to revision {revision}"));
-        }
-        if let Some(members) = &self.members {
-            let count = members.len();
-            let members = if count == 1 { "member" } else { "members" };
-            let bytes = self.reclaimed_bytes.unwrap_or_default();
-            parts.push(format!(
-                "{count} {members} defragmented, {bytes} bytes reclaimed"
-            ));
-        }
-        if self.cleared_alarms.is_some() {
-            parts.push("alarm NOSPACE cleared".to_owned());
-        }
-        if let Some(loss) = &self.possible_loss {
-            parts.push(format!("possibly lost: {loss}"));
-        }
-        if parts.is_empty() {
-            return "No member has enough free pages to need defragmentation".to_owned();
-        }
-        capitalized(&parts.join(", "))
+/// Summarizes a maintenance result in one sentence.
+pub fn maintenance_summary(result: &TaskResult) -> String {
+    let mut parts = Vec::new();
+    if let Some(revision) = result.compacted_revision {
+        parts.push(format!("compacted up to revision {revision}"));
     }
+    if let Some(members) = &result.members {
+        let count = members.len();
+        let members = if count == 1 { "member" } else { "members" };
+        let bytes = result.reclaimed_bytes.unwrap_or_default();
+        parts.push(format!(
+            "{count} {members} defragmented, {bytes} bytes reclaimed"
+        ));
+    }
+    if result.cleared_alarms.is_some() {
+        parts.push("alarm NOSPACE cleared".to_owned());
+    }
+    if let Some(loss) = &result.possible_loss {
+        parts.push(format!("possibly lost: {loss}"));
+    }
+    if parts.is_empty() {
+        return "No member has enough free pages to need defragmentation".to_owned();
+    }
+    capitalized(&parts.join(", "))
 }
 
 impl From<DefragmentBlocker> for TaskFailure {

@@ -36,6 +36,7 @@ use jiff::{SignedDuration, Timestamp};
 pub use backup::Backup;
 pub use joined::{EtcdMembers, Joined, Side};
 pub use member_resources::{MemberResources, RemovableObject};
+pub use outcome::recovery_summary;
 pub use restore::Restore;
 pub use winding_up::{WindUp, wind_up};
 

@@ -389,28 +389,26 @@ impl fmt::Display for Step {
     }
 }
 
-impl TaskResult {
-    /// Summarizes a replacement.
-    pub fn replacement_summary(&self) -> String {
-        let result = self.replacement.clone().unwrap_or_default();
-        let member = &result.member;
-        let mut parts = vec![match &result.join_blocked_by {
-            None if result.new_member_id.is_none() => format!(
-                "Member {member} was removed; its replacement joins on the etcd version of the other members"
-            ),
-            None => format!("Member {member} was replaced"),
-            Some(blocker) => format!(
-                "Member {member} was removed, but {blocker} blocks the join of its replacement; if {blocker} is \
-                 down, start or replace it; if it belongs to another Etcd, delete the PVC and the pod of {member}, or end \
-                 the move"
-            ),
-        }];
-        if result.volume_kept == Some(true) {
-            parts.push("the PVC was kept, because the operator may not delete PVCs".to_owned());
-        }
-        if self.cleared_alarms.is_some() {
-            parts.push("alarm CORRUPT cleared".to_owned());
-        }
-        parts.join("; ")
+/// Summarizes a replacement.
+pub fn replacement_summary(result: &TaskResult) -> String {
+    let replacement = result.replacement.clone().unwrap_or_default();
+    let member = &replacement.member;
+    let mut parts = vec![match &replacement.join_blocked_by {
+        None if replacement.new_member_id.is_none() => format!(
+            "Member {member} was removed; its replacement joins on the etcd version of the other members"
+        ),
+        None => format!("Member {member} was replaced"),
+        Some(blocker) => format!(
+            "Member {member} was removed, but {blocker} blocks the join of its replacement; if {blocker} is \
+             down, start or replace it; if it belongs to another Etcd, delete the PVC and the pod of {member}, or end \
+             the move"
+        ),
+    }];
+    if replacement.volume_kept == Some(true) {
+        parts.push("the PVC was kept, because the operator may not delete PVCs".to_owned());
     }
+    if result.cleared_alarms.is_some() {
+        parts.push("alarm CORRUPT cleared".to_owned());
+    }
+    parts.join("; ")
 }

@@ -618,8 +618,8 @@ fn step_results_are_reported_and_passed_to_the_next_attempt() {
         step: "Defragmenting member e-1".to_owned(),
         ..Progress::default()
     };
-    progress.result.compacted(7);
-    progress.result.defragmented(&"e-0".into(), 30, 10);
+    record_compaction(&mut progress.result, 7);
+    record_defragmentation(&mut progress.result, &"e-0".into(), 30, 10);
     let decided = |task: &Task, work: &Work, etcd: Option<&EtcdLookup>, progress: &Progress| {
         let seen = TaskInputs {
             task,
@@ -650,7 +650,7 @@ fn step_results_are_reported_and_passed_to_the_next_attempt() {
     assert_eq!(silent.status, None);
 
     // The attempt fails after one more step, and the retry resumes from there.
-    progress.result.defragmented(&"e-1".into(), 30, 20);
+    record_defragmentation(&mut progress.result, &"e-1".into(), 30, 20);
     let unhealthy = failed(1, TaskFailure::Unhealthy("e-2: it has no pod".to_owned()));
     let status = decided(&task, &unhealthy, None, &progress).status.unwrap();
     assert_eq!(status.result.as_ref(), Some(&progress.result));
@@ -671,7 +671,7 @@ fn maintenance_result_is_summarized() {
         let work = Work::Completed {
             attempt: 1,
             result: Ok(TaskOutput::Done(
-                result.maintenance_summary(),
+                maintenance_summary(&result),
                 Box::new(result.clone()),
             )),
         };
@@ -682,12 +682,12 @@ fn maintenance_result_is_summarized() {
     let mut result = TaskResult::default();
     let nothing = "No member has enough free pages to need defragmentation".to_owned();
     assert_eq!(ended(&result), (nothing, None));
-    result.defragmented(&"e-0".into(), 30, 10);
+    record_defragmentation(&mut result, &"e-0".into(), 30, 10);
     let text = "1 member defragmented, 20 bytes reclaimed".to_owned();
     assert_eq!(ended(&result), (text, Some(result.clone())));
-    result.defragmented(&"e-1".into(), 10, 12);
-    result.compacted(7);
-    result.cleared_no_space();
+    record_defragmentation(&mut result, &"e-1".into(), 10, 12);
+    record_compaction(&mut result, 7);
+    record_cleared_no_space(&mut result);
     let text = "Compacted up to revision 7, 2 members defragmented, 18 bytes reclaimed, alarm \
                 NOSPACE cleared";
     assert_eq!(ended(&result), (text.to_owned(), Some(result.clone())));

@@ -20,11 +20,9 @@ pub(super) fn parse(config: &VerifyBackup) -> Timed<bool> {
     (config.take_full_snapshot == Some(true), limit)
 }
 
-impl TaskResult {
-    pub fn verification_summary(&self) -> String {
-        let verification = self.verification.as_ref();
-        verification.map_or_else(String::new, |it| capitalized(&it.message))
-    }
+pub fn verification_summary(result: &TaskResult) -> String {
+    let verification = result.verification.as_ref();
+    verification.map_or_else(String::new, |it| capitalized(&it.message))
 }
 
 /// Parses the response of `/backup/verify`. `taken` is the revision of the snapshot that the task

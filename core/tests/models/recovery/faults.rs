@@ -30,7 +30,7 @@ fn recovery_succeeds_without_two_lost_nodes_and_keeps_their_claims_and_orders() 
     );
     (model.resources_of(1).pod, model.resources_of(2).pod) = (None, None);
     assert_eq!(deleted_claims(&model.run(&impatient(), 0)), []);
-    let summary = model.result.recovery_summary();
+    let summary = recovery_summary(&model.result);
     for part in ["runs without m-1, m-2", "the volume of m-2 (not reported)"] {
         assert!(summary.contains(part), "{summary}");
     }
@@ -162,10 +162,7 @@ fn a_backup_of_another_version_is_reported() {
         let mut model = ModelState::of(&[MemberData::Nothing, MemberData::Nothing], backup);
         model.result.backup_revision = None;
         model.run(&wanted(false, false), 0);
-        model
-            .result
-            .recovery_summary()
-            .contains(&format!("is from etcd {version}"))
+        recovery_summary(&model.result).contains(&format!("is from etcd {version}"))
     };
     // The members of the model run 3.5.
     assert_eq!(["3.5", "3.6"].map(is_reported), [false, true]);

@@ -63,7 +63,7 @@ fn restore_of_any_size_survives_operator_restarts_and_names_its_undo() {
         assert_eq!(seeds(&steps), [(format!("m-{}", size - 1), Order::Rewind)]);
         assert_eq!(model.cluster.len(), size);
         assert_eq!(
-            model.result.recovery_summary(),
+            recovery_summary(&model.result),
             "Restored revision 50 of timeline 1, written at 1970-01-01T00:00:00Z (warning: clocks disagree); \
              the revision was bumped to \
              1000000092; to undo: kubectl druid restore ns/m --timeline 1 --to-revision 92 --confirm --wait"

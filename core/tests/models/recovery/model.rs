@@ -485,7 +485,7 @@ fn backup_is_restored_if_all_members_are_behind_it() {
     assert_eq!(result.recovered_with.as_deref(), Some("Backup"));
     assert_eq!(result.recovered_revision, Some(100));
     assert_eq!(result.backup_revision, Some(100));
-    let message = result.recovery_summary();
+    let message = recovery_summary(&result);
     assert!(
         message.starts_with("Recovered from m-1 with the backup, at revision 100"),
         "{message}"

@@ -11,7 +11,8 @@ use druid_core::etcd::cluster::{Answer, ClusterState};
 use druid_core::etcd::member::MemberName;
 use druid_core::operator::ops_task::{
     Backups, Covered, Maintenance, Next, Progress, SnapshotRequest, TaskFailure, TaskOutput,
-    covered, restore_check,
+    begin_compaction, covered, maintenance_summary, record_cleared_no_space, record_compaction,
+    record_defragmentation, restore_check,
 };
 use druid_core::sidecar::recovery::test_restore::Capacity;
 use druid_core::sidecar::relay::SidecarRequest;
@@ -180,11 +181,11 @@ impl<P: MemberSource, T: Fn(Progress)> Operation for Work<'_, P, T> {
             .next(&self.result, &state, &self.backups, now())?;
         if next == Next::Finished {
             let result = Box::new(self.result.clone());
-            let output = TaskOutput::Done(result.maintenance_summary(), result);
+            let output = TaskOutput::Done(maintenance_summary(&result), result);
             return Ok(Outcome::Finished(output));
         }
         if let Next::Compact(revision) = next {
-            self.result.begin_compaction(revision, &self.backups);
+            begin_compaction(&mut self.result, revision, &self.backups);
         }
         // The member's own sidecar takes it out of the client Service, and exports the defragmentation metrics.
         if let Next::Defragment(member) = &next
@@ -261,7 +262,7 @@ impl<P: MemberSource, T: Fn(Progress)> Work<'_, P, T> {
                     Err(error) if matches!(error.kind, Kind::Compacted(_)) => {}
                     Err(error) => return Err(error.into()),
                 }
-                self.result.compacted(*revision);
+                record_compaction(&mut self.result, *revision);
             }
             Next::HandOver { from, to } => {
                 if let (Some((client, _)), Some((_, successor))) = (lookup(from), lookup(to)) {
@@ -286,8 +287,7 @@ impl<P: MemberSource, T: Fn(Progress)> Work<'_, P, T> {
                                 .into());
                         }
                     };
-                    self.result
-                        .defragmented(name, status.db_size, after.db_size);
+                    record_defragmentation(&mut self.result, name, status.db_size, after.db_size);
                 }
             }
             Next::ClearNoSpace(full) => {
@@ -297,7 +297,7 @@ impl<P: MemberSource, T: Fn(Progress)> Work<'_, P, T> {
                 for member in full {
                     call::<()>(client, Call::Disarm(*member), REQUEST_TIMEOUT).await?;
                 }
-                self.result.cleared_no_space();
+                record_cleared_no_space(&mut self.result);
             }
             Next::Finished => {}
         }

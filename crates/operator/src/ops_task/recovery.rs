@@ -12,7 +12,7 @@ use druid_core::etcd::cluster::Hashes;
 use druid_core::etcd::member::MemberName;
 use druid_core::operator::ops_task::{
     Backup, EtcdLookup, NotRestorable, Phase, Progress, Recovery, RecoveryCluster, RecoveryInputs,
-    RecoveryStep, Sidecar, TEST_RESTORE_TIMEOUT, TaskFailure, TaskOutput,
+    RecoveryStep, Sidecar, TEST_RESTORE_TIMEOUT, TaskFailure, TaskOutput, recovery_summary,
 };
 use druid_core::sidecar::relay::SidecarRequest;
 use druid_etcd::compare;
@@ -113,7 +113,7 @@ impl Operation for Work<'_> {
         }
         self.task.reporter.progress(progress);
         if next == RecoveryStep::Finished {
-            let output = TaskOutput::Done(result.recovery_summary(), Box::new(result));
+            let output = TaskOutput::Done(recovery_summary(&result), Box::new(result));
             return Ok(Outcome::Finished(output));
         }
         if !is_waiting {

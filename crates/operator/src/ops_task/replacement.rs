@@ -10,7 +10,7 @@ use druid_core::etcd::hashkv::reuse_period;
 use druid_core::etcd::member::MemberName;
 use druid_core::etcd::size::{MAX_ALLOWANCE, read_allowance};
 use druid_core::operator::ops_task::replacement::{
-    Comparison, ReplacementBlocker, ReplacementInputs, Step, decide,
+    Comparison, ReplacementBlocker, ReplacementInputs, Step, decide, replacement_summary,
 };
 use druid_core::operator::ops_task::{ClaimRemoval, TaskFailure, TaskOutput};
 use druid_etcd::compare;
@@ -69,7 +69,7 @@ impl Operation for Work<'_> {
         let output = |it| {
             let mut result = Box::new(self.result.clone());
             result.replacement = Some(Box::new(it));
-            TaskOutput::Done(result.replacement_summary(), result)
+            TaskOutput::Done(replacement_summary(&result), result)
         };
         Ok(match step {
             Step::Finished(result) => Outcome::Finished(output(result)),

@@ -6,6 +6,7 @@ use druid_core::api::TaskSnapshot;
 use druid_core::backup::verification::{Cause, Verdict};
 use druid_core::operator::ops_task::{
     SnapshotRequest, TaskFailure, TaskOutput, parse_verification, require_verified,
+    verification_summary,
 };
 use druid_core::sidecar::relay::SidecarRequest;
 
@@ -68,5 +69,5 @@ pub(super) async fn attempt(
     };
     result.verification = Some(Box::new(verification));
     task.report("", &result);
-    outcome.map(|()| TaskOutput::Done(result.verification_summary(), Box::new(result)))
+    outcome.map(|()| TaskOutput::Done(verification_summary(&result), Box::new(result)))
 }

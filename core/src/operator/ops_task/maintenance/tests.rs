@@ -89,11 +89,11 @@ fn compacts_then_defragments_followers_then_the_leader() {
     };
     let mut result = TaskResult::default();
     assert_eq!(next(&both, &result, &well_seen()), Ok(Next::Compact(100)));
-    result.compacted(100);
+    record_compaction(&mut result, 100);
     for name in ["e-1", "e-2"] {
         let wanted = Ok(Next::Defragment(of(name)));
         assert_eq!(next(&both, &result, &well_seen()), wanted);
-        result.defragmented(&of(name), 3, 1);
+        record_defragmentation(&mut result, &of(name), 3, 1);
     }
     let (from, to) = (of("e-0"), of("e-1"));
     let handed = Ok(Next::HandOver { from, to });
@@ -101,7 +101,7 @@ fn compacts_then_defragments_followers_then_the_leader() {
     let led_by_another = seen(|all| all.iter_mut().for_each(|it| it.leader = MemberId(2)));
     let last = Ok(Next::Defragment(of("e-0")));
     assert_eq!(next(&both, &result, &led_by_another), last);
-    result.defragmented(&of("e-0"), 3, 1);
+    record_defragmentation(&mut result, &of("e-0"), 3, 1);
     assert_eq!(next(&both, &result, &led_by_another), Ok(Next::Finished));
     assert_eq!(result.reclaimed_bytes, Some(6));
 }
@@ -111,7 +111,7 @@ fn defragments_all_after_compaction_otherwise_only_fragmented_members() {
     let full = seen(use_all);
     let mut result = TaskResult::default();
     assert_eq!(next(&DEFRAGMENT, &result, &full), Ok(Next::Finished));
-    result.compacted(100);
+    record_compaction(&mut result, 100);
     let both = Maintenance {
         compact: Some(CompactionTarget::Covered),
         defragment: true,
@@ -211,7 +211,7 @@ fn clears_nospace_after_defragmentation_if_quota_has_headroom() {
     });
     assert_eq!(next(&DEFRAGMENT, &result, &no_quota), Ok(Next::Finished));
     // Compaction alone reclaims no space.
-    result.compacted(100);
+    record_compaction(&mut result, 100);
     assert_eq!(next(&COMPACT, &result, &full(1)), Ok(Next::Finished));
 }
 
@@ -408,11 +408,11 @@ fn a_failing_store_limits_the_compaction_unless_writes_are_blocked() {
 fn the_summary_reports_history_that_was_compacted_without_a_backup() {
     for (backups, is_reported) in [(Backups::Failing, true), (Backups::None, false)] {
         let mut result = TaskResult::default();
-        result.begin_compaction(100, &backups);
+        begin_compaction(&mut result, 100, &backups);
         // The store has recovered before the retry.
-        result.begin_compaction(100, &Backups::Covering(Vec::new()));
-        result.compacted(100);
-        let summary = result.maintenance_summary();
+        begin_compaction(&mut result, 100, &Backups::Covering(Vec::new()));
+        record_compaction(&mut result, 100);
+        let summary = maintenance_summary(&result);
         assert_eq!(summary.contains("possibly lost"), is_reported, "{summary}");
     }
 }

@@ -2,6 +2,7 @@
 
 use jiff::Timestamp;
 
+use super::restore::record_seed_outcome;
 use super::{MemberResources, RecoveryCluster};
 use crate::api::TaskResult;
 use crate::etcd::member::MemberName;
@@ -34,7 +35,7 @@ pub(super) fn seed_result(
     };
     result.backup_version.take_if(|it| !with_backup || runs(it));
     if let Some(restore) = &mut result.restore {
-        restore.complete(outcome);
+        record_seed_outcome(restore, outcome);
         return result;
     }
     let unused = resources
@@ -77,47 +78,45 @@ pub(super) fn seed_result(
     result
 }
 
-impl TaskResult {
-    /// Summarizes a recovery result in one sentence.
-    pub fn recovery_summary(&self) -> String {
-        let started = self.recovered_revision.unwrap_or_default();
-        let bump = match self.source_revision {
-            Some(_) => format!("the revision was bumped to {started}"),
-            None => {
-                "the revision was not bumped, so restart all clients that watch or cache revisions, or log in with a password"
-                    .to_owned()
-            }
-        };
-        if let Some(restore) = &self.restore {
-            return match &restore.undo {
-                Some(undo) => format!("Restored {restore}; {bump}; to undo: {undo}"),
-                None => format!(
-                    "Restored {restore}; {bump}; the backups have no earlier state to undo it with"
-                ),
-            };
+/// Summarizes a recovery result in one sentence.
+pub fn recovery_summary(result: &TaskResult) -> String {
+    let started = result.recovered_revision.unwrap_or_default();
+    let bump = match result.source_revision {
+        Some(_) => format!("the revision was bumped to {started}"),
+        None => {
+            "the revision was not bumped, so restart all clients that watch or cache revisions, or log in with a password"
+                .to_owned()
         }
-        let with = match self.recovered_with.as_deref() {
-            Some("Backup") => "the backup",
-            Some(_) | None => "its own data",
-        };
-        let missing = match self.missing_members.as_deref() {
-            None | Some([]) => String::new(),
-            Some(members) => format!(
-                "; the cluster runs without {}, which rejoin when their nodes and disks work again, or after \
-                 kubectl druid replace",
-                members.join(", ")
+    };
+    if let Some(restore) = &result.restore {
+        return match &restore.undo {
+            Some(undo) => format!("Restored {restore}; {bump}; to undo: {undo}"),
+            None => format!(
+                "Restored {restore}; {bump}; the backups have no earlier state to undo it with"
             ),
         };
-        // A member cannot read the Leases of the other Etcd, so it cannot recognize that Etcd's old members.
-        let fencing = self.joined_etcd.as_ref().map_or("", |_| {
-            "; keep lost nodes powered off until their volumes are wiped, or members can rejoin the old cluster"
-        });
-        let version = self.backup_version.as_ref().map_or_else(String::new, |it| format!("; the backup is from etcd {it}, but the spec selects another version: check spec.upgrade.version"));
-        format!(
-            "Recovered from {} with {with}, at revision {}; {bump}{missing}{fencing}{version}; possibly lost: {}",
-            self.recovered_from.as_deref().unwrap_or_default(),
-            self.source_revision.unwrap_or(started),
-            self.possible_loss.as_deref().unwrap_or("nothing"),
-        )
     }
+    let with = match result.recovered_with.as_deref() {
+        Some("Backup") => "the backup",
+        Some(_) | None => "its own data",
+    };
+    let missing = match result.missing_members.as_deref() {
+        None | Some([]) => String::new(),
+        Some(members) => format!(
+            "; the cluster runs without {}, which rejoin when their nodes and disks work again, or after \
+             kubectl druid replace",
+            members.join(", ")
+        ),
+    };
+    // A member cannot read the Leases of the other Etcd, so it cannot recognize that Etcd's old members.
+    let fencing = result.joined_etcd.as_ref().map_or("", |_| {
+        "; keep lost nodes powered off until their volumes are wiped, or members can rejoin the old cluster"
+    });
+    let version = result.backup_version.as_ref().map_or_else(String::new, |it| format!("; the backup is from etcd {it}, but the spec selects another version: check spec.upgrade.version"));
+    format!(
+        "Recovered from {} with {with}, at revision {}; {bump}{missing}{fencing}{version}; possibly lost: {}",
+        result.recovered_from.as_deref().unwrap_or_default(),
+        result.source_revision.unwrap_or(started),
+        result.possible_loss.as_deref().unwrap_or("nothing"),
+    )
 }

@@ -8,7 +8,6 @@
 //! restarts despite the snapshots that the seed has stored since.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 
 use super::source::{highest_revision, select_restore_seed};
 use super::{
@@ -228,44 +227,22 @@ fn require_one_minor_version(inputs: &RecoveryInputs<'_>) -> Result<(), Recovery
     Ok(())
 }
 
-impl RestoreResult {
-    /// Adds what the seed has reported.
-    pub(super) fn complete(&mut self, outcome: Option<&SeedOutcome>) {
-        let Some(outcome) = outcome else { return };
-        if self.revision != outcome.source.get() {
-            // The end of the timeline has moved since the admission.
-            (self.revision, self.last_write) = (outcome.source.get(), None);
-        }
-        if let Some(Point {
-            timeline, revision, ..
-        }) = &outcome.previous
-        {
-            self.previous_timeline = Some(timeline.to_string());
-            self.previous_revision = Some(revision.get());
-            self.undo = Some(format!(
-                "kubectl druid restore {} --timeline {timeline} --to-revision {revision} --confirm --wait",
-                self.etcd
-            ));
-        }
+/// Adds what the seed has reported.
+pub(super) fn record_seed_outcome(result: &mut RestoreResult, outcome: Option<&SeedOutcome>) {
+    let Some(outcome) = outcome else { return };
+    if result.revision != outcome.source.get() {
+        // The end of the timeline has moved since the admission.
+        (result.revision, result.last_write) = (outcome.source.get(), None);
     }
-}
-
-impl fmt::Display for RestoreResult {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(
-            f,
-            "revision {} of timeline {}",
-            self.revision, self.timeline
-        )?;
-        if let Some(time) = &self.last_write {
-            write!(f, ", written at {time}")?;
-        }
-        if let Some(time) = &self.next_write {
-            write!(f, ", before the write at {time}")?;
-        }
-        if let Some(warning) = &self.warning {
-            write!(f, " (warning: {warning})")?;
-        }
-        Ok(())
+    if let Some(Point {
+        timeline, revision, ..
+    }) = &outcome.previous
+    {
+        result.previous_timeline = Some(timeline.to_string());
+        result.previous_revision = Some(revision.get());
+        result.undo = Some(format!(
+            "kubectl druid restore {} --timeline {timeline} --to-revision {revision} --confirm --wait",
+            result.etcd
+        ));
     }
 }

@@ -244,7 +244,7 @@ async fn read_secrets(
             continue;
         };
         for of in certificates.iter().filter(|it| it.secret == name) {
-            if let Some(expires) = expiry(secret, of) {
+            if let Some(expires) = expiry(secret, of.key, of.of) {
                 expiries.insert((name.clone(), of.key.to_owned()), expires);
             }
         }

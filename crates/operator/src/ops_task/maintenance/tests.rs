@@ -162,9 +162,9 @@ async fn attempt_resumes_after_the_completed_steps() {
     let seen = observe::etcd(&members, D).await;
     let leader = seen.leader().unwrap().clone();
     let mut result = TaskResult::default();
-    result.compacted(last);
+    record_compaction(&mut result, last);
     for (name, _) in members.iter().filter(|(name, _)| *name != leader) {
-        result.defragmented(name, 2, 1);
+        record_defragmentation(&mut result, name, 2, 1);
     }
     let (done, result, reported) = maintained(Fixed::of(&cluster), &BOTH, result, D).await;
     assert_eq!(done, Ok(()));

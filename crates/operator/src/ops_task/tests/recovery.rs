@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use druid_core::api::{Etcd, EtcdOpsTask};
+use druid_core::api::{Etcd, EtcdOpsTask, names};
 use druid_core::etcd::member::MemberName;
 use druid_core::operator::ops_task::TaskFailure;
 use druid_core::operator::render::owner_labels;
@@ -110,8 +110,11 @@ async fn concurrent_instruction_writes_conflict() {
 async fn single_member_is_rejected() {
     let fixture = Fixture::new("one-member").await;
     fixture.etcd("main", 1).await;
-    let task =
-        druid_core::kubectl::recovery_task("main", serde_json::from_value(json!({})).unwrap());
+    let task = serde_json::from_value(json!({
+        "metadata": { "name": "recover", "annotations": { names::CONFIRM_RECOVERY: "true" } },
+        "spec": { "etcdName": "main", "config": { "recoverFromQuorumLoss": {} } },
+    }))
+    .unwrap();
     let task = fixture
         .api::<EtcdOpsTask>()
         .create(&PostParams::default(), &task)
