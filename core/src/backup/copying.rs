@@ -251,7 +251,6 @@ fn streams(listing: &Listing) -> Vec<Stream> {
 }
 
 #[cfg(test)]
-#[path = "../../tests/models/copying.rs"]
 mod model;
 #[cfg(test)]
 mod tests {

@@ -8,7 +8,6 @@ mod entry;
 mod history;
 mod hold;
 #[cfg(test)]
-#[path = "../../tests/models/rollout/model.rs"]
 mod model;
 mod policy;
 mod schedule;

@@ -915,7 +915,6 @@ impl StartInputs {
 }
 
 #[cfg(test)]
-#[path = "../../tests/models/member_start/model.rs"]
 mod model;
 #[cfg(test)]
 mod tests;

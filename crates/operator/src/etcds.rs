@@ -15,7 +15,6 @@ mod plan;
 mod reconcile;
 mod report;
 #[cfg(test)]
-#[path = "../tests/simulation/simulation.rs"]
 mod simulation;
 mod state;
 mod watches;

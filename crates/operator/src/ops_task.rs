@@ -17,7 +17,6 @@ mod restore;
 mod runner;
 mod running_tasks;
 #[cfg(test)]
-#[path = "../tests/simulation/task_controller.rs"]
 pub(super) mod simulation;
 #[cfg(test)]
 pub(super) mod tests;

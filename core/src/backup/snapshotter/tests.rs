@@ -1,6 +1,5 @@
 //! Tests for `backup::snapshotter`.
 
-#[path = "../../../tests/models/snapshotter.rs"]
 mod model;
 mod rules;
 

@@ -1,6 +1,5 @@
 //! Scenarios and a seeded simulation of clusters that fork a backup store or share it.
 
-#[path = "../../../tests/models/timeline_writers.rs"]
 mod world;
 
 use jiff::SignedDuration;

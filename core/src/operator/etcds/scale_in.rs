@@ -251,7 +251,6 @@ impl ScaleInBlocker {
 }
 
 #[cfg(test)]
-#[path = "../../../tests/models/scale_in/model.rs"]
 mod model;
 #[cfg(test)]
 mod tests;

@@ -816,5 +816,4 @@ fn fmt_result(f: &mut fmt::Formatter<'_>, result: &TaskResult) -> fmt::Result {
 }
 
 #[cfg(test)]
-#[path = "../../../tests/models/recovery/model.rs"]
 pub(super) mod model;

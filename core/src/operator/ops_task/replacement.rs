@@ -8,7 +8,6 @@
 
 mod blocker;
 #[cfg(test)]
-#[path = "../../../tests/models/replacement.rs"]
 mod model;
 mod observed;
 #[cfg(test)]

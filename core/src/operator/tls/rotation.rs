@@ -129,5 +129,4 @@ impl Rotation {
 }
 
 #[cfg(test)]
-#[path = "../../../tests/models/ca_rotation.rs"]
 mod model;

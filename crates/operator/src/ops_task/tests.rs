@@ -3,14 +3,12 @@
 
 mod compaction;
 mod failures;
-#[path = "../../tests/support/task_fixture.rs"]
 pub(crate) mod fixture;
 mod kinds;
 mod pruning;
 mod queueing;
 mod recovery;
 mod restarts;
-#[path = "../../tests/support/scripted_sidecar.rs"]
 pub(crate) mod scripted;
 mod sidecar;
 mod snapshots;

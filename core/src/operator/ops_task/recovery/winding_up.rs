@@ -145,5 +145,4 @@ impl fmt::Display for WindUp {
 }
 
 #[cfg(test)]
-#[path = "../../../../tests/models/recovery_cleanup.rs"]
 mod model;

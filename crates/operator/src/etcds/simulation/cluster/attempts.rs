@@ -1,6 +1,6 @@
 //! Executes the attempts of tasks, and checks that a disruptive attempt has the members to itself.
 //!
-//! An attempt only takes time, and waits for what the real operation waits for. The models in `core/tests/models` check
+//! An attempt only takes time, and waits for what the real operation waits for. The models of the decisions check
 //! the steps of each operation.
 
 use druid_core::api::names;
