@@ -42,4 +42,4 @@ jobs:
         path: |
           target/tests
           target/chaos
-          fuzz/artifacts
+          dev/fuzz/artifacts

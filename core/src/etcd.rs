@@ -1,6 +1,6 @@
 //! The model of etcd: versions, members and their status, and the on-disk formats.
 //!
-//! The modules re-exported from `druid_upgrade` are in `upgrade/src/etcd/`, because the upgrade decision uses them.
+//! The modules re-exported from `druid_upgrade` are in `crates/upgrade/src/etcd/`, because the upgrade decision uses them.
 
 pub mod bolt;
 pub mod call;

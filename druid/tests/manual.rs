@@ -284,7 +284,7 @@ fn sources(directory: &Path) -> String {
 
 #[test]
 fn every_example_is_run_by_a_test() {
-    let tests = ["druid", "testbed", "xtask"].map(|it| repository().join(it).join("tests"));
+    let tests = ["druid", "dev/testbed", "dev/xtask"].map(|it| repository().join(it).join("tests"));
     let sources: String = tests.iter().map(|it| sources(it)).collect();
     let sources = sources.replace("(README,", &format!("(\"{README}\","));
     let mut not_run = Vec::new();

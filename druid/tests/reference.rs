@@ -351,7 +351,7 @@ fn documented_codes(text: &mut String) {
         ("Rehearsal warnings", "rehearse/warnings.rs", "Warning"),
         (
             "Incomplete results of `druid objects` and `druid diff`",
-            "../../objects/src/problem.rs",
+            "../../crates/objects/src/problem.rs",
             "ObjectProblem",
         ),
     ] {

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 pub const README: &str = "../README.md";
 
 pub fn repository() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
 }
 
 /// Returns the commands in the `console` blocks of a page in `docs/`, with continuation lines joined.

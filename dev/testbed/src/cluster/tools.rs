@@ -53,7 +53,7 @@ pub const COREDNS: Package = Package {
 /// Helpers that supervise processes and make volumes writable.
 const PROCESSES: Module = Module {
     name: "processes",
-    directory: "testbed/processes",
+    directory: "dev/testbed/processes",
     tags: "",
 };
 

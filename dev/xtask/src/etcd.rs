@@ -9,9 +9,9 @@ use crate::command::{self, CommandError, cargo};
 
 /// Versions with a separate manifest, because a dependency graph can contain only one 3.x version of a crate.
 const OWN_MANIFESTS: [(&str, &str); 3] = [
-    ("3.5.34", "etcd/v3_5/Cargo.toml"),
-    ("3.6.15", "etcd/v3_6/Cargo.toml"),
-    ("3.7.2", "etcd/v3_7/Cargo.toml"),
+    ("3.5.34", "dev/etcd-binaries/v3_5/Cargo.toml"),
+    ("3.6.15", "dev/etcd-binaries/v3_6/Cargo.toml"),
+    ("3.7.2", "dev/etcd-binaries/v3_7/Cargo.toml"),
 ];
 
 #[derive(Debug, Error)]

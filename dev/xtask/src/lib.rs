@@ -20,7 +20,7 @@ pub const CLUSTERS: &str = "target/cluster";
 /// Returns the repository root.
 pub fn root() -> PathBuf {
     let here = PathBuf::from(env!("CARGO_MANIFEST_DIR"));
-    here.parent().map_or(here.clone(), PathBuf::from)
+    here.ancestors().nth(2).map_or(here.clone(), PathBuf::from)
 }
 
 /// Encodes bytes as lowercase hexadecimal.

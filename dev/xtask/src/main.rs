@@ -52,9 +52,9 @@ enum Task {
     /// Run mutation tests on the upgrade decision code
     ///
     /// Runs cargo-mutants (installed into target/tools if missing) on the decision, preflight, version and hash
-    /// comparison modules in upgrade/src. Fails if a surviving mutant is not justified in core/mutants-accepted.txt.
+    /// comparison modules in crates/upgrade/src. Fails if a surviving mutant is not justified in core/mutants-accepted.txt.
     /// Each mutant takes a build and a test run. To run a subset, pass `-- --shard 0/8` or `-- --file
-    /// upgrade/src/etcd/version.rs`.
+    /// crates/upgrade/src/etcd/version.rs`.
     Mutants {
         /// Arguments for cargo-mutants
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
@@ -64,7 +64,7 @@ enum Task {
     ///
     /// Snapshot names, delta snapshots, full snapshots and WAL files may be corrupt or malicious. Each target runs
     /// under libFuzzer for --seconds (cargo-fuzz is installed into target/tools if missing). A failing input is saved
-    /// in fuzz/artifacts; turn it into a regression test.
+    /// in dev/fuzz/artifacts; turn it into a regression test.
     Fuzz(fuzz::Fuzz),
     /// Check the dependencies for security advisories and yanked versions
     Advisories,

@@ -137,7 +137,10 @@ impl Workdir {
 }
 
 pub fn genuine(name: &str) -> Vec<u8> {
-    let store = concat!(env!("CARGO_MANIFEST_DIR"), "/../druid/tests/data/store/v2");
+    let store = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/../../druid/tests/data/store/v2"
+    );
     fs::read(Path::new(store).join(name)).unwrap()
 }
 

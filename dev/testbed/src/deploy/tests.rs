@@ -212,7 +212,7 @@ fn operator_holds_the_permissions_that_it_grants_to_members() {
 
 #[test]
 fn pod_monitor_matches_the_ports_and_labels_of_member_pods() {
-    let text = include_str!("../../../deploy/example.yaml");
+    let text = include_str!("../../../../deploy/example.yaml");
     let mut etcd: Etcd = serde_saphyr::from_str(text).unwrap();
     etcd.metadata.uid = Some("u".to_owned());
     let spec = Spec::parse(&etcd).unwrap();

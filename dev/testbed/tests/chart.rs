@@ -571,7 +571,7 @@ const UNSUPPORTED: [(&str, &str); 7] = [
 
 #[test]
 fn etcd_druid_chart_values_are_accepted_or_rejected_with_a_remedy() {
-    let path = testbed::root().join("testbed/tests/data/etcd-druid-values.yaml");
+    let path = testbed::root().join("dev/testbed/tests/data/etcd-druid-values.yaml");
     let mut values: Value =
         serde_saphyr::from_str(&std::fs::read_to_string(path).unwrap()).unwrap();
     let guide = std::fs::read_to_string(testbed::root().join("docs/guides/migration.md")).unwrap();

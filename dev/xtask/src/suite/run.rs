@@ -231,7 +231,7 @@ mod tests {
     #[test]
     fn a_hanging_test_is_named_and_killed_with_its_processes() {
         let binary = TestBinary {
-            directory: root().join("xtask"),
+            directory: root().join("dev/xtask"),
             target: "hanging".to_owned(),
             path: std::env::current_exe().unwrap(),
         };

@@ -15,10 +15,10 @@ const CARGO_MUTANTS: &str = "27.1.0";
 
 /// The files to mutate.
 const DECISIONS: [&str; 4] = [
-    "upgrade/src/{lib,attempt,downgrade_job,health,order,record,replacement,snapshot,step}.rs",
-    "upgrade/src/preflight.rs",
-    "upgrade/src/etcd/version.rs",
-    "upgrade/src/etcd/hashkv.rs",
+    "crates/upgrade/src/{lib,attempt,downgrade_job,health,order,record,replacement,snapshot,step}.rs",
+    "crates/upgrade/src/preflight.rs",
+    "crates/upgrade/src/etcd/version.rs",
+    "crates/upgrade/src/etcd/hashkv.rs",
 ];
 
 const ACCEPTED: &str = "core/mutants-accepted.txt";

@@ -37,7 +37,7 @@ const POD_LOGS: &str = "var/log/pods";
 const BALLAST: &str = "ballast";
 /// The backup store prefix.
 pub(super) const PREFIX: &str = "chaos--main";
-const BACKUP_KEY: &str = include_str!("../../../druid/tests/data/keys/key.txt");
+const BACKUP_KEY: &str = include_str!("../../../../druid/tests/data/keys/key.txt");
 /// The library that skews the clock, and its Debian package.
 const FAKE_CLOCK: (&str, &str) = ("faketime/libfaketime.so.1", "libfaketime");
 /// The clock directory on the node and in the operator's container.

@@ -47,7 +47,7 @@ pub(crate) fn run(options: &Fuzz) -> Result<ExitCode, Box<dyn std::error::Error>
     for target in chosen {
         println!("== {target}, {} s", options.seconds);
         let mut fuzz = Command::new(&tool);
-        fuzz.current_dir(root().join("fuzz"))
+        fuzz.current_dir(root().join("dev/fuzz"))
             // Coverage instrumentation requires unstable compiler flags.
             .env("RUSTC_BOOTSTRAP", "1")
             .args(["fuzz", "run", "--sanitizer=none", "--fuzz-dir=.", &target])
@@ -60,7 +60,7 @@ pub(crate) fn run(options: &Fuzz) -> Result<ExitCode, Box<dyn std::error::Error>
             .arg(format!("-max_total_time={}", options.seconds));
         let status = command::run(&mut fuzz)?;
         if !status.success() {
-            println!("== {target} failed; the input is in fuzz/artifacts/{target}");
+            println!("== {target} failed; the input is in dev/fuzz/artifacts/{target}");
             return Ok(ExitCode::FAILURE);
         }
     }
@@ -69,7 +69,7 @@ pub(crate) fn run(options: &Fuzz) -> Result<ExitCode, Box<dyn std::error::Error>
 }
 
 fn targets() -> Result<Vec<String>, FuzzError> {
-    let path = root().join("fuzz/fuzz_targets");
+    let path = root().join("dev/fuzz/fuzz_targets");
     let failed = |source| FuzzError::Targets {
         path: path.clone(),
         source,
