@@ -115,7 +115,9 @@ fn no_directory_has_an_import_cycle() {
         .unwrap()
         .map(|it| it.unwrap().path());
     let mut modules = 0;
-    for package in libraries.chain(["core", "dev/testbed"].map(|it| workspace.join(it))) {
+    for package in
+        libraries.chain(["core", "dev/scenarios", "dev/testbed"].map(|it| workspace.join(it)))
+    {
         let root = package.join("src");
         let (mut files, mut uses) = (Vec::new(), BTreeMap::<_, BTreeSet<_>>::new());
         sources(&root, &mut files);

@@ -284,7 +284,8 @@ fn sources(directory: &Path) -> String {
 
 #[test]
 fn every_example_is_run_by_a_test() {
-    let tests = ["druid", "dev/testbed", "dev/xtask"].map(|it| repository().join(it).join("tests"));
+    let tests = ["druid", "dev/scenarios", "dev/testbed", "dev/xtask"]
+        .map(|it| repository().join(it).join("tests"));
     let sources: String = tests.iter().map(|it| sources(it)).collect();
     let sources = sources.replace("(README,", &format!("(\"{README}\","));
     let mut not_run = Vec::new();
@@ -313,19 +314,11 @@ fn documented_xtask_commands_parse() {
     let takes = |written: &str| {
         let words = written.split(" -- ").next().unwrap_or_default();
         let words = words.split([')', '#', '&']).next().unwrap_or_default();
-        let own = [
-            "rehearse",
-            "test",
-            "mutants",
-            "fuzz",
-            "etcd",
-            "image",
-            "release",
-            "advisories",
-            "--help",
-        ];
-        let is_own = own.iter().any(|it| words.starts_with(it));
-        let program = if is_own { "xtask" } else { "testbed" };
+        let program = match words.split_whitespace().next() {
+            Some("cluster" | "deploy" | "manifests") => "testbed",
+            Some("bench" | "chaos" | "demo" | "goldens") => "scenarios",
+            _ => "xtask",
+        };
         let program = Path::new(env!("CARGO_BIN_EXE_druid")).with_file_name(program);
         // clap parses from the left, so it reaches `--help` only if all earlier arguments are valid.
         let words = words

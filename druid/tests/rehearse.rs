@@ -3,10 +3,10 @@
 
 use druid_core::etcd::version::Version;
 use druid_core::rehearse::report::{Outcome, StepResult};
-use test_support::docs::{arguments, example};
-use test_support::rehearsal::{
+use scenarios::rehearsal::{
     ALL, NEW, OLD, RehearsalRun, no_orphans, nothing_was_lost, passed, rehearse, rehearse_in,
 };
+use test_support::docs::{arguments, example};
 
 /// Runs a rehearsal command from the manual.
 fn documented(command: &str) -> RehearsalRun {
@@ -473,10 +473,7 @@ fn upgrade_pauses_after_the_requested_member_count() {
 
 #[test]
 fn bad_input_is_named_and_leaves_nothing_behind() {
-    let (old, new) = (
-        test_support::rehearsal::old(),
-        test_support::rehearsal::new(),
-    );
+    let (old, new) = (scenarios::rehearsal::old(), scenarios::rehearsal::new());
     let table: &[(&[&str], i32, &str)] = &[
         (&["--from", "3.x"], 64, "`3.x` is not an etcd version"),
         (&["--members", "4"], 64, "choose 1, 3 or 5"),
@@ -540,7 +537,7 @@ fn bad_input_is_named_and_leaves_nothing_behind() {
 fn an_interrupted_run_leaves_nothing_behind() {
     for (signal, code) in [("INT", 130), ("TERM", 130)] {
         let dir = tempfile::tempdir().unwrap();
-        let mut run = test_support::rehearsal::start(dir.path(), &["--keys", "200"]);
+        let mut run = scenarios::rehearsal::start(dir.path(), &["--keys", "200"]);
         run.wait_for("restart etcd-");
         run.signal(signal);
         assert_eq!(run.wait(), Some(code));
@@ -553,7 +550,7 @@ fn an_interrupted_run_leaves_nothing_behind() {
 #[test]
 fn a_killed_run_leaves_no_process_behind() {
     let dir = tempfile::tempdir().unwrap();
-    let mut run = test_support::rehearsal::start(dir.path(), &["--keys", "200"]);
+    let mut run = scenarios::rehearsal::start(dir.path(), &["--keys", "200"]);
     run.wait_for("restart etcd-");
     run.signal("KILL");
     assert_eq!(run.wait(), None);

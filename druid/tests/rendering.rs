@@ -7,10 +7,10 @@ use druid_core::operator::render::{
 };
 use kube::api::{Api, ApiResource, DynamicObject, Patch, PatchParams, PostParams};
 use kube::{Client, ResourceExt as _};
+use scenarios::goldens::{Objects, as_stored, cases, rendered};
 use serde_json::{Value, json};
 use test_support::cluster::Cluster;
 use test_support::kube_api::{client, goldens};
-use testbed::goldens::{Objects, as_stored, cases, rendered};
 
 #[tokio::test]
 async fn rendered_objects_are_stored_as_predicted() {

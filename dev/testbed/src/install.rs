@@ -8,18 +8,18 @@ use std::time::Instant;
 
 use clap::ValueEnum;
 use serde_json::Value;
-use testbed::deploy::{self, Build, CONFIG_MAP, NAME, NAMESPACE};
-use testbed::image;
-
-use crate::target::{self, Target};
 use xtask::command::{Profile, build_druid};
 use xtask::root;
+
+use crate::deploy::{self, Build, CONFIG_MAP, NAME, NAMESPACE};
+use crate::image;
+use crate::target::{self, Target};
 
 /// How long the operator may take to be ready.
 const READY: &str = "--timeout=120s";
 
 #[derive(Debug, clap::Args)]
-pub(crate) struct Deploy {
+pub struct Deploy {
     /// Upgrade Etcds to etcd 3.5.27 (on) or roll them back to 3.4.34 (off) [default: unchanged, initially unset]
     #[arg(long, value_name = "on|off")]
     gate: Option<Gate>,
@@ -35,7 +35,7 @@ pub(crate) struct Deploy {
 }
 
 #[derive(Debug, clap::Args)]
-pub(crate) struct Images {
+pub struct Images {
     /// Build druid without optimization if no image exists yet
     #[arg(long)]
     debug: bool,
@@ -72,7 +72,7 @@ enum Gate {
 }
 
 /// Writes the generated CRDs and manifests.
-pub(crate) fn manifests() -> Result<ExitCode, Box<dyn Error>> {
+pub fn manifests() -> Result<ExitCode, Box<dyn Error>> {
     for (path, text) in deploy::manifests()? {
         let file = root().join(&path);
         if let Some(directory) = file.parent() {
@@ -85,17 +85,17 @@ pub(crate) fn manifests() -> Result<ExitCode, Box<dyn Error>> {
 }
 
 #[derive(Debug)]
-pub(crate) struct Installed {
+pub struct Installed {
     /// Whether the operator was already installed.
-    pub(crate) there: bool,
+    pub there: bool,
     /// The previous value of the feature gate, or `None` if it was unset.
-    pub(crate) gate: Option<bool>,
-    pub(crate) build: Build,
-    pub(crate) by: Installer,
+    pub gate: Option<bool>,
+    pub build: Build,
+    pub by: Installer,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Installer {
+pub enum Installer {
     /// kubectl, the manifests of `deploy/`.
     Manifests,
     /// Helm, the chart of `charts/druid`.
@@ -103,13 +103,13 @@ pub(crate) enum Installer {
 }
 
 impl Installer {
-    pub(crate) fn chart(chart: bool) -> Self {
+    pub fn chart(chart: bool) -> Self {
         if chart { Self::Chart } else { Self::Manifests }
     }
 }
 
 /// Installs or updates the operator.
-pub(crate) fn run(options: &Deploy) -> Result<ExitCode, Box<dyn Error>> {
+pub fn run(options: &Deploy) -> Result<ExitCode, Box<dyn Error>> {
     let start = Instant::now();
     let cluster = &options.cluster.target();
     // Fail before building anything if the cluster is not up.
@@ -135,7 +135,7 @@ pub(crate) fn run(options: &Deploy) -> Result<ExitCode, Box<dyn Error>> {
 ///
 /// `by` applies only to a new installation. A `gate` of `None` keeps the current value. `done` receives the previous
 /// state before the first change.
-pub(crate) fn install(
+pub fn install(
     cluster: &Target,
     by: Installer,
     images: &Images,
@@ -168,7 +168,7 @@ pub(crate) fn install(
 }
 
 /// Sets the feature gate of an installed operator without waiting for the rollout.
-pub(crate) fn switch(
+pub fn switch(
     cluster: &Target,
     gate: Option<bool>,
     installed: &Installed,
@@ -195,7 +195,7 @@ fn upgrade(cluster: &Target, gate: Option<bool>, build: &Build) -> Result<(), Bo
 }
 
 /// Removes everything that [`install`] creates.
-pub(crate) fn uninstall(cluster: &Target, by: Installer) -> Result<(), Box<dyn Error>> {
+pub fn uninstall(cluster: &Target, by: Installer) -> Result<(), Box<dyn Error>> {
     if by == Installer::Chart {
         let mut helm = cluster.helm()?;
         helm.args(["uninstall", NAME, "--namespace", NAMESPACE]);
@@ -253,7 +253,7 @@ fn loaded(cluster: &Target) -> Result<Option<String>, Box<dyn Error>> {
 }
 
 /// Applies objects with server-side apply.
-pub(crate) fn apply(cluster: &Target, objects: &[Value]) -> Result<(), Box<dyn Error>> {
+pub fn apply(cluster: &Target, objects: &[Value]) -> Result<(), Box<dyn Error>> {
     let mut kubectl = cluster.kubectl()?;
     kubectl.args(["apply", "--server-side", "--force-conflicts"]);
     kubectl.args(["--field-manager=xtask", "--filename=-"]);

@@ -1,17 +1,9 @@
-//! Developer commands with heavy dependencies. `cargo xtask` builds this binary on demand and forwards to it.
-
-mod bench;
-mod chaos;
-mod demo;
-mod install;
-mod interrupts;
-mod s3;
-mod target;
+//! The commands that manage a local cluster. `cargo xtask` builds this binary on demand and forwards to it.
 
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
-use testbed::{cluster, goldens};
+use testbed::{cluster, install};
 
 /// Developer commands for druid. They require Rust, and Go for anything that involves Kubernetes. The etcd binaries
 /// come from Cargo dependencies.
@@ -24,11 +16,6 @@ struct Args {
 
 #[derive(Subcommand)]
 enum Task {
-    /// Run benchmarks
-    Bench {
-        #[command(subcommand)]
-        what: Bench,
-    },
     /// Manage a local Kubernetes cluster for manual testing
     ///
     /// The cluster has one node that runs pods, or only an API server. On first use, Kubernetes is downloaded from
@@ -44,82 +31,18 @@ enum Task {
     /// xtask image` and then this command again. `--gate on` upgrades all Etcds from 3.4.34 to 3.5.27, and `--gate off`
     /// rolls them back.
     Deploy(install::Deploy),
-    /// Demonstrate the operator in a running cluster
-    Demo {
-        #[command(subcommand)]
-        what: demo::Demo,
-    },
-    /// Inject concurrent faults in a dedicated cluster and verify that no write is lost
-    ///
-    /// A cluster of three members, later five, is upgraded, rolled back, snapshotted, defragmented and compacted under
-    /// load. Meanwhile members, sidecars, the operator and the API server are killed or frozen, volumes are lost or
-    /// filled, the network is partitioned and the object store fails. With `--nodes 3`, the cluster keeps three members;
-    /// nodes are also powered off, lost, drained and partitioned, and spec changes are reverted.
-    ///
-    /// The run passes if no acknowledged write is lost, the history is linearizable, only one cluster acknowledges
-    /// writes, all members have the same data and no task is stuck. Requires root. Exits with code 0 if the run passes,
-    /// and 2 if it fails.
-    Chaos(chaos::Chaos),
     /// Regenerate the CRDs from the Rust types, and deploy/ from the Helm chart
     ///
     /// Run this after changing the API types or charts/druid. A test fails if a generated file is out of date. To
     /// install the result, run `kubectl apply --server-side --kustomize deploy`.
     Manifests,
-    /// Compare rendered objects with the output of etcd-druid v0.37.1
-    ///
-    /// Prints each difference with the object, the field path and both values. Exits with code 1 if a difference is not
-    /// listed in `core/src/operator/render/deviations.rs`. The directory must have the layout of
-    /// core/tests/etcd-druid-output and use the Secrets described in its README.
-    Goldens(goldens::Goldens),
-}
-
-#[derive(Subcommand)]
-enum Bench {
-    /// Compare druid's rolling update with a StatefulSet's
-    ///
-    /// druid restarts the followers first and the leader last, after a leadership transfer. A StatefulSet starts at the
-    /// highest ordinal, sends SIGTERM and waits for /readyz. The two strategies take turns upgrading from 3.4.34 to
-    /// 3.5.27 and rolling back under the same load, with a warm and a cold page cache. Prints tables for BENCHMARKS.md.
-    Upgrade(bench::upgrade::Upgrade),
-    /// Measure the time and memory of backup, restore and snapshot compaction
-    ///
-    /// Compares druid with etcdctl and with a plain write, on Kubernetes-like data, with a Local store and an S3 server.
-    /// Also runs the workloads that etcd-backup-restore was measured with. Installs Debian's etcd-client and age if
-    /// they are missing. Takes about an hour and 45 GB of disk; `--mib 1024` takes ten minutes. Prints tables for BENCHMARKS.md.
-    Backup(bench::backup::Backup),
-    /// Measure the operator's API writes, memory and latency with many Etcds
-    ///
-    /// Uses a real API server with simulated controllers, kubelets and members. Requires root, for a network namespace.
-    /// Takes about ten minutes. Prints a table for BENCHMARKS.md.
-    Operator(bench::operator::Operator),
-    /// Upgrade a fleet in waves: a bad image must stop the rollout, and a good image must reach every Etcd
-    ///
-    /// Uses a real API server with simulated controllers, kubelets and members. Requires root, for a network namespace.
-    /// Fails if two members of a cluster are down at once, a member is upgraded without a verified snapshot, or a wave
-    /// starts early. Prints a table for BENCHMARKS.md.
-    Fleet(bench::fleet::Fleet),
 }
 
 fn main() -> ExitCode {
     let done = match Args::parse().task {
-        Task::Bench {
-            what: Bench::Upgrade(options),
-        } => bench::upgrade::run(&options),
-        Task::Bench {
-            what: Bench::Backup(options),
-        } => bench::backup::run(&options),
-        Task::Bench {
-            what: Bench::Operator(options),
-        } => bench::operator::run(&options),
-        Task::Bench {
-            what: Bench::Fleet(options),
-        } => bench::fleet::run(&options),
         Task::Cluster { what } => cluster::cli::run(&what),
         Task::Deploy(options) => install::run(&options),
-        Task::Demo { what } => demo::run(&what),
-        Task::Chaos(options) => chaos::run(&options),
         Task::Manifests => install::manifests(),
-        Task::Goldens(options) => goldens::run(&options),
     };
     done.unwrap_or_else(|error| {
         eprintln!("xtask: {error}");

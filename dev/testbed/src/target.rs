@@ -5,11 +5,11 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use testbed::cluster::{ClusterName, cli};
-use testbed::deploy::Build;
+use crate::cluster::{ClusterName, cli};
+use crate::deploy::Build;
 
 #[derive(Clone, Debug, clap::Args)]
-pub(crate) struct Options {
+pub struct Options {
     /// The name of the local cluster
     #[arg(
         long,
@@ -33,7 +33,7 @@ pub(crate) struct Options {
 }
 
 impl Options {
-    pub(crate) fn target(&self) -> Target {
+    pub fn target(&self) -> Target {
         match (&self.kubeconfig, &self.image) {
             (Some(kubeconfig), Some(image)) => Target::Theirs {
                 kubeconfig: kubeconfig.clone(),
@@ -55,7 +55,7 @@ fn external_tool(variable: &str, program: &str, kubeconfig: &Path) -> Command {
 }
 
 #[derive(Clone, Debug)]
-pub(crate) enum Target {
+pub enum Target {
     /// A local cluster from `cargo xtask cluster up`.
     Ours(ClusterName),
     /// An external cluster.
@@ -69,7 +69,7 @@ pub(crate) enum Target {
 
 impl Target {
     /// Returns a kubectl command with administrator access.
-    pub(crate) fn kubectl(&self) -> Result<Command, Box<dyn Error>> {
+    pub fn kubectl(&self) -> Result<Command, Box<dyn Error>> {
         match self {
             Self::Ours(name) => cli::kubectl(name),
             Self::Theirs { kubeconfig, .. } => Ok(external_tool("KUBECTL", "kubectl", kubeconfig)),
@@ -77,7 +77,7 @@ impl Target {
     }
 
     /// Returns a Helm command with administrator access.
-    pub(crate) fn helm(&self) -> Result<Command, Box<dyn Error>> {
+    pub fn helm(&self) -> Result<Command, Box<dyn Error>> {
         match self {
             Self::Ours(name) => cli::helm(name),
             Self::Theirs { kubeconfig, .. } => Ok(external_tool("HELM", "helm", kubeconfig)),
@@ -85,7 +85,7 @@ impl Target {
     }
 
     /// Returns the images to run. `archive` is called only for a local cluster.
-    pub(crate) fn build(
+    pub fn build(
         &self,
         archive: impl FnOnce() -> Result<PathBuf, Box<dyn Error>>,
     ) -> Result<(Build, Option<PathBuf>), Box<dyn Error>> {
@@ -99,7 +99,7 @@ impl Target {
     }
 
     /// Loads an image archive into the node of a local cluster.
-    pub(crate) fn load(&self, archive: &Path) -> Result<(), Box<dyn Error>> {
+    pub fn load(&self, archive: &Path) -> Result<(), Box<dyn Error>> {
         match self {
             Self::Ours(name) => cli::load(Some(name), archive).map(drop),
             Self::Theirs { .. } => Ok(()),
@@ -107,7 +107,7 @@ impl Target {
     }
 
     /// Returns the path of a local cluster's audit log.
-    pub(crate) fn audit_log(&self) -> Result<Option<PathBuf>, Box<dyn Error>> {
+    pub fn audit_log(&self) -> Result<Option<PathBuf>, Box<dyn Error>> {
         match self {
             Self::Ours(name) => cli::audit_log(name).map(Some),
             Self::Theirs { .. } => Ok(None),
@@ -115,7 +115,7 @@ impl Target {
     }
 
     /// Removes a directory on the node. Returns `false` for an external cluster, whose nodes are not accessible.
-    pub(crate) fn remove_on_node(&self, directory: &Path) -> Result<bool, Box<dyn Error>> {
+    pub fn remove_on_node(&self, directory: &Path) -> Result<bool, Box<dyn Error>> {
         match self {
             Self::Ours(name) => cli::remove_on_node(name, directory).map(|()| true),
             Self::Theirs { .. } => Ok(false),
@@ -123,7 +123,7 @@ impl Target {
     }
 
     /// Returns the shell command that sets up kubectl for a local cluster.
-    pub(crate) fn environment(&self) -> Option<String> {
+    pub fn environment(&self) -> Option<String> {
         match self {
             Self::Ours(name) => Some(format!(
                 "eval \"$(cargo xtask cluster env{})\"",
@@ -134,7 +134,7 @@ impl Target {
     }
 
     /// Returns the flags that select this cluster.
-    pub(crate) fn flags(&self) -> String {
+    pub fn flags(&self) -> String {
         match self {
             Self::Ours(name) => name.flag(),
             Self::Theirs { kubeconfig, image } => {
@@ -144,7 +144,7 @@ impl Target {
     }
 
     /// Returns the kubectl invocation to show in instructions.
-    pub(crate) fn typed(&self) -> String {
+    pub fn typed(&self) -> String {
         match self {
             Self::Ours(_) => "$KUBECTL".to_owned(),
             Self::Theirs { kubeconfig, .. } => {

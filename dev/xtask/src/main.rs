@@ -25,7 +25,7 @@ struct Args {
     task: Task,
 }
 
-/// Arguments that are forwarded to `testbed`, including `--help`. That package is built on first use.
+/// Arguments that are forwarded to another binary, including `--help`. That binary is built on first use.
 #[derive(clap::Args)]
 #[command(disable_help_flag = true)]
 struct Rest {
@@ -107,13 +107,8 @@ fn main() -> ExitCode {
         Task::Image(options) => image_command::run(&options),
         Task::Release(options) => release::run(&options),
         Task::Etcd { version } => etcd::run(version.as_deref()),
-        Task::Bench(_)
-        | Task::Cluster(_)
-        | Task::Deploy(_)
-        | Task::Demo(_)
-        | Task::Chaos(_)
-        | Task::Manifests(_)
-        | Task::Goldens(_) => testbed(),
+        Task::Cluster(_) | Task::Deploy(_) | Task::Manifests(_) => forward("testbed"),
+        Task::Bench(_) | Task::Demo(_) | Task::Chaos(_) | Task::Goldens(_) => forward("scenarios"),
     };
     done.unwrap_or_else(|error| {
         eprintln!("xtask: {error}");
@@ -121,9 +116,9 @@ fn main() -> ExitCode {
     })
 }
 
-/// Builds `testbed` and executes it with this process's arguments.
-fn testbed() -> Result<ExitCode, Box<dyn std::error::Error>> {
-    let mut testbed = Command::new(build("testbed", Profile::Dev)?);
-    testbed.args(std::env::args_os().skip(1));
-    Ok(exec(testbed)?)
+/// Builds a binary and executes it with this process's arguments.
+fn forward(program: &'static str) -> Result<ExitCode, Box<dyn std::error::Error>> {
+    let mut command = Command::new(build(program, Profile::Dev)?);
+    command.args(std::env::args_os().skip(1));
+    Ok(exec(command)?)
 }

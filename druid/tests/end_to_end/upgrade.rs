@@ -1,7 +1,7 @@
 //! Rehearsals without faults.
 
 use druid_core::rehearse::report::Pass;
-use test_support::rehearsal::{ALL, passed, rehearse};
+use scenarios::rehearsal::{ALL, passed, rehearse};
 
 const LOAD: [&str; 3] = ["--keys=500", "--writes-per-second", "100"];
 

@@ -33,8 +33,8 @@ use jiff::{SignedDuration, Timestamp};
 use rand::rngs::SmallRng;
 use rand::seq::IteratorRandom as _;
 use rand::{Rng as _, SeedableRng as _};
+use scenarios::outage;
 use serde_json::{Value, json};
-use test_support::outage;
 
 use self::cluster::Members;
 use self::cluster::relay::SidecarFault;

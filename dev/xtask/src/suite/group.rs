@@ -24,7 +24,7 @@ const SHARED_NODE: &str = "druid operator_node";
 pub(super) const INSTALLS_STORES: &str = "druid stores_installed";
 
 /// The tests that each start a cluster with three nodes.
-const ZONES: &str = "testbed zones";
+const ZONES: &str = "scenarios zones";
 
 /// The prefixes of the groups that start a node or create a network namespace.
 const REQUIRE_ROOT: [&str; 7] = [
@@ -32,8 +32,8 @@ const REQUIRE_ROOT: [&str; 7] = [
     "druid kubernetes_node",
     "druid operator_chart",
     "testbed cluster",
-    "testbed demo",
-    "testbed fleet",
+    "scenarios demo",
+    "scenarios fleet",
     ZONES,
 ];
 

@@ -86,7 +86,7 @@ pub fn rehearse_in(dir: Option<&Path>, words: &[&str], old: &str, new: &str) -> 
     let _turn = turn();
     let reports = tempfile::tempdir().unwrap();
     let labs = tempfile::tempdir().unwrap();
-    let mut command = Command::new(crate::druid_binary());
+    let mut command = Command::new(test_support::druid_binary());
     command
         .arg("rehearse")
         .args(["--etcd", old, "--etcd", new])
@@ -185,7 +185,7 @@ pub struct Running {
 
 pub fn start(dir: &Path, words: &[&str]) -> Running {
     let turn = turn();
-    let mut child = Command::new(crate::druid_binary())
+    let mut child = Command::new(test_support::druid_binary())
         .arg("rehearse")
         .args([
             "--etcd",

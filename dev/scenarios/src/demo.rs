@@ -21,10 +21,10 @@ use druid_core::rehearse::demo::{
 use druid_core::rehearse::report::{Mark, Pass, Report, Snapshot, Step, StepResult};
 use jiff::Timestamp;
 use serde_json::Value;
+use testbed::install::Installer;
+use testbed::target;
 use thiserror::Error;
 
-use crate::install::Installer;
-use crate::target;
 use setup::Setup;
 use witnesses::{Load, Witnesses};
 
@@ -70,7 +70,7 @@ pub(crate) struct Upgrade {
     #[arg(long)]
     chart: bool,
     #[command(flatten)]
-    images: crate::install::Images,
+    images: testbed::install::Images,
 }
 
 #[derive(Debug, Error)]

@@ -7,10 +7,10 @@ use std::process::Command;
 
 #[test]
 fn a_bad_image_stops_a_fleet_and_a_good_one_reaches_all_in_waves() {
-    let testbed = Path::new(env!("CARGO_BIN_EXE_testbed"));
-    let output = Command::new(testbed)
+    let scenarios = Path::new(env!("CARGO_BIN_EXE_scenarios"));
+    let output = Command::new(scenarios)
         .args("bench fleet --etcds 4 --idle 6 --druid".split(' '))
-        .arg(testbed.with_file_name("druid"))
+        .arg(scenarios.with_file_name("druid"))
         .output()
         .unwrap();
     let [table, errors] = [output.stdout, output.stderr].map(|it| String::from_utf8(it).unwrap());

@@ -8,10 +8,10 @@ use std::process::Command;
 #[test]
 #[ignore = "slow: starts etcd on six restored directories, and installs etcdctl"]
 fn every_store_of_the_benchmark_restores_the_original_revision() {
-    let testbed = Path::new(env!("CARGO_BIN_EXE_testbed"));
-    let output = Command::new(testbed)
+    let scenarios = Path::new(env!("CARGO_BIN_EXE_scenarios"));
+    let output = Command::new(scenarios)
         .args("bench backup --mib 1024 --divide 64 --runs 1 --druid".split(' '))
-        .arg(testbed.with_file_name("druid"))
+        .arg(scenarios.with_file_name("druid"))
         .output()
         .unwrap();
     let [table, errors] = [output.stdout, output.stderr].map(|it| String::from_utf8(it).unwrap());

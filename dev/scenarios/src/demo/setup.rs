@@ -9,15 +9,15 @@ use druid_core::etcd::version::Version;
 use druid_core::operator::render::BUCKETS;
 use jiff::Timestamp;
 use serde_json::{Value, json};
+use testbed::install::{self, Images, Installed, Installer};
+use testbed::target::Target;
 use testbed::{deploy, image};
 use thiserror::Error;
+use xtask::command::output;
+use xtask::root;
 
 use super::MEMBERS;
 use super::audit;
-use crate::install::{self, Images, Installed, Installer};
-use crate::target::Target;
-use xtask::command::output;
-use xtask::root;
 
 const NAMESPACE: &str = "druid-demo";
 /// Marks the namespace as created by the demo.

@@ -16,7 +16,7 @@ pub fn run(options: &Goldens) -> Result<ExitCode, Box<dyn std::error::Error>> {
     let directory = options
         .directory
         .clone()
-        .unwrap_or_else(|| crate::root().join("core/tests/etcd-druid-output"));
+        .unwrap_or_else(|| testbed::root().join("core/tests/etcd-druid-output"));
     let report = super::compare(&directory)?;
     for found in &report.differences {
         println!("{found}");

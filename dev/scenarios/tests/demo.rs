@@ -29,7 +29,7 @@ const GONE: Duration = Duration::from_secs(30);
 
 /// The druid of the same build.
 fn druid() -> PathBuf {
-    let druid = Path::new(env!("CARGO_BIN_EXE_testbed")).with_file_name("druid");
+    let druid = Path::new(env!("CARGO_BIN_EXE_scenarios")).with_file_name("druid");
     assert!(druid.exists(), "run `cargo test --workspace`");
     druid
 }
@@ -44,13 +44,17 @@ cargo() {
     *) set -- "$@" --druid "$DRUID" ;;
     esac
     [[ $* == *--kubeconfig* ]] || set -- "$@" --name "$CLUSTER"
-    "$TESTBED" "$@"
+    case $1 in
+    cluster | deploy) "$TESTBED" "$@" ;;
+    *) "$SCENARIOS" "$@" ;;
+    esac
 }"#;
     let mut shell = Command::new("bash");
     shell
         .args(["-euo", "pipefail", "-c"])
         .arg(format!("{xtask}\n{}", lines.join("\n")))
-        .env("TESTBED", env!("CARGO_BIN_EXE_testbed"))
+        .env("TESTBED", druid().with_file_name("testbed"))
+        .env("SCENARIOS", env!("CARGO_BIN_EXE_scenarios"))
         .env("DRUID", druid())
         .env("CLUSTER", &cluster.0)
         .current_dir(testbed::root())
@@ -67,7 +71,7 @@ fn succeeds(command: &mut Command) -> String {
 }
 
 fn demo(cluster: &Named, report: &Path) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_testbed"));
+    let mut command = Command::new(env!("CARGO_BIN_EXE_scenarios"));
     command
         .args(["demo", "upgrade", "--name", &cluster.0, "--druid"])
         .arg(druid())

@@ -13,7 +13,7 @@ use tempfile::TempDir;
 use super::*;
 
 fn goldens() -> PathBuf {
-    crate::root().join("core/tests/etcd-druid-output")
+    testbed::root().join("core/tests/etcd-druid-output")
 }
 
 #[test]

@@ -7,12 +7,13 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use testbed::cluster::ports;
+use xtask::command;
+
 use super::etcd::Etcd;
 use super::measure::{Cost, seconds, terminate, wait_until};
 use super::{Bench, Result, mb, size, snapshots};
 use crate::bench::process::Process;
-use crate::cluster::ports;
-use xtask::command;
 
 /// Write counts for the full snapshot and the delta snapshots.
 const BASE: u64 = 50_000;

@@ -6,8 +6,8 @@ use std::path::Path;
 use std::process::Command;
 
 fn run_scenario(name: &str) {
-    let testbed = Path::new(env!("CARGO_BIN_EXE_testbed"));
-    let output = Command::new(testbed)
+    let scenarios = Path::new(env!("CARGO_BIN_EXE_scenarios"));
+    let output = Command::new(scenarios)
         .args([
             "chaos",
             "--scenario",
@@ -15,7 +15,7 @@ fn run_scenario(name: &str) {
             "--writes-per-second=30",
             "--druid",
         ])
-        .arg(testbed.with_file_name("druid"))
+        .arg(scenarios.with_file_name("druid"))
         .output()
         .unwrap();
     let [log, errors] = [output.stdout, output.stderr].map(|it| String::from_utf8(it).unwrap());

@@ -4,12 +4,13 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use testbed::cluster::ports;
+use xtask::command;
+
 use super::Result;
 use super::measure::wait_until;
 use crate::bench::get;
 use crate::bench::process::Process;
-use crate::cluster::ports;
-use xtask::command;
 
 /// etcd reads the whole database before it serves clients.
 const START_TIMEOUT: Duration = Duration::from_mins(10);
