@@ -9,7 +9,6 @@ use druid_common::exit::USAGE;
 use druid_common::exit::fail;
 use druid_common::exit::misread;
 use druid_common::exit::on;
-use druid_core::sidecar::argv::{Ignored, remove_ignored};
 use druid_kubectl as kubectl;
 use druid_operator as operator;
 use druid_operator::crds;
@@ -18,6 +17,7 @@ use druid_rehearse::bulk;
 use druid_rehearse::load;
 use druid_sidecar::start_etcd;
 use druid_sidecar::{self as sidecar, compact, old_data};
+use druid_sidecar_core::argv::{Ignored, remove_ignored};
 use druid_upgrade_engine::preflight;
 
 use crate::memory;

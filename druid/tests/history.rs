@@ -6,8 +6,8 @@ use std::fs;
 use std::io::Read as _;
 use std::process::{Command, Output, Stdio};
 
-use druid_core::backup::delta::{Change, Encoder, Event};
-use druid_core::etcd::Revision;
+use druid_backup_core::delta::{Change, Encoder, Event};
+use druid_etcd_format::Revision;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 use test_support::docs::{example, run_in};

@@ -8,7 +8,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
-use druid_core::api::names::{ETCD_SCHEME, SIDECAR_SCHEME};
+use druid_api::names::{ETCD_SCHEME, SIDECAR_SCHEME};
 use exported::Exported;
 use expression::Expression;
 use serde_json::{Value, json};

@@ -546,7 +546,7 @@ fn the_manifests_grant_only_the_required_permissions() {
     let role = json!({
         "apiVersion": "rbac.authorization.k8s.io/v1", "kind": "Role",
         "metadata": { "name": "members", "namespace": "rights" },
-        "rules": druid_core::operator::render::role_rules(),
+        "rules": druid_operator_core::render::role_rules(),
     });
     let binding = json!({
         "apiVersion": "rbac.authorization.k8s.io/v1", "kind": "RoleBinding",

@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
 use assert_cmd::cargo::cargo_bin;
-use druid_core::operator::render::owner_labels;
+use druid_operator_core::render::owner_labels;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::{Value, json};

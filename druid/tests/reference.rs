@@ -8,15 +8,15 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use assert_cmd::cargo::cargo_bin;
-use druid_core::api::Kind;
-use druid_core::api::conditions;
-use druid_core::backup::copying::DestinationInUse;
-use druid_core::backup::names::{Key, Name, Prefix};
-use druid_core::operator::Config;
-use druid_core::operator::config::FIELDS;
-use druid_core::operator::gates::Gate;
-use druid_core::operator::status::operation::{Code, Component};
-use druid_core::upgrade::StatusPhase;
+use druid_api::Kind;
+use druid_api::conditions;
+use druid_backup_core::copying::DestinationInUse;
+use druid_backup_core::names::{Key, Name, Prefix};
+use druid_operator_core::Config;
+use druid_operator_core::config::FIELDS;
+use druid_operator_core::gates::Gate;
+use druid_operator_core::status::operation::{Code, Component};
+use druid_operator_core::upgrade_summary::StatusPhase;
 use serde_json::Value;
 
 use crate::monitoring::exported;
@@ -273,16 +273,18 @@ fn every_metric_is_described() {
     assert_page("metrics.md", &text);
 }
 
-/// Returns the example messages in a golden file of the core crate.
+/// Returns the example messages in a golden file of `druid-operator-core`.
 fn golden(name: &str) -> Vec<String> {
-    let path = repository().join("core/tests/golden").join(name);
+    let path = repository()
+        .join("crates/operator-core/tests/golden")
+        .join(name);
     let text = std::fs::read_to_string(path).unwrap();
     text.lines().map(str::to_owned).collect()
 }
 
 /// Returns the code and the doc comment of each variant of an enum, parsed from its source file.
 fn codes_of(source: &str, of: &str) -> Vec<(String, String)> {
-    let text = std::fs::read_to_string(repository().join("core/src").join(source)).unwrap();
+    let text = std::fs::read_to_string(repository().join("crates").join(source)).unwrap();
     let after = |text: &str, from: &str, to: &str| {
         let (_, rest) = text.split_once(from).unwrap();
         rest.split_once(to).unwrap().0.to_owned()
@@ -330,28 +332,32 @@ fn documented_codes(text: &mut String) {
     for (title, source, of) in [
         (
             "Spec errors (`SpecProblem` in `kubectl druid preflight` and `doctor`)",
-            "operator/render/problem.rs",
+            "operator-core/src/render/problem.rs",
             "SpecError",
         ),
         (
             "Scale-in blockers (reasons of `ScaleOperationComplete`)",
-            "operator/status/scale_in_blocker.rs",
+            "operator-core/src/status/scale_in_blocker.rs",
             "ScaleInBlocker",
         ),
         (
             "Additional upgrade blockers in `kubectl druid preflight`",
-            "kubectl/preflight/blocker.rs",
+            "kubectl/src/logic/preflight/blocker.rs",
             "UpgradeBlocker",
         ),
         (
             "Findings of `kubectl druid doctor`",
-            "kubectl/doctor/finding.rs",
+            "kubectl/src/logic/doctor/finding.rs",
             "Finding",
         ),
-        ("Rehearsal warnings", "rehearse/warnings.rs", "Warning"),
+        (
+            "Rehearsal warnings",
+            "rehearse/src/logic/warnings.rs",
+            "Warning",
+        ),
         (
             "Incomplete results of `druid objects` and `druid diff`",
-            "../../crates/objects/src/problem.rs",
+            "objects/src/problem.rs",
             "ObjectProblem",
         ),
     ] {

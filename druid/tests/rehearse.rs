@@ -1,8 +1,8 @@
 //! Tests `druid rehearse` on real processes: normal runs, every fault, and invalid input. Rehearsals run one at a time
 //! so that they do not disturb each other.
 
-use druid_core::etcd::version::Version;
-use druid_core::rehearse::report::{Outcome, StepResult};
+use druid_rehearse::logic::report::{Outcome, StepResult};
+use druid_upgrade::etcd::version::Version;
 use scenarios::rehearsal::{
     ALL, NEW, OLD, RehearsalRun, no_orphans, nothing_was_lost, passed, rehearse, rehearse_in,
 };

@@ -1,8 +1,8 @@
 //! Checks that a real API server accepts the rendered objects and stores them as `render::stored` predicts.
 
-use druid_core::api::Etcd;
-use druid_core::operator::images::ImageVector;
-use druid_core::operator::render::{
+use druid_api::Etcd;
+use druid_operator_core::images::ImageVector;
+use druid_operator_core::render::{
     HostPaths, Release, RenderInputs, Settings, Spec, compare, deviations, stored,
 };
 use kube::api::{Api, ApiResource, DynamicObject, Patch, PatchParams, PostParams};

@@ -13,8 +13,8 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use assert_cmd::cargo::cargo_bin;
-use druid_core::etcd::cluster::{Answer, Answered, ClusterState};
-use druid_core::sidecar::member::{merge, parse_answer};
+use druid_sidecar_core::member::{merge, parse_answer};
+use druid_upgrade::etcd::cluster::{Answer, Answered, ClusterState};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::json;

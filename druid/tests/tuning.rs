@@ -3,7 +3,7 @@
 use std::fs::{self, File};
 use std::process::{Child, Command};
 
-use druid_core::operator::render::{self, Spec};
+use druid_operator_core::render::{self, Spec};
 use serde_json::{Value, json};
 use test_support::etcd::{Release, free_ports, http_get, until};
 use test_support::etcd_gateway::{call, put};

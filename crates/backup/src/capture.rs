@@ -9,11 +9,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use druid_core::backup::history::{Fingerprint, History};
-use druid_core::backup::origin::Origin;
-use druid_core::backup::snapshotter::{Spool as Spooled, WatchEnd};
-use druid_core::etcd::Revision;
+use druid_backup_core::history::{Fingerprint, History};
+use druid_backup_core::origin::Origin;
+use druid_backup_core::snapshotter::{Spool as Spooled, WatchEnd};
 use druid_etcd::{Client, Event as Change, Kind, Watch};
+use druid_etcd_format::Revision;
 use jiff::Timestamp;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;

@@ -1,13 +1,13 @@
-//! Garbage collection: deletes the objects that [`druid_core::backup::retention`] and [`druid_core::backup::leftovers`]
+//! Garbage collection: deletes the objects that [`druid_backup_core::retention`] and [`druid_backup_core::leftovers`]
 //! select.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use druid_core::backup::leftovers::{self, Parts};
-use druid_core::backup::listing::{Listing, Object};
-use druid_core::backup::locks::Locks;
-use druid_core::backup::names::{Key, Kind};
-use druid_core::backup::retention::{self, Clocks, Policy};
+use druid_backup_core::leftovers::{self, Parts};
+use druid_backup_core::listing::{Listing, Object};
+use druid_backup_core::locks::Locks;
+use druid_backup_core::names::{Key, Kind};
+use druid_backup_core::retention::{self, Clocks, Policy};
 use jiff::Timestamp;
 use tokio::time::Instant;
 

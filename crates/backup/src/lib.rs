@@ -1,5 +1,5 @@
 //! Backup I/O: [`snapshots`] writes snapshots of a running etcd to a [`store`], and [`restore`] builds a database from
-//! them. The decisions are in [`druid_core::backup`].
+//! them. The decisions are in [`druid_backup_core`].
 //!
 //! The entry points are `commands` for the command line, and `snapshots`, `restore` and `collect` (garbage collection)
 //! for the sidecar. Start reading at `store`, which all of them use. The feature `full` adds the remote stores.

@@ -2,7 +2,7 @@
 //! into a file, which [`data_dir`] turns into a data directory, [`fork`] into the start of a new timeline, and
 //! [`compact`] into a smaller full snapshot. [`keyspace`] replays only selected keys.
 //!
-//! All functions block. `druid_core::backup::restorable` decides which object to read next and which data loss is
+//! All functions block. `druid_backup_core::restorable` decides which object to read next and which data loss is
 //! acceptable.
 
 pub(crate) mod agreement;

@@ -7,14 +7,14 @@ use std::time::Duration;
 
 use clap::ArgAction::Set;
 use clap::ValueEnum;
+use druid_backup_core::leftovers::Parts;
+use druid_backup_core::names::Prefix;
+use druid_backup_core::retention::{self, FullSnapshotPolicy};
+use druid_backup_core::snapshotter::Config;
 use druid_common::schedule::{CronSchedule, ScheduleError};
-use druid_core::backoff::Backoff;
-use druid_core::backup::leftovers::Parts;
-use druid_core::backup::names::Prefix;
-use druid_core::backup::retention::{self, FullSnapshotPolicy};
-use druid_core::backup::snapshotter::Config;
-use druid_core::duration::GoDuration;
-use druid_core::quantity::{SizeError, bytes};
+use druid_util::backoff::Backoff;
+use druid_util::duration::GoDuration;
+use druid_util::quantity::{SizeError, bytes};
 use jiff::{SignedDuration, Timestamp};
 use thiserror::Error;
 

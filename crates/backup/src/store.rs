@@ -1,6 +1,6 @@
 //! The provider-independent interface to a backup store.
 //!
-//! A key is the full path of an object, such as `<prefix>/v2/<name>`. Only `druid_core::backup` interprets keys. Every
+//! A key is the full path of an object, such as `<prefix>/v2/<name>`. Only `druid_backup_core` interprets keys. Every
 //! implementation applies timeouts, retries transient failures, and never exposes a partially written object.
 //!
 //! [`flags`] and [`credentials`] configure a store, and [`location`] opens it. [`read`] and [`upload`] are adapters for
@@ -32,8 +32,8 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use bytes::Bytes;
-use druid_core::backup::access::Access;
-use druid_core::backup::versions::Versioning;
+use druid_backup_core::access::Access;
+use druid_backup_core::versions::Versioning;
 use jiff::Timestamp;
 use thiserror::Error;
 use tokio::sync::mpsc;

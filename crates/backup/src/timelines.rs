@@ -1,10 +1,10 @@
-//! Writes the records of [`druid_core::backup::timeline`].
+//! Writes the records of [`druid_backup_core::timeline`].
 
 use std::hash::{BuildHasher as _, RandomState};
 
-use druid_core::backup::origin::Origin;
-use druid_core::backup::timeline::{Author, Timeline};
-use druid_core::etcd::data_dir::ClusterId;
+use druid_backup_core::origin::Origin;
+use druid_backup_core::timeline::{Author, Timeline};
+use druid_etcd_format::data_dir::ClusterId;
 
 use super::store::StoreError;
 use super::store::location::Location;

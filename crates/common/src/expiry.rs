@@ -1,6 +1,6 @@
 //! Reads the expiry time of the certificates in a Secret.
 
-use druid_core::certificate::{self, CertificateUsage};
+use druid_util::certificate::{self, CertificateUsage};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Secret;
 use rustls::pki_types::CertificateDer;

@@ -3,8 +3,8 @@
 use std::fmt;
 use std::io::{self, Write};
 
-use druid_core::lines::{self, Line};
-use druid_core::logging::{LogFormat, LogLevel, Logging};
+use druid_util::lines::{self, Line};
+use druid_util::logging::{LogFormat, LogLevel, Logging};
 use jiff::Timestamp;
 use tracing::{Level, Subscriber};
 use tracing_subscriber::Layer;

@@ -2,7 +2,7 @@
 
 use std::hash::{BuildHasher as _, RandomState};
 
-use druid_core::sidecar::relay::Nonce;
+use druid_sidecar_core::relay::Nonce;
 
 /// A new nonce. `RandomState` is seeded by the operating system.
 pub fn nonce() -> Nonce {

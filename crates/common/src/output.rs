@@ -5,7 +5,7 @@ use std::fmt::Display;
 use std::io::{self, Write};
 use std::sync::OnceLock;
 
-use druid_core::lines::{Line, Lines, is_command, json as escaped};
+use druid_util::lines::{Line, Lines, is_command, json as escaped};
 use serde::Serialize;
 
 static FAILURE: OnceLock<String> = OnceLock::new();
@@ -82,7 +82,7 @@ fn broken(error: &serde_json::Error) -> String {
 pub fn yaml(value: &impl Serialize) -> String {
     match serde_saphyr::to_string(value) {
         Ok(text) if !text.contains(|it: char| is_command(it) && it != '\n') => {
-            druid_core::lines::without_passwords(text)
+            druid_util::lines::without_passwords(text)
         }
         Ok(_) | Err(_) => json(value),
     }

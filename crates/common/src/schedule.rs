@@ -4,8 +4,8 @@
 //! Full snapshots are scheduled in UTC. etcd-backup-restore uses local time, which is UTC in all of its images.
 
 use croner::parser::{CronParser, Seconds, Year};
-use druid_core::backup::snapshotter::Schedule;
-use druid_core::duration::GoDuration;
+use druid_backup_core::snapshotter::Schedule;
+use druid_util::duration::GoDuration;
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp};
 use thiserror::Error;

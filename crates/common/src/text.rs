@@ -4,8 +4,8 @@
 use std::io;
 use std::path::Path;
 
-use druid_core::backup::point::{ParseTimeError, lacks_zone, parse_time};
-use druid_core::text::{self, decode};
+use druid_backup_core::point::{ParseTimeError, lacks_zone, parse_time};
+use druid_util::text::{self, decode};
 use jiff::Timestamp;
 use serde::de::DeserializeOwned;
 use serde_saphyr::{Error, Options};

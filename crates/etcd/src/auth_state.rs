@@ -4,9 +4,9 @@
 use std::sync::Once;
 use std::time::Duration;
 
+use druid_backup_core::auth::AuthState;
 use druid_common::files::read_at::FileAt;
-use druid_core::backup::auth::AuthState;
-use druid_core::etcd::cluster::Switch;
+use druid_upgrade::etcd::cluster::Switch;
 
 use super::hashing::Hasher;
 use super::{Client, Error, pb};

@@ -6,11 +6,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use druid_core::etcd::call::Call;
-use druid_core::etcd::cluster::{Answer, Answered, ClusterState, Hashes};
-use druid_core::etcd::hashkv::{self, Hash, MAX_ROUNDS, Round, RoundResult};
-use druid_core::etcd::member::MemberName;
-use druid_core::etcd::size::read_allowance;
+use druid_etcd_format::call::Call;
+use druid_upgrade::etcd::cluster::{Answer, Answered, ClusterState, Hashes};
+use druid_upgrade::etcd::hashkv::{self, Hash, MAX_ROUNDS, Round, RoundResult};
+use druid_upgrade::etcd::member::MemberName;
+use druid_upgrade::etcd::size::read_allowance;
 use tokio::time::sleep;
 
 use super::observe::Members;

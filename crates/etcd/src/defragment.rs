@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use druid_core::etcd::call::Call;
+use druid_etcd_format::call::Call;
 use thiserror::Error;
 
 use crate::transport::{Transport, call};

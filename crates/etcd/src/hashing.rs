@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use druid_common::web::HttpClient;
-use druid_core::etcd::member::MemberId;
+use druid_upgrade::etcd::member::MemberId;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{Client, Error, HashKv, Kind, MemberStatus};

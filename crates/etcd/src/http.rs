@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use druid_common::web::{HttpClient, HttpError};
-use druid_core::etcd::version::{Minor, Version};
+use druid_upgrade::etcd::version::{Minor, Version};
 use http::StatusCode;
 use hyper::body::Bytes;
 use serde::{Deserialize, Serialize};
@@ -76,7 +76,7 @@ impl Http {
         let body = self.ok(CALL, "/version", deadline).await?;
         let body: VersionBody = serde_json::from_slice(&body)
             .map_err(|error| self.error(CALL, Kind::BadAnswer(error.to_string())))?;
-        let bad = |error: druid_core::etcd::version::ParseVersionError| {
+        let bad = |error: druid_upgrade::etcd::version::ParseVersionError| {
             self.error(CALL, Kind::BadAnswer(error.to_string()))
         };
         let cluster = match body.etcdcluster.as_str() {

@@ -35,10 +35,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use druid_common::web::UnixConnector;
-use druid_core::etcd::cluster::{Alarm, Answered, Switch};
-use druid_core::etcd::member::MemberId;
-use druid_core::etcd::version::Minor;
-use druid_core::sidecar::auth::{AuthStep, Password, ROOT};
+use druid_sidecar_core::auth::{AuthStep, Password, ROOT};
+use druid_upgrade::etcd::cluster::{Alarm, Answered, Switch};
+use druid_upgrade::etcd::member::MemberId;
+use druid_upgrade::etcd::version::Minor;
 use tokio::sync::OnceCell;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use druid_core::etcd::cluster::{Answer, ClusterState};
-use druid_core::etcd::member::MemberName;
+use druid_upgrade::etcd::cluster::{Answer, ClusterState};
+use druid_upgrade::etcd::member::MemberName;
 use jiff::SignedDuration;
 use thiserror::Error;
 

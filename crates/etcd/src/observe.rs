@@ -1,4 +1,4 @@
-//! Collects the cluster state on which [`druid_core`] decides. Every read has a timeout, and the members are queried
+//! Collects the cluster state on which [`druid_upgrade`] decides. Every read has a timeout, and the members are queried
 //! concurrently, so a hanging member delays each step by one timeout.
 
 mod passwords;
@@ -7,12 +7,12 @@ use std::collections::BTreeMap;
 use std::future::Future;
 use std::time::Duration;
 
-use druid_core::etcd::call::Call;
-use druid_core::etcd::cluster::{
+use druid_etcd_format::call::Call;
+use druid_upgrade::etcd::cluster::{
     Answer, Answered, ClusterState, ForcedSnapshots, Hashes, Listed, PreflightReads, Switch,
 };
-use druid_core::etcd::member::MemberName;
-use druid_core::etcd::version::Minor;
+use druid_upgrade::etcd::member::MemberName;
+use druid_upgrade::etcd::version::Minor;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 

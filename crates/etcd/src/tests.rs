@@ -4,9 +4,9 @@ use std::net::TcpListener;
 use std::path::Path;
 use std::time::Instant;
 
-use druid_core::backup::auth::AuthState;
-use druid_core::etcd::cluster::AlarmKind;
-use druid_core::etcd::version::{Minor, Version};
+use druid_backup_core::auth::AuthState;
+use druid_upgrade::etcd::cluster::AlarmKind;
+use druid_upgrade::etcd::version::{Minor, Version};
 use nix::sys::signal::Signal;
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 

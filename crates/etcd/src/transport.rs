@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
-use druid_core::etcd::call::{Call, RAFT_ENTRIES};
-use druid_core::etcd::cluster::{Alarm, Answer, Status, Switch};
-use druid_core::etcd::version::Version;
+use druid_etcd_format::call::{Call, RAFT_ENTRIES};
+use druid_upgrade::etcd::cluster::{Alarm, Answer, Status, Switch};
+use druid_upgrade::etcd::version::Version;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use serde::{Deserialize, Serialize};
 

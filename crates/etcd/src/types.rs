@@ -1,8 +1,8 @@
 //! The request and response types of the etcd client, independent of the generated protobuf types.
 
-use druid_core::etcd::cluster::{Alarm, AlarmKind};
-use druid_core::etcd::member::{MemberId, MemberName};
-use druid_core::etcd::version::Minor;
+use druid_upgrade::etcd::cluster::{Alarm, AlarmKind};
+use druid_upgrade::etcd::member::{MemberId, MemberName};
+use druid_upgrade::etcd::version::Minor;
 use serde::{Deserialize, Serialize};
 
 use super::pb;

@@ -1,9 +1,8 @@
 //! The plugin's requests to the API server. Each request has a timeout.
 
-use druid_core::api::{Etcd, EtcdOpsTask, names};
-use druid_core::kubectl::{EtcdObject, Resource as Kind, Targets, part_of};
-use druid_core::operator::render::owner_labels;
-use druid_core::operator::status::Lookup;
+use druid_api::{Etcd, EtcdOpsTask, names};
+use druid_operator_core::render::owner_labels;
+use druid_operator_core::status::Lookup;
 use futures_util::{StreamExt as _, stream};
 use jiff::Timestamp;
 use k8s_openapi::NamespaceResourceScope;
@@ -21,6 +20,7 @@ use serde_json::Value;
 use super::connect::{Cluster, DEADLINE};
 use super::error::KubectlError;
 use super::output::eprint_line;
+use crate::logic::{EtcdObject, Resource as Kind, Targets, part_of};
 
 const PAGE_SIZE: u32 = 500;
 /// The field manager in `metadata.managedFields`.

@@ -4,14 +4,14 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{ArgGroup, Subcommand, ValueEnum};
-use druid_core::backup::timeline::TimelineSelector;
-use druid_core::duration::{DurationError, GoDuration};
-use druid_core::kubectl::{Filter, Name, TargetArgs};
+use druid_backup_core::timeline::TimelineSelector;
 use druid_etcd::Endpoint;
 use druid_etcd::members::ConnectionArgs;
+use druid_util::duration::{DurationError, GoDuration};
 use jiff::Timestamp;
 
 use super::connect::Connection;
+use crate::logic::{Filter, Name, TargetArgs};
 
 /// The value name of Etcd arguments.
 pub(super) const ETCD: &str = "ETCD";

@@ -2,10 +2,7 @@
 
 use std::process::ExitCode;
 
-use druid_core::kubectl::{
-    ChangeRequest, ChangeResult, Consent, Key, Outcome, PlannedChange, consent, is_yes,
-};
-use druid_core::lines::{Line, Lines};
+use druid_util::lines::{Line, Lines};
 use futures_util::{StreamExt as _, stream};
 
 use super::api::{MAX_CONCURRENT_REQUESTS, parsed};
@@ -14,6 +11,9 @@ use super::connect::Cluster;
 use super::error::KubectlError;
 use super::output::{ask, eprint_line, is_interactive, say, show};
 use super::several::keys;
+use crate::logic::{
+    ChangeRequest, ChangeResult, Consent, Key, Outcome, PlannedChange, consent, is_yes,
+};
 
 pub(super) async fn run(
     cluster: &Cluster,

@@ -8,7 +8,7 @@ use std::fmt::Write as _;
 
 use clap::builder::ValueHint;
 use clap::{Arg, Command};
-use druid_core::lines::Line;
+use druid_util::lines::Line;
 
 use super::args::ETCD;
 use super::connect::Connection;

@@ -5,11 +5,11 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use druid_common::kubeconfig::with_valid_token;
-use druid_core::kubectl::Name;
 use kube::config::{KubeConfigOptions, Kubeconfig};
 use kube::{Client, Config};
 
 use super::error::KubectlError;
+use crate::logic::Name;
 
 /// The timeout of one request.
 pub(super) const DEADLINE: Duration = Duration::from_secs(15);

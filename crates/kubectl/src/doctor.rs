@@ -3,16 +3,14 @@
 use std::collections::BTreeMap;
 use std::process::ExitCode;
 
+use druid_api::Etcd;
 use druid_common::clock;
 use druid_common::expiry::expiry;
-use druid_core::api::Etcd;
-use druid_core::kubectl::EtcdObject;
-use druid_core::kubectl::doctor::{Certificate, DoctorInputs, OverallHealth, diagnose};
-use druid_core::operator::election::DEFAULT_LEASE;
-use druid_core::operator::ops_task;
-use druid_core::operator::render::{CertificateReference, Spec, certificates};
-use druid_core::operator::status::Lookup;
 use druid_etcd::members::Members;
+use druid_operator_core::election::DEFAULT_LEASE;
+use druid_operator_core::ops_task;
+use druid_operator_core::render::{CertificateReference, Spec, certificates};
+use druid_operator_core::status::Lookup;
 use futures_util::future::join_all;
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::Node;
@@ -23,6 +21,8 @@ use super::connect::Cluster;
 use super::error::KubectlError;
 use super::move_cluster::certificate_covers;
 use super::output::{colours, show};
+use crate::logic::EtcdObject;
+use crate::logic::doctor::{Certificate, DoctorInputs, OverallHealth, diagnose};
 
 /// The exit code when action is needed. `druid preflight` uses the same code for blockers.
 pub(super) const ACTION: u8 = 3;

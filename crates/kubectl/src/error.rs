@@ -4,10 +4,11 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use druid_common::kubeconfig::why;
-use druid_core::kubectl::{InvalidChange, NotChosen, Unanswered};
 use druid_etcd::members::MembersError;
 use kube::config::{InClusterError, KubeconfigError};
 use thiserror::Error;
+
+use crate::logic::{InvalidChange, NotChosen, Unanswered};
 
 #[derive(Debug, Error)]
 pub(super) enum KubectlError {
@@ -37,14 +38,14 @@ pub(super) enum KubectlError {
     #[error("the operator's configuration is not valid YAML: {0}")]
     OperatorConfigNoYaml(String),
     #[error(transparent)]
-    OperatorConfig(#[from] druid_core::operator::ConfigErrors),
+    OperatorConfig(#[from] druid_operator_core::ConfigErrors),
     #[error("{}: {source}", path.display())]
     File {
         path: PathBuf,
         source: std::io::Error,
     },
     #[error(transparent)]
-    Move(#[from] druid_core::kubectl::move_cluster::Refusal),
+    Move(#[from] crate::logic::move_cluster::Refusal),
     #[error("timed out: {0}; run the same command again to resume")]
     Unfinished(String),
     #[error("the kubeconfig has no current context; {}", choices(contexts))]

@@ -1,4 +1,4 @@
-//! `kubectl druid`: inspects and changes Etcds through the API server. `druid_core::kubectl` builds the output.
+//! `kubectl druid`: inspects and changes Etcds through the API server. `crate::logic` builds the output.
 //!
 //! The plugin connects to members directly only with `--endpoints`.
 //!
@@ -13,6 +13,7 @@ mod connect;
 mod doctor;
 mod error;
 mod list;
+pub mod logic;
 mod maintenance;
 mod move_cluster;
 mod output;
@@ -45,11 +46,11 @@ use std::time::Duration;
 
 use clap::{CommandFactory as _, Parser};
 
+use crate::logic::{ChangeRequest, Scope, Targets};
 pub use args::Args;
 use args::{Command, ProtectionCommand, ReconciliationCommand, UpgradeCommand};
 use complete::Choices;
 use connect::Connection;
-use druid_core::kubectl::{ChangeRequest, Scope, Targets};
 use error::KubectlError;
 
 /// The binary name that kubectl runs for `kubectl druid`.

@@ -3,13 +3,13 @@
 use std::process::ExitCode;
 
 use druid_common::clock;
-use druid_core::kubectl::{Row, list};
 
 use super::args::ListArgs;
 use super::connect::Cluster;
 use super::error::KubectlError;
 use super::output::{colours, eprint_line, show};
 use super::several::print_errors;
+use crate::logic::{Row, list};
 
 pub(super) async fn run(cluster: &Cluster, args: &ListArgs) -> Result<ExitCode, KubectlError> {
     let targets = args.etcds.given().to_read(&cluster.namespace);

@@ -1,11 +1,10 @@
 //! `kubectl druid defrag` and `kubectl druid compact`.
 
-use druid_core::kubectl::{CompactTo, maintenance_task};
-
 use super::args::{CompactArgs, DefragArgs, MaintenanceArgs};
 use super::connect::Cluster;
 use super::error::KubectlError;
 use super::task;
+use crate::logic::{CompactTo, maintenance_task};
 
 pub(super) async fn defrag(cluster: &Cluster, args: &DefragArgs) -> Result<(), KubectlError> {
     run(cluster, &args.common, None, true).await

@@ -3,12 +3,11 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use druid_core::api::Etcd;
-use druid_core::kubectl::move_cluster::{self, Goal, Refusal, Step};
-use druid_core::lines::Line;
-use druid_core::operator::render::{TLS_CERTIFICATE, missing_secrets, secret_references};
-use druid_core::operator::status::Lookup;
-use druid_core::problem::Diagnostic as _;
+use druid_api::Etcd;
+use druid_operator_core::render::{TLS_CERTIFICATE, missing_secrets, secret_references};
+use druid_operator_core::status::Lookup;
+use druid_upgrade::problem::Diagnostic as _;
+use druid_util::lines::Line;
 use k8s_openapi::api::core::v1::Secret;
 use kube::api::{Api, DeleteParams, Patch, PatchParams, PostParams, Preconditions};
 use serde_json::{Value, json};
@@ -18,6 +17,7 @@ use super::args::{Format, MoveArgs};
 use super::connect::{Cluster, Connection};
 use super::error::KubectlError;
 use super::output::{eprint_line, show};
+use crate::logic::move_cluster::{self, Goal, Refusal, Step};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 

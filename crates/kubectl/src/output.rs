@@ -3,12 +3,12 @@
 use std::io::{self, IsTerminal as _, Write as _};
 
 use druid_common::output;
-use druid_core::kubectl::Colours;
-use druid_core::lines::{Line, Lines};
+pub(super) use druid_common::output::{eprint_line, say};
+use druid_util::lines::{Line, Lines};
 use serde::Serialize;
 
 use super::args::Format;
-pub(super) use druid_common::output::{eprint_line, say};
+use crate::logic::Colours;
 
 /// The exit code after SIGINT.
 pub(super) const INTERRUPTED: u8 = 130;

@@ -2,12 +2,11 @@
 
 use std::process::ExitCode;
 
-use druid_core::kubectl::{PreflightInputs, judge};
-
 use super::args::{EtcdArg, Format};
 use super::connect::Cluster;
 use super::error::KubectlError;
 use super::output::{colours, show};
+use crate::logic::{PreflightInputs, judge};
 
 pub(super) async fn run(
     cluster: &Cluster,

@@ -4,10 +4,6 @@ use std::io;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use druid_core::kubectl::{
-    ChangeRequest, ChangeResult, Document, Documents, Outcome, Reconciliation, ReconciliationState,
-    reconciliations,
-};
 use futures_util::{StreamExt as _, stream};
 use tokio::time::Instant;
 
@@ -17,6 +13,10 @@ use super::change;
 use super::connect::Cluster;
 use super::error::KubectlError;
 use super::output::{INTERRUPTED, colours, document, eprint_line, say, show};
+use crate::logic::{
+    ChangeRequest, ChangeResult, Document, Documents, Outcome, Reconciliation, ReconciliationState,
+    reconciliations,
+};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 

@@ -1,12 +1,12 @@
 //! `kubectl druid recover`.
 
-use druid_core::api::{RecoverFromQuorumLoss, RecoveryTimeouts};
-use druid_core::kubectl::recovery_task;
+use druid_api::{RecoverFromQuorumLoss, RecoveryTimeouts};
 
 use super::args::{RecoverArgs, RecoveryTimeoutArgs};
 use super::connect::Cluster;
 use super::error::KubectlError;
 use super::task;
+use crate::logic::recovery_task;
 
 pub(super) async fn run(cluster: &Cluster, args: &RecoverArgs) -> Result<(), KubectlError> {
     let (cluster, name) = cluster.for_etcd(&args.etcd.name);

@@ -1,11 +1,10 @@
 //! `kubectl druid replace`.
 
-use druid_core::kubectl::replacement_task;
-
 use super::args::ReplaceArgs;
 use super::connect::Cluster;
 use super::error::KubectlError;
 use super::task;
+use crate::logic::replacement_task;
 
 pub(super) async fn run(cluster: &Cluster, args: &ReplaceArgs) -> Result<(), KubectlError> {
     let (cluster, name) = cluster.for_etcd(&args.common.etcd.name);

@@ -3,8 +3,7 @@
 use std::process::ExitCode;
 
 use druid_common::clock;
-use druid_core::kubectl::{Key, OwnedObjects, Resource, owned_objects, raw};
-use druid_core::lines::Lines;
+use druid_util::lines::Lines;
 use futures_util::{StreamExt as _, stream};
 
 use super::api::MAX_CONCURRENT_REQUESTS;
@@ -13,6 +12,7 @@ use super::connect::Cluster;
 use super::error::KubectlError;
 use super::output::{colours, eprint_line, show};
 use super::several::{keys, print_errors};
+use crate::logic::{Key, OwnedObjects, Resource, owned_objects, raw};
 
 pub(super) async fn run(
     cluster: &Cluster,

@@ -1,12 +1,12 @@
 //! `kubectl druid restore`.
 
-use druid_core::api::RestoreConfig;
-use druid_core::kubectl::restore_task;
+use druid_api::RestoreConfig;
 
 use super::args::RestoreArgs;
 use super::connect::Cluster;
 use super::error::KubectlError;
 use super::task;
+use crate::logic::restore_task;
 
 pub(super) async fn run(cluster: &Cluster, args: &RestoreArgs) -> Result<(), KubectlError> {
     let (cluster, name) = cluster.for_etcd(&args.etcd.name);

@@ -3,17 +3,17 @@
 use std::process::ExitCode;
 
 use druid_common::clock;
-use druid_core::kubectl::restore_plan::{
-    Restorability, RestoreCheck, RestorePlanInputs, StoreReport, plan,
-};
-use druid_core::operator::render::Spec;
 use druid_etcd::members::Members;
+use druid_operator_core::render::Spec;
 
 use super::args::RestorePlanArgs;
 use super::connect::Cluster;
 use super::doctor::ACTION;
 use super::error::KubectlError;
 use super::output::show;
+use crate::logic::restore_plan::{
+    Restorability, RestoreCheck, RestorePlanInputs, StoreReport, plan,
+};
 
 pub(super) async fn run(
     cluster: &Cluster,

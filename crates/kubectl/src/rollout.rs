@@ -4,9 +4,7 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use druid_common::{clock, text};
-use druid_core::kubectl::rollout::{Plan, PlanInputs};
-use druid_core::kubectl::{EtcdObject, Scope, Targets};
-use druid_core::operator::Config;
+use druid_operator_core::Config;
 use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::Api;
@@ -15,6 +13,8 @@ use super::args::{Operator, PlanArgs};
 use super::connect::Cluster;
 use super::error::KubectlError;
 use super::output::{colours, eprint_line, show};
+use crate::logic::rollout::{Plan, PlanInputs};
+use crate::logic::{EtcdObject, Scope, Targets};
 
 /// The name that the Helm chart and the manifests use.
 const CONFIG_MAP: &str = "druid-config";

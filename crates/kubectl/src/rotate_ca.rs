@@ -1,11 +1,10 @@
 //! `kubectl druid rotate-ca`.
 
-use druid_core::kubectl::ca_rotation_task;
-
 use super::args::RotateCaArgs;
 use super::connect::Cluster;
 use super::error::KubectlError;
 use super::task;
+use crate::logic::ca_rotation_task;
 
 pub(super) async fn run(cluster: &Cluster, args: &RotateCaArgs) -> Result<(), KubectlError> {
     let (cluster, name) = cluster.for_etcd(&args.etcd.name);

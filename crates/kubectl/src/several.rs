@@ -1,10 +1,9 @@
 //! Helpers for commands that take several Etcds.
 
-use druid_core::kubectl::{EtcdObject, Key, Targets};
-
 use super::connect::Cluster;
 use super::error::KubectlError;
 use super::output::eprint_line;
+use crate::logic::{EtcdObject, Key, Targets};
 
 /// Returns the sorted keys of the targets. Etcds that were named explicitly may not exist.
 pub(super) async fn keys(cluster: &Cluster, targets: &Targets) -> Result<Vec<Key>, KubectlError> {

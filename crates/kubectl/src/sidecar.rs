@@ -5,22 +5,20 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use druid_backup_core::access::Access;
 use druid_common::body_budget;
-use druid_core::backup::access::Access;
-use druid_core::etcd::cluster::ClusterState;
-use druid_core::etcd::member::MemberName;
-use druid_core::kubectl::EtcdObject;
-use druid_core::kubectl::restore_plan::{RestoreCheck, StoreReport};
-use druid_core::operator::ops_task::{
+use druid_etcd::members::Members;
+use druid_operator_core::ops_task::{
     Latest, NotRestorable, SidecarRole, TaskFailure, answering, chain, leading, restorable,
     restore_check,
 };
-use druid_core::operator::render::Spec;
-use druid_core::operator::status::Lookup;
-use druid_core::sidecar::caller::LEASE_UID_HEADER;
-use druid_core::sidecar::member::{merge, parse_answer};
-use druid_core::sidecar::recovery::test_restore::{CAPACITY_ROUTE, LATEST_ROUTE};
-use druid_etcd::members::Members;
+use druid_operator_core::render::Spec;
+use druid_operator_core::status::Lookup;
+use druid_sidecar_core::caller::LEASE_UID_HEADER;
+use druid_sidecar_core::member::{merge, parse_answer};
+use druid_sidecar_core::recovery::test_restore::{CAPACITY_ROUTE, LATEST_ROUTE};
+use druid_upgrade::etcd::cluster::ClusterState;
+use druid_upgrade::etcd::member::MemberName;
 use futures_util::future::join_all;
 use http::request::{Builder, Request};
 use k8s_openapi::api::coordination::v1::Lease;
@@ -29,6 +27,8 @@ use kube::client::Body;
 
 use super::connect::Cluster;
 use super::output::eprint_line;
+use crate::logic::EtcdObject;
+use crate::logic::restore_plan::{RestoreCheck, StoreReport};
 
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(5);
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(8);

@@ -1,11 +1,10 @@
 //! `kubectl druid snapshot`.
 
-use druid_core::kubectl::{SnapshotKind, snapshot_task};
-
 use super::args::SnapshotArgs;
 use super::connect::Cluster;
 use super::error::KubectlError;
 use super::task;
+use crate::logic::{SnapshotKind, snapshot_task};
 
 pub(super) async fn run(cluster: &Cluster, args: &SnapshotArgs) -> Result<(), KubectlError> {
     let (cluster, name) = cluster.for_etcd(&args.etcd.name);

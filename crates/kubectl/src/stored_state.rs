@@ -1,6 +1,5 @@
 //! Reads Etcds together with the operator's state `ConfigMaps`, so that commands work with either set of CRDs.
 
-use druid_core::kubectl::{EtcdObject, StoredStates, Targets};
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::api::ListParams;
 
@@ -8,6 +7,7 @@ use super::api::FoundEtcds;
 use super::connect::Cluster;
 use super::error::KubectlError;
 use super::output::eprint_line;
+use crate::logic::{EtcdObject, StoredStates, Targets};
 
 impl Cluster {
     /// The state `ConfigMaps` in the namespaces of `targets`. Read them after the Etcds: the operator writes a

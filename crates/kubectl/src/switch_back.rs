@@ -2,9 +2,7 @@
 
 use std::process::ExitCode;
 
-use druid_core::kubectl::switch_back::{EtcdCheck, SwitchBack};
-use druid_core::kubectl::{SnapshotKind, Targets, snapshot_task};
-use druid_core::operator::ops_task::Task;
+use druid_operator_core::ops_task::Task;
 use futures_util::{StreamExt as _, stream};
 use kube::ResourceExt as _;
 
@@ -14,6 +12,8 @@ use super::connect::Cluster;
 use super::error::KubectlError;
 use super::output::{eprint_line, show};
 use super::task::follow;
+use crate::logic::switch_back::{EtcdCheck, SwitchBack};
+use crate::logic::{SnapshotKind, Targets, snapshot_task};
 
 pub(super) async fn run(
     cluster: &Cluster,

@@ -3,11 +3,8 @@
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use druid_core::api::own_fields::INSTALL_CRDS;
-use druid_core::kubectl::doctor::Finding;
-use druid_core::kubectl::takeover::{Takeover, text};
-use druid_core::kubectl::{Name, Scope, Targets};
-use druid_core::operator::crd_check;
+use druid_api::own_fields::INSTALL_CRDS;
+use druid_operator_core::crd_check;
 use futures_util::{StreamExt as _, stream};
 use k8s_openapi::api::admissionregistration::v1::ValidatingWebhookConfiguration;
 use k8s_openapi::api::apps::v1::Deployment;
@@ -22,6 +19,9 @@ use super::args::TakeoverArgs;
 use super::connect::Cluster;
 use super::error::KubectlError;
 use super::output::{eprint_line, show};
+use crate::logic::doctor::Finding;
+use crate::logic::takeover::{Takeover, text};
+use crate::logic::{Name, Scope, Targets};
 
 /// How long to wait for etcd-druid's pods to terminate.
 const TIMEOUT: Duration = Duration::from_mins(2);

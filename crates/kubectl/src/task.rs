@@ -2,15 +2,15 @@
 
 use std::time::Duration;
 
-use druid_core::api::EtcdOpsTask;
-use druid_core::kubectl::{TaskRow, TaskSummary};
-use druid_core::lines::{Line, Lines};
+use druid_api::EtcdOpsTask;
+use druid_util::lines::{Line, Lines};
 use tokio::time::Instant;
 
 use super::args::{Format, Waiting};
 use super::connect::Cluster;
 use super::error::KubectlError;
 use super::output::{eprint_line, say, show};
+use crate::logic::{TaskRow, TaskSummary};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const UNPROCESSED_HINT_DELAY: Duration = Duration::from_secs(10);

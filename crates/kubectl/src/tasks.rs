@@ -5,12 +5,12 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use druid_common::clock;
-use druid_core::kubectl::{Documents, EtcdObject, Targets, TaskChanges, TaskRow, tasks};
 
 use super::args::{Format, TasksArgs};
 use super::connect::Cluster;
 use super::error::KubectlError;
 use super::output::{INTERRUPTED, colours, document, eprint_line, say, show};
+use crate::logic::{Documents, EtcdObject, Targets, TaskChanges, TaskRow, tasks};
 
 /// Tasks take at least seconds, so polling is sufficient.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);

@@ -3,7 +3,6 @@
 use std::process::ExitCode;
 
 use druid_common::clock;
-use druid_core::kubectl::{Progress, Scope, Targets, bars};
 
 use super::args::{Format, StatusArgs};
 use super::connect::Cluster;
@@ -11,6 +10,7 @@ use super::error::KubectlError;
 use super::output::{colours, eprint_line, say, show};
 use super::several::print_errors;
 use super::{rollout, watch};
+use crate::logic::{Progress, Scope, Targets, bars};
 
 pub(super) async fn status(cluster: &Cluster, args: &StatusArgs) -> Result<ExitCode, KubectlError> {
     let targets = args.etcds.given().to_read(&cluster.namespace);

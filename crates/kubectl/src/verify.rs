@@ -1,11 +1,10 @@
 //! `kubectl druid verify`.
 
-use druid_core::kubectl::verification_task;
-
 use super::args::VerifyArgs;
 use super::connect::Cluster;
 use super::error::KubectlError;
 use super::task;
+use crate::logic::verification_task;
 
 pub(super) async fn run(cluster: &Cluster, args: &VerifyArgs) -> Result<(), KubectlError> {
     let (cluster, name) = cluster.for_etcd(&args.etcd.name);

@@ -2,10 +2,9 @@
 
 use std::env::consts::{ARCH, OS};
 
-use druid_core::kubectl::Build;
-
 use super::args::VersionArgs;
 use super::output::show;
+use crate::logic::Build;
 
 pub(super) fn run(args: &VersionArgs) {
     let build = Build::new(env!("CARGO_PKG_VERSION"), format!("{OS}/{ARCH}"));

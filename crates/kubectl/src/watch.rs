@@ -6,10 +6,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use druid_common::clock;
-use druid_core::kubectl::{
-    Changes, Documents, EtcdObject, Key, Progress, Scope, StoredStates, Targets, bars,
-};
-use druid_core::lines::Line;
+use druid_util::lines::Line;
 use futures_util::StreamExt as _;
 use futures_util::stream::{BoxStream, select_all};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressFinish, ProgressStyle};
@@ -21,6 +18,9 @@ use super::api::Object;
 use super::args::Format;
 use super::connect::Cluster;
 use super::output::{INTERRUPTED, colours, document, eprint_line, is_live, say};
+use crate::logic::{
+    Changes, Documents, EtcdObject, Key, Progress, Scope, StoredStates, Targets, bars,
+};
 
 /// Must be shorter than [`super::connect::IDLE_TIMEOUT`].
 const WATCH_TIMEOUT_SECONDS: u32 = 25;

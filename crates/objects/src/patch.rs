@@ -1,6 +1,6 @@
 //! Shows the change of a value as a unified diff: of YAML for a Kubernetes object, and of escaped text otherwise.
 
-use druid_core::backup::changes::Escaped;
+use druid_backup_core::changes::Escaped;
 use serde_json::Value;
 use similar::TextDiff;
 

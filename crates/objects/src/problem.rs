@@ -1,7 +1,7 @@
 //! The reasons why an object is missing from a result, or is incomplete. No message quotes a value.
 
-use druid_core::etcd::mvcc::WireError;
-use druid_core::problem::Diagnostic;
+use druid_etcd_format::mvcc::WireError;
+use druid_upgrade::problem::Diagnostic;
 use thiserror::Error;
 
 /// `docs/reference/codes.md` is generated from the doc comments of the variants.

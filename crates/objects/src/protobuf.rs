@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use druid_core::etcd::mvcc::{Field, Fields};
+use druid_etcd_format::mvcc::{Field, Fields};
 use jiff::Timestamp;
 use serde_json::{Map, Value, json};
 

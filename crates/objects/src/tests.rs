@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::process::Command;
 
-use druid_core::problem::Diagnostic as _;
+use druid_upgrade::problem::Diagnostic as _;
 use serde_json::{Value, json};
 
 use super::*;

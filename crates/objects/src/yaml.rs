@@ -3,7 +3,7 @@
 //! serde-saphyr does not escape bidirectional overrides, and kubectl's parser has its own rules for strings that resemble
 //! numbers, times and booleans. This writer therefore quotes every string that is not plainly text.
 
-use druid_core::lines::{escape_json, is_command};
+use druid_util::lines::{escape_json, is_command};
 use serde_json::Value;
 
 const KEYWORDS: [&str; 9] = ["false", "n", "no", "null", "off", "on", "true", "y", "yes"];

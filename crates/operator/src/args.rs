@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::ArgAction::Set;
-use druid_core::operator::DeprecatedFlags;
+use druid_operator_core::DeprecatedFlags;
 
 /// Run the Kubernetes operator that reconciles Etcds and their tasks.
 ///

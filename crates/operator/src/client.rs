@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use druid_common::kubeconfig::{why, with_valid_token};
-use druid_core::operator::config::Client as Limits;
+use druid_operator_core::config::Client as Limits;
 use kube::client::ClientBuilder;
 use kube::config::{InClusterError, KubeConfigOptions, Kubeconfig, KubeconfigError};
 use kube::{Client, Config};

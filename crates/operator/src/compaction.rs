@@ -1,5 +1,5 @@
 //! The snapshot compaction controller. It watches snapshot Leases and compaction Jobs, and executes the decisions of
-//! `druid_core::operator::compaction`.
+//! `druid_operator_core::compaction`.
 //!
 //! A reconcile first decides on cached state, which costs only the request for the Etcd. Before it acts, it decides
 //! again on live state. An Etcd without a new snapshot is not reconciled.
@@ -13,9 +13,9 @@ mod watches;
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use druid_core::operator::compaction::{CompactionMetrics, Limits};
-use druid_core::operator::config::Compaction;
-use druid_core::operator::render::HostPaths;
+use druid_operator_core::compaction::{CompactionMetrics, Limits};
+use druid_operator_core::config::Compaction;
+use druid_operator_core::render::HostPaths;
 use kube::Client;
 
 use super::etcds::Apis;

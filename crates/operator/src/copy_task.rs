@@ -1,5 +1,5 @@
 //! The `EtcdCopyBackupsTask` controller. It watches tasks and their Jobs, and executes the decisions of
-//! `druid_core::operator::copy_task`.
+//! `druid_operator_core::copy_task`.
 
 mod reconcile;
 #[cfg(test)]
@@ -9,8 +9,8 @@ mod watches;
 use std::num::NonZeroU32;
 use std::sync::Arc;
 
-use druid_core::api::EtcdCopyBackupsTask;
-use druid_core::operator::render::{HostPaths, Images};
+use druid_api::EtcdCopyBackupsTask;
+use druid_operator_core::render::{HostPaths, Images};
 use k8s_openapi::api::core::v1::LocalObjectReference;
 use kube::Client;
 use kube::core::DeserializeGuard;

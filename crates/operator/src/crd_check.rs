@@ -1,8 +1,8 @@
-//! Checks at startup that the required CRDs are installed. The rules are in [`druid_core::operator::crd_check`].
+//! Checks at startup that the required CRDs are installed. The rules are in [`druid_operator_core::crd_check`].
 
-use druid_core::api::Etcd;
-use druid_core::backoff::Backoff;
-use druid_core::operator::crd_check::{COPY_TASK_CRD, DefinitionProblem, NEEDED};
+use druid_api::Etcd;
+use druid_operator_core::crd_check::{COPY_TASK_CRD, DefinitionProblem, NEEDED};
+use druid_util::backoff::Backoff;
 use kube::api::{Api, ApiResource, DynamicObject};
 use kube::core::GroupVersionKind;
 use kube::{Client, Resource as _};

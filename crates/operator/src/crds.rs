@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use clap::ValueEnum;
-use druid_core::api::Kind;
+use druid_api::Kind;
 use thiserror::Error;
 
 /// Print the CRDs, for `kubectl apply --server-side -f -`.

@@ -1,9 +1,9 @@
-//! Leader election: acquires and renews a Lease. The rules are in [`druid_core::operator::election`].
+//! Leader election: acquires and renews a Lease. The rules are in [`druid_operator_core::election`].
 
 use std::time::{Duration, Instant};
 
 use druid_common::clock;
-use druid_core::operator::election::{Campaign, LeaderRecord, Moment, Step, Terms};
+use druid_operator_core::election::{Campaign, LeaderRecord, Moment, Step, Terms};
 use jiff::SignedDuration;
 use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, ObjectMeta};

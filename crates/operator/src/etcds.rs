@@ -24,14 +24,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
-use druid_core::operator::config::EtcdController;
-use druid_core::operator::etcds::local_store::SeenNodes;
-use druid_core::operator::etcds::{Releases, UpgradeProgress, UpgradeSlots};
-use druid_core::operator::gates::Gates;
-use druid_core::operator::images::ImageVector;
-use druid_core::operator::render::{HostPaths, Release, Settings as RenderSettings};
-use druid_core::operator::rollout::{Policy, Target, Turn};
-use druid_core::upgrade::Limits;
+use druid_operator_core::config::EtcdController;
+use druid_operator_core::etcds::local_store::SeenNodes;
+use druid_operator_core::etcds::{Releases, UpgradeProgress, UpgradeSlots};
+use druid_operator_core::gates::Gates;
+use druid_operator_core::images::ImageVector;
+use druid_operator_core::render::{HostPaths, Release, Settings as RenderSettings};
+use druid_operator_core::rollout::{Policy, Target, Turn};
+use druid_upgrade::Limits;
 use k8s_openapi::api::core::v1::LocalObjectReference;
 use kube::Client;
 

@@ -3,8 +3,8 @@
 use std::fmt;
 
 use druid_common::web::serve::{self, ServerResponse, Service, gzip};
-use druid_core::operator::Gates;
-use druid_core::operator::metrics::OperatorInfo;
+use druid_operator_core::Gates;
+use druid_operator_core::metrics::OperatorInfo;
 use http::{Request, StatusCode};
 use hyper::body::Incoming;
 use tokio::sync::watch;

@@ -1,7 +1,7 @@
 //! `druid operator`: the controllers that reconcile Etcds and their tasks.
 //!
 //! The entry point is `run`, which takes `Args` and starts the controllers `etcds`, `ops_task`, `copy_task`,
-//! `compaction` and `secrets`, and the `webhook`. `crds` prints the CRDs. The decisions are in `druid_core::operator`.
+//! `compaction` and `secrets`, and the `webhook`. `crds` prints the CRDs. The decisions are in `druid_operator_core`.
 //! Start reading at `etcds/reconcile.rs`.
 
 mod args;

@@ -1,4 +1,4 @@
-//! The `EtcdOpsTask` controller. It executes the decisions of `druid_core::operator::ops_task`.
+//! The `EtcdOpsTask` controller. It executes the decisions of `druid_operator_core::ops_task`.
 //!
 //! A watch caches all tasks, and an Etcd is fetched on demand. Attempts run in the background, so a long snapshot does
 //! not block a worker. In-memory state can be lost at any time, so everything needed to resume a task is written to its
@@ -29,10 +29,10 @@ use std::fmt;
 use std::num::NonZeroU16;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use druid_core::api::EtcdOpsTask;
-use druid_core::duration::GoDuration;
-use druid_core::operator::ops_task::{Limits, PresentTasks, TaskMetrics};
-use druid_core::operator::render::HostPaths;
+use druid_api::EtcdOpsTask;
+use druid_operator_core::ops_task::{Limits, PresentTasks, TaskMetrics};
+use druid_operator_core::render::HostPaths;
+use druid_util::duration::GoDuration;
 use kube::Client;
 use kube::core::DeserializeGuard;
 use kube::runtime::reflector::{self, Store};

@@ -1,10 +1,10 @@
 //! Queries the API server for the operator's own permissions. The table is in
-//! [`druid_core::operator::permissions`].
+//! [`druid_operator_core::permissions`].
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use druid_core::backoff::Backoff;
-use druid_core::operator::permissions::{self, Permission};
+use druid_operator_core::permissions::{self, Permission};
+use druid_util::backoff::Backoff;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use k8s_openapi::api::authorization::v1::{
     ResourceAttributes, SelfSubjectAccessReview, SelfSubjectAccessReviewSpec,

@@ -1,5 +1,5 @@
 //! The operator's side of the relay: calls to a member, or to its sidecar, through the member's Lease.
-//! `druid_core::sidecar::relay` describes the protocol.
+//! `druid_sidecar_core::relay` describes the protocol.
 //!
 //! A lost call to a ready pod invalidates the whole observation. Otherwise the engine could restart or revert a healthy
 //! member.
@@ -10,16 +10,17 @@ use std::time::Duration;
 use async_trait::async_trait;
 use druid_common::nonce::nonce;
 use druid_common::web::HttpResponse;
-use druid_core::etcd::call::Call;
-use druid_core::etcd::member_template::MemberTemplate;
-use druid_core::etcd::{cluster::Process, version::Version};
-use druid_core::operator::etcds::{process, ready};
-use druid_core::operator::render::owner_labels;
-use druid_core::sidecar::relay::{
-    Nonce, Operation, Request, Response, SidecarReply, SidecarRequest, TRANSIT, is_supported,
-};
 use druid_etcd::transport::{Reply, Transport};
 use druid_etcd::{self as etcd, Client, Endpoint, Kind};
+use druid_etcd_format::call::Call;
+use druid_operator_core::etcds::{process, ready};
+use druid_operator_core::render::owner_labels;
+use druid_sidecar_core::relay::{
+    Nonce, Operation, Request, Response, SidecarReply, SidecarRequest, TRANSIT, is_supported,
+};
+use druid_upgrade::etcd::cluster::Process;
+use druid_upgrade::etcd::member_template::MemberTemplate;
+use druid_upgrade::etcd::version::Version;
 use http::StatusCode;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::coordination::v1::Lease;

@@ -7,14 +7,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use druid_common::web::serve;
-use druid_core::duration::GoDuration;
-use druid_core::operator::Config;
-use druid_core::operator::config::{Election, Listen};
-use druid_core::operator::crd_check::DefinitionProblem;
-use druid_core::operator::images::{ImageVector, ImageVectorError};
-use druid_core::operator::ops_task::Limits;
-use druid_core::operator::permissions::{Permission, used};
-use druid_core::operator::render::{HostPaths, Release};
+use druid_operator_core::Config;
+use druid_operator_core::config::{Election, Listen};
+use druid_operator_core::crd_check::DefinitionProblem;
+use druid_operator_core::images::{ImageVector, ImageVectorError};
+use druid_operator_core::ops_task::Limits;
+use druid_operator_core::permissions::{Permission, used};
+use druid_operator_core::render::{HostPaths, Release};
+use druid_util::duration::GoDuration;
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::{Api, Client};
 use thiserror::Error;
@@ -298,7 +298,7 @@ fn compaction_of(
 ) -> Option<compaction::Settings> {
     Some(compaction::Settings {
         config: config.compaction?,
-        limits: druid_core::operator::compaction::Limits::default(),
+        limits: druid_operator_core::compaction::Limits::default(),
         namespaces: bounds.namespaces.clone(),
         host_paths: bounds.host_paths.clone(),
         instance: myself.pod.clone(),

@@ -7,8 +7,8 @@ mod watches;
 
 use std::num::NonZeroU32;
 
-use druid_core::api::Etcd;
-use druid_core::operator::secrets::{Change, Secret as SecretMetadata, changes};
+use druid_api::Etcd;
+use druid_operator_core::secrets::{Change, Secret as SecretMetadata, changes};
 use k8s_openapi::api::core::v1::Secret;
 use kube::api::{Api, ListParams, Patch, PatchParams};
 use kube::core::DeserializeGuard;

@@ -4,10 +4,10 @@ use std::path::{Path, PathBuf};
 
 use druid_common::clock;
 use druid_common::schedule::CronSchedule;
-use druid_core::operator::etcds::Releases;
-use druid_core::operator::images::{ImageVector, ImageVectorError};
-use druid_core::operator::verification::NEVER;
-use druid_core::operator::{Config, ConfigErrors, LoadedConfig};
+use druid_operator_core::etcds::Releases;
+use druid_operator_core::images::{ImageVector, ImageVectorError};
+use druid_operator_core::verification::NEVER;
+use druid_operator_core::{Config, ConfigErrors, LoadedConfig};
 use serde_json::Value;
 use thiserror::Error;
 

@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use druid_common::web::{HttpClient, HttpError, HttpResponse, Trust};
-use druid_core::operator::etcds::{SidecarConnection, sidecar_connection};
-use druid_core::operator::ops_task::{
+use druid_operator_core::etcds::{SidecarConnection, sidecar_connection};
+use druid_operator_core::ops_task::{
     Sidecar, SidecarRole, SnapshotRequest, TaskFailure, TaskOutput, any_ca_keys, ca_certificates,
     leading, parse_snapshot_response, pod_addresses,
 };
-use druid_core::operator::render::owner_labels;
-use druid_core::sidecar::relay::SidecarRequest;
+use druid_operator_core::render::owner_labels;
+use druid_sidecar_core::relay::SidecarRequest;
 use futures_util::future::join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use http::Request;

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::fmt::{self, Debug};
 use std::sync::{Arc, PoisonError, RwLock};
 
-use druid_core::api::names;
+use druid_api::names;
 use futures_util::{Stream, StreamExt as _};
 use kube::api::{Api, ObjectMeta};
 use kube::core::NamespaceResourceScope;

@@ -1,4 +1,4 @@
-//! Issues and checks certificates. [`druid_core::operator::tls`] has the decisions.
+//! Issues and checks certificates. [`druid_operator_core::tls`] has the decisions.
 
 pub(super) mod authority;
 pub(super) mod bundle;

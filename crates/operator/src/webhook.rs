@@ -18,10 +18,10 @@ use std::time::Duration;
 
 use druid_common::web::serve;
 use druid_common::web::serve::tls::Certificates;
-use druid_core::certificate::{CertificateUsage, expiry, not_after};
-use druid_core::operator::config::{Protection, WebhookServer};
-use druid_core::operator::webhook::certificate::{CONFIGURATION, SECRET, Terms};
-use druid_core::operator::webhook::metrics::WebhookMetrics;
+use druid_operator_core::config::{Protection, WebhookServer};
+use druid_operator_core::webhook::certificate::{CONFIGURATION, SECRET, Terms};
+use druid_operator_core::webhook::metrics::WebhookMetrics;
+use druid_util::certificate::{CertificateUsage, expiry, not_after};
 use kube::Client;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::time::Duration;
 
 use druid_common::logging::RECONCILE_SPAN;
-use druid_core::backoff::Backoff;
+use druid_util::backoff::Backoff;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -312,7 +312,7 @@ async fn until(at: Option<Instant>) {
 mod tests {
     use std::sync::Arc;
 
-    use druid_core::logging::{LogFormat, LogLevel, Logging};
+    use druid_util::logging::{LogFormat, LogLevel, Logging};
     use serde_json::{Value, json};
     use tracing_subscriber::layer::SubscriberExt as _;
 

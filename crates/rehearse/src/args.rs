@@ -4,9 +4,9 @@ use std::ops::RangeInclusive;
 use std::path::PathBuf;
 
 use clap::ValueEnum;
-use druid_core::etcd::settings::EtcdSettings;
-use druid_core::etcd::version::{Version, upgrade_path};
-use druid_core::quantity::bytes;
+use druid_etcd_format::settings::EtcdSettings;
+use druid_upgrade::etcd::version::{Version, upgrade_path};
+use druid_util::quantity::bytes;
 
 use super::faults::Fault;
 use crate::lab::binaries::{EtcdFlag, offered};

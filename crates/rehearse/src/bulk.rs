@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use druid_core::lines::Line;
 use druid_etcd::{self as etcd, Client, Endpoint};
+use druid_util::lines::Line;
 use rand::rngs::SmallRng;
 use rand::{RngCore as _, SeedableRng as _};
 use thiserror::Error;

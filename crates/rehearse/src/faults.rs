@@ -4,13 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::ValueEnum;
-use druid_core::etcd::cluster::Switch;
-use druid_core::etcd::member::MemberName;
-use druid_core::rehearse::report::Outcome;
 use druid_etcd::{self as etcd, Client};
+use druid_upgrade::etcd::cluster::Switch;
+use druid_upgrade::etcd::member::MemberName;
 use thiserror::Error;
 
 use crate::lab::cluster::{Lab, LabError};
+use crate::logic::report::Outcome;
 
 /// Timeout for a request that injects a fault. 3.5 takes 7 s to return "request timed out" for a downgrade that it
 /// applied.

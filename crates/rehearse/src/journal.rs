@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use druid_common::clock;
-use druid_core::rehearse::report::{LogLine, Mark, Step, StepResult};
 use jiff::Timestamp;
 
+use crate::logic::report::{LogLine, Mark, Step, StepResult};
 use crate::report::terminal::Ui;
 
 pub(super) struct Journal {

@@ -8,7 +8,7 @@
 //! engine's reports: they use the acknowledged writes, watch events and reads of the clients.
 //!
 //! Start reading at `run`, the entry point. `load` and `bulk` are also commands of their own. The decisions are in
-//! `druid_core::rehearse`.
+//! `crate::logic`.
 
 mod args;
 pub mod bulk;
@@ -18,6 +18,7 @@ mod host;
 mod journal;
 pub(crate) mod lab;
 pub mod load;
+pub mod logic;
 mod pass;
 mod report;
 mod sampler;
@@ -36,22 +37,30 @@ use druid_common::clock;
 use druid_common::files::volume::VolumeSpace;
 use druid_common::terminal::Mode;
 use druid_common::units::{counted, duration};
-use druid_core::etcd::cluster::Switch;
-use druid_core::etcd::member::MemberName;
-use druid_core::etcd::settings::EtcdSettings;
-use druid_core::etcd::version::Version;
-use druid_core::problem::Problem;
-use druid_core::rehearse::oracle::fill::{FillSpec, Filled};
-use druid_core::rehearse::oracle::findings::{Evidence, Findings};
-use druid_core::rehearse::oracle::linearizability;
-use druid_core::rehearse::report::{HashKv, Pass, Report, Snapshot, Source, StepResult};
-use druid_core::upgrade::auth::changes_password_format;
-use druid_core::upgrade::{Limits, Record, SnapshotState};
 use druid_etcd::shim::Shim;
 use druid_etcd::{Client, Endpoint};
+use druid_etcd_format::settings::EtcdSettings;
+use druid_upgrade::auth::changes_password_format;
+use druid_upgrade::etcd::cluster::Switch;
+use druid_upgrade::etcd::member::MemberName;
+use druid_upgrade::etcd::version::Version;
+use druid_upgrade::problem::Problem;
+use druid_upgrade::{Limits, Record, SnapshotState};
 use jiff::SignedDuration;
 use tokio::signal::unix::{SignalKind, signal};
 
+use crate::lab::binaries::Binaries;
+use crate::lab::cluster::{Lab, Spec};
+use crate::lab::seed::Seed;
+use crate::lab::supervisor::StopMode;
+use crate::load::{Load, LoadSpec};
+use crate::logic::oracle::fill::{FillSpec, Filled};
+use crate::logic::oracle::findings::{Evidence, Findings};
+use crate::logic::oracle::linearizability;
+use crate::logic::report::{HashKv, Pass, Report, Snapshot, Source, StepResult};
+use crate::report::terminal::{self, Counters, Ui};
+use crate::witness::check::check;
+use crate::witness::timeline::MemberPoller;
 pub use args::Args;
 use args::StopAfter;
 use error::RehearseError;
@@ -60,15 +69,6 @@ use host::Host;
 use journal::Journal;
 use pass::PassEnd;
 use wire::Kind;
-
-use crate::lab::binaries::Binaries;
-use crate::lab::cluster::{Lab, Spec};
-use crate::lab::seed::Seed;
-use crate::lab::supervisor::StopMode;
-use crate::load::{Load, LoadSpec};
-use crate::report::terminal::{self, Counters, Ui};
-use crate::witness::check::check;
-use crate::witness::timeline::MemberPoller;
 
 /// The free space that a member needs for its next WAL file, in bytes.
 const DISK_RESERVE: u64 = 64 << 20;
@@ -112,7 +112,7 @@ pub(crate) struct Rehearsal {
     broken: Vec<String>,
 }
 
-/// Runs a rehearsal and prints the result. Returns the exit code of the [`druid_core::rehearse::report::Outcome`], 1 if
+/// Runs a rehearsal and prints the result. Returns the exit code of the [`crate::logic::report::Outcome`], 1 if
 /// the rehearsal could not run, or 130 if it was interrupted.
 pub async fn run(args: Args) -> u8 {
     let mode = if args.quiet {
@@ -575,7 +575,7 @@ impl Rehearsal {
 
     /// Records the snapshot for the report.
     fn note_snapshot(&mut self, record: &Record) {
-        use druid_core::etcd::cluster::SnapshotWork;
+        use druid_upgrade::etcd::cluster::SnapshotWork;
         let SnapshotState::Verified { .. } = &record.snapshot.state else {
             return;
         };

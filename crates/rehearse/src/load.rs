@@ -1,8 +1,8 @@
 //! The load generator: writers, register clients, readers and watchers on every member.
 //!
 //! Each client times out after one second, avoids a failed member until it responds again, and never retries a write
-//! with an unknown outcome. The result is a [`Record`](druid_core::rehearse::oracle::findings::Record), which
-//! [`druid_core::rehearse::oracle`] checks.
+//! with an unknown outcome. The result is a [`Record`](crate::logic::oracle::findings::Record), which
+//! [`crate::logic::oracle`] checks.
 
 mod clients;
 pub mod command;
@@ -20,21 +20,19 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use druid_core::etcd::member::MemberName;
-use druid_core::rehearse::oracle::findings::Evidence;
 use druid_etcd::Client;
+use druid_upgrade::etcd::member::MemberName;
 use thiserror::Error;
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 
+use crate::logic::oracle::findings::Evidence;
+use crate::service::Service;
 pub(crate) use evidence::verify_fill;
 pub(crate) use fill::fill;
 pub(crate) use log::Counters;
-
 use log::Log;
 use roster::Roster;
-
-use crate::service::Service;
 
 /// The request timeout.
 const TIMEOUT: Duration = Duration::from_secs(1);

@@ -3,12 +3,11 @@
 use std::time::Duration;
 
 use druid_common::clock;
-use druid_core::etcd::cluster::Process;
-use druid_core::etcd::member::MemberName;
-use druid_core::etcd::member_template::MemberTemplate;
-use druid_core::etcd::version::Version;
-use druid_core::rehearse::report::{Pass, StepResult};
-use druid_core::upgrade::{DesiredState, MemberPhase, Phase, Policy};
+use druid_upgrade::etcd::cluster::Process;
+use druid_upgrade::etcd::member::MemberName;
+use druid_upgrade::etcd::member_template::MemberTemplate;
+use druid_upgrade::etcd::version::Version;
+use druid_upgrade::{DesiredState, MemberPhase, Phase, Policy};
 use jiff::Timestamp;
 
 use super::faults::{self, Fault, SlowMember};
@@ -16,6 +15,7 @@ use super::host::{EngineEvent, HostError, leader};
 use super::lab::cluster::LabError;
 use super::wire::{DecisionSummary, Kind};
 use super::{Rehearsal, limits};
+use crate::logic::report::{Pass, StepResult};
 
 /// How long the naive rolling update waits for a member with an empty database.
 const NAIVE_TIMEOUT: Duration = Duration::from_mins(1);
@@ -248,14 +248,14 @@ pub(super) fn result(kind: &Kind) -> StepResult {
     match kind {
         Kind::Done | Kind::Waits { .. } => StepResult::Passed,
         Kind::Refuses(_) => StepResult::Refused,
-        Kind::Halts(druid_core::upgrade::Halt::PutBack { .. }) => StepResult::PutBack,
+        Kind::Halts(druid_upgrade::Halt::PutBack { .. }) => StepResult::PutBack,
         Kind::Halts(
-            druid_core::upgrade::Halt::SnapshotFailed { .. }
-            | druid_core::upgrade::Halt::StaysDown { .. }
-            | druid_core::upgrade::Halt::PutBackFailed { .. }
-            | druid_core::upgrade::Halt::RestartLimit { .. }
-            | druid_core::upgrade::Halt::HashMismatch { .. }
-            | druid_core::upgrade::Halt::Corrupt,
+            druid_upgrade::Halt::SnapshotFailed { .. }
+            | druid_upgrade::Halt::StaysDown { .. }
+            | druid_upgrade::Halt::PutBackFailed { .. }
+            | druid_upgrade::Halt::RestartLimit { .. }
+            | druid_upgrade::Halt::HashMismatch { .. }
+            | druid_upgrade::Halt::Corrupt,
         ) => StepResult::Halted,
         Kind::Observes | Kind::Acts(_) => StepResult::Failed,
     }

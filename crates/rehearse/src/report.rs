@@ -9,8 +9,9 @@ pub(crate) mod text;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use druid_core::rehearse::report::Report;
 use thiserror::Error;
+
+use crate::logic::report::Report;
 
 #[derive(Debug, Error)]
 pub(crate) enum WriteReportError {
@@ -64,7 +65,7 @@ mod tests {
     use super::*;
 
     pub(super) fn small() -> Report {
-        serde_json::from_str(include_str!("../../../core/tests/golden/report.json")).unwrap()
+        serde_json::from_str(include_str!("../tests/golden/report.json")).unwrap()
     }
 
     #[test]

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use druid_core::etcd::cluster::Process;
-use druid_core::etcd::member::{MemberId, MemberName};
 use druid_etcd::{Client, MemberStatus};
+use druid_upgrade::etcd::cluster::Process;
+use druid_upgrade::etcd::member::{MemberId, MemberName};
 
 use crate::lab::cluster::Lab;
 use crate::report::terminal::{MemberRow, Role, State, Ui};

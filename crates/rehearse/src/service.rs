@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use druid_core::etcd::member::MemberName;
+use druid_upgrade::etcd::member::MemberName;
 
 /// Initially contains every member. The lab changes it and the load reads it, through clones.
 #[derive(Clone, Debug, Default)]

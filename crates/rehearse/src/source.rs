@@ -8,21 +8,21 @@ use druid_backup::store::StoreError;
 use druid_backup::store::credentials::StoreRole;
 use druid_backup::store::flags::StoreFlags;
 use druid_backup::store::selection::{self, StoreSelectionError};
-use druid_core::backup::auth::AuthState;
-use druid_core::backup::restorable::{BaseChoice, Loss};
-use druid_core::etcd::member::MemberName;
-use druid_core::etcd::version::Version;
-use druid_core::problem::{Diagnostic as _, Problem};
-use druid_core::rehearse::oracle::OWN_PREFIX;
-use druid_core::rehearse::oracle::foreign::{ExistingKey, KeyDigest, KeyDigester};
-use druid_core::rehearse::report::{self, Survived};
-use druid_core::rehearse::warnings::{self, Database, Warning};
+use druid_backup_core::auth::AuthState;
+use druid_backup_core::restorable::{BaseChoice, Loss};
 use druid_etcd::observe::PROBE_KEY;
 use druid_etcd::{self as etcd, Client, Keys, Range, RangeOptions};
+use druid_upgrade::etcd::member::MemberName;
+use druid_upgrade::etcd::version::Version;
+use druid_upgrade::problem::{Diagnostic as _, Problem};
 use thiserror::Error;
 
 use super::Args;
 use crate::lab::seed::{Seed, Seeded};
+use crate::logic::oracle::OWN_PREFIX;
+use crate::logic::oracle::foreign::{ExistingKey, KeyDigest, KeyDigester};
+use crate::logic::report::{self, Survived};
+use crate::logic::warnings::{self, Database, Warning};
 use crate::report::terminal::Ui;
 
 /// The timeout for reading one page of keys.

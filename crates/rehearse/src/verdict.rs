@@ -3,23 +3,23 @@
 use std::collections::BTreeMap;
 
 use druid_common::clock;
-use druid_core::etcd::cluster::Process;
-use druid_core::etcd::member::MemberName;
-use druid_core::etcd::member_template::MemberTemplate;
-use druid_core::etcd::version::Version;
-use druid_core::problem::Diagnostic as _;
-use druid_core::problem::Problem;
-use druid_core::rehearse::oracle::findings::{Findings, Record};
-use druid_core::rehearse::oracle::gaps::Window;
-use druid_core::rehearse::report::{
-    self, LeaderChanges, Outcome, Pass, Report, Roll, Timeline, WriteBucket,
-};
-use druid_core::upgrade::Halt;
+use druid_upgrade::Halt;
+use druid_upgrade::etcd::cluster::Process;
+use druid_upgrade::etcd::member::MemberName;
+use druid_upgrade::etcd::member_template::MemberTemplate;
+use druid_upgrade::etcd::version::Version;
+use druid_upgrade::problem::Diagnostic as _;
+use druid_upgrade::problem::Problem;
 
 use super::pass::{PassEnd, demanded, result};
 use super::wire::Kind;
 use super::{Rehearsal, faults};
 use crate::lab::events::{Cause, Event, EventKind};
+use crate::logic::oracle::findings::{Findings, Record};
+use crate::logic::oracle::gaps::Window;
+use crate::logic::report::{
+    self, LeaderChanges, Outcome, Pass, Report, Roll, Timeline, WriteBucket,
+};
 
 impl Rehearsal {
     pub(super) fn report(&mut self, findings: &Findings, record: &Record) -> Report {

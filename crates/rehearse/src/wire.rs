@@ -4,12 +4,12 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use druid_core::etcd::cluster::{Process, SnapshotWork};
-use druid_core::etcd::member::MemberName;
-use druid_core::etcd::member_template::MemberTemplate;
-use druid_core::problem::Diagnostic as _;
-use druid_core::problem::Problem;
-use druid_core::upgrade::{Act, DesiredState, Halt, Record, Step};
+use druid_upgrade::etcd::cluster::{Process, SnapshotWork};
+use druid_upgrade::etcd::member::MemberName;
+use druid_upgrade::etcd::member_template::MemberTemplate;
+use druid_upgrade::problem::Diagnostic as _;
+use druid_upgrade::problem::Problem;
+use druid_upgrade::{Act, DesiredState, Halt, Record, Step};
 use serde::{Deserialize, Serialize};
 
 /// A request from the engine.
@@ -110,7 +110,7 @@ impl From<&Step> for Kind {
             Step::Refuse(refusals) => Self::Refuses(
                 refusals
                     .iter()
-                    .map(druid_core::upgrade::refusal::Refusal::problem)
+                    .map(druid_upgrade::refusal::Refusal::problem)
                     .collect(),
             ),
             Step::Halt(halt) => Self::Halts(halt.clone()),

@@ -6,17 +6,17 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use druid_common::clock;
-use druid_core::etcd::cluster::{
-    Answer, Answered, ClusterState, DeepReads, ForcedSnapshots, ImageCheck, Observation,
-};
-use druid_core::etcd::member::MemberName;
-use druid_core::etcd::member_files::MemberFiles;
-use druid_core::upgrade::member_files::{self, Repair};
-use druid_core::upgrade::{Act, Decision, Needs, Record, Step};
 use druid_etcd as etcd;
 use druid_etcd::Client;
 use druid_etcd::data_dir::{DataDir, database_of};
 use druid_etcd::observe;
+use druid_upgrade::etcd::cluster::{
+    Answer, Answered, ClusterState, DeepReads, ForcedSnapshots, ImageCheck, Observation,
+};
+use druid_upgrade::etcd::member::MemberName;
+use druid_upgrade::etcd::member_files::MemberFiles;
+use druid_upgrade::member_files::{self, Repair};
+use druid_upgrade::{Act, Decision, Needs, Record, Step};
 use druid_upgrade_engine::checks::{Checks, MemberReads, Subject};
 use druid_upgrade_engine::downgrade_job::set_downgrade_job;
 use druid_upgrade_engine::engine::{Platform, round};

@@ -5,16 +5,16 @@ use std::time::Duration;
 
 use druid_backup::restore::replaced;
 use druid_common::web::serve::{self, ServerResponse, Service};
-use druid_core::etcd::Revision;
-use druid_core::sidecar::caller::{Caller, LEASE_UID_HEADER, allowed};
-use druid_core::sidecar::initialize::Mode;
-use druid_core::sidecar::metrics::Gauge;
-use druid_core::sidecar::recovery::test_restore::{
-    CAPACITY_ROUTE, Capacity, LATEST_ROUTE, POINT_ROUTE, RestoreTarget,
-};
-use druid_core::sidecar::relay::RESTORE_TEST_ROUTE;
 use druid_etcd::compare::hash_timeout;
 use druid_etcd::{hashing, observe};
+use druid_etcd_format::Revision;
+use druid_sidecar_core::caller::{Caller, LEASE_UID_HEADER, allowed};
+use druid_sidecar_core::initialize::Mode;
+use druid_sidecar_core::metrics::Gauge;
+use druid_sidecar_core::recovery::test_restore::{
+    CAPACITY_ROUTE, Capacity, LATEST_ROUTE, POINT_ROUTE, RestoreTarget,
+};
+use druid_sidecar_core::relay::RESTORE_TEST_ROUTE;
 use http::header::RETRY_AFTER;
 use http::{HeaderValue, Request, StatusCode};
 use hyper::body::Incoming;
@@ -441,8 +441,8 @@ fn is_final(query: &str) -> Result<bool, String> {
 
 #[cfg(test)]
 mod tests {
-    use druid_core::backup::snapshotter::Denial;
-    use druid_core::operator::ops_task::is_transient_status;
+    use druid_backup_core::snapshotter::Denial;
+    use druid_operator_core::ops_task::is_transient_status;
 
     use super::*;
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use druid_common::files::stamp::Stamp;
 use druid_common::web::{HttpClient, HttpError, Trust};
-use druid_core::sidecar::kubeconfig::{DataOrFile, Kubeconfig, KubeconfigError};
+use druid_sidecar_core::kubeconfig::{DataOrFile, Kubeconfig, KubeconfigError};
 use http::header::{AUTHORIZATION, CONTENT_TYPE};
 use http::{Method, Request, StatusCode};
 use http_body_util::{BodyExt as _, Full};

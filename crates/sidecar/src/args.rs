@@ -7,8 +7,8 @@ use clap::ArgAction::Set;
 use druid_backup::encryption::EncryptionArgs;
 use druid_backup::snapshot_args::SnapshotArgs;
 use druid_backup::store::flags::{SecondaryStoreArgs, StoreArgs};
-use druid_core::duration::GoDuration;
-use druid_core::sidecar::argv::Ignored;
+use druid_sidecar_core::argv::Ignored;
+use druid_util::duration::GoDuration;
 
 use super::auth::AuthArgs;
 use super::bootstrap::BootstrapArgs;
@@ -204,7 +204,7 @@ pub struct InitializeArgs {
 #[cfg(test)]
 mod tests {
     use clap::Parser;
-    use druid_core::sidecar::argv::remove_ignored;
+    use druid_sidecar_core::argv::remove_ignored;
 
     use super::*;
 

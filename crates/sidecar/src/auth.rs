@@ -1,5 +1,5 @@
 //! Watches the users in the member's database, reports them in the member Lease, and applies `spec.auth` on the leader.
-//! [`druid_core::sidecar::auth`] decides.
+//! [`druid_sidecar_core::auth`] decides.
 //!
 //! Only the database file shows an empty password while authentication is disabled, and reading it adds no raft entry.
 
@@ -8,13 +8,13 @@ use std::error::Error;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use druid_backup_core::auth::StoredUsers;
 use druid_common::files::read_at::FileAt;
-use druid_core::backup::auth::StoredUsers;
-use druid_core::sidecar::auth::{
+use druid_sidecar_core::auth::{
     AuthProgress, AuthReport, AuthStep, Credentials, DesiredAuth, OWN_USER, Password, REPORT, ROOT,
     empty_passwords, next_step,
 };
-use druid_core::sidecar::lease::{LeaseState, RunHistory, START};
+use druid_sidecar_core::lease::{LeaseState, RunHistory, START};
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 

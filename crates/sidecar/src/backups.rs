@@ -3,14 +3,14 @@
 use druid_backup::restore::fork::ForkLimits;
 use druid_backup::restore::read::{self, ReadError};
 use druid_backup::store::location::Location;
-use druid_core::backup::history::History;
-use druid_core::backup::listing::{Listing, Object};
-use druid_core::backup::restorable::coverage_by_name;
-use druid_core::backup::timeline::TimelineSelector;
-use druid_core::etcd::Revision;
-use druid_core::sidecar::backup_report::RestoreReport;
-use druid_core::sidecar::continuity::{self, LocalHistory};
-use druid_core::sidecar::initialize::Store;
+use druid_backup_core::history::History;
+use druid_backup_core::listing::{Listing, Object};
+use druid_backup_core::restorable::coverage_by_name;
+use druid_backup_core::timeline::TimelineSelector;
+use druid_etcd_format::Revision;
+use druid_sidecar_core::backup_report::RestoreReport;
+use druid_sidecar_core::continuity::{self, LocalHistory};
+use druid_sidecar_core::initialize::Store;
 use tokio::runtime::Handle;
 
 use super::bootstrap::Bootstrap;
@@ -144,7 +144,7 @@ fn without_skipped_revisions(store: Store, left: Option<Revision>) -> Store {
 
 #[cfg(test)]
 mod tests {
-    use druid_core::backup::names::Prefix;
+    use druid_backup_core::names::Prefix;
 
     use super::*;
 

@@ -6,19 +6,19 @@ use std::fs;
 use std::path::PathBuf;
 
 use druid_common::clock;
-use druid_core::etcd::Revision;
-use druid_core::etcd::data_dir::ClusterId;
-use druid_core::etcd::member::MemberId;
-use druid_core::etcd::member_files::MemberFiles;
-use druid_core::sidecar::backup_report::RestoreReport;
-use druid_core::sidecar::continuity::LocalHistory;
-use druid_core::sidecar::initialize::{Data, OnDemand, Probe, Volume};
-use druid_core::sidecar::recovery::{MemberData, Memory};
-use druid_core::sidecar::shared::VolumeRecord;
-use druid_core::sidecar::{fence, set_back};
 use druid_etcd::data_dir::inspect::{MembershipHistory, RaftStateError};
 use druid_etcd::data_dir::volume::volume;
 use druid_etcd::data_dir::{DataDir, DataDirError};
+use druid_etcd_format::Revision;
+use druid_etcd_format::data_dir::ClusterId;
+use druid_sidecar_core::backup_report::RestoreReport;
+use druid_sidecar_core::continuity::LocalHistory;
+use druid_sidecar_core::initialize::{Data, OnDemand, Probe, Volume};
+use druid_sidecar_core::recovery::{MemberData, Memory};
+use druid_sidecar_core::shared::VolumeRecord;
+use druid_sidecar_core::{fence, set_back};
+use druid_upgrade::etcd::member::MemberId;
+use druid_upgrade::etcd::member_files::MemberFiles;
 
 use super::parts::{self, BoxFuture};
 

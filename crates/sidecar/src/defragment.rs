@@ -10,16 +10,16 @@ use std::time::{Duration, Instant};
 use druid_common::clock;
 use druid_common::files::volume::VolumeSpace;
 use druid_common::schedule::Cron;
-use druid_core::etcd::cluster::ClusterState;
-use druid_core::etcd::member::MemberName;
-use druid_core::sidecar::defragment::{
-    Answered, DefragmentScope, Next, Round, may_continue, require_healthy, require_same_version,
-};
-use druid_core::sidecar::maintenance::DefragmentRequest;
-use druid_core::sidecar::recovery::test_restore::{CAPACITY_ROUTE, Capacity};
 use druid_etcd::Client;
 use druid_etcd::defragment::{DefragmentError, defragment};
 use druid_etcd::observe;
+use druid_sidecar_core::defragment::{
+    Answered, DefragmentScope, Next, Round, may_continue, require_healthy, require_same_version,
+};
+use druid_sidecar_core::maintenance::DefragmentRequest;
+use druid_sidecar_core::recovery::test_restore::{CAPACITY_ROUTE, Capacity};
+use druid_upgrade::etcd::cluster::ClusterState;
+use druid_upgrade::etcd::member::MemberName;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use thiserror::Error;

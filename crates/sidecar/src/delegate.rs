@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use druid_common::web::serve::{self, ServerResponse};
 use druid_common::web::{HttpClient, HttpError, Trust};
-use druid_core::etcd::Revision;
-use druid_core::sidecar::history::{PeerAnswer, parse_peer_answer};
+use druid_etcd_format::Revision;
+use druid_sidecar_core::history::{PeerAnswer, parse_peer_answer};
 use http::{Request, StatusCode};
 use http_body_util::Full;
 

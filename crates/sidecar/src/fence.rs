@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use druid_core::sidecar::initialize::{Data, LeaseInstruction};
+use druid_sidecar_core::initialize::{Data, LeaseInstruction};
 use tokio::sync::watch;
 
 use super::initialization::{Initialization, Parts};

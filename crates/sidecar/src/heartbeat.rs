@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use druid_common::clock;
-use druid_core::etcd::data_dir::ClusterId;
-use druid_core::etcd::member::MemberId;
-use druid_core::sidecar::backup_report::{FAILURE, standing_patch};
-use druid_core::sidecar::initialize::LeaseInstruction;
-use druid_core::sidecar::lease::{self, Heartbeat};
-use druid_core::sidecar::shared::{Mark, Shared, VolumeRecord};
+use druid_etcd_format::data_dir::ClusterId;
+use druid_sidecar_core::backup_report::{FAILURE, standing_patch};
+use druid_sidecar_core::initialize::LeaseInstruction;
+use druid_sidecar_core::lease::{self, Heartbeat};
+use druid_sidecar_core::shared::{Mark, Shared, VolumeRecord};
+use druid_upgrade::etcd::member::MemberId;
 use tokio::sync::watch;
 
 use super::api_server::ApiServer;

@@ -1,5 +1,5 @@
 //! Prepares the data directory before etcd starts: gathers the inputs of the start decision
-//! (`druid_core::sidecar::initialize`), and executes its outcome.
+//! (`druid_sidecar_core::initialize`), and executes its outcome.
 //!
 //! A result is kept until the next initialization is requested. A success is also reset once etcd is seen running,
 //! because every start of etcd requires its own initialization.
@@ -10,20 +10,20 @@ mod probes;
 use std::sync::Arc;
 use std::time::Instant;
 
+use druid_backup_core::point::Point;
+use druid_backup_core::timeline::{Reason, TimelineId};
 use druid_common::clock;
-use druid_core::backup::point::Point;
-use druid_core::backup::timeline::{Reason, TimelineId};
-use druid_core::etcd::Revision;
-use druid_core::etcd::member_files::MemberFiles;
-use druid_core::sidecar::backup_report::RestoreReport;
-use druid_core::sidecar::handshake::Status;
-use druid_core::sidecar::history::{self, PeerHistory};
-use druid_core::sidecar::initialize::{
+use druid_etcd as etcd;
+use druid_etcd_format::Revision;
+use druid_sidecar_core::backup_report::RestoreReport;
+use druid_sidecar_core::handshake::Status;
+use druid_sidecar_core::history::{self, PeerHistory};
+use druid_sidecar_core::initialize::{
     Action, Cluster, Data, Decision, LeaseInstruction, Mode, OnDemand, Origin, Probe, Refusal,
     StartInputs, Store, Wait, decide,
 };
-use druid_core::sidecar::metrics::{Restore, Work};
-use druid_etcd as etcd;
+use druid_sidecar_core::metrics::{Restore, Work};
+use druid_upgrade::etcd::member_files::MemberFiles;
 use thiserror::Error;
 use tokio::sync::watch;
 

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use druid_core::etcd::Revision;
-use druid_core::etcd::member::MemberId;
-use druid_core::sidecar::metrics::{Counter, Failure, Gauge, Work};
 use druid_etcd::{Kind, MemberStatus};
+use druid_etcd_format::Revision;
+use druid_sidecar_core::metrics::{Counter, Failure, Gauge, Work};
+use druid_upgrade::etcd::member::MemberId;
 use tokio::sync::watch;
 
 use super::clients::Clients;

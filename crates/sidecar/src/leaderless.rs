@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use druid_core::etcd::member::MemberId;
+use druid_upgrade::etcd::member::MemberId;
 use tokio::sync::watch;
 
 use super::initialization::{Initialization, Parts};

@@ -4,7 +4,7 @@
 //! tracks leadership, takes snapshots, defragments, renews the Leases and exposes metrics.
 //!
 //! The main entry points are `run` for the sidecar, `initialize` for a single initialization, and `start_etcd` for PID
-//! 1 of the etcd container. The decisions are in `druid_core::sidecar`. Start reading at `serve`, and continue with
+//! 1 of the etcd container. The decisions are in `druid_sidecar_core`. Start reading at `serve`, and continue with
 //! `initialization.rs`.
 
 mod api;
@@ -54,11 +54,11 @@ use std::time::Duration;
 use druid_common::web::serve;
 use druid_common::web::serve::certificate_error::CertificateError;
 use druid_common::web::serve::tls::Certificates;
-use druid_core::sidecar::handshake::Status;
-use druid_core::sidecar::initialize::{LeaseInstruction, Mode};
-use druid_core::sidecar::{config_file, continuity};
 use druid_etcd::data_dir::{DataDir, DataDirError};
 use druid_etcd::{Endpoint, Login, Tls};
+use druid_sidecar_core::handshake::Status;
+use druid_sidecar_core::initialize::{LeaseInstruction, Mode};
+use druid_sidecar_core::{config_file, continuity};
 use serde_json::json;
 use thiserror::Error;
 use tokio::sync::watch;

@@ -10,15 +10,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use druid_common::clock::now;
-use druid_core::etcd::cluster::AlarmKind;
-use druid_core::sidecar::lease::annotate;
-use druid_core::sidecar::maintenance::comparison::{Comparison, slot};
-use druid_core::sidecar::maintenance::prefixes::LargestPrefixes;
-use druid_core::sidecar::maintenance::{
+use druid_etcd::MemberStatus;
+use druid_sidecar_core::lease::annotate;
+use druid_sidecar_core::maintenance::comparison::{Comparison, slot};
+use druid_sidecar_core::maintenance::prefixes::LargestPrefixes;
+use druid_sidecar_core::maintenance::{
     CopyReport, Database, LeaseAnnotation as _, MonitorSettings, SpaceReport, VolumeReport,
 };
-use druid_core::sidecar::recovery::test_restore::Capacity;
-use druid_etcd::MemberStatus;
+use druid_sidecar_core::recovery::test_restore::Capacity;
+use druid_upgrade::etcd::cluster::AlarmKind;
 use serde_json::Value;
 use tokio::sync::watch;
 use tokio::time::sleep;

@@ -9,10 +9,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use druid_core::etcd::data_dir::ClusterId;
-use druid_core::sidecar::discovery::{Rank, Responder, Response, Search};
-use druid_core::sidecar::membership::{Listed, PeerState};
 use druid_etcd::{Client, Kind, Member};
+use druid_etcd_format::data_dir::ClusterId;
+use druid_sidecar_core::discovery::{Rank, Responder, Response, Search};
+use druid_sidecar_core::membership::{Listed, PeerState};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 

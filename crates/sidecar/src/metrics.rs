@@ -4,7 +4,7 @@ use std::fs;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use druid_core::sidecar::metrics::{Counter, Gauge, Metrics, Process};
+use druid_sidecar_core::metrics::{Counter, Gauge, Metrics, Process};
 use jiff::Timestamp;
 
 use super::clients::Clients;

@@ -2,9 +2,9 @@
 
 use std::path::{Path, PathBuf};
 
-use druid_core::etcd::data_dir::ClusterId;
-use druid_core::etcd::member::MemberName;
-use druid_core::sidecar::config::{ConfigError, MountedConfig, PodNames};
+use druid_etcd_format::data_dir::ClusterId;
+use druid_sidecar_core::config::{ConfigError, MountedConfig, PodNames};
+use druid_upgrade::etcd::member::MemberName;
 use serde_json::Value;
 use thiserror::Error;
 use tokio::sync::watch;

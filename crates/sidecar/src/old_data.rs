@@ -5,10 +5,10 @@ use std::process::ExitCode;
 
 use druid_common::exit::fail;
 use druid_common::output::{eprint_line, say};
-use druid_core::lines::Line;
-use druid_core::quantity::format_bytes;
 use druid_etcd::data_dir::DataDir;
 use druid_etcd::data_dir::old_data::{delete, disk_usage};
+use druid_util::lines::Line;
+use druid_util::quantity::format_bytes;
 
 use super::seed::Fallible;
 

@@ -8,7 +8,7 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
-use druid_core::sidecar::shutdown::SERVICE_REMOVAL_TIME;
+use druid_sidecar_core::shutdown::SERVICE_REMOVAL_TIME;
 
 /// How often `start-etcd` checks the volume for requests of the sidecar.
 pub(crate) const VOLUME_POLL_INTERVAL: Duration = Duration::from_millis(250);

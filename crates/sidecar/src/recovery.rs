@@ -1,15 +1,15 @@
 //! Executes the operator's orders during a recovery from quorum loss or a restore task, before etcd starts. The
-//! protocol is defined in `druid_core::sidecar::recovery`.
+//! protocol is defined in `druid_sidecar_core::recovery`.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use druid_core::backup::point::Target;
-use druid_core::backup::timeline::Reason;
-use druid_core::etcd::Revision;
-use druid_core::sidecar::backup_report::RestoreReport;
-use druid_core::sidecar::initialize::{Action, Data, LeaseInstruction, Volume};
-use druid_core::sidecar::recovery::{
+use druid_backup_core::point::Target;
+use druid_backup_core::timeline::Reason;
+use druid_etcd_format::Revision;
+use druid_sidecar_core::backup_report::RestoreReport;
+use druid_sidecar_core::initialize::{Action, Data, LeaseInstruction, Volume};
+use druid_sidecar_core::recovery::{
     Instruction, InstructionAction, Lineage, MemberData, Memory, Order, OrderProgress, SeedOutcome,
 };
 

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use druid_common::nonce::nonce;
-use druid_core::etcd::call::Call;
-use druid_core::sidecar::relay::{
+use druid_etcd::transport::{Reply, Transport as _};
+use druid_etcd_format::call::Call;
+use druid_sidecar_core::relay::{
     Action, Annotations, Nonce, Operation, Request, Responder, Response, SidecarRequest,
 };
-use druid_etcd::transport::{Reply, Transport as _};
 use http::StatusCode;
 use http_body_util::BodyExt as _;
 use serde_json::{Value, json};

@@ -12,12 +12,12 @@ use druid_backup::restore::fork::{self, Fork, ForkError};
 use druid_backup::restore::progress::{Observer, Progress};
 use druid_backup::restore::source::RestoreSource;
 use druid_backup::store::location::Location;
+use druid_backup_core::listing::Listing;
+use druid_backup_core::restorable::{BaseChoice, Loss};
 use druid_common::clock;
-use druid_core::backup::listing::Listing;
-use druid_core::backup::restorable::{BaseChoice, Loss};
-use druid_core::etcd::data_dir::{Identity, IdentityError, InitialCluster};
-use druid_core::sidecar::backup_report::RestoreReport;
 use druid_etcd::data_dir::DataDir;
+use druid_etcd_format::data_dir::{Identity, IdentityError, InitialCluster};
+use druid_sidecar_core::backup_report::RestoreReport;
 use thiserror::Error;
 use tokio::runtime::Handle;
 
@@ -154,7 +154,7 @@ pub(super) fn identity(target: &Target) -> Result<Identity, IdentityError> {
 
 #[cfg(test)]
 mod tests {
-    use druid_core::etcd::member::MemberName;
+    use druid_upgrade::etcd::member::MemberName;
 
     use super::*;
 

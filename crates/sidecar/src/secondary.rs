@@ -6,11 +6,11 @@ use druid_backup::collect::Collector;
 use druid_backup::commands::copy;
 use druid_backup::meter::Channel;
 use druid_backup::store::location::{Location, OpenError};
+use druid_backup_core::copying::Limits;
+use druid_backup_core::names::Key;
 use druid_common::clock;
-use druid_core::backup::copying::Limits;
-use druid_core::backup::names::Key;
-use druid_core::lines::excerpt;
-use druid_core::sidecar::maintenance::CopyReport;
+use druid_sidecar_core::maintenance::CopyReport;
+use druid_util::lines::excerpt;
 use tokio::sync::watch;
 
 use super::leadership::Leadership;
@@ -156,9 +156,9 @@ mod tests {
     use std::sync::Arc;
 
     use druid_backup::store::local::Local;
-    use druid_core::backup::leftovers::Parts;
-    use druid_core::backup::names::Prefix;
-    use druid_core::backup::retention::{FullSnapshotPolicy, Policy};
+    use druid_backup_core::leftovers::Parts;
+    use druid_backup_core::names::Prefix;
+    use druid_backup_core::retention::{FullSnapshotPolicy, Policy};
     use jiff::SignedDuration;
 
     use super::*;

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use druid_core::sidecar::shutdown::{SERVICE_REMOVAL_TIME, TRANSFER_TIMEOUT};
 use druid_etcd::shutdown::DRAIN_TIME;
 use druid_etcd::{Client, Kind};
+use druid_sidecar_core::shutdown::{SERVICE_REMOVAL_TIME, TRANSFER_TIMEOUT};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};

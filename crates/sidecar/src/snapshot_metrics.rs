@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use druid_backup::collect::{CollectedKind, Round};
 use druid_backup::snapshots::Notice;
-use druid_core::backup::listing::Object;
-use druid_core::backup::names;
-use druid_core::backup::snapshotter::{Health, State};
-use druid_core::sidecar::metrics::{Counter, Failure, Gauge, Kind, Metrics, Work};
+use druid_backup_core::listing::Object;
+use druid_backup_core::names;
+use druid_backup_core::snapshotter::{Health, State};
+use druid_sidecar_core::metrics::{Counter, Failure, Gauge, Kind, Metrics, Work};
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{broadcast, watch};
 
@@ -152,8 +152,8 @@ fn number(number: u64) -> f64 {
 
 #[cfg(test)]
 mod tests {
-    use druid_core::backup::names::{Key, Prefix};
-    use druid_core::sidecar::metrics::Process;
+    use druid_backup_core::names::{Key, Prefix};
+    use druid_sidecar_core::metrics::Process;
 
     use super::*;
 

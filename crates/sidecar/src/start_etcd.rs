@@ -20,10 +20,10 @@ use druid_common::web::HttpError;
 use druid_common::web::serve;
 use druid_common::web::serve::certificate_error::CertificateError;
 use druid_common::web::serve::tls::Certificates;
-use druid_core::etcd::version::Version;
-use druid_core::sidecar::fence;
-use druid_core::sidecar::marker::{self, End, Signal};
 use druid_etcd::data_dir::{DataDir, DataDirError, database_of};
+use druid_sidecar_core::fence;
+use druid_sidecar_core::marker::{self, End, Signal};
+use druid_upgrade::etcd::version::Version;
 use nix::sys::signal::Signal as Kill;
 use thiserror::Error;
 use tokio::net::TcpListener;
@@ -80,7 +80,7 @@ pub(crate) enum StopRequest {
 
 /// Normalizes a command line in the style of Go's `flag` package.
 pub fn argv(args: Vec<OsString>) -> Vec<OsString> {
-    druid_core::sidecar::argv::two_dashes(args)
+    druid_sidecar_core::argv::two_dashes(args)
 }
 
 /// Runs until etcd exits, and derives the exit code from etcd's.

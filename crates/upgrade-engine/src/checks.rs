@@ -5,15 +5,15 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use druid_common::clock::now;
-use druid_core::etcd::cluster::{
-    AlarmKind, Answered, ClusterState, DeepReads, Hashes, PreflightReads, Process,
-};
-use druid_core::etcd::hashkv::{MAX_AGE, reuse_period};
-use druid_core::etcd::member::{MemberId, MemberName};
-use druid_core::upgrade::Needs;
 use druid_etcd::compare;
 use druid_etcd::observe::{self, Members, Survey};
 use druid_etcd::transport::Transport;
+use druid_upgrade::Needs;
+use druid_upgrade::etcd::cluster::{
+    AlarmKind, Answered, ClusterState, DeepReads, Hashes, PreflightReads, Process,
+};
+use druid_upgrade::etcd::hashkv::{MAX_AGE, reuse_period};
+use druid_upgrade::etcd::member::{MemberId, MemberName};
 use jiff::Timestamp;
 use tokio::sync::watch;
 use tracing::Instrument as _;

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use druid_core::etcd::call::Call;
-use druid_core::etcd::version::Minor;
 use druid_etcd::observe::Members;
 use druid_etcd::transport::{Transport, call};
+use druid_etcd_format::call::Call;
+use druid_upgrade::etcd::version::Minor;
 
 /// etcd's own request timeout is 7 s.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(8);

@@ -5,8 +5,8 @@
 //! leads to the same step. A restart names the observed process, and fails on any other.
 
 use druid_common::clock;
-use druid_core::etcd::cluster::{Answered, ClusterState, Observation};
-use druid_core::upgrade::{Act, Decision, DesiredState, Needs, Record, Step, decide, wal_replay};
+use druid_upgrade::etcd::cluster::{Answered, ClusterState, Observation};
+use druid_upgrade::{Act, Decision, DesiredState, Needs, Record, Step, decide, wal_replay};
 
 /// Runs the members of a cluster and stores its record.
 pub trait Platform {

@@ -1,4 +1,4 @@
-//! The I/O side of upgrades. [`engine`] executes the decisions of `druid_core::upgrade`, and `preflight` implements
+//! The I/O side of upgrades. [`engine`] executes the decisions of `druid_upgrade`, and `preflight` implements
 //! `druid preflight`.
 //!
 //! Start reading at `engine::round`, the entry point of the engine. Its callers implement `engine::Platform`: the

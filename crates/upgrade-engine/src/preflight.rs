@@ -8,19 +8,19 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::ValueEnum;
-use druid_core::etcd::cluster::{Answered, ClusterState, Switch};
-use druid_core::etcd::member::MemberName;
-use druid_core::etcd::member_files::MemberFiles;
-use druid_core::etcd::version::Version;
-use druid_core::upgrade::auth::changes_password_format;
-use druid_core::upgrade::config_keys;
-use druid_core::upgrade::preflight::{self, Preflight, PreflightRequest, PreflightVerdict};
-use druid_core::upgrade::{manual, member_files};
 use druid_etcd::Endpoint;
 use druid_etcd::data_dir::{DataDir, DataDirError};
 use druid_etcd::etcdctl::{self, LoginArgs, SettingsError};
 use druid_etcd::members::{ConnectionArgs, Members, MembersError};
 use druid_etcd::observe;
+use druid_upgrade::auth::changes_password_format;
+use druid_upgrade::config_keys;
+use druid_upgrade::etcd::cluster::{Answered, ClusterState, Switch};
+use druid_upgrade::etcd::member::MemberName;
+use druid_upgrade::etcd::member_files::MemberFiles;
+use druid_upgrade::etcd::version::Version;
+use druid_upgrade::preflight::{self, Preflight, PreflightRequest, PreflightVerdict};
+use druid_upgrade::{manual, member_files};
 use thiserror::Error;
 
 use config::{Process, Settings};

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use druid_core::etcd::call::{Call, RAFT_ENTRIES};
-use druid_core::etcd::cluster::Answered;
-use druid_core::upgrade::member_files::Repair;
 use druid_etcd::Kind;
 use druid_etcd::observe::{self, Members};
 use druid_etcd::transport::{Transport, call};
+use druid_etcd_format::call::{Call, RAFT_ENTRIES};
+use druid_upgrade::etcd::cluster::Answered;
+use druid_upgrade::member_files::Repair;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// etcd rejects a member removal until its peers have been connected this long, which matters after a restart.

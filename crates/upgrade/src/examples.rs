@@ -1,4 +1,4 @@
-//! Test fixtures: observations and records of a three-member cluster. The tests of `druid-etcd-core` use them too.
+//! Test fixtures: observations and records of a three-member cluster. The tests of `druid-operator-core` use them too.
 #![allow(
     clippy::panic,
     clippy::missing_panics_doc,

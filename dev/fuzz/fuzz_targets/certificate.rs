@@ -1,7 +1,7 @@
 //! Fuzzes the certificate parser: any input yields an expiry date or an error.
 #![no_main]
 
-use druid_core::certificate::not_after;
+use druid_util::certificate::not_after;
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|bytes: &[u8]| {

@@ -2,7 +2,7 @@
 //! snapshot survives a round trip.
 #![no_main]
 
-use druid_core::backup::delta::{Decoder, DeltaDamage, Summary};
+use druid_backup_core::delta::{Decoder, DeltaDamage, Summary};
 use libfuzzer_sys::fuzz_target;
 
 fn read(bytes: &[u8], piece: usize) -> (Vec<String>, Result<Summary, DeltaDamage>) {

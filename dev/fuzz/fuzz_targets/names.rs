@@ -1,8 +1,8 @@
 //! Fuzzes the object keys of a backup store: parsed names round-trip exactly, and a snapshot chain never has a gap.
 #![no_main]
 
-use druid_core::backup::listing::{Listing, Refusal};
-use druid_core::backup::names::{Key, Prefix};
+use druid_backup_core::listing::{Listing, Refusal};
+use druid_backup_core::names::{Key, Prefix};
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|text: &str| {

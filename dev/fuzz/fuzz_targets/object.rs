@@ -2,7 +2,7 @@
 //! characters. The input is a key, a line feed and a value.
 #![no_main]
 
-use druid_core::lines::is_command;
+use druid_util::lines::is_command;
 use druid_objects::{EncryptionKeys, Export, ObjectKey, Secrets, decode, patch};
 use libfuzzer_sys::fuzz_target;
 

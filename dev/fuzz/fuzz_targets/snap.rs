@@ -2,7 +2,7 @@
 //! checksummed payload, because random files would rarely pass the checksum.
 #![no_main]
 
-use druid_core::etcd::data_dir::snap_file::decode;
+use druid_etcd_format::data_dir::snap_file::decode;
 use libfuzzer_sys::fuzz_target;
 
 fn varint(mut number: u64, out: &mut Vec<u8>) {

@@ -2,7 +2,7 @@
 //! otherwise never get past it.
 #![no_main]
 
-use druid_core::etcd::snapshot_file;
+use druid_etcd_format::snapshot_file;
 use libfuzzer_sys::fuzz_target;
 use sha2::{Digest, Sha256};
 

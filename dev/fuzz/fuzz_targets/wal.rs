@@ -4,8 +4,8 @@
 
 use std::io::Cursor;
 
-use druid_core::etcd::data_dir::snap_file::Position;
-use druid_core::etcd::data_dir::wal_read::{SegmentName, Segments, overview, tail};
+use druid_etcd_format::data_dir::snap_file::Position;
+use druid_etcd_format::data_dir::wal_read::{SegmentName, Segments, overview, tail};
 use libfuzzer_sys::fuzz_target;
 
 /// The record type that starts a segment with the previous segment's checksum.

@@ -38,7 +38,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
 use clap::ValueEnum;
-use druid_core::rehearse::demo::Account;
+use druid_rehearse::logic::demo::Account;
 use serde::Serialize;
 use thiserror::Error;
 

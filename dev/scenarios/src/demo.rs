@@ -2,7 +2,7 @@
 //!
 //! This module drives the demo. `setup` creates and removes resources, `witnesses` collects events from the API server
 //! and the load generator, `audit` counts the operator's writes, and `wording` formats the output.
-//! `druid_core::rehearse::demo` decides the verdict.
+//! `druid_rehearse::logic::demo` decides the verdict.
 #![expect(clippy::print_stdout, reason = "output of a developer command")]
 
 mod audit;
@@ -15,10 +15,10 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use druid_core::rehearse::demo::{
+use druid_rehearse::logic::demo::{
     Account, ClientObservations, DemoObservations, LoadRequest, LoadResponse, ObservedPass, report,
 };
-use druid_core::rehearse::report::{Mark, Pass, Report, Snapshot, Step, StepResult};
+use druid_rehearse::logic::report::{Mark, Pass, Report, Snapshot, Step, StepResult};
 use jiff::Timestamp;
 use serde_json::Value;
 use testbed::install::Installer;

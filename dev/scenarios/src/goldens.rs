@@ -1,6 +1,6 @@
 //! `cargo xtask goldens DIR`: compares rendered objects with etcd-druid's output.
 //!
-//! `core/tests/etcd-druid-output/README.md` describes the directory layout.
+//! `crates/operator-core/tests/etcd-druid-output/README.md` describes the directory layout.
 
 mod case;
 mod cli;
@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::path::{Path, PathBuf};
 
-use druid_core::operator::render::Difference;
+use druid_operator_core::render::Difference;
 use thiserror::Error;
 
 pub use case::{Case, Objects, as_stored, rendered};

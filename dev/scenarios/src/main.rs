@@ -46,8 +46,8 @@ enum Task {
     /// Compare rendered objects with the output of etcd-druid v0.37.1
     ///
     /// Prints each difference with the object, the field path and both values. Exits with code 1 if a difference is not
-    /// listed in `core/src/operator/render/deviations.rs`. The directory must have the layout of
-    /// core/tests/etcd-druid-output and use the Secrets described in its README.
+    /// listed in `crates/operator-core/src/render/deviations.rs`. The directory must have the layout of
+    /// crates/operator-core/tests/etcd-druid-output and use the Secrets described in its README.
     Goldens(goldens::Goldens),
 }
 

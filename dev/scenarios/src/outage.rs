@@ -1,7 +1,7 @@
 //! The assertion about outages that the simulation and the node tests share.
 
-use druid_core::kubectl::doctor::{DoctorInputs, OverallHealth, diagnose};
-use druid_core::operator::status::Lookup;
+use druid_kubectl::logic::doctor::{DoctorInputs, OverallHealth, diagnose};
+use druid_operator_core::status::Lookup;
 use jiff::{SignedDuration, Timestamp};
 use serde_json::Value;
 

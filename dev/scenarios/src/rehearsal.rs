@@ -6,8 +6,8 @@ use std::process::{Child, Command, Stdio};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use druid_core::etcd::version::Version;
-use druid_core::rehearse::report::{Outcome, Pass, Report};
+use druid_rehearse::logic::report::{Outcome, Pass, Report};
+use druid_upgrade::etcd::version::Version;
 use tempfile::TempDir;
 
 pub const OLD: Version = Version::new(3, 4, 34);

@@ -12,9 +12,9 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use druid_core::api::Kind;
-use druid_core::etcd::version::Version;
-use druid_core::rehearse::report::{Outcome, Report};
+use druid_api::Kind;
+use druid_rehearse::logic::report::{Outcome, Report};
+use druid_upgrade::etcd::version::Version;
 use serde_json::{Value, json};
 use test_support::docs::examples::{README, example};
 use test_support::named_cluster::Named;

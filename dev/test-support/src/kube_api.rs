@@ -87,7 +87,7 @@ pub fn resources(client: &Client, namespace: &str, kind: &str) -> Api<DynamicObj
 
 /// Returns the directory of the objects captured from etcd-druid v0.37.1.
 pub fn goldens() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../core/tests/etcd-druid-output")
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../crates/operator-core/tests/etcd-druid-output")
 }
 
 /// The YAML files in a directory, in order.

@@ -6,10 +6,10 @@ use std::io::{self, Read as _, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 
-use druid_core::backup::delta::{Change, Encoder, Event};
-use druid_core::etcd::Revision;
-use druid_core::etcd::bolt::{PageSize, Sink as _, Writer};
-use druid_core::etcd::mvcc::{KeyValue, RowKey, bucket};
+use druid_backup_core::delta::{Change, Encoder, Event};
+use druid_etcd_format::Revision;
+use druid_etcd_format::bolt::{PageSize, Sink as _, Writer};
+use druid_etcd_format::mvcc::{KeyValue, RowKey, bucket};
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use jiff::Timestamp;

@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 use std::process::Output;
 
-use druid_core::operator::Config;
+use druid_operator_core::Config;
 use serde_json::{Map, Value, json};
 use testbed::cluster;
 use testbed::deploy::{self, Build, NAME, NAMESPACE, monitoring};

@@ -52,7 +52,7 @@ enum Task {
     /// Run mutation tests on the upgrade decision code
     ///
     /// Runs cargo-mutants (installed into target/tools if missing) on the decision, preflight, version and hash
-    /// comparison modules in crates/upgrade/src. Fails if a surviving mutant is not justified in core/mutants-accepted.txt.
+    /// comparison modules in crates/upgrade/src. Fails if a surviving mutant is not justified in crates/upgrade/mutants-accepted.txt.
     /// Each mutant takes a build and a test run. To run a subset, pass `-- --shard 0/8` or `-- --file
     /// crates/upgrade/src/etcd/version.rs`.
     Mutants {

@@ -21,7 +21,7 @@ const DECISIONS: [&str; 4] = [
     "crates/upgrade/src/etcd/hashkv.rs",
 ];
 
-const ACCEPTED: &str = "core/mutants-accepted.txt";
+const ACCEPTED: &str = "crates/upgrade/mutants-accepted.txt";
 
 #[derive(Debug, Error)]
 enum MutantsError {
@@ -49,10 +49,9 @@ pub(crate) fn run(args: &[String]) -> Result<ExitCode, Box<dyn std::error::Error
     mutants
         .args([
             "mutants",
-            "--package=druid-etcd-core",
             "--package=druid-upgrade",
-            // The messages of a decision are tested in the core crate.
-            "--test-package=druid-etcd-core,druid-upgrade",
+            // The messages of a decision are tested with the operator's.
+            "--test-package=druid-operator-core,druid-upgrade",
             "--no-shuffle",
             "--colors",
             "never",

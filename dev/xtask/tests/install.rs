@@ -10,9 +10,14 @@ use xtask::command::cargo;
 use xtask::root;
 
 /// The packages of the binary, in dependency order.
-const PACKAGES: [&str; 12] = [
+const PACKAGES: [&str; 17] = [
+    "druid-util",
     "druid-upgrade",
-    "druid-etcd-core",
+    "druid-etcd-format",
+    "druid-api",
+    "druid-backup-core",
+    "druid-sidecar-core",
+    "druid-operator-core",
     "druid-objects",
     "druid-common",
     "druid-etcd",

@@ -1,6 +1,6 @@
 //! Rehearsals without faults.
 
-use druid_core::rehearse::report::Pass;
+use druid_rehearse::logic::report::Pass;
 use scenarios::rehearsal::{ALL, passed, rehearse};
 
 const LOAD: [&str; 3] = ["--keys=500", "--writes-per-second", "100"];

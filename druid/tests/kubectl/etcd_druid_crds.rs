@@ -3,10 +3,10 @@
 use std::process::Stdio;
 use std::sync::Arc;
 
-use druid_core::api::upgrade_settings::UPGRADE_ANNOTATION;
-use druid_core::api::{Etcd, EtcdOpsTask};
-use druid_core::operator::etcds::state::State;
-use druid_core::operator::render::Identity;
+use druid_api::upgrade_settings::UPGRADE_ANNOTATION;
+use druid_api::{Etcd, EtcdOpsTask};
+use druid_operator_core::etcds::state::State;
+use druid_operator_core::render::Identity;
 use kube::Client;
 use serde_json::{Value, json};
 

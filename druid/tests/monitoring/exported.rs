@@ -3,17 +3,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use druid_core::api::conditions::Kind;
-use druid_core::api::{EtcdOpsTask, EtcdStatus};
-use druid_core::operator::Gates;
-use druid_core::operator::compaction::{self, Conclusion, Failure, Outcome};
-use druid_core::operator::metrics::OperatorInfo;
-use druid_core::operator::ops_task::{self, State, Task, TaskFailure, TaskOutput};
-use druid_core::operator::status::metrics::RestoreTestSeries;
-use druid_core::operator::status::metrics::{EtcdMetrics, EtcdSeries};
-use druid_core::operator::webhook::metrics;
-use druid_core::sidecar::metrics::{Gauge, Metrics, Process};
-use druid_core::upgrade::StatusPhase;
+use druid_api::conditions::Kind;
+use druid_api::{EtcdOpsTask, EtcdStatus};
+use druid_operator_core::Gates;
+use druid_operator_core::compaction::{self, Conclusion, Failure, Outcome};
+use druid_operator_core::metrics::OperatorInfo;
+use druid_operator_core::ops_task::{self, State, Task, TaskFailure, TaskOutput};
+use druid_operator_core::status::metrics::RestoreTestSeries;
+use druid_operator_core::status::metrics::{EtcdMetrics, EtcdSeries};
+use druid_operator_core::upgrade_summary::StatusPhase;
+use druid_operator_core::webhook::metrics;
+use druid_sidecar_core::metrics::{Gauge, Metrics, Process};
 use jiff::Timestamp;
 use serde_json::json;
 

@@ -4,7 +4,7 @@ pub(crate) mod application;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use druid_core::sidecar::auth::{AuthStep, Password};
+use druid_sidecar_core::auth::{AuthStep, Password};
 use serde_json::json;
 use test_support::docs::{Block, blocks};
 use test_support::etcd::{Cluster, Release};

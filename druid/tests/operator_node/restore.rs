@@ -7,7 +7,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use assert_cmd::cargo::cargo_bin;
-use druid_core::api::{EtcdOpsTask, RestoreResult};
+use druid_api::{EtcdOpsTask, RestoreResult};
 use futures_util::StreamExt as _;
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::runtime::reflector::{self, Store};

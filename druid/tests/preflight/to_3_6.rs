@@ -3,7 +3,7 @@
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 
-use druid_core::etcd::bolt::walk;
+use druid_etcd_format::bolt::walk;
 use serde_json::{Value, json};
 
 use super::{CommandOutput, ask, gateway};

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use druid_core::backup::timeline::{REVISION_BUMP, Reason};
+use druid_backup_core::timeline::{REVISION_BUMP, Reason};
 use serde_json::{Value, json};
 use test_support::etcd::Release;
 use test_support::sidecar::backed::{call, kill_all, names, put};

@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use druid_core::backup::timeline::{REVISION_BUMP, Reason};
-use druid_core::sidecar::backup_report::{RESTORE, RestoreReport, STANDING};
-use druid_core::sidecar::lease::{KEEP_VOLUMES, START};
+use druid_backup_core::timeline::{REVISION_BUMP, Reason};
+use druid_sidecar_core::backup_report::{RESTORE, RestoreReport, STANDING};
+use druid_sidecar_core::lease::{KEEP_VOLUMES, START};
 use nix::sys::signal::Signal;
 use serde_json::json;
 use test_support::etcd::Release::{V3_4_34, V3_5_27};

@@ -7,7 +7,7 @@ use std::net::{TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use druid_core::sidecar::recovery::Instruction;
+use druid_sidecar_core::recovery::Instruction;
 use serde_json::{Value, json};
 use test_support::sidecar::Pod;
 

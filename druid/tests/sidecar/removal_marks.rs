@@ -1,6 +1,6 @@
 //! The remedy of `MemberMarkedRemoved` for an Etcd: restart the pod.
 
-use druid_core::etcd::member_files::MemberFiles;
+use druid_upgrade::etcd::member_files::MemberFiles;
 use nix::sys::signal::Signal;
 
 use super::running;

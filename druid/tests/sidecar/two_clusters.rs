@@ -2,8 +2,8 @@
 
 use std::fs;
 
-use druid_core::sidecar::lease::START;
-use druid_core::sidecar::shared::{Mark, RETIRED};
+use druid_sidecar_core::lease::START;
+use druid_sidecar_core::shared::{Mark, RETIRED};
 use serde_json::{Value, json};
 use test_support::etcd::{free_ports, until};
 use test_support::sidecar::backed::{call, kill_all, try_call};

@@ -4,12 +4,12 @@ use std::fs;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use druid_core::etcd::call::Call;
-use druid_core::etcd::member::MemberId;
-use druid_core::etcd::version::Minor;
-use druid_core::sidecar::relay::{
+use druid_etcd_format::call::Call;
+use druid_sidecar_core::relay::{
     Annotations, Nonce, Operation, Request, Response, SidecarRequest, is_supported,
 };
+use druid_upgrade::etcd::member::MemberId;
+use druid_upgrade::etcd::version::Minor;
 use serde_json::{Value, json};
 
 use super::{FLAGS, Namespace, kubeconfig, leads, three_with_one_store};

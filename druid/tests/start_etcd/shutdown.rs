@@ -5,8 +5,8 @@ use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
 use druid_common::web::{HttpClient, Trust};
-use druid_core::sidecar::shutdown::SERVICE_REMOVAL_TIME;
 use druid_etcd::{Client, Tls};
+use druid_sidecar_core::shutdown::SERVICE_REMOVAL_TIME;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::json;

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use druid_core::backup::history::{Fingerprint, LastRevision};
-use druid_core::backup::origin::{Origin, PAGE_BYTES, SEARCH_BYTES};
-use druid_core::etcd::Revision;
+use druid_backup_core::history::{Fingerprint, LastRevision};
+use druid_backup_core::origin::{Origin, PAGE_BYTES, SEARCH_BYTES};
 use druid_etcd::{Client, Error, Event, Kind};
+use druid_etcd_format::Revision;
 use jiff::Timestamp;
 use tokio::time::Instant;
 

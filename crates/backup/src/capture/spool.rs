@@ -6,11 +6,11 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::sync::Arc;
 
-use druid_core::backup::delta::{Change, DeltaDamage, Encoder, Event};
-use druid_core::backup::history::Fingerprint;
-use druid_core::backup::snapshotter::Spool as Spooled;
-use druid_core::etcd::Revision;
+use druid_backup_core::delta::{Change, DeltaDamage, Encoder, Event};
+use druid_backup_core::history::Fingerprint;
+use druid_backup_core::snapshotter::Spool as Spooled;
 use druid_etcd::Event as Seen;
+use druid_etcd_format::Revision;
 use jiff::Timestamp;
 use thiserror::Error;
 

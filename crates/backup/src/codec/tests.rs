@@ -2,7 +2,7 @@
 
 use std::io::{Read, Write};
 
-use druid_core::backup::codec::Codec;
+use druid_backup_core::codec::Codec;
 use proptest::prelude::*;
 
 use super::*;
@@ -27,7 +27,7 @@ fn packed(packing: Packing, threads: usize, bytes: &[u8]) -> Vec<u8> {
 }
 
 fn genuine(name: &str) -> Vec<u8> {
-    let data = concat!(env!("CARGO_MANIFEST_DIR"), "/../../core/tests/data/backup/");
+    let data = concat!(env!("CARGO_MANIFEST_DIR"), "/../backup-core/tests/data/");
     std::fs::read(format!("{data}{name}")).unwrap()
 }
 

@@ -2,7 +2,7 @@
 
 use std::io::{self, BufRead, BufReader, Read};
 
-use druid_core::backup::codec::Codec;
+use druid_backup_core::codec::Codec;
 use flate2::bufread::MultiGzDecoder;
 use flate2::{Decompress, FlushDecompress, Status};
 use thiserror::Error;

@@ -40,7 +40,7 @@ pub async fn run(args: Args) -> ExitCode {
     };
     let progress = |check: &Check| {
         if args.output == Format::Text {
-            output::say(druid_core::lines::Line::new(check));
+            output::say(druid_util::lines::Line::new(check));
         }
     };
     let twice = async { ctrl_c().await.and(ctrl_c().await) };

@@ -6,9 +6,9 @@ mod transfer;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use druid_core::backup::copying::{self, DestinationInUse, Limits, OwnTimeline, StaleSnapshots};
-use druid_core::backup::listing::Listing;
-use druid_core::duration::GoDuration;
+use druid_backup_core::copying::{self, DestinationInUse, Limits, OwnTimeline, StaleSnapshots};
+use druid_backup_core::listing::Listing;
+use druid_util::duration::GoDuration;
 use jiff::SignedDuration;
 use thiserror::Error;
 use tokio::time::Instant;

@@ -3,10 +3,10 @@
 use std::path::PathBuf;
 use std::process::ExitCode;
 
+use druid_backup_core::changes::Escaped;
 use druid_common::text;
-use druid_core::backup::changes::Escaped;
-use druid_core::problem::Diagnostic as _;
 use druid_objects::{EncryptionKeys, ObjectProblem, Secrets};
+use druid_upgrade::problem::Diagnostic as _;
 use thiserror::Error;
 
 use super::output;

@@ -6,13 +6,13 @@ use std::io::{self, BufWriter, Write};
 use std::os::unix::ffi::OsStrExt as _;
 use std::process::ExitCode;
 
+use druid_backup_core::changes::{Escaped, unescape};
+use druid_backup_core::point::{Point, Target};
 use druid_common::output::Stdout;
 use druid_common::text::time;
-use druid_core::backup::changes::{Escaped, unescape};
-use druid_core::backup::point::{Point, Target};
-use druid_core::etcd::Revision;
-use druid_core::lines::escape_json;
-use druid_core::problem::{Diagnostic, Problem};
+use druid_etcd_format::Revision;
+use druid_upgrade::problem::{Diagnostic, Problem};
+use druid_util::lines::escape_json;
 use jiff::Timestamp;
 use serde::Serialize;
 use serde_json::json;

@@ -7,10 +7,10 @@ use std::process::ExitCode;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use druid_backup_core::changes::{Escaped, unescape};
+use druid_backup_core::point::Point;
 use druid_common::output::Stdout;
-use druid_core::backup::changes::{Escaped, unescape};
-use druid_core::backup::point::Point;
-use druid_core::etcd::Revision;
+use druid_etcd_format::Revision;
 use serde::Serialize;
 
 use super::key_reader::{EXIT_NOT_FOUND, KeyReadError, KeyReader, KeyReaderArgs, not_found};

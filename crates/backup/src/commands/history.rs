@@ -8,11 +8,11 @@ use std::io::{self, BufWriter};
 use std::num::NonZeroU64;
 use std::process::ExitCode;
 
+use druid_backup_core::listing::Refusal;
+use druid_backup_core::timeline::{SelectError, TimelineSelector};
 use druid_common::clock;
 use druid_common::output::Stdout;
 use druid_common::text::time;
-use druid_core::backup::listing::Refusal;
-use druid_core::backup::timeline::{SelectError, TimelineSelector};
 use jiff::Timestamp;
 use thiserror::Error;
 use tokio::runtime::Handle;

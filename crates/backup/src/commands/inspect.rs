@@ -4,10 +4,10 @@ mod keys;
 
 use std::process::ExitCode;
 
+use druid_backup_core::inventory::{self, Inventory, Read};
+use druid_backup_core::restorable::ReadSoFar;
+use druid_backup_core::timeline::TimelineSelector;
 use druid_common::clock;
-use druid_core::backup::inventory::{self, Inventory, Read};
-use druid_core::backup::restorable::ReadSoFar;
-use druid_core::backup::timeline::TimelineSelector;
 use serde::Serialize;
 
 use super::output::{self, Format};

@@ -3,10 +3,10 @@
 use std::io;
 use std::path::PathBuf;
 
-use druid_core::backup::point::{Point, Target};
-use druid_core::backup::restorable::{BaseChoice, Loss, Refusal};
-use druid_core::backup::timeline::SelectError;
-use druid_core::etcd::Revision;
+use druid_backup_core::point::{Point, Target};
+use druid_backup_core::restorable::{BaseChoice, Loss, Refusal};
+use druid_backup_core::timeline::SelectError;
+use druid_etcd_format::Revision;
 use thiserror::Error;
 use tokio::runtime::Handle;
 

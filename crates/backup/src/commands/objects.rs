@@ -5,10 +5,10 @@ mod print;
 use std::cell::Cell;
 use std::process::ExitCode;
 
+use druid_backup_core::changes::Escaped;
+use druid_backup_core::point::Point;
 use druid_common::units::counted;
-use druid_core::backup::changes::Escaped;
-use druid_core::backup::point::Point;
-use druid_core::etcd::mvcc::KeyValue;
+use druid_etcd_format::mvcc::KeyValue;
 use druid_objects::{
     Export, LabelSelector, ObjectKey, Query, QueryError, decode, remove_managed_fields,
 };

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 use clap::ValueEnum;
 use druid_common::output;
-use druid_core::lines::Lines;
+use druid_util::lines::Lines;
 use serde::Serialize;
 
 use crate::meter::{Channel, Meter};

@@ -12,8 +12,8 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{ArgAction, ValueEnum};
+use druid_backup_core::snapshotter::Denial;
 use druid_common::clock;
-use druid_core::backup::snapshotter::Denial;
 use druid_etcd::etcdctl::{self, LoginArgs, SettingsError};
 use druid_etcd::{Client, Endpoint, Tls, TlsError};
 use thiserror::Error;

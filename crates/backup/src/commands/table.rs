@@ -3,9 +3,9 @@
 mod timelines;
 
 use comfy_table::{CellAlignment, Table, presets};
+use druid_backup_core::inventory::{Inventory, Restore, Snapshot, SnapshotKind, State};
 use druid_common::units;
-use druid_core::backup::inventory::{Inventory, Restore, Snapshot, SnapshotKind, State};
-use druid_core::lines::{Line, Lines};
+use druid_util::lines::{Line, Lines};
 use jiff::{SignedDuration, Timestamp};
 
 use crate::store::input::Naming;
@@ -126,10 +126,10 @@ fn restore(restore: &Restore, now: Timestamp) -> String {
 
 #[cfg(test)]
 mod tests {
-    use druid_core::backup::inventory::{self, Read};
-    use druid_core::backup::listing::Listing;
-    use druid_core::backup::names::Prefix;
-    use druid_core::backup::restorable::ReadSoFar;
+    use druid_backup_core::inventory::{self, Read};
+    use druid_backup_core::listing::Listing;
+    use druid_backup_core::names::Prefix;
+    use druid_backup_core::restorable::ReadSoFar;
 
     use super::*;
 

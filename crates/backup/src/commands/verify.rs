@@ -6,14 +6,14 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
+use druid_api::VerificationResult;
+use druid_backup_core::inventory::{self, Inventory, Read, State};
+use druid_backup_core::listing::Listing;
+use druid_backup_core::restorable::ReadSoFar;
+use druid_backup_core::timeline::{SelectError, TimelineSelector};
+use druid_backup_core::verification::Verdict;
 use druid_common::{clock, units};
-use druid_core::api::VerificationResult;
-use druid_core::backup::inventory::{self, Inventory, Read, State};
-use druid_core::backup::listing::Listing;
-use druid_core::backup::restorable::ReadSoFar;
-use druid_core::backup::timeline::{SelectError, TimelineSelector};
-use druid_core::backup::verification::Verdict;
-use druid_core::lines::Lines;
+use druid_util::lines::Lines;
 use thiserror::Error;
 use tokio::runtime::Handle;
 

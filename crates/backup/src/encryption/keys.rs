@@ -15,8 +15,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use age::secrecy::ExposeSecret as _;
 use age::x25519;
 use aws_lc_rs::hmac;
-use druid_core::backup::encryption::{KEY_FILE, MAX_RECIPIENTS};
-use druid_core::text::decode;
+use druid_backup_core::encryption::{KEY_FILE, MAX_RECIPIENTS};
+use druid_util::text::decode;
 
 use super::key_error::KeyError;
 

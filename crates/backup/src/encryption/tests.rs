@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use age::secrecy::ExposeSecret as _;
 use age::x25519::Identity;
-use druid_core::backup::encryption::MAX_RECIPIENTS;
-use druid_core::backup::names::Prefix;
+use druid_backup_core::encryption::MAX_RECIPIENTS;
+use druid_backup_core::names::Prefix;
 use proptest::prelude::*;
 use tempfile::TempDir;
 

@@ -2,9 +2,9 @@
 
 use std::path::Path;
 
-use druid_core::backup::agreement::Comparison;
-use druid_core::backup::listing::Listing;
-use druid_core::backup::restorable::{Read, ReadSoFar, pending_comparison};
+use druid_backup_core::agreement::Comparison;
+use druid_backup_core::listing::Listing;
+use druid_backup_core::restorable::{Read, ReadSoFar, pending_comparison};
 use tokio::runtime::Handle;
 
 use super::evidence::Evidence;

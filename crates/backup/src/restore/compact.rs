@@ -1,12 +1,12 @@
 //! Snapshot compaction: merges the newest chain into one compacted full snapshot, without running etcd.
 
+use druid_backup_core::codec::Codec;
+use druid_backup_core::compaction::{self, NotAdmitted};
+use druid_backup_core::listing::{Object, time_of_next_full};
+use druid_backup_core::names::{Name, UnixSeconds};
+use druid_backup_core::replay::Plan;
 use druid_common::clock;
 use druid_common::files::read_at::FileAt;
-use druid_core::backup::codec::Codec;
-use druid_core::backup::compaction::{self, NotAdmitted};
-use druid_core::backup::listing::{Object, time_of_next_full};
-use druid_core::backup::names::{Name, UnixSeconds};
-use druid_core::backup::replay::Plan;
 use jiff::{SignedDuration, Timestamp};
 use thiserror::Error;
 

@@ -5,9 +5,9 @@ use std::io::{self, Read, Write as _};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 
-use druid_core::backup::listing::Object;
-use druid_core::backup::names::{Key, Kind};
-use druid_core::etcd::snapshot_file::Trailer;
+use druid_backup_core::listing::Object;
+use druid_backup_core::names::{Key, Kind};
+use druid_etcd_format::snapshot_file::Trailer;
 use thiserror::Error;
 use tokio::runtime::Handle;
 use tokio::task::{JoinHandle, spawn_blocking};

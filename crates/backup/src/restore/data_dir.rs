@@ -5,16 +5,16 @@ use std::io;
 use std::num::{NonZeroU32, NonZeroU64};
 use std::path::PathBuf;
 
+use druid_backup_core::replay::{Bump, Plan};
+use druid_backup_core::restorable::coverage_by_name;
 use druid_common::files::read_at::FileAt;
 use druid_common::files::writeback;
-use druid_core::backup::replay::{Bump, Plan};
-use druid_core::backup::restorable::coverage_by_name;
-use druid_core::etcd::Revision;
-use druid_core::etcd::bolt::{self, ReadAt as _, WalkError};
-use druid_core::etcd::data_dir::Identity;
-use druid_core::etcd::data_dir::database::{RowDamage, Rows};
-use druid_core::etcd::data_dir::members;
 use druid_etcd::data_dir::{DataDir, DataDirError};
+use druid_etcd_format::Revision;
+use druid_etcd_format::bolt::{self, ReadAt as _, WalkError};
+use druid_etcd_format::data_dir::Identity;
+use druid_etcd_format::data_dir::database::{RowDamage, Rows};
+use druid_etcd_format::data_dir::members;
 use jiff::Timestamp;
 use thiserror::Error;
 

@@ -8,17 +8,17 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
 
+use druid_backup_core::auth::{AuthState, StoredUsers, UserNames};
+use druid_backup_core::listing::Chain;
+use druid_backup_core::names::Key;
+use druid_backup_core::origin::Origin;
+use druid_backup_core::point::{Point, TimeWarning};
+use druid_backup_core::raft_index::{StartInputs, highest_start, recorded_start};
+use druid_backup_core::replay::{Plan, Report};
+use druid_backup_core::restorable::{ReadSoFar, Refusal, Request, Route, Step};
 use druid_common::clock;
-use druid_core::backup::auth::{AuthState, StoredUsers, UserNames};
-use druid_core::backup::listing::Chain;
-use druid_core::backup::names::Key;
-use druid_core::backup::origin::Origin;
-use druid_core::backup::point::{Point, TimeWarning};
-use druid_core::backup::raft_index::{StartInputs, highest_start, recorded_start};
-use druid_core::backup::replay::{Plan, Report};
-use druid_core::backup::restorable::{ReadSoFar, Refusal, Request, Route, Step};
-use druid_core::etcd::bolt::{DrainError, Sink};
-use druid_core::etcd::snapshot_file::{Database, SnapshotSummary};
+use druid_etcd_format::bolt::{DrainError, Sink};
+use druid_etcd_format::snapshot_file::{Database, SnapshotSummary};
 use thiserror::Error;
 
 use super::evidence::Evidence;

@@ -4,15 +4,15 @@ use std::convert::Infallible;
 use std::io;
 use std::path::Path;
 
-use druid_core::backup::agreement::{Comparison, Sample};
-use druid_core::backup::database::{CopyError, compaction_revision};
-use druid_core::backup::delta::Event;
-use druid_core::backup::listing::{Listing, Object};
-use druid_core::backup::names::{Key, Kind};
-use druid_core::backup::point::Cut;
-use druid_core::backup::restorable::{Read, ReadSoFar};
-use druid_core::etcd::Revision;
-use druid_core::etcd::snapshot_file::Database;
+use druid_backup_core::agreement::{Comparison, Sample};
+use druid_backup_core::database::{CopyError, compaction_revision};
+use druid_backup_core::delta::Event;
+use druid_backup_core::listing::{Listing, Object};
+use druid_backup_core::names::{Key, Kind};
+use druid_backup_core::point::Cut;
+use druid_backup_core::restorable::{Read, ReadSoFar};
+use druid_etcd_format::Revision;
+use druid_etcd_format::snapshot_file::Database;
 use jiff::Timestamp;
 use tokio::runtime::Handle;
 

@@ -3,17 +3,17 @@
 //! The record is stored first, then the full snapshot, and the data directory is replaced last. No client can therefore
 //! see a state that the store lacks. After a crash at any step, the restore can be repeated; it then bumps further.
 
+use druid_backup_core::codec::Codec;
+use druid_backup_core::names::{Name, UnixSeconds};
+use druid_backup_core::point::fork::{self, ForkRefusal};
+use druid_backup_core::raft_index::highest_start;
+use druid_backup_core::replay::{Bump, Plan};
+use druid_backup_core::timeline::{Placement, Reason, TaskFingerprint, TimelineId};
 use druid_common::clock;
-use druid_core::backup::codec::Codec;
-use druid_core::backup::names::{Name, UnixSeconds};
-use druid_core::backup::point::fork::{self, ForkRefusal};
-use druid_core::backup::raft_index::highest_start;
-use druid_core::backup::replay::{Bump, Plan};
-use druid_core::backup::timeline::{Placement, Reason, TaskFingerprint, TimelineId};
-use druid_core::etcd::Revision;
-use druid_core::etcd::data_dir::Identity;
-use druid_core::etcd::version::Minor;
 use druid_etcd::data_dir::DataDir;
+use druid_etcd_format::Revision;
+use druid_etcd_format::data_dir::Identity;
+use druid_upgrade::etcd::version::Minor;
 use jiff::Timestamp;
 use thiserror::Error;
 

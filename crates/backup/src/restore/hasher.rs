@@ -5,7 +5,7 @@ use std::io;
 use std::sync::mpsc::{Receiver, SyncSender, channel, sync_channel};
 use std::thread::JoinHandle;
 
-use druid_core::etcd::snapshot_file::Trailer;
+use druid_etcd_format::snapshot_file::Trailer;
 
 /// Number of pieces that wait for the thread.
 const BUFFERED_PIECES: usize = 8;

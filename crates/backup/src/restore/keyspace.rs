@@ -6,11 +6,11 @@ use std::fs::File;
 use std::io::{self, BufWriter, Write as _};
 use std::os::unix::fs::FileExt as _;
 
-use druid_core::backup::point::{Point, TimeWarning};
-use druid_core::backup::replay::Plan;
-use druid_core::etcd::Revision;
-use druid_core::etcd::bolt::{DrainError, Sink};
-use druid_core::etcd::mvcc::{KeyValue, RowKey, bucket};
+use druid_backup_core::point::{Point, TimeWarning};
+use druid_backup_core::replay::Plan;
+use druid_etcd_format::Revision;
+use druid_etcd_format::bolt::{DrainError, Sink};
+use druid_etcd_format::mvcc::{KeyValue, RowKey, bucket};
 
 use super::database::{RestoreError, replay_into};
 use super::progress::Observer;

@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt as _;
 
-use druid_core::etcd::bolt::{PageSize, StreamingWriter};
+use druid_etcd_format::bolt::{PageSize, StreamingWriter};
 
 /// Returns a sink that writes rows to `file`, which must be empty.
 pub(super) fn into_file(

@@ -2,9 +2,9 @@
 
 use std::io;
 
+use druid_backup_core::names::Key;
 use druid_common::files::scratch::Volume;
-use druid_core::backup::names::Key;
-use druid_core::etcd::bolt::ReadAt;
+use druid_etcd_format::bolt::ReadAt;
 
 use crate::meter::Meter;
 
@@ -81,7 +81,7 @@ impl Observer for Meter {
     }
 }
 
-/// A file whose reads advance the current stage. It measures the database walks of `druid_core`.
+/// A file whose reads advance the current stage. It measures the database walks of `druid_backup_core`.
 #[derive(Clone, Copy)]
 pub(super) struct ObservedFile<'a>(
     pub(super) &'a dyn ReadAt<Error = io::Error>,

@@ -6,18 +6,18 @@ use std::io::{self, Read};
 use std::path::Path;
 use std::sync::Arc;
 
+use druid_backup_core::codec::{self, Codec, HEAD, Magic};
+use druid_backup_core::delta::{Decoder, Event, Summary};
+use druid_backup_core::history::{self, Fingerprint, LastRevision};
+use druid_backup_core::listing::Object;
+use druid_backup_core::names::Kind;
 use druid_common::files::read_at::FileAt;
 use druid_common::files::scratch::Scratch;
-use druid_core::backup::codec::{self, Codec, HEAD, Magic};
-use druid_core::backup::delta::{Decoder, Event, Summary};
-use druid_core::backup::history::{self, Fingerprint, LastRevision};
-use druid_core::backup::listing::Object;
-use druid_core::backup::names::Kind;
-use druid_core::etcd::Revision;
-use druid_core::etcd::snapshot_file::{
+use druid_etcd_format::Revision;
+use druid_etcd_format::snapshot_file::{
     self, Database, Digested, Extent, SnapshotDamage, VerifyError,
 };
-use druid_core::sha256::Sha256;
+use druid_util::sha256::Sha256;
 use thiserror::Error;
 use tokio::runtime::Handle;
 
@@ -306,7 +306,7 @@ impl Events {
     /// Verifies the checksum, and that the delta covers the revisions in its name.
     pub(super) fn finish(self, object: &Object) -> Result<Summary, ReadError> {
         let damaged =
-            |it: druid_core::backup::delta::DeltaDamage| ReadError::Damaged(it.to_string());
+            |it: druid_backup_core::delta::DeltaDamage| ReadError::Damaged(it.to_string());
         let summary = self.decoder.finish().map_err(damaged)?;
         if let Kind::Delta { start } = object.key.name.kind() {
             summary

@@ -1,8 +1,8 @@
 //! Compares a restore with the data that it replaces. That data is often missing or corrupt, which never fails a restore.
 
+use druid_backup_core::auth::{AuthLoss, StoredUsers, UserNames};
+use druid_backup_core::raft_index::is_raised;
 use druid_common::files::read_at::FileAt;
-use druid_core::backup::auth::{AuthLoss, StoredUsers, UserNames};
-use druid_core::backup::raft_index::is_raised;
 use druid_etcd::data_dir::DataDir;
 
 use super::database::Replayed;

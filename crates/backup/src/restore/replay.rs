@@ -5,15 +5,15 @@ use std::io::{self, Read};
 use std::ops::ControlFlow;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 
-use druid_core::backup::codec::Codec;
-use druid_core::backup::database::CopyError;
-use druid_core::backup::listing::{Chain, Delta, Object};
-use druid_core::backup::names::Key;
-use druid_core::backup::replay::{
+use druid_backup_core::codec::Codec;
+use druid_backup_core::database::CopyError;
+use druid_backup_core::listing::{Chain, Delta, Object};
+use druid_backup_core::names::Key;
+use druid_backup_core::replay::{
     Bump, LiveRowScan, Plan, Replay, ReplayError, Report, RowSelection, SelectingSink,
 };
-use druid_core::etcd::bolt::{DrainError, ReadAt, Sink};
-use druid_core::etcd::snapshot_file::Database;
+use druid_etcd_format::bolt::{DrainError, ReadAt, Sink};
+use druid_etcd_format::snapshot_file::Database;
 use jiff::Timestamp;
 
 use super::evidence::Unreadable;

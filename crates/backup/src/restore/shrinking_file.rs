@@ -9,7 +9,7 @@ use druid_common::files::read_at::FileAt;
 use druid_common::files::scratch::Scratch;
 use druid_common::files::volume::VolumeSpace;
 use druid_common::os;
-use druid_core::etcd::bolt::{ReadAt, Reader};
+use druid_etcd_format::bolt::{ReadAt, Reader};
 
 /// Pages are freed in batches of this size, in which neighbors need only one system call.
 const BATCH_BYTES: usize = 8 << 20;
@@ -91,7 +91,7 @@ mod tests {
     use std::os::unix::fs::MetadataExt as _;
 
     use druid_common::files::scratch::Volume;
-    use druid_core::etcd::bolt::{Sink as _, walk};
+    use druid_etcd_format::bolt::{Sink as _, walk};
 
     use super::super::output::{close, into_file};
     use super::*;
@@ -108,7 +108,7 @@ mod tests {
         close(sink, scratch.file()).unwrap();
         let consumed = ShrinkingFile::freeing_if(true, FileAt::new(scratch).unwrap()).unwrap();
         let mut intact = 0;
-        let count = |row: druid_core::etcd::bolt::Row<'_>| {
+        let count = |row: druid_etcd_format::bolt::Row<'_>| {
             intact += usize::from(row.value == vec![7; row.value.len()]);
             Ok::<(), Infallible>(())
         };

@@ -2,9 +2,9 @@
 
 use std::path::Path;
 
-use druid_core::backup::listing::Listing;
-use druid_core::backup::point::Target;
-use druid_core::backup::restorable::{BaseChoice, Loss};
+use druid_backup_core::listing::Listing;
+use druid_backup_core::point::Target;
+use druid_backup_core::restorable::{BaseChoice, Loss};
 use tokio::runtime::Handle;
 
 use crate::store::location::Location;

@@ -3,10 +3,10 @@
 use std::path::Path;
 use std::sync::{Mutex, PoisonError};
 
-use druid_core::backup::listing::{Listing, Object};
-use druid_core::backup::names::Kind;
-use druid_core::backup::restorable::ReadSoFar;
-use druid_core::etcd::Revision;
+use druid_backup_core::listing::{Listing, Object};
+use druid_backup_core::names::Kind;
+use druid_backup_core::restorable::ReadSoFar;
+use druid_etcd_format::Revision;
 use tokio::runtime::Handle;
 
 use super::agreement;

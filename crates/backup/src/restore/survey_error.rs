@@ -3,7 +3,7 @@
 use std::io;
 use std::path::PathBuf;
 
-use druid_core::backup::names::Key;
+use druid_backup_core::names::Key;
 use thiserror::Error;
 
 use super::read::ReadError;

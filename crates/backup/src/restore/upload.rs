@@ -3,12 +3,12 @@
 use std::io::{self, Write as _};
 use std::sync::Arc;
 
+use druid_backup_core::listing::Object;
+use druid_backup_core::names::{Key, Name};
+use druid_backup_core::timeline::Timeline;
 use druid_common::files::read_at::FileAt;
-use druid_core::backup::listing::Object;
-use druid_core::backup::names::{Key, Name};
-use druid_core::backup::timeline::Timeline;
-use druid_core::etcd::bolt::ReadAt as _;
-use druid_core::sha256::Sha256;
+use druid_etcd_format::bolt::ReadAt as _;
+use druid_util::sha256::Sha256;
 use thiserror::Error;
 use tokio::runtime::Handle;
 

@@ -7,25 +7,25 @@ use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
+use druid_api::VerificationResult;
+use druid_backup_core::CopyError;
+use druid_backup_core::listing::Listing;
+use druid_backup_core::point::Target;
+use druid_backup_core::replay::{Plan, Retained};
+use druid_backup_core::restorable::{BaseChoice, Loss, coverage_by_name};
+use druid_backup_core::verification::{
+    Cause, HashComparison, KeyDigest, ScratchBudget, ScratchFull, Verdict, compare_hash,
+};
 use druid_common::files::read_at::FileAt;
 use druid_common::files::scratch::{Scratch, Volume};
 use druid_common::files::volume::VolumeSpace;
 use druid_common::files::writeback;
 use druid_common::units;
-use druid_core::api::VerificationResult;
-use druid_core::backup::CopyError;
-use druid_core::backup::listing::Listing;
-use druid_core::backup::point::Target;
-use druid_core::backup::replay::{Plan, Retained};
-use druid_core::backup::restorable::{BaseChoice, Loss, coverage_by_name};
-use druid_core::backup::verification::{
-    Cause, HashComparison, KeyDigest, ScratchBudget, ScratchFull, Verdict, compare_hash,
-};
-use druid_core::etcd::Revision;
-use druid_core::etcd::hashkv::Hash;
-use druid_core::etcd::mvcc::KeyValue;
 use druid_etcd::compare::{hash_at, hash_timeout};
 use druid_etcd::{Client, Error, Keys, Kind, RangeOptions};
+use druid_etcd_format::Revision;
+use druid_etcd_format::mvcc::KeyValue;
+use druid_upgrade::etcd::hashkv::Hash;
 use tokio::runtime::Handle;
 
 use super::database::{self, Replayed, RestoreError};
@@ -369,7 +369,7 @@ fn is_compacted(error: &Error) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use druid_core::backup::names::Prefix;
+    use druid_backup_core::names::Prefix;
 
     use super::*;
     use crate::store::local::Local;

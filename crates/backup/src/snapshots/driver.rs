@@ -7,19 +7,19 @@ use std::fs::File;
 use std::sync::Arc;
 use std::time::Duration;
 
-use druid_common::clock::now;
-use druid_common::schedule::CronSchedule;
-use druid_core::backup::auth::AuthState;
-use druid_core::backup::history::Fingerprint;
-use druid_core::backup::listing::Object;
-use druid_core::backup::names::{Key, Name, UnixSeconds};
-use druid_core::backup::snapshotter::{
+use druid_backup_core::auth::AuthState;
+use druid_backup_core::history::Fingerprint;
+use druid_backup_core::listing::Object;
+use druid_backup_core::names::{Key, Name, UnixSeconds};
+use druid_backup_core::snapshotter::{
     Action, Answer, Event, FullSnapshotReason, Lease, RequestedSnapshot, Sealed, Snapshotter, State,
 };
-use druid_core::backup::timeline::{Standing, TimelineId};
-use druid_core::etcd::Revision;
-use druid_core::sidecar::metrics::Failure;
+use druid_backup_core::timeline::{Standing, TimelineId};
+use druid_common::clock::now;
+use druid_common::schedule::CronSchedule;
 use druid_etcd::Client;
+use druid_etcd_format::Revision;
+use druid_sidecar_core::metrics::Failure;
 use jiff::{SignedDuration, Timestamp};
 use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};

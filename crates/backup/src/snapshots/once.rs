@@ -1,7 +1,7 @@
 //! Takes a single full snapshot on the cluster's timeline, without the snapshotter.
 
-use druid_core::backup::listing::Object;
-use druid_core::backup::timeline::Standing;
+use druid_backup_core::listing::Object;
+use druid_backup_core::timeline::Standing;
 use druid_etcd::Client;
 use thiserror::Error;
 use tokio::sync::{mpsc, oneshot};

@@ -10,7 +10,7 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 
 use druid_common::text;
-use druid_core::text::{boolean, is_leftover, place_in_json};
+use druid_util::text::{boolean, is_leftover, place_in_json};
 use ini::Ini;
 use thiserror::Error;
 

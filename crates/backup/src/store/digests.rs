@@ -6,9 +6,9 @@ use std::ops::Range;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
-use druid_core::backup::access::Access;
-use druid_core::etcd::snapshot_file::hex;
-use druid_core::sha256::Sha256;
+use druid_backup_core::access::Access;
+use druid_etcd_format::snapshot_file::hex;
+use druid_util::sha256::Sha256;
 use tokio::sync::mpsc;
 
 use super::{Body, Listed, Piece, Store, StoreFuture};

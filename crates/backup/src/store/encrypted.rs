@@ -5,13 +5,13 @@ use std::ops::Range;
 use std::sync::{Arc, PoisonError};
 
 use bytes::Bytes;
-use druid_core::backup::access::Access;
-use druid_core::backup::encryption::{
+use druid_backup_core::access::Access;
+use druid_backup_core::encryption::{
     authenticated_name, is_written_as, newest_encrypted, plaintext_in_newest_chain,
 };
-use druid_core::backup::listing::{Listing, Object};
-use druid_core::backup::names::{Key, Name, Prefix, Suffix};
-use druid_core::backup::timeline::{Timeline, TimelineId};
+use druid_backup_core::listing::{Listing, Object};
+use druid_backup_core::names::{Key, Name, Prefix, Suffix};
+use druid_backup_core::timeline::{Timeline, TimelineId};
 use tokio::sync::mpsc::Receiver;
 
 use crate::encryption::format::{self, Claims, DecryptFailure, MAGIC, MAX_HEADER_BYTES};

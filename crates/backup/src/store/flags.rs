@@ -4,7 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use clap::Args;
-use druid_core::quantity::bytes;
+use druid_util::quantity::bytes;
 use thiserror::Error;
 
 use super::credentials::StoreRole;

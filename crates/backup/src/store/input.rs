@@ -7,8 +7,8 @@ use std::os::unix::fs::FileTypeExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use druid_core::backup::listing::Listing;
-use druid_core::backup::names::Key;
+use druid_backup_core::listing::Listing;
+use druid_backup_core::names::Key;
 use tokio::runtime::Handle;
 
 use super::flags::{Provider, StoreFlags};

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use druid_core::backup::copied::Manifest;
-use druid_core::backup::listing::Listing;
-use druid_core::backup::names::{Key, Name, NameError, Prefix};
+use druid_backup_core::copied::Manifest;
+use druid_backup_core::listing::Listing;
+use druid_backup_core::names::{Key, Name, NameError, Prefix};
 use futures_util::future::join_all;
 use thiserror::Error;
 

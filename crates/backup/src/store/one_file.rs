@@ -10,10 +10,10 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use druid_core::backup::codec::Codec;
-use druid_core::backup::encryption::is_written_as;
-use druid_core::backup::names::{Key, Name, Prefix, Suffix, UnixSeconds};
-use druid_core::etcd::Revision;
+use druid_backup_core::codec::Codec;
+use druid_backup_core::encryption::is_written_as;
+use druid_backup_core::names::{Key, Name, Prefix, Suffix, UnixSeconds};
+use druid_etcd_format::Revision;
 use jiff::Timestamp;
 
 pub use self::content::NoSnapshot;

@@ -30,8 +30,8 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use druid_core::backup::access::{Access, lists_others};
-use druid_core::backup::versions::Versioning;
+use druid_backup_core::access::{Access, lists_others};
+use druid_backup_core::versions::Versioning;
 use http::header::CONTENT_RANGE;
 use http::{Method, StatusCode};
 use tokio::sync::oneshot;

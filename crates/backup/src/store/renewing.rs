@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
-use druid_core::backup::access::Access;
+use druid_backup_core::access::Access;
 
 use super::credentials::Env;
 use super::flags::StoreFlags;

@@ -453,7 +453,7 @@ async fn refused_connection_is_reported_as_unavailable() {
     let url = format!("http://{}", test_support::stores::free_address());
     let env = server.variables_for(&url, S3_SECRET).into_iter().collect();
     let timeouts = Timeouts {
-        backoff: druid_core::backoff::Backoff::from_millis(1, 8_000),
+        backoff: druid_util::backoff::Backoff::from_millis(1, 8_000),
         ..Timeouts::default()
     };
     let location = flags(Provider::S3, "p").open_with(&env, timeouts).unwrap();

@@ -3,7 +3,7 @@
 use std::hash::{BuildHasher as _, Hasher as _, RandomState};
 use std::time::Duration;
 
-use druid_core::backoff::Backoff;
+use druid_util::backoff::Backoff;
 
 use super::ErrorKind;
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering};
 
 use bytes::Bytes;
-use druid_core::backup::access::Access;
+use druid_backup_core::access::Access;
 use jiff::Timestamp;
 
 use crate::store::{Body, ErrorKind, Listed, Store, StoreError, StoreFuture};

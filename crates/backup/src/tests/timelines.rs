@@ -1,6 +1,6 @@
 //! Timelines and auth changes, with the snapshotter on real etcd.
 
-use druid_core::backup::timeline::{Conflict, Reason, Standing, TimelineId};
+use druid_backup_core::timeline::{Conflict, Reason, Standing, TimelineId};
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Positional file reads, which let the core read a database without loading it into memory.
+//! Positional file reads, which let `druid_etcd_format` read a database without loading it into memory.
 
 use std::borrow::Borrow;
 use std::fs::File;
@@ -6,7 +6,7 @@ use std::io;
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
-use druid_core::etcd::bolt::ReadAt;
+use druid_etcd_format::bolt::ReadAt;
 
 /// An open file and its size at the time it was opened.
 #[derive(Debug)]

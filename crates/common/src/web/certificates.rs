@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use druid_core::text::unmarked;
+use druid_util::text::unmarked;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{WebPkiServerVerifier, verify_server_name};
 use rustls::crypto::CryptoProvider;

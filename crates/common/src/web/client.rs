@@ -8,7 +8,7 @@ use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use druid_core::lines::excerpt;
+use druid_util::lines::excerpt;
 use http::{Request, StatusCode};
 use http_body_util::Full;
 use hyper::body::Bytes;

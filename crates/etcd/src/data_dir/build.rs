@@ -6,10 +6,10 @@ use std::io::Write as _;
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
-use druid_core::etcd::Revision;
-use druid_core::etcd::data_dir::Identity;
-use druid_core::etcd::data_dir::snap_file::restore_snap;
-use druid_core::etcd::data_dir::wal::{SEGMENT_BYTES, restore_wal, segment_name};
+use druid_etcd_format::Revision;
+use druid_etcd_format::data_dir::Identity;
+use druid_etcd_format::data_dir::snap_file::restore_snap;
+use druid_etcd_format::data_dir::wal::{SEGMENT_BYTES, restore_wal, segment_name};
 use nix::errno::Errno;
 use nix::fcntl::{Flock, FlockArg};
 
@@ -184,7 +184,7 @@ fn is_part(ending: &str) -> bool {
 
 impl PartialDataDir {
     /// Returns the database file, which is initially empty. The caller must write the rows of
-    /// [`druid_core::etcd::data_dir::members`] for the identity that it passes to [`Self::finish`].
+    /// [`druid_etcd_format::data_dir::members`] for the identity that it passes to [`Self::finish`].
     pub fn database(&self) -> &File {
         &self.database
     }

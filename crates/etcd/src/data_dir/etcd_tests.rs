@@ -5,11 +5,11 @@ use std::io::Write as _;
 use std::os::unix::fs::FileExt as _;
 use std::time::Duration;
 
-use druid_core::etcd::bolt::{PageSize, Sink as _, Writer, walk};
-use druid_core::etcd::data_dir::wal_read::End;
-use druid_core::etcd::data_dir::{Identity, InitialCluster, members};
-use druid_core::etcd::mvcc::{bucket, meta};
-use druid_core::sidecar::initialize::{Data, OnDemand, Probe};
+use druid_etcd_format::bolt::{PageSize, Sink as _, Writer, walk};
+use druid_etcd_format::data_dir::wal_read::End;
+use druid_etcd_format::data_dir::{Identity, InitialCluster, members};
+use druid_etcd_format::mvcc::{bucket, meta};
+use druid_sidecar_core::initialize::{Data, OnDemand, Probe};
 use nix::sys::signal::Signal;
 
 use super::tests::now;

@@ -4,23 +4,23 @@ use std::fs::{self, File};
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
+use druid_backup_core::history::{Fingerprint, of_database};
 use druid_common::files::read_at::FileAt;
-use druid_core::backup::history::{Fingerprint, of_database};
-use druid_core::etcd::Revision;
-use druid_core::etcd::bolt::{Reader, WalkError};
-use druid_core::etcd::data_dir::ClusterId;
-use druid_core::etcd::data_dir::check::newest_revision;
-use druid_core::etcd::data_dir::database::{Database, RowDamage, Rows};
-use druid_core::etcd::data_dir::members::stored;
-use druid_core::etcd::data_dir::single_member::{RaftState, raft_state};
-use druid_core::etcd::data_dir::snap_file::{self, Position, position_of_name};
-use druid_core::etcd::data_dir::wal_read::{
+use druid_etcd_format::Revision;
+use druid_etcd_format::bolt::{Reader, WalkError};
+use druid_etcd_format::data_dir::ClusterId;
+use druid_etcd_format::data_dir::check::newest_revision;
+use druid_etcd_format::data_dir::database::{Database, RowDamage, Rows};
+use druid_etcd_format::data_dir::members::stored;
+use druid_etcd_format::data_dir::single_member::{RaftState, raft_state};
+use druid_etcd_format::data_dir::snap_file::{self, Position, position_of_name};
+use druid_etcd_format::data_dir::wal_read::{
     End, Overview, Pending, SegmentName, Segments, Tail, WalError, begun, overview, owner, tail,
 };
-use druid_core::etcd::member::MemberId;
-use druid_core::etcd::mvcc::bucket;
-use druid_core::sidecar::continuity::{LocalHistory, pending};
-use druid_core::sidecar::initialize::{Data, OnDemand, Probe};
+use druid_etcd_format::mvcc::bucket;
+use druid_sidecar_core::continuity::{LocalHistory, pending};
+use druid_sidecar_core::initialize::{Data, OnDemand, Probe};
+use druid_upgrade::etcd::member::MemberId;
 use nix::fcntl::FlockArg;
 use thiserror::Error;
 
@@ -444,7 +444,7 @@ pub(super) fn open_database(path: &Path) -> Result<Option<FileAt>, Stop> {
         Err(error) if is_absent(&error) => return Ok(None),
         Err(error) => return Err(DataDirError::io(path)(error).into()),
     };
-    Ok((druid_core::etcd::bolt::ReadAt::size(&file) > 0).then_some(file))
+    Ok((druid_etcd_format::bolt::ReadAt::size(&file) > 0).then_some(file))
 }
 
 pub(super) fn unreadable(path: &Path, error: WalkError<io::Error, RowDamage>) -> Stop {

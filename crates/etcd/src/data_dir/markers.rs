@@ -4,8 +4,8 @@ use std::fs::{self, OpenOptions};
 use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 
-use druid_core::sidecar::recovery::Memory;
-use druid_core::sidecar::shared::VolumeRecord;
+use druid_sidecar_core::recovery::Memory;
+use druid_sidecar_core::shared::VolumeRecord;
 
 use super::{DataDir, DataDirError, step, sync_dir};
 

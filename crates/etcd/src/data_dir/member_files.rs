@@ -3,14 +3,14 @@
 use std::fs;
 use std::time::Duration;
 
-use druid_core::etcd::bolt::Reader;
-use druid_core::etcd::data_dir::member_files::{MembershipRows, member_files};
-use druid_core::etcd::data_dir::members::stored;
-use druid_core::etcd::data_dir::removal_marks::ids;
-use druid_core::etcd::data_dir::snap_file;
-use druid_core::etcd::data_dir::wal_read::overview;
-use druid_core::etcd::member_files::MemberFiles;
-use druid_core::etcd::mvcc::{bucket, meta};
+use druid_etcd_format::bolt::Reader;
+use druid_etcd_format::data_dir::member_files::{MembershipRows, member_files};
+use druid_etcd_format::data_dir::members::stored;
+use druid_etcd_format::data_dir::removal_marks::ids;
+use druid_etcd_format::data_dir::snap_file;
+use druid_etcd_format::data_dir::wal_read::overview;
+use druid_etcd_format::mvcc::{bucket, meta};
+use druid_upgrade::etcd::member_files::MemberFiles;
 
 use super::inspect::{Stop, names, open_database, read_members, unreadable};
 use super::{DataDir, DataDirError, snap_dir, wal_dir};

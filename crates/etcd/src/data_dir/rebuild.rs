@@ -4,11 +4,11 @@ use std::fs::{self, File};
 use std::io;
 use std::path::PathBuf;
 
-use druid_core::etcd::Revision;
-use druid_core::etcd::data_dir::members::member;
-use druid_core::etcd::data_dir::rebuild::{NotRebuilt, Rebuilt, Salvage};
-use druid_core::etcd::data_dir::wal_read::SegmentName;
-use druid_core::sidecar::initialize::OnDemand;
+use druid_etcd_format::Revision;
+use druid_etcd_format::data_dir::members::member;
+use druid_etcd_format::data_dir::rebuild::{NotRebuilt, Rebuilt, Salvage};
+use druid_etcd_format::data_dir::wal_read::SegmentName;
+use druid_sidecar_core::initialize::OnDemand;
 use jiff::Timestamp;
 use nix::fcntl::FlockArg;
 use thiserror::Error;

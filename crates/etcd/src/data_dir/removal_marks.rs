@@ -7,8 +7,8 @@ use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
 use druid_common::files::read_at::FileAt;
-use druid_core::etcd::data_dir::removal_marks::{Clearing, clear};
-use druid_core::etcd::member::MemberId;
+use druid_etcd_format::data_dir::removal_marks::{Clearing, clear};
+use druid_upgrade::etcd::member::MemberId;
 use nix::fcntl::FlockArg;
 
 use super::{DataDir, DataDirError};

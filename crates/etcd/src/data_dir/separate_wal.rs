@@ -11,7 +11,7 @@ use std::fs::{self, DirBuilder, File};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
-use druid_core::etcd::data_dir::wal_read::SegmentName;
+use druid_etcd_format::data_dir::wal_read::SegmentName;
 use jiff::Timestamp;
 use nix::fcntl::{FcntlArg, fcntl};
 use nix::libc;

@@ -3,8 +3,8 @@
 use std::fs::OpenOptions;
 use std::os::unix::fs::FileExt as _;
 
-use druid_core::etcd::data_dir::single_member::{Addition, SingleMemberRefusal};
-use druid_core::etcd::member::MemberId;
+use druid_etcd_format::data_dir::single_member::{Addition, SingleMemberRefusal};
+use druid_upgrade::etcd::member::MemberId;
 use nix::fcntl::FlockArg;
 use thiserror::Error;
 

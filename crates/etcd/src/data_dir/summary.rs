@@ -1,7 +1,7 @@
 //! Reads the version and the members of the cluster that wrote a data directory.
 
-use druid_core::etcd::data_dir::members::member;
-use druid_core::etcd::data_dir::summary::DataSummary;
+use druid_etcd_format::data_dir::members::member;
+use druid_etcd_format::data_dir::summary::DataSummary;
 
 use super::inspect::{Depth, read_database, read_members, unless_corrupt};
 use super::{DataDir, DataDirError};

@@ -7,9 +7,9 @@ use std::os::unix::process::ExitStatusExt as _;
 use std::process::Command;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use druid_core::etcd::data_dir::wal::restore_wal;
-use druid_core::etcd::data_dir::{Identity, InitialCluster};
-use druid_core::sidecar::initialize::{Data, OnDemand, Probe, Volume};
+use druid_etcd_format::data_dir::wal::restore_wal;
+use druid_etcd_format::data_dir::{Identity, InitialCluster};
+use druid_sidecar_core::initialize::{Data, OnDemand, Probe, Volume};
 use jiff::Timestamp;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -454,7 +454,7 @@ fn a_volume_has_one_owner() {
     ));
 }
 
-const DATABASE: &[u8] = include_bytes!("../../../../core/tests/data/etcd-3.5.27.db");
+const DATABASE: &[u8] = include_bytes!("../../../etcd-format/tests/data/etcd-3.5.27.db");
 
 #[test]
 fn inspection_classifies_the_directory() {

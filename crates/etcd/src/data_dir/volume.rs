@@ -6,7 +6,7 @@ use std::io::{self, Read as _, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 
 use druid_common::files::make_private;
-use druid_core::sidecar::initialize::Volume;
+use druid_sidecar_core::initialize::Volume;
 
 use super::{DataDir, DataDirError, sync_dir};
 

@@ -10,10 +10,10 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use druid_common::files::read_at::FileAt;
-use druid_core::etcd::Revision;
-use druid_core::etcd::bolt::ReadAt;
-use druid_core::etcd::offline_hash::hash_kv;
-use druid_core::etcd::snapshot_file::Extent;
+use druid_etcd_format::Revision;
+use druid_etcd_format::bolt::ReadAt;
+use druid_etcd_format::offline_hash::hash_kv;
+use druid_etcd_format::snapshot_file::Extent;
 use tokio::sync::Mutex;
 
 use super::NoHash;

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use druid_core::etcd::cluster::Answered;
-use druid_core::sidecar::auth::Password;
+use druid_sidecar_core::auth::Password;
+use druid_upgrade::etcd::cluster::Answered;
 use tokio::time::timeout;
 
 use super::known;

@@ -2,9 +2,9 @@
 
 use std::time::Instant;
 
-use druid_core::etcd::cluster::Status;
-use druid_core::etcd::member::MemberId;
-use druid_core::etcd::version::Version;
+use druid_upgrade::etcd::cluster::Status;
+use druid_upgrade::etcd::member::MemberId;
+use druid_upgrade::etcd::version::Version;
 use nix::sys::signal::Signal;
 
 use super::*;
@@ -68,7 +68,7 @@ async fn equal_data_has_equal_hashes_across_versions_and_compactions() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn busy_cluster_is_comparable_and_not_reported_as_lagging() {
-    use druid_core::upgrade::preflight::{PreflightRequest, PreflightVerdict, evaluate};
+    use druid_upgrade::preflight::{PreflightRequest, PreflightVerdict, evaluate};
     // A 500 ms disk stall would cause a leader election, which correctly blocks an upgrade. This test checks only that
     // load does not block it.
     let patient = ["--heartbeat-interval=100", "--election-timeout=10000"].map(str::to_owned);

@@ -2,16 +2,16 @@
 
 use std::time::Duration;
 
+use druid_api::Etcd;
 use druid_common::clock::now;
-use druid_core::api::Etcd;
-use druid_core::duration::GoDuration;
-use druid_core::operator::arbiter::{Activity, Arbiter, Claim};
-use druid_core::operator::compaction::{
+use druid_operator_core::arbiter::{Activity, Arbiter, Claim};
+use druid_operator_core::compaction::{
     Act, BackedUpEtcd, Backlog, CompactionInputs, Conclusion, Decision, JobState, Notice, Revision,
     Subject, Work, decide, put,
 };
-use druid_core::operator::ops_task::{TaskFailure, claims};
-use druid_core::operator::render::{Identity, Settings as Render};
+use druid_operator_core::ops_task::{TaskFailure, claims};
+use druid_operator_core::render::{Identity, Settings as Render};
+use druid_util::duration::GoDuration;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::coordination::v1::Lease;

@@ -5,8 +5,8 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use druid_core::operator::compaction::{BackedUpEtcd, Work};
-use druid_core::operator::ops_task::{SnapshotRequest, TaskFailure, TaskOutput};
+use druid_operator_core::compaction::{BackedUpEtcd, Work};
+use druid_operator_core::ops_task::{SnapshotRequest, TaskFailure, TaskOutput};
 use kube::Client;
 use tokio::task::AbortHandle;
 use tracing::Instrument as _;

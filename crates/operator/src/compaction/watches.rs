@@ -1,8 +1,8 @@
 //! Watches snapshot Leases and compaction Jobs.
 
-use druid_core::api::names;
-use druid_core::operator::compaction::{Backlog, JobState, Revision};
-use druid_core::operator::render::Identity;
+use druid_api::names;
+use druid_operator_core::compaction::{Backlog, JobState, Revision};
+use druid_operator_core::render::Identity;
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::Client;

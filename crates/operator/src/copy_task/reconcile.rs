@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use druid_api::{EtcdCopyBackupsTask, EtcdCopyBackupsTaskStatus, names};
 use druid_common::clock::now;
-use druid_core::api::{EtcdCopyBackupsTask, EtcdCopyBackupsTaskStatus, names};
-use druid_core::operator::copy_task::{
+use druid_operator_core::copy_task::{
     Act, CopyTaskInputs, Decision, JobState, Notice, decide, refused,
 };
-use druid_core::operator::render::{CopySpec, HostPaths, accepts_loss, copy_job, copy_job_name};
+use druid_operator_core::render::{CopySpec, HostPaths, accepts_loss, copy_job, copy_job_name};
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::Secret;
 use kube::api::{Api, ObjectMeta, Patch, PatchParams, PostParams};

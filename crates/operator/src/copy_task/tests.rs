@@ -1,7 +1,7 @@
 //! Tests of the copy task controller against a real API server. Only the node tests run a real Job.
 
-use druid_core::api::EtcdCopyBackupsTask;
-use druid_core::operator::render::Images;
+use druid_api::EtcdCopyBackupsTask;
+use druid_operator_core::render::Images;
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::Secret;
 use kube::api::DeleteParams;

@@ -1,8 +1,8 @@
 //! Watches copy tasks and their Jobs.
 
-use druid_core::api::names;
-use druid_core::operator::copy_task::JobState;
-use druid_core::operator::render::accepts_loss;
+use druid_api::names;
+use druid_operator_core::copy_task::JobState;
+use druid_operator_core::render::accepts_loss;
 use k8s_openapi::api::batch::v1::Job;
 use kube::{Client, Resource as _};
 

@@ -2,12 +2,12 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
+use druid_api::{Etcd, EtcdOpsTask, EtcdStatus};
 use druid_common::clock::now;
-use druid_core::api::{Etcd, EtcdOpsTask, EtcdStatus};
-use druid_core::operator::arbiter::Grants;
-use druid_core::operator::etcds::state;
-use druid_core::operator::ops_task::Task;
-use druid_core::operator::render::owner_labels;
+use druid_operator_core::arbiter::Grants;
+use druid_operator_core::etcds::state;
+use druid_operator_core::ops_task::Task;
+use druid_operator_core::render::owner_labels;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::api::apps::v1::{ControllerRevision, StatefulSet};
@@ -497,7 +497,11 @@ impl Apis {
     }
 
     /// Publishes an Event with the action `Upgrade`. A failure is only logged.
-    pub(super) async fn publish_event(&self, etcd: &Etcd, event: &druid_core::upgrade::Event) {
+    pub(super) async fn publish_event(
+        &self,
+        etcd: &Etcd,
+        event: &druid_operator_core::upgrade_summary::Event,
+    ) {
         let kind = warning(event.warning);
         self.report(etcd, "Upgrade", kind, &event.reason, &event.message)
             .await;

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use druid_core::api;
-use druid_core::etcd::cluster::{ForcedSnapshots, Listed};
-use druid_core::operator::etcds::image_check::Verdict;
-use druid_core::operator::etcds::in_place::Patchability;
-use druid_core::operator::etcds::{Conflicts, RevisionHistory};
-use druid_core::operator::status::LeaseClocks;
-use druid_core::upgrade::{DesiredState, Needs, Record, Step, UpgradeSummary};
+use druid_api as api;
+use druid_operator_core::etcds::image_check::Verdict;
+use druid_operator_core::etcds::in_place::Patchability;
+use druid_operator_core::etcds::{Conflicts, RevisionHistory};
+use druid_operator_core::status::LeaseClocks;
+use druid_operator_core::upgrade_summary::UpgradeSummary;
+use druid_upgrade::etcd::cluster::{ForcedSnapshots, Listed};
+use druid_upgrade::{DesiredState, Needs, Record, Step};
 use druid_upgrade_engine::checks::Checks;
 use jiff::{SignedDuration, Timestamp};
 
@@ -111,7 +112,7 @@ pub(super) struct Refused {
 }
 
 /// The progress of a background snapshot verification.
-pub(super) type Verified = tokio::sync::watch::Receiver<druid_core::etcd::cluster::SnapshotWork>;
+pub(super) type Verified = tokio::sync::watch::Receiver<druid_upgrade::etcd::cluster::SnapshotWork>;
 
 /// An idle Etcd: only its Leases change.
 #[derive(Clone, Debug)]

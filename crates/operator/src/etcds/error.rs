@@ -1,6 +1,6 @@
 //! The errors that end a reconcile early.
 
-use druid_core::operator::status::operation::{Code, Component, Failure};
+use druid_operator_core::status::operation::{Code, Component, Failure};
 use thiserror::Error;
 
 use super::state::StateError;

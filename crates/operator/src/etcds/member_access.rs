@@ -6,18 +6,16 @@ mod rotation;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use druid_api as api;
 use druid_common::clock::now;
-use druid_core::api;
-use druid_core::etcd::cluster::{Answer, ClusterState};
-use druid_core::etcd::member::MemberName;
-use druid_core::operator::compaction;
-use druid_core::operator::etcds::effective_spec;
-use druid_core::operator::etcds::in_place::budget::is_restarting;
-use druid_core::operator::ops_task::{
-    self, Deletion, MemberResources, Owner, Sidecar, TaskFailure,
-};
-use druid_core::operator::render::{HostPaths, Provider, Settings, Source, Spec};
-use druid_core::sidecar::recovery::Instruction;
+use druid_operator_core::compaction;
+use druid_operator_core::etcds::effective_spec;
+use druid_operator_core::etcds::in_place::budget::is_restarting;
+use druid_operator_core::ops_task::{self, Deletion, MemberResources, Owner, Sidecar, TaskFailure};
+use druid_operator_core::render::{HostPaths, Provider, Settings, Source, Spec};
+use druid_sidecar_core::recovery::Instruction;
+use druid_upgrade::etcd::cluster::{Answer, ClusterState};
+use druid_upgrade::etcd::member::MemberName;
 use jiff::SignedDuration;
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::coordination::v1::Lease;

@@ -7,11 +7,11 @@
 
 use std::time::Duration;
 
-use druid_core::api::{self, names};
-use druid_core::etcd::member_template::MemberTemplate;
-use druid_core::operator::etcds::current_revision::is_on_delete;
-use druid_core::operator::etcds::sharing::Stop;
-use druid_core::operator::etcds::{EffectiveSpec, effective_spec};
+use druid_api::{self as api, names};
+use druid_operator_core::etcds::current_revision::is_on_delete;
+use druid_operator_core::etcds::sharing::Stop;
+use druid_operator_core::etcds::{EffectiveSpec, effective_spec};
+use druid_upgrade::etcd::member_template::MemberTemplate;
 use serde_json::json;
 
 use super::Context;
@@ -271,7 +271,7 @@ async fn act_and_report(
 }
 
 async fn report_aborted_reconcile(context: &Context, etcd: &api::Etcd) {
-    let event = druid_core::upgrade::Event {
+    let event = druid_operator_core::upgrade_summary::Event {
         warning: true,
         reason: "ReconciliationBroke".to_owned(),
         message: "The last reconcile was aborted by an internal error and is being retried; see the operator's log"

@@ -1,14 +1,14 @@
-//! Reads and writes an Etcd together with its state ConfigMap. [`druid_core::operator::etcds::state`] has the format.
+//! Reads and writes an Etcd together with its state ConfigMap. [`druid_operator_core::etcds::state`] has the format.
 //!
 //! The writes of the ConfigMap and of the status are both conditional on the resource version.
 
+use druid_api::upgrade_settings::UPGRADE_ANNOTATION;
+use druid_api::{Etcd, EtcdStatus};
 use druid_common::clock::now;
-use druid_core::api::upgrade_settings::UPGRADE_ANNOTATION;
-use druid_core::api::{Etcd, EtcdStatus};
-use druid_core::operator::arbiter::{Grant, Grants};
-use druid_core::operator::etcds::pruning::Pruning;
-use druid_core::operator::etcds::state::{InvalidState, State, config_map_name};
-use druid_core::operator::render::{Identity, NotOwned, check_ownership};
+use druid_operator_core::arbiter::{Grant, Grants};
+use druid_operator_core::etcds::pruning::Pruning;
+use druid_operator_core::etcds::state::{InvalidState, State, config_map_name};
+use druid_operator_core::render::{Identity, NotOwned, check_ownership};
 use k8s_openapi::api::core::v1::Pod;
 use kube::api::ObjectMeta;
 use serde_json::json;

@@ -3,12 +3,12 @@
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::Arc;
 
-use druid_core::api::conditions::{Kind, find};
-use druid_core::api::{Etcd, EtcdOpsTask, names};
-use druid_core::operator::etcds::{is_reconcile_requested, state};
-use druid_core::operator::rollout::Entry;
-use druid_core::operator::verification::Run;
-use druid_core::sidecar::relay;
+use druid_api::conditions::{Kind, find};
+use druid_api::{Etcd, EtcdOpsTask, names};
+use druid_operator_core::etcds::{is_reconcile_requested, state};
+use druid_operator_core::rollout::Entry;
+use druid_operator_core::verification::Run;
+use druid_sidecar_core::relay;
 use futures_util::TryStreamExt as _;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::apps::v1::StatefulSet;

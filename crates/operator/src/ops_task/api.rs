@@ -1,12 +1,12 @@
 //! The task controller's requests to the API server. Each request has a timeout.
 
+use druid_api::{Etcd, EtcdOpsTaskStatus, names};
 use druid_common::clock::now;
-use druid_core::api::{Etcd, EtcdOpsTaskStatus, names};
-use druid_core::duration::GoDuration;
-use druid_core::operator::etcds::state;
-use druid_core::operator::ops_task::{ClaimRemoval, Cluster, EtcdLookup, State, TaskEvent};
-use druid_core::operator::permissions::DELETE_PVCS;
-use druid_core::operator::render::HostPaths;
+use druid_operator_core::etcds::state;
+use druid_operator_core::ops_task::{ClaimRemoval, Cluster, EtcdLookup, State, TaskEvent};
+use druid_operator_core::permissions::DELETE_PVCS;
+use druid_operator_core::render::HostPaths;
+use druid_util::duration::GoDuration;
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::api::{Api, DeleteParams, Patch, PatchParams, Preconditions};
 use kube::core::DeserializeGuard;

@@ -1,9 +1,9 @@
-//! Runs one attempt of a task. `druid_core::operator::ops_task` evaluates the result and decides whether to retry.
+//! Runs one attempt of a task. `druid_operator_core::ops_task` evaluates the result and decides whether to retry.
 
 use std::time::Duration;
 
 use druid_common::clock::now;
-use druid_core::operator::ops_task::{Attempt, Confirmation, Kind, Task, TaskFailure, TaskOutput};
+use druid_operator_core::ops_task::{Attempt, Confirmation, Kind, Task, TaskFailure, TaskOutput};
 use tokio::time::Instant;
 
 use super::api::Apis;

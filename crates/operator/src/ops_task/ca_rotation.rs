@@ -1,15 +1,15 @@
-//! Executes a CA rotation: verifies each phase of [`druid_core::operator::tls::rotation`], and stores the next.
+//! Executes a CA rotation: verifies each phase of [`druid_operator_core::tls::rotation`], and stores the next.
 
 use std::collections::BTreeMap;
 use std::error::Error;
 use std::time::Duration;
 
+use druid_api::{ManagedSecret, TaskResult, Time};
 use druid_common::clock::now;
-use druid_core::api::{ManagedSecret, TaskResult, Time};
-use druid_core::operator::etcds::{endpoint, ready};
-use druid_core::operator::ops_task::{TaskFailure, TaskOutput};
-use druid_core::operator::render::Spec;
-use druid_core::operator::tls::rotation::{Phase, Step};
+use druid_operator_core::etcds::{endpoint, ready};
+use druid_operator_core::ops_task::{TaskFailure, TaskOutput};
+use druid_operator_core::render::Spec;
+use druid_operator_core::tls::rotation::{Phase, Step};
 use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::Pod;
 use tokio::time::timeout_at;

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
+use druid_api::TaskResult;
 use druid_common::clock::now;
-use druid_core::api::TaskResult;
-use druid_core::duration::GoDuration;
-use druid_core::operator::ops_task::{
+use druid_operator_core::ops_task::{
     JobState, Snapshot, TaskFailure, TaskOutput, job_of_task, newest,
 };
-use druid_core::operator::render::Settings;
+use druid_operator_core::render::Settings;
+use druid_util::duration::GoDuration;
 use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::Job;
 use kube::api::{Api, PostParams};

@@ -1,6 +1,6 @@
 //! Stores the [`Confirmation`] of a destructive task.
 
-use druid_core::operator::ops_task::{Confirmation, TaskFailure};
+use druid_operator_core::ops_task::{Confirmation, TaskFailure};
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::api::{Api, Patch, PatchParams, PostParams};
 

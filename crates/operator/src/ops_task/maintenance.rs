@@ -1,24 +1,24 @@
-//! Executes maintenance in a loop: observe all members, get the next step from `druid_core::operator::ops_task`, and
+//! Executes maintenance in a loop: observe all members, get the next step from `druid_operator_core::ops_task`, and
 //! execute it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use druid_api::TaskResult;
 use druid_common::clock::now;
-use druid_core::api::TaskResult;
-use druid_core::etcd::call::Call;
-use druid_core::etcd::cluster::{Answer, ClusterState};
-use druid_core::etcd::member::MemberName;
-use druid_core::operator::ops_task::{
+use druid_etcd::defragment::{DefragmentError, defragment};
+use druid_etcd::transport::call;
+use druid_etcd::{Compactions, Kind};
+use druid_etcd_format::call::Call;
+use druid_operator_core::ops_task::{
     Backups, Covered, Maintenance, Next, Progress, SnapshotRequest, TaskFailure, TaskOutput,
     begin_compaction, covered, maintenance_summary, record_cleared_no_space, record_compaction,
     record_defragmentation, restore_check,
 };
-use druid_core::sidecar::recovery::test_restore::Capacity;
-use druid_core::sidecar::relay::SidecarRequest;
-use druid_etcd::defragment::{DefragmentError, defragment};
-use druid_etcd::transport::call;
-use druid_etcd::{Compactions, Kind};
+use druid_sidecar_core::recovery::test_restore::Capacity;
+use druid_sidecar_core::relay::SidecarRequest;
+use druid_upgrade::etcd::cluster::{Answer, ClusterState};
+use druid_upgrade::etcd::member::MemberName;
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use druid_common::clock::now;
-use druid_core::operator::ops_task::{
+use druid_operator_core::ops_task::{
     Act, Attempt, Confirmation, Decision, EtcdLookup, State, Task, TaskEvent, TaskFailure,
     TaskInputs, TaskOutput, decide,
 };

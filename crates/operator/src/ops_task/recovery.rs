@@ -1,21 +1,21 @@
 //! Executes a recovery from quorum loss or a restore in a loop: observe all members, get the next step from
-//! `druid_core::operator::ops_task`, and execute it.
+//! `druid_operator_core::ops_task`, and execute it.
 
 pub(super) mod scope;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use druid_api::TaskResult;
 use druid_common::clock::now;
-use druid_core::api::TaskResult;
-use druid_core::etcd::cluster::Hashes;
-use druid_core::etcd::member::MemberName;
-use druid_core::operator::ops_task::{
+use druid_etcd::compare;
+use druid_operator_core::ops_task::{
     Backup, EtcdLookup, NotRestorable, Phase, Progress, Recovery, RecoveryCluster, RecoveryInputs,
     RecoveryStep, Sidecar, TEST_RESTORE_TIMEOUT, TaskFailure, TaskOutput, recovery_summary,
 };
-use druid_core::sidecar::relay::SidecarRequest;
-use druid_etcd::compare;
+use druid_sidecar_core::relay::SidecarRequest;
+use druid_upgrade::etcd::cluster::Hashes;
+use druid_upgrade::etcd::member::MemberName;
 use jiff::Timestamp;
 use scope::{Observed, Scope};
 

@@ -1,20 +1,20 @@
 //! Executes a member replacement in a loop: observe, get the next step from
-//! `druid_core::operator::ops_task::replacement`, and execute it.
+//! `druid_operator_core::ops_task::replacement`, and execute it.
 
 use std::time::Duration;
 
-use druid_core::api::TaskResult;
-use druid_core::etcd::call::Call;
-use druid_core::etcd::cluster::{AlarmKind, ClusterState};
-use druid_core::etcd::hashkv::reuse_period;
-use druid_core::etcd::member::MemberName;
-use druid_core::etcd::size::{MAX_ALLOWANCE, read_allowance};
-use druid_core::operator::ops_task::replacement::{
-    Comparison, ReplacementBlocker, ReplacementInputs, Step, decide, replacement_summary,
-};
-use druid_core::operator::ops_task::{ClaimRemoval, TaskFailure, TaskOutput};
+use druid_api::TaskResult;
 use druid_etcd::compare;
 use druid_etcd::transport::call;
+use druid_etcd_format::call::Call;
+use druid_operator_core::ops_task::replacement::{
+    Comparison, ReplacementBlocker, ReplacementInputs, Step, decide, replacement_summary,
+};
+use druid_operator_core::ops_task::{ClaimRemoval, TaskFailure, TaskOutput};
+use druid_upgrade::etcd::cluster::{AlarmKind, ClusterState};
+use druid_upgrade::etcd::hashkv::reuse_period;
+use druid_upgrade::etcd::member::MemberName;
+use druid_upgrade::etcd::size::{MAX_ALLOWANCE, read_allowance};
 use kube::api::DeleteParams;
 use tokio::time::Instant;
 

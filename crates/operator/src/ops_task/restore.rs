@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use druid_core::operator::ops_task::{
+use druid_operator_core::ops_task::{
     NotRestorable, SnapshotRequest, TEST_RESTORE_TIMEOUT, TaskFailure, restore_check,
 };
-use druid_core::sidecar::recovery::test_restore::{Capacity, RestoreSize, RestoreTarget, Tested};
-use druid_core::sidecar::relay::SidecarRequest;
+use druid_sidecar_core::recovery::test_restore::{Capacity, RestoreSize, RestoreTarget, Tested};
+use druid_sidecar_core::relay::SidecarRequest;
 use serde::de::DeserializeOwned;
 
 use super::runner::TaskContext;

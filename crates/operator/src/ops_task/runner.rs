@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use druid_core::api::TaskResult;
-use druid_core::operator::ops_task::{Attempt, Progress, Sidecar, TaskFailure, TaskOutput};
+use druid_api::TaskResult;
+use druid_operator_core::ops_task::{Attempt, Progress, Sidecar, TaskFailure, TaskOutput};
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use super::api::Apis;

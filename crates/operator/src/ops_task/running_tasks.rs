@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use druid_core::operator::ops_task::{Progress, Task, TaskFailure, TaskOutput, Work};
+use druid_operator_core::ops_task::{Progress, Task, TaskFailure, TaskOutput, Work};
 use jiff::Timestamp;
 use tokio::task::AbortHandle;
 use tracing::Instrument as _;

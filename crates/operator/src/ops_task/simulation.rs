@@ -4,8 +4,8 @@
 
 use std::sync::Arc;
 
-use druid_core::duration::GoDuration;
-use druid_core::operator::ops_task::{Attempt, Task, TaskFailure, TaskOutput};
+use druid_operator_core::ops_task::{Attempt, Task, TaskFailure, TaskOutput};
+use druid_util::duration::GoDuration;
 use kube::ResourceExt as _;
 use kube::runtime::reflector::{self, ObjectRef, Store, store::Writer};
 use kube::runtime::watcher::Event;

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use druid_core::api::TaskSnapshot;
-use druid_core::backup::verification::{Cause, Verdict};
-use druid_core::operator::ops_task::{
+use druid_api::TaskSnapshot;
+use druid_backup_core::verification::{Cause, Verdict};
+use druid_operator_core::ops_task::{
     SnapshotRequest, TaskFailure, TaskOutput, parse_verification, require_verified,
     verification_summary,
 };
-use druid_core::sidecar::relay::SidecarRequest;
+use druid_sidecar_core::relay::SidecarRequest;
 
 use super::runner::TaskContext;
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use druid_core::operator::ops_task::{Task, next_in_line};
+use druid_operator_core::ops_task::{Task, next_in_line};
 use futures_util::StreamExt as _;
 use kube::api::Api;
 use kube::runtime::reflector::{self, Store};

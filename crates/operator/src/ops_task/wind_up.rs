@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use druid_common::clock::now;
-use druid_core::operator::ops_task::{MemberResources, Task, TaskFailure, WindUp, wind_up};
-use druid_core::sidecar::recovery::{Instruction, Order};
+use druid_operator_core::ops_task::{MemberResources, Task, TaskFailure, WindUp, wind_up};
+use druid_sidecar_core::recovery::{Instruction, Order};
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::ResourceExt as _;
 use kube::api::{Api, ListParams, Patch, PatchParams};

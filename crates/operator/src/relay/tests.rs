@@ -1,6 +1,6 @@
 //! Tests for `operator::relay`.
 
-use druid_core::sidecar::relay::{Action, Annotations, PREFIX, Responder};
+use druid_sidecar_core::relay::{Action, Annotations, PREFIX, Responder};
 use kube::api::PostParams;
 use serde_json::json;
 

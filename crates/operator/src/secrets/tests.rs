@@ -2,7 +2,7 @@
 
 use std::num::NonZeroU32;
 
-use druid_core::api::Etcd;
+use druid_api::Etcd;
 use k8s_openapi::api::core::v1::Secret;
 use kube::api::DeleteParams;
 use serde_json::{Value, json};

@@ -3,8 +3,8 @@
 use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, PoisonError, RwLock};
 
-use druid_core::api::{Etcd, names};
-use druid_core::operator::secrets::used_secrets;
+use druid_api::{Etcd, names};
+use druid_operator_core::secrets::used_secrets;
 use futures_util::{Stream, StreamExt as _};
 use k8s_openapi::api::core::v1::Secret;
 use kube::api::PartialObjectMeta;

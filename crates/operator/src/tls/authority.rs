@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use druid_core::operator::tls::bundle_digest;
-use druid_core::operator::tls::managed::{BACKDATING, CA_VALIDITY, LEAF_VALIDITY};
+use druid_operator_core::tls::bundle_digest;
+use druid_operator_core::tls::managed::{BACKDATING, CA_VALIDITY, LEAF_VALIDITY};
 use jiff::{SignedDuration, Timestamp};
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use druid_common::web::certificates::{Unreadable, certificates, provider};
-use druid_core::operator::tls::bundle_digest;
+use druid_operator_core::tls::bundle_digest;
 use jiff::Timestamp;
 use rustls::RootCertStore;
 use rustls::pki_types::{CertificateDer, UnixTime};

@@ -4,12 +4,12 @@
 
 use std::collections::BTreeMap;
 
+use druid_api::{ManagedSecret, names};
 use druid_common::web::certificates::{certificates, key, provider};
-use druid_core::api::{ManagedSecret, names};
-use druid_core::certificate::not_after;
-use druid_core::operator::render::{Identity, Spec, TLS_CERTIFICATE, owner_labels};
-use druid_core::operator::tls::managed::{common_name, is_renewal_due, subject_names};
-use druid_core::operator::tls::rotation::{Generation, Phase, Rotation};
+use druid_operator_core::render::{Identity, Spec, TLS_CERTIFICATE, owner_labels};
+use druid_operator_core::tls::managed::{common_name, is_renewal_due, subject_names};
+use druid_operator_core::tls::rotation::{Generation, Phase, Rotation};
+use druid_util::certificate::not_after;
 use jiff::Timestamp;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;

@@ -3,11 +3,11 @@
 
 use std::time::Duration;
 
+use druid_api::names;
 use druid_common::web::serve::{self, ServerResponse, Service};
-use druid_core::api::names;
-use druid_core::operator::config::Protection;
-use druid_core::operator::webhook::metrics::End;
-use druid_core::operator::webhook::{
+use druid_operator_core::config::Protection;
+use druid_operator_core::webhook::metrics::End;
+use druid_operator_core::webhook::{
     Admission, Item, Next, Object, PATH, ProtectedEtcd, Request as AdmissionRequest, failure,
     judge, scaled,
 };

@@ -3,7 +3,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use druid_core::operator::webhook::certificate::{Authority, Caller, server_name};
+use druid_operator_core::webhook::certificate::{Authority, Caller, server_name};
 use kube::api::DynamicObject;
 use rustls::pki_types::ServerName;
 use serde_json::Value;

@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use druid_api::names;
 use druid_common::clock;
-use druid_core::api::names;
-use druid_core::operator::webhook::certificate::{
+use druid_operator_core::webhook::certificate::{
     Authority, Caller, CertificateProblem, CertificateSecret, Change, Pair, RenewalReason, Step,
     change, is_trusted, next,
 };

@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use druid_api::names;
 use druid_common::web::certificates::{self, certificates};
 use druid_common::web::serve::tls;
-use druid_core::api::names;
-use druid_core::certificate::not_after;
-use druid_core::operator::webhook::certificate::{Authority, CertificateSecret, Pair, Terms};
+use druid_operator_core::webhook::certificate::{Authority, CertificateSecret, Pair, Terms};
+use druid_util::certificate::not_after;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Secret;
 use kube::ResourceExt as _;

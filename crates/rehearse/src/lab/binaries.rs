@@ -13,7 +13,7 @@ use std::process::Stdio;
 use std::str::FromStr;
 use std::time::Duration;
 
-use druid_core::etcd::version::{ParseVersionError, Version};
+use druid_upgrade::etcd::version::{ParseVersionError, Version};
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 use thiserror::Error;

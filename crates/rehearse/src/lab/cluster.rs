@@ -10,15 +10,15 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use druid_common::files::volume::VolumeSpace;
-use druid_core::etcd::cluster::Process;
-use druid_core::etcd::member::MemberName;
-use druid_core::etcd::member_template::MemberTemplate;
-#[cfg(test)]
-use druid_core::etcd::member_template::TemplateHash;
-use druid_core::etcd::settings::{CLUSTER_TOKEN, EtcdSettings};
-use druid_core::etcd::size::read_allowance;
-use druid_core::etcd::version::Version;
 use druid_etcd::shim::Shim;
+use druid_etcd_format::settings::{CLUSTER_TOKEN, EtcdSettings};
+use druid_upgrade::etcd::cluster::Process;
+use druid_upgrade::etcd::member::MemberName;
+use druid_upgrade::etcd::member_template::MemberTemplate;
+#[cfg(test)]
+use druid_upgrade::etcd::member_template::TemplateHash;
+use druid_upgrade::etcd::size::read_allowance;
+use druid_upgrade::etcd::version::Version;
 use nix::sys::signal::Signal;
 use thiserror::Error;
 use tokio::time::{Instant, sleep};

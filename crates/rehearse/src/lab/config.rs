@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use druid_core::etcd::member::MemberName;
-use druid_core::etcd::settings::EtcdSettings;
-use druid_core::etcd::version::Minor;
+use druid_etcd_format::settings::EtcdSettings;
+use druid_upgrade::etcd::member::MemberName;
+use druid_upgrade::etcd::version::Minor;
 use serde::Serialize;
 use serde_json::{Value, json};
 

@@ -8,8 +8,8 @@ use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
 use druid_common::files::read_at::FileAt;
-use druid_core::etcd::bolt::{BoltDamage, Row, WalkError, walk};
-use druid_core::etcd::mvcc::{RowKey, bucket};
+use druid_etcd_format::bolt::{BoltDamage, Row, WalkError, walk};
+use druid_etcd_format::mvcc::{RowKey, bucket};
 use thiserror::Error;
 
 #[derive(Debug, Error)]

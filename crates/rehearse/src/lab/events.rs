@@ -3,8 +3,8 @@
 use std::sync::{Arc, Mutex};
 
 use druid_common::clock;
-use druid_core::etcd::member::MemberName;
-use druid_core::etcd::version::Version;
+use druid_upgrade::etcd::member::MemberName;
+use druid_upgrade::etcd::version::Version;
 use jiff::Timestamp;
 
 use super::lock;

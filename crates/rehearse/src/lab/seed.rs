@@ -10,13 +10,13 @@ use druid_backup::restore::data_dir::{RestoreDirError, RestoreOptions, restore};
 use druid_backup::restore::database::{Replayed, RestoreError};
 use druid_backup::restore::source::RestoreSource;
 use druid_backup::store::location::Location;
+use druid_backup_core::listing::Listing;
+use druid_backup_core::point::Target;
+use druid_backup_core::restorable::{BaseChoice, Loss};
 use druid_common::clock;
-use druid_core::backup::listing::Listing;
-use druid_core::backup::point::Target;
-use druid_core::backup::restorable::{BaseChoice, Loss};
-use druid_core::etcd::data_dir::{Identity, IdentityError, InitialCluster};
-use druid_core::etcd::member::MemberName;
 use druid_etcd::data_dir::{DataDir, DataDirError};
+use druid_etcd_format::data_dir::{Identity, IdentityError, InitialCluster};
+use druid_upgrade::etcd::member::MemberName;
 use thiserror::Error;
 use tokio::runtime::Handle;
 

@@ -21,11 +21,11 @@ use druid_backup::restore::read;
 use druid_backup::store::Store;
 use druid_backup::store::local::Local;
 use druid_backup::store::location::Location;
-use druid_core::backup::listing::Object;
-use druid_core::backup::names::Prefix;
-use druid_core::backup::timeline::Timeline;
-use druid_core::etcd::cluster::SnapshotWork;
+use druid_backup_core::listing::Object;
+use druid_backup_core::names::Prefix;
+use druid_backup_core::timeline::Timeline;
 use druid_etcd::Client;
+use druid_upgrade::etcd::cluster::SnapshotWork;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
 

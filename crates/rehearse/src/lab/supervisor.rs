@@ -9,13 +9,13 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use std::{fs, io};
 
-use druid_core::backoff::Backoff;
-use druid_core::etcd::cluster;
-use druid_core::etcd::member::MemberName;
-use druid_core::etcd::member_template::MemberTemplate;
-use druid_core::etcd::version::Version;
 use druid_etcd::shim::Shim;
 use druid_etcd::shutdown::IdleConnection;
+use druid_upgrade::etcd::cluster;
+use druid_upgrade::etcd::member::MemberName;
+use druid_upgrade::etcd::member_template::MemberTemplate;
+use druid_upgrade::etcd::version::Version;
+use druid_util::backoff::Backoff;
 use nix::sys::signal::Signal;
 use thiserror::Error;
 use tokio::sync::{mpsc, oneshot, watch};

@@ -13,12 +13,12 @@ use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use druid_core::etcd::cluster::Process;
-use druid_core::etcd::member::MemberName;
-use druid_core::etcd::member_template::MemberTemplate;
-use druid_core::etcd::settings::EtcdSettings;
-use druid_core::etcd::version::Version;
 use druid_etcd::shim::{Shim, shim};
+use druid_etcd_format::settings::EtcdSettings;
+use druid_upgrade::etcd::cluster::Process;
+use druid_upgrade::etcd::member::MemberName;
+use druid_upgrade::etcd::member_template::MemberTemplate;
+use druid_upgrade::etcd::version::Version;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::binaries::{Binaries, EtcdFlag};

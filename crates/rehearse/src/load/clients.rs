@@ -4,9 +4,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use druid_core::rehearse::oracle::findings::StaleRead;
-use druid_core::rehearse::oracle::ledger::KeyState;
-use druid_core::rehearse::oracle::{Key, Tag};
 use druid_etcd::{Error, Keys, Kv};
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
@@ -15,6 +12,9 @@ use tokio::time::Instant;
 use super::log::{Answer, DELETE_EVERY, Effect, Running, is_deleted_later};
 use super::roster::RosterMember;
 use super::{Shared, request};
+use crate::logic::oracle::findings::StaleRead;
+use crate::logic::oracle::ledger::KeyState;
+use crate::logic::oracle::{Key, Tag};
 
 const RETRY_DELAY: Duration = Duration::from_millis(10);
 

@@ -1,5 +1,5 @@
 //! `druid load`: the standalone load generator, for environments that can reach the members but cannot run a rehearsal.
-//! It reads requests from stdin and replies on stdout, one JSON value per line (see [`druid_core::rehearse::demo`]). It
+//! It reads requests from stdin and replies on stdout, one JSON value per line (see [`crate::logic::demo`]). It
 //! exits on request or when stdin closes.
 
 use std::io::Write as _;
@@ -9,20 +9,20 @@ use std::str::FromStr;
 use std::time::{Duration, Instant};
 
 use druid_common::clock;
-use druid_core::etcd::member::MemberName;
-use druid_core::etcd::version::Version;
-use druid_core::rehearse::demo::{Account, ClientObservations, LoadRequest, LoadResponse};
-use druid_core::rehearse::oracle::findings::{Evidence, Findings};
-use druid_core::rehearse::oracle::gaps::Window;
-use druid_core::rehearse::oracle::linearizability;
-use druid_core::rehearse::report::{self, WriteBucket};
 use druid_etcd::{self as etcd, Client, Endpoint};
+use druid_upgrade::etcd::member::MemberName;
+use druid_upgrade::etcd::version::Version;
 use jiff::Timestamp;
 use thiserror::Error;
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::{Load, LoadSpec, Rate, evidence};
+use crate::logic::demo::{Account, ClientObservations, LoadRequest, LoadResponse};
+use crate::logic::oracle::findings::{Evidence, Findings};
+use crate::logic::oracle::gaps::Window;
+use crate::logic::oracle::linearizability;
+use crate::logic::report::{self, WriteBucket};
 use crate::service::Service;
 use crate::witness::check::check;
 use crate::witness::timeline::{MemberPoller, MemberTimeline};

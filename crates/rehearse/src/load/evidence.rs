@@ -4,17 +4,17 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
-use druid_core::etcd::member::MemberName;
-use druid_core::rehearse::oracle::fill::{FILL_PREFIX, FillFindings, FillSpec, Filled, StoredKey};
-use druid_core::rehearse::oracle::findings::Evidence;
-use druid_core::rehearse::oracle::ledger::Contents;
-use druid_core::rehearse::oracle::{Key, LOAD_PREFIX};
 use druid_etcd::{self as etcd, Client, Keys, Kv, RangeOptions};
+use druid_upgrade::etcd::member::MemberName;
 use tokio::time::{Instant, sleep};
 
 use super::clients::held;
 use super::roster::Roster;
 use super::{DEADLINE, Error, Shared};
+use crate::logic::oracle::fill::{FILL_PREFIX, FillFindings, FillSpec, Filled, StoredKey};
+use crate::logic::oracle::findings::Evidence;
+use crate::logic::oracle::ledger::Contents;
+use crate::logic::oracle::{Key, LOAD_PREFIX};
 
 /// The timeout for reading one page.
 const TIMEOUT: Duration = Duration::from_secs(5);

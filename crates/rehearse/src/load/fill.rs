@@ -2,11 +2,11 @@
 
 use std::time::{Duration, Instant};
 
-use druid_core::rehearse::oracle::fill::{FILL_PREFIX, FillSpec, Filled, Kind, LEASE_TTL, LEASES};
 use druid_etcd::{self as etcd, Client, Keys};
 use tokio::task::JoinSet;
 
 use super::Error;
+use crate::logic::oracle::fill::{FILL_PREFIX, FillSpec, Filled, Kind, LEASE_TTL, LEASES};
 
 /// The timeout for one write.
 const TIMEOUT: Duration = Duration::from_secs(10);

@@ -3,15 +3,14 @@
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use druid_core::rehearse::oracle::client_impact::Request;
-use druid_core::rehearse::oracle::findings::{Record, StaleRead};
-use druid_core::rehearse::oracle::ledger::{Acknowledged, IndeterminateWrite};
-use druid_core::rehearse::oracle::linearizability::{Action, End, Intent, Operation};
-use druid_core::rehearse::oracle::watch::{Event, Watcher};
-use druid_core::rehearse::oracle::{Change, Key, Tag};
-
 use super::LoadSpec;
 use super::roster::Roster;
+use crate::logic::oracle::client_impact::Request;
+use crate::logic::oracle::findings::{Record, StaleRead};
+use crate::logic::oracle::ledger::{Acknowledged, IndeterminateWrite};
+use crate::logic::oracle::linearizability::{Action, End, Intent, Operation};
+use crate::logic::oracle::watch::{Event, Watcher};
+use crate::logic::oracle::{Change, Key, Tag};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Counters {

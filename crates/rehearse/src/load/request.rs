@@ -2,12 +2,12 @@
 
 use std::time::{Duration, Instant};
 
-use druid_core::rehearse::oracle::client_impact::Request;
-use druid_core::rehearse::oracle::gaps::Window;
 use druid_etcd::{Client, Error, Kind};
 
 use super::roster::RosterMember;
 use super::{Shared, TIMEOUT};
+use crate::logic::oracle::client_impact::Request;
+use crate::logic::oracle::gaps::Window;
 
 const RESEND_DELAY: Duration = Duration::from_millis(10);
 

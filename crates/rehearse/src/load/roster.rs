@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use druid_core::etcd::member::MemberName;
-use druid_core::rehearse::oracle::Key;
 use druid_etcd::Client;
+use druid_upgrade::etcd::member::MemberName;
 
 use super::Shared;
+use crate::logic::oracle::Key;
 use crate::service::Service;
 
 /// The interval between probes of a failed member.

@@ -139,7 +139,7 @@ fn total_write_rate_approximates_the_requested_rate() {
 
 #[test]
 fn fill_is_read_in_bounded_ranges_that_cover_its_prefix() {
-    let spec = druid_core::rehearse::oracle::fill::FillSpec {
+    let spec = crate::logic::oracle::fill::FillSpec {
         keys: 5,
         value_size: 500_000,
         seed: 1,
@@ -166,7 +166,7 @@ async fn a_watch_ends_if_its_revision_is_compacted_but_not_if_it_resumes() {
         .await
         .unwrap();
     let ended_watches = || load.shared.log.cut(load.now()).clients.watch_ends.len();
-    let key = druid_core::rehearse::oracle::LOAD_PREFIX.as_bytes();
+    let key = crate::logic::oracle::LOAD_PREFIX.as_bytes();
 
     client.put(key, b"", None, DEADLINE).await.unwrap();
     until_async("the watch is open", async || load.progress().events == 1).await;

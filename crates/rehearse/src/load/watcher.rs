@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use druid_core::rehearse::oracle::{Change, Key, LOAD_PREFIX, Tag, watch};
 use druid_etcd::{Error, Event, Kind, Watch};
 
 use super::{Shared, TIMEOUT};
+use crate::logic::oracle::{Change, Key, LOAD_PREFIX, Tag, watch};
 
 /// How long a stream may be idle before a progress request.
 const QUIET: Duration = Duration::from_millis(200);

@@ -4,11 +4,11 @@
 use std::fmt::Write as _;
 
 use druid_common::units::{bytes, counted, duration, grouped};
-use druid_core::lines::escape_html as escape;
-use druid_core::rehearse::report::{Outcome, Report, StepResult};
+use druid_util::lines::escape_html as escape;
 
 use super::svg;
 use super::text::{data_words, history_words, measured, source_words, survived_words};
+use crate::logic::report::{Outcome, Report, StepResult};
 
 pub(crate) fn render(report: &Report) -> String {
     let mut page = format!(
@@ -427,7 +427,7 @@ fn footer(report: &Report) -> String {
 
 #[cfg(test)]
 mod tests {
-    use druid_core::problem::Diagnostic as _;
+    use druid_upgrade::problem::Diagnostic as _;
     use proptest::prelude::*;
 
     use super::*;
@@ -445,15 +445,15 @@ mod tests {
     fn a_refusal_is_shown_with_its_remedy() {
         let mut report = small();
         report.outcome = Outcome::Refused;
-        report.refusals = vec![druid_core::upgrade::refusal::Refusal::AuthEnabled.problem()];
+        report.refusals = vec![druid_upgrade::refusal::Refusal::AuthEnabled.problem()];
         let page = render(&report);
         for text in ["AuthEnabled", "etcdctl auth disable", "verdict odd"] {
             assert!(page.contains(text), "{text}");
         }
     }
 
-    fn source() -> druid_core::rehearse::report::Source {
-        druid_core::rehearse::report::Source {
+    fn source() -> crate::logic::report::Source {
+        crate::logic::report::Source {
             store: "/backups".to_owned(),
             base: "v2/Full-00000000-00000101-1795355041.gz".to_owned(),
             deltas: 1,
@@ -463,7 +463,7 @@ mod tests {
             bytes_in_use: 32_768,
             restored_bytes: 32_768,
             restore_ms: 6,
-            survived: druid_core::rehearse::report::Survived {
+            survived: crate::logic::report::Survived {
                 keys: 100,
                 sha256: "00".to_owned(),
                 checks: 3,
@@ -476,7 +476,7 @@ mod tests {
     fn backup_is_shown_with_its_outcome() {
         let mut report = small();
         report.source = Some(source());
-        report.warnings = vec![druid_core::rehearse::warnings::Warning::FlagsRemoved.problem()];
+        report.warnings = vec![crate::logic::warnings::Warning::FlagsRemoved.problem()];
         let page = render(&report);
         for text in [
             "/backups",
@@ -509,14 +509,14 @@ mod tests {
                report.timeline.leaders[0].member = Some(evil.clone());
                report.timeline.marks[0].label.clone_from(&evil);
                report.log[0].text.clone_from(&evil);
-               report.warnings = vec![druid_core::problem::Problem {
+               report.warnings = vec![druid_upgrade::problem::Problem {
                    code: evil.clone(),
     severity: <_>::default(),
     member: Some(evil.clone()),
                    message: evil.clone(),
                    remedy: evil.clone(),
                }];
-               report.source = Some(druid_core::rehearse::report::Source {
+               report.source = Some(crate::logic::report::Source {
                    store: evil.clone(),
                    base: evil.clone(),
                    ..source()

@@ -1,7 +1,8 @@
 //! Renders `report.json`.
 
-use druid_core::lines;
-use druid_core::rehearse::report::Report;
+use druid_util::lines;
+
+use crate::logic::report::Report;
 
 /// Renders one field per line, so that reports can be diffed.
 pub(crate) fn render(report: &Report) -> Result<String, serde_json::Error> {

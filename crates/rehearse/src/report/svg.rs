@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use druid_common::units::grouped;
-use druid_core::etcd::version::Version;
-use druid_core::lines::escape_html as escape;
-use druid_core::rehearse::report::{Lane, Report, StepResult, UpDown, WriteBucket};
+use druid_upgrade::etcd::version::Version;
+use druid_util::lines::escape_html as escape;
+
+use crate::logic::report::{Lane, Report, StepResult, UpDown, WriteBucket};
 
 const WIDTH: f64 = 1000.0;
 const LEFT: f64 = 84.0;

@@ -14,12 +14,12 @@ use comfy_table::{Attribute, Cell, Color, Table, presets};
 use druid_backup::restore::progress::{Observer, Progress};
 use druid_common::terminal::Mode;
 use druid_common::units::{bytes, counted, duration, grouped};
-use druid_core::etcd::version::Version;
-use druid_core::lines::{Line, Lines as Text};
-use druid_core::rehearse::report::{Outcome, Report, StepResult};
+use druid_upgrade::etcd::version::Version;
+use druid_util::lines::{Line, Lines as Text};
 use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
 
 use super::text::{data_words, history_words, measured, source_words, survived_words};
+use crate::logic::report::{Outcome, Report, StepResult};
 
 /// Interval between counter lines, and between progress lines, in plain output.
 const COUNTS_EVERY: Duration = Duration::from_secs(10);
@@ -594,7 +594,7 @@ fn figures(report: &Report) -> Vec<(&'static str, String)> {
 
 #[cfg(test)]
 mod tests {
-    use druid_core::problem::Diagnostic as _;
+    use druid_upgrade::problem::Diagnostic as _;
     use std::sync::Arc;
 
     use super::*;
@@ -706,7 +706,7 @@ mod tests {
         assert!(summary(&report, None).starts_with("Passed: a cluster of 3 members"));
         report.outcome = Outcome::Failed;
         report.writes.lost = 3;
-        let refusal = druid_core::upgrade::refusal::Refusal::AuthEnabled.problem();
+        let refusal = druid_upgrade::refusal::Refusal::AuthEnabled.problem();
         report.refusals = vec![refusal.clone()];
         let words = summary(&report, Some(Path::new("/x")));
         for text in [

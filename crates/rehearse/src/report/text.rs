@@ -1,7 +1,8 @@
 //! Phrases shared by the terminal summary and the HTML report.
 
 use druid_common::units::{bytes, counted, duration, grouped};
-use druid_core::rehearse::report::{HashKv, Source, Survived};
+
+use crate::logic::report::{HashKv, Source, Survived};
 
 /// Formats a write gap or a stall, which is unknown without load.
 pub(super) fn measured(ms: Option<u64>) -> String {

@@ -2,11 +2,12 @@
 
 use std::time::{Duration, Instant};
 
-use druid_core::etcd::cluster::{Answer, ClusterState, Hashes};
-use druid_core::etcd::version::Version;
-use druid_core::rehearse::report::HashKv;
 use druid_etcd::compare;
 use druid_etcd::observe::{self, Members};
+use druid_upgrade::etcd::cluster::{Answer, ClusterState, Hashes};
+use druid_upgrade::etcd::version::Version;
+
+use crate::logic::report::HashKv;
 
 /// The timeout for one request.
 const DEADLINE: Duration = Duration::from_secs(5);

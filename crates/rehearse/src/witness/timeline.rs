@@ -5,14 +5,15 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use druid_common::clock;
-use druid_core::etcd::member::{MemberId, MemberName};
-use druid_core::etcd::version::Version;
-use druid_core::rehearse::oracle::gaps::Window;
-use druid_core::rehearse::report::{Lane, LeaderSince, Span, UpDown};
 use druid_etcd::{Client, MemberStatus};
+use druid_upgrade::etcd::member::{MemberId, MemberName};
+use druid_upgrade::etcd::version::Version;
 use jiff::Timestamp;
 use tokio::task::JoinHandle;
 use tokio::time::MissedTickBehavior;
+
+use crate::logic::oracle::gaps::Window;
+use crate::logic::report::{Lane, LeaderSince, Span, UpDown};
 
 /// The polling interval.
 const PERIOD: Duration = Duration::from_millis(100);

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use druid_core::sidecar::maintenance::{DefragmentRequest, LeaseAnnotation as _};
+use druid_sidecar_core::maintenance::{DefragmentRequest, LeaseAnnotation as _};
 use tokio::time::{Instant, sleep};
 
 use crate::api_server::ApiServer;

@@ -2,12 +2,12 @@
 
 use std::time::{Duration, Instant};
 
-use druid_core::etcd::member::MemberId;
-use druid_core::sidecar::initialize::{Action, LeaseInstruction};
-use druid_core::sidecar::membership::{Listed, PeerState};
-use druid_core::sidecar::metrics::Work;
-use druid_core::sidecar::shared::{Shared, Sharing, VolumeRecord};
 use druid_etcd::{Client, Kind};
+use druid_sidecar_core::initialize::{Action, LeaseInstruction};
+use druid_sidecar_core::membership::{Listed, PeerState};
+use druid_sidecar_core::metrics::Work;
+use druid_sidecar_core::shared::{Shared, Sharing, VolumeRecord};
+use druid_upgrade::etcd::member::MemberId;
 
 use super::{InitError, Parts};
 use crate::members::{Addresses, Found, LIVENESS_TIMEOUT, Retries};

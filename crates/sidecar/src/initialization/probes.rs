@@ -3,17 +3,17 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use druid_core::backup::history::History;
-use druid_core::etcd::Revision;
-use druid_core::etcd::data_dir::ClusterId;
-use druid_core::etcd::member::MemberId;
-use druid_core::sidecar::discovery::{LastRun, Response, Search};
-use druid_core::sidecar::history::{self, PeerHistory, others};
-use druid_core::sidecar::initialize::{Cluster, Data, OnDemand, StartInputs, Store};
-use druid_core::sidecar::membership::{PeerState, member_status};
-use druid_core::sidecar::recovery::MemberData;
-use druid_core::sidecar::set_back::PeerData;
+use druid_backup_core::history::History;
 use druid_etcd::data_dir::inspect::MembershipHistory;
+use druid_etcd_format::Revision;
+use druid_etcd_format::data_dir::ClusterId;
+use druid_sidecar_core::discovery::{LastRun, Response, Search};
+use druid_sidecar_core::history::{self, PeerHistory, others};
+use druid_sidecar_core::initialize::{Cluster, Data, OnDemand, StartInputs, Store};
+use druid_sidecar_core::membership::{PeerState, member_status};
+use druid_sidecar_core::recovery::MemberData;
+use druid_sidecar_core::set_back::PeerData;
+use druid_upgrade::etcd::member::MemberId;
 use tokio::task::JoinSet;
 
 use super::join::addresses;

@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Mutex, PoisonError};
 
 use druid_common::web::serve::{self, ServerResponse, Service};
-use druid_core::sidecar::maintenance::{DefragmentRequest, LeaseAnnotation as _};
-use druid_core::sidecar::recovery::{Instruction, Order, OrderProgress};
+use druid_sidecar_core::maintenance::{DefragmentRequest, LeaseAnnotation as _};
+use druid_sidecar_core::recovery::{Instruction, Order, OrderProgress};
 use http::{Method, Request, StatusCode};
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;

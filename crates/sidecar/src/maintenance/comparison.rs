@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use druid_core::etcd::cluster::Hashes;
-use druid_core::sidecar::maintenance::comparison::{Groups, Reading};
 use druid_etcd::compare::hashes;
+use druid_sidecar_core::maintenance::comparison::{Groups, Reading};
+use druid_upgrade::etcd::cluster::Hashes;
 
 use crate::defragment::healthy_cluster;
 use crate::delegate::Delegate;

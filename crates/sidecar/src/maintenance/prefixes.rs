@@ -1,7 +1,7 @@
 //! Runs the scan of the key prefixes on one member.
 
-use druid_core::sidecar::maintenance::prefixes::{OPEN_END, PrefixUsage, Scan};
 use druid_etcd::{Client, Error, Keys, RangeOptions};
+use druid_sidecar_core::maintenance::prefixes::{OPEN_END, PrefixUsage, Scan};
 
 use super::REQUEST_TIMEOUT;
 

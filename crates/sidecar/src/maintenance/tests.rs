@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use druid_core::sidecar::maintenance::comparison::Groups;
 use druid_etcd::{Keys, Tls};
+use druid_sidecar_core::maintenance::comparison::Groups;
 use serde_json::json;
 use test_support::etcd::{Cluster, Release, alter_database};
 

@@ -14,13 +14,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use std::{fs, io};
 
-use druid_core::etcd::Revision;
-use druid_core::etcd::size::read_allowance;
-use druid_core::sidecar::initialize::{Data, Probe};
-use druid_core::sidecar::yaml;
 use druid_etcd::Endpoint;
 use druid_etcd::data_dir::DataDir;
 use druid_etcd::data_dir::inspect::Inspection;
+use druid_etcd_format::Revision;
+use druid_sidecar_core::initialize::{Data, Probe};
+use druid_sidecar_core::yaml;
+use druid_upgrade::etcd::size::read_allowance;
 use serde_json::Value;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use druid_core::duration::GoDuration;
+use druid_util::duration::GoDuration;
 
 const AFTER: &str = "\
 Flags may have one dash or two.

@@ -10,8 +10,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 
 use druid_common::os;
-use druid_core::sidecar::marker::End;
 use druid_etcd::shim::Shim;
+use druid_sidecar_core::marker::End;
 use nix::errno::Errno;
 use nix::sys::signal::{Signal, kill};
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};

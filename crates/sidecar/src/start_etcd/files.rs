@@ -5,8 +5,8 @@ use std::io::{self, ErrorKind, Write as _};
 use std::path::{Path, PathBuf};
 
 use druid_common::files::make_private;
-use druid_core::sidecar::marker::Signal;
-use druid_core::sidecar::{fence, set_back};
+use druid_sidecar_core::marker::Signal;
+use druid_sidecar_core::{fence, set_back};
 use thiserror::Error;
 
 use super::Args;

@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 
 use druid_common::text::place_in_yaml;
-use druid_core::sidecar::config::MountedConfig;
 use druid_etcd::shutdown::enable_disconnected_gateway;
+use druid_sidecar_core::config::MountedConfig;
 use serde_json::{Value, json};
 use thiserror::Error;
 

@@ -1,12 +1,12 @@
-//! Stops etcd in the order that [`druid_core::sidecar::shutdown`] describes. Every step is bounded, and a step that
+//! Stops etcd in the order that [`druid_sidecar_core::shutdown`] describes. Every step is bounded, and a step that
 //! fails is skipped, because kubelet kills etcd at the end of the pod's grace period.
 
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
-use druid_core::sidecar::shutdown::{Candidate, SERVICE_REMOVAL_TIME, TRANSFER_TIMEOUT, successor};
 use druid_etcd::Member;
 use druid_etcd::shutdown::IdleConnection;
+use druid_sidecar_core::shutdown::{Candidate, SERVICE_REMOVAL_TIME, TRANSFER_TIMEOUT, successor};
 use nix::sys::signal::Signal;
 use thiserror::Error;
 use tokio::time::{sleep, timeout};

@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use druid_common::web::{HttpClient, HttpError, HttpResponse, Trust};
-use druid_core::sidecar::handshake::{self, Handshake, Next, Status};
-use druid_core::sidecar::initialize::Mode;
-use druid_core::sidecar::marker;
+use druid_sidecar_core::handshake::{self, Handshake, Next, Status};
+use druid_sidecar_core::initialize::Mode;
+use druid_sidecar_core::marker;
 use http::StatusCode;
 
 use super::Args;

@@ -4,7 +4,7 @@ use std::io::{self, BufRead as _, BufReader, PipeWriter, Read, Write};
 use std::thread;
 use std::time::Duration;
 
-use druid_core::sidecar::set_back::is_missing_entry_panic;
+use druid_sidecar_core::set_back::is_missing_entry_panic;
 use tokio::sync::oneshot;
 
 /// A longer line is passed on in pieces.

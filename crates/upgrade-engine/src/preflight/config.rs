@@ -7,7 +7,7 @@ mod systemd;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use druid_core::upgrade::config_keys::Config;
+use druid_upgrade::config_keys::Config;
 use serde_json::Value;
 use thiserror::Error;
 

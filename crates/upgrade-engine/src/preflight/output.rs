@@ -1,14 +1,14 @@
 //! Renders the preflight report as text or JSON.
 
 use comfy_table::{Table, presets};
-use druid_core::etcd::cluster::{Answer, ClusterState};
-use druid_core::etcd::version::Version;
-use druid_core::lines::{Line, Lines};
-use druid_core::problem::Diagnostic as _;
-use druid_core::problem::Problem;
-use druid_core::upgrade::member_files::repairs;
-use druid_core::upgrade::preflight::{Preflight, PreflightVerdict};
-use druid_core::upgrade::refusal::Refusal;
+use druid_upgrade::etcd::cluster::{Answer, ClusterState};
+use druid_upgrade::etcd::version::Version;
+use druid_upgrade::member_files::repairs;
+use druid_upgrade::preflight::{Preflight, PreflightVerdict};
+use druid_upgrade::problem::Diagnostic as _;
+use druid_upgrade::problem::Problem;
+use druid_upgrade::refusal::Refusal;
+use druid_util::lines::{Line, Lines};
 use serde::Serialize;
 
 #[derive(Debug, Serialize)]

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::Command;
 
-use druid_core::etcd::version::Minor;
-use druid_core::upgrade::{config_keys, flags};
+use druid_upgrade::etcd::version::Minor;
+use druid_upgrade::{config_keys, flags};
 
 use super::*;
 

@@ -5,9 +5,9 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use druid_core::api::names;
-use druid_core::operator::etcds::{BASE, NEXT};
-use druid_core::upgrade::StatusPhase;
+use druid_api::names;
+use druid_operator_core::etcds::{BASE, NEXT};
+use druid_operator_core::upgrade_summary::StatusPhase;
 use serde_json::{Value, json};
 
 use super::DruidArg;

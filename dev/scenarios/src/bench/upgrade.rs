@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 use std::time::Duration;
 
-use druid_core::rehearse::report::{Pass, Report, Roll};
-use druid_core::upgrade::WaitReason;
+use druid_rehearse::logic::report::{Pass, Report, Roll};
+use druid_upgrade::WaitReason;
 use serde::Serialize;
 use xtask::{command, etcd};
 
@@ -315,7 +315,7 @@ mod tests {
 
     #[test]
     fn only_measured_figures_of_a_passed_run_are_shown() {
-        let reports = xtask::root().join("core/tests/golden");
+        let reports = xtask::root().join("crates/rehearse/tests/golden");
         let run = |program| measure(&mut Command::new(program), &reports, Cache::Cold);
         assert!(run("false").is_err());
         let measured = Measured {

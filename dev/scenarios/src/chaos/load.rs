@@ -7,7 +7,7 @@ use std::process::{Child, ChildStdin, Command, Stdio};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, TryRecvError, channel};
 use std::time::Duration;
 
-use druid_core::rehearse::demo::{Account, LoadRequest, LoadResponse};
+use druid_rehearse::logic::demo::{Account, LoadRequest, LoadResponse};
 use jiff::Timestamp;
 
 use super::environment::{Environment, MEMBERS};

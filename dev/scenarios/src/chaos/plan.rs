@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use druid_core::rehearse::oracle::next_random;
+use druid_rehearse::logic::oracle::next_random;
 
 /// A fault to inject. `member` is taken modulo the cluster size at injection time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

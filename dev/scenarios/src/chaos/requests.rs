@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-use druid_core::api::names::ACKNOWLEDGE_HALT;
+use druid_api::names::ACKNOWLEDGE_HALT;
 use serde_json::{Value, json};
 use testbed::image::RELEASES;
 

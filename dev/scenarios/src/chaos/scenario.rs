@@ -3,7 +3,7 @@
 use std::error::Error;
 use std::time::Instant;
 
-use druid_core::api::names::CONFIRM_RECOVERY;
+use druid_api::names::CONFIRM_RECOVERY;
 use serde::Serialize;
 use serde_json::json;
 use testbed::cluster::{Partition, Worker};

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use druid_core::rehearse::demo::Account;
+use druid_rehearse::logic::demo::Account;
 
 use super::observed::TaskResult;
 use super::plan::{Fault, Nodes, Plan, Roll};
@@ -217,7 +217,7 @@ fn task(task: &TaskResult) -> Option<Finding> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use druid_core::rehearse::report::HashKv;
+    use druid_rehearse::logic::report::HashKv;
 
     fn plan() -> Plan {
         Plan::new(1, EVERY_KIND, Nodes::One)

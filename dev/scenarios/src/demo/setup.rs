@@ -5,8 +5,8 @@ use std::error::Error;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use druid_core::etcd::version::Version;
-use druid_core::operator::render::BUCKETS;
+use druid_operator_core::render::BUCKETS;
+use druid_upgrade::etcd::version::Version;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 use testbed::install::{self, Images, Installed, Installer};

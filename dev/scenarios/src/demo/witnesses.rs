@@ -8,10 +8,10 @@ use std::process::{Child, ChildStdin, Command, Stdio};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::time::{Duration, Instant};
 
-use druid_core::api::UpgradeStatus;
-use druid_core::etcd::version::Version;
-use druid_core::rehearse::demo::{LoadRequest, LoadResponse};
-use druid_core::rehearse::report::{LogLine, Pass};
+use druid_api::UpgradeStatus;
+use druid_rehearse::logic::demo::{LoadRequest, LoadResponse};
+use druid_rehearse::logic::report::{LogLine, Pass};
+use druid_upgrade::etcd::version::Version;
 use jiff::Timestamp;
 use serde_json::Value;
 

@@ -2,8 +2,8 @@
 
 use std::fmt::Write as _;
 
-use druid_core::kubectl::{EtcdObject, Progress};
-use druid_core::rehearse::report::{Outcome, Pass, Report, Roll, Seconds};
+use druid_kubectl::logic::{EtcdObject, Progress};
+use druid_rehearse::logic::report::{Outcome, Pass, Report, Roll, Seconds};
 use serde_json::Value;
 
 /// Prefixes a message with the elapsed time.

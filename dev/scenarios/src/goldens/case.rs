@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use druid_core::api::names::CONFIG_CHECKSUM;
-use druid_core::api::{Etcd, EtcdCopyBackupsTask};
-use druid_core::operator::images::ImageVector;
-use druid_core::operator::render::{
+use druid_api::names::CONFIG_CHECKSUM;
+use druid_api::{Etcd, EtcdCopyBackupsTask};
+use druid_operator_core::images::ImageVector;
+use druid_operator_core::render::{
     self, CopySpec, Difference, HostPaths, Provider, Release, RenderInputs, Settings, Spec,
     SpecErrors, deviations,
 };

@@ -7,7 +7,7 @@ use std::process::ExitCode;
 #[derive(Debug, clap::Args)]
 pub struct Goldens {
     /// A directory that contains gate-off, gate-on, gate-off-copy and gate-on-copy [default:
-    /// core/tests/etcd-druid-output]
+    /// crates/operator-core/tests/etcd-druid-output]
     directory: Option<PathBuf>,
 }
 
@@ -16,7 +16,7 @@ pub fn run(options: &Goldens) -> Result<ExitCode, Box<dyn std::error::Error>> {
     let directory = options
         .directory
         .clone()
-        .unwrap_or_else(|| testbed::root().join("core/tests/etcd-druid-output"));
+        .unwrap_or_else(|| testbed::root().join("crates/operator-core/tests/etcd-druid-output"));
     let report = super::compare(&directory)?;
     for found in &report.differences {
         println!("{found}");

@@ -6,14 +6,14 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
-use druid_core::operator::render::deviations;
+use druid_operator_core::render::deviations;
 use serde_json::json;
 use tempfile::TempDir;
 
 use super::*;
 
 fn goldens() -> PathBuf {
-    testbed::root().join("core/tests/etcd-druid-output")
+    testbed::root().join("crates/operator-core/tests/etcd-druid-output")
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! CRDs that behave like etcd-druid's, derived from druid's.
 
-use druid_core::api::own_fields::OWN_FIELDS;
+use druid_api::own_fields::OWN_FIELDS;
 use serde_json::{Value, json};
 
 /// The fields besides [`OWN_FIELDS`] that etcd-druid's CRDs lack, by kind.

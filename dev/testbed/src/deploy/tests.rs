@@ -2,15 +2,15 @@
 
 use std::collections::BTreeSet;
 
-use druid_core::api::{Etcd, names};
-use druid_core::operator::crd_check::{COPY_TASK_CRD, NEEDED};
-use druid_core::operator::images::ImageVector;
-use druid_core::operator::render::{
+use druid_api::{Etcd, names};
+use druid_operator_core::crd_check::{COPY_TASK_CRD, NEEDED};
+use druid_operator_core::images::ImageVector;
+use druid_operator_core::render::{
     BUCKETS, HostPaths, Release, RenderInputs, Settings, Spec, role_rules, stateful_set,
 };
-use druid_core::operator::webhook::certificate::{CONFIGURATION, SECRET};
-use druid_core::operator::webhook::{Component, PATH};
-use druid_core::operator::{Config, Gates};
+use druid_operator_core::webhook::certificate::{CONFIGURATION, SECRET};
+use druid_operator_core::webhook::{Component, PATH};
+use druid_operator_core::{Config, Gates};
 
 use super::monitoring::monitors;
 use super::*;

@@ -4,8 +4,8 @@
 
 use std::time::Duration;
 
-use druid_core::operator::images::ImageVector;
-use druid_core::operator::render::Release;
+use druid_operator_core::images::ImageVector;
+use druid_operator_core::render::Release;
 use serde_json::{Value, json};
 use testbed::cluster::Node;
 use testbed::deploy::{self, Build};

@@ -78,7 +78,7 @@ mod tests {
     fn only_test_binaries_are_found() {
         let target = |kind: &str, test: bool| {
             let message = json!({
-                "manifest_path": "/a/core/Cargo.toml", "executable": "/t/wire-1",
+                "manifest_path": "/a/api/Cargo.toml", "executable": "/t/wire-1",
                 "target": { "kind": [kind], "name": "wire" }, "profile": { "test": test },
             });
             parse(&message.to_string()).map(|binary| binary.target)

@@ -130,7 +130,7 @@ impl Group {
         groups.into_iter().map(group).collect()
     }
 
-    /// Returns a name such as `core lib` or `druid rehearse slow`.
+    /// Returns a name such as `api lib` or `druid rehearse slow`.
     pub(super) fn name(&self) -> String {
         let suffix = match self.kind {
             Kind::Regular | Kind::Manual => "",

@@ -4,8 +4,8 @@ mod benchmark;
 
 use std::time::{Duration, Instant};
 
-use druid_core::operator::etcds::in_place::Patched;
-use druid_core::operator::etcds::ready;
+use druid_operator_core::etcds::in_place::Patched;
+use druid_operator_core::etcds::ready;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
 use nix::sys::signal::Signal;

@@ -133,8 +133,8 @@ fn etcd_druid(ns: &Namespace) {
 
 /// Creates the objects captured from etcd-druid, with druid's images.
 fn set_up(ns: &Namespace) {
-    let directory =
-        Path::new(env!("CARGO_MANIFEST_DIR")).join("../core/tests/etcd-druid-output/gate-on");
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR"))
+        .join("../crates/operator-core/tests/etcd-druid-output/gate-on");
     let directory = directory.join("03-three-replicas");
     let mut objects: Vec<Value> = std::fs::read_dir(directory)
         .unwrap()

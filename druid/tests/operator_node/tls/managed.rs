@@ -67,7 +67,7 @@ pub(crate) fn await_peer_tls(ns: &Namespace, is_enabled: bool) {
         assert_quorum(ns);
         let leases = ns.list("leases");
         let reported = leases.iter().filter_map(|it| {
-            it["metadata"]["annotations"][druid_core::api::names::PEER_TLS_ENABLED].as_str()
+            it["metadata"]["annotations"][druid_api::names::PEER_TLS_ENABLED].as_str()
         });
         let switched = reported.filter(|it| it.parse() == Ok(is_enabled)).count();
         (switched == 3 && ns.etcd("main")["status"]["lastOperation"]["state"] == "Succeeded")

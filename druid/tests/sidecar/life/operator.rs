@@ -1,6 +1,6 @@
 //! Simulates the operator: scale-out, scale-in, and recovery through orders in the member Leases.
 
-use druid_core::sidecar::recovery::{Instruction, MemberData, Order, OrderProgress, Report};
+use druid_sidecar_core::recovery::{Instruction, MemberData, Order, OrderProgress, Report};
 
 use super::cluster::TestCluster;
 

@@ -4,7 +4,7 @@ use std::fs;
 use std::process::Command;
 use std::time::Duration;
 
-use druid_core::sidecar::recovery::test_restore::PARTIAL;
+use druid_sidecar_core::recovery::test_restore::PARTIAL;
 use test_support::etcd::Release;
 use test_support::etcd_gateway as gateway;
 use test_support::sidecar::Pods;

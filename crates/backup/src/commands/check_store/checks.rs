@@ -6,8 +6,8 @@ use std::io::{Read as _, Write as _};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use druid_core::backup::versions::Versioning;
-use druid_core::quantity::format_bytes;
+use druid_backup_core::versions::Versioning;
+use druid_util::quantity::format_bytes;
 use jiff::Timestamp;
 use rand::rngs::SmallRng;
 use rand::{RngCore as _, SeedableRng as _};

@@ -2,9 +2,9 @@
 
 use std::fmt;
 
+use druid_backup_core::names::Key;
 use druid_common::units;
-use druid_core::backup::names::Key;
-use druid_core::lines::Lines;
+use druid_util::lines::Lines;
 use serde::{Serialize, Serializer};
 
 #[derive(Debug, Default, Serialize)]

@@ -1,15 +1,15 @@
-//! Executes the plan of [`druid_core::backup::copying`]: the manifest, then the timeline records, then the snapshots.
+//! Executes the plan of [`druid_backup_core::copying`]: the manifest, then the timeline records, then the snapshots.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use druid_backup_core::copied::{Manifest, Number};
+use druid_backup_core::copying::{self, Copy, DestinationInUse, Limits, Plan, Stores};
+use druid_backup_core::encryption::plaintext_in_newest_chain;
+use druid_backup_core::listing::Listing;
+use druid_backup_core::names::Key;
+use druid_backup_core::timeline::Timeline;
 use druid_common::{clock, units};
-use druid_core::backup::copied::{Manifest, Number};
-use druid_core::backup::copying::{self, Copy, DestinationInUse, Limits, Plan, Stores};
-use druid_core::backup::encryption::plaintext_in_newest_chain;
-use druid_core::backup::listing::Listing;
-use druid_core::backup::names::Key;
-use druid_core::backup::timeline::Timeline;
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 

@@ -3,9 +3,9 @@
 
 use std::io::{self, Write};
 
+use druid_backup_core::changes::{AssessedBurst, Entry, Operation, Summary};
 use druid_common::{output, units};
-use druid_core::backup::changes::{AssessedBurst, Entry, Operation, Summary};
-use druid_core::lines::{Line, Lines};
+use druid_util::lines::{Line, Lines};
 
 use crate::commands::output::Format;
 

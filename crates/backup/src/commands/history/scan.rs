@@ -3,12 +3,12 @@
 use std::io::{self, Write};
 use std::os::unix::ffi::OsStrExt as _;
 
-use druid_core::backup::changes::{
+use druid_backup_core::changes::{
     Bursts, Entry, Filter, Note, Operation, Slice, Summary, Walk, unescape,
 };
-use druid_core::backup::inventory::disagreements;
-use druid_core::backup::listing::Listing;
-use druid_core::backup::restorable::ReadSoFar;
+use druid_backup_core::inventory::disagreements;
+use druid_backup_core::listing::Listing;
+use druid_backup_core::restorable::ReadSoFar;
 use tokio::runtime::Handle;
 
 use super::print::Printer;

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use druid_backup_core::listing::{Listing, Object};
 use druid_common::units;
-use druid_core::backup::listing::{Listing, Object};
-use druid_core::lines::Lines;
+use druid_util::lines::Lines;
 use jiff::Timestamp;
 use serde::Serialize;
 use tokio::task::JoinSet;

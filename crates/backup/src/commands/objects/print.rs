@@ -4,8 +4,8 @@
 use std::io::{self, BufWriter, Write as _};
 
 use druid_common::output::Stdout;
-use druid_core::lines::{Line, escape_json};
 use druid_objects::{ObjectKey, to_yaml};
+use druid_util::lines::{Line, escape_json};
 use serde_json::Value;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]

@@ -5,7 +5,7 @@ use std::num::{NonZeroU32, NonZeroU64};
 use std::path::{Path, PathBuf};
 
 use clap::ArgAction::Set;
-use druid_core::backup::raft_index::MAX_START;
+use druid_backup_core::raft_index::MAX_START;
 
 use super::target::TargetArgs;
 use crate::commands::output::Format;

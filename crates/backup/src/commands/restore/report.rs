@@ -2,9 +2,9 @@
 
 use std::path::{Path, PathBuf};
 
+use druid_backup_core::timeline::{REVISION_BUMP, TimelineId};
 use druid_common::units;
-use druid_core::backup::timeline::{REVISION_BUMP, TimelineId};
-use druid_core::lines::Lines;
+use druid_util::lines::Lines;
 use jiff::Timestamp;
 use serde::Serialize;
 

@@ -1,9 +1,9 @@
 //! The flags that select a point in the history of a backup store.
 
+use druid_backup_core::point::Target;
+use druid_backup_core::timeline::TimelineSelector;
 use druid_common::text::time;
-use druid_core::backup::point::Target;
-use druid_core::backup::timeline::TimelineSelector;
-use druid_core::etcd::Revision;
+use druid_etcd_format::Revision;
 use jiff::Timestamp;
 
 #[derive(Clone, Debug, clap::Args)]

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use druid_core::backup::listing::Object;
-use druid_core::backup::snapshotter::{Answer, Denial, Health};
-use druid_core::backup::timeline::Standing;
-use druid_core::lines::Line;
+use druid_backup_core::listing::Object;
+use druid_backup_core::snapshotter::{Answer, Denial, Health};
+use druid_backup_core::timeline::Standing;
 use druid_etcd::Client;
+use druid_util::lines::Line;
 use serde::Serialize;
 use tokio::sync::broadcast;
 

@@ -5,8 +5,8 @@ use std::io::{self, Write};
 use std::os::fd::AsFd as _;
 use std::time::Duration;
 
-use druid_core::etcd::snapshot_file::{SnapshotDamage, Trailer};
 use druid_etcd::{Client, Snapshot};
+use druid_etcd_format::snapshot_file::{SnapshotDamage, Trailer};
 use tokio::runtime::Handle;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;

@@ -1,8 +1,8 @@
 //! Draws the timelines of a store, and their restorable ranges on a common time axis.
 
-use druid_core::backup::inventory::{Restore, TimelineSummary};
-use druid_core::backup::point::Range;
-use druid_core::lines::Lines;
+use druid_backup_core::inventory::{Restore, TimelineSummary};
+use druid_backup_core::point::Range;
+use druid_util::lines::Lines;
 
 /// The width of the time axis, in characters.
 const AXIS_WIDTH: i64 = 24;

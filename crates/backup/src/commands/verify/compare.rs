@@ -4,9 +4,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::ArgAction;
-use druid_core::api::VerificationResult;
-use druid_core::backup::listing::Listing;
-use druid_core::backup::verification::{Cause, ScratchBudget, Verdict};
+use druid_api::VerificationResult;
+use druid_backup_core::listing::Listing;
+use druid_backup_core::verification::{Cause, ScratchBudget, Verdict};
 use druid_etcd::etcdctl::{self, LoginArgs, SettingsError};
 use druid_etcd::{self as etcd, Client, Endpoint, Tls, TlsError};
 use thiserror::Error;

@@ -1,6 +1,6 @@
 //! Overlapping, late and misdated snapshots are judged by their content.
 
-use druid_core::backup::restorable::predict;
+use druid_backup_core::restorable::predict;
 
 use super::*;
 

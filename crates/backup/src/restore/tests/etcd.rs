@@ -3,10 +3,10 @@
 
 use std::time::Duration;
 
-use druid_core::backup::snapshotter::Answer;
-use druid_core::etcd::data_dir::InitialCluster;
+use druid_backup_core::snapshotter::Answer;
 use druid_etcd::data_dir::DataDir;
 use druid_etcd::{Client, HashKv, Keys, Kind, Login, RangeOptions};
+use druid_etcd_format::data_dir::InitialCluster;
 
 use super::super::data_dir::{RestoreOptions, Restored, restore};
 use super::*;

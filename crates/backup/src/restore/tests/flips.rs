@@ -2,8 +2,8 @@
 
 use std::io::Read as _;
 
-use druid_core::backup::codec::Codec;
-use druid_core::backup::inventory::{self, Read};
+use druid_backup_core::codec::Codec;
+use druid_backup_core::inventory::{self, Read};
 
 use super::*;
 use crate::codec::unpack;

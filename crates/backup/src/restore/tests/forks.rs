@@ -2,12 +2,12 @@
 
 use std::sync::atomic::Ordering;
 
-use druid_core::backup::point::Cause;
-use druid_core::backup::point::fork::ForkRefusal;
-use druid_core::backup::timeline::{REVISION_BUMP, Reason, TimelineId};
-use druid_core::etcd::data_dir::{Identity, InitialCluster};
+use druid_backup_core::point::Cause;
+use druid_backup_core::point::fork::ForkRefusal;
+use druid_backup_core::timeline::{REVISION_BUMP, Reason, TimelineId};
 use druid_etcd::data_dir::DataDir;
 use druid_etcd::{Keys, Kind, Kv};
+use druid_etcd_format::data_dir::{Identity, InitialCluster};
 use test_support::etcd::Release;
 
 use super::super::data_dir::{RestoreOptions, restore};

@@ -1,9 +1,9 @@
 //! A single etcd member that is backed up to a [`Fixture`] or restored from it.
 
-use druid_core::backup::snapshotter::Answer;
-use druid_core::etcd::data_dir::{Identity, InitialCluster};
+use druid_backup_core::snapshotter::Answer;
 use druid_etcd::data_dir::DataDir;
 use druid_etcd::{Client, Keys, Kv, RangeOptions};
+use druid_etcd_format::data_dir::{Identity, InitialCluster};
 use test_support::etcd::{Cluster, Release};
 use tokio::task::JoinHandle;
 

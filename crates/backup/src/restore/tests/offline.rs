@@ -6,13 +6,13 @@ use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use druid_backup_core::delta::{Change, Decoder, Encoder, Event};
+use druid_backup_core::replay::{LiveRowScan, Plan, Replay, SelectingSink};
 use druid_common::files::read_at::FileAt;
-use druid_core::backup::delta::{Change, Decoder, Encoder, Event};
-use druid_core::backup::replay::{LiveRowScan, Plan, Replay, SelectingSink};
-use druid_core::etcd::Revision;
-use druid_core::etcd::bolt::{PageSize, Writer, length, walk};
-use druid_core::etcd::mvcc::{KeyValue, RowKey};
 use druid_etcd::{Client, Keys};
+use druid_etcd_format::Revision;
+use druid_etcd_format::bolt::{PageSize, Writer, length, walk};
+use druid_etcd_format::mvcc::{KeyValue, RowKey};
 use jiff::Timestamp;
 
 use test_support::etcd::{Cluster, Release};
@@ -267,10 +267,10 @@ async fn rewritten_database_is_no_larger_than_a_defragmented_one() {
 }
 
 /// Writes a compacted database for the same member.
-fn compact(database: &FileAt, writer: &mut Writer) -> druid_core::backup::replay::Report {
+fn compact(database: &FileAt, writer: &mut Writer) -> druid_backup_core::replay::Report {
     let plan = Plan {
         members: rows(database, "members"),
-        consistent_index: druid_core::backup::database::consistent_index(database).unwrap(),
+        consistent_index: druid_backup_core::database::consistent_index(database).unwrap(),
         ..Plan::nobody().compacted(None)
     };
     let mut scan = LiveRowScan::new(plan.retained).unwrap();

@@ -3,7 +3,7 @@
 use std::cell::{Cell, RefCell};
 use std::io;
 
-use druid_core::backup::timeline::Reason;
+use druid_backup_core::timeline::Reason;
 
 use super::super::fork;
 use super::super::progress::{Observer, Progress};

@@ -2,9 +2,9 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use druid_backup_core::names::Kind;
+use druid_backup_core::restorable::Refusal;
 use druid_common::clock;
-use druid_core::backup::names::Kind;
-use druid_core::backup::restorable::Refusal;
 use druid_etcd::{Keys, Kv};
 use rand::rngs::SmallRng;
 use rand::seq::IteratorRandom as _;

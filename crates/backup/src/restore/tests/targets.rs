@@ -1,7 +1,7 @@
 //! Restores to a revision or a time. Unless a test sets its own timestamps, revision N was written at second 10 N.
 
-use druid_core::backup::point::{Cause, Landmark, TimeWarning};
-use druid_core::backup::restorable::Refusal;
+use druid_backup_core::point::{Cause, Landmark, TimeWarning};
+use druid_backup_core::restorable::Refusal;
 
 use super::*;
 

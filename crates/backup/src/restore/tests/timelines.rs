@@ -1,7 +1,7 @@
 //! Snapshot compaction in a store with two timelines.
 
+use druid_backup_core::timeline::{Author, Placement, Reason, TimelineId};
 use druid_common::clock;
-use druid_core::backup::timeline::{Author, Placement, Reason, TimelineId};
 
 use super::*;
 use crate::timelines::write_record;

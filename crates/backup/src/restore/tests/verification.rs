@@ -4,12 +4,12 @@ use std::path::Path;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use druid_core::api::VerificationResult;
-use druid_core::backup::snapshotter::Answer;
-use druid_core::backup::verification::{Cause, ScratchBudget, Verdict};
-use druid_core::etcd::data_dir::InitialCluster;
+use druid_api::VerificationResult;
+use druid_backup_core::snapshotter::Answer;
+use druid_backup_core::verification::{Cause, ScratchBudget, Verdict};
 use druid_etcd::data_dir::DataDir;
 use druid_etcd::{Client, Keys};
+use druid_etcd_format::data_dir::InitialCluster;
 
 use super::super::data_dir::{RestoreOptions, restore};
 use super::super::verification::RestoreTest;

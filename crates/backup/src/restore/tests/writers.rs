@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use druid_core::backup::snapshotter::{Answer, Denial};
-use druid_core::etcd::data_dir::InitialCluster;
+use druid_backup_core::snapshotter::{Answer, Denial};
 use druid_etcd::data_dir::DataDir;
 use druid_etcd::{Client, Keys};
+use druid_etcd_format::data_dir::InitialCluster;
 use jiff::SignedDuration;
 use tokio::task::JoinHandle;
 

@@ -3,15 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use druid_backup_core::auth::AuthState;
+use druid_backup_core::history::History;
+use druid_backup_core::names::Key;
+use druid_backup_core::snapshotter::{Event, FullSnapshotReason, StoreView};
+use druid_backup_core::timeline::{Standing, TimelineId};
+use druid_backup_core::writer::audit::{self, Verdict};
+use druid_backup_core::writer::locate::Cluster;
+use druid_backup_core::writer::spot_check::{SpotCheck, listing_interval};
 use druid_common::clock::now;
-use druid_core::backup::auth::AuthState;
-use druid_core::backup::history::History;
-use druid_core::backup::names::Key;
-use druid_core::backup::snapshotter::{Event, FullSnapshotReason, StoreView};
-use druid_core::backup::timeline::{Standing, TimelineId};
-use druid_core::backup::writer::audit::{self, Verdict};
-use druid_core::backup::writer::locate::Cluster;
-use druid_core::backup::writer::spot_check::{SpotCheck, listing_interval};
 use tokio::time::Instant;
 
 use super::super::Notice;

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use druid_common::text;
-use druid_core::text::boolean;
+use druid_util::text::boolean;
 
 use super::endpoint::{alibaba_region, with_scheme};
 use super::oss_account::OssAccount;

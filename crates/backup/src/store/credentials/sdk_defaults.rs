@@ -6,7 +6,7 @@
 use std::path::PathBuf;
 
 use druid_common::text;
-use druid_core::text::boolean;
+use druid_util::text::boolean;
 use ini::Ini;
 
 use super::endpoint::{alibaba_region, with_scheme};

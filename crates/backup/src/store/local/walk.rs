@@ -6,8 +6,8 @@ use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
-use druid_core::backup::names::Name;
-use druid_core::backup::timeline;
+use druid_backup_core::names::Name;
+use druid_backup_core::timeline;
 
 use super::{is_upload, listed, of_io};
 use crate::store::{ErrorKind, Listed};

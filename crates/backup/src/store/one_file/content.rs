@@ -6,13 +6,13 @@ use std::io::{self, Read, Seek as _, Write as _};
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
+use druid_backup_core::codec::{Codec, HEAD, Magic, extraction_command, sniff};
 use druid_common::files::read_at::FileAt;
-use druid_core::backup::codec::{Codec, HEAD, Magic, extraction_command, sniff};
-use druid_core::etcd::Revision;
-use druid_core::etcd::bolt::{ReadAt, Reader, WalkError};
-use druid_core::etcd::mvcc::{RowKey, bucket, compaction_mark};
-use druid_core::etcd::snapshot_file::{Database, Extent};
-use druid_core::sha256::Sha256;
+use druid_etcd_format::Revision;
+use druid_etcd_format::bolt::{ReadAt, Reader, WalkError};
+use druid_etcd_format::mvcc::{RowKey, bucket, compaction_mark};
+use druid_etcd_format::snapshot_file::{Database, Extent};
+use druid_util::sha256::Sha256;
 use thiserror::Error;
 
 use crate::codec::{Limit, unpack};

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use druid_core::lines::excerpt;
+use druid_util::lines::excerpt;
 use http::{Response, Uri};
 use jiff::fmt::rfc2822;
 use jiff::{SignedDuration, Timestamp};

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use druid_backup_core::leftovers::MAX_UPLOAD_DURATION;
+use druid_backup_core::names::Name;
+use druid_backup_core::versions::Versioning;
 use druid_common::clock;
-use druid_core::backup::leftovers::MAX_UPLOAD_DURATION;
-use druid_core::backup::names::Name;
-use druid_core::backup::versions::Versioning;
 use http::Method;
 use jiff::Timestamp;
 use serde::Deserialize;

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::fmt::{Debug, Display};
 
 use bytes::Bytes;
-use druid_core::backup::versions::Versioning;
-use druid_core::lines::excerpt;
+use druid_backup_core::versions::Versioning;
+use druid_util::lines::excerpt;
 use http::Method;
 use jiff::Timestamp;
 use jiff::fmt::rfc2822;

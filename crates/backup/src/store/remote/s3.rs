@@ -1,7 +1,7 @@
 //! The S3 API, which ECS, OCS and OSS implement too.
 //!
 //! Buckets are listed with versions. Reads and deletions address the oldest version: see
-//! [`druid_core::backup::versions`]. If the server or the permissions do not allow that, the current objects are used.
+//! [`druid_backup_core::versions`]. If the server or the permissions do not allow that, the current objects are used.
 
 mod address;
 mod listing;
@@ -12,7 +12,7 @@ use std::time::Instant;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
-use druid_core::backup::versions::Versioning;
+use druid_backup_core::versions::Versioning;
 use http::Method;
 
 use self::address::Address;

@@ -13,7 +13,7 @@ use crate::store::location::Location;
 use crate::store::read::{ObjectReader, store_error};
 use crate::store::timeouts::Timeouts;
 use crate::store::{Body, ErrorKind, Piece, Store, StoreError};
-use druid_core::backoff::Backoff;
+use druid_util::backoff::Backoff;
 use test_support::etcd::until_async;
 use test_support::stores::proxy::{Act, Proxy};
 use test_support::stores::{S3_SECRET, S3Server};

@@ -3,9 +3,9 @@
 use std::num::NonZeroUsize;
 use std::time::Duration;
 
+use druid_backup_core::leftovers::Parts;
+use druid_backup_core::retention::{FullSnapshotPolicy, Policy};
 use druid_common::clock;
-use druid_core::backup::leftovers::Parts;
-use druid_core::backup::retention::{FullSnapshotPolicy, Policy};
 use jiff::{SignedDuration, Timestamp, Unit};
 
 use super::{body, noise, s3};

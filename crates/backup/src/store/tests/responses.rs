@@ -6,7 +6,7 @@ mod policies;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use druid_core::backup::access::Access;
+use druid_backup_core::access::Access;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinHandle;
@@ -17,7 +17,7 @@ use crate::store::credentials::Env;
 use crate::store::flags::{Provider, StoreFlags};
 use crate::store::location::{Location, OpenError};
 use crate::store::timeouts::Timeouts;
-use druid_core::backoff::Backoff;
+use druid_util::backoff::Backoff;
 
 /// A response: status, additional headers and body.
 type Reply = (&'static str, String, String);

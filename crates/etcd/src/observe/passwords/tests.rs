@@ -1,7 +1,7 @@
 //! The evidence for allowing a change between 3.4 and 3.5 with authentication, if and only if no user has a password.
 
-use druid_core::etcd::version::Minor;
-use druid_core::sidecar::auth::AuthStep;
+use druid_sidecar_core::auth::AuthStep;
+use druid_upgrade::etcd::version::Minor;
 use prost::Message;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 use tempfile::TempDir;

@@ -1,6 +1,6 @@
 //! Tests of the lifecycle of compaction Jobs.
 
-use druid_core::api::{Etcd, EtcdOpsTask};
+use druid_api::{Etcd, EtcdOpsTask};
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::ConfigMap;
 use serde_json::{Value, json};

@@ -3,10 +3,10 @@
 use std::time::{Duration, Instant};
 
 use druid_common::clock::now;
-use druid_core::backoff::Backoff;
-use druid_core::operator::Config;
-use druid_core::operator::compaction::Limits;
-use druid_core::operator::config::Compaction;
+use druid_operator_core::Config;
+use druid_operator_core::compaction::Limits;
+use druid_operator_core::config::Compaction;
+use druid_util::backoff::Backoff;
 use jiff::SignedDuration;
 use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::api::apps::v1::StatefulSet;
@@ -275,8 +275,7 @@ impl TestNamespace {
 
     /// Waits until the condition has this reason, and returns the condition.
     pub(crate) async fn await_condition(&self, etcd: &str, reason: &str) -> Value {
-        let found =
-            self.when::<druid_core::api::Etcd>(etcd, |it| condition(it)["reason"] == reason);
+        let found = self.when::<druid_api::Etcd>(etcd, |it| condition(it)["reason"] == reason);
         condition(&found.await)
     }
 }

@@ -2,10 +2,10 @@
 //! the operator may not reach the members, and no password may pass through a Lease.
 
 use druid_common::web::certificates::{key, provider};
-use druid_core::etcd::cluster::{Answered, PreflightReads, Switch};
-use druid_core::operator::render::{SecretKey, owner_labels};
-use druid_core::sidecar::auth::{AuthReport, Password};
-use druid_core::upgrade::auth::{changes_password_format, warning};
+use druid_operator_core::render::{SecretKey, owner_labels};
+use druid_sidecar_core::auth::{AuthReport, Password};
+use druid_upgrade::auth::{changes_password_format, warning};
+use druid_upgrade::etcd::cluster::{Answered, PreflightReads, Switch};
 use k8s_openapi::api::core::v1::Secret;
 use kube::api::{ObjectMeta, PostParams};
 use kube::{Api, ResourceExt as _};

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use druid_core::etcd::cluster::Process;
-use druid_core::etcd::member::MemberName;
-use druid_core::operator::etcds::{needs_spec_now, stranded};
+use druid_operator_core::etcds::{needs_spec_now, stranded};
+use druid_upgrade::etcd::cluster::Process;
+use druid_upgrade::etcd::member::MemberName;
 use kube::ResourceExt as _;
 
 use crate::etcds::error::ReconcileError;

@@ -1,6 +1,6 @@
 //! Changes the disruption budget outside the sync of the Etcd's objects.
 
-use druid_core::operator::etcds::in_place::budget;
+use druid_operator_core::etcds::in_place::budget;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use kube::api::ApiResource;
 use serde_json::json;

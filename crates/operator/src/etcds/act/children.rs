@@ -2,10 +2,10 @@
 //!
 //! An object with another owner is not changed.
 
-use druid_core::operator::render::{
+use druid_operator_core::render::{
     Difference, Identity, Objects, applicable, before_apply, check_ownership, stored,
 };
-use druid_core::operator::status::operation::{Code, Component, Failure};
+use druid_operator_core::status::operation::{Code, Component, Failure};
 use futures_util::future::join_all;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::coordination::v1::Lease;
@@ -283,8 +283,8 @@ fn drift(rendered: Value, existing: &DynamicObject) -> Result<Drift, serde_json:
 
 #[cfg(test)]
 mod tests {
-    use druid_core::operator::images::ImageVector;
-    use druid_core::operator::render::{
+    use druid_operator_core::images::ImageVector;
+    use druid_operator_core::render::{
         HostPaths, Release, RenderInputs, Settings, Spec, objects, owner_labels,
     };
     use kube::Client;

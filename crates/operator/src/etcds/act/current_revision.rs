@@ -1,10 +1,10 @@
-//! Switches the update strategy for [`druid_core::operator::etcds::current_revision`].
+//! Switches the update strategy for [`druid_operator_core::etcds::current_revision`].
 
 use druid_common::clock::now;
-use druid_core::operator::etcds::current_revision::{can_advance, is_on_delete};
-use druid_core::operator::etcds::in_place::template_of;
-use druid_core::operator::render::deviations::UPDATE_STRATEGY;
-use druid_core::operator::status::operation::Outcome;
+use druid_operator_core::etcds::current_revision::{can_advance, is_on_delete};
+use druid_operator_core::etcds::in_place::template_of;
+use druid_operator_core::render::deviations::UPDATE_STRATEGY;
+use druid_operator_core::status::operation::Outcome;
 use jiff::SignedDuration;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use serde_json::json;

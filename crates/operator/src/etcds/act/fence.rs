@@ -3,10 +3,10 @@
 //! A sidecar stops such an etcd itself, unless it is too old or cannot read its Lease. The deletion also takes the pod
 //! out of the client Service.
 
-use druid_core::etcd::cluster::Answer;
-use druid_core::etcd::member::MemberName;
-use druid_core::sidecar::fence::unfollowed_order;
-use druid_core::sidecar::recovery::{INSTRUCTION, Order};
+use druid_sidecar_core::fence::unfollowed_order;
+use druid_sidecar_core::recovery::{INSTRUCTION, Order};
+use druid_upgrade::etcd::cluster::Answer;
+use druid_upgrade::etcd::member::MemberName;
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::ResourceExt as _;
 

@@ -4,13 +4,13 @@
 use std::ops::ControlFlow::{self, Break, Continue};
 
 use druid_common::clock::now;
-use druid_core::etcd::cluster::ImageCheck;
-use druid_core::etcd::version::Version;
-use druid_core::operator::etcds::image_check::{Verdict, combine};
-use druid_core::operator::etcds::in_place::template_of;
-use druid_core::operator::etcds::{NoImage, PinnedImages, ready, template_image};
-use druid_core::operator::render::{self, SpecError, image_check_job};
-use druid_core::problem::Diagnostic as _;
+use druid_operator_core::etcds::image_check::{Verdict, combine};
+use druid_operator_core::etcds::in_place::template_of;
+use druid_operator_core::etcds::{NoImage, PinnedImages, ready, template_image};
+use druid_operator_core::render::{self, SpecError, image_check_job};
+use druid_upgrade::etcd::cluster::ImageCheck;
+use druid_upgrade::etcd::version::Version;
+use druid_upgrade::problem::Diagnostic as _;
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;

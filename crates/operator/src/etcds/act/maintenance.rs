@@ -1,17 +1,17 @@
 //! The maintenance step of a reconcile. With default settings and no reports, it makes no request.
 
+use druid_api::EtcdOpsTask;
+use druid_api::conditions::{Kind, Truth, find};
 use druid_common::clock::now;
-use druid_core::api::EtcdOpsTask;
-use druid_core::api::conditions::{Kind, Truth, find};
-use druid_core::operator::etcds::is_progressing;
-use druid_core::operator::maintenance::{
+use druid_operator_core::etcds::is_progressing;
+use druid_operator_core::maintenance::{
     Assessment, Blocker, History, Plan, Reports, Settings, is_scheduled_task, scheduled_task,
 };
-use druid_core::operator::ops_task::Task;
-use druid_core::operator::render::SpecError;
-use druid_core::sidecar::maintenance::{DefragmentRequest, LeaseAnnotation, SpaceReport};
-use druid_core::sidecar::shared::Shared;
-use druid_core::upgrade::Step;
+use druid_operator_core::ops_task::Task;
+use druid_operator_core::render::SpecError;
+use druid_sidecar_core::maintenance::{DefragmentRequest, LeaseAnnotation, SpaceReport};
+use druid_sidecar_core::shared::Shared;
+use druid_upgrade::Step;
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::ResourceExt as _;
 use kube::api::ApiResource;

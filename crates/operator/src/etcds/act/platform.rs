@@ -6,16 +6,19 @@
 use std::collections::BTreeMap;
 
 use druid_common::clock::now;
-use druid_core::etcd::cluster::{Answer, Answered, ClusterState, DeepReads, Observation, Verifier};
-use druid_core::etcd::member::MemberName;
-use druid_core::etcd::member_files::MemberFiles;
-use druid_core::etcd::version::{Direction, Version};
-use druid_core::operator::arbiter::Grant;
-use druid_core::operator::etcds::snapshot_task;
-use druid_core::operator::ops_task::Cluster;
-use druid_core::operator::status::operation::Component;
-use druid_core::upgrade::{Act, Decision, Needs, Record, member_files, summarize};
 use druid_etcd::observe::Members;
+use druid_operator_core::arbiter::Grant;
+use druid_operator_core::etcds::snapshot_task;
+use druid_operator_core::ops_task::Cluster;
+use druid_operator_core::status::operation::Component;
+use druid_operator_core::upgrade_summary::summarize;
+use druid_upgrade::etcd::cluster::{
+    Answer, Answered, ClusterState, DeepReads, Observation, Verifier,
+};
+use druid_upgrade::etcd::member::MemberName;
+use druid_upgrade::etcd::member_files::MemberFiles;
+use druid_upgrade::etcd::version::{Direction, Version};
+use druid_upgrade::{Act, Decision, Needs, Record, member_files};
 use druid_upgrade_engine::engine::Platform;
 
 use super::children;

@@ -1,8 +1,8 @@
 //! Carries out the rolling update of members that can be reached neither directly nor through their sidecars.
-//! [`druid_core::operator::etcds::readiness_step`] decides.
+//! [`druid_operator_core::etcds::readiness_step`] decides.
 
 use druid_common::clock::now;
-use druid_core::operator::etcds::{
+use druid_operator_core::etcds::{
     MemberObjects, ReadinessStep, ReadinessUpdate, process, readiness_step,
 };
 use kube::ResourceExt as _;

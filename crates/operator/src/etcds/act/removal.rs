@@ -1,11 +1,11 @@
 //! Deletes an Etcd: first the objects that it owns, then its finalizer. PVCs are kept, because they hold the data.
 
+use druid_api::{Etcd, names};
 use druid_common::clock::now;
-use druid_core::api::{Etcd, names};
-use druid_core::operator::etcds::sharing::{Role, Stop, marks, stop};
-use druid_core::operator::etcds::{effective_spec, state};
-use druid_core::operator::render::{is_owned_by, owner_labels};
-use druid_core::operator::status::operation::{Operation, OperationKind, Outcome};
+use druid_operator_core::etcds::sharing::{Role, Stop, marks, stop};
+use druid_operator_core::etcds::{effective_spec, state};
+use druid_operator_core::render::{is_owned_by, owner_labels};
+use druid_operator_core::status::operation::{Operation, OperationKind, Outcome};
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::ResourceExt as _;
 use kube::api::{Api, ApiResource, ListParams, ObjectMeta, PostParams};

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 
 use druid_common::clock::now;
-use druid_core::etcd::cluster::Answered;
-use druid_core::etcd::member::MemberName;
-use druid_core::operator::arbiter::Grant;
-use druid_core::operator::etcds::image_check::Verdict;
-use druid_core::operator::etcds::in_place::{self, Fallback, Patchability, Patched, config};
-use druid_core::operator::etcds::{incarnation, ready};
-use druid_core::problem::Diagnostic as _;
+use druid_operator_core::arbiter::Grant;
+use druid_operator_core::etcds::image_check::Verdict;
+use druid_operator_core::etcds::in_place::{self, Fallback, Patchability, Patched, config};
+use druid_operator_core::etcds::{incarnation, ready};
+use druid_upgrade::etcd::cluster::Answered;
+use druid_upgrade::etcd::member::MemberName;
+use druid_upgrade::problem::Diagnostic as _;
 use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;

@@ -1,23 +1,23 @@
 //! The scale-in step of a reconcile. A member is first removed from etcd. Then its pod is deleted, then its PVC if the
-//! retention policy says so, and finally its Lease. [`druid_core::operator::etcds::scale_in`] decides.
+//! retention policy says so, and finally its Lease. [`druid_operator_core::etcds::scale_in`] decides.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use druid_api::{self as api, MAX_MEMBERS};
 use druid_common::clock::now;
-use druid_core::api::{self, MAX_MEMBERS};
-use druid_core::etcd::cluster::{Answer, Answered, Listed, Observation};
-use druid_core::etcd::member::{MemberId, MemberName};
-use druid_core::operator::arbiter::{Activity, Claim, Grant};
-use druid_core::operator::etcds::scale_in::{
+use druid_etcd::observe::{Members, Survey};
+use druid_operator_core::arbiter::{Activity, Claim, Grant};
+use druid_operator_core::etcds::scale_in::{
     RequiredHealth, ScaleInBlocker, ScaleInInputs, Step, decide,
 };
-use druid_core::operator::etcds::{Pace, Placement, ready, snapshot_task};
-use druid_core::operator::render::Spec;
-use druid_core::operator::status::{ScaleIn, is_scale_out_reason};
-use druid_core::sidecar::lease::Membership;
-use druid_core::sidecar::recovery::{Instruction, Order};
-use druid_core::upgrade::Needs;
-use druid_etcd::observe::{Members, Survey};
+use druid_operator_core::etcds::{Pace, Placement, ready, snapshot_task};
+use druid_operator_core::render::Spec;
+use druid_operator_core::status::{ScaleIn, is_scale_out_reason};
+use druid_sidecar_core::lease::Membership;
+use druid_sidecar_core::recovery::{Instruction, Order};
+use druid_upgrade::Needs;
+use druid_upgrade::etcd::cluster::{Answer, Answered, Listed, Observation};
+use druid_upgrade::etcd::member::{MemberId, MemberName};
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::ResourceExt as _;
 use kube::api::ApiResource;

@@ -1,13 +1,13 @@
 //! Keeps both Etcds of a move informed: a target announces itself on the Leases of a local source, and every Etcd
-//! assesses its own role. [`druid_core::operator::etcds::sharing`] decides.
+//! assesses its own role. [`druid_operator_core::etcds::sharing`] decides.
 
-use druid_core::api::conditions::{Kind, find};
-use druid_core::api::{Etcd, MAX_MEMBERS, names};
-use druid_core::etcd::cluster::Answered;
-use druid_core::operator::etcds::join::{Refusal, may_announce};
-use druid_core::operator::etcds::sharing::marks::{self, Marks};
-use druid_core::operator::etcds::sharing::{OwnMembers, Role, Sharing, SharingInputs, TargetState};
-use druid_core::operator::etcds::{effective_spec, ready};
+use druid_api::conditions::{Kind, find};
+use druid_api::{Etcd, MAX_MEMBERS, names};
+use druid_operator_core::etcds::join::{Refusal, may_announce};
+use druid_operator_core::etcds::sharing::marks::{self, Marks};
+use druid_operator_core::etcds::sharing::{OwnMembers, Role, Sharing, SharingInputs, TargetState};
+use druid_operator_core::etcds::{effective_spec, ready};
+use druid_upgrade::etcd::cluster::Answered;
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use kube::ResourceExt as _;

@@ -1,17 +1,17 @@
 //! Queries the source cluster, which an Etcd joins: before the Etcd gets pods, and whenever members of either side are
 //! removed.
 
+use druid_api::JoinedMember;
 use druid_common::clock::now;
-use druid_core::api::JoinedMember;
-use druid_core::etcd::cluster::{Answer, Answered, Observation, Process};
-use druid_core::etcd::member::MemberName;
-use druid_core::etcd::member_template::MemberTemplate;
-use druid_core::etcd::version::Version;
-use druid_core::operator::etcds::join::{self, Refusal};
-use druid_core::operator::etcds::sharing::Role;
-use druid_core::operator::render::peer_urls;
 use druid_etcd::observe::Survey;
 use druid_etcd::{Client, Endpoint};
+use druid_operator_core::etcds::join::{self, Refusal};
+use druid_operator_core::etcds::sharing::Role;
+use druid_operator_core::render::peer_urls;
+use druid_upgrade::etcd::cluster::{Answer, Answered, Observation, Process};
+use druid_upgrade::etcd::member::MemberName;
+use druid_upgrade::etcd::member_template::MemberTemplate;
+use druid_upgrade::etcd::version::Version;
 use futures_util::future::join_all;
 
 use super::sharing::{announce, delete_retired_leases, local_source};

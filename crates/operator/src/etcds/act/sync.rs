@@ -3,17 +3,17 @@
 use std::collections::BTreeSet;
 use std::ops::ControlFlow::{self, Break, Continue};
 
+use druid_api::names::SKIP_VOLUME_CHECK;
+use druid_api::upgrade_settings::upgrade_annotation_error;
 use druid_common::clock::now;
 use druid_common::expiry::expiry;
-use druid_core::api::names::SKIP_VOLUME_CHECK;
-use druid_core::api::upgrade_settings::upgrade_annotation_error;
-use druid_core::etcd::member_template::MemberTemplate;
-use druid_core::etcd::version::Version;
-use druid_core::operator::etcds::{is_reconcile_requested, registered_members};
-use druid_core::operator::render::{self, Provider, SpecError};
-use druid_core::operator::status::metrics::Expiries;
-use druid_core::operator::status::operation::Component;
-use druid_core::problem::Diagnostic;
+use druid_operator_core::etcds::{is_reconcile_requested, registered_members};
+use druid_operator_core::render::{self, Provider, SpecError};
+use druid_operator_core::status::metrics::Expiries;
+use druid_operator_core::status::operation::Component;
+use druid_upgrade::etcd::member_template::MemberTemplate;
+use druid_upgrade::etcd::version::Version;
+use druid_upgrade::problem::Diagnostic;
 use kube::ResourceExt;
 
 use super::budget::follow_disruptions;

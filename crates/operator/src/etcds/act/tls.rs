@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use druid_api::ManagedSecret;
 use druid_common::clock::now;
-use druid_core::api::ManagedSecret;
-use druid_core::operator::etcds::in_place::template_of;
-use druid_core::operator::etcds::{connection, ready, registered_members};
-use druid_core::operator::render::{Ca, SpecError, TLS_CERTIFICATE, peer_urls};
-use druid_core::operator::tls::bundle_digest;
-use druid_core::operator::tls::peer_stage::{Peer, PeerStage, changes_tls, next_stage};
+use druid_operator_core::etcds::in_place::template_of;
+use druid_operator_core::etcds::{connection, ready, registered_members};
+use druid_operator_core::render::{Ca, SpecError, TLS_CERTIFICATE, peer_urls};
+use druid_operator_core::tls::bundle_digest;
+use druid_operator_core::tls::peer_stage::{Peer, PeerStage, changes_tls, next_stage};
 use k8s_openapi::api::core::v1::Secret;
 use kube::ResourceExt as _;
 

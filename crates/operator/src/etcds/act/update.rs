@@ -1,19 +1,19 @@
 //! The rolling update step of a reconcile: gathers the inputs of [`RollPlan`], and runs the upgrade engine if the plan
 //! calls for it.
 
+use druid_api::names;
 use druid_common::clock::now;
-use druid_core::api::names;
-use druid_core::etcd::cluster::{ImageCheck, Process};
-use druid_core::etcd::member_template::MemberTemplate;
-use druid_core::etcd::version::{Direction, Version};
-use druid_core::operator::arbiter::{Grant, UPDATE_WAITS};
-use druid_core::operator::etcds::{
+use druid_operator_core::arbiter::{Grant, UPDATE_WAITS};
+use druid_operator_core::etcds::{
     Pace, ReadinessUpdate, RollInputs, RollPlan, UpgradeProgress, is_progressing,
     with_snapshot_timeout,
 };
-use druid_core::upgrade::member_files::{self, Repair};
-use druid_core::upgrade::refusal::Refusal;
-use druid_core::upgrade::{DesiredState, Needs, Policy, Record, Step, Wait, WaitReason};
+use druid_upgrade::etcd::cluster::{ImageCheck, Process};
+use druid_upgrade::etcd::member_template::MemberTemplate;
+use druid_upgrade::etcd::version::{Direction, Version};
+use druid_upgrade::member_files::{self, Repair};
+use druid_upgrade::refusal::Refusal;
+use druid_upgrade::{DesiredState, Needs, Policy, Record, Step, Wait, WaitReason};
 use druid_upgrade_engine::engine;
 use kube::ResourceExt as _;
 use serde_json::json;

@@ -4,10 +4,10 @@
 
 use druid_common::clock::now;
 use druid_common::schedule::CronSchedule;
-use druid_core::operator::maintenance::Reports;
-use druid_core::operator::render::SpecError;
-use druid_core::operator::verification::{History, Report, Run};
-use druid_core::upgrade::Step;
+use druid_operator_core::maintenance::Reports;
+use druid_operator_core::render::SpecError;
+use druid_operator_core::verification::{History, Report, Run};
+use druid_upgrade::Step;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::ResourceExt as _;

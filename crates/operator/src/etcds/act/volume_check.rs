@@ -2,14 +2,14 @@
 
 use std::ops::ControlFlow::{self, Break, Continue};
 
+use druid_api::names::SKIP_VOLUME_CHECK;
 use druid_common::clock::now;
-use druid_core::api::names::SKIP_VOLUME_CHECK;
-use druid_core::etcd::data_dir::summary::DataSummary;
-use druid_core::operator::etcds::in_place::template_of;
-use druid_core::operator::etcds::ready;
-use druid_core::operator::etcds::volume_check::{VolumeCheck, may_have_data};
-use druid_core::operator::render::{SpecError, volume_check_job};
-use druid_core::problem::Diagnostic as _;
+use druid_etcd_format::data_dir::summary::DataSummary;
+use druid_operator_core::etcds::in_place::template_of;
+use druid_operator_core::etcds::ready;
+use druid_operator_core::etcds::volume_check::{VolumeCheck, may_have_data};
+use druid_operator_core::render::{SpecError, volume_check_job};
+use druid_upgrade::problem::Diagnostic as _;
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use kube::ResourceExt as _;

@@ -1,11 +1,11 @@
 //! Changes the PVCs of an Etcd.
 
+use druid_api::conditions::{Kind, find};
 use druid_common::clock::now;
-use druid_core::api::conditions::{Kind, find};
-use druid_core::etcd::cluster::Answered;
-use druid_core::operator::etcds::{Growth, LeftoverClaim, Placement, growth, is_scheduled};
-use druid_core::operator::render::SpecError;
-use druid_core::operator::status::is_scale_out_reason;
+use druid_operator_core::etcds::{Growth, LeftoverClaim, Placement, growth, is_scheduled};
+use druid_operator_core::render::SpecError;
+use druid_operator_core::status::is_scale_out_reason;
+use druid_upgrade::etcd::cluster::Answered;
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::ResourceExt;

@@ -1,7 +1,7 @@
-//! The probe write and the forced raft snapshot of [`druid_core::upgrade::wal_replay`], for an Etcd.
+//! The probe write and the forced raft snapshot of [`druid_upgrade::wal_replay`], for an Etcd.
 
-use druid_core::etcd::cluster::{Answered, ClusterState};
-use druid_core::upgrade::member_files::Repair;
+use druid_upgrade::etcd::cluster::{Answered, ClusterState};
+use druid_upgrade::member_files::Repair;
 
 use crate::etcds::cache::WalPreparation;
 use crate::etcds::observe::view::EtcdView;

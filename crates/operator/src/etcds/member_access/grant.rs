@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use druid_common::clock::now;
-use druid_core::operator::arbiter::{Arbiter, Grant};
-use druid_core::operator::etcds::in_place::budget;
-use druid_core::operator::ops_task::TaskFailure;
+use druid_operator_core::arbiter::{Arbiter, Grant};
+use druid_operator_core::etcds::in_place::budget;
+use druid_operator_core::ops_task::TaskFailure;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use kube::api::ApiResource;
 use tokio::time::{Instant, sleep};

@@ -3,20 +3,20 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use druid_api as api;
 use druid_common::clock::now;
-use druid_core::api;
-use druid_core::etcd::call::Call;
-use druid_core::etcd::cluster::{AlarmKind, Answered, ClusterState};
-use druid_core::etcd::member::MemberName;
-use druid_core::etcd::version::Version;
-use druid_core::operator::etcds::RevisionHistory;
-use druid_core::operator::ops_task::replacement::{
-    Health, MemberClaim, MemberPod, Observed, Peer, PodPhase, ReplacementBlocker, VersionLimit,
-};
-use druid_core::operator::ops_task::{Owner, Task, TaskFailure};
-use druid_core::operator::render::Spec;
 use druid_etcd::transport::{Membership, call, status};
 use druid_etcd::{Client, Member};
+use druid_etcd_format::call::Call;
+use druid_operator_core::etcds::RevisionHistory;
+use druid_operator_core::ops_task::replacement::{
+    Health, MemberClaim, MemberPod, Observed, Peer, PodPhase, ReplacementBlocker, VersionLimit,
+};
+use druid_operator_core::ops_task::{Owner, Task, TaskFailure};
+use druid_operator_core::render::Spec;
+use druid_upgrade::etcd::cluster::{AlarmKind, Answered, ClusterState};
+use druid_upgrade::etcd::member::MemberName;
+use druid_upgrade::etcd::version::Version;
 use futures_util::future::join_all;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};

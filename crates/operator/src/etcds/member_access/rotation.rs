@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use druid_core::api::conditions::{Kind, Truth, find};
-use druid_core::operator::ops_task::TaskFailure;
-use druid_core::operator::render::Spec;
+use druid_api::conditions::{Kind, Truth, find};
+use druid_operator_core::ops_task::TaskFailure;
+use druid_operator_core::render::Spec;
 use k8s_openapi::api::core::v1::Pod;
 
 use super::Cluster;

@@ -4,11 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
-use druid_core::etcd::member::MemberName;
-use druid_core::operator::etcds::{ClientTls, Connection, connection, endpoint};
-use druid_core::operator::render::{Spec, TLS_CERTIFICATE};
-use druid_core::sidecar::auth::{Credentials, Password};
 use druid_etcd::{Client, Login, Pem, TlsConfig, TlsError};
+use druid_operator_core::etcds::{ClientTls, Connection, connection, endpoint};
+use druid_operator_core::render::{Spec, TLS_CERTIFICATE};
+use druid_sidecar_core::auth::{Credentials, Password};
+use druid_upgrade::etcd::member::MemberName;
 use k8s_openapi::api::core::v1::{Pod, Secret};
 use thiserror::Error;
 

@@ -1,10 +1,10 @@
 //! Routes hashes to the members' sidecars, which compute them without blocking etcd.
 
-use druid_core::etcd::cluster::ClusterState;
-use druid_core::etcd::member::MemberName;
-use druid_core::operator::ops_task::Sidecar;
-use druid_core::operator::render::Spec;
 use druid_etcd::hashing::MIN_OFFLOADED_BYTES;
+use druid_operator_core::ops_task::Sidecar;
+use druid_operator_core::render::Spec;
+use druid_upgrade::etcd::cluster::ClusterState;
+use druid_upgrade::etcd::member::MemberName;
 
 use crate::relay::MemberClient;
 use crate::sidecar_client::{self, SidecarClient, Sidecars};

@@ -4,19 +4,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use druid_core::api::TaskSnapshot;
-use druid_core::etcd::call::Call;
-use druid_core::etcd::cluster::{
-    Answered, ClusterState, Hashes, PreflightReads, SnapshotWork, Verifier,
-};
-use druid_core::etcd::member::{MemberId, MemberName};
-use druid_core::etcd::member_files::MemberFiles;
-use druid_core::etcd::version::Minor;
-use druid_core::operator::ops_task::Sidecar;
-use druid_core::upgrade::member_files::Repair;
+use druid_api::TaskSnapshot;
 use druid_etcd::observe::{self, Survey};
 use druid_etcd::transport::call;
 use druid_etcd::{Error, compare};
+use druid_etcd_format::call::Call;
+use druid_operator_core::ops_task::Sidecar;
+use druid_upgrade::etcd::cluster::{
+    Answered, ClusterState, Hashes, PreflightReads, SnapshotWork, Verifier,
+};
+use druid_upgrade::etcd::member::{MemberId, MemberName};
+use druid_upgrade::etcd::member_files::MemberFiles;
+use druid_upgrade::etcd::version::Minor;
+use druid_upgrade::member_files::Repair;
 use druid_upgrade_engine::checks::Reads;
 use druid_upgrade_engine::downgrade_job::set_downgrade_job;
 use druid_upgrade_engine::repair::repair;

@@ -3,12 +3,12 @@
 use std::fmt;
 use std::time::Duration;
 
-use druid_core::api::TaskSnapshot;
-use druid_core::etcd::cluster::{Answered, SnapshotWork, Verifier};
-use druid_core::etcd::member_files::MemberFiles;
-use druid_core::operator::ops_task::{Limits, Sidecar, TaskFailure, is_transient_status};
-use druid_core::sidecar::relay::SidecarRequest;
-use druid_core::upgrade::refusal::Refusal;
+use druid_api::TaskSnapshot;
+use druid_operator_core::ops_task::{Limits, Sidecar, TaskFailure, is_transient_status};
+use druid_sidecar_core::relay::SidecarRequest;
+use druid_upgrade::etcd::cluster::{Answered, SnapshotWork, Verifier};
+use druid_upgrade::etcd::member_files::MemberFiles;
+use druid_upgrade::refusal::Refusal;
 use futures_util::future::join_all;
 use jiff::SignedDuration;
 use kube::Client;
@@ -255,7 +255,7 @@ async fn read_once(
 
 #[cfg(test)]
 mod tests {
-    use druid_core::operator::ops_task::Cluster;
+    use druid_operator_core::ops_task::Cluster;
     use serde_json::json;
 
     use super::*;

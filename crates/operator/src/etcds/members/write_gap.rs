@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use druid_core::etcd::member::MemberName;
+use druid_upgrade::etcd::member::MemberName;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior};

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use druid_core::operator::etcds::{claim_warning, is_bound, unscheduled_claims};
-use druid_core::operator::status::{ClaimWarning, Lookup};
+use druid_operator_core::etcds::{claim_warning, is_bound, unscheduled_claims};
+use druid_operator_core::status::{ClaimWarning, Lookup};
 
 use super::objects::ClusterObjects;
 use crate::etcds::apis::Apis;

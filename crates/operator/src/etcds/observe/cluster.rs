@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use druid_core::api::TaskSnapshot;
-use druid_core::operator::render::Spec;
-use druid_core::operator::status::{ClaimWarning, Lookup};
-use druid_core::upgrade::SnapshotTask;
+use druid_api::TaskSnapshot;
 use druid_etcd::observe::Survey;
+use druid_operator_core::render::Spec;
+use druid_operator_core::status::{ClaimWarning, Lookup};
+use druid_operator_core::upgrade_summary::SnapshotTask;
 
 use super::claims::claims;
 use super::objects::ClusterObjects;

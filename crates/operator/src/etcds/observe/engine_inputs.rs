@@ -2,14 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use druid_core::etcd::cluster::{DeepReads, ImageCheck, Observation, Process, SnapshotWork};
-use druid_core::etcd::member::MemberName;
-use druid_core::operator::arbiter::Grant;
-use druid_core::operator::etcds::{etcd_restarts, ready, snapshot_work, task_name};
-use druid_core::operator::ops_task::Cluster;
-use druid_core::sidecar::lease::START;
-use druid_core::upgrade::{Needs, SnapshotTask};
 use druid_etcd::observe::{Members, Survey};
+use druid_operator_core::arbiter::Grant;
+use druid_operator_core::etcds::{etcd_restarts, ready, snapshot_work, task_name};
+use druid_operator_core::ops_task::Cluster;
+use druid_operator_core::upgrade_summary::SnapshotTask;
+use druid_sidecar_core::lease::START;
+use druid_upgrade::Needs;
+use druid_upgrade::etcd::cluster::{DeepReads, ImageCheck, Observation, Process, SnapshotWork};
+use druid_upgrade::etcd::member::MemberName;
 use druid_upgrade_engine::checks::Subject;
 use kube::ResourceExt as _;
 use tokio::sync::OnceCell;

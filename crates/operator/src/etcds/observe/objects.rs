@@ -2,17 +2,17 @@
 
 use std::collections::BTreeMap;
 
-use druid_core::api::names;
-use druid_core::etcd::cluster::{Answer, Answered, ClusterState, Process};
-use druid_core::etcd::member::MemberName;
-use druid_core::etcd::member_template::{MemberTemplate, TemplateHash};
-use druid_core::etcd::version::Version;
-use druid_core::operator::etcds::{self, RevisionHistory, manually_changed_template, process};
-use druid_core::operator::render::{Spec, check_ownership};
-use druid_core::operator::tls::peer_stage::PeerStage;
-use druid_core::quantity::Quantity;
-use druid_core::sidecar::lease::Membership;
+use druid_api::names;
 use druid_etcd::observe::Survey;
+use druid_operator_core::etcds::{self, RevisionHistory, manually_changed_template, process};
+use druid_operator_core::render::{Spec, check_ownership};
+use druid_operator_core::tls::peer_stage::PeerStage;
+use druid_sidecar_core::lease::Membership;
+use druid_upgrade::etcd::cluster::{Answer, Answered, ClusterState, Process};
+use druid_upgrade::etcd::member::MemberName;
+use druid_upgrade::etcd::member_template::{MemberTemplate, TemplateHash};
+use druid_upgrade::etcd::version::Version;
+use druid_util::quantity::Quantity;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{Pod, PodSpec};

@@ -3,22 +3,22 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use druid_api::{self as api, EtcdSpec};
 use druid_common::clock::now;
-use druid_core::api::{self, EtcdSpec};
-use druid_core::etcd::cluster::{Answer, Process};
-use druid_core::etcd::member::MemberName;
-use druid_core::etcd::member_template::MemberTemplate;
-use druid_core::etcd::version::Version;
-use druid_core::operator::etcds::in_place::template_of;
-use druid_core::operator::etcds::sharing::Role;
-use druid_core::operator::etcds::{
+use druid_etcd::is_certificate_failure;
+use druid_operator_core::etcds::in_place::template_of;
+use druid_operator_core::etcds::sharing::Role;
+use druid_operator_core::etcds::{
     Catalog, EffectiveSpec, RevisionHistory, pod_spec_hash, ready, snapshot_timeout,
 };
-use druid_core::operator::ops_task::Cluster;
-use druid_core::operator::render::{HostPaths, Spec};
-use druid_core::operator::tls::Handshakes;
-use druid_core::upgrade::{Phase, Record};
-use druid_etcd::is_certificate_failure;
+use druid_operator_core::ops_task::Cluster;
+use druid_operator_core::render::{HostPaths, Spec};
+use druid_operator_core::tls::Handshakes;
+use druid_upgrade::etcd::cluster::{Answer, Process};
+use druid_upgrade::etcd::member::MemberName;
+use druid_upgrade::etcd::member_template::MemberTemplate;
+use druid_upgrade::etcd::version::Version;
+use druid_upgrade::{Phase, Record};
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{Pod, PodTemplateSpec};

@@ -1,10 +1,10 @@
-//! Gathers the inputs of [`druid_core::operator::etcds::bootstrap`], and stores its decision.
+//! Gathers the inputs of [`druid_operator_core::etcds::bootstrap`], and stores its decision.
 
+use druid_api::{BootstrapStatus, Etcd};
 use druid_common::clock::now;
-use druid_core::api::{BootstrapStatus, Etcd};
-use druid_core::operator::etcds::bootstrap::{Evidence, next_phase, undecided_spec};
-use druid_core::operator::etcds::{EffectiveSpec, registered_members};
-use druid_core::operator::render::{Spec, SpecErrors, check_ownership};
+use druid_operator_core::etcds::bootstrap::{Evidence, next_phase, undecided_spec};
+use druid_operator_core::etcds::{EffectiveSpec, registered_members};
+use druid_operator_core::render::{Spec, SpecErrors, check_ownership};
 
 use crate::etcds::apis::Apis;
 use crate::etcds::state::{StateError, StateStore};

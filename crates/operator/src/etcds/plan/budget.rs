@@ -2,9 +2,9 @@
 //! budget afterwards, also after a crash.
 
 use druid_common::clock::now;
-use druid_core::operator::etcds::budget::{min_available, possible_voters};
-use druid_core::operator::etcds::in_place::budget;
-use druid_core::operator::render::{Objects, Spec};
+use druid_operator_core::etcds::budget::{min_available, possible_voters};
+use druid_operator_core::etcds::in_place::budget;
+use druid_operator_core::render::{Objects, Spec};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
 use super::scale_out::scaling_reason;

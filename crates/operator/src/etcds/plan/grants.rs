@@ -1,10 +1,10 @@
 //! Obtains, renews and releases the Etcd controller's grant.
 
 use druid_common::clock::now;
-use druid_core::etcd::cluster::Process;
-use druid_core::operator::arbiter::{Activity, Grant, Grants, UPDATE_WAITS, update_keeps_grant};
-use druid_core::operator::etcds::ready;
-use druid_core::operator::etcds::scale_in::ScaleInBlocker;
+use druid_operator_core::arbiter::{Activity, Grant, Grants, UPDATE_WAITS, update_keeps_grant};
+use druid_operator_core::etcds::ready;
+use druid_operator_core::etcds::scale_in::ScaleInBlocker;
+use druid_upgrade::etcd::cluster::Process;
 
 use super::progress::{Progress, WaitingFor};
 use super::verdicts::task_claims;

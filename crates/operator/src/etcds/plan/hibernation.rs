@@ -1,10 +1,10 @@
 //! Takes a full snapshot before a cluster hibernates.
 
-use druid_core::etcd::cluster::SnapshotWork;
-use druid_core::etcd::size::{ASSUMED_BYTES, read_allowance};
-use druid_core::operator::etcds::{
+use druid_operator_core::etcds::{
     EffectiveSpec, ready, snapshot_task, snapshot_timeout, snapshot_work, task_name,
 };
+use druid_upgrade::etcd::cluster::SnapshotWork;
+use druid_upgrade::etcd::size::{ASSUMED_BYTES, read_allowance};
 
 use crate::etcds::Context;
 use crate::etcds::observe::objects::ClusterObjects;

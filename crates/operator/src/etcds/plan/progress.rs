@@ -1,17 +1,18 @@
 //! The results of a reconcile's steps, from which the status is derived.
 
-use druid_core::operator::arbiter::Grant;
-use druid_core::operator::etcds::DeferredScaleOut;
-use druid_core::operator::etcds::pruning::Pruning;
-use druid_core::operator::etcds::sharing::Sharing;
-use druid_core::operator::maintenance::Assessment;
-use druid_core::operator::render::SpecError;
-use druid_core::operator::status::ScaleIn;
-use druid_core::operator::status::metrics::Expiries;
-use druid_core::operator::status::operation::{Code, Component, Failure};
-use druid_core::operator::tls::Handshakes;
-use druid_core::operator::verification::Report;
-use druid_core::upgrade::{Step, UpgradeSummary};
+use druid_operator_core::arbiter::Grant;
+use druid_operator_core::etcds::DeferredScaleOut;
+use druid_operator_core::etcds::pruning::Pruning;
+use druid_operator_core::etcds::sharing::Sharing;
+use druid_operator_core::maintenance::Assessment;
+use druid_operator_core::render::SpecError;
+use druid_operator_core::status::ScaleIn;
+use druid_operator_core::status::metrics::Expiries;
+use druid_operator_core::status::operation::{Code, Component, Failure};
+use druid_operator_core::tls::Handshakes;
+use druid_operator_core::upgrade_summary::UpgradeSummary;
+use druid_operator_core::verification::Report;
+use druid_upgrade::Step;
 
 use super::verdicts::Verdicts;
 use crate::object_key::ObjectKey;

@@ -1,9 +1,9 @@
 //! Finds the fields of the manifest that the CRD has pruned.
 
-use druid_core::api::own_fields::missing_from_manifest;
-use druid_core::operator::etcds::pruning::Pruning;
-use druid_core::operator::render::SpecError;
-use druid_core::problem::Diagnostic as _;
+use druid_api::own_fields::missing_from_manifest;
+use druid_operator_core::etcds::pruning::Pruning;
+use druid_operator_core::render::SpecError;
+use druid_upgrade::problem::Diagnostic as _;
 
 use crate::etcds::observe::view::EtcdView;
 use crate::etcds::plan::progress::Progress;

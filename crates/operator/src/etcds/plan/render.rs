@@ -2,9 +2,9 @@
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
-use druid_core::etcd::version::Version;
-use druid_core::operator::etcds::NoImage;
-use druid_core::operator::render::{self, Objects, RenderInputs};
+use druid_operator_core::etcds::NoImage;
+use druid_operator_core::render::{self, Objects, RenderInputs};
+use druid_upgrade::etcd::version::Version;
 
 use crate::etcds::observe::view::EtcdView;
 

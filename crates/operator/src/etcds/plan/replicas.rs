@@ -1,9 +1,9 @@
 //! Determines the replica count that a reconcile applies. The count stays unchanged while its change has to wait.
 
 use druid_common::clock::now;
-use druid_core::operator::arbiter::Claim;
-use druid_core::operator::etcds::state::State;
-use druid_core::operator::etcds::{EffectiveSpec, RevisionHistory};
+use druid_operator_core::arbiter::Claim;
+use druid_operator_core::etcds::state::State;
+use druid_operator_core::etcds::{EffectiveSpec, RevisionHistory};
 
 use super::progress::{Progress, WaitingFor};
 use super::verdicts::task_claims;

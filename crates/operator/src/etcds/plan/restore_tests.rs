@@ -2,9 +2,9 @@
 
 use druid_common::clock::now;
 use druid_common::schedule::CronSchedule;
-use druid_core::operator::render::SpecError;
-use druid_core::operator::status::metrics::RestoreTestSeries;
-use druid_core::operator::verification::{Timetable, schedule_of};
+use druid_operator_core::render::SpecError;
+use druid_operator_core::status::metrics::RestoreTestSeries;
+use druid_operator_core::verification::{Timetable, schedule_of};
 
 use crate::etcds::observe::view::EtcdView;
 

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use druid_api::Etcd;
 use druid_common::clock::now;
-use druid_core::api::Etcd;
-use druid_core::lines::Line;
-use druid_core::operator::rollout::{Entry, Policy, Schedule, Target, Turn};
+use druid_operator_core::rollout::{Entry, Policy, Schedule, Target, Turn};
+use druid_util::lines::Line;
 
 use crate::object_key::ObjectKey;
 

@@ -1,13 +1,13 @@
 //! Gathers the inputs of the decisions that keep the pods of new members out of the StatefulSet.
 
+use druid_api as api;
+use druid_api::conditions::{Kind, find};
 use druid_common::clock::now;
-use druid_core::api;
-use druid_core::api::conditions::{Kind, find};
-use druid_core::etcd::member_template::TemplateHash;
-use druid_core::operator::etcds::{
+use druid_operator_core::etcds::{
     DeferredScaleOut, EffectiveSpec, Placement, RevisionHistory, ScaleOutInputs, defer_scale_out,
 };
-use druid_core::operator::ops_task::replaced_member;
+use druid_operator_core::ops_task::replaced_member;
+use druid_upgrade::etcd::member_template::TemplateHash;
 
 use crate::etcds::apis::Apis;
 use crate::etcds::observe::objects::{ClusterObjects, revision};

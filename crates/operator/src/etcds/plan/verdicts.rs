@@ -1,8 +1,8 @@
-//! Requests to the arbiter, [`druid_core::operator::arbiter`], and its verdicts.
+//! Requests to the arbiter, [`druid_operator_core::arbiter`], and its verdicts.
 
 use druid_common::clock::now;
-use druid_core::operator::arbiter::{Activity, Arbiter, Claim, Grant, Grants};
-use druid_core::operator::ops_task::claims;
+use druid_operator_core::arbiter::{Activity, Arbiter, Claim, Grant, Grants};
+use druid_operator_core::ops_task::claims;
 
 use crate::etcds::apis::Apis;
 use crate::object_key::ObjectKey;

@@ -1,15 +1,15 @@
 //! Determines the current and the target etcd version.
 
-use druid_core::etcd::member_template::{MemberTemplate, TemplateHash};
-use druid_core::etcd::version::{Direction, Version};
-use druid_core::operator::etcds::{
+use druid_operator_core::etcds::{
     Approval, TargetInputs, VersionTarget, is_reconcile_requested, ready, registered_members,
     stranded,
 };
-use druid_core::operator::render::SpecError;
-use druid_core::operator::rollout::{Permit, Turn};
-use druid_core::problem::Diagnostic as _;
-use druid_core::upgrade::{Phase, Record};
+use druid_operator_core::render::SpecError;
+use druid_operator_core::rollout::{Permit, Turn};
+use druid_upgrade::etcd::member_template::{MemberTemplate, TemplateHash};
+use druid_upgrade::etcd::version::{Direction, Version};
+use druid_upgrade::problem::Diagnostic as _;
+use druid_upgrade::{Phase, Record};
 
 use super::progress::Progress;
 use crate::etcds::error::ReconcileError;

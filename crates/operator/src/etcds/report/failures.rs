@@ -1,12 +1,12 @@
 //! Reports errors that end a reconcile before it has a complete status to write.
 
+use druid_api as api;
 use druid_common::clock::now;
-use druid_core::api;
-use druid_core::operator::render::{SpecError, SpecErrors};
-use druid_core::operator::status::operation::{
+use druid_operator_core::render::{SpecError, SpecErrors};
+use druid_operator_core::status::operation::{
     Code, Component, Failure, Operation, OperationKind, Outcome,
 };
-use druid_core::problem::Diagnostic as _;
+use druid_upgrade::problem::Diagnostic as _;
 
 use crate::etcds::Context;
 use crate::object_key::ObjectKey;

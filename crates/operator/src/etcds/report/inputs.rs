@@ -2,19 +2,19 @@
 
 use std::collections::BTreeMap;
 
+use druid_backup_core::snapshotter::Schedule;
 use druid_common::clock::now;
 use druid_common::schedule::CronSchedule;
-use druid_core::backup::snapshotter::Schedule;
-use druid_core::etcd::cluster::Answered;
-use druid_core::etcd::member::MemberName;
-use druid_core::operator::etcds::{Process, process};
-use druid_core::operator::render::has_source_store;
-use druid_core::operator::status::{
+use druid_operator_core::etcds::{Process, process};
+use druid_operator_core::render::has_source_store;
+use druid_operator_core::status::{
     Backup, BackupPlan, Lookup, MemberLease, Pod, SnapshotLease, StatefulSet, StatusInputs,
 };
-use druid_core::sidecar::auth::AuthReport;
-use druid_core::sidecar::backup_report::{FAILURE, RestoreReport, standing};
-use druid_core::sidecar::lease::START;
+use druid_sidecar_core::auth::AuthReport;
+use druid_sidecar_core::backup_report::{FAILURE, RestoreReport, standing};
+use druid_sidecar_core::lease::START;
+use druid_upgrade::etcd::cluster::Answered;
+use druid_upgrade::etcd::member::MemberName;
 use jiff::SignedDuration;
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::ResourceExt as _;
@@ -51,7 +51,7 @@ pub(crate) fn status_inputs(
         })
     };
     let sidecar = spec.pods.as_ref().ok().map(|it| &it.sidecar);
-    let duration = |it: druid_core::duration::GoDuration| {
+    let duration = |it: druid_util::duration::GoDuration| {
         SignedDuration::try_from(it.0).unwrap_or(SignedDuration::MAX)
     };
     let schedule = sidecar.and_then(|it| it.full_snapshot_schedule.as_deref());
@@ -137,10 +137,10 @@ fn stateful_set_inputs(view: &EtcdView<'_>) -> Lookup<StatefulSet> {
     };
     let status = set.status.clone().unwrap_or_default();
     let count = |it: Option<i32>| u16::try_from(it.unwrap_or_default()).unwrap_or_default();
-    let same =
-        |(name, member_template): (&String, &druid_core::etcd::member_template::MemberTemplate)| {
-            (*member_template == view.template).then(|| name.clone())
-        };
+    let same = |(name, member_template): (
+        &String,
+        &druid_upgrade::etcd::member_template::MemberTemplate,
+    )| { (*member_template == view.template).then(|| name.clone()) };
     Lookup::Found(StatefulSet {
         generation: set.metadata.generation.unwrap_or_default(),
         observed_generation: status.observed_generation.unwrap_or_default(),

@@ -2,7 +2,7 @@
 
 use std::sync::PoisonError;
 
-use druid_core::operator::etcds::local_store::{
+use druid_operator_core::etcds::local_store::{
     PROBLEM, REASON, REMEDY, SeenNodes, has_local_store,
 };
 

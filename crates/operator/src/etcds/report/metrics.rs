@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use druid_core::operator::status::metrics::{EtcdMetrics, EtcdSeries, Expiries};
+use druid_operator_core::status::metrics::{EtcdMetrics, EtcdSeries, Expiries};
 
 use crate::object_key::ObjectKey;
 

@@ -1,10 +1,10 @@
 //! Summarizes a reconcile for `status.lastOperation`.
 
-use druid_core::api::names;
-use druid_core::operator::etcds::ready;
-use druid_core::operator::render::SpecError;
-use druid_core::operator::status::operation::Outcome;
-use druid_core::operator::tls::peer_stage::PeerStage;
+use druid_api::names;
+use druid_operator_core::etcds::ready;
+use druid_operator_core::render::SpecError;
+use druid_operator_core::status::operation::Outcome;
+use druid_operator_core::tls::peer_stage::PeerStage;
 
 use super::failures::failures;
 use crate::etcds::error::forbidden;

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
+use druid_api::conditions::{Kind, find};
 use druid_common::clock::now;
-use druid_core::api::conditions::{Kind, find};
-use druid_core::operator::etcds::scale_in::ScaleInBlocker;
-use druid_core::operator::etcds::{Pace, StatusWrite, is_progressing, ready};
-use druid_core::operator::status::operation::Outcome;
-use druid_core::operator::tls::Handshakes;
-use druid_core::upgrade::Step;
+use druid_operator_core::etcds::scale_in::ScaleInBlocker;
+use druid_operator_core::etcds::{Pace, StatusWrite, is_progressing, ready};
+use druid_operator_core::status::operation::Outcome;
+use druid_operator_core::tls::Handshakes;
+use druid_upgrade::Step;
 use druid_upgrade_engine::checks::Checks;
 use jiff::{SignedDuration, Timestamp};
 

@@ -2,18 +2,18 @@
 
 use std::sync::atomic::Ordering;
 
+use druid_api::{EtcdStatus, names};
 use druid_common::clock::now;
-use druid_core::api::{EtcdStatus, names};
-use druid_core::certificate;
-use druid_core::operator::etcds::{StatusWrite, is_reconcile_requested, record_applied_spec};
-use druid_core::operator::maintenance::Reports;
-use druid_core::operator::rollout::record_history;
-use druid_core::operator::status::metrics::EtcdSeries;
-use druid_core::operator::status::operation::{Operation, OperationKind};
-use druid_core::operator::status::{
+use druid_operator_core::etcds::{StatusWrite, is_reconcile_requested, record_applied_spec};
+use druid_operator_core::maintenance::Reports;
+use druid_operator_core::rollout::record_history;
+use druid_operator_core::status::metrics::EtcdSeries;
+use druid_operator_core::status::operation::{Operation, OperationKind};
+use druid_operator_core::status::{
     StatusInputs, auth, backup_events, next_change, not_started, status,
 };
-use druid_core::upgrade::StatusPhase;
+use druid_operator_core::upgrade_summary::StatusPhase;
+use druid_util::certificate;
 use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::ResourceExt as _;

@@ -15,10 +15,10 @@ mod tls;
 mod wal_replay;
 mod waves;
 
-use druid_core::api::names;
-use druid_core::etcd::version::Version;
-use druid_core::operator::etcds::{BASE, NEXT};
-use druid_core::operator::render::{checksum, deviations};
+use druid_api::names;
+use druid_operator_core::etcds::{BASE, NEXT};
+use druid_operator_core::render::{checksum, deviations};
+use druid_upgrade::etcd::version::Version;
 use http::Method;
 use serde_json::{Value, json};
 

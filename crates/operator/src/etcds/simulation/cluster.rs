@@ -10,19 +10,19 @@ mod wal;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use druid_core::api::TaskSnapshot;
-use druid_core::etcd::cluster::{
+use druid_api::TaskSnapshot;
+use druid_etcd::observe::Survey;
+use druid_operator_core::etcds::{BASE, NEXT};
+use druid_operator_core::rollout::Policy;
+use druid_sidecar_core::lease::LEAVES;
+use druid_sidecar_core::relay::PREFIX;
+use druid_upgrade::etcd::cluster::{
     Answer, Answered, ClusterState, ForcedSnapshots, Hashes, Listed, PreflightReads, SnapshotWork,
     Status, Switch, Verifier,
 };
-use druid_core::etcd::member::{MemberId, MemberName};
-use druid_core::etcd::member_files::{ConfState, MemberFiles};
-use druid_core::etcd::version::{Minor, Version, requires_downgrade_job};
-use druid_core::operator::etcds::{BASE, NEXT};
-use druid_core::operator::rollout::Policy;
-use druid_core::sidecar::lease::LEAVES;
-use druid_core::sidecar::relay::PREFIX;
-use druid_etcd::observe::Survey;
+use druid_upgrade::etcd::member::{MemberId, MemberName};
+use druid_upgrade::etcd::member_files::{ConfState, MemberFiles};
+use druid_upgrade::etcd::version::{Minor, Version, requires_downgrade_job};
 use jiff::{SignedDuration, Timestamp};
 use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};

@@ -1,7 +1,7 @@
 //! Seeds that mix upgrades with wrong and missing images, image vector changes, a registry mirror, a full database
 //! and evictions. Each seed must reach its target once the printed remedies are applied.
 
-use druid_core::api::names::ACKNOWLEDGE_HALT;
+use druid_api::names::ACKNOWLEDGE_HALT;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom as _;
 use rand::{Rng as _, SeedableRng as _};

@@ -5,17 +5,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use druid_core::api::TaskSnapshot;
-use druid_core::etcd::cluster::{
-    Answered, ClusterState, Hashes, PreflightReads, SnapshotWork, Verifier,
-};
-use druid_core::etcd::member::{MemberId, MemberName};
-use druid_core::etcd::member_files::MemberFiles;
-use druid_core::etcd::version::Minor;
-use druid_core::operator::ops_task::Sidecar;
-use druid_core::upgrade::member_files::Repair;
+use druid_api::TaskSnapshot;
 use druid_etcd::Error;
 use druid_etcd::observe::Survey;
+use druid_operator_core::ops_task::Sidecar;
+use druid_upgrade::etcd::cluster::{
+    Answered, ClusterState, Hashes, PreflightReads, SnapshotWork, Verifier,
+};
+use druid_upgrade::etcd::member::{MemberId, MemberName};
+use druid_upgrade::etcd::member_files::MemberFiles;
+use druid_upgrade::etcd::version::Minor;
+use druid_upgrade::member_files::Repair;
 use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 

@@ -1,6 +1,6 @@
 //! Starts each activity during each other activity. The seed selects the pair, and consecutive seeds cover all pairs.
 
-use druid_core::operator::arbiter::Activity;
+use druid_operator_core::arbiter::Activity;
 use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
 

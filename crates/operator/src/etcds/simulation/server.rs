@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use druid_core::operator::etcds::state;
-use druid_core::operator::render::stored;
+use druid_operator_core::etcds::state;
+use druid_operator_core::render::stored;
 use jiff::Timestamp;
 use serde_json::{Map, Value, json};
 

@@ -4,12 +4,12 @@ use std::cell::RefCell;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use druid_core::etcd::cluster::{AlarmKind, Answered, Hashes};
-use druid_core::operator::ops_task::CompactionTarget;
 use druid_etcd::Client;
 use druid_etcd::compare;
 use druid_etcd::observe;
 use druid_etcd::{Keys, RangeOptions};
+use druid_operator_core::ops_task::CompactionTarget;
+use druid_upgrade::etcd::cluster::{AlarmKind, Answered, Hashes};
 
 use super::*;
 use test_support::etcd::{Cluster as Members, Release};

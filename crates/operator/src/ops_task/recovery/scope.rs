@@ -3,17 +3,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use druid_core::api::{Etcd, TaskResult};
-use druid_core::etcd::call::Call;
-use druid_core::etcd::cluster::{Answered, ClusterState};
-use druid_core::etcd::member::MemberName;
-use druid_core::operator::etcds::join::are_linked;
-use druid_core::operator::ops_task::{
-    Deletion, EtcdMembers, Joined, MemberResources, RecoveryCluster, Side, TaskFailure,
-};
-use druid_core::sidecar::recovery::Instruction;
+use druid_api::{Etcd, TaskResult};
 use druid_etcd::transport::{Probe, call};
 use druid_etcd::{Error, Kind};
+use druid_etcd_format::call::Call;
+use druid_operator_core::etcds::join::are_linked;
+use druid_operator_core::ops_task::{
+    Deletion, EtcdMembers, Joined, MemberResources, RecoveryCluster, Side, TaskFailure,
+};
+use druid_sidecar_core::recovery::Instruction;
+use druid_upgrade::etcd::cluster::{Answered, ClusterState};
+use druid_upgrade::etcd::member::MemberName;
 use futures_util::future::join_all;
 use kube::api::ListParams;
 use kube::core::DeserializeGuard;

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use druid_core::api::{EtcdOpsTask, Kind, names};
-use druid_core::operator::ops_task::Task;
-use druid_core::operator::render::owner_labels;
+use druid_api::{EtcdOpsTask, Kind, names};
+use druid_operator_core::ops_task::Task;
+use druid_operator_core::render::owner_labels;
 use kube::api::{Patch, PatchParams, PostParams};
 use serde_json::{Value, json};
 

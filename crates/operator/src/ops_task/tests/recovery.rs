@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use druid_core::api::{Etcd, EtcdOpsTask, names};
-use druid_core::etcd::member::MemberName;
-use druid_core::operator::ops_task::TaskFailure;
-use druid_core::operator::render::owner_labels;
-use druid_core::sidecar::recovery::{Instruction, Order};
+use druid_api::{Etcd, EtcdOpsTask, names};
+use druid_operator_core::ops_task::TaskFailure;
+use druid_operator_core::render::owner_labels;
+use druid_sidecar_core::recovery::{Instruction, Order};
+use druid_upgrade::etcd::member::MemberName;
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::api::{Patch, PatchParams, PostParams};
 use serde_json::{Value, json};

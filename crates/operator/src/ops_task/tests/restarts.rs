@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use druid_api::EtcdOpsTask;
 use druid_common::clock;
-use druid_core::api::EtcdOpsTask;
 use kube::api::{Patch, PatchParams};
 use serde_json::json;
 

@@ -7,7 +7,7 @@ use sha2::{Digest as _, Sha256};
 
 use super::fixture::{Fixture, codes};
 use super::sidecar::Sidecar;
-use druid_core::etcd::snapshot_file::hex;
+use druid_etcd_format::snapshot_file::hex;
 
 /// Checks that the snapshot file exists and matches the result.
 fn is_stored(sidecar: &Sidecar, snapshot: &Value) {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use druid_common::web::serve::tls::Certificates;
 use druid_common::web::{HttpClient, Trust};
-use druid_core::operator::render::CLIENT_CA;
+use druid_operator_core::render::CLIENT_CA;
 use http::StatusCode;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{Pod, Secret};
@@ -143,7 +143,7 @@ async fn pod(fixture: &Fixture, name: &str, address: &str) {
     let template = set.spec.as_ref().unwrap().template.spec.as_ref();
     let object: Pod = serde_json::from_value(json!({
         "metadata": {
-            "name": name, "labels": druid_core::operator::render::owner_labels("main"),
+            "name": name, "labels": druid_operator_core::render::owner_labels("main"),
             "ownerReferences": [{
                 "apiVersion": "apps/v1", "kind": "StatefulSet", "name": "main",
                 "uid": set.uid().unwrap(), "controller": true,

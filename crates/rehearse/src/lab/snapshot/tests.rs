@@ -2,7 +2,7 @@
 
 use std::os::unix::fs::PermissionsExt as _;
 
-use druid_core::etcd::cluster::SnapshotWork;
+use druid_upgrade::etcd::cluster::SnapshotWork;
 
 use super::super::cluster::{Lab, Size};
 use super::super::tests::{V34, V35, gateway, spec, until};

@@ -6,16 +6,16 @@ mod slow_members;
 use std::time::Duration;
 
 use druid_common::clock;
-use druid_core::etcd::cluster::{
-    Alarm, AlarmKind, Answer, Answered, ClusterState, ImageCheck, Observation,
-};
-use druid_core::etcd::member::{MemberId, MemberName};
-use druid_core::etcd::member_template::{MemberTemplate, TemplateHash};
-use druid_core::upgrade::{
-    Act, Decision, DesiredState, Halt, Limits, Needs, Policy, Record, Step, decide,
-};
 use druid_etcd::observe;
 use druid_etcd::{Client, Kind};
+use druid_upgrade::etcd::cluster::{
+    Alarm, AlarmKind, Answer, Answered, ClusterState, ImageCheck, Observation,
+};
+use druid_upgrade::etcd::member::{MemberId, MemberName};
+use druid_upgrade::etcd::member_template::{MemberTemplate, TemplateHash};
+use druid_upgrade::{
+    Act, Decision, DesiredState, Halt, Limits, Needs, Policy, Record, Step, decide,
+};
 use druid_upgrade_engine::checks::{Checks, MemberReads, Subject};
 use druid_upgrade_engine::engine::*;
 use serde_json::json;

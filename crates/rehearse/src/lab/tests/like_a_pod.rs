@@ -1,13 +1,13 @@
 //! Tests that the lab configures and stops a member as an Etcd's pod does.
 
-use druid_core::operator::render::{self, Release};
-use druid_core::rehearse::oracle::gaps::Window;
-use druid_core::rehearse::oracle::linearizability::BOUND;
-use druid_core::sidecar::yaml;
+use druid_operator_core::render::{self, Release};
+use druid_sidecar_core::yaml;
 use serde_json::json;
 
 use super::*;
 use crate::load::{Load, LoadSpec};
+use crate::logic::oracle::gaps::Window;
+use crate::logic::oracle::linearizability::BOUND;
 
 const ADDRESSES_AND_PATHS: [&str; 7] = [
     "name",

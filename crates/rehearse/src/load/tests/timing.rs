@@ -1,13 +1,13 @@
 //! Tests that assert on throughput or latency on real etcd. The test runner runs `timing` modules alone.
 
-use druid_core::rehearse::oracle::fill::{FillSpec, Filled, KeyMismatch};
-use druid_core::rehearse::oracle::findings::Findings;
-use druid_core::rehearse::oracle::gaps::Window;
-use druid_core::rehearse::oracle::linearizability::{Action, BOUND, End, Linearizability};
-use druid_core::rehearse::oracle::{Change, Key, Tag};
 use druid_etcd::Keys;
 
 use super::*;
+use crate::logic::oracle::fill::{FillSpec, Filled, KeyMismatch};
+use crate::logic::oracle::findings::Findings;
+use crate::logic::oracle::gaps::Window;
+use crate::logic::oracle::linearizability::{Action, BOUND, End, Linearizability};
+use crate::logic::oracle::{Change, Key, Tag};
 
 async fn for_a_while(duration: Duration) {
     tokio::time::sleep(duration).await;
@@ -140,7 +140,7 @@ async fn assert_detects_external_writes(
     let client = &cluster.clients[0];
     let gone = client.delete(Keys::One(name.as_bytes()), SECOND).await;
     assert_eq!(gone.unwrap().0, 1);
-    let foreign = format!("{}stranger", druid_core::rehearse::oracle::LOAD_PREFIX);
+    let foreign = format!("{}stranger", crate::logic::oracle::LOAD_PREFIX);
     client
         .put(foreign.as_bytes(), b"x", None, SECOND)
         .await

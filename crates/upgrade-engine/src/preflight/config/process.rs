@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use druid_core::etcd::version::{Minor, Version};
-use druid_core::upgrade::config_keys::{self, Config};
-use druid_core::upgrade::flags;
-use druid_core::upgrade::refusal::Refusal;
+use druid_upgrade::config_keys::{self, Config};
+use druid_upgrade::etcd::version::{Minor, Version};
+use druid_upgrade::flags;
+use druid_upgrade::refusal::Refusal;
 
 /// Bounds the expansion of variables that refer to each other.
 const MAX_WORDS: usize = 1000;

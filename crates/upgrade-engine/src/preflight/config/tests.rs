@@ -1,6 +1,6 @@
 //! Tests for the formats of `--config`.
 
-use druid_core::etcd::version::Version;
+use druid_upgrade::etcd::version::Version;
 
 use super::*;
 

@@ -4,8 +4,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
-use druid_core::etcd::version::{Minor, Version};
-use druid_core::operator::etcds::BASE;
+use druid_operator_core::etcds::BASE;
+use druid_upgrade::etcd::version::{Minor, Version};
 
 use super::FleetError;
 use super::etcds::FleetSize;

@@ -5,8 +5,8 @@ use std::ops::Range;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use druid_core::api::conditions::{Kind, find};
-use druid_core::api::{Etcd, EtcdSpec};
+use druid_api::conditions::{Kind, find};
+use druid_api::{Etcd, EtcdSpec};
 use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
 use k8s_openapi::api::core::v1::Namespace;
 use kube::api::{Api, Patch, PatchParams, PostParams};

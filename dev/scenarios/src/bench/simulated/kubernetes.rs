@@ -6,11 +6,11 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::Arc;
 use std::time::Duration;
 
-use druid_core::api::names;
-use druid_core::etcd::version::Version;
-use druid_core::operator::etcds::{BASE, NEXT};
-use druid_core::operator::images::ImageVector;
-use druid_core::operator::render::{IMAGE_CHECK, Release};
+use druid_api::names;
+use druid_operator_core::etcds::{BASE, NEXT};
+use druid_operator_core::images::ImageVector;
+use druid_operator_core::render::{IMAGE_CHECK, Release};
+use druid_upgrade::etcd::version::Version;
 use futures_util::StreamExt as _;
 use http::Method;
 use kube::Client;

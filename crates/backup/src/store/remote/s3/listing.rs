@@ -1,6 +1,6 @@
 //! The S3 operations `ListObjectsV2` and `ListObjectVersions`.
 
-use druid_core::backup::versions::Version;
+use druid_backup_core::versions::Version;
 use http::Method;
 use jiff::Timestamp;
 use serde::Deserialize;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use druid_core::backup::versions::{Version, originals};
+use druid_backup_core::versions::{Version, originals};
 
 use crate::store::Listed;
 

@@ -2,8 +2,8 @@
 
 use std::num::NonZeroUsize;
 
-use druid_core::backup::leftovers::Parts;
-use druid_core::backup::retention::{FullSnapshotPolicy, Policy};
+use druid_backup_core::leftovers::Parts;
+use druid_backup_core::retention::{FullSnapshotPolicy, Policy};
 use jiff::SignedDuration;
 
 use super::*;

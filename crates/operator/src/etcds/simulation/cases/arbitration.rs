@@ -1,10 +1,10 @@
 //! Activities that wait for, or interrupt, each other.
 
-use druid_core::api::names;
-use druid_core::operator::arbiter::Activity;
-use druid_core::operator::etcds::{BASE, NEXT};
-use druid_core::sidecar::lease::START;
-use druid_core::sidecar::maintenance::{DefragmentRequest, LeaseAnnotation as _};
+use druid_api::names;
+use druid_operator_core::arbiter::Activity;
+use druid_operator_core::etcds::{BASE, NEXT};
+use druid_sidecar_core::lease::START;
+use druid_sidecar_core::maintenance::{DefragmentRequest, LeaseAnnotation as _};
 use http::Method;
 use serde_json::json;
 

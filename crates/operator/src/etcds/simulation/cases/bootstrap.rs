@@ -1,8 +1,8 @@
 //! The Etcd `c` is bootstrapped from the backup of `a`.
 
-use druid_core::operator::etcds::{BASE, NEXT};
-use druid_core::sidecar::backup_report::RESTORE;
-use druid_core::sidecar::lease::START;
+use druid_operator_core::etcds::{BASE, NEXT};
+use druid_sidecar_core::backup_report::RESTORE;
+use druid_sidecar_core::lease::START;
 use serde_json::{Value, json};
 
 use super::{Action, Simulation, case, seconds};

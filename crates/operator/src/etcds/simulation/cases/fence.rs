@@ -1,7 +1,7 @@
 //! Members that run although a recovery has ordered them to join.
 
-use druid_core::sidecar::lease::annotate;
-use druid_core::sidecar::recovery::{Instruction, Order, OrderProgress};
+use druid_sidecar_core::lease::annotate;
+use druid_sidecar_core::recovery::{Instruction, Order, OrderProgress};
 
 use super::case;
 

@@ -1,7 +1,7 @@
 //! The operator with etcd-druid's CRDs, Gardener's role and Gardener's reconcile semantics.
 
-use druid_core::api::names;
-use druid_core::operator::etcds::{BASE, NEXT, state};
+use druid_api::names;
+use druid_operator_core::etcds::{BASE, NEXT, state};
 use http::Method;
 use serde_json::{Value, json};
 

@@ -1,8 +1,8 @@
 //! Only the upgrade engine changes the version in the pod template, and evidence against an image refuses it.
 
-use druid_core::api::names;
-use druid_core::etcd::version::Version;
-use druid_core::operator::etcds::{BASE, NEXT};
+use druid_api::names;
+use druid_operator_core::etcds::{BASE, NEXT};
+use druid_upgrade::etcd::version::Version;
 use serde_json::json;
 
 use super::super::ImageAction::{Base, Custom, Mirror, Next};

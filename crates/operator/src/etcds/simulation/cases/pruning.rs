@@ -1,8 +1,8 @@
 //! Fields of the spec that etcd-druid's CRD prunes.
 
-use druid_core::api::names;
-use druid_core::api::upgrade_settings::UPGRADE_ANNOTATION;
-use druid_core::operator::etcds::BASE;
+use druid_api::names;
+use druid_api::upgrade_settings::UPGRADE_ANNOTATION;
+use druid_operator_core::etcds::BASE;
 use serde_json::{Value, json};
 
 use super::{Action, case};

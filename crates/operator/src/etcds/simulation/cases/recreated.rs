@@ -1,7 +1,7 @@
 //! An Etcd is deleted and created again. The cluster fails a run in which a member is upgraded without a snapshot.
 
-use druid_core::api::names;
-use druid_core::operator::etcds::{BASE, NEXT};
+use druid_api::names;
+use druid_operator_core::etcds::{BASE, NEXT};
 use serde_json::{Value, json};
 
 use super::{Action, Node, Simulation, case};

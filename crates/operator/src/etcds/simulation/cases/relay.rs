@@ -1,7 +1,7 @@
 //! The operator behind a blocked network.
 
-use druid_core::operator::etcds::{BASE, NEXT};
-use druid_core::sidecar::relay::PREFIX;
+use druid_operator_core::etcds::{BASE, NEXT};
+use druid_sidecar_core::relay::PREFIX;
 use jiff::SignedDuration;
 
 use crate::etcds::simulation::{Action, SidecarFault, Simulation, runtime, rustls_provider};

@@ -1,7 +1,7 @@
 //! Each case provokes a refusal, a halt or an error, applies the remedy that the status prints, and sees the upgrade
 //! finish. The codes that concern etcd itself are tested on real etcd.
 
-use druid_core::operator::etcds::{BASE, NEXT};
+use druid_operator_core::etcds::{BASE, NEXT};
 use http::Method;
 use serde_json::json;
 

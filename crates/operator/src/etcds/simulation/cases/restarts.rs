@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use druid_core::operator::etcds::in_place::Patched;
-use druid_core::operator::etcds::{BASE, NEXT};
+use druid_operator_core::etcds::in_place::Patched;
+use druid_operator_core::etcds::{BASE, NEXT};
 use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::Pod;
 use serde_json::json;

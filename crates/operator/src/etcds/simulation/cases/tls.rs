@@ -1,8 +1,8 @@
 //! Changed CA bundles, the Secrets of managed certificates, and users that have only certificates.
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use druid_core::etcd::cluster::Answered;
-use druid_core::etcd::version::Version;
+use druid_upgrade::etcd::cluster::Answered;
+use druid_upgrade::etcd::version::Version;
 use http::Method;
 use jiff::SignedDuration;
 use serde_json::{Value, json};

@@ -1,7 +1,7 @@
 //! The evidence that opens a wave, as the whole operator writes and reads it. `a` is the canary.
 
-use druid_core::api::names;
-use druid_core::operator::etcds::{BASE, NEXT};
+use druid_api::names;
+use druid_operator_core::etcds::{BASE, NEXT};
 use serde_json::json;
 
 use super::{Action, Simulation, case};

@@ -3,9 +3,9 @@
 //! An attempt only takes time, and waits for what the real operation waits for. The models of the decisions check
 //! the steps of each operation.
 
-use druid_core::api::names;
-use druid_core::operator::arbiter::Activity;
-use druid_core::operator::ops_task::{Attempt, Snapshot, TaskFailure, TaskOutput};
+use druid_api::names;
+use druid_operator_core::arbiter::Activity;
+use druid_operator_core::ops_task::{Attempt, Snapshot, TaskFailure, TaskOutput};
 use jiff::Timestamp;
 use serde_json::json;
 

@@ -1,6 +1,6 @@
 //! Simulates kubelet for in-place restarts: runs Jobs, mounts the configuration and restarts containers.
 
-use druid_core::etcd::data_dir::summary::DataSummary;
+use druid_etcd_format::data_dir::summary::DataSummary;
 use jiff::Timestamp;
 use rand::Rng as _;
 use serde_json::{Value, json};

@@ -3,10 +3,10 @@
 
 use std::sync::OnceLock;
 
-use druid_core::etcd::version::Version;
-use druid_core::operator::etcds::{BASE, NEXT};
-use druid_core::operator::images::ImageVector;
-use druid_core::operator::render::Release;
+use druid_operator_core::etcds::{BASE, NEXT};
+use druid_operator_core::images::ImageVector;
+use druid_operator_core::render::Release;
+use druid_upgrade::etcd::version::Version;
 use serde_json::{Value, json};
 
 use super::FakeCluster;

@@ -4,12 +4,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use druid_core::etcd::call::Call;
-use druid_core::etcd::cluster::{Answered, Switch};
-use druid_core::etcd::member::MemberName;
-use druid_core::sidecar::relay::{Action, Annotations, Nonce, Operation, Responder, Response};
 use druid_etcd::transport::{Probe, Reply};
 use druid_etcd::{HashKv, Kind, Member};
+use druid_etcd_format::call::Call;
+use druid_sidecar_core::relay::{Action, Annotations, Nonce, Operation, Responder, Response};
+use druid_upgrade::etcd::cluster::{Answered, Switch};
+use druid_upgrade::etcd::member::MemberName;
 use serde_json::{Value, json};
 
 use super::{FakeCluster, Members};

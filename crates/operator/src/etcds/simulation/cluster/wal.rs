@@ -1,7 +1,7 @@
 //! Probe writes and forced raft snapshots.
 
-use druid_core::etcd::cluster::Answered;
-use druid_core::upgrade::member_files::Repair;
+use druid_upgrade::etcd::cluster::Answered;
+use druid_upgrade::member_files::Repair;
 
 use super::Members;
 

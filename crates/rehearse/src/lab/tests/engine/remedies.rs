@@ -6,10 +6,10 @@
 use std::fmt::Debug;
 
 use druid_common::web::HttpClient;
-use druid_core::etcd::cluster::{MAX_RAFT_LAG, Process, Status};
-use druid_core::etcd::version::Version;
-use druid_core::problem::Diagnostic;
-use druid_core::upgrade::WaitReason;
+use druid_upgrade::WaitReason;
+use druid_upgrade::etcd::cluster::{MAX_RAFT_LAG, Process, Status};
+use druid_upgrade::etcd::version::Version;
+use druid_upgrade::problem::Diagnostic;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 

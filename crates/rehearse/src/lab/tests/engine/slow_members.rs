@@ -2,11 +2,11 @@
 
 use std::sync::{Arc, Mutex};
 
-use druid_core::etcd::call::Call;
-use druid_core::etcd::cluster::Hashes;
-use druid_core::upgrade::WaitReason;
 use druid_etcd::transport::{Reply, Transport};
 use druid_etcd::{Endpoint, Error, compare};
+use druid_etcd_format::call::Call;
+use druid_upgrade::WaitReason;
+use druid_upgrade::etcd::cluster::Hashes;
 use test_support::etcd::alter_database;
 
 use super::*;

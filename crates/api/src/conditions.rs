@@ -1,0 +1,298 @@
+//! The condition types of an Etcd, and how new findings are merged into `status.conditions`.
+
+use druid_util::lines::Line;
+use jiff::Timestamp;
+
+use crate::{Condition, EtcdStatus, Time};
+
+/// A condition type. [`Kind::meaning`] describes each type.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Kind {
+    AllFieldsStored,
+    AllMembersReady,
+    AllMembersUpdated,
+    AuthenticationReady,
+    BackupHistoryConsistent,
+    BackupReady,
+    BackupVerified,
+    Bootstrapped,
+    ClusterIdMismatch,
+    ClusterShared,
+    BootstrappedWithExistingCluster,
+    DataVolumesReady,
+    DatabaseSpaceAvailable,
+    /// Written by the compaction controller.
+    LastSnapshotCompactionSucceeded,
+    MemberDataConsistent,
+    Ready,
+    RestoreSpaceAvailable,
+    Restored,
+    ScaleOperationComplete,
+    SecondaryBackupReady,
+    TlsHandshakeSucceeded,
+    UpgradeComplete,
+}
+
+/// The conditions that `operator::status` computes.
+pub const BY_STATUS: [Kind; 6] = [
+    Kind::AllMembersReady,
+    Kind::AllMembersUpdated,
+    Kind::BackupReady,
+    Kind::ClusterIdMismatch,
+    Kind::DataVolumesReady,
+    Kind::Ready,
+];
+
+impl Kind {
+    pub const ALL: [Self; 22] = [
+        Self::AllFieldsStored,
+        Self::AllMembersReady,
+        Self::AllMembersUpdated,
+        Self::AuthenticationReady,
+        Self::BackupHistoryConsistent,
+        Self::BackupReady,
+        Self::BackupVerified,
+        Self::Bootstrapped,
+        Self::BootstrappedWithExistingCluster,
+        Self::ClusterIdMismatch,
+        Self::ClusterShared,
+        Self::DataVolumesReady,
+        Self::DatabaseSpaceAvailable,
+        Self::LastSnapshotCompactionSucceeded,
+        Self::MemberDataConsistent,
+        Self::Ready,
+        Self::RestoreSpaceAvailable,
+        Self::Restored,
+        Self::ScaleOperationComplete,
+        Self::SecondaryBackupReady,
+        Self::TlsHandshakeSucceeded,
+        Self::UpgradeComplete,
+    ];
+
+    /// Returns the `type` of the condition.
+    pub fn word(self) -> &'static str {
+        match self {
+            Self::AllFieldsStored => "AllFieldsStored",
+            Self::AllMembersReady => "AllMembersReady",
+            Self::AllMembersUpdated => "AllMembersUpdated",
+            Self::AuthenticationReady => "AuthenticationReady",
+            Self::BackupHistoryConsistent => "BackupHistoryConsistent",
+            Self::BackupReady => "BackupReady",
+            Self::BackupVerified => "BackupVerified",
+            Self::Bootstrapped => "Bootstrapped",
+            Self::BootstrappedWithExistingCluster => "BootstrappedWithExistingCluster",
+            Self::ClusterIdMismatch => "ClusterIDMismatch",
+            Self::ClusterShared => "ClusterShared",
+            Self::DataVolumesReady => "DataVolumesReady",
+            Self::DatabaseSpaceAvailable => "DatabaseSpaceAvailable",
+            Self::LastSnapshotCompactionSucceeded => "LastSnapshotCompactionSucceeded",
+            Self::MemberDataConsistent => "MemberDataConsistent",
+            Self::Ready => "Ready",
+            Self::RestoreSpaceAvailable => "RestoreSpaceAvailable",
+            Self::Restored => "Restored",
+            Self::ScaleOperationComplete => "ScaleOperationComplete",
+            Self::SecondaryBackupReady => "SecondaryBackupReady",
+            Self::TlsHandshakeSucceeded => "TLSHandshakeSucceeded",
+            Self::UpgradeComplete => "UpgradeComplete",
+        }
+    }
+}
+
+impl Kind {
+    /// Describes what the status `True` means.
+    pub fn meaning(self) -> &'static str {
+        match self {
+            Self::AllFieldsStored => {
+                "the CRD has pruned no field of the spec; absent instead of true"
+            }
+            Self::AllMembersReady => "all members are ready",
+            Self::AllMembersUpdated => "all pods match the desired template",
+            Self::AuthenticationReady => {
+                "`spec.auth` is applied, druid has access, and no password is empty; without that field, absent instead of true"
+            }
+            Self::BackupHistoryConsistent => {
+                "the cluster alone continues the history in its backup store; absent until the first conflict"
+            }
+            Self::BackupReady => "snapshots are taken on schedule",
+            Self::BackupVerified => {
+                "the last restore test found the backup equal to the cluster; absent until the first test"
+            }
+            Self::Bootstrapped => {
+                "the backup in `spec.bootstrap` was restored, and all members have started"
+            }
+            Self::BootstrappedWithExistingCluster => "the members have joined the existing cluster",
+            Self::ClusterIdMismatch => {
+                "members belong to different clusters; investigate immediately"
+            }
+            Self::ClusterShared => {
+                "a move has joined this Etcd and another into one cluster; false for a retired source"
+            }
+            Self::DataVolumesReady => "the data volumes have no warnings",
+            Self::DatabaseSpaceAvailable => {
+                "there is no NOSPACE alarm, and live data does not fill the quota; absent until it is first false"
+            }
+            Self::LastSnapshotCompactionSucceeded => "the last snapshot compaction succeeded",
+            Self::MemberDataConsistent => {
+                "the last hash comparison found no difference between members; absent until the first mismatch"
+            }
+            Self::Ready => "a majority of the members is ready, so the cluster has quorum",
+            Self::RestoreSpaceAvailable => {
+                "the volumes are large enough for a restore, a recovery and a restore test; absent until it is first false"
+            }
+            Self::Restored => "the cluster was restored; the message describes the last restore",
+            Self::ScaleOperationComplete => "the cluster has the desired number of members",
+            Self::SecondaryBackupReady => "the last copy to the secondary store succeeded",
+            Self::TlsHandshakeSucceeded => {
+                "the operator can connect to a member; absent until a certificate is first rejected"
+            }
+            Self::UpgradeComplete => "all members run the desired etcd version",
+        }
+    }
+}
+
+/// The status of a condition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Truth {
+    True,
+    False,
+    Unknown,
+}
+
+impl Truth {
+    /// Returns the `status` of the condition.
+    pub fn word(self) -> &'static str {
+        match self {
+            Self::True => "True",
+            Self::False => "False",
+            Self::Unknown => "Unknown",
+        }
+    }
+}
+
+/// A newly evaluated condition, without timestamps.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Finding {
+    pub kind: Kind,
+    /// `True`, `False` or `Unknown`, or the previous status if the condition was not evaluated.
+    pub status: String,
+    pub reason: String,
+    pub message: String,
+}
+
+impl Finding {
+    pub fn new(kind: Kind, truth: Truth, reason: &str, message: impl Into<String>) -> Self {
+        let message: String = message.into();
+        Self {
+            kind,
+            status: truth.word().to_owned(),
+            reason: reason.to_owned(),
+            message: Line::new(message).into(),
+        }
+    }
+
+    /// Adds the timestamps. An unchanged condition keeps both, so it causes no status write.
+    fn into_condition(self, before: Option<&Condition>, now: Timestamp) -> Condition {
+        let now = Time::seconds(now);
+        let same_status = before.filter(|before| before.status == self.status);
+        let same = same_status
+            .filter(|before| before.reason == self.reason && before.message == self.message);
+        let time = |of: Option<&Time>| of.cloned().unwrap_or_else(|| now.clone());
+        Condition {
+            kind: self.kind.word().to_owned(),
+            last_transition_time: time(same_status.map(|it| &it.last_transition_time)),
+            last_update_time: time(same.map(|it| &it.last_update_time)),
+            status: self.status,
+            reason: self.reason,
+            message: self.message,
+        }
+    }
+}
+
+/// Returns the condition of the given type.
+pub fn find(status: &EtcdStatus, kind: Kind) -> Option<&Condition> {
+    let all = status.conditions.as_deref().unwrap_or_default();
+    all.iter().find(|condition| condition.kind == kind.word())
+}
+
+/// Merges findings into the conditions. An `owned` condition without a finding is removed. Conditions of all other
+/// types are kept.
+pub fn merge(status: &mut EtcdStatus, owned: &[Kind], found: Vec<Finding>, now: Timestamp) {
+    let mut written: Vec<_> = found
+        .into_iter()
+        .map(|finding| {
+            let before = find(status, finding.kind);
+            finding.into_condition(before, now)
+        })
+        .collect();
+    let all = status.conditions.take().unwrap_or_default();
+    let others = all
+        .into_iter()
+        .filter(|it| !owned.iter().any(|kind| kind.word() == it.kind));
+    written.extend(others);
+    written.sort_by(|a, b| a.kind.cmp(&b.kind));
+    status.conditions = (!written.is_empty()).then_some(written);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(second: i64) -> Timestamp {
+        Timestamp::from_second(1_800_000_000 + second).unwrap()
+    }
+
+    fn times(status: &EtcdStatus) -> (String, String) {
+        let condition = find(status, Kind::Ready).unwrap();
+        (
+            condition.last_transition_time.0.clone(),
+            condition.last_update_time.0.clone(),
+        )
+    }
+
+    fn ready(truth: Truth, reason: &str) -> Vec<Finding> {
+        vec![Finding::new(Kind::Ready, truth, reason, "m")]
+    }
+
+    #[test]
+    fn timestamps_change_only_with_the_condition() {
+        let mut status = EtcdStatus::default();
+        let second = |second| Time::seconds(at(second)).0;
+        merge(&mut status, &BY_STATUS, ready(Truth::True, "A"), at(1));
+        assert_eq!(times(&status), (second(1), second(1)));
+        merge(&mut status, &BY_STATUS, ready(Truth::True, "A"), at(2));
+        assert_eq!(times(&status), (second(1), second(1)));
+        merge(&mut status, &BY_STATUS, ready(Truth::True, "B"), at(3));
+        assert_eq!(times(&status), (second(1), second(3)));
+        merge(&mut status, &BY_STATUS, ready(Truth::False, "B"), at(4));
+        assert_eq!(times(&status), (second(4), second(4)));
+    }
+
+    #[test]
+    fn foreign_conditions_are_kept_and_stale_ones_removed() {
+        let other = |kind: &str| Condition {
+            kind: kind.to_owned(),
+            status: "False".to_owned(),
+            last_transition_time: Time("then".to_owned()),
+            last_update_time: Time("then".to_owned()),
+            reason: "R".to_owned(),
+            message: "M".to_owned(),
+        };
+        let mut status = EtcdStatus {
+            conditions: Some(vec![
+                other("Zebra"),
+                other("BackupReady"),
+                other("LastSnapshotCompactionSucceeded"),
+            ]),
+            ..EtcdStatus::default()
+        };
+        merge(&mut status, &BY_STATUS, ready(Truth::True, "A"), at(1));
+        let kinds: Vec<_> = status
+            .conditions
+            .iter()
+            .flatten()
+            .map(|it| &it.kind)
+            .collect();
+        assert_eq!(kinds, ["LastSnapshotCompactionSucceeded", "Ready", "Zebra"]);
+        assert_eq!(status.conditions.unwrap()[2], other("Zebra"));
+    }
+}

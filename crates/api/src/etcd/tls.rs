@@ -1,0 +1,178 @@
+//! TLS configuration: references to the Secrets that contain certificates.
+
+use std::borrow::Cow;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::{Etcd, EtcdSpec};
+use crate::SecretReference;
+
+/// TLS configuration of a server and its clients.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Tls {
+    /// Secret with the CA certificate.
+    #[serde(rename = "tlsCASecretRef")]
+    pub ca: CaReference,
+    /// Secret with the server certificate and key (`tls.crt` and `tls.key`).
+    #[serde(rename = "serverTLSSecretRef")]
+    pub server: SecretReference,
+    /// Secret with the client certificate and key (`tls.crt` and `tls.key`). Defaults to `serverTLSSecretRef`.
+    #[serde(rename = "clientTLSSecretRef", skip_serializing_if = "Option::is_none")]
+    pub client: Option<SecretReference>,
+}
+
+impl Tls {
+    /// Returns the name in `clientTLSSecretRef`. Go clients write an absent reference as `{}`.
+    pub fn client_secret(&self) -> Option<&str> {
+        let name = self.client.as_ref()?.name.as_deref();
+        name.filter(|name| !name.is_empty())
+    }
+}
+
+/// TLS configuration for peer traffic.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct PeerTls {
+    /// Secret with the peer CA certificate.
+    #[serde(rename = "tlsCASecretRef")]
+    pub ca: CaReference,
+    /// Secret with the peer certificate and key (`tls.crt` and `tls.key`).
+    #[serde(rename = "serverTLSSecretRef")]
+    pub server: SecretReference,
+    /// Unused. Members authenticate to each other with the certificate in `serverTLSSecretRef`.
+    #[serde(rename = "clientTLSSecretRef", skip_serializing_if = "Option::is_none")]
+    pub client: Option<SecretReference>,
+    /// Whether a member accepts a peer's client certificate without checking its subject alternative names against the
+    /// peer's address. Default: false.
+    #[serde(
+        rename = "skipClientSANVerification",
+        skip_serializing_if = "Option::is_none"
+    )]
+    pub skip_client_san_verification: Option<bool>,
+}
+
+/// Reference to a CA certificate in a Secret.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+#[schemars(extend("x-kubernetes-map-type" = "atomic"))]
+pub struct CaReference {
+    /// Name of the Secret.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub name: Option<String>,
+    /// Ignored. The Secret must be in the namespace of the Etcd.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub namespace: Option<String>,
+    /// Key of the CA certificate in the Secret. Default: `ca.crt`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub data_key: Option<String>,
+}
+
+/// Certificates that the operator issues and renews.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct ManagedTls {
+    /// Whether the operator provides mutual TLS for clients, peers and the sidecar. Applications mount the Secret
+    /// `NAME-client-tls`. Excludes `clientUrlTls`, `peerUrlTls` and `backup.tls`. To disable it, set it to false;
+    /// removing the field is refused. Default: false.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub managed: Option<bool>,
+    /// Additional DNS names or IP addresses in the server certificate.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 100))]
+    pub dns_names: Option<Vec<String>>,
+}
+
+/// A Secret with a managed certificate, its key and its CA bundle.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ManagedSecret {
+    Client,
+    /// With `spec.auth`, the client certificate of the operator and the members.
+    Druid,
+    /// The client certificate for the HTTP gateway, which rejects a common name while authentication is enabled.
+    Gateway,
+    Peer,
+    /// Served by etcd's client port and by the sidecar.
+    Server,
+}
+
+impl ManagedSecret {
+    /// Returns the Secrets of an Etcd in the order of writing, so that a pod that serves a new certificate also has the new
+    /// client certificate.
+    pub fn all(has_auth: bool, has_gateway: bool) -> Vec<Self> {
+        let optional = [
+            has_auth.then_some(Self::Druid),
+            has_gateway.then_some(Self::Gateway),
+        ];
+        optional
+            .into_iter()
+            .flatten()
+            .chain([Self::Client, Self::Peer, Self::Server])
+            .collect()
+    }
+
+    pub fn name(self, etcd: &str) -> String {
+        match self {
+            Self::Client => format!("{etcd}-client-tls"),
+            Self::Druid => format!("{etcd}-client-tls-druid"),
+            Self::Gateway => format!("{etcd}-client-tls-no-cn"),
+            Self::Peer => format!("{etcd}-peer-tls"),
+            Self::Server => format!("{etcd}-server-tls"),
+        }
+    }
+
+    /// Returns the name of the Secret with the CA keys.
+    pub fn ca_name(etcd: &str) -> String {
+        format!("{etcd}-ca-keys")
+    }
+}
+
+impl EtcdSpec {
+    pub fn has_managed_tls(&self) -> bool {
+        self.tls.as_ref().is_some_and(|it| it.managed == Some(true))
+    }
+}
+
+impl Etcd {
+    /// Returns the spec with [`Self::backup_encryption`], and with `tls.managed` expanded into Secret references.
+    pub fn expanded_spec(&self) -> Cow<'_, EtcdSpec> {
+        let spec = self.spec_with_encryption();
+        if !self.spec.has_managed_tls() {
+            return spec;
+        }
+        let name =
+            |it: ManagedSecret| Some(it.name(self.metadata.name.as_deref().unwrap_or_default()));
+        let secret = |it| SecretReference {
+            name: name(it),
+            ..SecretReference::default()
+        };
+        let ca = |it| CaReference {
+            name: name(it),
+            ..CaReference::default()
+        };
+        let clients = |client| Tls {
+            ca: ca(ManagedSecret::Server),
+            server: secret(ManagedSecret::Server),
+            client: Some(secret(client)),
+        };
+        let mut spec = spec.into_owned();
+        let own = if spec.auth.is_some() {
+            ManagedSecret::Druid
+        } else {
+            ManagedSecret::Client
+        };
+        spec.etcd.client_url_tls.get_or_insert_with(|| clients(own));
+        spec.backup
+            .tls
+            .get_or_insert_with(|| clients(ManagedSecret::Client));
+        spec.etcd.peer_url_tls.get_or_insert_with(|| PeerTls {
+            ca: ca(ManagedSecret::Peer),
+            server: secret(ManagedSecret::Peer),
+            client: None,
+            // The check needs reverse DNS and the cluster domain, and the peer CA signs for this Etcd only.
+            skip_client_san_verification: Some(true),
+        });
+        Cow::Owned(spec)
+    }
+}

@@ -1,0 +1,83 @@
+//! The config and the result of a restore task.
+
+use std::fmt;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::RecoveryTimeouts;
+use crate::schema::rule;
+
+/// Stops all members, backs up their data, and restarts the cluster from an earlier state.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+#[schemars(extend("x-kubernetes-validations" = [
+    rule("revision, time or timeline must be set", "has(self.revision) || has(self.time) || has(self.timeline)"),
+    rule("revision and time are mutually exclusive", "!(has(self.revision) && has(self.time))"),
+]))]
+pub struct RestoreConfig {
+    /// Last revision to restore. Mutually exclusive with `time`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1))]
+    pub revision: Option<i64>,
+    /// Restores the writes up to this time, in RFC 3339 format. Mutually exclusive with `revision`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("format" = "date-time"))]
+    pub time: Option<String>,
+    /// Timeline to restore, as `druid inspect` lists it. Without `revision` and `time`, its latest revision is
+    /// restored. Default: the timeline that the Etcd was on at that revision or time.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub timeline: Option<String>,
+    #[serde(flatten)]
+    pub timeouts: RecoveryTimeouts,
+}
+
+/// State that a restore has chosen. It is recorded before any member stops.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct RestoreResult {
+    /// Restored Etcd, as `namespace/name`.
+    pub etcd: String,
+    /// Timeline from which the state is restored.
+    pub timeline: String,
+    /// Last restored revision.
+    pub revision: i64,
+    /// Time of the last restored write, if the backups record it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_write: Option<String>,
+    /// Time of the first write that is rolled back, if the backups record it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub next_write: Option<String>,
+    /// Why the restored state may not be the requested one: lost users or authentication, a gap, or wrong clocks.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub warning: Option<String>,
+    /// Timeline that has the state from before the restore.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub previous_timeline: Option<String>,
+    /// Last revision before the restore.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub previous_revision: Option<i64>,
+    /// Command that undoes the restore. Absent if the members had no usable data, or data older than all backups.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub undo: Option<String>,
+}
+
+impl fmt::Display for RestoreResult {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "revision {} of timeline {}",
+            self.revision, self.timeline
+        )?;
+        if let Some(time) = &self.last_write {
+            write!(f, ", written at {time}")?;
+        }
+        if let Some(time) = &self.next_write {
+            write!(f, ", before the write at {time}")?;
+        }
+        if let Some(warning) = &self.warning {
+            write!(f, " (warning: {warning})")?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,255 @@
+//! Parses one element of a delta's array. [`plain`] is a fast path for the exact bytes that Go and druid write; [`any`]
+//! accepts any equivalent JSON. Both return the same result.
+
+use std::borrow::Cow;
+
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+use druid_etcd_format::Revision;
+use druid_util::text::place_in_json;
+use jiff::Timestamp;
+use serde::Deserialize;
+
+use super::Change;
+
+/// The unvalidated fields of an element, except for its key and value.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct RawEventHeader {
+    kind: i32,
+    create_revision: i64,
+    mod_revision: i64,
+    version: i64,
+    lease: i64,
+    lease_ttl: Option<i64>,
+    time: Timestamp,
+    is_late: bool,
+}
+
+/// An event without its key and value.
+pub(super) struct EventHeader {
+    pub(super) revision: Revision,
+    pub(super) body: Body,
+    pub(super) time: Timestamp,
+    pub(super) is_late: bool,
+}
+
+/// A change without its value.
+pub(super) enum Body {
+    Put {
+        created: Revision,
+        version: i64,
+        lease: i64,
+        lease_ttl: Option<i64>,
+    },
+    Delete,
+}
+
+impl Body {
+    pub(super) fn change(self, value: &[u8]) -> Change<'_> {
+        match self {
+            Self::Put {
+                created,
+                version,
+                lease,
+                lease_ttl,
+            } => Change::Put {
+                created,
+                version,
+                value,
+                lease,
+                lease_ttl,
+            },
+            Self::Delete => Change::Delete,
+        }
+    }
+}
+
+impl RawEventHeader {
+    /// Checks that etcd could have produced this event.
+    pub(super) fn validate(self, key: &[u8]) -> Result<EventHeader, String> {
+        if key.is_empty() {
+            return Err("the key is missing".to_owned());
+        }
+        let revision = Revision::new(self.mod_revision);
+        let revision = revision.ok_or_else(|| "mod_revision is missing".to_owned())?;
+        let (time, is_late) = (self.time, self.is_late);
+        let body = match self.kind {
+            0 => self.put(revision)?,
+            1 => Body::Delete,
+            other => return Err(format!("unknown type {other}")),
+        };
+        Ok(EventHeader {
+            revision,
+            body,
+            time,
+            is_late,
+        })
+    }
+
+    fn put(self, revision: Revision) -> Result<Body, String> {
+        if let Some(ttl) = self.lease_ttl.filter(|it| *it < 1) {
+            return Err(format!("invalid lease TTL of {ttl} seconds"));
+        }
+        let created = Revision::new(self.create_revision).filter(|it| *it <= revision);
+        match created {
+            Some(created) if self.version >= 1 => Ok(Body::Put {
+                created,
+                version: self.version,
+                lease: self.lease,
+                lease_ttl: self.lease_ttl.filter(|_| self.lease != 0),
+            }),
+            Some(_) | None => Err(format!(
+                "invalid combination of create_revision {}, mod_revision {revision} and version {}",
+                self.create_revision, self.version
+            )),
+        }
+    }
+}
+
+/// Parses the element at the start of `json` and returns it with its length. Returns `None` if the element is
+/// incomplete or not in canonical form; `key` and `value` are then unspecified.
+pub(super) fn plain(
+    json: &[u8],
+    key: &mut Vec<u8>,
+    value: &mut Vec<u8>,
+) -> Option<(RawEventHeader, usize)> {
+    let mut rest = Plain(json);
+    rest.literal(br#"{"etcdEvent":{"#)?;
+    let kind = i32::from(rest.literal(br#""type":1,"#).is_some());
+    rest.literal(br#""kv":{"key":""#)?;
+    rest.base64(key)?;
+    let create_revision = rest.field(br#","create_revision":"#)?;
+    let mod_revision = rest.field(br#","mod_revision":"#)?;
+    let version = rest.field(br#","version":"#)?;
+    value.clear();
+    if rest.literal(br#","value":""#).is_some() {
+        rest.base64(value)?;
+    }
+    let lease = rest.field(br#","lease":"#)?;
+    rest.literal(br#"}},"time":""#)?;
+    let time = std::str::from_utf8(rest.text()?).ok()?.parse().ok()?;
+    let lease_ttl = if rest.literal(br#","leaseTTL":"#).is_some() {
+        Some(rest.number()?)
+    } else {
+        None
+    };
+    let is_late = rest.literal(br#","late":true"#).is_some();
+    rest.literal(b"}")?;
+    let header = RawEventHeader {
+        kind,
+        create_revision,
+        mod_revision,
+        version,
+        lease,
+        lease_ttl,
+        time,
+        is_late,
+    };
+    Some((header, json.len() - rest.0.len()))
+}
+
+/// The unread input.
+struct Plain<'a>(&'a [u8]);
+
+impl<'a> Plain<'a> {
+    fn literal(&mut self, expected: &[u8]) -> Option<()> {
+        self.0 = self.0.strip_prefix(expected)?;
+        Some(())
+    }
+
+    /// Reads up to the next quote.
+    fn text(&mut self) -> Option<&'a [u8]> {
+        let (text, rest) = self.0.split_at_checked(memchr::memchr(b'"', self.0)?)?;
+        self.0 = rest.get(1..)?;
+        Some(text)
+    }
+
+    fn base64(&mut self, into: &mut Vec<u8>) -> Option<()> {
+        into.clear();
+        BASE64_STANDARD.decode_vec(self.text()?, into).ok()
+    }
+
+    /// Reads a numeric field. An absent field is zero.
+    fn field(&mut self, name: &[u8]) -> Option<i64> {
+        match self.literal(name) {
+            Some(()) => self.number(),
+            None => Some(0),
+        }
+    }
+
+    /// Reads a JSON integer, which must be followed by another byte.
+    fn number(&mut self) -> Option<i64> {
+        let end = self
+            .0
+            .iter()
+            .position(|it| !matches!(it, b'0'..=b'9' | b'-'))?;
+        let (digits, rest) = self.0.split_at_checked(end)?;
+        self.0 = rest;
+        let unsigned = digits.strip_prefix(b"-").unwrap_or(digits);
+        if unsigned.starts_with(b"0") && digits != b"0" {
+            return None;
+        }
+        std::str::from_utf8(digits).ok()?.parse().ok()
+    }
+}
+
+/// Parses a complete element.
+pub(super) fn any(
+    json: &[u8],
+    key: &mut Vec<u8>,
+    value: &mut Vec<u8>,
+) -> Result<RawEventHeader, String> {
+    let element: Element<'_> = serde_json::from_slice(json).map_err(|it| place_in_json(&it))?;
+    let kv = element.event.kv;
+    for (name, text, bytes) in [("key", &kv.key, key), ("value", &kv.value, value)] {
+        bytes.clear();
+        let decoded = BASE64_STANDARD.decode_vec(text.as_bytes(), bytes);
+        decoded.map_err(|error| format!("the {name} is not base64: {error}"))?;
+    }
+    Ok(RawEventHeader {
+        kind: element.event.kind,
+        create_revision: kv.create_revision,
+        mod_revision: kv.mod_revision,
+        version: kv.version,
+        lease: kv.lease,
+        lease_ttl: element.lease_ttl,
+        time: element.time,
+        is_late: element.late,
+    })
+}
+
+#[derive(Deserialize)]
+struct Element<'a> {
+    #[serde(borrow, rename = "etcdEvent")]
+    event: JsonEvent<'a>,
+    time: Timestamp,
+    #[serde(default)]
+    late: bool,
+    #[serde(default, rename = "leaseTTL")]
+    lease_ttl: Option<i64>,
+}
+
+#[derive(Deserialize)]
+struct JsonEvent<'a> {
+    #[serde(default, rename = "type")]
+    kind: i32,
+    #[serde(borrow)]
+    kv: KeyValue<'a>,
+}
+
+/// The strings are borrowed unless they contain escapes, which base64 never requires.
+#[derive(Deserialize)]
+struct KeyValue<'a> {
+    #[serde(borrow, default)]
+    key: Cow<'a, str>,
+    #[serde(default)]
+    create_revision: i64,
+    #[serde(default)]
+    mod_revision: i64,
+    #[serde(default)]
+    version: i64,
+    #[serde(borrow, default)]
+    value: Cow<'a, str>,
+    #[serde(default)]
+    lease: i64,
+}

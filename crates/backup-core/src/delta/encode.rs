@@ -1,0 +1,95 @@
+//! Streaming encoder for delta snapshots.
+
+use std::fmt::Write as _;
+
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+use druid_util::sha256::Sha256;
+
+use super::{Change, DeltaDamage, Event, Sequence, Summary};
+
+/// Encodes events exactly as Go does, without retaining them.
+#[derive(Clone, Debug, Default)]
+pub struct Encoder {
+    sequence: Sequence,
+    digest: Sha256,
+    text: String,
+}
+
+impl Encoder {
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// Appends an event of the current or the next revision. Any other event is rejected without side effects.
+    pub fn push(&mut self, event: &Event<'_>, out: &mut Vec<u8>) -> Result<(), DeltaDamage> {
+        let first = self.sequence.0.is_none();
+        self.sequence.admit(event.revision)?;
+        self.text.clear();
+        self.text.push(if first { '[' } else { ',' });
+        element(event, &mut self.text);
+        self.digest.update(self.text.as_bytes());
+        out.extend_from_slice(self.text.as_bytes());
+        Ok(())
+    }
+
+    /// Closes the array and appends the checksum. Fails if there are no events.
+    pub fn finish(mut self, out: &mut Vec<u8>) -> Result<Summary, DeltaDamage> {
+        let summary = self.sequence.0.ok_or(DeltaDamage::Empty)?;
+        self.digest.update(b"]");
+        out.push(b']');
+        out.extend_from_slice(&self.digest.finalize());
+        Ok(summary)
+    }
+}
+
+fn element(event: &Event<'_>, text: &mut String) {
+    text.push_str(match event.change {
+        Change::Put { .. } => r#"{"etcdEvent":{"kv":{"key":""#,
+        Change::Delete => r#"{"etcdEvent":{"type":1,"kv":{"key":""#,
+    });
+    BASE64_STANDARD.encode_string(event.key, text);
+    text.push('"');
+    match event.change {
+        Change::Put {
+            created,
+            version,
+            value,
+            lease,
+            lease_ttl: _,
+        } => {
+            number(text, "create_revision", created.get());
+            number(text, "mod_revision", event.revision.get());
+            number(text, "version", version);
+            if !value.is_empty() {
+                text.push_str(r#","value":""#);
+                BASE64_STANDARD.encode_string(value, text);
+                text.push('"');
+            }
+            number(text, "lease", lease);
+        }
+        Change::Delete => number(text, "mod_revision", event.revision.get()),
+    }
+    // Writing to a string cannot fail.
+    let _ = write!(text, r#"}}}},"time":"{}""#, event.time);
+    if let Change::Put {
+        lease_ttl: Some(ttl),
+        lease,
+        ..
+    } = event.change
+        && lease != 0
+    {
+        number(text, "leaseTTL", ttl);
+    }
+    if event.is_late {
+        text.push_str(r#","late":true"#);
+    }
+    text.push('}');
+}
+
+/// Writes a numeric field. Zero is omitted, as in Go.
+fn number(text: &mut String, name: &str, value: i64) {
+    if value != 0 {
+        let _ = write!(text, r#","{name}":{value}"#);
+    }
+}

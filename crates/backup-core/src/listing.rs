@@ -1,0 +1,623 @@
+//! Builds snapshot chains from the listing of a backup store.
+//!
+//! Objects are ordered as in etcd-backup-restore: by last revision, then by time. Nothing else links them, so a chain
+//! is a full snapshot followed by deltas without a gap. Unlike etcd-backup-restore, druid accepts overlapping deltas
+//! from two writers, and full snapshots that contain more than their names indicate. If data is missing, the error
+//! names the object after the gap and carries the restorable part of the chain.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use druid_etcd_format::Revision;
+use jiff::{SignedDuration, Timestamp};
+use thiserror::Error;
+
+use super::clock_skew::{ClockSkew, Upload};
+use super::codec::Codec;
+use super::copied;
+use super::names::{Key, Kind, Name, NameError, Prefix, Suffix, UnixSeconds};
+use super::timeline::{SelectError, Timeline, TimelineId, TimelineSelector, Timelines};
+
+/// An entry in a backup store listing.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Object {
+    pub key: Key,
+    /// `None` if the listing has no size: Swift reports 0 for every object that was uploaded in parts.
+    pub bytes: Option<u64>,
+}
+
+impl Object {
+    fn last(&self) -> Revision {
+        self.key.name.last()
+    }
+
+    /// Returns a defect that is visible in the listing.
+    pub fn defect(&self) -> Option<ObjectDefect> {
+        match (self.key.name.suffix(), self.bytes) {
+            (Suffix::Unknown(suffix), _) => Some(ObjectDefect::Codec(suffix.to_string())),
+            (Suffix::Known(_) | Suffix::Encrypted, Some(0)) => Some(ObjectDefect::NoBytes),
+            (Suffix::Known(_) | Suffix::Encrypted, Some(_) | None) => None,
+        }
+    }
+
+    /// Returns whether the listing shows no defect. The content may still be corrupt.
+    pub fn readable(&self) -> bool {
+        self.defect().is_none()
+    }
+
+    /// Returns `None` for an unknown suffix, and for an encrypted object.
+    pub fn codec(&self) -> Option<Codec> {
+        match self.key.name.suffix() {
+            Suffix::Known(codec) => Some(*codec),
+            Suffix::Unknown(_) | Suffix::Encrypted => None,
+        }
+    }
+}
+
+/// Why an object cannot be read.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+pub enum ObjectDefect {
+    /// Left by an upload that did not finish.
+    #[error("the object is empty")]
+    NoBytes,
+    /// Written by another tool.
+    #[error("unknown compression suffix {0} (supported: gz, zlib, Z)")]
+    Codec(String),
+}
+
+/// Tolerance for full snapshots of one history whose timestamps contradict their revisions. Member clocks differ, and
+/// etcd-backup-restore names a compacted snapshot after its upload time.
+pub const FULL_TIMESTAMP_TOLERANCE: SignedDuration = SignedDuration::from_hours(1);
+
+/// Tolerance for a delta that is newer than a full snapshot containing its first revision. Two members write for a few
+/// seconds during a leader change, and their clocks differ.
+pub const LEADER_CHANGE_TOLERANCE: SignedDuration = SignedDuration::from_mins(1);
+
+/// The sorted objects under a prefix. Chains are built from the snapshots of one selected timeline, by default the
+/// current one.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Listing {
+    /// The snapshots of the selected timeline.
+    snapshots: Vec<Object>,
+    /// The snapshots of all other timelines.
+    others: Vec<Object>,
+    timelines: Timelines,
+    /// The timeline that was selected explicitly.
+    selection: Option<TimelineId>,
+    parts: Vec<Object>,
+    foreign: Vec<NameError>,
+    copied: Option<copied::Number>,
+    skew: ClockSkew,
+    /// For each timeline whose end is unknown, a snapshot of its newest chain with unreadable tags.
+    unreadable_tags: BTreeMap<TimelineId, Key>,
+}
+
+impl Listing {
+    /// Parses and sorts listed keys. Keys that are not valid snapshot names are kept separately and never used.
+    pub fn read<'a>(
+        prefix: &Prefix,
+        listed: impl IntoIterator<Item = (&'a str, Option<u64>)>,
+    ) -> Self {
+        let mut listing = Self::default();
+        for (key, bytes) in listed {
+            match Key::parse(prefix, key) {
+                Ok(key) if key.part.is_some() => listing.parts.push(Object { key, bytes }),
+                Ok(key) => listing.snapshots.push(Object { key, bytes }),
+                Err(_) if let Some(timeline) = Timeline::of_record_key(prefix, key) => {
+                    listing.timelines.insert(timeline);
+                }
+                Err(error) => match copied::Number::parse(prefix, key) {
+                    Some(number) => listing.copied = listing.copied.max(Some(number)),
+                    None => listing.foreign.push(error),
+                },
+            }
+        }
+        listing.parts.sort();
+        listing.foreign.sort();
+        listing.partitioned()
+    }
+
+    /// Sorts the snapshots and assigns them to timelines.
+    fn partitioned(mut self) -> Self {
+        self.snapshots.append(&mut self.others);
+        // Ties are broken by the full key, so the result does not depend on the store's listing order.
+        self.snapshots.sort_by(|a, b| {
+            let order = |it: &Object| (it.last(), it.key.name.created());
+            order(a).cmp(&order(b)).then_with(|| a.cmp(b))
+        });
+        self.timelines.measure(
+            self.snapshots
+                .iter()
+                .map(|it| (&it.key, self.skew.date(&it.key.name))),
+        );
+        let selected = self.timeline().id;
+        let is_other = |it: &mut Object| self.timelines.owner(&it.key) != selected;
+        self.others = self.snapshots.extract_if(.., is_other).collect();
+        self
+    }
+
+    /// Adds timelines whose records were read or written.
+    #[must_use]
+    pub fn with_timelines(mut self, timelines: impl IntoIterator<Item = Timeline>) -> Self {
+        for timeline in timelines {
+            self.timelines.insert(timeline);
+        }
+        self.partitioned()
+    }
+
+    /// Adds the times at which the store received the objects, which reveal a writer with a wrong clock.
+    #[must_use]
+    pub fn with_upload_times(mut self, times: &BTreeMap<&str, Timestamp>) -> Self {
+        let mut keys: Vec<&Key> = self.all_snapshots().map(|it| &it.key).collect();
+        keys.sort_by_key(|it| self.timelines.owner(it));
+        let uploads = keys.iter().filter_map(|it| {
+            Some(Upload {
+                timeline: self.timelines.owner(it),
+                name: &it.name,
+                time: *times.get(it.to_string().as_str())?,
+            })
+        });
+        self.skew = ClockSkew::detect(&uploads.collect::<Vec<_>>());
+        self.partitioned()
+    }
+
+    /// Returns when a snapshot was taken: the time in its name, or its upload time if the writer's clock was wrong.
+    pub fn date(&self, snapshot: &Object) -> Timestamp {
+        self.skew.date(&snapshot.key.name)
+    }
+
+    /// Returns the upload time of a snapshot whose writer's clock differed from the store's.
+    pub fn skewed_upload_time(&self, snapshot: &Name) -> Option<Timestamp> {
+        self.skew.uploads.get(snapshot).copied()
+    }
+
+    /// Returns the store's time of the latest upload.
+    pub fn latest_upload(&self) -> Option<Timestamp> {
+        self.skew.latest_upload
+    }
+
+    /// Adds a snapshot that was stored after the listing.
+    #[must_use]
+    pub fn with_snapshot(mut self, snapshot: Object) -> Self {
+        self.snapshots.push(snapshot);
+        self.partitioned()
+    }
+
+    /// Removes the snapshots that are marked as excluded from restores.
+    #[must_use]
+    pub fn excluding<'a>(mut self, keys: impl IntoIterator<Item = &'a str>) -> Self {
+        let marked: BTreeSet<&str> = keys.into_iter().collect();
+        if marked.is_empty() {
+            return self;
+        }
+        self.snapshots.append(&mut self.others);
+        self.snapshots
+            .retain(|it| !marked.contains(it.key.to_string().as_str()));
+        let excluded = marked.iter().map(|key| NameError::Excluded {
+            key: (*key).to_owned(),
+        });
+        self.foreign.extend(excluded);
+        self.partitioned()
+    }
+
+    /// Removes the snapshots that may be excluded, but whose tags are unreadable. In the newest chain of a timeline, either
+    /// guess could restore the wrong data. An abandoned timeline then has no chain, but does not block the others.
+    ///
+    /// # Errors
+    /// Returns the reason for such a snapshot in an active timeline.
+    pub fn excluding_unreadable_tags<E: Clone>(
+        mut self,
+        reasons: &BTreeMap<String, E>,
+    ) -> Result<Self, E> {
+        for timeline in self.timelines.populated().filter(|_| !reasons.is_empty()) {
+            let selected = self.on(timeline.id);
+            let (base, deltas) = selected.tail();
+            for snapshot in base.into_iter().chain(deltas) {
+                if let Some(reason) = reasons.get(&snapshot.key.to_string()) {
+                    if self.timelines.active().contains(&timeline) {
+                        return Err(reason.clone());
+                    }
+                    self.unreadable_tags
+                        .insert(timeline.id, snapshot.key.clone());
+                }
+            }
+        }
+        Ok(self.excluding(reasons.keys().map(String::as_str)))
+    }
+
+    /// Returns the snapshots that [`Self::excluding`] has removed.
+    pub fn excluded(&self) -> impl Iterator<Item = Name> {
+        self.foreign.iter().filter_map(|it| {
+            let NameError::Excluded { key } = it else {
+                return None;
+            };
+            Name::parse(key.rsplit('/').next()?).ok()
+        })
+    }
+
+    pub fn timelines(&self) -> &Timelines {
+        &self.timelines
+    }
+
+    /// Returns the selected timeline.
+    pub fn timeline(&self) -> &Timeline {
+        let selected = self.selection.and_then(|it| self.timelines.get(it));
+        selected.unwrap_or_else(|| self.timelines.current())
+    }
+
+    /// Returns a copy in which one of [`Self::timelines`] is selected.
+    #[must_use]
+    pub fn on(&self, timeline: TimelineId) -> Self {
+        let mut listing = self.clone();
+        listing.selection = Some(timeline);
+        listing.partitioned()
+    }
+
+    /// Selects the timeline that the user specified, or else the default timeline of `writer`.
+    pub fn select(
+        &self,
+        wanted: Option<TimelineSelector>,
+        writer: Option<&str>,
+    ) -> Result<Self, SelectError> {
+        Ok(self.on(match wanted {
+            Some(wanted) => self.timelines.find(wanted)?,
+            None => self.timelines.default_for(writer)?,
+        }))
+    }
+
+    /// Fails if the store has two writers and no timeline was selected explicitly.
+    pub fn require_unambiguous(&self) -> Result<(), SelectError> {
+        match self.selection {
+            Some(_) => Ok(()),
+            None => self.timelines.default_for(None).map(drop),
+        }
+    }
+
+    /// Returns the snapshots of the selected timeline, oldest first.
+    pub fn snapshots(&self) -> &[Object] {
+        &self.snapshots
+    }
+
+    /// Returns the snapshots of all timelines, those of the selected timeline last.
+    pub fn all_snapshots(&self) -> impl DoubleEndedIterator<Item = &Object> + Clone {
+        self.others.iter().chain(&self.snapshots)
+    }
+
+    /// Returns each delta whose last revision is also in another delta, together with that other delta. The two have
+    /// the same events for that revision unless different clusters wrote them.
+    pub fn overlaps(&self) -> Vec<(&Object, &Object)> {
+        let mut overlaps = Vec::new();
+        // The delta with the lowest start among those that end no earlier than the visited one.
+        let mut widest: Option<&Object> = None;
+        let is_delta = |it: &&Object| it.key.name.kind() != Kind::Full && it.readable();
+        for delta in self.snapshots.iter().rev().filter(is_delta) {
+            let covering = widest.filter(|it| start(it) <= delta.last());
+            overlaps.extend(covering.map(|it| (delta, it)));
+            widest = widest
+                .filter(|it| start(it) <= start(delta))
+                .or(Some(delta));
+        }
+        overlaps
+    }
+
+    /// Returns the upload parts. Restores never use them.
+    pub fn parts(&self) -> &[Object] {
+        &self.parts
+    }
+
+    /// Returns the reason why each remaining key was skipped.
+    pub fn foreign(&self) -> &[NameError] {
+        &self.foreign
+    }
+
+    /// Returns the number of the newest copy manifest.
+    pub fn copied(&self) -> Option<copied::Number> {
+        self.copied
+    }
+
+    /// Returns the full snapshots, newest first, which is the order in which a restore tries them.
+    pub fn bases(&self) -> impl Iterator<Item = &Object> {
+        let is_full = |it: &&Object| it.key.name.kind() == Kind::Full;
+        self.snapshots.iter().rev().filter(is_full)
+    }
+
+    /// Returns the newest full snapshot and the deltas beyond it, without checking for gaps. If there is no full
+    /// snapshot, all deltas are returned.
+    pub fn tail(&self) -> (Option<&Object>, &[Object]) {
+        let full = self.bases().next();
+        let covered = |it: &Object| full.is_some_and(|full| it.last() <= full.last());
+        let covered = self.snapshots.partition_point(covered);
+        (full, self.snapshots.get(covered..).unwrap_or_default())
+    }
+
+    /// Returns whether garbage collection has run since an `earlier` listing: snapshots are gone, but the selected timeline
+    /// of that listing has lost no revision at its end.
+    pub fn supersedes(&self, earlier: &Self) -> bool {
+        let present: BTreeSet<&Key> = self.all_snapshots().map(|it| &it.key).collect();
+        let timeline = earlier.timeline();
+        self.timelines.get(timeline.id).and_then(Timeline::last) >= timeline.last()
+            && earlier.all_snapshots().any(|it| !present.contains(&it.key))
+    }
+
+    /// Returns whether deltas after the newest full snapshot overlap. etcd-backup-restore cannot restore such a chain.
+    pub fn tail_overlaps(&self) -> bool {
+        let deltas = self.tail().1;
+        deltas
+            .iter()
+            .zip(deltas.iter().skip(1))
+            .any(|(earlier, later)| start(later) <= earlier.last())
+    }
+
+    /// Returns a copy without the matching snapshots. The same timeline stays selected.
+    #[must_use]
+    pub fn without(&self, remove: impl Fn(&Key) -> bool) -> Self {
+        let stays = |it: &&Object| !remove(&it.key);
+        Self {
+            snapshots: self.snapshots.iter().filter(stays).cloned().collect(),
+            others: self.others.iter().filter(stays).cloned().collect(),
+            timelines: self.timelines.clone(),
+            selection: self.selection,
+            parts: self.parts.clone(),
+            foreign: self.foreign.clone(),
+            copied: self.copied,
+            skew: self.skew.clone(),
+            unreadable_tags: self.unreadable_tags.clone(),
+        }
+    }
+
+    /// Returns the objects that were created well after the highest full snapshot but start below it: full snapshots
+    /// more than [`FULL_TIMESTAMP_TOLERANCE`] later, and deltas more than [`LEADER_CHANGE_TOLERANCE`] later. Either
+    /// etcd resumed from an earlier revision or a clock is wrong, so the highest chain may not have the latest data.
+    ///
+    /// A delta that ends exactly at the full snapshot's revision is exempt. It was queued when the full snapshot
+    /// started, and earlier versions of druid named deltas after their upload time.
+    pub fn newer_with_lower_revision(&self) -> impl Iterator<Item = &Object> {
+        let newest = self.bases().next().map(|it| &it.key.name);
+        self.snapshots.iter().filter(move |it| {
+            let name = &it.key.name;
+            newest.is_some_and(|newest| {
+                let later = name
+                    .created()
+                    .time()
+                    .duration_since(newest.created().time());
+                match name.kind() {
+                    Kind::Full => name.last() < newest.last() && later > FULL_TIMESTAMP_TOLERANCE,
+                    Kind::Delta { start } => {
+                        let waited = name.last() == newest.last();
+                        start <= newest.last() && later > LEADER_CHANGE_TOLERANCE && !waited
+                    }
+                }
+            })
+        })
+    }
+
+    /// Returns the newest chain, based on names alone.
+    pub fn newest(&self) -> Result<Chain, Refusal> {
+        let Some(base) = self.bases().next() else {
+            return Err(match self.snapshots.first() {
+                None => Refusal::Empty {
+                    foreign: self.foreign.len(),
+                    parts: self.parts.len(),
+                    other_directory: self
+                        .foreign
+                        .iter()
+                        .find_map(other_directory)
+                        .map(str::to_owned),
+                },
+                Some(first) => Refusal::NoFull {
+                    deltas: self.snapshots.len(),
+                    first: Box::new(first.key.clone()),
+                },
+            });
+        };
+        self.chain(base, base.last())
+    }
+
+    /// Builds the chain for a base whose content reaches `holds`, which may exceed the revision in its name. Newer full
+    /// snapshots are ignored: the chain ends where its deltas end.
+    pub fn chain(&self, base: &Object, holds: Revision) -> Result<Chain, Refusal> {
+        if let Some(key) = self.unreadable_tags.get(&self.timeline().id) {
+            return Err(Refusal::UnreadableTags(Box::new(key.clone())));
+        }
+        if let Some(defect) = base.defect() {
+            let object = Box::new(base.key.clone());
+            return Err(Refusal::Base { object, defect });
+        }
+        if holds < base.last() {
+            return Err(Refusal::BaseHoldsLess {
+                object: Box::new(base.key.clone()),
+                named: base.last(),
+                holds,
+            });
+        }
+        let above = |it: &&Object| it.last() > holds && it.key.name.kind() != Kind::Full;
+        let mut deltas: Vec<&Object> = self.snapshots.iter().filter(above).collect();
+        deltas.sort_by_key(|it| start(it));
+        let mut chain = Chain {
+            base: base.clone(),
+            deltas: Vec::new(),
+            superfluous: Vec::new(),
+            from: holds,
+            to: holds,
+        };
+        // The delta that extends furthest covers all others that connect, so each is considered only once.
+        let mut remaining = deltas.as_slice();
+        loop {
+            let connecting;
+            (connecting, remaining) =
+                remaining.split_at(remaining.partition_point(|it| start(it) <= chain.to.next()));
+            let Some(next) = furthest_connecting_delta(connecting, chain.to, Object::readable)
+            else {
+                break;
+            };
+            chain.deltas.push(Delta {
+                object: next.clone(),
+                after: chain.to,
+            });
+            chain.to = next.last();
+        }
+        let used: BTreeSet<&Object> = chain.deltas.iter().map(|it| &it.object).collect();
+        let superfluous = self
+            .snapshots
+            .iter()
+            .filter(above)
+            .filter(|it| it.last() <= chain.to && !used.contains(it));
+        chain.superfluous = superfluous.cloned().collect();
+        require_complete(&deltas, chain)
+    }
+}
+
+/// Returns the time for the name of a new full snapshot. At the same revision, it must be later than that of the `newest`
+/// one, whatever the clocks: the new snapshot may have other users, roles or encryption keys.
+pub fn time_of_next_full(newest: Option<&Name>, last: Revision, now: UnixSeconds) -> UnixSeconds {
+    newest
+        .filter(|it| it.last() == last)
+        .map_or(now, |it| now.max(it.created().next()))
+}
+
+/// Returns the directory, with a trailing slash, of a snapshot that is outside the expected layout.
+fn other_directory(skipped: &NameError) -> Option<&str> {
+    let NameError::Layout { key } = skipped else {
+        return None;
+    };
+    let name = key.rsplit('/').next()?;
+    let directory = key.strip_suffix(name)?;
+    Name::parse(name).ok().map(|_| directory)
+}
+
+/// Returns the remedy for a store that has no snapshots and `foreign` other objects.
+fn remedy(foreign: usize, other_directory: Option<&str>) -> String {
+    match other_directory.map(|it| (it, it.strip_suffix("/v2/"))) {
+        None if foreign == 0 => "check --store-container and --store-prefix".to_owned(),
+        None => {
+            "check --store-container and --store-prefix, or specify the path of an etcd snapshot file"
+                .to_owned()
+        }
+        Some((_, Some(store))) => format!("found snapshots in {store}/v2/: include {store} in the store path"),
+        Some(("", None)) => "found snapshots outside v2/: move them into v2/".to_owned(),
+        Some((directory, None)) => format!("found snapshots in {directory}: rename that directory to v2/"),
+    }
+}
+
+/// Returns the delta that connects to `to` and extends furthest. Ties go to the shortest, then the newest.
+fn furthest_connecting_delta<'a>(
+    deltas: &[&'a Object],
+    to: Revision,
+    wanted: impl Fn(&Object) -> bool,
+) -> Option<&'a Object> {
+    let connects = |it: &&Object| start(it) <= to.next() && it.last() > to && wanted(it);
+    let reach = |it: &&Object| (it.last(), start(it), it.key.name.created());
+    deltas.iter().copied().filter(connects).max_by_key(reach)
+}
+
+fn start(delta: &Object) -> Revision {
+    match delta.key.name.kind() {
+        Kind::Full => Revision::FIRST,
+        Kind::Delta { start } => start,
+    }
+}
+
+/// Fails if there are deltas beyond the end of the chain, and reports why they do not connect.
+fn require_complete(deltas: &[&Object], chain: Chain) -> Result<Chain, Refusal> {
+    if let Some(unreadable) = furthest_connecting_delta(deltas, chain.to, |_| true)
+        && let Some(defect) = unreadable.defect()
+    {
+        return Err(Refusal::Delta {
+            object: Box::new(unreadable.key.clone()),
+            defect,
+            reach: Box::new(chain),
+        });
+    }
+    let beyond = deltas.iter().filter(|it| it.last() > chain.to);
+    match beyond.min_by_key(|it| (start(it), it.last())) {
+        None => Ok(chain),
+        Some(next) => Err(Refusal::Hole {
+            missing_from: chain.to.next(),
+            start: start(next),
+            next: Box::new(next.key.clone()),
+            reach: Box::new(chain),
+        }),
+    }
+}
+
+/// A full snapshot and the deltas that, according to their names, follow it without a gap.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Chain {
+    pub base: Object,
+    /// In replay order.
+    pub deltas: Vec<Delta>,
+    /// Redundant deltas left by a second writer.
+    pub superfluous: Vec<Object>,
+    /// The revision of the base.
+    pub from: Revision,
+    /// The revision after all deltas are applied.
+    pub to: Revision,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Delta {
+    pub object: Object,
+    /// Events up to this revision are already applied and must be skipped.
+    pub after: Revision,
+}
+
+/// Why there is no chain to the newest revision.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+pub enum Refusal {
+    /// The store lists no snapshot. This does not prove that it never had any.
+    #[error(
+        "no snapshots found ({foreign} other objects, {parts} upload parts): {}",
+        remedy(*foreign, other_directory.as_deref())
+    )]
+    Empty {
+        /// Number of keys that are not snapshots.
+        foreign: usize,
+        parts: usize,
+        /// Another directory that contains snapshots.
+        other_directory: Option<String>,
+    },
+    #[error(
+        "no full snapshot found, only {deltas} delta snapshots starting with {first}: take a full snapshot"
+    )]
+    NoFull { deltas: usize, first: Box<Key> },
+    #[error("{object}: {defect}; restore from an older full snapshot")]
+    Base {
+        object: Box<Key>,
+        defect: ObjectDefect,
+    },
+    #[error(
+        "{object} is named for revision {named} and reaches only {holds}; restore from an older \
+         full snapshot"
+    )]
+    BaseHoldsLess {
+        object: Box<Key>,
+        named: Revision,
+        holds: Revision,
+    },
+    #[error(
+        "{0} may be excluded from restores, but its tags are unreadable; grant the permission to read tags"
+    )]
+    UnreadableTags(Box<Key>),
+    /// A delta is unreadable, and no other delta covers its revisions.
+    #[error("{object}: {defect}; everything up to revision {} can be restored", reach.to)]
+    Delta {
+        object: Box<Key>,
+        defect: ObjectDefect,
+        reach: Box<Chain>,
+    },
+    #[error(
+        "revisions {missing_from} to {} are missing: the next snapshot, {next}, starts at {start}; everything up to \
+         revision {} can be restored",
+        start.get() - 1,
+        reach.to
+    )]
+    Hole {
+        missing_from: Revision,
+        /// The first revision of the next delta.
+        start: Revision,
+        next: Box<Key>,
+        reach: Box<Chain>,
+    },
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,85 @@
+//! The lineage that a restore records in the restored database, where the next snapshotter finds it.
+//!
+//! `druid restore` cannot start a timeline itself: its credentials may be read-only, and the restored cluster may never
+//! write to that store. The origin is therefore a row in a bucket that etcd ignores, replicates and keeps through
+//! defragmentation. No client can see it, except in a snapshot. The row has a page of its own near the start of the file,
+//! so the snapshotter reads only the first [`SEARCH_BYTES`] of a snapshot stream, and needs no disk space.
+
+use std::convert::Infallible;
+
+use druid_etcd_format::Revision;
+use druid_etcd_format::bolt::{ReadAt, Row};
+use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
+
+use super::database::{self, CopyError, Rows};
+use super::timeline_id::TimelineId;
+
+/// Defragmentation copies the buckets in the order of their names, and commits every 10,000 rows. It can therefore move
+/// the page behind at most that many rows of bucket `key`.
+pub(super) const BUCKET: &[u8] = b"druid";
+pub const SEARCH_BYTES: usize = 64 << 20;
+pub const PAGE_BYTES: usize = 4096;
+
+const KEY: &[u8] = b"restoredFrom";
+/// bbolt embeds a bucket in its parent's page unless it exceeds a quarter of a page.
+const PADDED_BYTES: usize = PAGE_BYTES / 2;
+/// The page header and the header of the only element precede the key.
+const KEY_OFFSET: usize = 32;
+
+/// Identifies a restore. All members of the restored cluster get the same value. The JSON field names are a stored
+/// format.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Origin {
+    pub timeline: TimelineId,
+    /// The time in that timeline's record. It distinguishes the initial timelines of different stores.
+    pub timeline_created: Option<Timestamp>,
+    /// The last restored revision.
+    pub revision: Revision,
+    pub bumped_to: Option<Revision>,
+    /// The store's newest timeline and its last revision. They distinguish repeated restores of the same point.
+    pub store_end: (TimelineId, Option<Revision>),
+    /// The time of a single member's restore. It also distinguishes restores from a file or an unchanged store.
+    pub restored_at: Option<Timestamp>,
+    /// The [raft index](super::raft_index) at which the cluster started, unless it is etcdutl's.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub raft_index: Option<u64>,
+}
+
+impl Origin {
+    /// An older snapshotter omits the raft index when it copies an origin into a timeline record.
+    pub(super) fn is_recorded_as(self, recorded: Self) -> bool {
+        let raft_index = recorded.raft_index.or(self.raft_index);
+        self == Self {
+            raft_index,
+            ..recorded
+        }
+    }
+
+    pub(super) fn rows(self) -> Rows {
+        let text = serde_json::json!(self).to_string();
+        Rows::from([(KEY.to_vec(), format!("{text:PADDED_BYTES$}").into_bytes())])
+    }
+
+    /// Returns the origin if it is on the page with this number. A page starts with its number, unlike a stored value
+    /// that happens to contain another database.
+    pub fn in_page(number: u64, page: &[u8]) -> Option<Self> {
+        let value = page.get(KEY_OFFSET..)?.strip_prefix(KEY)?;
+        let origin = serde_json::from_slice(value.get(..PADDED_BYTES)?).ok();
+        origin.filter(|_| page.starts_with(&number.to_le_bytes()))
+    }
+
+    pub fn of_database<S: ReadAt>(
+        source: S,
+    ) -> Result<Option<Self>, CopyError<S::Error, Infallible>> {
+        let mut origin = None;
+        database::open(source)?.rows(BUCKET, |row: Row<'_>| {
+            if row.key == KEY {
+                origin = serde_json::from_slice(row.value).ok();
+            }
+            Ok::<(), CopyError<_, _>>(())
+        })?;
+        Ok(origin)
+    }
+}

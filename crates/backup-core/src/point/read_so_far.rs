@@ -1,0 +1,71 @@
+//! What a restore or a verification has learned by reading objects.
+
+use std::collections::BTreeMap;
+
+use druid_etcd_format::Revision;
+
+use super::cut::Cut;
+use crate::agreement::{Agreement, Comparison};
+use crate::listing::{Listing, Object};
+use crate::names::Key;
+
+/// Results for the objects read so far.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ReadSoFar {
+    /// The actual revision of each verified full snapshot. Never lower than the revision in its name.
+    pub holds: BTreeMap<Key, Revision>,
+    /// The compaction revision of full snapshots, which is the lowest revision that they can restore.
+    pub compacted: BTreeMap<Key, Revision>,
+    /// Corrupt objects, each with the reason.
+    pub damaged: BTreeMap<Key, String>,
+    /// Objects that a verification skipped, each with the reason: their key is missing, or they were deleted meanwhile.
+    pub skipped: BTreeMap<Key, String>,
+    pub compared: BTreeMap<Comparison, Agreement>,
+    /// Where the target time divides each delta.
+    pub cuts: BTreeMap<Key, Cut>,
+    /// Whether a missing comparison counts as inconclusive instead of being requested. Only predictions set this.
+    pub trusts_names: bool,
+}
+
+impl ReadSoFar {
+    /// Returns whether neither the listing nor a read has shown the object to be corrupt.
+    pub fn is_usable(&self, object: &Object) -> bool {
+        object.readable() && !self.damaged.contains_key(&object.key)
+    }
+
+    /// Returns the usable snapshots of the selected timeline, oldest first.
+    pub fn usable<'a>(&self, listing: &'a Listing) -> impl Iterator<Item = &'a Object> {
+        listing.snapshots().iter().filter(|it| self.is_usable(it))
+    }
+
+    /// Returns why an object is not usable.
+    pub(crate) fn damage(&self, object: &Object) -> Option<String> {
+        let defect = || object.defect().map(|it| it.to_string());
+        self.damaged.get(&object.key).cloned().or_else(defect)
+    }
+
+    /// Returns the last revision of an object, by name if it is unread.
+    pub(crate) fn last(&self, object: &Object) -> Revision {
+        self.holds
+            .get(&object.key)
+            .copied()
+            .unwrap_or(object.key.name.last())
+    }
+
+    /// Returns the lowest revision that a full snapshot is known to restore.
+    pub(crate) fn compaction(&self, base: &Object) -> Revision {
+        self.compacted
+            .get(&base.key)
+            .copied()
+            .unwrap_or(base.key.name.last())
+    }
+
+    /// Returns a copy in which unread full snapshots contain the revision in their names.
+    pub(crate) fn with_named_revisions(&self, listing: &Listing) -> Self {
+        let holds = listing.bases().map(|it| (it.key.clone(), self.last(it)));
+        Self {
+            holds: holds.collect(),
+            ..self.clone()
+        }
+    }
+}

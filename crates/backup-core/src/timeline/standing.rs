@@ -1,0 +1,80 @@
+//! How a cluster's timeline relates to the rest of its store. The sidecar publishes this for the Etcd's conditions.
+
+use druid_etcd_format::Revision;
+use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
+use thiserror::Error;
+
+use super::{Reason, TimelineId, Timelines};
+use crate::timeline_id::list;
+
+/// The timeline that a cluster writes. The JSON field names are a stored format.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Standing {
+    pub timeline: TimelineId,
+    pub reason: Reason,
+    pub parent: Option<TimelineId>,
+    pub fork_revision: Option<Revision>,
+    pub created: Option<Timestamp>,
+    pub conflict: Option<Conflict>,
+}
+
+/// A state of the store that needs attention. The cluster is still backed up.
+#[derive(Clone, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
+#[serde(tag = "kind")]
+pub enum Conflict {
+    #[error(
+        "another cluster writes to the same backup store prefix (timeline {}); this cluster is backed up on timeline \
+         {own}; stop the other cluster, or give each cluster its own prefix",
+        list(others)
+    )]
+    TwoWriters {
+        own: TimelineId,
+        others: Vec<TimelineId>,
+    },
+    #[error(
+        "etcd has diverged from timeline {other} of the backup store, which reaches revision {revision}; this cluster \
+         is backed up on timeline {own}, which etcd-backup-restore would not restore; restore the timeline that you \
+         want to keep with a revision bump (kubectl druid restore NAME --timeline ID), or use a new prefix"
+    )]
+    BehindStore {
+        own: TimelineId,
+        other: TimelineId,
+        revision: Revision,
+    },
+}
+
+impl Standing {
+    /// Describes the timeline of a running cluster.
+    pub fn of(timelines: &Timelines, own: TimelineId) -> Self {
+        let record = timelines.get(own).and_then(|it| it.record.as_ref());
+        Self {
+            timeline: own,
+            reason: record.map_or(Reason::Initial, |it| it.reason),
+            parent: record.and_then(|it| it.parent),
+            fork_revision: record.and_then(|it| it.fork_revision),
+            created: record.map(|it| it.created),
+            conflict: conflict(timelines, own),
+        }
+    }
+}
+
+fn conflict(timelines: &Timelines, own: TimelineId) -> Option<Conflict> {
+    // A timeline takes effect with its first snapshot.
+    let timeline = timelines.get(own).filter(|it| it.extent.is_some())?;
+    let active = timelines.active().into_iter();
+    let others: Vec<TimelineId> = active
+        .filter(|it| !timelines.is_same_history(it, timeline))
+        .map(|it| it.id)
+        .collect();
+    if !others.is_empty() {
+        return Some(Conflict::TwoWriters { own, others });
+    }
+    let highest = timelines.highest_shared().filter(|it| it.id != own)?;
+    Some(Conflict::BehindStore {
+        own,
+        other: highest.id,
+        revision: highest.last()?,
+    })
+}

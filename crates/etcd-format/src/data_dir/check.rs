@@ -1,0 +1,94 @@
+//! Checks that a database and a WAL belong together.
+
+use thiserror::Error;
+
+use super::database::Database;
+use super::wal_read::{Pending, Tail};
+use crate::Revision;
+
+/// A mismatch with which etcd would fail to start or to serve.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+pub enum Mismatch {
+    /// The entries between the database and the WAL are missing. etcd panics.
+    #[error(
+        "the database is at raft index {applied}, but the WAL starts after index {start}: the database was lost \
+         or belongs to another member"
+    )]
+    Behind {
+        applied: u64,
+        /// The index of the `.snap` file that etcd starts from.
+        start: u64,
+    },
+    /// etcd would skip new entries as already applied, so writes hang.
+    #[error(
+        "the database is at raft index {applied}, but the WAL ends at index {last}: the WAL is truncated or \
+         belongs to another member"
+    )]
+    Ahead { applied: u64, last: u64 },
+}
+
+/// Returns the highest revision that the member may reach: the database's revision plus [`Pending::revisions`].
+/// `received` is whether `<index>.snap.db` exists. etcd replaces an outdated database with that file from the leader.
+pub fn newest_revision(
+    database: &Database,
+    log: &Tail,
+    received: bool,
+) -> Result<(Revision, Pending), Mismatch> {
+    let (applied, start, last) = (database.applied, log.start(), log.last_index());
+    if applied < start && !received {
+        return Err(Mismatch::Behind { applied, start });
+    }
+    if applied > last {
+        return Err(Mismatch::Ahead { applied, last });
+    }
+    let pending = log.pending(applied);
+    let added = i64::try_from(pending.revisions).unwrap_or(i64::MAX);
+    let newest = Revision::new(database.revision.get().saturating_add(added));
+    Ok((newest.unwrap_or(database.revision), pending))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn applied(applied: u64) -> Database {
+        Database {
+            revision: Revision::new(50).unwrap(),
+            applied,
+            ..Database::none()
+        }
+    }
+
+    #[test]
+    fn wal_must_cover_the_applied_index() {
+        // Entries 11 to 14; 13 does not write.
+        let log = Tail::new(10, 12, vec![true, true, false, true]);
+        for (index, expected) in [
+            (10, Ok((53, 4, 2))),
+            (11, Ok((52, 3, 1))),
+            (12, Ok((51, 2, 0))),
+            (13, Ok((51, 1, 0))),
+            (14, Ok((50, 0, 0))),
+            (
+                15,
+                Err(Mismatch::Ahead {
+                    applied: 15,
+                    last: 14,
+                }),
+            ),
+            (
+                9,
+                Err(Mismatch::Behind {
+                    applied: 9,
+                    start: 10,
+                }),
+            ),
+        ] {
+            let found = newest_revision(&applied(index), &log, false);
+            let found = found.map(|(newest, it)| (newest.get(), it.entries, it.committed));
+            assert_eq!(found, expected);
+        }
+        let (newest, pending) = newest_revision(&applied(3), &log, true).unwrap();
+        assert_eq!((newest.get(), pending.entries), (53, 4));
+    }
+}

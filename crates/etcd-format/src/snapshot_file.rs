@@ -1,0 +1,277 @@
+//! Verifies and summarizes a full snapshot. Unlike etcd's `snapshot status`, this detects truncation and bit flips.
+//!
+//! A snapshot is a bbolt file followed by its SHA-256. [`verify`] reads the file twice, without loading it into memory.
+//! [`Trailer`] checks only the digest, and works on a stream.
+
+use druid_util::sha256::Sha256;
+use thiserror::Error;
+
+use crate::Revision;
+use crate::bolt::{self, BoltDamage, ReadAt, Reader, Row, WalkError};
+use crate::mvcc::{RowKey, bucket, compaction_mark};
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SnapshotSummary {
+    /// The revision at which a restored member starts.
+    pub revision: i64,
+    /// The number of rows in the bucket `key`. This counts retained changes and tombstones, not live keys.
+    pub total_keys: u64,
+    /// The size of the file.
+    pub bytes: u64,
+    /// The size of the pages in use. Defragmentation frees the rest.
+    pub bytes_in_use: u64,
+    /// The SHA-256 of the whole file, as `sha256sum` prints it.
+    pub sha256: String,
+}
+
+/// Corruption in a snapshot.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+pub enum SnapshotDamage {
+    /// The file has no trailing digest.
+    #[error(
+        "its size of {bytes} bytes is not valid for a snapshot: the file is truncated, or it is a copy of a \
+         member's database, which `druid restore FILE` accepts with --skip-hash-check"
+    )]
+    Size { bytes: u64 },
+    /// The file changed after the snapshot was taken.
+    #[error("SHA-256 digest mismatch: expected {expected}, computed {found}")]
+    Digest {
+        /// The digest at the end of the file.
+        expected: String,
+        found: String,
+    },
+    /// etcd never produces such a file, but a decompression bomb does.
+    #[error(
+        "it is longer than the {limit} bytes that its database header allows; reading was aborted"
+    )]
+    TooLong { limit: u64 },
+    #[error("its database is corrupt: {0}")]
+    Bolt(#[from] BoltDamage),
+    #[error("its bucket `key` has a row whose key is not a revision: {key}")]
+    NotARevision {
+        /// The row's key, in hexadecimal.
+        key: String,
+    },
+    #[error("it has no bucket `key`, so it is not an etcd database")]
+    NotEtcd,
+}
+
+/// Why a verification failed. `R` is the error of the source.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+pub enum VerifyError<R> {
+    #[error(transparent)]
+    Damage(#[from] SnapshotDamage),
+    #[error("{0}")]
+    Read(R),
+}
+
+impl<R> From<WalkError<R, SnapshotDamage>> for VerifyError<R> {
+    fn from(error: WalkError<R, SnapshotDamage>) -> Self {
+        match error {
+            WalkError::Damage(damage) => Self::Damage(damage.into()),
+            WalkError::Read(error) => Self::Read(error),
+            WalkError::Visit(damage) => Self::Damage(damage),
+        }
+    }
+}
+
+/// The size of the trailing digest.
+const DIGEST: usize = 32;
+/// Every page size is a multiple of the sector size.
+const SECTOR: u64 = 512;
+/// The read size for hashing.
+const READ_BYTES: u64 = 1 << 18;
+
+/// Verifies a snapshot as far as possible without starting etcd.
+pub fn verify<S: ReadAt>(source: S) -> Result<SnapshotSummary, VerifyError<S::Error>> {
+    let digested = digest(&source)?;
+    summarize(source, digested)
+}
+
+/// Like [`verify`], for a snapshot whose digest was already checked during the download.
+pub fn summarize<S: ReadAt>(
+    source: S,
+    digested: Digested,
+) -> Result<SnapshotSummary, VerifyError<S::Error>> {
+    let contents = contents(Database(&source, digested.database_bytes))?;
+    Ok(SnapshotSummary {
+        revision: contents.revision.get(),
+        total_keys: contents.rows,
+        bytes: digested.bytes,
+        bytes_in_use: contents.bytes_in_use,
+        sha256: digested.sha256,
+    })
+}
+
+/// A view of a snapshot without its trailing digest.
+#[derive(Clone, Copy, Debug)]
+pub struct Database<S>(S, u64);
+
+impl<S: ReadAt> Database<S> {
+    /// Wraps a snapshot without validating it.
+    pub fn of(snapshot: S) -> Self {
+        let bytes = snapshot.size().saturating_sub(DIGEST as u64);
+        Self(snapshot, bytes)
+    }
+}
+
+impl<S: ReadAt> ReadAt for Database<S> {
+    type Error = S::Error;
+
+    fn size(&self) -> u64 {
+        self.1
+    }
+
+    fn read_at(&self, offset: u64, into: &mut [u8]) -> Result<(), S::Error> {
+        self.0.read_at(offset, into)
+    }
+}
+
+fn digest<S: ReadAt>(source: &S) -> Result<Digested, VerifyError<S::Error>> {
+    let (size, mut at) = (source.size(), 0);
+    let mut trailer = Trailer::new();
+    let mut buffer = vec![0; usize::try_from(READ_BYTES.min(size)).unwrap_or(0)];
+    while at < size {
+        let length = usize::try_from((size - at).min(READ_BYTES)).unwrap_or(0);
+        let piece = buffer.get_mut(..length).unwrap_or_default();
+        source.read_at(at, piece).map_err(VerifyError::Read)?;
+        trailer.feed(piece);
+        at += length as u64;
+    }
+    Ok(trailer.finish()?)
+}
+
+/// Checks the digest of a snapshot that arrives in chunks of any size. Buffers only the last 32 bytes.
+#[derive(Clone, Debug, Default)]
+pub struct Trailer {
+    database: Sha256,
+    database_bytes: u64,
+    /// The most recent bytes, which may be the digest.
+    tail: Vec<u8>,
+}
+
+/// The maximum size of a snapshot, derived from its first bytes. etcd streams the database up to the last page that was
+/// ever used, but a copied file may have preallocated space after that.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Extent(u64);
+
+impl Extent {
+    /// The number of leading bytes that [`Self::of`] requires, unless the snapshot is shorter.
+    pub const HEAD: usize = 128 << 10;
+    /// bbolt grows a file to 16 MiB and one page, of up to 64 KiB, beyond its last page.
+    const GROWTH_BYTES: u64 = (16 << 20) + (64 << 10);
+
+    /// Derives the limit from the first [`Self::HEAD`] bytes.
+    pub fn of(head: &[u8]) -> Result<Self, SnapshotDamage> {
+        let length = bolt::length(head)?;
+        let most = length.saturating_add(Self::GROWTH_BYTES);
+        Ok(Self(most.saturating_add(DIGEST as u64)))
+    }
+
+    /// Fails if `bytes` exceeds the limit.
+    pub fn admit(self, bytes: u64) -> Result<(), SnapshotDamage> {
+        if bytes <= self.0 {
+            return Ok(());
+        }
+        Err(SnapshotDamage::TooLong { limit: self.0 })
+    }
+}
+
+/// A snapshot whose digest has been verified.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Digested {
+    /// The size including the digest.
+    pub bytes: u64,
+    /// The size without the digest.
+    pub database_bytes: u64,
+    /// The SHA-256 of the entire file, as `sha256sum` prints it.
+    pub sha256: String,
+}
+
+impl Trailer {
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// Adds the next chunk.
+    pub fn feed(&mut self, piece: &[u8]) {
+        // Everything except the last 32 bytes so far belongs to the database.
+        let past = (self.tail.len() + piece.len()).saturating_sub(DIGEST);
+        let (before, rest) = piece.split_at(past.saturating_sub(self.tail.len()));
+        let of_tail = self.tail.drain(..past.min(self.tail.len()));
+        self.database.update(of_tail.as_slice());
+        drop(of_tail);
+        self.database.update(before);
+        self.database_bytes += past as u64;
+        self.tail.extend_from_slice(rest);
+    }
+
+    /// Verifies the size and the digest at the end of the stream.
+    pub fn finish(mut self) -> Result<Digested, SnapshotDamage> {
+        let bytes = self.database_bytes + self.tail.len() as u64;
+        if self.database_bytes == 0 || !self.database_bytes.is_multiple_of(SECTOR) {
+            return Err(SnapshotDamage::Size { bytes });
+        }
+        let found = self.database.clone().finalize();
+        if found[..] != self.tail[..] {
+            return Err(SnapshotDamage::Digest {
+                expected: hex(&self.tail),
+                found: hex(&found),
+            });
+        }
+        self.database.update(&self.tail);
+        Ok(Digested {
+            bytes,
+            database_bytes: self.database_bytes,
+            sha256: hex(&self.database.finalize()),
+        })
+    }
+}
+
+/// The totals from the bucket `key` and the compaction marks.
+struct Contents {
+    revision: Revision,
+    rows: u64,
+    bytes_in_use: u64,
+}
+
+fn contents<S: ReadAt>(database: S) -> Result<Contents, VerifyError<S::Error>> {
+    let mut reader = Reader::open::<SnapshotDamage>(database)?;
+    if !reader.has(bucket::KEY) {
+        return Err(SnapshotDamage::NotEtcd.into());
+    }
+    let mut revision = Revision::FIRST;
+    let mut rows = 0;
+    let mut visit = |row: Row<'_>| {
+        if row.bucket == bucket::KEY {
+            rows += 1;
+            let key = RowKey::parse(row.key);
+            let key = key.ok_or_else(|| SnapshotDamage::NotARevision { key: hex(row.key) })?;
+            revision = revision.max(key.main());
+        } else if row.bucket == bucket::META {
+            // Compaction can remove the last row if it is a deletion, but the revision does not decrease.
+            revision = revision.max(compaction_mark(row.key, row.value).unwrap_or(revision));
+        }
+        Ok(())
+    };
+    for name in reader.names() {
+        reader.rows(&name, &mut visit)?;
+    }
+    Ok(Contents {
+        revision,
+        rows,
+        bytes_in_use: reader.bytes_in_use(),
+    })
+}
+
+pub fn hex(bytes: &[u8]) -> String {
+    use std::fmt::Write as _;
+    bytes.iter().fold(String::new(), |mut text, byte| {
+        // Writing to a String cannot fail.
+        let _ = write!(text, "{byte:02x}");
+        text
+    })
+}
+
+#[cfg(test)]
+mod tests;

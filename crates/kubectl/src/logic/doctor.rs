@@ -1,0 +1,144 @@
+//! `kubectl druid doctor`: diagnoses one Etcd and recommends actions.
+//!
+//! [`diagnose`] builds a [`Report`] from [`DoctorInputs`]. Each problem is a [`Finding`] with evidence and a remedy. A
+//! check that could not run is a [`Gap`], and never counts as passed.
+
+pub(crate) mod backups;
+mod certificates;
+mod cluster;
+mod databases;
+mod election;
+mod events;
+mod finding;
+mod judge;
+mod members;
+mod orders;
+pub(crate) mod page;
+mod pod;
+pub(crate) mod remedy;
+mod tasks;
+mod upgrade;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use druid_api::{EtcdOpsTask, Time};
+use druid_backup_core::access::Access;
+use druid_operator_core::status::Lookup;
+use druid_upgrade::etcd::cluster::{Answered, ClusterState};
+use druid_upgrade::etcd::member::MemberName;
+use druid_upgrade::etcd::version::KnownIssue;
+use druid_upgrade::problem::Severity;
+use jiff::Timestamp;
+use k8s_openapi::api::coordination::v1::Lease;
+use k8s_openapi::api::core::v1::{Event, Pod};
+use serde::Serialize;
+
+pub use self::backups::{Backups, Covered};
+pub use self::certificates::{Certificate, Expiry};
+pub use self::cluster::Cluster;
+pub use self::databases::Database;
+pub use self::events::WarningEvent;
+pub use self::finding::{EvidenceSource, Finding, OrderingTask};
+pub use self::members::{Member, Role};
+pub use self::remedy::Act;
+use crate::logic::{EtcdObject, Progress, TaskRow};
+
+#[derive(Clone, Debug)]
+pub struct DoctorInputs {
+    pub etcd: EtcdObject,
+    /// `Missing` is treated as an empty list, here and in the other lookups.
+    pub pods: Lookup<Vec<Pod>>,
+    /// The member Leases and the snapshot Leases.
+    pub leases: Lookup<Vec<Lease>>,
+    /// The operators' leader election Leases in all namespaces. Empty without the permission to list them.
+    pub election_leases: Vec<Lease>,
+    /// The certificates that the pods mount.
+    pub certificates: Vec<Certificate>,
+    /// The Secret of the sidecars' certificate and the name that the operator verifies, if the certificate lacks that name.
+    pub missing_name: Option<(String, String)>,
+    /// All tasks in the namespace.
+    pub tasks: Lookup<Vec<EtcdOpsTask>>,
+    /// All Warning Events in the namespace.
+    pub events: Lookup<Vec<Event>>,
+    /// The responses of the members that could be queried.
+    pub live: Option<ClusterState>,
+    /// The members that could not be queried, each with the error.
+    pub unasked: BTreeMap<MemberName, String>,
+    /// Excess access to the backup store, as detected by a sidecar.
+    pub access: Access,
+    /// Whether several Nodes are listed. False without the permission; the nodes of the pods then decide.
+    pub has_several_nodes: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub enum OverallHealth {
+    Healthy,
+    /// At least one finding is critical or a warning.
+    Action,
+    /// No problem was found, but some checks could not run.
+    Unknown,
+}
+
+/// A check that could not run.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Gap {
+    pub what: String,
+    pub why: String,
+}
+
+/// A finding as it appears in the output.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Diagnosis {
+    #[serde(skip)]
+    pub finding: Finding,
+    pub code: &'static str,
+    pub severity: Severity,
+    pub what: String,
+    pub known_from: String,
+    /// The steps to take, in order.
+    pub remedy: Vec<Act>,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Report {
+    pub namespace: String,
+    pub name: String,
+    pub at: Time,
+    pub verdict: OverallHealth,
+    /// Sorted by urgency.
+    pub findings: Vec<Diagnosis>,
+    pub unknown: Vec<Gap>,
+    /// Whether any member could be queried.
+    pub members_asked: bool,
+    /// The desired number of members; 0 while hibernated.
+    pub replicas: i64,
+    pub members: Vec<Member>,
+    pub cluster: Cluster,
+    /// Bugs and vulnerabilities of the members' etcd versions. They do not affect the verdict.
+    pub known_issues: BTreeSet<KnownIssue>,
+    /// `None` without a backup store.
+    pub backups: Option<Backups>,
+    pub databases: Answered<Vec<Database>>,
+    pub certificates: Vec<Expiry>,
+    /// The current or most recent upgrade.
+    pub upgrade: Option<Progress>,
+    pub tasks: Answered<Vec<TaskRow>>,
+    /// The latest Warning Events of this Etcd and its pods.
+    pub events: Answered<Vec<WarningEvent>>,
+}
+
+pub fn diagnose(observed: &DoctorInputs, now: Timestamp) -> Report {
+    judge::report(observed, now)
+}
+
+/// Converts a lookup, and treats a missing object as empty.
+fn answered<T: Clone + Default>(sought: &Lookup<T>) -> Answered<T> {
+    match sought {
+        Lookup::Found(it) => Answered::Known(it.clone()),
+        Lookup::Missing => Answered::Known(T::default()),
+        Lookup::Unknown(why) => Answered::Unknown(why.clone()),
+    }
+}

@@ -1,0 +1,79 @@
+//! Recent Warning Events.
+
+use druid_api::Time;
+use druid_upgrade::etcd::cluster::Answered;
+use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::api::core::v1::Event;
+use serde::Serialize;
+
+use super::DoctorInputs;
+
+const MAX_EVENTS: usize = 5;
+const MAX_AGE: SignedDuration = SignedDuration::from_hours(1);
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct WarningEvent {
+    pub at: Time,
+    pub object: String,
+    pub reason: String,
+    pub message: String,
+    pub count: i64,
+}
+
+/// Returns the last hour's warnings about the Etcd, its pods and its PVCs, newest first.
+pub(super) fn events(
+    observed: &DoctorInputs,
+    etcd: &str,
+    now: Timestamp,
+) -> Answered<Vec<WarningEvent>> {
+    let all = match super::answered(&observed.events) {
+        Answered::Known(all) => all,
+        Answered::Unknown(why) => return Answered::Unknown(why),
+    };
+    let mut ours: Vec<_> = all
+        .iter()
+        .filter(|it| it.type_.as_deref() == Some("Warning") && is_about(it, etcd))
+        .filter_map(|it| Some((last_seen(it)?, it)))
+        .filter(|(at, _)| now.duration_since(*at) <= MAX_AGE)
+        .collect();
+    ours.sort_by(|(a, _), (b, _)| b.cmp(a));
+    let warnings = ours
+        .into_iter()
+        .take(MAX_EVENTS)
+        .map(|(at, it)| warning_event(at, it));
+    Answered::Known(warnings.collect())
+}
+
+/// Matches by name: the StatefulSet has the Etcd's name, and pods and PVCs end in that name and an ordinal.
+fn is_about(event: &Event, etcd: &str) -> bool {
+    let name = event.involved_object.name.as_deref().unwrap_or_default();
+    let pod = name
+        .rsplit_once('-')
+        .filter(|(_, at)| at.parse::<u16>().is_ok());
+    let claim = pod.and_then(|(before, _)| before.strip_suffix(etcd));
+    name == etcd || claim.is_some_and(|it| it.is_empty() || it.ends_with('-'))
+}
+
+fn last_seen(event: &Event) -> Option<Timestamp> {
+    let series = event
+        .series
+        .as_ref()
+        .and_then(|it| it.last_observed_time.as_ref());
+    let micro = series.or(event.event_time.as_ref()).map(|it| it.0);
+    let last = event.last_timestamp.as_ref().map(|it| it.0);
+    last.max(micro)
+}
+
+fn warning_event(at: Timestamp, event: &Event) -> WarningEvent {
+    let text = |it: &Option<String>| it.clone().unwrap_or_default();
+    let object = &event.involved_object;
+    let series = event.series.as_ref().and_then(|it| it.count);
+    WarningEvent {
+        at: Time::seconds(at),
+        object: format!("{} {}", text(&object.kind), text(&object.name)),
+        reason: text(&event.reason),
+        message: text(&event.message),
+        count: series.or(event.count).unwrap_or(1).into(),
+    }
+}

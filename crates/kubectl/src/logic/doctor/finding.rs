@@ -1,0 +1,552 @@
+//! The findings of `kubectl druid doctor`, with their messages, codes and severities.
+
+use druid_api::conditions::Kind;
+use druid_api::{Condition, Time};
+use druid_operator_core::etcds::local_store;
+use druid_operator_core::ops_task::Maintenance;
+use druid_operator_core::render::SpecError;
+use druid_sidecar_core::recovery::Order;
+use druid_upgrade::etcd::member::MemberName;
+use druid_upgrade::etcd::version::{KnownBad, Version};
+use druid_upgrade::problem::Severity;
+use jiff::{SignedDuration, Timestamp};
+use thiserror::Error;
+
+use crate::logic::age::{age, length};
+
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+pub enum EvidenceSource {
+    #[error("live responses of the members")]
+    Answers,
+    #[error("condition {kind} of the Etcd: {status} ({reason}){}", since(at.as_ref()))]
+    Condition {
+        kind: &'static str,
+        status: String,
+        reason: String,
+        at: Option<Time>,
+    },
+    #[error("{0} of the Etcd")]
+    Field(&'static str),
+    #[error("pod {0}")]
+    Pod(String),
+    #[error("the pod images and status.upgrade of the Etcd")]
+    Images,
+    #[error("Lease {0}")]
+    Lease(String),
+    #[error("Secret {0}")]
+    Secret(String),
+    #[error("a sidecar's access check of the backup store")]
+    Store,
+    #[error("EtcdOpsTask {0}")]
+    Task(String),
+}
+
+impl EvidenceSource {
+    pub(super) fn condition(kind: Kind, of: &Condition) -> Self {
+        Self::Condition {
+            kind: kind.word(),
+            status: of.status.clone(),
+            reason: of.reason.clone(),
+            at: Some(of.last_transition_time.clone()),
+        }
+    }
+}
+
+fn since(at: Option<&Time>) -> String {
+    at.map_or_else(String::new, |at| format!(" since {at}"))
+}
+
+fn until(at: Option<&Time>) -> String {
+    at.map_or_else(String::new, |at| {
+        format!("; investigate if it is still waiting after {at}")
+    })
+}
+
+/// A problem or an informational note.
+///
+/// `docs/reference/codes.md` is generated from the doc comments of the variants.
+#[derive(Clone, Debug, PartialEq, Error)]
+pub enum Finding {
+    /// Too few members are up for a quorum, so reads and writes fail.
+    #[error(
+        "quorum is lost: reads and writes fail; {up} of {wanted} members up, {} needed{}",
+        wanted / 2 + 1,
+        listed("; down: ", down)
+    )]
+    QuorumLost {
+        up: usize,
+        wanted: usize,
+        /// The pods of the members that are down.
+        down: Vec<String>,
+    },
+    /// The CORRUPT alarm is active: the members' data is inconsistent.
+    #[error("the CORRUPT alarm is active: the members' data is inconsistent")]
+    Corrupt,
+    /// The scheduled hash comparison has found members with different data.
+    #[error("{says}")]
+    DataDiverged {
+        says: String,
+        /// The pods that differ from the majority; empty without a majority.
+        pods: Vec<String>,
+    },
+    /// The database is full, and automatic maintenance has not freed enough space.
+    #[error("{0}")]
+    DatabaseFull(String),
+    /// A restore test found the backup corrupt or different from the cluster.
+    #[error("a restore test failed: {0}")]
+    RestoreTestFailed(String),
+    /// The last restore test could not compare the backup with the cluster.
+    #[error("the last restore test was inconclusive: {0}")]
+    RestoreTestInconclusive(String),
+    /// Members belong to different clusters.
+    #[error("members belong to different clusters: {0}")]
+    ClusterIdMismatch(String),
+    /// The NOSPACE alarm is active: the database has reached its quota and accepts only reads and deletes.
+    #[error(
+        "the NOSPACE alarm is active: the database has reached its quota and accepts only reads and deletes"
+    )]
+    NoSpace,
+    /// An alarm is active that this version of druid does not recognize.
+    #[error("an alarm is active that this version of druid does not recognize")]
+    UnknownAlarm,
+    /// The operator cannot complete a TLS handshake with the members.
+    #[error("{0}")]
+    TlsHandshakeFailed(String),
+    /// etcd denies access to druid, a user has an empty password, or `spec.auth` cannot be applied.
+    #[error("{0}")]
+    AuthenticationNotReady(String),
+    /// A TLS certificate has expired.
+    #[error("the certificate {key} in Secret {secret} expired {} ago", age(Some(*at), *now))]
+    CertificateExpired {
+        secret: String,
+        key: String,
+        at: Timestamp,
+        now: Timestamp,
+    },
+    /// A TLS certificate expires soon and must be renewed.
+    #[error(
+        "the certificate {key} in Secret {secret} expires in {}; TLS connections that depend on it will then fail",
+        age(Some(*now), *at)
+    )]
+    CertificateExpires {
+        secret: String,
+        key: String,
+        at: Timestamp,
+        now: Timestamp,
+    },
+    /// A referenced Secret does not exist, so a restarted pod will fail to start.
+    #[error("Secret {0} does not exist: a restarted pod will fail to start")]
+    SecretMissing(String),
+    /// A TLS Secret holds no certificate under the expected key.
+    #[error("key {key} of Secret {secret} holds no certificate")]
+    NoCertificate { secret: String, key: String },
+    /// The latest backup is too old.
+    #[error(
+        "backups are too old{}: {says}",
+        age.map_or_else(String::new, |age| format!(" (the latest was taken {} ago)", length(age)))
+    )]
+    BackupOld {
+        age: Option<SignedDuration>,
+        says: String,
+        /// A new snapshot requires a quorum.
+        quorate: bool,
+    },
+    /// The cluster has diverged from its backup store, or a second cluster writes to the store. Snapshots continue.
+    #[error("the backup store holds conflicting histories: {0}")]
+    BackupHistoryConflict(String),
+    /// The last copy to the secondary store failed or was refused.
+    #[error("{0}")]
+    SecondaryBackupFailing(String),
+    /// A volume is too small for a restore of the current database.
+    #[error("{0}")]
+    VolumeTooSmall(String),
+    /// A member is not serving.
+    #[error("member {name} is not serving: {why}; {}", failure_tolerance(*spare))]
+    MemberDown {
+        name: MemberName,
+        pod: String,
+        why: String,
+        /// The number of further member failures that the cluster tolerates.
+        spare: usize,
+        /// Whether `kubectl druid replace` applies.
+        is_replaceable: bool,
+    },
+    /// A sidecar does not start etcd, and has reported why.
+    #[error("etcd does not start on {0}")]
+    MemberNotStarted(String),
+    /// A member cannot join, because etcd adds no member while a voting member is down.
+    #[error(
+        "member {waiting} cannot join: etcd adds no member while the voting member in pod {blocker} is down"
+    )]
+    JoinBlocked {
+        waiting: MemberName,
+        blocker: String,
+    },
+    /// The backup store is a directory on each node, and the Kubernetes cluster has several nodes.
+    #[error("{}", local_store::PROBLEM)]
+    LocalStoreOnSeveralNodes,
+    /// The upgrade has halted and needs manual intervention.
+    #[error("the upgrade is halted ({reason}): {message}")]
+    UpgradeHalted { reason: String, message: String },
+    /// The operator has refused the upgrade because of a blocker.
+    #[error("the operator refused the upgrade ({reason}): {message}")]
+    UpgradeRefused { reason: String, message: String },
+    /// The operator failed to reconcile the Etcd.
+    #[error("the operator failed to reconcile this Etcd: {0}")]
+    OperatorFailed(String),
+    /// No operator has renewed its leader election Lease for 5 minutes.
+    #[error(
+        "the operator last renewed its leader election Lease {age} ago, so the status may be outdated"
+    )]
+    OperatorDown {
+        namespace: String,
+        lease: String,
+        age: String,
+    },
+    /// No operator is reconciling the Etcd.
+    #[error("no operator is reconciling this Etcd: {0}")]
+    OperatorSilent(String),
+    /// The spec is invalid; see the spec errors.
+    #[error("{0}")]
+    Spec(SpecError),
+    /// The database is close to its quota, at which etcd rejects writes.
+    #[error("the database is close to its quota, at which writes fail: {}", members.join(", "))]
+    NearQuota {
+        /// Each member with its quota usage.
+        members: Vec<String>,
+        /// Whether most of the database is free space.
+        fragmented: bool,
+    },
+    /// A pod is not ready, although its member is serving.
+    #[error("pod {pod} is not ready: {state}; its member is serving")]
+    PodNotReady { pod: String, state: String },
+    /// A member's Lease holds a recovery instruction, from a running task or left behind by an earlier one.
+    #[error("member {member} is instructed to {order} {}: {}", by.describe(), consequence(*order, by))]
+    RecoveryOrder {
+        /// Also the name of the member's Lease.
+        member: String,
+        order: Order,
+        by: OrderingTask,
+    },
+    /// The recovery instruction in a member's Lease cannot be parsed.
+    #[error(
+        "member {member} has an invalid recovery instruction, and keeps waiting if it is on hold: {why}"
+    )]
+    RecoveryOrderUnreadable {
+        /// Also the name of the member's Lease.
+        member: String,
+        why: String,
+    },
+    /// An `EtcdOpsTask` failed or was rejected.
+    #[error("{kind} {state}: {says}")]
+    TaskFailed {
+        name: String,
+        kind: &'static str,
+        maintenance: Option<Maintenance>,
+        /// `Failed` or `Rejected`.
+        state: String,
+        says: String,
+    },
+    /// Members run different etcd versions, and no upgrade is in progress.
+    #[error("members run {} and no upgrade is in progress", versions(found))]
+    VersionsDiffer { found: Vec<Version> },
+    /// Members run an etcd version with a known serious bug.
+    #[error(
+        "members run {version}, a known bad version: {} (etcd issue {})",
+        why.what,
+        why.issue
+    )]
+    KnownBad { version: Version, why: KnownBad },
+    /// Kubernetes reports warnings about the PVCs.
+    #[error("the PVCs have warnings: {0}")]
+    Volumes(String),
+    /// Much of the database is free space, which counts toward the quota until it is defragmented.
+    #[error("the database is fragmented, and its free space counts toward the quota: {}", members.join(", "))]
+    Fragmented {
+        /// Each member with its share of free space.
+        members: Vec<String>,
+    },
+    /// The etcd version is too old for kube-apiserver to serve consistent lists from its cache.
+    #[error(
+        "kube-apiserver cannot serve consistent lists from its cache: {} lacks reliable progress notifications; \
+         kube-apiserver 1.35 and later also fails some watches",
+        versions(found)
+    )]
+    NoConsistentList { found: Vec<Version> },
+    /// A CRD has pruned fields from the Etcd's spec.
+    #[error("{0}")]
+    FieldsPruned(String),
+    /// The installed CRD is etcd-druid's, which prunes druid's fields.
+    #[error("{0}")]
+    CrdPrunesFields(String),
+    /// The sidecars' certificate lacks the name that the operator verifies.
+    #[error(
+        "the certificate in Secret {secret} is not valid for {host}, so snapshot tasks, restores and upgrades fail"
+    )]
+    CertificateName { secret: String, host: String },
+    /// No pod is ready, and the operator has not reported a quorum loss yet.
+    #[error("no pod is ready, so reads and writes fail")]
+    NoPodReady,
+    /// The Etcd is being deleted.
+    #[error("the Etcd is being deleted")]
+    Deleting,
+    /// Reconciliation of the spec is suspended.
+    #[error("reconciliation of the spec is suspended by an annotation")]
+    Suspended,
+    /// The latest spec change is not reconciled yet.
+    #[error("the latest spec change is not reconciled yet")]
+    NotReconciled,
+    /// Upgrades of the Etcd are paused.
+    #[error("upgrades are paused")]
+    Paused,
+    /// The upgrade is waiting for the cause in the message.
+    #[error("the upgrade has been waiting{} ({reason}): {message}{}", since(from.as_ref()), until(to.as_ref()))]
+    UpgradeWaiting {
+        reason: String,
+        message: String,
+        from: Option<Time>,
+        /// The end of the expected waiting time.
+        to: Option<Time>,
+    },
+    /// An operation other than an upgrade is waiting for the cause in the message.
+    #[error("the operator has been waiting{}: {says}", since(Some(from)))]
+    OperatorWaiting { says: String, from: Time },
+    /// An upgrade halt is acknowledged, but the operator has not resumed yet.
+    #[error("the upgrade halt is acknowledged; waiting for the operator")]
+    Acknowledged,
+    /// No backup store is configured, so lost data cannot be restored.
+    #[error("no backup store is configured: lost data cannot be restored")]
+    NoStore,
+    /// The backups can be read without credentials.
+    #[error("the backups in {0} are publicly readable, which exposes all data in etcd")]
+    StorePublic(String),
+    /// The backup store credentials can list other buckets, which backups do not require.
+    #[error(
+        "the backup store credentials can list other buckets: they grant more access than backups require"
+    )]
+    StoreCredentialsWide,
+    /// TLS is disabled for at least one kind of connection.
+    #[error(
+        "TLS is disabled ({} not set): anyone on the same network can read and change the data",
+        fields.join(", ")
+    )]
+    NoTls {
+        /// The unset TLS fields.
+        fields: Vec<&'static str>,
+    },
+}
+
+fn listed(before: &str, all: &[String]) -> String {
+    if all.is_empty() {
+        String::new()
+    } else {
+        format!("{before}{}", all.join(", "))
+    }
+}
+
+fn failure_tolerance(spare: usize) -> String {
+    match spare {
+        0 => "the cluster cannot tolerate another failure".to_owned(),
+        1 => "the cluster tolerates 1 more failure".to_owned(),
+        more => format!("the cluster tolerates {more} more failures"),
+    }
+}
+
+fn versions(all: &[Version]) -> String {
+    let all: Vec<_> = all.iter().map(Version::to_string).collect();
+    all.join(" and ")
+}
+
+/// Matches the certificate expiry alert.
+const EXPIRY_WARNING_PERIOD: SignedDuration = SignedDuration::from_hours(14 * 24);
+const EXPIRY_CRITICAL_PERIOD: SignedDuration = SignedDuration::from_hours(3 * 24);
+
+impl Finding {
+    /// Returns the stable, machine-readable code.
+    pub fn code(&self) -> &'static str {
+        match self {
+            Self::QuorumLost { .. } => "QuorumLost",
+            Self::Corrupt => "AlarmCorrupt",
+            Self::DataDiverged { .. } => "DataDiverged",
+            Self::DatabaseFull(_) => "DatabaseFull",
+            Self::RestoreTestFailed(_) => "RestoreTestFailed",
+            Self::RestoreTestInconclusive(_) => "RestoreTestInconclusive",
+            Self::TlsHandshakeFailed(_) => "TLSHandshakeFailed",
+            Self::AuthenticationNotReady(_) => "AuthenticationNotReady",
+            Self::ClusterIdMismatch(_) => "ClusterIDMismatch",
+            Self::NoSpace => "AlarmNoSpace",
+            Self::UnknownAlarm => "AlarmUnknown",
+            Self::CertificateExpired { .. } => "CertificateExpired",
+            Self::CertificateExpires { .. } => "CertificateExpires",
+            Self::SecretMissing(_) => "SecretMissing",
+            Self::NoCertificate { .. } => "NoCertificate",
+            Self::BackupOld { .. } => "BackupOld",
+            Self::BackupHistoryConflict(_) => "BackupHistoryConflict",
+            Self::SecondaryBackupFailing(_) => "SecondaryBackupFailing",
+            Self::VolumeTooSmall(_) => "VolumeTooSmall",
+            Self::MemberDown { .. } => "MemberDown",
+            Self::MemberNotStarted(_) => "MemberNotStarted",
+            Self::JoinBlocked { .. } => "JoinBlocked",
+            Self::LocalStoreOnSeveralNodes => "LocalStoreOnSeveralNodes",
+            Self::UpgradeHalted { .. } => "UpgradeHalted",
+            Self::UpgradeRefused { .. } => "UpgradeRefused",
+            Self::OperatorFailed(_) => "OperatorFailed",
+            Self::OperatorDown { .. } => "OperatorDown",
+            Self::OperatorSilent(_) => "OperatorSilent",
+            Self::Spec(_) => "SpecProblem",
+            Self::NearQuota { .. } => "NearQuota",
+            Self::PodNotReady { .. } => "PodNotReady",
+            Self::RecoveryOrder { by, .. } => match by {
+                OrderingTask::UnderWay(_) => "RecoveryUnderWay",
+                OrderingTask::Over(_) | OrderingTask::Gone => "RecoveryOrderLeft",
+            },
+            Self::RecoveryOrderUnreadable { .. } => "RecoveryOrderUnreadable",
+            Self::TaskFailed { .. } => "TaskFailed",
+            Self::VersionsDiffer { .. } => "VersionsDiffer",
+            Self::KnownBad { .. } => "KnownBadRelease",
+            Self::Volumes(_) => "VolumeWarnings",
+            Self::Fragmented { .. } => "Fragmented",
+            Self::NoConsistentList { .. } => "NoConsistentList",
+            Self::FieldsPruned(_) => "FieldsPruned",
+            Self::CrdPrunesFields(_) => "CRDPrunesFields",
+            Self::CertificateName { .. } => "CertificateName",
+            Self::NoPodReady => "NoPodReady",
+            Self::Deleting => "Deleting",
+            Self::Suspended => "Suspended",
+            Self::NotReconciled => "NotReconciled",
+            Self::Paused => "Paused",
+            Self::UpgradeWaiting { .. } => "UpgradeWaiting",
+            Self::OperatorWaiting { .. } => "OperatorWaiting",
+            Self::Acknowledged => "HaltAcknowledged",
+            Self::NoStore => "NoStore",
+            Self::NoTls { .. } => "NoTLS",
+            Self::StorePublic(_) => "StorePublic",
+            Self::StoreCredentialsWide => "StoreCredentialsWide",
+        }
+    }
+
+    /// Returns whether the finding explains why an upgrade is not progressing.
+    pub(super) fn is_of_upgrade(&self) -> bool {
+        matches!(
+            self,
+            Self::UpgradeHalted { .. }
+                | Self::UpgradeRefused { .. }
+                | Self::UpgradeWaiting { .. }
+                | Self::Acknowledged
+        )
+    }
+
+    /// Returns the severity, which matches the corresponding alert in `deploy/monitoring`, if any.
+    #[expect(clippy::too_many_lines, reason = "one arm per finding")]
+    pub fn severity(&self) -> Severity {
+        match self {
+            Self::CertificateExpires { at, now, .. }
+                if at.duration_since(*now) > EXPIRY_WARNING_PERIOD =>
+            {
+                Severity::Note
+            }
+            Self::CertificateExpires { at, now, .. }
+                if at.duration_since(*now) >= EXPIRY_CRITICAL_PERIOD =>
+            {
+                Severity::Warning
+            }
+            Self::QuorumLost { .. }
+            | Self::Corrupt
+            | Self::DataDiverged { .. }
+            | Self::DatabaseFull(_)
+            | Self::RestoreTestFailed(_)
+            | Self::TlsHandshakeFailed(_)
+            | Self::AuthenticationNotReady(_)
+            | Self::ClusterIdMismatch(_)
+            | Self::NoSpace
+            | Self::CertificateExpired { .. }
+            | Self::CertificateExpires { .. }
+            | Self::SecretMissing(_)
+            | Self::BackupOld { .. }
+            | Self::StorePublic(_)
+            | Self::NearQuota { .. } => Severity::Critical,
+            Self::MemberDown { .. }
+            | Self::MemberNotStarted(_)
+            | Self::JoinBlocked { .. }
+            | Self::RestoreTestInconclusive(_)
+            | Self::LocalStoreOnSeveralNodes
+            | Self::BackupHistoryConflict(_)
+            | Self::SecondaryBackupFailing(_)
+            | Self::VolumeTooSmall(_)
+            | Self::FieldsPruned(_)
+            | Self::CertificateName { .. }
+            | Self::NoPodReady
+            | Self::UnknownAlarm
+            | Self::NoCertificate { .. }
+            | Self::UpgradeHalted { .. }
+            | Self::UpgradeRefused { .. }
+            | Self::OperatorFailed(_)
+            | Self::OperatorDown { .. }
+            | Self::OperatorSilent(_)
+            | Self::Spec(_)
+            | Self::PodNotReady { .. }
+            | Self::RecoveryOrder {
+                by: OrderingTask::Over(_) | OrderingTask::Gone,
+                ..
+            }
+            | Self::RecoveryOrderUnreadable { .. }
+            | Self::TaskFailed { .. }
+            | Self::VersionsDiffer { .. }
+            | Self::KnownBad { .. }
+            | Self::Volumes(_)
+            | Self::Fragmented { .. }
+            | Self::NoConsistentList { .. } => Severity::Warning,
+            Self::RecoveryOrder {
+                by: OrderingTask::UnderWay(_),
+                ..
+            }
+            | Self::CrdPrunesFields(_)
+            | Self::Deleting
+            | Self::Suspended
+            | Self::NotReconciled
+            | Self::Paused
+            | Self::UpgradeWaiting { .. }
+            | Self::OperatorWaiting { .. }
+            | Self::Acknowledged
+            | Self::NoStore
+            | Self::StoreCredentialsWide
+            | Self::NoTls { .. } => Severity::Note,
+        }
+    }
+}
+
+/// The task that wrote a recovery instruction.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum OrderingTask {
+    UnderWay(String),
+    /// The task has finished and left the instruction behind.
+    Over(String),
+    Gone,
+}
+
+impl OrderingTask {
+    pub(super) fn describe(&self) -> String {
+        match self {
+            Self::UnderWay(task) => format!("by EtcdOpsTask {task}, which is in progress"),
+            Self::Over(task) => format!("by EtcdOpsTask {task}, which has finished"),
+            Self::Gone => "by an EtcdOpsTask that no longer exists".to_owned(),
+        }
+    }
+}
+
+/// Describes what happens without manual intervention.
+pub(super) fn consequence(order: Order, by: &OrderingTask) -> &'static str {
+    match (by, order) {
+        (OrderingTask::UnderWay(_), _) => "the recovery continues automatically",
+        (OrderingTask::Over(_) | OrderingTask::Gone, Order::Hold) => {
+            "etcd does not start until the instruction is removed"
+        }
+        (OrderingTask::Over(_) | OrderingTask::Gone, Order::Join) => {
+            "the member joins as a learner whenever its pod starts on a volume that has not joined yet"
+        }
+        (
+            OrderingTask::Over(_) | OrderingTask::Gone,
+            Order::Alone | Order::Restore | Order::Fork | Order::Rewind,
+        ) => "on a new volume, the member would bootstrap a separate cluster",
+    }
+}

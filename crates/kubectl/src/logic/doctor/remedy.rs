@@ -1,0 +1,417 @@
+//! The remedy for each finding, as a sequence of steps and commands.
+
+use druid_api::names;
+use druid_api::own_fields::INSTALL_CRDS;
+use druid_operator_core::etcds::local_store;
+use druid_operator_core::ops_task::{CompactionTarget, Maintenance};
+use druid_sidecar_core::recovery::{INSTRUCTION, Order, REPORT};
+use druid_upgrade::etcd::cluster::AlarmKind;
+use druid_upgrade::etcd::member::MemberId;
+use druid_upgrade::problem::Diagnostic as _;
+use druid_upgrade::refusal::Refusal;
+use druid_util::duration::GoDuration;
+use serde::Serialize;
+
+use super::finding::{Finding, OrderingTask};
+
+/// One step of a remedy.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Act {
+    pub say: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub command: Option<String>,
+}
+
+/// The Etcd that the commands refer to.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Target<'a> {
+    pub(super) namespace: &'a str,
+    pub(super) name: &'a str,
+}
+
+pub(crate) fn run(say: &str, command: String) -> Act {
+    Act {
+        say: say.to_owned(),
+        command: Some(command),
+    }
+}
+
+pub(crate) fn only(say: impl Into<String>) -> Act {
+    Act {
+        say: say.into(),
+        command: None,
+    }
+}
+
+const LIST_PVC_WARNINGS: &str =
+    "get events --field-selector involvedObject.kind=PersistentVolumeClaim,type=Warning";
+
+const HISTORY_CONFLICT_REMEDY: &str = "do not delete any snapshot; compare the timelines with `druid inspect STORE`, and decide which one to keep";
+const PUBLIC_STORE_REMEDY: &str =
+    "remove public access from the bucket and its objects, then rotate every secret stored in etcd";
+const WIDE_CREDENTIALS_REMEDY: &str =
+    "limit the credentials to list, read, write and delete permissions on the backup bucket";
+
+/// Returns the same remedy as the upgrade preflight.
+fn alarm(kind: AlarmKind) -> String {
+    let member = MemberId::NONE;
+    Refusal::AlarmActive { member, kind }.remedy()
+}
+
+/// Assumes the namespace and name that `deploy/` uses.
+fn operator() -> Act {
+    let command = "kubectl logs -n druid-system deployment/druid --tail=100";
+    run(
+        "check that the operator is running, and read its log",
+        command.to_owned(),
+    )
+}
+
+fn start_operator(namespace: &str, lease: &str) -> Vec<Act> {
+    vec![
+        run(
+            "start or reinstall the operator",
+            format!("kubectl get deployments -n {namespace}"),
+        ),
+        run(
+            "only if the operator is running without this Lease, delete the Lease",
+            format!("kubectl delete lease {lease} -n {namespace}"),
+        ),
+    ]
+}
+
+impl Target<'_> {
+    /// Formats `kubectl druid VERB NAME -n NAMESPACE FLAGS`.
+    fn druid(self, verb: &str, flags: &str) -> String {
+        let Self { namespace, name } = self;
+        let command = format!("kubectl druid {verb} {name} -n {namespace} {flags}");
+        command.trim_end().to_owned()
+    }
+
+    fn kubectl(self, what: &str) -> String {
+        format!("kubectl {what} -n {}", self.namespace)
+    }
+
+    /// Returns a command that reads or edits the Etcd, with the field as a comment.
+    fn edit(self, field: &str, verb: &str) -> String {
+        let (verb, flags) = verb.split_once(' ').unwrap_or((verb, ""));
+        let command = self.kubectl(&format!("{verb} etcd {} {flags}", self.name));
+        format!("{}  # {field}", command.replace("  ", " "))
+    }
+
+    fn members(self) -> String {
+        self.edit("status.members", "get -o yaml")
+    }
+
+    fn reconciliation(self, verb: &str) -> Vec<Act> {
+        let command = self.druid(&format!("reconciliation {verb}"), "");
+        vec![run("reconcile the spec", command)]
+    }
+
+    fn describe(self, pod: &str) -> String {
+        self.kubectl(&format!("describe pod {pod}"))
+    }
+
+    fn down(self, pods: &[String]) -> Vec<Act> {
+        let mut all = vec![run("find the cause", self.describe(&pods.join(" ")))];
+        let logs = |pod: &String| self.kubectl(&format!("logs {pod} -c etcd --tail=50"));
+        all.extend(pods.iter().map(|pod| run("read the etcd log", logs(pod))));
+        all
+    }
+
+    fn replace(self, say: &str, pod: &str) -> Act {
+        let Self { namespace, name } = self;
+        run(
+            say,
+            format!("kubectl druid replace {name} {pod} -n {namespace} --wait"),
+        )
+    }
+
+    fn member_down(self, pod: &str, is_replaceable: bool) -> Vec<Act> {
+        let mut all = self.down(&[pod.to_owned()]);
+        let say = "if its node or its volume is lost, replace the member; this deletes its PVC";
+        all.extend(is_replaceable.then(|| self.replace(say, pod)));
+        all
+    }
+
+    fn diverged(self, pods: &[String]) -> Vec<Act> {
+        if pods.is_empty() {
+            return vec![only(
+                "do not delete any PVC: no majority agrees, so any member may have the correct data",
+            )];
+        }
+        let say = "restart no member, and replace the member whose data differs; the task is rejected unless the others \
+                   agree, and it clears a CORRUPT alarm";
+        pods.iter().map(|pod| self.replace(say, pod)).collect()
+    }
+
+    fn split_cluster(self) -> Vec<Act> {
+        vec![
+            only("do not delete any PVC: one of them holds the data"),
+            run(
+                "find the member that belongs to another cluster",
+                self.members(),
+            ),
+        ]
+    }
+
+    fn halted(self) -> Vec<Act> {
+        vec![
+            run(
+                "fix the cause, and check for remaining blockers",
+                self.druid("preflight", ""),
+            ),
+            run(
+                "then acknowledge the halt",
+                self.druid("upgrade acknowledge", ""),
+            ),
+        ]
+    }
+
+    fn quorum(self, down: &[String], members: usize) -> Vec<Act> {
+        let mut all = vec![only(
+            "do not delete any PVC. First try to start a majority of the pods (check nodes, images and Secrets), \
+             which loses no data",
+        )];
+        if !down.is_empty() {
+            all.extend(self.down(down));
+        }
+        // The operator rejects the recovery of a single member, which restores its backup automatically.
+        if members == 1 {
+            return all;
+        }
+        all.push(run( "only if a majority has permanently lost its data: recover from the most up-to-date member, or from the \
+             backup if it is newer",
+            self.druid("recover", "--confirm --wait"),
+        ));
+        all
+    }
+
+    fn certificate(self, secret: &str, key: &str) -> Vec<Act> {
+        let key = key.replace('.', "\\.");
+        let read = self.kubectl(&format!(
+            "get secret {secret} -o jsonpath='{{.data.{key}}}'"
+        ));
+        vec![run(
+            "renew the certificate in the same Secret; pods reload a certificate, and a changed CA bundle triggers a \
+             rolling restart. With spec.tls.managed, renew a CA with kubectl druid rotate-ca. To find the issuer",
+            format!("{read} | base64 -d | openssl x509 -noout -issuer -enddate"),
+        )]
+    }
+
+    fn secret(self, secret: &str) -> Vec<Act> {
+        vec![run(
+            "recreate the Secret under the same name, and do not restart any pod until it exists",
+            self.kubectl(&format!("get secret {secret}")),
+        )]
+    }
+
+    fn sidecar_logs(self) -> String {
+        let label = format!("{}={}", names::PART_OF, self.name);
+        self.kubectl(&format!("logs -c backup-restore --prefix -l {label}"))
+    }
+
+    fn snapshot(self, say: &str) -> Vec<Act> {
+        vec![
+            run(say, self.druid("snapshot", "--full --wait")),
+            run(
+                "if the snapshot fails, read the sidecar logs",
+                self.sidecar_logs(),
+            ),
+        ]
+    }
+
+    /// Returns the command that repeats a maintenance task. It keeps the target, because a compaction is irreversible.
+    fn maintenance(self, task: &Maintenance) -> String {
+        let target = match task.compact {
+            None => return self.druid("defrag", "--wait"),
+            Some(CompactionTarget::Covered) => String::new(),
+            Some(CompactionTarget::Revision(revision)) => format!("--revision {revision} "),
+            Some(CompactionTarget::Age(age)) => {
+                format!("--age {} ", GoDuration(age.unsigned_abs()))
+            }
+        };
+        let defrag = if task.defragment { "--defrag " } else { "" };
+        self.druid("compact", &format!("{target}{defrag}--wait"))
+    }
+
+    fn task(self, name: &str, kind: &str, maintenance: Option<&Maintenance>) -> Vec<Act> {
+        let command = match kind {
+            "onDemandSnapshot" => Some(self.druid("snapshot", "--full --wait")),
+            "onDemandSnapshotCompaction" => Some(self.druid("snapshot", "--compacted --wait")),
+            "rotateCA" => Some(self.druid("rotate-ca", "--wait")),
+            "verifyBackup" => Some(self.druid("verify", "--wait")),
+            // A recovery is admitted only without a quorum, and `QuorumLost` then names the command.
+            _ => maintenance.map(|it| self.maintenance(it)),
+        };
+        vec![
+            Act {
+                say: "fix the cause, then retry".to_owned(),
+                command,
+            },
+            run(
+                "or delete the task",
+                self.kubectl(&format!("delete eot {name}")),
+            ),
+        ]
+    }
+
+    fn order(self, member: &str, order: Order, by: &OrderingTask) -> Vec<Act> {
+        match (by, order) {
+            (OrderingTask::UnderWay(_), _) => vec![run(
+                "follow the progress",
+                format!("kubectl druid tasks {} -n {} -w", self.name, self.namespace),
+            )],
+            (OrderingTask::Over(task), Order::Hold) => vec![run(
+                "delete the task, so that the members start with their existing data",
+                self.kubectl(&format!("delete eot {task}")),
+            )],
+            (OrderingTask::Gone, Order::Hold) => {
+                vec![self.remove_instruction(
+                    member,
+                    "remove the instruction, so that the member starts with its existing data",
+                )]
+            }
+            (OrderingTask::Over(_) | OrderingTask::Gone, Order::Join) => vec![
+                only("keep the instruction until the member is serving"),
+                self.remove_instruction(member, "then remove it"),
+            ],
+            (
+                OrderingTask::Over(_) | OrderingTask::Gone,
+                Order::Alone | Order::Restore | Order::Fork | Order::Rewind,
+            ) => vec![
+                only(
+                    "do not delete this member's PVC; first check that the other members are serving in the same \
+                     cluster",
+                ),
+                self.remove_instruction(member, "if they are, remove the instruction"),
+                run(
+                    "if no member is serving, repeat the recovery, which replaces the instruction",
+                    self.druid("recover", "--confirm --wait"),
+                ),
+            ],
+        }
+    }
+
+    fn remove_instruction(self, member: &str, say: &str) -> Act {
+        let command = format!("annotate lease {member} {INSTRUCTION}- {REPORT}-");
+        run(say, self.kubectl(&command))
+    }
+
+    fn quota(self) -> Act {
+        run(
+            "if the data needs more space, raise the quota; members restart one at a time",
+            self.edit("spec.etcd.quota", "edit"),
+        )
+    }
+
+    fn defragment(self, say: &str) -> Act {
+        run(say, self.druid("defrag", "--wait"))
+    }
+
+    fn compact(self, say: &str) -> Act {
+        run(say, self.druid("compact", "--defrag --wait"))
+    }
+
+    fn tls(self, fields: &str) -> Vec<Act> {
+        vec![run(
+            "set spec.tls.managed: true, or issue certificates and reference their Secrets in the spec",
+            self.edit(fields, "edit"),
+        )]
+    }
+
+    fn upgrade(self) -> Vec<Act> {
+        vec![
+            run("check for upgrade blockers", self.druid("preflight", "")),
+            run(
+                "then upgrade",
+                self.edit("spec.upgrade.enabled: true", "edit"),
+            ),
+        ]
+    }
+
+    fn follow(self, say: &str) -> Act {
+        run(say, self.druid("upgrade status", ""))
+    }
+}
+
+impl Finding {
+    #[expect(clippy::too_many_lines, reason = "one arm per finding")]
+    pub(super) fn remedy(&self, of: Target<'_>) -> Vec<Act> {
+        match self {
+            Self::QuorumLost { down, wanted, .. } => of.quorum(down, *wanted),
+            Self::MemberNotStarted(_) => vec![run("apply the reported remedy; the sidecar logs have details", of.sidecar_logs())],
+            Self::Corrupt => of.diverged(&["POD".to_owned()]),
+            Self::DataDiverged { pods, .. } => of.diverged(pods),
+            Self::DatabaseFull(_) => vec![of.quota(), of.compact("or delete keys, then compact and defragment")],
+            Self::UnknownAlarm => vec![only(alarm(AlarmKind::Unknown))],
+            Self::ClusterIdMismatch(_) => of.split_cluster(),
+            Self::NoSpace => vec![
+                of.compact("compact, then defragment one member at a time; the alarm is cleared if enough space is freed"),
+                of.quota(),
+            ],
+            Self::CertificateExpired { secret, key, .. }
+            | Self::CertificateExpires { secret, key, .. }
+            | Self::NoCertificate { secret, key } => of.certificate(secret, key),
+            Self::TlsHandshakeFailed(_) => vec![run("check the TLS Secrets", of.edit("spec.etcd", "get -o yaml"))],
+            Self::AuthenticationNotReady(_) => vec![run("follow the message, and docs/guides/authentication.md", of.edit("spec.auth", "edit"))],
+            Self::SecretMissing(secret) => of.secret(secret),
+            Self::BackupOld { quorate: true, .. } => of.snapshot("take a full snapshot now"),
+            Self::BackupOld { quorate: false, .. } => of.snapshot("take a full snapshot as soon as quorum is restored"),
+            Self::RestoreTestFailed(_) => vec![run("take a full snapshot and test it", of.druid("verify", "--full --wait"))],
+            Self::RestoreTestInconclusive(_) => vec![run("fix the cause, then repeat the test", of.druid("verify", "--wait"))],
+            Self::BackupHistoryConflict(_) => vec![only(HISTORY_CONFLICT_REMEDY)],
+            Self::SecondaryBackupFailing(_) => vec![run("fix the cause; the sidecar retries the copy", of.edit("spec.backup.secondaryStore", "edit"))],
+            Self::VolumeTooSmall(_) => vec![run("expand the volumes", of.edit("spec.storageCapacity", "edit"))],
+            Self::MemberDown { pod, is_replaceable, .. } => of.member_down(pod, *is_replaceable),
+            Self::JoinBlocked { blocker, .. } => vec![of.replace("start that pod, or replace its member", blocker)],
+            Self::LocalStoreOnSeveralNodes => vec![run(local_store::REMEDY, of.edit("spec.backup.store", "edit"))],
+            Self::PodNotReady { pod, .. } => vec![run("find the cause", of.describe(pod))],
+            Self::OperatorFailed(_) => vec![run(
+                "fix the reported error; the operator retries automatically",
+                of.edit("status.lastErrors", "get -o yaml"),
+            )],
+            Self::OperatorDown { namespace, lease, .. } => start_operator(namespace, lease),
+            Self::OperatorSilent(_) => vec![operator()],
+            Self::Spec(problem) => vec![run(&problem.remedy(), of.edit("spec", "edit"))],
+            Self::NearQuota { fragmented: true, .. } | Self::Fragmented { .. } => {
+                vec![of.defragment("defragment the members, one at a time")]
+            }
+            Self::NearQuota { fragmented: false, .. } => vec![
+                of.compact("compact the history that is backed up, then defragment"),
+                of.quota(),
+            ],
+            Self::RecoveryOrder { member, order, by } => of.order(member, *order, by),
+            Self::RecoveryOrderUnreadable { member, .. } => {
+                vec![of.remove_instruction(member, "remove the instruction")]
+            }
+            Self::TaskFailed { name, kind, maintenance, .. } => of.task(name, kind, maintenance.as_ref()),
+            Self::Volumes(_) => vec![run("list the warnings", of.kubectl(LIST_PVC_WARNINGS))],
+            Self::UpgradeHalted { .. } => of.halted(),
+            Self::UpgradeRefused { .. } => vec![run(
+                "fix the cause; the upgrade then continues automatically. To check for remaining blockers",
+                of.druid("preflight", ""),
+            )],
+            Self::KnownBad { .. } => of.upgrade(),
+            Self::NoConsistentList { .. } => {
+                let restart = "then restart kube-apiserver, which checks for this feature only once";
+                of.upgrade().into_iter().chain([only(restart)]).collect()
+            }
+            Self::VersionsDiffer { .. } => vec![of.follow("check the last upgrade"), operator()],
+            Self::OperatorWaiting { .. } => vec![only("no action needed: the operator continues automatically")],
+            Self::UpgradeWaiting { .. } | Self::Acknowledged => vec![of.follow("follow the progress")],
+            Self::Paused => vec![run("resume upgrades", of.druid("upgrade resume", ""))],
+            Self::FieldsPruned(_) => vec![run("install druid's CRDs, then apply the manifest again", INSTALL_CRDS.to_owned())],
+            Self::CrdPrunesFields(_) => vec![run("to use these fields, install druid's CRDs; gardenlet would revert that", INSTALL_CRDS.to_owned())],
+            Self::CertificateName { .. } => vec![only("issue the certificate again with that DNS name, in the same Secret")],
+            Self::NoPodReady => vec![run("if the cluster is not just starting, find the cause", of.describe(&format!("-l {}={}", names::PART_OF, of.name)))],
+            Self::Deleting => vec![only("if the deletion does not complete, check that the operator is running")],
+            Self::Suspended => of.reconciliation("resume"),
+            Self::NotReconciled => of.reconciliation("trigger"),
+            Self::NoStore => vec![run("configure a backup store", of.edit("spec.backup.store", "edit"))],
+            Self::StorePublic(_) => vec![only(PUBLIC_STORE_REMEDY)],
+            Self::StoreCredentialsWide => vec![only(WIDE_CREDENTIALS_REMEDY)],
+            Self::NoTls { fields } => of.tls(&fields.join(", ")),
+        }
+    }
+}

@@ -1,0 +1,69 @@
+//! An Etcd from the API server that may have failed to parse.
+
+use druid_api::upgrade_settings::upgrade_settings;
+use druid_api::{Etcd, EtcdStatus, names};
+use jiff::Timestamp;
+use kube_core::{DeserializeGuard, Resource as _};
+use serde_json::Value;
+
+/// An Etcd that a newer version wrote may not parse. That must not hide the other Etcds in a list.
+#[derive(Clone, Debug)]
+pub struct EtcdObject {
+    pub namespace: String,
+    pub name: String,
+    pub created: Option<Timestamp>,
+    /// The object, or its parse error.
+    pub etcd: Result<Box<Etcd>, String>,
+}
+
+impl EtcdObject {
+    pub fn of(object: DeserializeGuard<Etcd>) -> Self {
+        let metadata = object.meta();
+        Self {
+            namespace: metadata.namespace.clone().unwrap_or_default(),
+            name: metadata.name.clone().unwrap_or_default(),
+            created: metadata.creation_timestamp.as_ref().map(|it| it.0),
+            etcd: object.0.map(Box::new).map_err(|invalid| invalid.error),
+        }
+    }
+
+    pub fn key(&self) -> (String, String) {
+        (self.namespace.clone(), self.name.clone())
+    }
+
+    pub(crate) fn readable(&self) -> Option<&Etcd> {
+        self.etcd.as_deref().ok()
+    }
+
+    pub(crate) fn status(&self) -> Option<&EtcdStatus> {
+        self.readable()?.status.as_ref()
+    }
+}
+
+impl From<Value> for EtcdObject {
+    /// Converts JSON. Without valid metadata, the result is an unreadable Etcd with an empty name.
+    fn from(object: Value) -> Self {
+        match serde_json::from_value::<DeserializeGuard<Etcd>>(object) {
+            Ok(object) => Self::of(object),
+            Err(error) => Self {
+                namespace: String::new(),
+                name: String::new(),
+                created: None,
+                etcd: Err(error.to_string()),
+            },
+        }
+    }
+}
+
+pub(crate) fn annotation<'a>(etcd: &'a Etcd, name: &str) -> Option<&'a str> {
+    druid_api::annotation(&etcd.metadata, name).map(String::as_str)
+}
+
+/// Returns whether the halt of `attempt` has been acknowledged.
+pub(crate) fn is_acknowledged(etcd: &Etcd, attempt: i64) -> bool {
+    annotation(etcd, names::ACKNOWLEDGE_HALT) == Some(attempt.to_string().as_str())
+}
+
+pub(crate) fn is_paused(etcd: &Etcd) -> bool {
+    upgrade_settings(etcd).paused == Some(true)
+}

@@ -1,0 +1,286 @@
+//! `kubectl druid upgrade status`.
+
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+
+use druid_api::{Time, UpgradeMember, UpgradeSnapshot, UpgradeStatus};
+use druid_operator_core::upgrade_summary::StatusPhase;
+use druid_util::lines::{Line, Lines};
+use jiff::Timestamp;
+use serde::Serialize;
+
+use super::age::age_of;
+use super::colour::{Colours, Tone};
+use super::etcd_object::{EtcdObject, is_acknowledged, is_paused};
+use super::table::{Cell, lines};
+
+const BAR_WIDTH: usize = 20;
+
+/// The upgrade progress of an Etcd.
+#[derive(Clone, Debug, Default, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Progress {
+    pub namespace: String,
+    pub name: String,
+    /// `Upgrade`, `Rollback` or `Roll`.
+    pub direction: Option<String>,
+    pub from: Option<String>,
+    pub to: Option<String>,
+    pub phase: Option<String>,
+    pub reason: Option<String>,
+    pub message: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub waiting_since: Option<Time>,
+    /// The end of the expected waiting time.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub waiting_until: Option<Time>,
+    /// Whether the upgrade requires an acknowledgment to continue.
+    pub halted: bool,
+    /// Whether the current halt is acknowledged.
+    pub acknowledged: bool,
+    pub paused: bool,
+    pub attempt: Option<i64>,
+    pub members_done: usize,
+    pub members: Vec<UpgradeMember>,
+    /// The snapshot taken before the upgrade.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub snapshot: Option<UpgradeSnapshot>,
+    pub started_at: Option<Time>,
+    pub finished_at: Option<Time>,
+    pub last_transition_time: Option<Time>,
+    /// The parse error, if the object is invalid.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unreadable: Option<String>,
+}
+
+impl Progress {
+    /// Returns the progress of each Etcd, sorted by namespace and name.
+    pub fn all<'a>(found: impl IntoIterator<Item = &'a EtcdObject>) -> Vec<Self> {
+        let mut all: Vec<_> = found.into_iter().map(Self::of).collect();
+        all.sort_by(|a, b| (&a.namespace, &a.name).cmp(&(&b.namespace, &b.name)));
+        all
+    }
+
+    fn of(found: &EtcdObject) -> Self {
+        let bare = Self {
+            namespace: found.namespace.clone(),
+            name: found.name.clone(),
+            unreadable: found.etcd.as_ref().err().cloned(),
+            ..Self::default()
+        };
+        let Some(etcd) = found.readable() else {
+            return bare;
+        };
+        let paused = is_paused(etcd);
+        let upgrade = found.status().and_then(|it| it.upgrade.as_ref());
+        // An Etcd that was never upgraded can have a `status.upgrade` without a phase.
+        let upgrade = upgrade.filter(|it| it.phase.is_some());
+        let Some(upgrade) = upgrade else {
+            return Self { paused, ..bare };
+        };
+        let UpgradeStatus {
+            from,
+            to,
+            direction,
+            phase,
+            reason,
+            message,
+            waiting_since,
+            waiting_until,
+            snapshot,
+            attempts: _,
+            members,
+            started_at,
+            finished_at,
+            last_transition_time,
+            record,
+            revisions: _,
+            pending_version: _,
+            awaited_waves: _,
+            history: _,
+            longest_write_gap_milliseconds: _,
+        } = upgrade.clone();
+        let members = members.unwrap_or_default();
+        let attempt = record.map(|it| it.attempt);
+        let shown = phase.as_deref().and_then(StatusPhase::read);
+        Self {
+            halted: shown.is_some_and(StatusPhase::is_halted),
+            acknowledged: attempt.is_some_and(|it| is_acknowledged(etcd, it)),
+            paused,
+            attempt,
+            members_done: count(&members, "Replaced"),
+            members,
+            direction,
+            from,
+            to,
+            phase,
+            reason,
+            message,
+            waiting_since,
+            waiting_until,
+            snapshot,
+            started_at,
+            finished_at,
+            last_transition_time,
+            ..bare
+        }
+    }
+
+    fn is(&self, phase: StatusPhase) -> bool {
+        self.phase.as_deref() == Some(phase.word())
+    }
+
+    /// Describes the direction and the versions.
+    pub(crate) fn operation(&self) -> String {
+        let text = |it: &Option<String>| it.clone().unwrap_or_else(|| "?".to_owned());
+        let (from, to) = (text(&self.from), text(&self.to));
+        match self.direction.as_deref() {
+            None => "-".to_owned(),
+            Some("Roll") => format!("restart on {to}"),
+            Some(direction) => format!("{} {from} -> {to}", direction.to_lowercase()),
+        }
+    }
+
+    /// Returns the current step or blocker, and the commands that continue the upgrade.
+    pub(crate) fn notes(&self) -> Vec<String> {
+        let (namespace, name) = (&self.namespace, &self.name);
+        let mut notes = Vec::new();
+        if let Some(why) = &self.unreadable {
+            notes.push(format!(
+                "the Etcd cannot be read ({why}): update kubectl-druid"
+            ));
+        }
+        if let Some(message) = self.message.as_ref().filter(|it| !it.is_empty())
+            && !self.is(StatusPhase::Succeeded)
+        {
+            notes.push(match &self.reason {
+                Some(reason) => format!("{reason}: {message}"),
+                None => message.clone(),
+            });
+        }
+        if self.halted && self.acknowledged {
+            notes.push("acknowledged; waiting for the operator".to_owned());
+        } else if self.halted {
+            notes.push(format!(
+                "to continue: kubectl druid upgrade acknowledge {name} -n {namespace}"
+            ));
+        }
+        if self.paused {
+            notes.push(format!(
+                "upgrades are paused; to resume: kubectl druid upgrade resume {name} -n {namespace}"
+            ));
+        }
+        notes
+    }
+
+    fn cells(&self, now: Timestamp) -> [Cell; 6] {
+        let phase = self.phase.as_deref();
+        let tone = Tone::of(phase);
+        let since = self.last_transition_time.as_ref();
+        let (phase, tone) = match &self.unreadable {
+            Some(_) => ("unreadable", Tone::Bad),
+            None => (phase.unwrap_or_default(), tone),
+        };
+        [
+            Cell::plain(&self.namespace),
+            Cell::plain(&self.name),
+            Cell::toned(&self.bar(), tone),
+            Cell::toned(phase, tone),
+            Cell::plain(&self.operation()),
+            Cell::plain(&age_of(since, now)),
+        ]
+    }
+
+    pub fn bar(&self) -> String {
+        bar(
+            self.members_done,
+            count(&self.members, "Replacing"),
+            self.members.len(),
+        )
+    }
+
+    fn line(&self) -> Line {
+        let mut line = format!("{}/{}", self.namespace, self.name);
+        match &self.phase {
+            Some(phase) => {
+                let (done, all) = (self.members_done, self.members.len());
+                let _ = write!(line, "  {}  {phase}  {done}/{all}", self.operation());
+            }
+            None => line.push_str("  no upgrade"),
+        }
+        for note in self.notes() {
+            let _ = write!(line, "  {note}");
+        }
+        Line::new(line)
+    }
+}
+
+/// Draws a progress bar with three segments: done, in progress and pending.
+pub(super) fn bar(done: usize, under_way: usize, all: usize) -> String {
+    if all == 0 {
+        return String::new();
+    }
+    let (full, half) = (BAR_WIDTH * done / all, BAR_WIDTH * (done + under_way) / all);
+    let mut bar = "\u{2588}".repeat(full);
+    bar.push_str(&"\u{2592}".repeat(half - full));
+    bar.push_str(&"\u{2591}".repeat(BAR_WIDTH - half));
+    let _ = write!(bar, " {done}/{all}");
+    bar
+}
+
+fn count(members: &[UpgradeMember], phase: &str) -> usize {
+    let in_phase = |it: &&UpgradeMember| it.phase.as_deref() == Some(phase);
+    members.iter().filter(in_phase).count()
+}
+
+/// Renders a progress bar for each Etcd, followed by its notes.
+pub fn bars(all: &[Progress], now: Timestamp, colours: Colours) -> Lines {
+    let header = [
+        "NAMESPACE",
+        "NAME",
+        "MEMBERS",
+        "PHASE",
+        "OPERATION",
+        "SINCE",
+    ];
+    let cells: Vec<_> = all.iter().map(|it| it.cells(now)).collect();
+    let mut lines = lines(header, &cells, colours).into_iter();
+    let mut text = Lines::from_iter(lines.next());
+    for (line, progress) in lines.zip(all) {
+        text.push(&line);
+        for note in progress.notes() {
+            text.add(format_args!("  {note}"));
+        }
+    }
+    text
+}
+
+/// Turns successive observations into one line per change.
+#[derive(Clone, Debug, Default)]
+pub struct Changes {
+    printed: BTreeMap<(String, String), Line>,
+}
+
+impl Changes {
+    /// Returns a timestamped line for each change since the last call.
+    pub fn next(&mut self, all: &[Progress], now: Timestamp) -> Vec<Line> {
+        let now = Time::seconds(now);
+        let current: BTreeMap<_, _> = all
+            .iter()
+            .map(|it| ((it.namespace.clone(), it.name.clone()), it.line()))
+            .collect();
+        let is_new =
+            |(key, line): &(&(String, String), &Line)| self.printed.get(*key) != Some(line);
+        let mut new: Vec<_> = current
+            .iter()
+            .filter(is_new)
+            .map(|(_, line)| Line::new(format_args!("{now}  {line}")))
+            .collect();
+        let gone = self.printed.keys().filter(|it| !current.contains_key(it));
+        new.extend(gone.map(|(namespace, name)| {
+            Line::new(format_args!("{now}  {namespace}/{name}  deleted"))
+        }));
+        self.printed = current;
+        new
+    }
+}

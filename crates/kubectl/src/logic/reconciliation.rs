@@ -1,0 +1,180 @@
+//! `kubectl druid reconciliation trigger`: the progress of a requested reconcile.
+
+use std::fmt;
+
+use druid_api::conditions::{self, Kind};
+use druid_api::{Etcd, names};
+use druid_util::lines::{Line, Lines};
+use serde::Serialize;
+
+use super::colour::{Colours, Tone};
+use super::etcd_object::annotation;
+use super::table::{Cell, lines};
+use super::target::{Key, qualified_name};
+
+/// Conditions may describe an older spec, so they count only after `Asked` and `Behind`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ReconciliationState {
+    Asked,
+    Behind,
+    Updating(String),
+    Starting(String),
+    Done,
+}
+
+impl fmt::Display for ReconciliationState {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Asked => f.write_str("waiting for the operator"),
+            Self::Behind => f.write_str("the status reflects an older spec"),
+            Self::Updating(why) => write!(f, "pods are not up to date: {why}"),
+            Self::Starting(why) => write!(f, "members are not ready: {why}"),
+            Self::Done => f.write_str("all members are up to date and ready"),
+        }
+    }
+}
+
+impl ReconciliationState {
+    pub fn of(etcd: &Etcd) -> Self {
+        let asked = [names::OPERATION, names::LEGACY_OPERATION];
+        let is_asked = |it| annotation(etcd, it) == Some(names::OPERATION_RECONCILE);
+        if asked.into_iter().any(is_asked) {
+            return Self::Asked;
+        }
+        let status = etcd.status.as_ref();
+        if status.and_then(|it| it.observed_generation) < etcd.metadata.generation {
+            return Self::Behind;
+        }
+        // The operator creates no pods in this case.
+        if annotation(etcd, names::DISABLE_RUNTIME_COMPONENTS).is_some() {
+            return Self::Done;
+        }
+        let lacks = |kind| {
+            let condition = status.and_then(|it| conditions::find(it, kind));
+            match condition {
+                Some(it) if it.status == "True" => None,
+                Some(it) => Some(it.message.clone()),
+                None => Some(format!("the status has no condition {}", kind.word())),
+            }
+        };
+        if let Some(why) = lacks(Kind::AllMembersUpdated) {
+            return Self::Updating(why);
+        }
+        match lacks(Kind::AllMembersReady) {
+            Some(why) if etcd.spec.replicas.0 > 0 => Self::Starting(why),
+            Some(_) | None => Self::Done,
+        }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Reconciliation {
+    pub namespace: String,
+    pub name: String,
+    pub triggered: bool,
+    /// `None` if the command did not wait.
+    pub pods_up_to_date: Option<bool>,
+    /// The time spent waiting.
+    pub seconds: Option<u64>,
+    /// Whether all members are up to date and ready; `None` if the command did not wait.
+    pub completed: Option<bool>,
+    pub says: String,
+    /// Whether a permanent error occurred.
+    #[serde(skip)]
+    ended: bool,
+}
+
+impl Reconciliation {
+    pub fn triggered(key: &Key) -> Self {
+        Self::of(key, true, "triggered".to_owned())
+    }
+
+    pub fn failed(key: &Key, why: String) -> Self {
+        Self::of(key, false, why)
+    }
+
+    fn of((namespace, name): &Key, triggered: bool, says: String) -> Self {
+        Self {
+            namespace: namespace.clone(),
+            name: name.clone(),
+            triggered,
+            pods_up_to_date: None,
+            seconds: None,
+            completed: None,
+            says,
+            ended: !triggered,
+        }
+    }
+
+    pub fn observed(&mut self, state: &ReconciliationState, seconds: u64) {
+        self.seconds = Some(seconds);
+        self.completed = Some(*state == ReconciliationState::Done);
+        self.pods_up_to_date = Some(match state {
+            ReconciliationState::Asked
+            | ReconciliationState::Behind
+            | ReconciliationState::Updating(_) => false,
+            ReconciliationState::Starting(_) | ReconciliationState::Done => true,
+        });
+        self.says = state.to_string();
+    }
+
+    /// Records a failure to read the Etcd.
+    pub fn record_error(&mut self, why: String, is_transient: bool, seconds: u64) {
+        self.seconds = Some(seconds);
+        self.completed = Some(false);
+        self.says = why;
+        self.ended = !is_transient;
+    }
+
+    /// Returns whether the caller can stop waiting.
+    pub fn is_over(&self) -> bool {
+        self.ended || self.completed == Some(true)
+    }
+
+    pub fn is_failed(&self) -> bool {
+        !self.triggered || self.completed == Some(false)
+    }
+
+    pub fn line(&self) -> Line {
+        let seconds = self.seconds.map(|it| format!(" after {it} s"));
+        Line::new(format_args!(
+            "{}/{}{}: {}",
+            self.namespace,
+            self.name,
+            seconds.unwrap_or_default(),
+            self.says
+        ))
+    }
+
+    fn cells(&self) -> [Cell; 5] {
+        let yes = |it: Option<bool>| match it {
+            Some(true) => Cell::toned("true", Tone::Good),
+            Some(false) => Cell::toned("false", Tone::Bad),
+            None => Cell::known(None),
+        };
+        let seconds = self.seconds.map(|it| format!("{it}s"));
+        [
+            Cell::plain(&qualified_name(&(
+                self.namespace.clone(),
+                self.name.clone(),
+            ))),
+            yes(Some(self.triggered)),
+            yes(self.pods_up_to_date),
+            Cell::known(seconds.as_deref()),
+            yes(self.completed),
+        ]
+    }
+}
+
+pub fn reconciliations(all: &[Reconciliation], colours: Colours) -> Lines {
+    let header = [
+        "ETCD",
+        "TRIGGERED",
+        "PODS UP TO DATE",
+        "DURATION",
+        "COMPLETED",
+    ];
+    let cells: Vec<_> = all.iter().map(Reconciliation::cells).collect();
+    lines(header, &cells, colours).into_iter().collect()
+}

@@ -1,0 +1,126 @@
+//! Builds an `EtcdOpsTask` and summarizes its status.
+
+use std::fmt::Write as _;
+
+use druid_api::{
+    EtcdOpsTask, EtcdOpsTaskConfig, EtcdOpsTaskSpec, Int32, RestoreResult, TaskMember, TaskResult,
+    TaskSnapshot,
+};
+use druid_operator_core::ops_task::State;
+use druid_util::lines::{Line, Lines};
+
+use super::colour::Colours;
+use super::table::{Cell, lines};
+
+/// Builds a task whose generated name starts with `etcd` and `about`.
+pub(super) fn task(etcd: &str, about: &str, config: EtcdOpsTaskConfig) -> EtcdOpsTask {
+    let spec = EtcdOpsTaskSpec {
+        config,
+        ttl_seconds_after_finished: Int32(3600),
+        etcd_name: Some(etcd.to_owned()),
+    };
+    let mut task = EtcdOpsTask::new("", spec);
+    task.metadata.name = None;
+    task.metadata.generate_name = Some(format!("{etcd}-{about}-"));
+    task
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum TaskSummary {
+    /// No operator has processed the task yet.
+    Unseen,
+    /// Pending or in progress.
+    Going(Line),
+    Succeeded(Lines),
+    /// Failed or rejected.
+    Ended(Line),
+}
+
+impl TaskSummary {
+    pub fn of(task: &EtcdOpsTask) -> Self {
+        let Some(status) = &task.status else {
+            return Self::Unseen;
+        };
+        let Some(word) = status.state.as_deref() else {
+            return Self::Unseen;
+        };
+        let operation = status.last_operation.as_ref();
+        let message = operation.map_or("", |it| it.description.as_str());
+        let mut line = format!("{word}: {message}");
+        match State::parse(word) {
+            None | Some(State::Pending | State::InProgress) => Self::Going(Line::new(line)),
+            Some(State::Succeeded) => {
+                let result = status.result.clone().unwrap_or_default();
+                if let Some(restore) = &result.restore {
+                    return Self::Succeeded(restored(restore, &result));
+                }
+                if let Some(verification) = &result.verification {
+                    return Self::Succeeded(verification.lines().into_iter().collect());
+                }
+                Self::Succeeded(match (&result.snapshot, &result.members) {
+                    (Some(snapshot), _) => taken(snapshot),
+                    (None, Some(members)) => {
+                        let mut text = Lines::from_iter([Line::new(message), Line::default()]);
+                        text.append(&defragmented(members));
+                        text
+                    }
+                    (None, None) => Line::new(message).into(),
+                })
+            }
+            Some(State::Failed | State::Rejected) => {
+                let errors = status.last_errors.as_deref().unwrap_or_default();
+                if let Some(last) = errors.last() {
+                    let _ = write!(line, ": {}", last.description);
+                }
+                Self::Ended(Line::new(line))
+            }
+        }
+    }
+}
+
+fn taken(snapshot: &TaskSnapshot) -> Lines {
+    let size = snapshot.size.map(|it| format!("{it} bytes"));
+    let revision = snapshot.revision.to_string();
+    let all = [
+        ("snapshot", Some(snapshot.name.as_str())),
+        ("revision", Some(revision.as_str())),
+        ("size", size.as_deref()),
+        ("sha256", snapshot.sha256.as_deref()),
+    ];
+    let line = |(name, it): (_, Option<&str>)| {
+        Line::new(format_args!("{name:<11}{}", it.unwrap_or("unknown")))
+    };
+    all.into_iter().map(line).collect()
+}
+
+fn restored(restore: &RestoreResult, result: &TaskResult) -> Lines {
+    let all = [
+        ("restored revision", Some(restore.revision.to_string())),
+        ("from timeline", Some(restore.timeline.clone())),
+        ("last restored write", restore.last_write.clone()),
+        ("first dropped write", restore.next_write.clone()),
+        (
+            "new revision",
+            result.recovered_revision.map(|it| it.to_string()),
+        ),
+        ("new timeline", result.timeline.clone()),
+        ("undo", restore.undo.clone()),
+    ];
+    let line = |(name, it): (_, Option<String>)| {
+        Line::new(format_args!("{name:<22}{}", it.as_deref().unwrap_or("-")))
+    };
+    let warning = restore.warning.clone().map(|it| ("warning", Some(it)));
+    all.into_iter().chain(warning).map(line).collect()
+}
+
+fn defragmented(members: &[TaskMember]) -> Lines {
+    let row = |member: &TaskMember| {
+        let (before, after) = (member.bytes_before, member.bytes_after);
+        let numbers = [before, after, before - after].map(|it| Cell::plain(&it.to_string()));
+        let [before, after, reclaimed] = numbers;
+        [Cell::plain(&member.name), before, after, reclaimed]
+    };
+    let rows: Vec<_> = members.iter().map(row).collect();
+    let header = ["MEMBER", "BYTES BEFORE", "AFTER", "RECLAIMED"];
+    lines(header, &rows, Colours::Off).into_iter().collect()
+}

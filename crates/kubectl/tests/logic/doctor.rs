@@ -1,0 +1,1243 @@
+//! Tests the report of `kubectl druid doctor` for each cluster state. `UPDATE_EXPECT=1` rewrites the golden files.
+#![allow(clippy::unwrap_used, reason = "a test that cannot read fails")]
+
+use std::collections::BTreeMap;
+
+use druid_backup_core::access::Access;
+use druid_kubectl::logic::doctor::{
+    Certificate, DoctorInputs, Finding, OverallHealth, Report, diagnose,
+};
+use druid_kubectl::logic::{Colours, EtcdObject};
+use druid_operator_core::status::Lookup;
+use druid_upgrade::etcd::cluster::{
+    Alarm, AlarmKind, Answer, Answered, ClusterState, Listed, Status,
+};
+use druid_upgrade::etcd::member::{MemberId, MemberName};
+use druid_upgrade::problem::Severity;
+use jiff::{SignedDuration, Timestamp};
+use serde_json::{Value, json};
+
+fn now() -> Timestamp {
+    "2026-11-24T03:00:30Z".parse().unwrap()
+}
+
+fn ago(seconds: i64) -> Timestamp {
+    now() - SignedDuration::from_secs(seconds)
+}
+
+fn golden(name: &str, text: &str) {
+    let path = format!("{}/tests/golden/{name}", env!("CARGO_MANIFEST_DIR"));
+    expect_test::expect_file![path].assert_eq(text);
+}
+
+/// Compares the text and JSON output of a report with the golden files.
+fn goldens(name: &str, report: &Report) {
+    golden(
+        &format!("doctor-{name}.txt"),
+        &report.text(now(), Colours::Off),
+    );
+    let json = serde_json::to_string_pretty(report).unwrap() + "\n";
+    golden(&format!("doctor-{name}.json"), &json);
+}
+
+fn condition(kind: &str, status: &str, reason: &str, message: &str) -> Value {
+    json!({
+        "type": kind, "status": status, "reason": reason, "message": message,
+        "lastTransitionTime": "2026-11-24T02:48:00Z", "lastUpdateTime": "2026-11-24T02:48:00Z",
+    })
+}
+
+fn tls(name: &str) -> Value {
+    json!({
+        "tlsCASecretRef": { "name": format!("{name}-ca") },
+        "serverTLSSecretRef": { "name": format!("{name}-server") },
+        "clientTLSSecretRef": { "name": format!("{name}-client") },
+    })
+}
+
+fn etcd() -> Value {
+    let member = |at: usize, role| {
+        json!({
+            "name": format!("main-{at}"), "id": "1", "role": role, "status": "Ready",
+            "reason": "LeaseSucceeded", "lastTransitionTime": "2026-11-24T01:00:00Z",
+        })
+    };
+    json!({
+        "apiVersion": "druid.gardener.cloud/v1alpha1", "kind": "Etcd",
+        "metadata": { "name": "main", "namespace": "shoot", "uid": "u", "generation": 3 },
+        "spec": {
+            "labels": { "a": "b" }, "replicas": 3,
+            "etcd": { "quota": "8Gi", "clientUrlTls": tls("client"), "peerUrlTls": tls("peer") },
+            "backup": { "tls": tls("sidecar"), "deltaSnapshotPeriod": "5m", "store": {
+                "prefix": "shoot--main", "provider": "S3", "container": "backups",
+                "secretRef": { "name": "s3" },
+            } },
+        },
+        "status": {
+            "observedGeneration": 3, "ready": true, "readyReplicas": 3,
+            "conditions": [
+                condition("AllMembersReady", "True", "AllMembersReady", "All members are ready"),
+                condition("BackupReady", "True", "BackupSucceeded", "Snapshot backup succeeded"),
+                condition("ClusterIDMismatch", "False", "ClusterIDMatch", "They are the same"),
+                condition("Ready", "True", "Quorate", "The majority of ETCD members is ready"),
+            ],
+            "members": [member(0, "Leader"), member(1, "Member"), member(2, "Member")],
+        },
+    })
+}
+
+fn pod(at: usize) -> Value {
+    json!({
+        "metadata": { "name": format!("main-{at}") },
+        "spec": { "containers": [{ "name": "etcd", "image": "x/etcd-wrapper:v0.8.0" }] },
+        "status": { "conditions": [{ "type": "Ready", "status": "True" }] },
+    })
+}
+
+fn crashing(at: usize) -> Value {
+    let mut pod = pod(at);
+    pod["status"] = json!({
+        "conditions": [{ "type": "Ready", "status": "False" }],
+        "containerStatuses": [{
+            "name": "etcd", "ready": false, "restartCount": 12, "image": "", "imageID": "",
+            "state": { "waiting": { "reason": "CrashLoopBackOff" } },
+        }],
+    });
+    pod
+}
+
+fn unscheduled(at: usize) -> Value {
+    let mut pod = pod(at);
+    pod["status"] = json!({ "phase": "Pending", "conditions": [{
+        "type": "PodScheduled", "status": "False",
+        "message": "0/3 nodes are available: 1 had volume node affinity conflict",
+    }] });
+    pod
+}
+
+fn lease(name: &str, holder: &str, seconds: i64) -> Value {
+    let renewed = ago(seconds).strftime("%Y-%m-%dT%H:%M:%S%.6fZ").to_string();
+    json!({
+        "metadata": { "name": name },
+        "spec": { "holderIdentity": holder, "renewTime": renewed },
+    })
+}
+
+fn leases(seconds: [i64; 3], backup: i64) -> Value {
+    let member = |at: usize| lease(&format!("main-{at}"), "1:1:Member", seconds[at]);
+    json!([
+        member(0),
+        member(1),
+        member(2),
+        lease("main-full-snap", "104000", 21_600),
+        lease("main-delta-snap", "104988", backup),
+    ])
+}
+
+fn task(name: &str, seconds: i64, config: &Value, status: &Value) -> Value {
+    json!({
+        "apiVersion": "druid.gardener.cloud/v1alpha1", "kind": "EtcdOpsTask",
+        "metadata": {
+            "name": name, "namespace": "shoot", "creationTimestamp": ago(seconds).to_string(),
+        },
+        "spec": { "config": config, "etcdName": "main" }, "status": status,
+    })
+}
+
+fn state(word: &str, says: &str) -> Value {
+    json!({ "state": word, "lastOperation": {
+        "type": "Execution", "state": "InProgress", "description": says, "runID": "r",
+        "lastUpdateTime": "2026-11-24T02:50:00Z",
+    } })
+}
+
+fn snapshot() -> Value {
+    json!({ "onDemandSnapshot": { "type": "full" } })
+}
+
+fn defrag() -> Value {
+    json!({ "onDemandMaintenance": { "etcdDefragmentation": true } })
+}
+
+fn found<T: serde::de::DeserializeOwned>(value: Value) -> Lookup<T> {
+    Lookup::Found(serde_json::from_value(value).unwrap())
+}
+
+fn certificate(secret: &str, key: &str, expires: Timestamp) -> Certificate {
+    Certificate {
+        secret: secret.to_owned(),
+        key: key.to_owned(),
+        expires: Lookup::Found(Some(expires)),
+    }
+}
+
+fn healthy() -> DoctorInputs {
+    DoctorInputs {
+        etcd: EtcdObject::from(etcd()),
+        pods: found(json!([pod(0), pod(1), pod(2)])),
+        leases: found(leases([3, 5, 8], 41)),
+        certificates: vec![
+            certificate("main-ca", "ca.crt", ago(-31_536_000)),
+            certificate("main-server", "tls.crt", ago(-7_776_000)),
+        ],
+        tasks: found(json!([])),
+        events: found(json!([])),
+        live: None,
+        unasked: BTreeMap::new(),
+        access: Access::default(),
+        election_leases: Vec::new(),
+        has_several_nodes: false,
+        missing_name: None,
+    }
+}
+
+const MIB: u64 = 1 << 20;
+
+fn status(id: u64) -> Status {
+    Status {
+        id: MemberId(id),
+        version: "3.5.27".parse().unwrap(),
+        cluster_version: Some("3.5".parse().unwrap()),
+        leader: MemberId(1),
+        term: 7,
+        raft_index: 200_000,
+        raft_applied_index: 200_000,
+        revision: 105_000,
+        db_size: 1400 * MIB,
+        db_size_in_use: 1190 * MIB,
+        quota: Some(8192 * MIB),
+        storage_version: None,
+        downgrade: None,
+        learner: false,
+        ready: Ok(()),
+        errors: Vec::new(),
+    }
+}
+
+fn name(at: u64) -> MemberName {
+    MemberName(format!("main-{at}"))
+}
+
+fn live() -> ClusterState {
+    let listed = |at: u64| Listed {
+        id: MemberId(at + 1),
+        name: name(at),
+        learner: false,
+    };
+    ClusterState {
+        members: (0..3)
+            .map(|at| (name(at), Answer::Status(status(at + 1))))
+            .collect(),
+        membership: Answered::Known((0..3).map(listed).collect()),
+        alarms: Answered::Known(Vec::new()),
+    }
+}
+
+/// Returns the status of a member without a leader.
+fn alone() -> Status {
+    Status {
+        leader: MemberId::NONE,
+        ready: Err("no leader".to_owned()),
+        ..status(1)
+    }
+}
+
+fn codes(report: &Report) -> Vec<&str> {
+    report.findings.iter().map(|it| it.code).collect()
+}
+
+fn halted() -> DoctorInputs {
+    let mut seen = healthy();
+    let mut object = etcd();
+    let member = |at: usize, version, phase| {
+        json!({
+            "name": format!("main-{at}"), "version": version, "phase": phase,
+        })
+    };
+    object["status"]["upgrade"] = json!({
+        "from": "3.4.34", "to": "3.5.27", "direction": "Upgrade", "phase": "RolledBack",
+        "reason": "PutBack",
+        "message": "main-1 did not start on 3.5.27 within 5m0s and was reverted to 3.4.34",
+        "members": [
+            member(0, "3.4.34", "Pending"), member(1, "3.4.34", "PutBack"),
+            member(2, "3.5.27", "Replaced"),
+        ],
+        "startedAt": "2026-11-24T02:20:00Z", "lastTransitionTime": "2026-11-24T02:31:00Z",
+        "record": {
+            "attempt": 3, "from": "3.4.34", "to": "3.5.27", "phase": "Rolling",
+            "started": "2026-11-24T02:20:00Z", "touched": true, "members": [],
+            "snapshot": { "tries": 1, "failures": 0, "state": "Verified" },
+        },
+    });
+    seen.etcd = EtcdObject::from(object);
+    seen.certificates[1] = certificate("main-server", "tls.crt", ago(-950_400));
+    seen.tasks = found(json!([
+        task(
+            "main-defrag-x7k",
+            1500,
+            &defrag(),
+            &state("Failed", "Member main-1 does not respond")
+        ),
+        task(
+            "main-snapshot-full-p2",
+            60,
+            &snapshot(),
+            &state("InProgress", "Taking a full snapshot")
+        ),
+    ]));
+    seen
+}
+
+fn quorumless() -> DoctorInputs {
+    let mut seen = healthy();
+    let mut object = etcd();
+    let conditions = &mut object["status"]["conditions"];
+    conditions[0] = condition(
+        "AllMembersReady",
+        "False",
+        "NotAllMembersReady",
+        "At least one member is not ready",
+    );
+    conditions[1] = condition(
+        "BackupReady",
+        "False",
+        "BackupFailed",
+        "No delta snapshot was taken for more than three periods",
+    );
+    conditions[3] = condition(
+        "Ready",
+        "False",
+        "QuorumLost",
+        "The majority of ETCD members is not ready",
+    );
+    for (at, reason) in [(1, "NotAnswering"), (2, "UnknownGracePeriodExceeded")] {
+        let member = &mut object["status"]["members"][at];
+        member["status"] = json!("NotReady");
+        member["reason"] = json!(reason);
+    }
+    seen.etcd = EtcdObject::from(object);
+    seen.pods = found(json!([pod(0), crashing(1), unscheduled(2)]));
+    seen.leases = found(leases([4, 780, 5400], 1500));
+    seen.certificates[0].expires = Lookup::Unknown("forbidden".to_owned());
+    seen.events = found(json!([
+        {
+            "metadata": {}, "type": "Warning", "reason": "BackOff", "count": 57,
+            "message": "Back-off restarting failed container etcd in pod main-1",
+            "involvedObject": { "kind": "Pod", "name": "main-1" },
+            "lastTimestamp": "2026-11-24T02:59:00Z",
+        },
+        {
+            "metadata": {}, "type": "Warning", "reason": "Other", "message": "of another Etcd",
+            "involvedObject": { "kind": "Pod", "name": "main-x-1" },
+            "lastTimestamp": "2026-11-24T02:59:00Z",
+        },
+    ]));
+    seen
+}
+
+#[test]
+fn healthy_cluster_has_no_findings() {
+    let mut seen = healthy();
+    seen.live = Some(live());
+    let report = diagnose(&seen, now());
+    assert_eq!(
+        (report.verdict, codes(&report)),
+        (OverallHealth::Healthy, vec![])
+    );
+    goldens("healthy", &report);
+}
+
+#[test]
+fn halted_upgrade_has_a_remedy() {
+    let mut seen = halted();
+    let mut live = live();
+    for at in 0..3 {
+        let is = Status {
+            version: if at == 2 { "3.5.27" } else { "3.4.34" }.parse().unwrap(),
+            cluster_version: Some("3.4".parse().unwrap()),
+            ..status(at + 1)
+        };
+        live.members.insert(name(at), Answer::Status(is));
+    }
+    seen.live = Some(live);
+    let report = diagnose(&seen, now());
+    assert_eq!(report.verdict, OverallHealth::Action);
+    assert_eq!(
+        codes(&report),
+        ["UpgradeHalted", "CertificateExpires", "TaskFailed"]
+    );
+    goldens("halted", &report);
+}
+
+#[test]
+fn quorum_loss_is_the_first_finding() {
+    let refused =
+        "Status on http://main-local:2379: cannot connect: Connection refused (os error 111)";
+    let mut seen = quorumless();
+    seen.live = Some(ClusterState {
+        members: [
+            (name(0), Answer::Status(alone())),
+            (name(1), Answer::Silent(refused.to_owned())),
+        ]
+        .into(),
+        membership: Answered::Unknown("no response within 2s".to_owned()),
+        alarms: Answered::Unknown("no response within 2s".to_owned()),
+    });
+    let nowhere = "address not allowed".to_owned();
+    seen.unasked = [(name(2), nowhere)].into();
+    let report = diagnose(&seen, now());
+    assert_eq!(codes(&report), ["QuorumLost", "BackupOld"]);
+    goldens("quorum-lost", &report);
+}
+
+#[test]
+fn live_responses_override_the_status() {
+    let mut seen = quorumless();
+    seen.live = Some(live());
+    let report = diagnose(&seen, now());
+    assert_eq!(report.cluster.quorum, Answered::Known(true));
+    assert!(!codes(&report).contains(&"QuorumLost"), "{report:#?}");
+
+    let mut seen = healthy();
+    let mut silent = live();
+    for at in [1, 2] {
+        let why = Answer::Silent("connection refused".to_owned());
+        silent.members.insert(name(at), why);
+    }
+    silent.membership = Answered::Unknown("no answer".to_owned());
+    silent.members.insert(name(0), Answer::Status(alone()));
+    seen.live = Some(silent);
+    let report = diagnose(&seen, now());
+    let lost = &report.findings[0];
+    assert!(
+        matches!(&lost.finding, Finding::QuorumLost { .. }),
+        "{report:#?}"
+    );
+    assert_eq!(lost.known_from, "live responses of the members");
+    assert!(lost.what.contains("1 of 3 members up"), "{}", lost.what);
+    assert!(lost.what.ends_with("down: main-1, main-2"), "{}", lost.what);
+}
+
+#[test]
+fn unqueried_member_may_complete_the_quorum() {
+    let silent = |why: &str| Answer::Silent(why.to_owned());
+    let mut seen = healthy();
+    seen.live = Some(ClusterState {
+        members: [
+            (name(0), Answer::Status(alone())),
+            (name(1), silent("refused")),
+        ]
+        .into(),
+        membership: Answered::Unknown("no answer".to_owned()),
+        alarms: Answered::Unknown("no answer".to_owned()),
+    });
+    seen.unasked = [(name(2), "the sidecar is not druid's sidecar".to_owned())].into();
+    let report = diagnose(&seen, now());
+    assert!(!codes(&report).contains(&"QuorumLost"), "{report:#?}");
+    let of = |what: &str| report.unknown.iter().find(|it| it.what.contains(what));
+    assert!(of("quorum").is_some(), "{report:#?}");
+    let unasked = of("status of member main-2").unwrap();
+    assert_eq!(unasked.why, "the sidecar is not druid's sidecar");
+
+    // A second member stops responding.
+    if let Some(live) = &mut seen.live {
+        live.members.insert(name(2), silent("refused"));
+    }
+    seen.unasked.clear();
+    let report = diagnose(&seen, now());
+    assert!(codes(&report).contains(&"QuorumLost"), "{report:#?}");
+}
+
+#[test]
+fn unqueried_members_share_one_gap() {
+    let mut seen = healthy();
+    let forbidden = "pods is forbidden".to_owned();
+    seen.unasked = (0..3).map(|at| (name(at), forbidden.clone())).collect();
+    let report = diagnose(&seen, now());
+    assert_eq!(report.verdict, OverallHealth::Unknown);
+    assert_eq!(report.unknown.len(), 1, "{report:#?}");
+    assert_eq!(report.unknown[0].why, forbidden);
+    seen.unasked.insert(name(1), "no answer".to_owned());
+    let report = diagnose(&seen, now());
+    assert_eq!(
+        report.unknown[0].why,
+        "main-1: no answer; main-0, main-2: pods is forbidden"
+    );
+    seen.live = Some(live());
+    seen.unasked.retain(|it, _| *it == name(1));
+    let report = diagnose(&seen, now());
+    assert_eq!(report.verdict, OverallHealth::Unknown);
+    assert_eq!(report.unknown[0].what, "status of member main-1");
+}
+
+#[test]
+fn no_responses_do_not_imply_quorum_loss() {
+    let mut seen = healthy();
+    let silent = |at| (name(at), Answer::Silent("timed out".to_owned()));
+    seen.live = Some(ClusterState {
+        members: (0..3).map(silent).collect(),
+        membership: Answered::Unknown("no answer".to_owned()),
+        alarms: Answered::Unknown("no answer".to_owned()),
+    });
+    let report = diagnose(&seen, now());
+    assert_eq!(
+        (report.verdict, codes(&report)),
+        (OverallHealth::Unknown, vec![])
+    );
+    assert_eq!(report.cluster.quorum, Answered::Known(true));
+    let text = report.text(now(), Colours::Off);
+    assert!(text.contains("timed out"), "{text}");
+}
+
+#[test]
+fn forbidden_inputs_are_unknown_and_never_healthy() {
+    let forbidden = || "forbidden".to_owned();
+    let hide: [fn(&mut DoctorInputs, String); 5] = [
+        |seen, why| seen.pods = Lookup::Unknown(why),
+        |seen, why| seen.leases = Lookup::Unknown(why),
+        |seen, why| seen.certificates[0].expires = Lookup::Unknown(why),
+        |seen, why| seen.tasks = Lookup::Unknown(why),
+        |seen, why| seen.events = Lookup::Unknown(why),
+    ];
+    for hide in hide {
+        let mut seen = healthy();
+        hide(&mut seen, forbidden());
+        let report = diagnose(&seen, now());
+        assert_eq!(
+            (report.verdict, codes(&report)),
+            (OverallHealth::Unknown, vec![])
+        );
+        assert!(
+            report.unknown.iter().all(|it| it.why == "forbidden"),
+            "{report:#?}"
+        );
+        assert!(report.text(now(), Colours::Off).contains("forbidden"));
+    }
+    let mut seen = healthy();
+    seen.etcd = EtcdObject::from(json!({
+        "metadata": { "name": "main", "namespace": "shoot" }, "spec": 1,
+    }));
+    assert_eq!(diagnose(&seen, now()).verdict, OverallHealth::Unknown);
+}
+
+#[test]
+fn stale_status_is_not_trusted() {
+    let mut seen = healthy();
+    seen.leases = found(leases([600, 600, 3], 41));
+    let report = diagnose(&seen, now());
+    assert_eq!(report.verdict, OverallHealth::Unknown);
+    assert!(matches!(&report.cluster.quorum, Answered::Unknown(why) if why.contains("1 of 3")));
+
+    seen.leases = found(leases([3, 3, 3], 901));
+    let report = diagnose(&seen, now());
+    assert_eq!(codes(&report), ["BackupOld"]);
+    assert_eq!(report.findings[0].known_from, "Lease main-delta-snap");
+    seen.leases = found(leases([3, 3, 3], 899));
+    assert_eq!(diagnose(&seen, now()).verdict, OverallHealth::Healthy);
+}
+
+/// Diagnoses a cluster with these alarms, after applying `change` to its second member.
+fn with(change: impl Fn(&mut Status), alarms: &[AlarmKind]) -> Report {
+    let mut seen = healthy();
+    let mut live = live();
+    let mut changed = status(2);
+    change(&mut changed);
+    live.members.insert(name(1), Answer::Status(changed));
+    let alarm = |kind: &AlarmKind| Alarm {
+        member: MemberId(2),
+        kind: *kind,
+    };
+    live.alarms = Answered::Known(alarms.iter().map(alarm).collect());
+    seen.live = Some(live);
+    diagnose(&seen, now())
+}
+
+fn commands(report: &Report) -> Vec<&str> {
+    let acts = report.findings.iter().flat_map(|it| &it.remedy);
+    acts.filter_map(|it| it.command.as_deref()).collect()
+}
+
+#[test]
+fn alarm_and_database_findings_have_commands() {
+    let nothing = |_: &mut Status| {};
+    let report = with(nothing, &[AlarmKind::NoSpace]);
+    assert_eq!(codes(&report), ["AlarmNoSpace"]);
+    assert_eq!(
+        commands(&report)[0],
+        "kubectl druid compact main -n shoot --defrag --wait"
+    );
+    let report = with(nothing, &[AlarmKind::Unknown, AlarmKind::Corrupt]);
+    assert_eq!(codes(&report), ["AlarmCorrupt", "AlarmUnknown"]);
+
+    let sized = |size: u64, in_use: u64| {
+        move |it: &mut Status| {
+            (it.db_size, it.db_size_in_use) = (size * MIB, in_use * MIB);
+        }
+    };
+    for (size, in_use, code, command) in [
+        (
+            7100,
+            6000,
+            Some("NearQuota"),
+            "compact main -n shoot --defrag --wait",
+        ),
+        (7100, 1000, Some("NearQuota"), "defrag main -n shoot --wait"),
+        (6900, 6000, None, ""),
+        (
+            3000,
+            1400,
+            Some("Fragmented"),
+            "defrag main -n shoot --wait",
+        ),
+        (3000, 1500, None, ""),
+        // Fragmentation of a small database is not reported.
+        (2000, 100, None, ""),
+    ] {
+        let report = with(sized(size, in_use), &[]);
+        assert_eq!(codes(&report), Vec::from_iter(code), "{size} {in_use}");
+        let first = commands(&report).first().copied().unwrap_or_default();
+        assert!(first.ends_with(command), "{first}");
+    }
+    let both = with(sized(8192, 8000), &[AlarmKind::NoSpace]);
+    assert_eq!(codes(&both), ["AlarmNoSpace"], "one finding says it");
+}
+
+#[test]
+fn member_down_is_reported_with_quorum() {
+    let report = with(|it| it.ready = Err("no leader".to_owned()), &[]);
+    assert_eq!(codes(&report), ["MemberDown"]);
+    let what = &report.findings[0].what;
+    assert!(
+        what.contains("main-1") && what.contains("cannot tolerate another failure"),
+        "{what}"
+    );
+    let report = with(|it| it.learner = true, &[]);
+    let text = report.text(now(), Colours::Off);
+    assert!(
+        text.contains("learner") && codes(&report) == ["MemberDown"],
+        "{text}"
+    );
+
+    let mut seen = healthy();
+    seen.pods = found(json!([pod(0), crashing(1), pod(2)]));
+    let report = diagnose(&seen, now());
+    assert_eq!(codes(&report), ["PodNotReady"]);
+    assert!(report.findings[0].what.contains("12 restarts"));
+}
+
+#[test]
+fn one_unready_pod_is_expected_during_a_defragmentation() {
+    let unready = |ordinal| {
+        let mut pod = pod(ordinal);
+        pod["status"]["conditions"] = json!([{ "type": "Ready", "status": "False" }]);
+        pod
+    };
+    for (task_state, last_pod, warnings) in [
+        ("InProgress", pod(2), 0),
+        ("InProgress", unready(2), 2),
+        ("Succeeded", pod(2), 1),
+    ] {
+        let mut seen = healthy();
+        seen.pods = found(json!([pod(0), unready(1), last_pod]));
+        seen.tasks = found(json!([task("d", 5, &defrag(), &state(task_state, ""))]));
+        let report = diagnose(&seen, now());
+        assert_eq!(codes(&report), vec!["PodNotReady"; warnings]);
+    }
+}
+
+#[test]
+fn bad_versions_are_reported() {
+    let of = |version: &str| {
+        let mut seen = healthy();
+        let mut live = live();
+        for at in 0..3 {
+            let mut old = status(at + 1);
+            old.version = version.parse().unwrap();
+            live.members.insert(name(at), Answer::Status(old));
+        }
+        seen.live = Some(live);
+        diagnose(&seen, now())
+    };
+    let report = of("3.5.12");
+    assert_eq!(codes(&report), ["KnownBadRelease", "NoConsistentList"]);
+    let list = &report.findings[1];
+    let restart = list.remedy.last().unwrap();
+    assert!(
+        restart.say.contains("restart kube-apiserver"),
+        "{restart:?}"
+    );
+    assert_eq!(
+        report.cluster.consistent_list_from_cache,
+        Answered::Known(false)
+    );
+    assert_eq!(codes(&of("3.4.34")), Vec::<&str>::new());
+    let report = with(|it| it.version = "3.4.34".parse().unwrap(), &[]);
+    assert_eq!(codes(&report), ["VersionsDiffer"]);
+}
+
+#[test]
+fn certificate_severity_rises_toward_expiry() {
+    let day = 86_400;
+    for (left, code, severity) in [
+        (31 * day, None, Severity::Note),
+        (29 * day, Some("CertificateExpires"), Severity::Note),
+        (13 * day, Some("CertificateExpires"), Severity::Warning),
+        (2 * day, Some("CertificateExpires"), Severity::Critical),
+        (-5, Some("CertificateExpired"), Severity::Critical),
+    ] {
+        let mut seen = healthy();
+        seen.certificates[1] = certificate("main-server", "tls.crt", ago(-left));
+        let report = diagnose(&seen, now());
+        assert_eq!(codes(&report), Vec::from_iter(code), "{left}");
+        assert!(report.findings.iter().all(|it| it.severity == severity));
+    }
+    let mut seen = quorumless();
+    seen.certificates[1] = certificate("main-server", "tls.crt", ago(day));
+    seen.certificates[0].expires = Lookup::Missing;
+    let report = diagnose(&seen, now());
+    let order = [
+        "SecretMissing",
+        "CertificateExpired",
+        "QuorumLost",
+        "BackupOld",
+    ];
+    assert_eq!(codes(&report), order, "in-place fixes come first");
+    seen.certificates[1].expires = Lookup::Found(None);
+    assert!(codes(&diagnose(&seen, now())).contains(&"NoCertificate"));
+}
+
+#[test]
+fn failed_task_is_reported_until_the_same_operation_succeeds() {
+    let of = |tasks: Value| {
+        let mut seen = healthy();
+        seen.tasks = found(tasks);
+        let report = diagnose(&seen, now());
+        codes(&report)
+            .into_iter()
+            .map(str::to_owned)
+            .collect::<Vec<_>>()
+    };
+    let failed = |seconds, config| task("a", seconds, config, &state("Failed", "no store"));
+    let done = |seconds, config| task("b", seconds, config, &state("Succeeded", "done"));
+    let (full, free) = (snapshot(), defrag());
+    assert_eq!(of(json!([failed(60, &full)])), ["TaskFailed"]);
+    assert_eq!(of(json!([failed(60, &full), done(30, &full)])), [""; 0]);
+    assert_eq!(
+        of(json!([failed(60, &full), done(30, &free)])),
+        ["TaskFailed"]
+    );
+    assert_eq!(
+        of(json!([failed(60, &full), failed(50, &full)])),
+        ["TaskFailed"]
+    );
+    assert_eq!(
+        of(json!([failed(60, &full), done(90, &full)])),
+        ["TaskFailed"]
+    );
+    let unseen = |seconds| task("c", seconds, &full, &Value::Null);
+    assert_eq!(of(json!([unseen(30)])), [""; 0]);
+    assert_eq!(of(json!([unseen(90)])), ["OperatorSilent"]);
+    let mut other = failed(60, &full);
+    other["spec"]["etcdName"] = json!("other");
+    assert_eq!(of(json!([other])), [""; 0]);
+}
+
+/// Diagnoses a healthy Etcd whose second member has a recovery instruction in its Lease.
+fn ordered(text: &str, tasks: Lookup<Vec<druid_api::EtcdOpsTask>>) -> Report {
+    let mut seen = healthy();
+    let mut all = leases([3, 5, 8], 41);
+    all[1]["metadata"]["annotations"] = json!({ "druid.gardener.cloud/recovery": text });
+    seen.leases = found(all);
+    seen.tasks = tasks;
+    diagnose(&seen, now())
+}
+
+fn recovery(state_word: &str) -> Lookup<Vec<druid_api::EtcdOpsTask>> {
+    let config = json!({ "recoverFromQuorumLoss": {} });
+    let mut task = task("main-recover-x", 60, &config, &state(state_word, "R"));
+    task["metadata"]["uid"] = json!("t");
+    found(json!([task]))
+}
+
+#[test]
+fn leftover_recovery_instruction_has_a_remedy() {
+    let take_away = "kubectl annotate lease main-1 druid.gardener.cloud/recovery- \
+                     druid.gardener.cloud/recovery-report- -n shoot";
+    let delete = "kubectl delete eot main-recover-x -n shoot";
+    let recover = "kubectl druid recover main -n shoot --confirm --wait";
+    let follow = "kubectl druid tasks main -n shoot -w";
+    let gone = || found(json!([]));
+    let order = |word: &str| format!(r#"{{"task":"t","order":"{word}"}}"#);
+    let over = || recovery("Succeeded");
+    let left = "RecoveryOrderLeft";
+    for (word, tasks, code, says, remedy) in [
+        ("Hold", gone(), left, "does not start", vec![take_away]),
+        ("Hold", over(), left, "does not start", vec![delete]),
+        ("Join", gone(), left, "as a learner", vec![take_away]),
+        (
+            "Alone",
+            gone(),
+            left,
+            "a separate cluster",
+            vec![take_away, recover],
+        ),
+        (
+            "Restore",
+            over(),
+            left,
+            "a separate cluster",
+            vec![take_away, recover],
+        ),
+        (
+            "Hold",
+            recovery("InProgress"),
+            "RecoveryUnderWay",
+            "continues automatically",
+            vec![follow],
+        ),
+        (
+            "Join",
+            recovery("Pending"),
+            "RecoveryUnderWay",
+            "continues automatically",
+            vec![follow],
+        ),
+    ] {
+        let report = ordered(&order(word), tasks);
+        assert_eq!(codes(&report), [code], "{word}");
+        let what = &report.findings[0].what;
+        assert!(
+            what.contains("member main-1") && what.contains(says),
+            "{what}"
+        );
+        assert_eq!(report.findings[0].known_from, "Lease main-1");
+        assert_eq!(commands(&report), remedy, "{word}");
+        let verdict = if code == left {
+            OverallHealth::Action
+        } else {
+            OverallHealth::Healthy
+        };
+        assert_eq!(report.verdict, verdict, "{word}");
+    }
+    let odd = ordered("{}", gone());
+    assert_eq!(codes(&odd), ["RecoveryOrderUnreadable"]);
+    assert_eq!(commands(&odd), [take_away]);
+    let unknown = ordered(&order("Hold"), Lookup::Unknown("forbidden".to_owned()));
+    assert_eq!(codes(&unknown), [""; 0]);
+    let gaps = unknown.unknown.iter();
+    assert!(
+        gaps.clone().any(|it| it.what.contains("main-1")),
+        "{gaps:?}"
+    );
+}
+
+/// Diagnoses a healthy Etcd with one field changed.
+fn diagnose_with_field(path: &str, value: Value) -> Report {
+    let mut object = etcd();
+    let mut at = &mut object;
+    for part in path.split('/') {
+        at = match part.parse::<usize>() {
+            Ok(index) => &mut at[index],
+            Err(_) => &mut at[part],
+        };
+    }
+    *at = value;
+    let mut seen = healthy();
+    seen.etcd = EtcdObject::from(object);
+    diagnose(&seen, now())
+}
+
+#[test]
+fn operator_problems_require_action() {
+    let volumes = condition("DataVolumesReady", "False", "R", "full");
+    let failed = json!({
+        "type": "Reconcile", "state": "Error", "description": "failed", "runID": "r",
+        "lastUpdateTime": "2026-11-24T02:50:00Z",
+    });
+    let refused = json!({ "phase": "Refused", "reason": "R", "message": "M" });
+    for (code, path, value) in [
+        ("OperatorSilent", "status", Value::Null),
+        ("OperatorFailed", "status/lastOperation", failed),
+        ("SpecProblem", "spec/backup/store/provider", json!("Floppy")),
+        (
+            "ClusterIDMismatch",
+            "status/conditions/2/status",
+            json!("True"),
+        ),
+        ("VolumeWarnings", "status/conditions/0", volumes),
+        (
+            "BackupHistoryConflict",
+            "status/conditions/0",
+            condition("BackupHistoryConsistent", "False", "TwoWriters", "M"),
+        ),
+        ("UpgradeRefused", "status/upgrade", refused),
+    ] {
+        let report = diagnose_with_field(path, value);
+        assert!(
+            codes(&report).contains(&code),
+            "{code}: {:?}",
+            codes(&report)
+        );
+        assert_eq!(report.verdict, OverallHealth::Action, "{code}");
+    }
+}
+
+#[test]
+fn notes_do_not_affect_the_verdict() {
+    let suspended = json!({ "druid.gardener.cloud/suspend-etcd-spec-reconcile": "" });
+    let waiting = json!({
+        "phase": "Waiting", "reason": "NoLeader", "message": "no leader",
+        "waitingSince": "2026-11-24T02:58:00Z", "waitingUntil": "2026-11-24T02:58:30Z",
+    });
+    let turn = json!({
+        "type": "Reconcile", "state": "Requeue", "runID": "r",
+        "description": "5 upgrades are in progress. Operation will be retried.",
+        "lastUpdateTime": "2026-11-24T02:50:00Z",
+    });
+    for (code, path, value) in [
+        ("Paused", "spec/upgrade", json!({ "paused": true })),
+        ("UpgradeWaiting", "status/upgrade", waiting.clone()),
+        ("OperatorWaiting", "status/lastOperation", turn.clone()),
+        ("Suspended", "metadata/annotations", suspended),
+        ("NotReconciled", "metadata/generation", json!(4)),
+        (
+            "Deleting",
+            "metadata/deletionTimestamp",
+            json!("2026-11-24T02:50:00Z"),
+        ),
+        ("NoStore", "spec/backup", json!({})),
+        ("NoTLS", "spec/etcd", json!({ "peerUrlTls": tls("peer") })),
+        ("NoTLS", "spec/backup/tls", Value::Null),
+    ] {
+        let report = diagnose_with_field(path, value);
+        assert_eq!(codes(&report), [code]);
+        assert_eq!(report.verdict, OverallHealth::Healthy, "{code}");
+    }
+    for (path, value, says) in [
+        (
+            "status/upgrade",
+            waiting,
+            "the upgrade has been waiting since 2026-11-24T02:58:00Z (NoLeader): no leader; investigate if it is \
+             still waiting after 2026-11-24T02:58:30Z",
+        ),
+        (
+            "status/lastOperation",
+            turn,
+            "the operator has been waiting since 2026-11-24T02:50:00Z: 5 upgrades are in progress",
+        ),
+    ] {
+        assert_eq!(diagnose_with_field(path, value).findings[0].what, says);
+    }
+    let behind = diagnose_with_field("metadata/generation", json!(4));
+    let trigger = "kubectl druid reconciliation trigger main -n shoot";
+    assert_eq!(commands(&behind), [trigger]);
+    let asleep = diagnose_with_field("spec/replicas", json!(0));
+    assert_eq!(
+        (asleep.verdict, codes(&asleep)),
+        (OverallHealth::Healthy, vec![])
+    );
+
+    let mut acknowledged = halted();
+    let mut etcd = acknowledged.etcd.etcd.unwrap();
+    let annotation = ("druid.gardener.cloud/acknowledge-upgrade-halt", "3");
+    let annotation = (annotation.0.to_owned(), annotation.1.to_owned());
+    etcd.metadata.annotations = Some([annotation].into());
+    acknowledged.etcd.etcd = Ok(etcd);
+    let report = diagnose(&acknowledged, now());
+    assert!(
+        codes(&report).contains(&"HaltAcknowledged"),
+        "{:?}",
+        codes(&report)
+    );
+    assert!(
+        !codes(&report).contains(&"UpgradeHalted"),
+        "{:?}",
+        codes(&report)
+    );
+}
+
+#[test]
+fn excess_store_access_is_reported_only_if_known() {
+    let with = |anybody_reads, sees_other_buckets| {
+        let access = Access {
+            anybody_reads,
+            sees_other_buckets,
+        };
+        diagnose(
+            &DoctorInputs {
+                access,
+                ..healthy()
+            },
+            now(),
+        )
+    };
+    assert_eq!(with(None, None), diagnose(&healthy(), now()));
+    assert_eq!(with(Some(false), Some(false)), with(None, None));
+    let public = with(Some(true), None);
+    assert_eq!(codes(&public).first(), Some(&"StorePublic"));
+    assert_eq!(public.verdict, OverallHealth::Action);
+    let wide = with(Some(false), Some(true));
+    assert!(codes(&wide).contains(&"StoreCredentialsWide"));
+    assert_eq!(wide.verdict, OverallHealth::Healthy);
+}
+
+#[test]
+fn member_being_upgraded_is_not_a_finding() {
+    let mut object = etcd();
+    object["status"]["members"][1]["status"] = json!("NotReady");
+    let replacing = json!({ "name": "main-1", "version": "3.5.27", "phase": "Replacing" });
+    object["status"]["upgrade"] = json!({ "phase": "Rolling", "members": [replacing] });
+    let mut seen = healthy();
+    seen.etcd = EtcdObject::from(object.clone());
+    assert_eq!(codes(&diagnose(&seen, now())), [""; 0]);
+    object["status"]["upgrade"]["members"][0]["phase"] = json!("Replaced");
+    seen.etcd = EtcdObject::from(object);
+    assert_eq!(codes(&diagnose(&seen, now())), ["MemberDown"]);
+}
+
+#[test]
+fn control_characters_are_removed() {
+    let mut seen = quorumless();
+    seen.events = found(json!([{
+        "metadata": {}, "type": "Warning", "reason": "\u{1b}[2J", "message": "a\nb\u{7}",
+        "involvedObject": { "kind": "Pod", "name": "main-1" },
+        "lastTimestamp": "2026-11-24T02:59:00Z",
+    }]));
+    let text = diagnose(&seen, now()).text(now(), Colours::Off);
+    assert!(
+        text.contains("a b") && !text.contains(['\u{1b}', '\u{7}']),
+        "{text:?}"
+    );
+    let painted = diagnose(&seen, now()).text(now(), Colours::On);
+    assert!(
+        painted.contains("\u{1b}[31mQuorumLost\u{1b}[0m"),
+        "{painted:?}"
+    );
+    assert!(!painted.contains("\u{1b}[2J"), "{painted:?}");
+}
+
+#[test]
+fn failed_maintenance_is_retried_with_the_same_operation() {
+    let retry = |config: Value| {
+        let config = json!({ "onDemandMaintenance": config });
+        let mut seen = healthy();
+        seen.tasks = found(json!([task("a", 60, &config, &state("Failed", "timeout"))]));
+        diagnose(&seen, now()).findings[0].remedy[0].command.clone()
+    };
+    for (config, expected) in [
+        (
+            json!({ "etcdDefragmentation": true }),
+            "kubectl druid defrag main -n shoot --wait",
+        ),
+        (
+            json!({ "etcdCompaction": true, "etcdDefragmentation": true }),
+            "kubectl druid compact main -n shoot --defrag --wait",
+        ),
+        (
+            json!({ "etcdCompaction": true, "compactionRevision": 7 }),
+            "kubectl druid compact main -n shoot --revision 7 --wait",
+        ),
+        (
+            json!({ "etcdCompaction": true, "compactionAge": "30s" }),
+            "kubectl druid compact main -n shoot --age 30s --wait",
+        ),
+    ] {
+        assert_eq!(retry(config).as_deref(), Some(expected));
+    }
+    assert_eq!(retry(json!({})), None);
+}
+
+#[test]
+fn a_dead_member_that_blocks_a_join_is_to_be_replaced() {
+    let replace = "kubectl druid replace main main-1 -n shoot --wait";
+    let of = |live: &ClusterState| {
+        diagnose(
+            &DoctorInputs {
+                live: Some(live.clone()),
+                ..healthy()
+            },
+            now(),
+        )
+    };
+    let mut live = live();
+    live.members
+        .insert(name(1), Answer::Silent("timed out".to_owned()));
+    assert_eq!(codes(&of(&live)), ["MemberDown"]);
+    assert_eq!(commands(&of(&live)).last(), Some(&replace));
+    if let Answered::Known(listed) = &mut live.membership {
+        listed.pop();
+    }
+    let report = of(&live);
+    assert_eq!(
+        (codes(&report)[0], commands(&report)[0]),
+        ("JoinBlocked", replace)
+    );
+}
+
+#[test]
+fn the_operator_is_down_if_every_leader_election_lease_is_stale() {
+    for (ages, is_down) in [
+        ([300, 9000], false),
+        ([9000, 2], false),
+        ([9000, 301], true),
+    ] {
+        let leases = ages.map(|age| {
+            let mut lease = lease("druid-leader-election", "", age);
+            lease["metadata"]["namespace"] = json!(format!("ns-{age}"));
+            serde_json::from_value(lease).unwrap()
+        });
+        let seen = DoctorInputs {
+            election_leases: leases.into(),
+            ..healthy()
+        };
+        let report = diagnose(&seen, now());
+        let found = report.findings.iter().find(|it| it.code == "OperatorDown");
+        assert_eq!(
+            found.map(|it| it.known_from.as_str()),
+            is_down.then_some("Lease ns-301/druid-leader-election")
+        );
+        assert_eq!(report.verdict == OverallHealth::Action, is_down);
+    }
+}
+
+#[test]
+fn a_local_store_is_a_problem_only_on_several_nodes() {
+    for (provider, nodes, has_several_nodes, warns) in [
+        ("Local", ["a", "a"], false, false),
+        ("Local", ["a", "b"], false, true),
+        ("Local", ["a", "a"], true, true),
+        ("S3", ["a", "b"], true, false),
+    ] {
+        let (mut etcd, mut pods) = (etcd(), [pod(0), pod(1), pod(2)]);
+        etcd["spec"]["backup"]["store"]["provider"] = json!(provider);
+        for (pod, node) in pods.iter_mut().zip(nodes) {
+            pod["spec"]["nodeName"] = json!(node);
+        }
+        let seen = DoctorInputs {
+            etcd: EtcdObject::from(etcd),
+            pods: found(json!(pods)),
+            has_several_nodes,
+            ..healthy()
+        };
+        assert_eq!(
+            codes(&diagnose(&seen, now())).contains(&"LocalStoreOnSeveralNodes"),
+            warns,
+            "{provider} {nodes:?}"
+        );
+    }
+}
+
+#[test]
+fn false_conditions_are_findings() {
+    let diverged = "Members whose data differs from the majority: main-2; replace it";
+    for (kind, message, code, command) in [
+        (
+            "MemberDataConsistent",
+            diverged,
+            "DataDiverged",
+            "replace main main-2",
+        ),
+        (
+            "TLSHandshakeSucceeded",
+            "refused",
+            "TLSHandshakeFailed",
+            "get etcd",
+        ),
+        (
+            "BackupVerified",
+            "differs",
+            "RestoreTestFailed",
+            "verify main -n shoot --full --wait",
+        ),
+        (
+            "DatabaseSpaceAvailable",
+            "full",
+            "DatabaseFull",
+            "spec.etcd.quota",
+        ),
+        (
+            "RestoreSpaceAvailable",
+            "small",
+            "VolumeTooSmall",
+            "spec.storageCapacity",
+        ),
+        (
+            "SecondaryBackupReady",
+            "denied",
+            "SecondaryBackupFailing",
+            "spec.backup.secondaryStore",
+        ),
+    ] {
+        let mut etcd = etcd();
+        etcd["status"]["conditions"]
+            .as_array_mut()
+            .unwrap()
+            .push(json!({
+                "type": kind, "status": "False", "reason": "R", "message": message,
+                "lastTransitionTime": now().to_string(), "lastUpdateTime": now().to_string(),
+            }));
+        let report = diagnose(
+            &DoctorInputs {
+                etcd: EtcdObject::from(etcd),
+                ..healthy()
+            },
+            now(),
+        );
+        assert_eq!(codes(&report), [code]);
+        assert!(commands(&report)[0].contains(command));
+    }
+}
+
+#[test]
+fn the_reason_of_a_sidecar_is_a_finding() {
+    let mut object = etcd();
+    let message = "At least one member is not ready: main-0: the disk is full";
+    object["status"]["conditions"][0] =
+        condition("AllMembersReady", "False", "NotAllMembersReady", message);
+    let mut seen = healthy();
+    seen.etcd = EtcdObject::from(object);
+    let report = diagnose(&seen, now());
+    assert_eq!(codes(&report), ["MemberNotStarted"]);
+    assert!(
+        report.findings[0]
+            .what
+            .ends_with("main-0: the disk is full")
+    );
+}
+
+#[test]
+fn a_rejected_recovery_shows_its_cause_and_is_not_advised_again() {
+    let mut status = state("Rejected", "rejected");
+    status["lastErrors"] = json!([{ "code": "ERR_QUORUM_NOT_LOST", "description": "main-0 serves", "observedAt": ago(60) }]);
+    let mut seen = healthy();
+    seen.tasks = found(json!([task(
+        "a",
+        60,
+        &json!({ "recoverFromQuorumLoss": {} }),
+        &status
+    )]));
+    let findings = json!(diagnose(&seen, now()).findings).to_string();
+    assert!(
+        findings.contains("main-0 serves") && !findings.contains("druid recover"),
+        "{findings}"
+    );
+}
+
+#[test]
+fn a_missing_certificate_name_requires_action() {
+    let mut seen = healthy();
+    seen.missing_name = Some(("main-server".to_owned(), "main-client.shop".to_owned()));
+    assert_eq!(codes(&diagnose(&seen, now())), ["CertificateName"]);
+}
+
+#[test]
+fn a_cluster_without_a_ready_pod_requires_action_before_the_operator_reports_it() {
+    let mut object = etcd();
+    object["status"]["conditions"] =
+        json!([condition("Ready", "Unknown", "NoMembersInStatus", "")]);
+    object["status"]["members"] = Value::Null;
+    let mut seen = healthy();
+    seen.etcd = EtcdObject::from(object);
+    seen.pods = found(json!([unscheduled(0), unscheduled(1), unscheduled(2)]));
+    assert!(codes(&diagnose(&seen, now())).contains(&"NoPodReady"));
+}

@@ -1,0 +1,5 @@
+//! The output and the decisions of the plugin, without a cluster.
+
+mod cli;
+mod doctor;
+mod restore_plan;

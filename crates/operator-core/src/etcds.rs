@@ -1,0 +1,68 @@
+//! The pure decisions of an Etcd reconcile: the effective spec, the current and target versions, scaling, the state of
+//! pods and snapshots, when to write the status, and when to reconcile again.
+//!
+//! Three larger decisions have their own modules: [`crate::render`] produces the objects, [`druid_upgrade`]
+//! selects the next member to restart, and [`crate::status`] computes the status.
+
+mod approval;
+pub mod bootstrap;
+pub mod budget;
+mod catalog;
+mod claims;
+mod conflicts;
+mod connection;
+pub mod current_revision;
+mod effective_spec;
+mod hibernation;
+pub mod image_check;
+pub mod in_place;
+pub mod join;
+pub mod local_store;
+mod pace;
+mod pinned_images;
+mod predecessor;
+mod processes;
+pub mod pruning;
+mod readiness_update;
+mod releases;
+mod revisions;
+mod roll_plan;
+pub mod scale_in;
+mod scale_out;
+pub mod sharing;
+mod snapshot;
+pub mod state;
+mod target;
+mod template_hash;
+mod upgrade_slots;
+pub mod volume_check;
+
+pub use super::images::{BASE, NEXT};
+pub use super::pods::{has_address, ready};
+pub use approval::{Approval, TargetInputs, VersionTarget};
+pub use catalog::{Catalog, NoImage};
+pub use claims::{Growth, LeftoverClaim, claim_warning, growth, is_bound, unscheduled_claims};
+pub use conflicts::Conflicts;
+pub use connection::{ClientTls, Connection, SidecarConnection, connection, sidecar_connection};
+pub use effective_spec::{
+    EffectiveSpec, effective_spec, is_reconcile_requested, record_applied_spec,
+};
+pub use hibernation::registered_members;
+pub use pace::{Pace, StatusWrite};
+pub use pinned_images::PinnedImages;
+pub use predecessor::Predecessor;
+pub use processes::{
+    Process, endpoint, etcd_restarts, incarnation, manually_changed_template, process, stranded,
+};
+pub use readiness_update::{MemberObjects, ReadinessStep, readiness_step};
+pub use releases::tagged_version;
+pub use releases::{Releases, UnknownRelease, template_image};
+pub use revisions::{MemberTemplate, RevisionHistory};
+pub use roll_plan::{ReadinessUpdate, RollInputs, RollPlan, needs_spec_now};
+pub use scale_out::{DeferredScaleOut, Placement, ScaleOutInputs, defer_scale_out, is_scheduled};
+pub use snapshot::{
+    SNAPSHOT_TASK_TTL_SECONDS, snapshot_task, snapshot_timeout, snapshot_work, task_name,
+    with_snapshot_timeout,
+};
+pub use template_hash::{pod_spec_hash, template_hash};
+pub use upgrade_slots::{UpgradeProgress, UpgradeSlots, is_progressing};

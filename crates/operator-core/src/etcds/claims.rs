@@ -1,0 +1,204 @@
+//! Decisions about PVCs: which ones block pods, their warnings, and volume expansion.
+
+use std::collections::BTreeSet;
+
+use druid_util::quantity::Quantity;
+use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::api::core::v1::{Event, PersistentVolumeClaim, Pod};
+use serde_json::{Value, json};
+
+use crate::render::SpecError;
+use crate::status::ClaimWarning;
+
+/// Returns the PVCs of unscheduled pods. An unbound PVC prevents scheduling, so other pods need no check.
+pub fn unscheduled_claims<'a>(pods: impl IntoIterator<Item = &'a Pod>) -> BTreeSet<String> {
+    let specs = pods.into_iter().filter_map(|it| it.spec.as_ref());
+    let waiting = specs.filter(|it| it.node_name.is_none());
+    let volumes = waiting.flat_map(|it| it.volumes.iter().flatten());
+    volumes
+        .filter_map(|it| it.persistent_volume_claim.as_ref())
+        .map(|it| it.claim_name.clone())
+        .collect()
+}
+
+pub fn is_bound(claim: &PersistentVolumeClaim) -> bool {
+    let phase = claim.status.as_ref().and_then(|it| it.phase.as_deref());
+    phase == Some("Bound")
+}
+
+/// A PVC that an earlier pod of a new member has bound to a node or zone, which another member may occupy now.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LeftoverClaim {
+    /// The current scale-out has created the PVC, so no member has ever used it.
+    Unused,
+    /// The PVC is older, and may have data that the retention policy keeps.
+    Retained,
+}
+
+impl LeftoverClaim {
+    /// `pod` is pending, and its member has not started in the scale-out that began at `started`.
+    pub fn of(claim: &PersistentVolumeClaim, pod: &Pod, started: Timestamp) -> Option<Self> {
+        /// The StatefulSet controller creates a PVC just before its first pod.
+        const SAME_SYNC: SignedDuration = SignedDuration::from_secs(5);
+        let created = claim.metadata.creation_timestamp.as_ref()?.0;
+        let lead = pod
+            .metadata
+            .creation_timestamp
+            .as_ref()?
+            .0
+            .duration_since(created);
+        (is_bound(claim) && lead > SAME_SYNC).then_some(if created >= started {
+            Self::Unused
+        } else {
+            Self::Retained
+        })
+    }
+}
+
+/// How a PVC's size compares with the requested size.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Growth {
+    /// The PVC has the requested size.
+    Unchanged,
+    /// This merge patch expands the PVC.
+    Expand(Value),
+    /// The PVC is larger, and cannot shrink.
+    CannotShrink(SpecError),
+}
+
+/// Decides whether a PVC must be expanded.
+pub fn growth(claim: &PersistentVolumeClaim, wanted: Quantity) -> Growth {
+    let spec = claim.spec.as_ref();
+    let requests = spec.and_then(|it| it.resources.as_ref()?.requests.as_ref());
+    let has = requests.and_then(|it| it.get("storage")?.0.parse::<Quantity>().ok());
+    let Some(has) = has else {
+        return Growth::Unchanged;
+    };
+    match has.value().cmp(&wanted.value()) {
+        std::cmp::Ordering::Equal => Growth::Unchanged,
+        std::cmp::Ordering::Less => Growth::Expand(json!({
+            "metadata": { "resourceVersion": claim.metadata.resource_version },
+            "spec": { "resources": { "requests": { "storage": wanted.to_string() } } },
+        })),
+        std::cmp::Ordering::Greater => Growth::CannotShrink(SpecError::VolumeSmaller {
+            claim: claim.metadata.name.clone().unwrap_or_default(),
+            has: has.to_string(),
+            wanted: wanted.to_string(),
+        }),
+    }
+}
+
+/// Converts a warning Event. Returns `None` for other Events, and for an Event without a timestamp.
+pub fn claim_warning(event: &Event) -> Option<ClaimWarning> {
+    if event.type_.as_deref() != Some("Warning") {
+        return None;
+    }
+    let source = event.source.as_ref().and_then(|it| it.component.clone());
+    let source = source.filter(|it| !it.is_empty());
+    // The two Event APIs use different fields.
+    let first = event.first_timestamp.as_ref().map(|it| it.0);
+    let first = first.or_else(|| event.event_time.as_ref().map(|it| it.0));
+    Some(ClaimWarning {
+        source: source
+            .or_else(|| event.reporting_component.clone())
+            .unwrap_or_default(),
+        message: event.message.clone().unwrap_or_default(),
+        first: first.or_else(|| Some(event.metadata.creation_timestamp.as_ref()?.0))?,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use druid_upgrade::problem::Diagnostic as _;
+    use serde_json::json;
+
+    use super::*;
+
+    fn pod(node: Option<&str>) -> Pod {
+        serde_json::from_value(json!({ "spec": {
+            "nodeName": node,
+            "containers": [],
+            "volumes": [
+                { "name": "a", "persistentVolumeClaim": { "claimName": "data-e-0" } },
+                { "name": "b", "configMap": { "name": "e" } },
+            ],
+        } }))
+        .unwrap()
+    }
+
+    #[test]
+    fn only_an_unscheduled_pod_waits_for_its_pvc() {
+        assert_eq!(
+            unscheduled_claims([&pod(None)]),
+            ["data-e-0".to_owned()].into()
+        );
+        assert_eq!(unscheduled_claims([&pod(Some("n"))]), BTreeSet::new());
+    }
+
+    #[test]
+    fn pvc_expands_but_never_shrinks() {
+        let claim = |size: &str| {
+            serde_json::from_value(json!({
+                "metadata": { "name": "main-main-0", "resourceVersion": "7" },
+                "spec": { "resources": { "requests": { "storage": size } } },
+            }))
+            .unwrap()
+        };
+        let wanted = "25Gi".parse().unwrap();
+        let patch = json!({
+            "metadata": { "resourceVersion": "7" },
+            "spec": { "resources": { "requests": { "storage": "25Gi" } } },
+        });
+        assert_eq!(growth(&claim("16Gi"), wanted), Growth::Expand(patch));
+        assert_eq!(growth(&claim("25600Mi"), wanted), Growth::Unchanged);
+        let Growth::CannotShrink(problem) = growth(&claim("32Gi"), wanted) else {
+            panic!()
+        };
+        assert!(problem.remedy().contains("32Gi"), "{}", problem.remedy());
+    }
+
+    #[test]
+    fn pvc_is_bound_according_to_its_status() {
+        for (status, bound) in [
+            (json!({ "phase": "Bound" }), true),
+            (json!({ "phase": "Pending" }), false),
+            (json!({ "phase": "Lost" }), false),
+            (json!({}), false),
+        ] {
+            let claim = json!({ "status": status });
+            assert_eq!(is_bound(&serde_json::from_value(claim).unwrap()), bound);
+        }
+    }
+
+    #[test]
+    fn warnings_are_parsed_from_every_event_format() {
+        let read = |event: Value| {
+            let mut event = event;
+            event["involvedObject"] = json!({});
+            let warning = claim_warning(&serde_json::from_value(event).unwrap())?;
+            Some((warning.source, warning.message, warning.first.to_string()))
+        };
+        let (first, then) = ("2026-01-01T00:00:00Z", "2026-01-02T00:00:00.000000Z");
+        let old = json!({
+            "type": "Warning", "message": "m", "metadata": { "creationTimestamp": first },
+            "source": { "component": "binder" }, "reportingComponent": "",
+        });
+        let warning_of =
+            |source: &str, at: &str| Some((source.to_owned(), "m".to_owned(), at.to_owned()));
+        assert_eq!(read(old.clone()), warning_of("binder", first));
+        let new = json!({
+            "type": "Warning", "message": "m", "metadata": { "creationTimestamp": first },
+            "source": {}, "reportingComponent": "driver", "eventTime": then,
+        });
+        assert_eq!(read(new), warning_of("driver", "2026-01-02T00:00:00Z"));
+        let mut repeated = old.clone();
+        repeated["firstTimestamp"] = json!("2025-01-01T00:00:00Z");
+        assert_eq!(read(repeated), warning_of("binder", "2025-01-01T00:00:00Z"));
+        let mut timeless = old.clone();
+        timeless["metadata"] = json!({});
+        assert_eq!(read(timeless), None);
+        let mut normal = old;
+        normal["type"] = json!("Normal");
+        assert_eq!(read(normal), None);
+    }
+}

@@ -1,0 +1,166 @@
+//! Tests for `operator::etcds::scale_in`.
+
+use druid_upgrade::etcd::cluster::AlarmKind;
+use druid_upgrade::examples::{self, Changed as _, OLD, name};
+use druid_upgrade::problem::Diagnostic as _;
+
+use super::*;
+use crate::arbiter::Activity;
+
+/// Returns the result of a hash comparison.
+pub(super) fn hashes(same: bool) -> DeepReads {
+    DeepReads::Data(if same {
+        Hashes::Equal { revision: 7 }
+    } else {
+        Hashes::Different {
+            revision: 7,
+            hashes: <_>::default(),
+        }
+    })
+}
+
+/// Returns three healthy members with matching hashes. `m1` is the leader.
+fn seen() -> Observation {
+    Observation {
+        deep_reads: hashes(true),
+        snapshot: SnapshotWork::Taken,
+        ..examples::seen(OLD)
+    }
+}
+
+/// Returns the next step if the members in `stay` remain.
+fn next(seen: &Observation, stay: &[u64]) -> Step {
+    let (stay, leave): (BTreeSet<_>, _) = (1..=5).partition(|it| stay.contains(it));
+    decide(&ScaleInInputs {
+        seen,
+        stay: &stay.into_iter().map(name).collect(),
+        leave: &leave.into_iter().map(name).collect(),
+        suspended: false,
+        blocker: None,
+        snapshot: true,
+        healthy: RequiredHealth::All,
+    })
+}
+
+fn removed_member(step: Step) -> Option<MemberName> {
+    let Step::Remove(member) = step else {
+        return None;
+    };
+    Some(member.name)
+}
+
+fn blocker_code(step: Step) -> &'static str {
+    let Step::Wait(why) = step else {
+        panic!("{step:?}");
+    };
+    assert!(!why.remedy().is_empty());
+    why.code()
+}
+
+#[test]
+fn followers_are_removed_first_and_the_leader_after_a_leadership_transfer() {
+    let mut seen = seen();
+    assert_eq!(removed_member(next(&seen, &[1])), Some(name(3)));
+    assert_eq!(removed_member(next(&seen, &[2])), Some(name(3)));
+    assert_eq!(next(&seen, &[1, 2, 3]), Step::Done);
+    let Answered::Known(listed) = &mut seen.etcd.membership else {
+        panic!()
+    };
+    listed.pop();
+    let (from, to) = (name(1), name(2));
+    assert_eq!(next(&seen, &[2]), Step::MoveLeader { from, to });
+    // Learners and unhealthy members are removed first.
+    let mut seen = self::seen();
+    seen.silent(2);
+    assert_eq!(removed_member(next(&seen, &[1])), Some(name(2)));
+    let Answered::Known(listed) = &mut seen.etcd.membership else {
+        panic!()
+    };
+    listed[2].learner = true;
+    assert_eq!(removed_member(next(&seen, &[1])), Some(name(3)));
+}
+
+#[test]
+fn every_blocker_prevents_a_removal() {
+    let of = |change: &dyn Fn(&mut Observation)| {
+        let mut seen = seen();
+        change(&mut seen);
+        blocker_code(next(&seen, &[1]))
+    };
+    let no = || "no".to_owned();
+    assert_eq!(of(&|it| it.silent(1)), "MemberUnwell");
+    assert_eq!(of(&|it| it.alarm(AlarmKind::NoSpace)), "AlarmActive");
+    assert_eq!(
+        of(&|it| it.etcd.alarms = Answered::Unknown(no())),
+        "MembersUnknown"
+    );
+    assert_eq!(
+        of(&|it| it.etcd.membership = Answered::Unknown(no())),
+        "MembersUnknown"
+    );
+    assert_eq!(of(&|it| it.deep_reads = hashes(false)), "DataDiffers");
+    let silent = || DeepReads::Data(Hashes::Unknown(no()));
+    assert_eq!(of(&|it| it.deep_reads = silent()), "DataNotComparable");
+    assert_eq!(
+        of(&|it| it.snapshot = SnapshotWork::Taking),
+        "SnapshotTaking"
+    );
+    let failed = || SnapshotWork::Failed(no());
+    assert_eq!(of(&|it| it.snapshot = failed()), "SnapshotFailed");
+    let nameless = |it: &mut Observation| {
+        if let Answered::Known(listed) = &mut it.etcd.membership {
+            listed[2].name = MemberName(String::new());
+        }
+    };
+    assert_eq!(of(&nameless), "MemberNeverStarted");
+}
+
+#[test]
+fn a_removal_waits_for_its_checks_and_for_other_operations() {
+    let mut seen = seen();
+    seen.snapshot = SnapshotWork::Absent;
+    assert_eq!(next(&seen, &[1]), Step::TakeSnapshot);
+    seen.snapshot = SnapshotWork::Taken;
+    seen.deep_reads = DeepReads::Nothing;
+    assert_eq!(next(&seen, &[1]), Step::Compare);
+    // With an unresponsive member that is in neither set, only one of two voters would be healthy.
+    let (stay, leave) = ([name(1)].into(), [name(3)].into());
+    seen.deep_reads = hashes(true);
+    seen.silent(2);
+    let mut inputs = ScaleInInputs {
+        seen: &seen,
+        stay: &stay,
+        leave: &leave,
+        suspended: false,
+        blocker: None,
+        snapshot: false,
+        healthy: RequiredHealth::All,
+    };
+    assert_eq!(blocker_code(decide(&inputs)), "NoMajorityLeft");
+    let claim = |activity, task: Option<&str>| Claim {
+        task: task.map(str::to_owned),
+        ..Claim::request(activity, jiff::Timestamp::UNIX_EPOCH)
+    };
+    let update = claim(Activity::Update, None);
+    let maintenance = claim(Activity::Maintenance, Some("defragment"));
+    let recovery = claim(Activity::Recovery, Some("recover"));
+    inputs.blocker = Some(&update);
+    assert_eq!(blocker_code(decide(&inputs)), "PodsChange");
+    let nobody_leaves = ScaleInInputs {
+        leave: &BTreeSet::new(),
+        ..inputs
+    };
+    assert_eq!(decide(&nobody_leaves), Step::Done);
+    let during = |task| {
+        decide(&ScaleInInputs {
+            blocker: Some(task),
+            ..nobody_leaves
+        })
+    };
+    assert_eq!(during(&maintenance), Step::Done);
+    assert_eq!(blocker_code(during(&recovery)), "TaskAtWork");
+    inputs.blocker = Some(&maintenance);
+    assert_eq!(blocker_code(decide(&inputs)), "TaskAtWork");
+    inputs.suspended = true;
+    assert_eq!(blocker_code(decide(&inputs)), "Suspended");
+}

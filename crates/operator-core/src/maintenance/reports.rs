@@ -1,0 +1,118 @@
+//! Collects the sidecars' reports from the member Leases.
+
+use std::collections::BTreeMap;
+
+use druid_sidecar_core::maintenance::comparison::Comparison;
+use druid_sidecar_core::maintenance::prefixes::LargestPrefixes;
+use druid_sidecar_core::maintenance::{
+    CopyReport, LeaseAnnotation as _, Pressure, SpaceReport, VolumeReport,
+};
+use druid_upgrade::etcd::member::MemberId;
+use jiff::Timestamp;
+use k8s_openapi::api::coordination::v1::Lease;
+
+use crate::render::Spec;
+
+#[derive(Clone, Debug, Default)]
+pub struct Reports {
+    pub(super) space: Vec<SpaceReport>,
+    pub(super) comparisons: Vec<Comparison>,
+    pub(super) prefixes: Vec<LargestPrefixes>,
+    pub(super) namespace: String,
+    /// The pods whose volumes are too small.
+    pub(super) volumes: Vec<(String, VolumeReport)>,
+    /// Each report with the renewal time of its Lease. A former leader that is down cannot withdraw its report.
+    pub(super) copies: Vec<(Option<Timestamp>, CopyReport)>,
+    pub(super) lacks_secondary_store: bool,
+    /// The pod of each current member.
+    pub(super) pods: BTreeMap<MemberId, String>,
+}
+
+impl Reports {
+    pub fn of(spec: &Spec, leases: &[Lease]) -> Self {
+        let mut reports = Self {
+            namespace: spec.identity.namespace.clone(),
+            lacks_secondary_store: spec.pods.as_ref().is_ok_and(|it| it.secondary.is_none()),
+            ..Self::default()
+        };
+        for ordinal in 0..spec.replicas {
+            let name = Some(spec.member(ordinal));
+            let Some(lease) = leases.iter().find(|it| it.metadata.name == name) else {
+                continue;
+            };
+            reports
+                .pods
+                .extend(holder(lease).map(|id| (id, spec.pod(ordinal))));
+            if let Some(annotations) = &lease.metadata.annotations {
+                reports.space.extend(SpaceReport::read(annotations));
+                reports.comparisons.extend(Comparison::read(annotations));
+                reports.prefixes.extend(LargestPrefixes::read(annotations));
+                let volume = VolumeReport::read(annotations);
+                reports
+                    .volumes
+                    .extend(volume.map(|it| (spec.pod(ordinal), it)));
+                let renewed = lease.spec.as_ref().and_then(|it| it.renew_time.as_ref());
+                let copy = CopyReport::read(annotations);
+                reports
+                    .copies
+                    .extend(copy.map(|it| (renewed.map(|at| at.0), it)));
+            }
+        }
+        reports
+    }
+
+    /// Returns the time of the last conclusive hash comparison.
+    pub fn compared_at(&self) -> Option<Timestamp> {
+        self.comparisons.iter().map(|it| it.at).max()
+    }
+
+    pub fn has_nospace_alarm(&self) -> bool {
+        self.pressure() > Some(Pressure::NearQuota)
+    }
+
+    pub(super) fn pressure(&self) -> Option<Pressure> {
+        self.space.iter().map(|it| it.pressure).max()
+    }
+
+    pub(super) fn quota(&self) -> u64 {
+        self.space
+            .iter()
+            .map(|it| it.quota)
+            .min()
+            .unwrap_or(u64::MAX)
+    }
+
+    /// Returns `None` unless current members differed at the last comparison. Otherwise returns the pods outside the
+    /// majority, or no pods if there is no majority. A replaced member has a new ID, so it no longer counts.
+    pub fn minority(&self) -> Option<Vec<&str>> {
+        let groups = &self.comparisons.iter().max_by_key(|it| it.at)?.groups;
+        let compared = groups.iter().flatten().count();
+        let remaining = groups
+            .iter()
+            .filter(|it| it.iter().any(|id| self.pods.contains_key(id)));
+        let (majority, others): (Vec<_>, Vec<_>) =
+            remaining.partition(|it| it.len() * 2 > compared);
+        if majority.len() + others.len() < 2 {
+            return None;
+        }
+        let outside = others
+            .into_iter()
+            .flatten()
+            .filter(|_| !majority.is_empty());
+        Some(
+            outside
+                .filter_map(|id| self.pods.get(id).map(String::as_str))
+                .collect(),
+        )
+    }
+}
+
+fn holder(lease: &Lease) -> Option<MemberId> {
+    let (id, _) = lease
+        .spec
+        .as_ref()?
+        .holder_identity
+        .as_ref()?
+        .split_once(':')?;
+    u64::from_str_radix(id, 16).ok().map(MemberId)
+}

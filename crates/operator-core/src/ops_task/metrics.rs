@@ -1,0 +1,149 @@
+//! Task metrics, named as in etcd-druid's proposal 05.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::time::Duration;
+
+use druid_util::exposition::{Histogram, escaped, head};
+use jiff::Timestamp;
+
+use super::task::{Stage, State, Task};
+
+const TOTAL: &str = "etcddruid_operator_tasks_total";
+/// Bounds the cardinality, because a task can name any Etcd. Further series omit the Etcd and its namespace.
+const MAX_SERIES: usize = 10_000;
+const DURATION: &str = "etcddruid_operator_task_duration_seconds";
+const PRESENT: &str = "etcddruid_operator_tasks";
+const WAITING: &str = "etcddruid_operator_task_waiting_since_timestamp_seconds";
+/// The `state` label of a task that was deleted before it finished.
+const CANCELLED: &str = "Cancelled";
+
+/// The labels of a task metric.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Labels {
+    /// The field of `spec.config` that is set.
+    pub kind: &'static str,
+    /// The state of the task, or `Cancelled`.
+    pub state: &'static str,
+    pub etcd: String,
+    pub namespace: String,
+}
+
+/// The count and duration of finished tasks.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct TaskMetrics {
+    ended: BTreeMap<Labels, u64>,
+    took: BTreeMap<Labels, Histogram>,
+}
+
+impl TaskMetrics {
+    /// Counts a finished task, and records its duration if it had started.
+    pub fn ended(&mut self, task: &Task, state: State, now: Timestamp) {
+        self.count(task, state.word(), now);
+    }
+
+    /// Counts a task that was deleted before it finished.
+    pub fn cancelled(&mut self, task: &Task, now: Timestamp) {
+        self.count(task, CANCELLED, now);
+    }
+
+    fn count(&mut self, task: &Task, state: &'static str, now: Timestamp) {
+        let mut labels = Labels::of(task, state);
+        if self.ended.len() >= MAX_SERIES && !self.ended.contains_key(&labels) {
+            (labels.etcd, labels.namespace) = Default::default();
+        }
+        if let Some(started) = task.started() {
+            let took = Duration::try_from(now.duration_since(started)).unwrap_or_default();
+            self.took.entry(labels.clone()).or_default().observe(took);
+        }
+        *self.ended.entry(labels).or_default() += 1;
+    }
+}
+
+/// Renders the Prometheus text format.
+impl fmt::Display for TaskMetrics {
+    fn fmt(&self, text: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut last = "";
+        for (labels, count) in &self.ended {
+            let help = "Total number of finished tasks.";
+            head(text, &mut last, TOTAL, help, "counter")?;
+            writeln!(text, "{TOTAL}{{{labels}}} {count}")?;
+        }
+        for (labels, histogram) in &self.took {
+            let help = "Duration of a task from start to finish, in seconds.";
+            head(text, &mut last, DURATION, help, "histogram")?;
+            histogram.write(text, DURATION, &labels.to_string())?;
+        }
+        Ok(())
+    }
+}
+
+/// The number of existing tasks, with the timestamp of the oldest unfinished task: its creation time if it is pending,
+/// and its start time if it is in progress.
+#[derive(Debug)]
+pub struct PresentTasks(BTreeMap<Labels, (u64, Option<Timestamp>)>);
+
+impl FromIterator<Task> for PresentTasks {
+    fn from_iter<I: IntoIterator<Item = Task>>(tasks: I) -> Self {
+        let mut present: BTreeMap<Labels, (u64, Option<Timestamp>)> = BTreeMap::new();
+        for task in tasks {
+            let (state, since) = match task.stage {
+                Stage::Waiting => (State::Pending, Some(task.created)),
+                Stage::InProgress { started, .. } => (State::InProgress, Some(started)),
+                Stage::Finished { state, .. } => (state, None),
+                Stage::Unreadable => continue,
+            };
+            let mut labels = Labels::of(&task, state.word());
+            if present.len() >= MAX_SERIES && !present.contains_key(&labels) {
+                (labels.etcd, labels.namespace) = Default::default();
+            }
+            let (count, oldest) = present.entry(labels).or_default();
+            *count += 1;
+            *oldest = [*oldest, since].into_iter().flatten().min();
+        }
+        Self(present)
+    }
+}
+
+/// Renders the Prometheus text format.
+impl fmt::Display for PresentTasks {
+    fn fmt(&self, text: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut last = "";
+        for (labels, (count, _)) in &self.0 {
+            let help = "Number of existing tasks, by state.";
+            head(text, &mut last, PRESENT, help, "gauge")?;
+            writeln!(text, "{PRESENT}{{{labels}}} {count}")?;
+        }
+        for (labels, (_, since)) in &self.0 {
+            let Some(since) = since else { continue };
+            let help = "Unix time at which the oldest unfinished task was created (Pending) or started (InProgress).";
+            head(text, &mut last, WAITING, help, "gauge")?;
+            writeln!(text, "{WAITING}{{{labels}}} {}", since.as_second())?;
+        }
+        Ok(())
+    }
+}
+
+impl Labels {
+    fn of(task: &Task, state: &'static str) -> Self {
+        Self {
+            kind: task.kind(),
+            state,
+            etcd: task.etcd.clone().unwrap_or_default(),
+            namespace: task.namespace.clone(),
+        }
+    }
+}
+
+impl fmt::Display for Labels {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "type=\"{}\",state=\"{}\",etcd=\"{}\",etcd_namespace=\"{}\"",
+            self.kind,
+            self.state,
+            escaped(&self.etcd),
+            escaped(&self.namespace)
+        )
+    }
+}

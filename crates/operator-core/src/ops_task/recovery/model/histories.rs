@@ -1,0 +1,212 @@
+//! The restore task, and the choice of a recovery's source by history.
+
+use druid_api::EtcdOpsTask;
+
+use super::*;
+use crate::arbiter::Activity;
+use crate::ops_task::{NotRestorable, Task, restore_check};
+
+fn current(holds: &[MemberData], backup: Backup, lineage: Lineage) -> ModelState {
+    ModelState {
+        lineage: Some(lineage),
+        ..ModelState::of(holds, backup)
+    }
+}
+
+fn serving(holds: &[MemberData]) -> ModelState {
+    let mut model = current(
+        holds,
+        Backup::Tested(point(50), Some("clocks disagree".to_owned())),
+        Lineage::Current,
+    );
+    model.cluster = model.resources.keys().cloned().collect();
+    model
+}
+
+#[test]
+fn higher_backup_wins_only_if_it_continues_the_members_history() {
+    let holds = [data(2, 9, 90), data(1, 20, 120), MemberData::Nothing];
+    let timeline = TimelineId::INITIAL;
+    let unknown = Lineage::Unknown {
+        why: "compacted".to_owned(),
+    };
+    for (lineage, allow, order, source) in [
+        (Lineage::Current, false, Order::Fork, 90),
+        (Lineage::Behind { timeline }, false, Order::Restore, 100),
+        (unknown.clone(), true, Order::Fork, 90),
+    ] {
+        let mut model = current(&holds, restorable_to(100), lineage);
+        assert_eq!(seeds(&model.run(&wanted(allow, false), 0))[0].1, order);
+        assert_eq!(model.result.source_revision, Some(source));
+        assert_eq!(model.result.recovered_revision, Some(120 + REVISION_BUMP));
+    }
+    let blocker = blocker(
+        current(&holds, restorable_to(100), unknown),
+        &wanted(false, false),
+    );
+    assert!(matches!(blocker, RecoveryBlocker::UnknownHistory { .. }));
+}
+
+#[test]
+fn restore_of_any_size_survives_operator_restarts_and_names_its_undo() {
+    let holds = [data(2, 9, 90), data(2, 10, 91), data(2, 11, 92)];
+    let wanted = restore(json!({"time": "2026-01-01T00:00:00Z"})).unwrap();
+    for (size, crash) in [1, 3]
+        .into_iter()
+        .flat_map(|size| [0, 2, 3, 4, 5].map(|it| (size, it)))
+    {
+        let mut model = serving(&holds[3 - size..]);
+        let steps = model.run(&wanted, crash);
+        assert!(matches!(
+            steps[..2],
+            [RecoveryStep::VerifyBackup, RecoveryStep::Record(_)]
+        ));
+        assert_eq!(seeds(&steps), [(format!("m-{}", size - 1), Order::Rewind)]);
+        assert_eq!(model.cluster.len(), size);
+        assert_eq!(
+            recovery_summary(&model.result),
+            "Restored revision 50 of timeline 1, written at 1970-01-01T00:00:00Z (warning: clocks disagree); \
+             the revision was bumped to \
+             1000000092; to undo: kubectl druid restore ns/m --timeline 1 --to-revision 92 --confirm --wait"
+        );
+    }
+}
+
+#[test]
+fn end_of_the_own_timeline_includes_the_writes_after_admission() {
+    let mut model = serving(&[data(2, 9, 90)]);
+    model.run(&restore(json!({"timeline": "1"})).unwrap(), 0);
+    assert_eq!(model.result.restore.unwrap().revision, 90);
+}
+
+#[test]
+fn members_without_data_are_restored_without_an_undo() {
+    let mut model = serving(&[MemberData::Nothing, MemberData::Nothing]);
+    model.cluster.clear();
+    model.run(&restore(json!({"revision": 50})).unwrap(), 0);
+    assert_eq!(model.result.restore.unwrap().undo, None);
+}
+
+#[test]
+fn failed_check_rejects_the_restore() {
+    let (wanted, why) = (restore(json!({"revision": 50})).unwrap(), || {
+        "cause".to_owned()
+    });
+    for backup in [
+        Backup::Corrupt(why()),
+        Backup::Unverified(why()),
+        Backup::Deferred {
+            tries: 2,
+            why: why(),
+        },
+    ] {
+        let blocker = blocker(
+            ModelState {
+                backup,
+                ..serving(&[data(1, 1, 1)])
+            },
+            &wanted,
+        );
+        assert_eq!(blocker, RecoveryBlocker::RestoreRefused(why()));
+        assert!(blocker.rejects());
+    }
+}
+
+#[test]
+fn failing_seed_ends_the_restore_early() {
+    let (wanted, mut model) = (
+        restore(json!({"revision": 50})).unwrap(),
+        serving(&[data(1, 1, 1)]),
+    );
+    let instruction = Instruction::new(TASK, Order::Rewind);
+    model.resources_of(0).report = Some(instruction.report(OrderProgress::Failed {
+        why: "x".to_owned(),
+    }));
+    model.resources_of(0).instruction = Some(instruction);
+    assert!(matches!(
+        model.next(&wanted, true),
+        Ok(RecoveryStep::Wait(_))
+    ));
+    model.seconds = 60;
+    assert!(matches!(
+        model.next(&wanted, true),
+        Err(RecoveryBlocker::RestoreFailed { .. })
+    ));
+}
+
+#[test]
+fn invalid_config_names_its_field() {
+    for (config, expected) in [
+        (json!({}), "one target"),
+        (
+            json!({"revision": 5, "time": "2026-01-01T00:00:00Z"}),
+            "one target",
+        ),
+        (json!({"revision": 0}), "restore.revision"),
+        (json!({"time": "15m ago"}), "restore.time"),
+        (json!({"timeline": "x"}), "restore.timeline"),
+        (
+            json!({"revision": 5, "podReadyTimeout": "0s"}),
+            "restore.podReadyTimeout",
+        ),
+    ] {
+        let message = restore(config).unwrap_err().to_string();
+        assert!(message.contains(expected), "{message}");
+    }
+}
+
+#[test]
+fn restore_needs_its_own_confirmation_and_excludes_rolling_updates() {
+    let task = |confirms: &str, state: &str| {
+        let object = json!({
+            "metadata": {"name": "t", "annotations": {format!("druid.gardener.cloud/confirm-{confirms}"): "true"}},
+            "spec": {"etcdName": "m", "config": {"restore": {"revision": 5}}},
+            "status": {"state": state},
+        });
+        Task::of(&serde_json::from_value::<EtcdOpsTask>(object).unwrap())
+    };
+    assert_eq!(
+        task("recovery", "Pending").wanted,
+        Err(Unsupported::RestoreUnconfirmed)
+    );
+    for state in ["Pending", "InProgress"] {
+        assert_eq!(
+            task("restore", state).claim(false).unwrap().activity,
+            Activity::Restore
+        );
+    }
+}
+
+#[test]
+fn older_sidecar_is_not_retried() {
+    let answer = restore_check::<Point>(404, b"404 page not found");
+    assert!(matches!(answer, Err(NotRestorable::Unknown(why)) if why.contains("does not support")));
+}
+
+#[test]
+fn member_that_the_recovery_has_stopped_is_not_skipped() {
+    let mut model = one_is_silent(true);
+    let member = model.resources_of(1);
+    (member.instruction, member.pod) = (None, Some(held("running", true)));
+    model.act(&model.next(&wanted(true, true), true).unwrap());
+    (model.resources_of(1).pod, model.seconds) = (Some(held("attaching", false)), 240);
+    assert_eq!(
+        model.next(&wanted(true, true), true),
+        Err(RecoveryBlocker::NotRestarted("m-1".to_owned()))
+    );
+}
+
+#[test]
+fn seed_keeps_its_identity_while_a_majority_could_return() {
+    let mut model = ModelState {
+        seconds: 240,
+        ..one_is_silent(true)
+    };
+    model.resources_of(0).report.as_mut().unwrap().lineage = Some(Lineage::Current);
+    let order = |model: &ModelState| seeds(&[model.next(&wanted(true, false), true).unwrap()])[0].1;
+    assert_eq!(order(&model), Order::Fork);
+    let member = model.resources_of(2);
+    (member.pod, member.report) = (None, None);
+    member.instruction = Some(Instruction::new(TASK, Order::Hold));
+    assert_eq!(order(&model), Order::Alone);
+}

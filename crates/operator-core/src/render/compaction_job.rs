@@ -1,0 +1,214 @@
+//! The Job that compacts the latest full snapshot and its delta snapshots into a new full snapshot.
+
+use druid_api::names;
+use k8s_openapi::api::batch::v1::{Job, JobSpec};
+use k8s_openapi::api::core::v1::{
+    Container, EmptyDirVolumeSource, EnvVar, PodSpec, PodTemplateSpec, Volume, VolumeMount,
+};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+
+use super::eviction::mark_evictable;
+use super::inputs::RenderInputs;
+use super::meta;
+use super::problem::SpecErrors;
+use super::pull_secrets::pull_secrets;
+use super::security;
+use super::sidecar::{self, Arguments, CREDENTIALS};
+use super::spec::{Pods, Spec};
+use super::store::{self, Provider, Role, Store, host_volume, mount, secret_volume};
+
+const WORKSPACE: &str = "etcd-workspace-dir";
+const BUCKETS: &str = "host-storage";
+
+/// Renders the Job. Returns `None` without a backup store or snapshot Leases, and fails if the store's configuration is
+/// invalid.
+pub fn compaction_job(spec: &Spec, inputs: &RenderInputs<'_>) -> Result<Option<Job>, SpecErrors> {
+    let pods = spec.pods.as_ref().map_err(Clone::clone)?;
+    let Some(store) = &pods.store else {
+        return Ok(None);
+    };
+    if !spec.runtime_components {
+        return Ok(None);
+    }
+    let identity = &spec.identity;
+    let mut metadata = meta::of_etcd(
+        identity,
+        identity.compaction_job(),
+        "etcd-snapshot-compaction-job",
+    );
+    let labels = metadata.labels.get_or_insert_default();
+    for network in ["dns", "private-networks", "public-networks"] {
+        let label = format!("networking.gardener.cloud/to-{network}");
+        labels.insert(label, "allowed".to_owned());
+    }
+    // Azure's webhook selects pods by a label. The labels may also select the members, so other Jobs do not get them.
+    let uses_identity = matches!(store.provider, Provider::Cloud { secret: None, .. });
+    let mut pod_labels = if uses_identity {
+        pods.labels.clone()
+    } else {
+        [].into()
+    };
+    pod_labels.extend(labels.clone());
+    let mut annotations = pods.annotations.clone();
+    annotations.remove(names::SAFE_TO_EVICT);
+    mark_evictable(&mut annotations, &[WORKSPACE]);
+    let seconds = inputs.settings.compaction_deadline.0.as_secs();
+    let deadline = i64::try_from(seconds).unwrap_or(i64::MAX);
+    Ok(Some(Job {
+        spec: Some(JobSpec {
+            active_deadline_seconds: Some(deadline),
+            backoff_limit: Some(0),
+            completions: Some(1),
+            template: PodTemplateSpec {
+                metadata: Some(ObjectMeta {
+                    labels: Some(pod_labels),
+                    annotations: Some(annotations),
+                    ..ObjectMeta::default()
+                }),
+                spec: Some(PodSpec {
+                    active_deadline_seconds: Some(deadline),
+                    containers: vec![container(spec, pods, store, inputs)],
+                    image_pull_secrets: pull_secrets(&[
+                        &pods.image_pull_secrets,
+                        &inputs.settings.image_pull_secrets,
+                    ]),
+                    restart_policy: Some("Never".to_owned()),
+                    security_context: Some(security::of_pod(pods.user)),
+                    service_account_name: Some(identity.name.clone()),
+                    termination_grace_period_seconds: Some(60),
+                    volumes: Some(volumes(pods, store, inputs)?),
+                    ..PodSpec::default()
+                }),
+            },
+            ..JobSpec::default()
+        }),
+        metadata,
+        ..Job::default()
+    }))
+}
+
+fn container(spec: &Spec, pods: &Pods, store: &Store, inputs: &RenderInputs<'_>) -> Container {
+    let mut mounts = vec![mount(WORKSPACE, "/var/etcd/data")];
+    mounts.extend(store_mount(store, pods));
+    let is_shared = |mount: &&VolumeMount| credential_volumes(pods).any(|it| it.name == mount.name);
+    mounts.extend(
+        pods.backup_additions
+            .mounts
+            .iter()
+            .filter(is_shared)
+            .cloned(),
+    );
+    let mut env = sidecar::environment(Some(store));
+    // A reference to a member's container cannot be resolved in this pod.
+    let is_portable = |it: &&EnvVar| {
+        it.value_from
+            .as_ref()
+            .is_none_or(|it| it.resource_field_ref.is_none())
+    };
+    env.extend(
+        pods.backup_additions
+            .env
+            .iter()
+            .filter(is_portable)
+            .cloned(),
+    );
+    let mut container = Container {
+        args: Some(arguments(spec, pods, store, inputs)),
+        env: Some(env),
+        image: Some(sidecar::image(pods, inputs.live_images)),
+        image_pull_policy: Some("IfNotPresent".to_owned()),
+        name: "compact-backup".to_owned(),
+        resources: Some(pods.compaction.resources.clone()),
+        security_context: Some(security::of_container(pods.user)),
+        volume_mounts: Some(mounts),
+        ..Container::default()
+    };
+    if let Some(encryption) = &pods.encryption {
+        encryption.add_to(&mut container, Role::Target);
+    }
+    container
+}
+
+fn arguments(spec: &Spec, pods: &Pods, store: &Store, inputs: &RenderInputs<'_>) -> Vec<String> {
+    let identity = &spec.identity;
+    let mut all = Arguments::new("compact");
+    all.flag("data-dir", "/var/etcd/data/compaction.etcd");
+    all.flag(
+        "restoration-temp-snapshots-dir",
+        "/var/etcd/data/compaction.restoration.temp",
+    );
+    all.flag("snapstore-temp-directory", "/var/etcd/data/tmp");
+    all.flag(
+        "metrics-scrape-wait-duration",
+        inputs.settings.metrics_scrape_wait,
+    );
+    all.flag("enable-snapshot-lease-renewal", true);
+    all.flag("full-snapshot-lease-name", identity.full_snapshot_lease());
+    all.flag("delta-snapshot-lease-name", identity.delta_snapshot_lease());
+    all.flag("embedded-etcd-quota-bytes", spec.config.quota);
+    all.flag_if("etcd-defrag-timeout", pods.sidecar.defragmentation_timeout);
+    all.flag_if("etcd-snapshot-timeout", pods.sidecar.snapshot_timeout);
+    all.flag("storage-provider", store.provider.name());
+    all.flag("store-prefix", &store.prefix);
+    all.flag_if("store-container", store.container.as_ref());
+    all.flag_if("store-endpoint-override", store.endpoint.as_ref());
+    all.flag_if("store-sse-kms-key-id", store.kms_key.as_ref());
+    all.0
+}
+
+/// Returns the store's volume mount. The Job mounts a Local store even if no bucket is set.
+fn store_mount(store: &Store, pods: &Pods) -> Option<VolumeMount> {
+    match &store.provider {
+        Provider::Unset | Provider::Ecs { .. } => None,
+        Provider::Local { .. } => {
+            let buckets = security::home(pods.user);
+            let bucket = store.container.as_ref();
+            let path = bucket.map_or_else(|| buckets.to_owned(), |it| format!("{buckets}/{it}"));
+            Some(mount(BUCKETS, path))
+        }
+        Provider::Cloud { cloud, secret } => {
+            let path = cloud.mounted_at(Role::Target);
+            secret.as_ref().map(|_| mount(CREDENTIALS, path))
+        }
+    }
+}
+
+fn volumes(
+    pods: &Pods,
+    store: &Store,
+    inputs: &RenderInputs<'_>,
+) -> Result<Vec<Volume>, SpecErrors> {
+    let mut volumes = vec![Volume {
+        name: WORKSPACE.to_owned(),
+        empty_dir: Some(EmptyDirVolumeSource::default()),
+        ..Volume::default()
+    }];
+    match &store.provider {
+        Provider::Unset | Provider::Ecs { .. } => {}
+        Provider::Local { secret } => {
+            let (secret, bucket) = (secret.as_deref(), store.container.as_deref());
+            let path = inputs.host_paths.bucket(secret, bucket, store::ETCD.secret);
+            volumes.push(host_volume(BUCKETS, path.map_err(SpecErrors::one)?));
+        }
+        // With the default mode, every user in the pod can read the Secret.
+        Provider::Cloud { secret, .. } => {
+            let secret = secret.as_ref();
+            volumes.extend(secret.map(|it| secret_volume(CREDENTIALS, it, None)));
+        }
+    }
+    volumes.extend(pods.encryption.as_ref().map(|it| it.volume(Role::Target)));
+    volumes.extend(credential_volumes(pods).cloned());
+    Ok(volumes)
+}
+
+/// Returns the user's volumes from which the sidecar may read a token or a CA bundle.
+fn credential_volumes(pods: &Pods) -> impl Iterator<Item = &Volume> {
+    pods.volumes.iter().filter(|volume| {
+        (volume.projected.is_some() || volume.secret.is_some() || volume.config_map.is_some())
+            && pods
+                .backup_additions
+                .mounts
+                .iter()
+                .any(|it| it.name == volume.name)
+    })
+}

@@ -1,0 +1,40 @@
+//! The `PodDisruptionBudget`, which keeps a quorum available during evictions. Its selector excludes the pods of
+//! compaction and copy Jobs, which also have the Etcd's labels.
+
+use druid_api::names;
+use k8s_openapi::api::policy::v1::{PodDisruptionBudget, PodDisruptionBudgetSpec};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
+use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
+
+use super::spec::Spec;
+use super::{meta, stateful_set};
+
+/// Returns how many of these voting members must stay available. The only member of a cluster may be evicted.
+pub fn required_pods(voters: u16) -> u16 {
+    if voters <= 1 { 0 } else { voters / 2 + 1 }
+}
+
+pub fn disruption_budget(spec: &Spec) -> PodDisruptionBudget {
+    let identity = &spec.identity;
+    let available = required_pods(spec.replicas);
+    let mut members = meta::owner_labels(&identity.name);
+    members.insert(
+        names::COMPONENT.to_owned(),
+        stateful_set::COMPONENT.to_owned(),
+    );
+    PodDisruptionBudget {
+        metadata: meta::of_etcd(identity, identity.name.clone(), "etcd-pdb"),
+        spec: Some(PodDisruptionBudgetSpec {
+            min_available: Some(IntOrString::Int(available.into())),
+            selector: Some(LabelSelector {
+                match_labels: Some(members),
+                ..LabelSelector::default()
+            }),
+            unhealthy_pod_eviction_policy: spec
+                .unhealthy_eviction
+                .then(|| "AlwaysAllow".to_owned()),
+            ..PodDisruptionBudgetSpec::default()
+        }),
+        ..PodDisruptionBudget::default()
+    }
+}

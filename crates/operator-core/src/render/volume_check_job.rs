@@ -1,0 +1,63 @@
+//! The Job that reads the version and the members from an existing PVC.
+
+use druid_etcd_format::snapshot_file::hex;
+use druid_util::sha256::Sha256;
+use k8s_openapi::api::batch::v1::Job;
+use k8s_openapi::api::core::v1::{
+    Affinity, Container, PersistentVolumeClaim, PersistentVolumeClaimVolumeSource, PodSpec,
+    PodTemplateSpec, Volume, VolumeMount,
+};
+use serde_json::json;
+
+use super::config_map::DATA_DIR;
+use super::image_check_job::{check_job, container};
+use super::spec::Identity;
+use super::store::mount;
+
+const VOLUME: &str = "data";
+
+/// Renders the Job. `node` is the node of a pod that still uses the PVC, which no other node could attach.
+pub fn volume_check_job(
+    identity: &Identity,
+    claim: &PersistentVolumeClaim,
+    node: Option<String>,
+    template: &PodTemplateSpec,
+) -> Job {
+    let member = template.spec.clone().unwrap_or_default();
+    let reader = |etcd| Container {
+        args: Some(vec![
+            "start-etcd".to_owned(),
+            "--write-data-summary=/dev/termination-log".to_owned(),
+            format!("--data-dir={DATA_DIR}"),
+        ]),
+        volume_mounts: Some(vec![VolumeMount {
+            read_only: Some(true),
+            ..mount(VOLUME, "/var/etcd/data")
+        }]),
+        ..container(etcd)
+    };
+    let mut pod = PodSpec {
+        affinity: member.affinity.map(|it| Affinity {
+            node_affinity: it.node_affinity,
+            ..Affinity::default()
+        }),
+        containers: member.containers.iter().take(1).map(reader).collect(),
+        image_pull_secrets: member.image_pull_secrets,
+        security_context: member.security_context,
+        tolerations: member.tolerations,
+        volumes: Some(vec![Volume {
+            name: VOLUME.to_owned(),
+            persistent_volume_claim: Some(PersistentVolumeClaimVolumeSource {
+                claim_name: claim.metadata.name.clone().unwrap_or_default(),
+                read_only: None,
+            }),
+            ..Volume::default()
+        }]),
+        ..PodSpec::default()
+    };
+    // A corrected spec gets a new Job.
+    let digest = Sha256::digest(json!([identity.uid, claim.metadata.uid, pod]).to_string());
+    let name = format!("{:.45}-volume-{}", identity.name, hex(&digest[..5]));
+    pod.node_name = node;
+    check_job(identity, name, "etcd-volume-check", pod)
+}

@@ -1,0 +1,149 @@
+//! The condition `AuthenticationReady`, from the Secrets of `spec.auth` and the sidecars' reports.
+
+use druid_api::conditions::{Finding, Kind, Truth, find, merge};
+use druid_api::{EtcdStatus, ManagedSecret};
+use druid_sidecar_core::auth::{AuthProgress, AuthReport, OWN_USER};
+use druid_upgrade::etcd::member::MemberName;
+use jiff::Timestamp;
+
+use super::StatusInputs;
+use crate::render::Spec;
+
+const KIND: Kind = Kind::AuthenticationReady;
+const DENIED: &str = "AccessDenied";
+const DISABLED: &str = "AuthenticationDisabled";
+
+/// Updates the condition. `unusable` describes a Secret of `spec.auth` that the operator cannot use.
+pub fn note(
+    spec: &Spec,
+    unusable: Option<&str>,
+    inputs: &StatusInputs,
+    status: &mut EtcdStatus,
+    now: Timestamp,
+) {
+    // The report of a stopped member may be outdated.
+    let is_any_ready = inputs.pods.values().any(|it| it.containers_ready);
+    let running = inputs
+        .expected()
+        .filter(|(_, pod)| !is_any_ready || inputs.containers_ready(pod));
+    let reports: Vec<_> = running
+        .map(|(name, _)| {
+            (
+                inputs.leases.get(&name).and_then(|it| it.auth.as_ref()),
+                name,
+            )
+        })
+        .collect();
+    let found = match unusable {
+        Some(why) => Some(Finding::new(KIND, Truth::False, "SecretUnusable", why)),
+
+        None => problem(spec, &reports)
+            .map(|(reason, message)| Finding::new(KIND, Truth::False, reason, message))
+            .or_else(|| progress(spec, &reports)),
+    };
+    merge(status, &[KIND], found.into_iter().collect(), now);
+}
+
+/// Returns whether `spec.auth` has been applied, and authentication is not known to be disabled.
+pub(crate) fn needs_credentials(status: &EtcdStatus) -> bool {
+    status
+        .observed_spec
+        .as_ref()
+        .is_some_and(|it| it.get("auth").is_some())
+        && find(status, KIND).is_none_or(|it| it.reason != DISABLED)
+}
+
+/// Returns the message of the condition while etcd denies access.
+pub(crate) fn denial(status: &EtcdStatus) -> Option<String> {
+    find(status, KIND)
+        .filter(|it| it.reason == DENIED)
+        .map(|it| it.message.clone())
+}
+
+type Reports<'a> = [(Option<&'a AuthReport>, MemberName)];
+
+fn problem(spec: &Spec, reports: &Reports<'_>) -> Option<(&'static str, String)> {
+    if let Some((users, member)) = reports
+        .iter()
+        .find_map(|(it, member)| Some(((*it)?.empty_passwords.as_ref()?, member)))
+    {
+        let remedy = "Once all members run one minor version, set each password again with `etcdctl user passwd`";
+        return Some((
+            "EmptyPassword",
+            format!("These users have an empty password on {member}: {users}. {remedy}"),
+        ));
+    }
+    match reports
+        .iter()
+        .filter_map(|it| Some(&it.0?.progress))
+        .max()?
+    {
+        AuthProgress::Denied => Some((
+            DENIED,
+            format!(
+                "etcd denies access to druid, so backups and updates have stopped. {}",
+                missing_grant(spec)
+            ),
+        )),
+        AuthProgress::Failed(why) => Some((
+            "AuthenticationFailed",
+            format!("spec.auth cannot be applied: {why}"),
+        )),
+        AuthProgress::Applied | AuthProgress::Pending => None,
+    }
+}
+
+fn missing_grant(spec: &Spec) -> String {
+    const SET_AUTH: &str = "Set spec.auth to a Secret with the root password";
+    if let Some(auth) = &spec.auth {
+        return format!(
+            "Put etcd's current root password into {}; druid then sets up its user {OWN_USER}",
+            auth.root
+        );
+    }
+    let tls = spec
+        .pods
+        .as_ref()
+        .ok()
+        .and_then(|it| it.client_tls.as_ref());
+    let user = match tls.filter(|_| !spec.config.server_only_tls) {
+        None => return SET_AUTH.to_owned(),
+        Some(_) if spec.managed_tls.is_some() => format!(
+            "the user {}",
+            ManagedSecret::Client.name(&spec.identity.name)
+        ),
+        Some(tls) => format!(
+            "a user with the common name of the certificate in Secret {}",
+            tls.client
+        ),
+    };
+    format!(
+        "{SET_AUTH}. Alternatively, add {user} and grant it the root role, which every client with that certificate then has"
+    )
+}
+
+fn progress(spec: &Spec, reports: &Reports<'_>) -> Option<Finding> {
+    let is_enabled = spec.auth.as_ref()?.is_enabled;
+    let is_applied =
+        |it: &AuthReport| it.desired == Some(is_enabled) && it.progress == AuthProgress::Applied;
+    // A member without a report has no users. That lets the user revert a `spec.auth` with which no pod can start.
+    Some(
+        if reports.is_empty()
+            || !reports
+                .iter()
+                .all(|it| it.0.map_or(!is_enabled, is_applied))
+        {
+            let message = "Waiting until all members run with spec.auth and its current passwords, after any version change";
+            Finding::new(KIND, Truth::Unknown, "AuthenticationPending", message)
+        } else if is_enabled {
+            Finding::new(
+                KIND,
+                Truth::True,
+                "AuthenticationEnabled",
+                "Authentication is enabled",
+            )
+        } else {
+            Finding::new(KIND, Truth::True, DISABLED, "Authentication is disabled")
+        },
+    )
+}

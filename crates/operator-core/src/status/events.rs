@@ -1,0 +1,66 @@
+//! Derives the Events about restores, backups and maintenance from a status change. The stored conditions keep a
+//! restarted operator from repeating an Event.
+
+use druid_api::conditions::{Kind, Truth, find};
+use druid_api::{BootstrapPhase, Condition, EtcdStatus};
+use druid_sidecar_core::backup_report::RestoreReport;
+
+use super::restored::LOSSY;
+use crate::upgrade_summary::Event;
+
+/// Returns the Events to publish once `after` is stored, each with its action.
+pub fn backup_events(before: Option<&EtcdStatus>, after: &EtcdStatus) -> Vec<(String, Event)> {
+    let previous = |kind| find(before?, kind);
+    let with_new_reason = |kind| {
+        find(after, kind).filter(|it| previous(kind).is_none_or(|old| old.reason != it.reason))
+    };
+    let event = |it: &Condition, warning| Event {
+        warning,
+        reason: it.reason.clone(),
+        message: it.message.clone(),
+    };
+    let is_false = |it: &Condition| it.status == Truth::False.word();
+    let bump = |it: &Condition| RestoreReport::bump_in(&it.message);
+    let mut events = Vec::new();
+    if let Some(it) = find(after, Kind::Restored)
+        && let Some(revision) = bump(it)
+        && previous(Kind::Restored).is_none_or(|old| old.message != it.message)
+    {
+        // Events with the same action and reason are merged into a series, which keeps only the first message.
+        events.push((
+            format!("Restore-{revision}"),
+            event(it, LOSSY.contains(&it.reason.as_str())),
+        ));
+    }
+    for kind in [
+        Kind::BackupHistoryConsistent,
+        Kind::RestoreSpaceAvailable,
+        Kind::SecondaryBackupReady,
+    ] {
+        events
+            .extend(with_new_reason(kind).map(|it| ("Backup".to_owned(), event(it, is_false(it)))));
+    }
+    events.extend(
+        with_new_reason(Kind::AuthenticationReady)
+            .map(|it| ("Authentication".to_owned(), event(it, is_false(it)))),
+    );
+    if let Some(it) = with_new_reason(Kind::BackupVerified) {
+        events.push((
+            "RestoreTest".to_owned(),
+            event(it, it.status != Truth::True.word()),
+        ));
+    }
+    for kind in [Kind::DatabaseSpaceAvailable, Kind::MemberDataConsistent] {
+        events.extend(
+            with_new_reason(kind).map(|it| ("Maintenance".to_owned(), event(it, is_false(it)))),
+        );
+    }
+    if let Some(it) = with_new_reason(Kind::Bootstrapped) {
+        let phase = after.bootstrap.as_ref().map(|it| it.phase());
+        events.push((
+            "Bootstrap".to_owned(),
+            event(it, phase == Some(BootstrapPhase::Skipped)),
+        ));
+    }
+    events
+}

@@ -1,0 +1,40 @@
+//! Recognizes an etcd that runs on data which a recovery has replaced.
+
+use serde_json::Value;
+
+use super::recovery::{Instruction, Order, OrderProgress, Report};
+
+/// The file that makes `start-etcd` stop etcd, relative to the data directory. Unlike `POST /stop`, it depends on
+/// neither DNS nor certificates.
+pub const MARKER: &str = "member/fenced";
+
+/// Returns the order in a member Lease unless it is reported as done. A sidecar reports that before etcd starts.
+pub fn unfollowed_order(lease: &Value) -> Option<Order> {
+    let instruction = Instruction::of(lease).ok()??;
+    let is_done = Report::of(lease)
+        .is_some_and(|it| it.answers(&instruction) && it.course == OrderProgress::Done);
+    (!is_done).then_some(instruction.order)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::lease::annotate;
+    use crate::recovery::INSTRUCTION;
+
+    #[test]
+    fn only_the_report_of_the_same_task_ends_an_order() {
+        let join = Instruction::new("t", Order::Join);
+        let mut lease = Instruction::patch(Some(&join), None);
+        assert_eq!(unfollowed_order(&lease), Some(Order::Join));
+        let failed = OrderProgress::Failed { why: String::new() };
+        for (progress, expected) in [(failed, Some(Order::Join)), (OrderProgress::Done, None)] {
+            let report = join.report(progress).patch(&lease).unwrap();
+            annotate(&mut lease, &report);
+            assert_eq!(unfollowed_order(&lease), expected);
+        }
+        lease["metadata"]["annotations"][INSTRUCTION] =
+            Instruction::new("later", Order::Join).to_text().into();
+        assert_eq!(unfollowed_order(&lease), Some(Order::Join));
+    }
+}

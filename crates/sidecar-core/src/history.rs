@@ -1,0 +1,204 @@
+//! Determines whether any other member has ever run. A member without data must know this before it bootstraps: two
+//! empty members of three are a majority, and would form an empty cluster next to the third.
+//!
+//! There are two sources per peer: its Lease, and its sidecar, which inspects the volume (`GET /member/history`, at the
+//! configured host name). Both must show that the peer has never run. An unreachable peer blocks the bootstrap, because
+//! its pod may only be late. The Lease alone suffices only if the sidecar cannot provide the history: it is
+//! etcd-backup-restore or an older version, or its certificate is not trusted.
+
+use std::collections::BTreeMap;
+
+use druid_etcd_format::data_dir::ClusterId;
+use druid_upgrade::etcd::member::MemberName;
+use serde::{Deserialize, Serialize};
+
+use super::lease::RunHistory;
+
+/// The response of `/member/history`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct History {
+    /// The responding member. A host name may resolve to a different member than expected.
+    pub member: MemberName,
+    /// The ID of the cluster that the member belongs to or would bootstrap, in hexadecimal.
+    pub cluster: String,
+    /// Whether the member was ever in a cluster with a leader, or has data for which that is unknown.
+    pub ran: bool,
+    /// Whether the data reaches the revision in the parameter `reaches`. `None` without usable data.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reaches: Option<bool>,
+}
+
+/// The result of querying a peer's sidecar.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum PeerAnswer {
+    History(History),
+    /// The sidecar does not support the route, is not trusted, or is this sidecar itself.
+    CannotSay,
+    /// The request failed, for the given reason.
+    Nothing(String),
+}
+
+/// Parses a response. etcd-backup-restore and older versions return 404.
+pub fn parse_peer_answer(status: u16, body: &[u8]) -> PeerAnswer {
+    match (status, serde_json::from_slice(body)) {
+        (200, Ok(history)) => PeerAnswer::History(history),
+        (404, _) => PeerAnswer::CannotSay,
+        (_, _) => PeerAnswer::Nothing(format!("its sidecar returned HTTP {status}")),
+    }
+}
+
+/// Whether any other member has ever run.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum PeerHistory {
+    /// The peers have not been queried yet.
+    NotYet,
+    NeverRan,
+    /// This member has run.
+    Ran(MemberName),
+    /// This member's history is unknown, for the given reason.
+    Unknown(MemberName, String),
+}
+
+/// Combines the histories of all peers. `founded` is the ID of the cluster that this member would bootstrap.
+pub fn others(
+    answered: &BTreeMap<MemberName, (PeerAnswer, RunHistory)>,
+    founded: ClusterId,
+) -> PeerHistory {
+    let mut unknown = None;
+    for (member, (answered, lease)) in answered {
+        match ran(member, answered, lease, founded) {
+            Ok(false) => {}
+            Ok(true) => return PeerHistory::Ran(member.clone()),
+            Err(why) => unknown = Some(PeerHistory::Unknown(member.clone(), why)),
+        }
+    }
+    unknown.unwrap_or(PeerHistory::NeverRan)
+}
+
+/// Returns whether one peer has ever run, or the reason why that is unknown.
+fn ran(
+    member: &MemberName,
+    answered: &PeerAnswer,
+    lease: &RunHistory,
+    founded: ClusterId,
+) -> Result<bool, String> {
+    match lease {
+        // The Lease overrides the sidecar, because the volume may have been replaced.
+        RunHistory::Before => return Ok(true),
+        RunHistory::Unknown(why) => return Err(why.clone()),
+        RunHistory::Never | RunHistory::NotKept => {}
+    }
+    match answered {
+        PeerAnswer::History(it) if it.member == *member && it.ran => Ok(true),
+        PeerAnswer::History(it) if it.member == *member && it.cluster != founded.to_string() => {
+            Err("its configuration lists different members".to_owned())
+        }
+        PeerAnswer::Nothing(why) => Err(why.clone()),
+        PeerAnswer::History(_) | PeerAnswer::CannotSay => Ok(false),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const OURS: ClusterId = ClusterId(0xab);
+
+    fn says(member: &str, cluster: &str, ran: bool) -> PeerAnswer {
+        PeerAnswer::History(History {
+            member: member.into(),
+            cluster: cluster.to_owned(),
+            ran,
+            reaches: None,
+        })
+    }
+
+    fn one(answered: PeerAnswer, lease: RunHistory) -> PeerHistory {
+        others(&[("b".into(), (answered, lease))].into(), OURS)
+    }
+
+    #[test]
+    fn history_combines_the_sidecar_response_and_the_lease() {
+        let silent = || PeerAnswer::Nothing("refused".to_owned());
+        let unread = || RunHistory::Unknown("503".to_owned());
+        let unknown = |why: &str| PeerHistory::Unknown("b".into(), why.to_owned());
+        let ran = || PeerHistory::Ran("b".into());
+        for (answered, lease, expected) in [
+            (
+                says("b", "ab", false),
+                RunHistory::Never,
+                PeerHistory::NeverRan,
+            ),
+            (says("b", "ab", false), RunHistory::Before, ran()),
+            (says("b", "ab", false), unread(), unknown("503")),
+            (says("b", "ab", true), RunHistory::Never, ran()),
+            (
+                says("b", "cd", false),
+                RunHistory::Never,
+                unknown("its configuration lists different members"),
+            ),
+            // A different member responds at that address.
+            (says("a", "ab", false), RunHistory::Before, ran()),
+            (
+                says("a", "ab", true),
+                RunHistory::Never,
+                PeerHistory::NeverRan,
+            ),
+            (
+                PeerAnswer::CannotSay,
+                RunHistory::Never,
+                PeerHistory::NeverRan,
+            ),
+            (
+                PeerAnswer::CannotSay,
+                RunHistory::NotKept,
+                PeerHistory::NeverRan,
+            ),
+            (PeerAnswer::CannotSay, RunHistory::Before, ran()),
+            (PeerAnswer::CannotSay, unread(), unknown("503")),
+            (silent(), RunHistory::Before, ran()),
+            (silent(), RunHistory::Never, unknown("refused")),
+            (silent(), RunHistory::NotKept, unknown("refused")),
+            (silent(), unread(), unknown("503")),
+        ] {
+            let found = one(answered.clone(), lease.clone());
+            assert_eq!(found, expected, "{answered:?} {lease:?}");
+        }
+    }
+
+    #[test]
+    fn response_round_trips() {
+        let PeerAnswer::History(history) = says("b", "ab", true) else {
+            panic!("expected a history");
+        };
+        let text = serde_json::to_vec(&history).unwrap();
+        assert_eq!(text, br#"{"member":"b","cluster":"ab","ran":true}"#);
+        assert_eq!(parse_peer_answer(200, &text), PeerAnswer::History(history));
+        assert_eq!(
+            parse_peer_answer(404, b"404 page not found"),
+            PeerAnswer::CannotSay
+        );
+        for (status, body) in [(200, "<html>"), (500, ""), (503, "{}")] {
+            let found = parse_peer_answer(status, body.as_bytes());
+            assert!(matches!(found, PeerAnswer::Nothing(_)), "{status} {body}");
+        }
+    }
+
+    #[test]
+    fn peer_that_has_run_takes_precedence_over_an_unknown_peer() {
+        let all = [
+            (
+                "a".into(),
+                (PeerAnswer::Nothing(String::new()), RunHistory::Never),
+            ),
+            ("b".into(), (says("b", "ab", true), RunHistory::Never)),
+            (
+                "c".into(),
+                (PeerAnswer::Nothing(String::new()), RunHistory::Never),
+            ),
+        ];
+        let found = others(&all.into(), OURS);
+        assert_eq!(found, PeerHistory::Ran("b".into()));
+        assert_eq!(others(&BTreeMap::new(), OURS), PeerHistory::NeverRan);
+    }
+}

@@ -1,0 +1,51 @@
+//! What the operator and the seed member exchange about the source of a new cluster. The JSON field names are a stored
+//! format.
+
+use druid_backup_core::point::Point;
+use druid_backup_core::timeline::{TaskFingerprint, TimelineId};
+use druid_etcd_format::Revision;
+use serde::{Deserialize, Serialize};
+
+/// How the backup store relates to the data of a member.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", tag = "is")]
+pub enum Lineage {
+    /// The store has no later state of this data. Any higher revisions belong to another history.
+    Current,
+    /// This timeline continues the data, or has replaced it through a restore.
+    Behind {
+        timeline: TimelineId,
+    },
+    Unknown {
+        why: String,
+    },
+}
+
+/// The parameters of a seed order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SeedPlan {
+    /// The highest revision of any member, which the revision bump must exceed.
+    pub seen: Revision,
+    /// The timeline to restore. Default: the Etcd's own.
+    pub timeline: Option<TimelineId>,
+    /// The revision to restore. Default: the latest.
+    pub revision: Option<Revision>,
+    /// The revision of the test restore, which the seed must reach too.
+    pub tested: Option<Revision>,
+    /// The restore task, for the record of the new timeline.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub task: Option<TaskFingerprint>,
+}
+
+/// The result of a seed order that has bumped the revision.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct SeedOutcome {
+    /// The revision of the data before the bump.
+    pub source: Revision,
+    pub bumped_to: Revision,
+    /// The timeline that the seed has started.
+    pub timeline: Option<TimelineId>,
+    /// Where the store has the state that a restore task has replaced.
+    pub previous: Option<Point>,
+}

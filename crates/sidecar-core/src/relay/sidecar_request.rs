@@ -1,0 +1,105 @@
+//! The requests that the operator makes to a sidecar itself, over either transport.
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::recovery::test_restore::{CAPACITY_ROUTE, LATEST_ROUTE, POINT_ROUTE, RestoreTarget};
+
+/// The sidecar's route that runs a restore test.
+pub const RESTORE_TEST_ROUTE: &str = "/backup/verify";
+
+/// A relayed `/snapshot/latest` lists the oldest deltas of the chain, up to this many. A shorter chain is safe:
+/// maintenance then compacts less history.
+const MAX_DELTAS: usize = 400;
+/// The fields of a delta that the operator reads.
+const DELTA_FIELDS: [&str; 5] = [
+    "snapName",
+    "startRevision",
+    "lastRevision",
+    "createdOn",
+    "sizeBytes",
+];
+
+/// An allow-list of the sidecar's routes. None of them returns a key, a value or a credential.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", rename_all_fields = "camelCase")]
+pub enum SidecarRequest {
+    /// Whether its member is the leader.
+    Health,
+    /// What the member's data directory contains.
+    MemberFiles,
+    /// etcd's configuration, as it is mounted from the `ConfigMap`.
+    MountedConfig,
+    /// Verifies this snapshot. Without a name, the answer shows whether the sidecar can verify snapshots.
+    Verify(Option<String>),
+    /// Takes a full snapshot.
+    FullSnapshot {
+        /// Whether the snapshot is marked as the cluster's final snapshot.
+        is_final: bool,
+    },
+    /// Takes a delta snapshot.
+    DeltaSnapshot,
+    /// The newest full snapshot and the deltas after it.
+    LatestSnapshots,
+    /// Runs a test restore.
+    Restorable,
+    /// Runs a test restore to a chosen point.
+    RestorableTo(RestoreTarget),
+    /// The member's free space and quota.
+    Capacity,
+    /// Runs a test restore, and compares the result with the member.
+    RestoreTest,
+}
+
+/// The HTTP answer to a relayed [`SidecarRequest`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SidecarReply {
+    pub status: u16,
+    pub body: String,
+}
+
+impl SidecarRequest {
+    /// The path and query of the route.
+    pub fn path(&self) -> String {
+        let path = match self {
+            Self::Health => "/healthz",
+            Self::MemberFiles => "/member/files",
+            Self::MountedConfig => "/config/mounted",
+            Self::Verify(Some(name)) => return format!("/snapshot/verify?name={name}"),
+            Self::Verify(None) => "/snapshot/verify",
+            Self::FullSnapshot { is_final: true } => "/snapshot/full?final=true",
+            Self::FullSnapshot { is_final: false } => "/snapshot/full",
+            Self::DeltaSnapshot => "/snapshot/delta",
+            Self::LatestSnapshots => "/snapshot/latest",
+            Self::Restorable => LATEST_ROUTE,
+            Self::RestorableTo(target) => return format!("{POINT_ROUTE}?{}", target.query()),
+            Self::Capacity => CAPACITY_ROUTE,
+            Self::RestoreTest => RESTORE_TEST_ROUTE,
+        };
+        path.to_owned()
+    }
+
+    /// Whether the request writes to the backup store.
+    pub fn is_mutating(&self) -> bool {
+        matches!(self, Self::FullSnapshot { .. } | Self::DeltaSnapshot)
+    }
+
+    /// The answer to this request, shortened to fit into a Lease.
+    pub fn reply(&self, status: u16, body: &[u8]) -> SidecarReply {
+        let shortened = (*self == Self::LatestSnapshots).then(|| shorten_chain(body));
+        let body = shortened
+            .flatten()
+            .unwrap_or_else(|| String::from_utf8_lossy(body).into_owned());
+        SidecarReply { status, body }
+    }
+}
+
+fn shorten_chain(body: &[u8]) -> Option<String> {
+    let mut latest: Value = serde_json::from_slice(body).ok()?;
+    let deltas = latest.get_mut("deltaSnapshots")?.as_array_mut()?;
+    deltas.truncate(MAX_DELTAS);
+    for delta in deltas.iter_mut().filter_map(Value::as_object_mut) {
+        delta.retain(|field, _| DELTA_FIELDS.contains(&field.as_str()));
+    }
+    Some(latest.to_string())
+}

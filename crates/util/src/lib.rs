@@ -1,0 +1,11 @@
+//! Small values that all layers of druid share, without I/O.
+
+pub mod backoff;
+pub mod certificate;
+pub mod duration;
+pub mod exposition;
+pub mod lines;
+pub mod logging;
+pub mod quantity;
+pub mod sha256;
+pub mod text;
