@@ -22,7 +22,7 @@ pub mod renewing;
 pub mod selection;
 mod site;
 #[cfg(test)]
-pub(crate) mod tests;
+mod tests;
 pub mod timeouts;
 pub(crate) mod upload;
 

@@ -7,6 +7,7 @@ mod http;
 mod openstack;
 mod process;
 pub mod proxy;
+pub mod scripted;
 mod signed;
 mod tools;
 
@@ -15,6 +16,7 @@ use std::net::{Ipv4Addr, SocketAddrV4};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use jiff::Timestamp;
 use tempfile::TempDir;
 
 pub use alibaba::AlibabaServer;
@@ -113,19 +115,7 @@ impl S3Server {
 
     /// Like [`Self::variables`], with another endpoint or secret.
     pub fn variables_for(&self, url: &str, secret: &str) -> Vec<(String, String)> {
-        let name = format!("credentials-{}-{secret}", url.replace(['/', ':'], "_"));
-        let fields = [
-            ("region", S3_REGION),
-            ("accessKeyID", S3_KEY),
-            ("secretAccessKey", secret),
-            ("endpoint", url),
-            ("s3ForcePathStyle", "true"),
-        ];
-        let directory = write_fields(self.dir.path(), &name, &fields);
-        vec![
-            ("AWS_APPLICATION_CREDENTIALS".to_owned(), directory),
-            ("STORAGE_CONTAINER".to_owned(), BUCKET.to_owned()),
-        ]
+        s3_variables(self.dir.path(), url, secret)
     }
 
     /// Writes credential files, and returns their directory.
@@ -171,6 +161,30 @@ pub fn free_address() -> SocketAddrV4 {
 }
 
 /// Writes one file per credential field, and returns the directory.
+/// Writes credentials for the S3 server at `url` into `root`, and returns the environment that selects them.
+pub fn s3_variables(root: &Path, url: &str, secret: &str) -> Vec<(String, String)> {
+    let name = format!("credentials-{}-{secret}", url.replace(['/', ':'], "_"));
+    let fields = [
+        ("region", S3_REGION),
+        ("accessKeyID", S3_KEY),
+        ("secretAccessKey", secret),
+        ("endpoint", url),
+        ("s3ForcePathStyle", "true"),
+    ];
+    let directory = write_fields(root, &name, &fields);
+    vec![
+        ("AWS_APPLICATION_CREDENTIALS".to_owned(), directory),
+        ("STORAGE_CONTAINER".to_owned(), BUCKET.to_owned()),
+    ]
+}
+
+/// Returns the body of an S3 request that locks an object.
+pub fn retention(until: Timestamp) -> String {
+    format!(
+        "<Retention><Mode>GOVERNANCE</Mode><RetainUntilDate>{until:.0}</RetainUntilDate></Retention>"
+    )
+}
+
 fn write_fields(root: &Path, name: &str, fields: &[(&str, &str)]) -> String {
     let directory = root.join(name);
     fs::create_dir_all(&directory).unwrap();

@@ -111,7 +111,6 @@ mod tests {
     use super::*;
     use crate::store::ErrorKind;
     use crate::store::local::Local;
-    use crate::tests::store::Failing;
 
     async fn put(store: &Digests, key: &str, pieces: Vec<Piece>) -> Result<u64, ErrorKind> {
         let (sender, received) = mpsc::channel(pieces.len().max(1));
@@ -125,19 +124,6 @@ mod tests {
 
     fn bytes(text: &'static str) -> Piece {
         Piece::Bytes(Bytes::from_static(text.as_bytes()))
-    }
-
-    #[tokio::test]
-    async fn access_probes_reach_the_inner_store() {
-        let root = tempfile::tempdir().unwrap();
-        let mut inner = Failing::new(Arc::new(Local::new(root.path().to_owned())));
-        let public = Access {
-            anybody_reads: Some(true),
-            sees_other_buckets: Some(false),
-        };
-        inner.access = Some(public);
-        let store = Digests::new(Arc::new(inner));
-        assert_eq!(store.access("p/a").await, Ok(public));
     }
 
     #[tokio::test]

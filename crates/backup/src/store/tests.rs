@@ -1,6 +1,6 @@
 //! Store conformance tests, run against a directory and a real S3 server.
 
-pub(crate) mod faults;
+mod faults;
 mod object_lock;
 mod providers;
 mod responses;

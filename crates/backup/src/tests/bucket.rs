@@ -1,11 +1,124 @@
-//! Snapshotter behavior under failures that only remote stores have.
+//! Snapshots and garbage collection under conditions that only remote stores have.
 
+use std::num::NonZeroUsize;
 use std::sync::atomic::AtomicBool;
 
-use super::*;
-use crate::store::tests::faults::behind;
-use test_support::stores::S3Server;
+use druid_common::clock;
 use test_support::stores::proxy::{Act, Proxy};
+use test_support::stores::scripted::{Scripted, error, request_lines, version, versions};
+use test_support::stores::{S3_SECRET, S3Server, retention, s3_variables};
+
+use super::*;
+use crate::collect::Collector;
+use crate::store::credentials::StoreRole;
+use crate::store::flags::{Provider, StoreFlags};
+use crate::store::location::Location;
+use crate::store::timeouts::Timeouts;
+use crate::upload::put_bytes;
+
+const OLD: &str = "p/v2/Full-00000000-00000010-1700000000.gz";
+const NEW: &str = "p/v2/Full-00000000-00000020-1700000100.gz";
+
+const KEEP_NEWEST: Policy = Policy {
+    fulls: FullSnapshotPolicy::LimitBased(NonZeroUsize::MIN),
+    deltas: SignedDuration::ZERO,
+    window: SignedDuration::ZERO,
+};
+
+/// Opens an S3 store with three attempts and a short backoff.
+fn open(variables: Vec<(String, String)>, deadline: Duration) -> Location {
+    let flags = StoreFlags {
+        provider: Some(Provider::S3),
+        prefix: "p".to_owned(),
+        ..StoreFlags::named(StoreRole::Main)
+    };
+    let timeouts = Timeouts {
+        deadline,
+        tries: 3,
+        backoff: Backoff::from_millis(10, 20),
+    };
+    flags
+        .open_with(&variables.into_iter().collect(), timeouts)
+        .unwrap()
+}
+
+#[tokio::test]
+async fn locked_objects_are_not_retried_in_every_run() {
+    let server = Scripted::start(|head, _| match head.split(' ').next() {
+        Some("DELETE") => error("403 Forbidden", "AccessDenied"),
+        Some("HEAD") => (
+            "200 OK",
+            "x-amz-object-lock-retain-until-date: 2999-01-08T00:00:00Z\r\n".to_owned(),
+            String::new(),
+        ),
+        _ => {
+            let parts = (1..=50).map(|it| version(&format!("{OLD}/{it:010}"), "a", 1));
+            versions(&[version(OLD, "a", 1), parts.collect()])
+        }
+    })
+    .await;
+    let credentials = tempfile::tempdir().unwrap();
+    let location = open(
+        s3_variables(credentials.path(), &server.url, S3_SECRET),
+        TIMEOUT,
+    );
+    let mut collector = Collector::new(KEEP_NEWEST, Parts::Copied);
+    for _ in 0..3 {
+        let round = collector
+            .run(&location, "2026-01-02T00:00:00Z".parse().unwrap())
+            .await
+            .unwrap();
+        assert_eq!((round.immutable, round.error), (50, None));
+    }
+    assert_eq!(request_lines(&server, "DELETE").len(), 1);
+}
+
+#[tokio::test]
+#[ignore = "tools: object store servers"]
+async fn garbage_collection_waits_for_the_lock_to_expire() {
+    let server = S3Server::start_locked();
+    let store = open(server.variables(), TIMEOUT).store;
+    put_bytes(&*store, OLD, "corrupt".into()).await.unwrap();
+    let intact = include_bytes!(
+        "../../../../druid/tests/data/store/v2/Full-00000000-00000101-1795355041.gz"
+    );
+    put_bytes(&*store, NEW, intact[..].into()).await.unwrap();
+    let round = async || {
+        let now = clock::now();
+        Collector::new(KEEP_NEWEST, Parts::Copied)
+            .run(&open(server.variables(), TIMEOUT), now)
+            .await
+            .unwrap()
+    };
+    let locked = round().await;
+    assert_eq!(
+        (locked.immutable, locked.deleted.len()),
+        (1, 0),
+        "{locked:?}"
+    );
+    assert_eq!((locked.failed.len(), &locked.error), (0, &None));
+
+    let until = clock::now() + SignedDuration::from_secs(2);
+    let bypass = [("x-amz-bypass-governance-retention", "true")];
+    server.ask("PUT", OLD, "retention=", &bypass, &retention(until));
+    tokio::time::sleep(Duration::from_secs(3)).await;
+    let free = round().await;
+    assert_eq!(
+        (free.immutable, free.deleted.values().sum::<u64>()),
+        (0, 1),
+        "{free:?}"
+    );
+    // The object is permanently deleted: another client that lists versions finds none.
+    let left = open(server.variables(), TIMEOUT)
+        .store
+        .list("p/")
+        .await
+        .unwrap();
+    assert_eq!(
+        left.iter().map(|it| it.key.as_str()).collect::<Vec<_>>(),
+        [NEW]
+    );
+}
 
 mod timing {
     use super::*;
@@ -23,7 +136,10 @@ mod timing {
             }
         })
         .await;
-        let location = behind(&proxy, &server, Duration::from_millis(200));
+        let location = open(
+            server.variables_for(&proxy.url(), S3_SECRET),
+            Duration::from_millis(200),
+        );
         let cluster = Cluster::start(&[Release::V3_5_27]);
         let etcd = Client::new(cluster.nodes[0].client_url.parse().unwrap(), None).unwrap();
         let root = tempfile::tempdir().unwrap();

@@ -8,6 +8,8 @@ use bytes::Bytes;
 use druid_backup_core::access::Access;
 use jiff::Timestamp;
 
+use crate::store::digests::Digests;
+use crate::store::local::Local;
 use crate::store::{Body, ErrorKind, Listed, Store, StoreError, StoreFuture};
 
 /// Fails the given number of writes and deletions. A negative number fails all of them.
@@ -125,4 +127,17 @@ fn unavailable(verb: &'static str, key: &str) -> StoreError {
             tries: 1,
         },
     }
+}
+
+#[tokio::test]
+async fn access_probes_reach_the_inner_store() {
+    let root = tempfile::tempdir().unwrap();
+    let mut inner = Failing::new(Arc::new(Local::new(root.path().to_owned())));
+    let public = Access {
+        anybody_reads: Some(true),
+        sees_other_buckets: Some(false),
+    };
+    inner.access = Some(public);
+    let store = Digests::new(Arc::new(inner));
+    assert_eq!(store.access("p/a").await, Ok(public));
 }

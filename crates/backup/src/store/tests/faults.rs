@@ -19,7 +19,7 @@ use test_support::stores::proxy::{Act, Proxy};
 use test_support::stores::{S3_SECRET, S3Server};
 
 /// Opens a store behind the proxy, with three attempts and a short backoff.
-pub(crate) fn behind(proxy: &Proxy, server: &S3Server, deadline: Duration) -> Location {
+fn behind(proxy: &Proxy, server: &S3Server, deadline: Duration) -> Location {
     let env = server
         .variables_for(&proxy.url(), S3_SECRET)
         .into_iter()

@@ -1,17 +1,11 @@
 //! Versioning and object lock on a real S3 server.
 
-use std::num::NonZeroUsize;
-use std::time::Duration;
-
-use druid_backup_core::leftovers::Parts;
-use druid_backup_core::retention::{FullSnapshotPolicy, Policy};
 use druid_common::clock;
-use jiff::{SignedDuration, Timestamp, Unit};
+use jiff::{SignedDuration, Unit};
 
 use super::{body, noise, s3};
-use crate::collect::Collector;
 use crate::store::{ErrorKind, Store};
-use test_support::stores::S3Server;
+use test_support::stores::{S3Server, retention};
 
 const OLD: &str = "p/v2/Full-00000000-00000010-1700000000.gz";
 const NEW: &str = "p/v2/Full-00000000-00000020-1700000100.gz";
@@ -21,12 +15,6 @@ async fn put(store: &dyn Store, key: &str, seed: u64) {
         .put(key, body(&noise(1000, seed), true))
         .await
         .unwrap();
-}
-
-fn retention(until: Timestamp) -> String {
-    format!(
-        "<Retention><Mode>GOVERNANCE</Mode><RetainUntilDate>{until:.0}</RetainUntilDate></Retention>"
-    )
 }
 
 #[tokio::test]
@@ -69,54 +57,4 @@ async fn locked_object_is_read_in_its_original_version() {
         let error = store.delete(key).await.unwrap_err();
         assert!(matches!(error.kind, ErrorKind::Immutable(_)), "{error}");
     }
-}
-
-#[tokio::test]
-#[ignore = "tools: object store servers"]
-async fn garbage_collection_waits_for_the_lock_to_expire() {
-    let server = S3Server::start_locked();
-    let store = s3(&server, "p").store;
-    put(&*store, OLD, 1).await;
-    let intact = include_bytes!(
-        "../../../../../druid/tests/data/store/v2/Full-00000000-00000101-1795355041.gz"
-    );
-    crate::upload::put_bytes(&*store, NEW, intact[..].into())
-        .await
-        .unwrap();
-    let policy = Policy {
-        fulls: FullSnapshotPolicy::LimitBased(NonZeroUsize::MIN),
-        deltas: SignedDuration::ZERO,
-        window: SignedDuration::ZERO,
-    };
-    let round = async || {
-        let now = clock::now();
-        Collector::new(policy, Parts::Copied)
-            .run(&s3(&server, "p"), now)
-            .await
-            .unwrap()
-    };
-    let locked = round().await;
-    assert_eq!(
-        (locked.immutable, locked.deleted.len()),
-        (1, 0),
-        "{locked:?}"
-    );
-    assert_eq!((locked.failed.len(), &locked.error), (0, &None));
-
-    let until = clock::now() + SignedDuration::from_secs(2);
-    let bypass = [("x-amz-bypass-governance-retention", "true")];
-    server.ask("PUT", OLD, "retention=", &bypass, &retention(until));
-    tokio::time::sleep(Duration::from_secs(3)).await;
-    let free = round().await;
-    assert_eq!(
-        (free.immutable, free.deleted.values().sum::<u64>()),
-        (0, 1),
-        "{free:?}"
-    );
-    // The object is permanently deleted: another client that lists versions finds none.
-    let left = s3(&server, "p").store.list("p/").await.unwrap();
-    assert_eq!(
-        left.iter().map(|it| it.key.as_str()).collect::<Vec<_>>(),
-        [NEW]
-    );
 }

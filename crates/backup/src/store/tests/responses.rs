@@ -3,13 +3,10 @@
 mod logins;
 mod policies;
 
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use druid_backup_core::access::Access;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::{TcpListener, TcpStream};
-use tokio::task::JoinHandle;
+use test_support::stores::scripted::{Reply, Scripted, error, ok, version};
 
 use super::{body, flags, noise};
 use crate::store::ErrorKind;
@@ -19,36 +16,20 @@ use crate::store::location::{Location, OpenError};
 use crate::store::timeouts::Timeouts;
 use druid_util::backoff::Backoff;
 
-/// A response: status, additional headers and body.
-type Reply = (&'static str, String, String);
-
-/// A mock server and the requests that it received.
-struct Scripted {
-    url: String,
-    asked: Arc<Mutex<Vec<String>>>,
-    task: JoinHandle<()>,
+/// Opens stores on a mock server.
+trait OpenStore {
+    /// Opens a store with the given credential files.
+    fn location(&self, provider: Provider, variable: &str, files: &[(&str, &str)]) -> Location;
+    fn open(
+        &self,
+        flags: StoreFlags,
+        variable: &str,
+        files: &[(&str, &str)],
+    ) -> Result<Location, OpenError>;
+    fn s3(&self) -> Location;
 }
 
-impl Scripted {
-    async fn start(answer: impl Fn(&str, usize) -> Reply + Send + Sync + 'static) -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let url = format!("http://{}", listener.local_addr().unwrap());
-        let asked = Arc::new(Mutex::new(Vec::new()));
-        let log = Arc::clone(&asked);
-        let task = tokio::spawn(async move {
-            while let Ok((client, _)) = listener.accept().await {
-                // Ignore client disconnects. The tests check the recorded requests.
-                let _ = serve(client, &answer, &log).await;
-            }
-        });
-        Self { url, asked, task }
-    }
-
-    fn asked(&self) -> Vec<String> {
-        self.asked.lock().unwrap().clone()
-    }
-
-    /// Opens a store on this server with the given credential files.
+impl OpenStore for Scripted {
     fn location(&self, provider: Provider, variable: &str, files: &[(&str, &str)]) -> Location {
         self.open(flags(provider, "p"), variable, files).unwrap()
     }
@@ -94,72 +75,6 @@ impl Scripted {
     }
 }
 
-impl Drop for Scripted {
-    fn drop(&mut self) {
-        self.task.abort();
-    }
-}
-
-/// Serves one request and closes the connection.
-async fn serve(
-    mut client: TcpStream,
-    answer: impl Fn(&str, usize) -> Reply,
-    log: &Mutex<Vec<String>>,
-) -> std::io::Result<()> {
-    let mut head = Vec::new();
-    while !head.ends_with(b"\r\n\r\n") {
-        head.push(client.read_u8().await?);
-    }
-    let head = String::from_utf8_lossy(&head).into_owned();
-    let length = head.lines().filter_map(|it| it.split_once(": "));
-    let mut length = length.filter(|(name, _)| name.eq_ignore_ascii_case("content-length"));
-    let length = length.next_back().map_or(0, |(_, it)| it.parse().unwrap());
-    let mut content = vec![0; length];
-    client.read_exact(&mut content).await?;
-    let before = {
-        let mut log = log.lock().unwrap();
-        log.push(head.clone() + &String::from_utf8_lossy(&content));
-        log.len() - 1
-    };
-    let (status, headers, body) = broken_rule(&head).map_or_else(
-        || answer(&head, before),
-        |rule| error("400 Bad Request", rule),
-    );
-    let length = body.len();
-    let body = if head.starts_with("HEAD") { "" } else { &body };
-    let answer = format!(
-        "HTTP/1.1 {status}\r\nconnection: close\r\ncontent-length: {length}\r\n{headers}\r\n{body}"
-    );
-    client.write_all(answer.as_bytes()).await?;
-    client.shutdown().await
-}
-
-/// Returns the documented rule that a request breaks. The emulators do not enforce these rules.
-fn broken_rule(head: &str) -> Option<&'static str> {
-    let has = |text| head.contains(text);
-    if head.starts_with('P') && !has("content-length: ") {
-        Some("MissingContentLength")
-    } else if has("uploadId=") && has("x-amz-server-side-encryption: ") {
-        Some("InvalidArgument")
-    } else if head.starts_with("PUT")
-        && has("x-amz-date: ")
-        && !has("content-md5: ")
-        && !has("x-amz-checksum-crc32c: ")
-    {
-        Some("InvalidRequest")
-    } else {
-        None
-    }
-}
-
-fn error(status: &'static str, code: &str) -> Reply {
-    (
-        status,
-        String::new(),
-        format!("<Error><Code>{code}</Code></Error>"),
-    )
-}
-
 /// Accepts any request of an upload.
 fn uploaded() -> Reply {
     (
@@ -167,10 +82,6 @@ fn uploaded() -> Reply {
         "etag: e\r\n".to_owned(),
         "<UploadId>u</UploadId><CompleteMultipartUploadResult/>".to_owned(),
     )
-}
-
-fn ok(body: &str) -> Reply {
-    ("200 OK", String::new(), body.to_owned())
 }
 
 #[tokio::test]
@@ -294,13 +205,6 @@ const TAG: &str = "<TagSet><Tag><Key>a</Key><Value>true</Value></Tag>\
     <Tag><Key>x-etcd-snapshot-exclude</Key><Value>true</Value></Tag></TagSet>";
 
 /// Renders the listing entry of an object version.
-fn version(key: &str, id: &str, day: u8) -> String {
-    format!(
-        "<Version><Key>{key}</Key><VersionId>{id}</VersionId><IsLatest>{}</IsLatest>\
-         <LastModified>2026-01-0{day}T00:00:00.000Z</LastModified><Size>5</Size></Version>",
-        id == "forged"
-    )
-}
 
 #[tokio::test]
 async fn known_versions_are_used_when_version_listing_is_denied() {

@@ -1,5 +1,7 @@
 //! Token services: their addresses, their refusals, and the caching and expiry of their tokens.
 
+use std::sync::Arc;
+
 use aws_lc_rs::encoding::AsDer as _;
 use aws_lc_rs::rsa::{KeyPair, KeySize};
 use base64::Engine as _;

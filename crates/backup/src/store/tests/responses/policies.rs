@@ -1,32 +1,11 @@
 //! Buckets with versioning, locks, archive classes and rate limits.
 
-use std::num::NonZeroUsize;
-
-use druid_backup_core::leftovers::Parts;
-use druid_backup_core::retention::{FullSnapshotPolicy, Policy};
-use jiff::SignedDuration;
+use test_support::stores::scripted::{request_lines, versions};
 
 use super::*;
-use crate::collect::Collector;
-
-fn versions(entries: &[String]) -> Reply {
-    ok(&format!(
-        "<ListVersionsResult>{}</ListVersionsResult>",
-        entries.concat()
-    ))
-}
 
 fn marker(key: &str) -> String {
     version(key, "marker", 3).replace("Version>", "DeleteMarker>")
-}
-
-fn request_lines(server: &Scripted, method: &str) -> Vec<String> {
-    let all = server
-        .asked()
-        .into_iter()
-        .filter(|it| it.starts_with(method));
-    all.map(|it| it.split(' ').nth(1).unwrap().to_owned())
-        .collect()
 }
 
 #[tokio::test]
@@ -114,37 +93,6 @@ async fn a_snapshot_with_unreadable_tags_is_neither_restored_nor_silently_skippe
             expected
         );
     }
-}
-
-#[tokio::test]
-async fn locked_objects_are_not_retried_in_every_run() {
-    let server = Scripted::start(|head, _| match head.split(' ').next() {
-        Some("DELETE") => error("403 Forbidden", "AccessDenied"),
-        Some("HEAD") => (
-            "200 OK",
-            "x-amz-object-lock-retain-until-date: 2999-01-08T00:00:00Z\r\n".to_owned(),
-            String::new(),
-        ),
-        _ => {
-            let parts = (1..=50).map(|it| version(&format!("{KEY}/{it:010}"), "a", 1));
-            versions(&[version(KEY, "a", 1), parts.collect()])
-        }
-    })
-    .await;
-    let policy = Policy {
-        fulls: FullSnapshotPolicy::LimitBased(NonZeroUsize::MIN),
-        deltas: SignedDuration::ZERO,
-        window: SignedDuration::ZERO,
-    };
-    let (mut collector, location) = (Collector::new(policy, Parts::Copied), server.s3());
-    for _ in 0..3 {
-        let round = collector
-            .run(&location, "2026-01-02T00:00:00Z".parse().unwrap())
-            .await
-            .unwrap();
-        assert_eq!((round.immutable, round.error), (50, None));
-    }
-    assert_eq!(request_lines(&server, "DELETE").len(), 1);
 }
 
 #[tokio::test]
