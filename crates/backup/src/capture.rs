@@ -14,12 +14,12 @@ use druid_backup_core::origin::Origin;
 use druid_backup_core::snapshotter::{Spool as Spooled, WatchEnd};
 use druid_etcd::{Client, Event as Change, Kind, Watch};
 use druid_etcd_format::Revision;
+use druid_store::codec::Packing;
 use jiff::Timestamp;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use super::codec::Packing;
 use history::{fingerprint, of_etcd, origin_of};
 use leases::Leases;
 pub(crate) use spool::SealedFile;

@@ -8,14 +8,14 @@ use druid_backup_core::listing::{Listing, Object};
 use druid_backup_core::locks::Locks;
 use druid_backup_core::names::{Key, Kind};
 use druid_backup_core::retention::{self, Clocks, Policy};
+use druid_store::encrypted::{check_header, lacks_key};
+use druid_store::location::Location;
+use druid_store::{ErrorKind, Listed, Store, StoreError};
 use jiff::Timestamp;
 use tokio::time::Instant;
 
 use crate::restore::copy_object::is_whole;
 use crate::restore::read::ReadError;
-use crate::store::encrypted::{check_header, lacks_key};
-use crate::store::location::Location;
-use crate::store::{ErrorKind, Listed, Store, StoreError};
 
 /// The `kind` label of `etcdbr_snapshot_gc_total`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -14,16 +14,16 @@ use druid_etcd::{Client, Error as EtcdError, Snapshot};
 use druid_etcd_format::Revision;
 use druid_etcd_format::snapshot_file::{SnapshotDamage, Trailer};
 use druid_sidecar_core::metrics::Failure;
+use druid_store::codec::{Packer, Packing};
+use druid_store::encrypted::upload_name;
+use druid_store::upload::Sink;
+use druid_store::{Store, StoreError};
 use druid_upgrade::etcd::size::read_allowance;
 use thiserror::Error;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout_at};
 
-use super::codec::{Packer, Packing};
 use super::meter::{Channel, Meter};
-use crate::store::encrypted::upload_name;
-use crate::store::upload::Sink;
-use crate::store::{Store, StoreError};
 
 #[derive(Clone, Debug)]
 pub struct Request {

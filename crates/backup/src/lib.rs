@@ -1,8 +1,8 @@
-//! Backup I/O: [`snapshots`] writes snapshots of a running etcd to a [`store`], and [`restore`] builds a database from
+//! Backup I/O: [`snapshots`] writes snapshots of a running etcd to a store, and [`restore`] builds a database from
 //! them. The decisions are in [`druid_backup_core`].
 //!
 //! The entry points are `commands` for the command line, and `snapshots`, `restore` and `collect` (garbage collection)
-//! for the sidecar. Start reading at `store`, which all of them use. The feature `full` adds the remote stores.
+//! for the sidecar. All of them use [`druid_store`]. The feature `full` adds the commands and the restore tests.
 #![cfg_attr(
     not(feature = "full"),
     allow(
@@ -14,20 +14,16 @@
 )]
 
 pub(crate) mod capture;
-pub mod codec;
 pub mod collect;
 #[cfg(feature = "full")]
 pub mod commands;
-pub mod encryption;
 pub mod full;
 pub mod meter;
 pub mod restore;
 #[cfg(feature = "full")]
 pub mod snapshot_args;
 pub mod snapshots;
-pub mod store;
 pub mod timelines;
-pub mod upload;
 
 #[cfg(test)]
 pub(crate) mod tests;

@@ -12,15 +12,15 @@ use druid_backup_core::names::Prefix;
 use druid_backup_core::retention::{self, FullSnapshotPolicy};
 use druid_backup_core::snapshotter::Config;
 use druid_common::schedule::{CronSchedule, ScheduleError};
+use druid_store::codec::Packing;
+use druid_store::flags::Provider;
 use druid_util::backoff::Backoff;
 use druid_util::duration::GoDuration;
 use druid_util::quantity::{SizeError, bytes};
 use jiff::{SignedDuration, Timestamp};
 use thiserror::Error;
 
-use crate::codec::Packing;
 use crate::snapshots::SnapshotterOptions;
-use crate::store::flags::Provider;
 
 /// Snapshot and retention settings.
 #[derive(Clone, Debug, clap::Args)]

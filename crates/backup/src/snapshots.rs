@@ -18,17 +18,17 @@ use druid_backup_core::timeline::Standing;
 use druid_common::schedule::CronSchedule;
 use druid_etcd_format::Revision;
 use druid_sidecar_core::metrics::Failure;
+use druid_store::codec::Packing;
+use druid_store::location::Location;
+use druid_store::{Listed, Store, StoreError};
 use jiff::Timestamp;
 use tokio::sync::{broadcast, mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 
 use super::capture::Etcd;
-use super::codec::Packing;
 use super::collect::Round;
 use super::full::Request;
-use super::store::location::Location;
 use crate::meter::Channel;
-use crate::store::{Listed, Store, StoreError};
 use driver::Driver;
 pub(crate) use once::{OnceError, full_once};
 

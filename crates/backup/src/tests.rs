@@ -23,18 +23,18 @@ use druid_common::schedule::CronSchedule;
 use druid_etcd::{Client, Keys, Login};
 use druid_etcd_format::Revision;
 use druid_etcd_format::snapshot_file;
+use druid_store::Store;
+use druid_store::codec::{Limit, Packing, unpack};
+use druid_store::local::Local;
 use druid_util::backoff::Backoff;
 use jiff::SignedDuration;
 use tempfile::TempDir;
+use test_support::etcd::{Cluster, Release};
 use tokio::task::JoinHandle;
 
 use super::capture::Etcd;
-use super::codec::{Limit, Packing, unpack};
 use super::snapshots::{Leadership, SnapshotterHandle, SnapshotterOptions, start};
-use crate::store::Store;
-use crate::store::local::Local;
 use store::Failing;
-use test_support::etcd::{Cluster, Release};
 
 const D: Duration = Duration::from_secs(10);
 const TIMEOUT: Duration = Duration::from_secs(30);

@@ -5,10 +5,9 @@ use std::hash::{BuildHasher as _, RandomState};
 use druid_backup_core::origin::Origin;
 use druid_backup_core::timeline::{Author, Timeline};
 use druid_etcd_format::data_dir::ClusterId;
-
-use super::store::StoreError;
-use super::store::location::Location;
-use super::upload::put_bytes;
+use druid_store::StoreError;
+use druid_store::location::Location;
+use druid_store::put::put_bytes;
 
 pub fn author(cluster: ClusterId, writer: Option<String>, origin: Option<Origin>) -> Author {
     let random = RandomState::new().hash_one(cluster) >> u32::BITS;

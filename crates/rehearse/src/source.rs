@@ -3,15 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use druid_backup::encryption::EncryptionArgs;
-use druid_backup::store::StoreError;
-use druid_backup::store::credentials::StoreRole;
-use druid_backup::store::flags::StoreFlags;
-use druid_backup::store::selection::{self, StoreSelectionError};
 use druid_backup_core::auth::AuthState;
 use druid_backup_core::restorable::{BaseChoice, Loss};
 use druid_etcd::observe::PROBE_KEY;
 use druid_etcd::{self as etcd, Client, Keys, Range, RangeOptions};
+use druid_store::StoreError;
+use druid_store::credentials::StoreRole;
+use druid_store::encryption::EncryptionArgs;
+use druid_store::flags::StoreFlags;
+use druid_store::selection::{self, StoreSelectionError};
 use druid_upgrade::etcd::member::MemberName;
 use druid_upgrade::etcd::version::Version;
 use druid_upgrade::problem::{Diagnostic as _, Problem};

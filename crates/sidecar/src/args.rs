@@ -4,10 +4,10 @@
 use std::path::PathBuf;
 
 use clap::ArgAction::Set;
-use druid_backup::encryption::EncryptionArgs;
 use druid_backup::snapshot_args::SnapshotArgs;
-use druid_backup::store::flags::{SecondaryStoreArgs, StoreArgs};
 use druid_sidecar_core::argv::Ignored;
+use druid_store::encryption::EncryptionArgs;
+use druid_store::flags::{SecondaryStoreArgs, StoreArgs};
 use druid_util::duration::GoDuration;
 
 use super::auth::AuthArgs;

@@ -2,7 +2,6 @@
 
 use druid_backup::restore::fork::ForkLimits;
 use druid_backup::restore::read::{self, ReadError};
-use druid_backup::store::location::Location;
 use druid_backup_core::history::History;
 use druid_backup_core::listing::{Listing, Object};
 use druid_backup_core::restorable::coverage_by_name;
@@ -11,6 +10,7 @@ use druid_etcd_format::Revision;
 use druid_sidecar_core::backup_report::RestoreReport;
 use druid_sidecar_core::continuity::{self, LocalHistory};
 use druid_sidecar_core::initialize::Store;
+use druid_store::location::Location;
 use tokio::runtime::Handle;
 
 use super::bootstrap::Bootstrap;

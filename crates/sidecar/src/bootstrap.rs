@@ -3,19 +3,19 @@
 
 use std::path::{Path, PathBuf};
 
-use druid_backup::encryption::EncryptionArgs;
 use druid_backup::restore::fork::{ForkError, ForkLimits};
-use druid_backup::store::credentials::Env;
-use druid_backup::store::flags::{SourceStoreArgs, StoreFlags};
-use druid_backup::store::input::Input;
-use druid_backup::store::location::{Location, OpenError};
-use druid_backup::store::selection::StoreSelectionError;
 use druid_backup_core::listing::Listing;
 use druid_backup_core::point;
 use druid_backup_core::timeline::{Reason, SelectError, TimelineSelector};
 use druid_common::files::volume::VolumeSpace;
 use druid_etcd_format::Revision;
 use druid_sidecar_core::backup_report::RestoreReport;
+use druid_store::credentials::Env;
+use druid_store::encryption::EncryptionArgs;
+use druid_store::flags::{SourceStoreArgs, StoreFlags};
+use druid_store::input::Input;
+use druid_store::location::{Location, OpenError};
+use druid_store::selection::StoreSelectionError;
 use druid_upgrade::etcd::version::Minor;
 use jiff::Timestamp;
 use thiserror::Error;

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use druid_backup::store::timeouts::Timeouts;
 use druid_backup_core::timeline::TimelineId;
 use druid_common::clock;
 use druid_etcd_format::Revision;
@@ -13,6 +12,7 @@ use druid_sidecar_core::initialize::LeaseInstruction;
 use druid_sidecar_core::lease::{self, LeaseState, RunHistory};
 use druid_sidecar_core::recovery::Report;
 use druid_sidecar_core::shared::Sharing;
+use druid_store::timeouts::Timeouts;
 use druid_upgrade::etcd::member::MemberName;
 use jiff::Timestamp;
 use tokio::sync::watch;

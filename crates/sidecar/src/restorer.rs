@@ -11,13 +11,13 @@ use druid_backup::meter::{Channel, Meter};
 use druid_backup::restore::fork::{self, Fork, ForkError};
 use druid_backup::restore::progress::{Observer, Progress};
 use druid_backup::restore::source::RestoreSource;
-use druid_backup::store::location::Location;
 use druid_backup_core::listing::Listing;
 use druid_backup_core::restorable::{BaseChoice, Loss};
 use druid_common::clock;
 use druid_etcd::data_dir::DataDir;
 use druid_etcd_format::data_dir::{Identity, IdentityError, InitialCluster};
 use druid_sidecar_core::backup_report::RestoreReport;
+use druid_store::location::Location;
 use thiserror::Error;
 use tokio::runtime::Handle;
 

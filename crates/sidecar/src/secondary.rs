@@ -5,11 +5,11 @@ use std::time::Duration;
 use druid_backup::collect::Collector;
 use druid_backup::commands::copy;
 use druid_backup::meter::Channel;
-use druid_backup::store::location::{Location, OpenError};
 use druid_backup_core::copying::Limits;
 use druid_backup_core::names::Key;
 use druid_common::clock;
 use druid_sidecar_core::maintenance::CopyReport;
+use druid_store::location::{Location, OpenError};
 use druid_util::lines::excerpt;
 use tokio::sync::watch;
 
@@ -155,10 +155,10 @@ mod tests {
     use std::path::Path;
     use std::sync::Arc;
 
-    use druid_backup::store::local::Local;
     use druid_backup_core::leftovers::Parts;
     use druid_backup_core::names::Prefix;
     use druid_backup_core::retention::{FullSnapshotPolicy, Policy};
+    use druid_store::local::Local;
     use jiff::SignedDuration;
 
     use super::*;

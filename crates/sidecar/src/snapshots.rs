@@ -4,7 +4,6 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use druid_backup::snapshots::{Leadership as Led, Leases, SnapshotterHandle};
-use druid_backup::store::digests::Digests;
 use druid_backup_core::listing::Object;
 use druid_backup_core::names::Layout;
 use druid_backup_core::names::Prefix;
@@ -14,6 +13,7 @@ use druid_backup_core::timeline::{Standing, TimelineId};
 use druid_common::clock;
 use druid_etcd_format::Revision;
 use druid_sidecar_core::snapshot::{self, describe, place};
+use druid_store::digests::Digests;
 use druid_util::lines::{MAX_ERROR_CHARS, excerpt};
 use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value, json};

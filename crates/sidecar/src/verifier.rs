@@ -9,7 +9,6 @@ use druid_backup::restore::progress::BesideEtcd;
 use druid_backup::restore::read;
 use druid_backup::restore::source::RestoreSource;
 use druid_backup::restore::verification::RestoreTest;
-use druid_backup::store::location::Location;
 use druid_backup_core::auth::{AuthLoss, UserNames};
 use druid_backup_core::listing::{Listing, Object};
 use druid_backup_core::names::Kind;
@@ -24,6 +23,7 @@ use druid_etcd_format::Revision;
 use druid_etcd_format::data_dir::ClusterId;
 use druid_sidecar_core::recovery::lineage::own_timeline;
 use druid_sidecar_core::recovery::test_restore::{PARTIAL, RestoreTarget};
+use druid_store::location::Location;
 use serde_json::{Value, json};
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
@@ -271,9 +271,9 @@ mod tests {
     use std::process::Command;
 
     use bytes::Bytes;
-    use druid_backup::store::local::Local;
-    use druid_backup::store::{Body, Listed, Store, StoreFuture};
     use druid_backup_core::names::Prefix;
+    use druid_store::local::Local;
+    use druid_store::{Body, Listed, Store, StoreFuture};
 
     use super::*;
 

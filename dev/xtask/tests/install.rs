@@ -10,7 +10,7 @@ use xtask::command::cargo;
 use xtask::root;
 
 /// The packages of the binary, in dependency order.
-const PACKAGES: [&str; 17] = [
+const PACKAGES: [&str; 18] = [
     "druid-util",
     "druid-upgrade",
     "druid-etcd-format",
@@ -21,6 +21,7 @@ const PACKAGES: [&str; 17] = [
     "druid-objects",
     "druid-common",
     "druid-etcd",
+    "druid-store",
     "druid-backup",
     "druid-sidecar",
     "druid-upgrade-engine",

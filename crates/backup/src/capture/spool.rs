@@ -11,11 +11,11 @@ use druid_backup_core::history::Fingerprint;
 use druid_backup_core::snapshotter::Spool as Spooled;
 use druid_etcd::Event as Seen;
 use druid_etcd_format::Revision;
+use druid_store::codec::{Packer, Packing};
 use jiff::Timestamp;
 use thiserror::Error;
 
 use super::leases::Leases;
-use crate::codec::{Packer, Packing};
 
 /// A delta, ready to upload.
 #[derive(Clone, Debug)]

@@ -4,12 +4,12 @@ mod checks;
 
 use std::process::ExitCode;
 
+use druid_store::credentials::Env;
+use druid_store::selection::{StoreSelection, StoreSelectionError};
 use tokio::signal::ctrl_c;
 
 use self::checks::{Check, Scratch};
 use super::output::{self, Format};
-use crate::store::credentials::Env;
-use crate::store::selection::{StoreSelection, StoreSelectionError};
 
 const COMMAND: &str = "check-store";
 

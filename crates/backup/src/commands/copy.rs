@@ -8,24 +8,23 @@ use std::time::Duration;
 
 use druid_backup_core::copying::{self, DestinationInUse, Limits, OwnTimeline, StaleSnapshots};
 use druid_backup_core::listing::Listing;
+use druid_store::StoreError;
+use druid_store::credentials::Env;
+use druid_store::encryption::EncryptionArgs;
+use druid_store::flags::{SourceStoreArgs, StoreArgs};
+use druid_store::location::{Location, OpenError};
+use druid_store::selection::{self, StoreSelectionError};
 use druid_util::duration::GoDuration;
 use jiff::SignedDuration;
 use thiserror::Error;
 use tokio::time::Instant;
 
-pub use summary::{CopySummary, FailedCopy};
-pub use transfer::between;
-
 use super::output::{self, Format};
-use crate::encryption::EncryptionArgs;
 use crate::meter::Channel;
 use crate::restore::copy_object::CopyObjectError;
 use crate::restore::read::ReadError;
-use crate::store::StoreError;
-use crate::store::credentials::Env;
-use crate::store::flags::{SourceStoreArgs, StoreArgs};
-use crate::store::location::{Location, OpenError};
-use crate::store::selection::{self, StoreSelectionError};
+pub use summary::{CopySummary, FailedCopy};
+pub use transfer::between;
 
 /// Copy snapshots from one backup store to another.
 ///

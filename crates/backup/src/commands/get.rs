@@ -11,11 +11,11 @@ use druid_backup_core::changes::{Escaped, unescape};
 use druid_backup_core::point::Point;
 use druid_common::output::Stdout;
 use druid_etcd_format::Revision;
+use druid_store::selection::StoreSelectionError;
 use serde::Serialize;
 
 use super::key_reader::{EXIT_NOT_FOUND, KeyReadError, KeyReader, KeyReaderArgs, not_found};
 use super::output::{self, Format};
-use crate::store::selection::StoreSelectionError;
 
 /// Print the value that a key has in a backup, at the latest or an earlier revision.
 ///

@@ -13,6 +13,7 @@ use druid_backup_core::timeline::{SelectError, TimelineSelector};
 use druid_common::clock;
 use druid_common::output::Stdout;
 use druid_common::text::time;
+use druid_store::selection::{StoreSelection, StoreSelectionError};
 use jiff::Timestamp;
 use thiserror::Error;
 use tokio::runtime::Handle;
@@ -20,7 +21,6 @@ use tokio::runtime::Handle;
 use super::output::{self, Format};
 use crate::restore::read::ReadError;
 use crate::restore::survey::SurveyError;
-use crate::store::selection::{StoreSelection, StoreSelectionError};
 use print::Printer;
 
 /// List the key changes in a backup store, to find the revision to restore to.

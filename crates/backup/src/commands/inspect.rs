@@ -8,12 +8,12 @@ use druid_backup_core::inventory::{self, Inventory, Read};
 use druid_backup_core::restorable::ReadSoFar;
 use druid_backup_core::timeline::TimelineSelector;
 use druid_common::clock;
+use druid_store::input::Input;
+use druid_store::selection::StoreSelection;
 use serde::Serialize;
 
 use super::output::{self, Format};
 use super::table;
-use crate::store::input::Input;
-use crate::store::selection::StoreSelection;
 
 /// List the snapshots, timelines and restorable ranges of a backup store.
 ///

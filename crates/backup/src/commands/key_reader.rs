@@ -7,6 +7,8 @@ use druid_backup_core::point::{Point, Target};
 use druid_backup_core::restorable::{BaseChoice, Loss, Refusal};
 use druid_backup_core::timeline::SelectError;
 use druid_etcd_format::Revision;
+use druid_store::input::Input;
+use druid_store::selection::{StoreSelection, StoreSelectionError};
 use thiserror::Error;
 use tokio::runtime::Handle;
 
@@ -15,8 +17,6 @@ use super::restore::target::TargetArgs;
 use crate::restore::database::RestoreError;
 use crate::restore::keyspace::Keyspace;
 use crate::restore::source::RestoreSource;
-use crate::store::input::Input;
-use crate::store::selection::{StoreSelection, StoreSelectionError};
 
 /// Exit code for a key or an object that does not exist at the target.
 pub(super) const EXIT_NOT_FOUND: u8 = 3;

@@ -1,15 +1,16 @@
 //! Keeps the recipients of an encrypted store when a command adds a single snapshot to it.
 
+use druid_store::StoreError;
+use druid_store::encrypted::{check_header, recipients};
+use druid_store::location::Location;
+
 use super::output;
-use crate::store::StoreError;
-use crate::store::encrypted::{check_header, recipients};
-use crate::store::location::Location;
 
 /// Returns a store that also encrypts to the recipients of the newest snapshot, unless the user has listed the recipients.
 /// Only an authentic snapshot counts, or anyone who can write to the store could add a key.
 pub async fn keep_recipients(command: &str, location: Location) -> Result<Location, StoreError> {
     let store = location.store.as_ref();
-    let Some(keys) = store.keys().filter(|it| it.recipients.is_empty()) else {
+    let Some(keys) = store.keys().filter(|it| !it.has_recipients()) else {
         return Ok(location);
     };
     let (listing, _) = location.complete_listing().await?;
@@ -28,7 +29,7 @@ pub async fn keep_recipients(command: &str, location: Location) -> Result<Locati
         let keyring = keys.current().map_err(refused)?;
         others.retain(|it| !keyring.has_any(std::slice::from_ref(it)));
         if let Ok(header) = check_header(store, &newest.key).await?
-            && !keys.allows_unauthenticated
+            && !keys.allows_unauthenticated()
         {
             others.retain(|it| !header.writers.contains(it));
             for recipient in &others {

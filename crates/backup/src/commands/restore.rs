@@ -14,6 +14,8 @@ use druid_common::{clock, exit};
 use druid_etcd::data_dir::destination::DestinationError;
 use druid_etcd::data_dir::{DataDir, DataDirError};
 use druid_etcd_format::data_dir::{IdentityError, InitialCluster};
+use druid_store::input::{Input, Preparation};
+use druid_store::selection::StoreSelectionError;
 use druid_upgrade::etcd::member::MemberName;
 use thiserror::Error;
 use tokio::runtime::Handle;
@@ -26,8 +28,6 @@ use crate::meter::{Channel, Meter};
 use crate::restore::data_dir::{RestoreOptions, restore};
 use crate::restore::progress::Observer;
 use crate::restore::source::RestoreSource;
-use crate::store::input::{Input, Preparation};
-use crate::store::selection::StoreSelectionError;
 
 #[derive(Debug, Error)]
 enum Error {

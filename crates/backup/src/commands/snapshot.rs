@@ -16,15 +16,15 @@ use druid_backup_core::snapshotter::Denial;
 use druid_common::clock;
 use druid_etcd::etcdctl::{self, LoginArgs, SettingsError};
 use druid_etcd::{Client, Endpoint, Tls, TlsError};
+use druid_store::credentials::Env;
+use druid_store::location::Location;
+use druid_store::selection::{StoreSelection, StoreSelectionError};
 use thiserror::Error;
 use tokio::task::JoinHandle;
 
 use super::output::{self, Format};
 use crate::snapshot_args::{SnapshotArgs, SnapshotArgsError};
 use crate::snapshots::{OnceError, SnapshotterHandle, SnapshotterOptions};
-use crate::store::credentials::Env;
-use crate::store::location::Location;
-use crate::store::selection::{StoreSelection, StoreSelectionError};
 use mode::{Mode, Specified};
 
 const DEFAULT_ENDPOINT: &str = "http://127.0.0.1:2379";
@@ -96,9 +96,9 @@ enum Error {
     #[error(transparent)]
     At(#[from] StoreSelectionError),
     #[error(transparent)]
-    Key(#[from] crate::encryption::KeyError),
+    Key(#[from] druid_store::encryption::KeyError),
     #[error(transparent)]
-    Store(#[from] crate::store::StoreError),
+    Store(#[from] druid_store::StoreError),
     #[error(transparent)]
     Tls(#[from] TlsError),
     #[error(transparent)]

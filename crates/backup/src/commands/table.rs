@@ -5,10 +5,9 @@ mod timelines;
 use comfy_table::{CellAlignment, Table, presets};
 use druid_backup_core::inventory::{Inventory, Restore, Snapshot, SnapshotKind, State};
 use druid_common::units;
+use druid_store::input::Naming;
 use druid_util::lines::{Line, Lines};
 use jiff::{SignedDuration, Timestamp};
-
-use crate::store::input::Naming;
 
 /// Renders the snapshot table, the timelines, the warnings and the outcome of a restore.
 pub(super) fn text(inventory: &Inventory, naming: &Naming, now: Timestamp) -> Lines {

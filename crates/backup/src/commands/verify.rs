@@ -13,6 +13,9 @@ use druid_backup_core::restorable::ReadSoFar;
 use druid_backup_core::timeline::{SelectError, TimelineSelector};
 use druid_backup_core::verification::Verdict;
 use druid_common::{clock, units};
+use druid_store::input::{Input, Naming};
+use druid_store::location::Location;
+use druid_store::selection::{StoreSelection, StoreSelectionError};
 use druid_util::lines::Lines;
 use thiserror::Error;
 use tokio::runtime::Handle;
@@ -22,9 +25,6 @@ use super::table;
 use crate::meter::{Channel, Meter};
 use crate::restore::agreement::compare_overlaps;
 use crate::restore::survey::{SurveyError, survey};
-use crate::store::input::{Input, Naming};
-use crate::store::location::Location;
-use crate::store::selection::{StoreSelection, StoreSelectionError};
 use compare::{ClusterArgs, ConnectError};
 
 /// Verify the integrity of a backup store and report the latest restorable revision.

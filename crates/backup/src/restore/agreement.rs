@@ -5,13 +5,13 @@ use std::path::Path;
 use druid_backup_core::agreement::Comparison;
 use druid_backup_core::listing::Listing;
 use druid_backup_core::restorable::{Read, ReadSoFar, pending_comparison};
+use druid_store::location::Location;
 use tokio::runtime::Handle;
 
 use super::evidence::Evidence;
 use super::progress::Unobserved;
 use super::read::ReadError;
 use super::survey_error::SurveyError;
-use crate::store::location::Location;
 
 /// Adds the comparisons of a restore of the latest revision to `known`, from which `restorable::predict` decides.
 /// `spool` needs space for one uncompressed full snapshot.

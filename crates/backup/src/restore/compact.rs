@@ -7,6 +7,8 @@ use druid_backup_core::names::{Name, UnixSeconds};
 use druid_backup_core::replay::Plan;
 use druid_common::clock;
 use druid_common::files::read_at::FileAt;
+use druid_store::StoreError;
+use druid_store::encrypted::require_keys;
 use jiff::{SignedDuration, Timestamp};
 use thiserror::Error;
 
@@ -15,8 +17,6 @@ use super::database::{self, Replayed, RestoreError};
 use super::progress::Observer;
 use super::source::RestoreSource;
 use super::upload::{self, UploadError};
-use crate::store::StoreError;
-use crate::store::encrypted::require_keys;
 
 /// Snapshots of one revision are dated a second apart. A date that is further ahead stems from a wrong clock.
 const MAX_WAIT_FOR_DATE: SignedDuration = SignedDuration::from_secs(5);

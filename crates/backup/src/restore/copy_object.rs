@@ -8,19 +8,19 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use druid_backup_core::listing::Object;
 use druid_backup_core::names::{Key, Kind};
 use druid_etcd_format::snapshot_file::Trailer;
+use druid_store::StoreError;
+use druid_store::codec::unpack;
+use druid_store::encryption::{Keys, format};
+use druid_store::location::Location;
+use druid_store::read::store_error;
+use druid_store::upload::{Sink, Upload};
 use thiserror::Error;
 use tokio::runtime::Handle;
 use tokio::task::{JoinHandle, spawn_blocking};
 
 use super::progress::{Observer, Unobserved};
 use super::read::{self, LIMIT, PIECE, ReadError};
-use crate::codec::unpack;
-use crate::encryption::{Keys, format};
 use crate::meter::Meter;
-use crate::store::StoreError;
-use crate::store::location::Location;
-use crate::store::read::store_error;
-use crate::store::upload::{Sink, Upload};
 
 /// A failed copy leaves nothing at the destination.
 #[derive(Debug, Error)]

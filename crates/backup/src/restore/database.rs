@@ -19,6 +19,7 @@ use druid_backup_core::restorable::{ReadSoFar, Refusal, Request, Route, Step};
 use druid_common::clock;
 use druid_etcd_format::bolt::{DrainError, Sink};
 use druid_etcd_format::snapshot_file::{Database, SnapshotSummary};
+use druid_store::{ErrorKind, StoreError};
 use thiserror::Error;
 
 use super::evidence::Evidence;
@@ -27,7 +28,6 @@ use super::progress::{Observer, Progress};
 use super::read::ReadError;
 use super::replay::{Failure, Pass};
 use super::source::RestoreSource;
-use crate::store::{ErrorKind, StoreError};
 
 /// A database that is written but not yet synced to disk.
 #[derive(Clone, Debug, PartialEq, Eq)]

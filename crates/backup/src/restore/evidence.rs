@@ -13,12 +13,12 @@ use druid_backup_core::point::Cut;
 use druid_backup_core::restorable::{Read, ReadSoFar};
 use druid_etcd_format::Revision;
 use druid_etcd_format::snapshot_file::Database;
+use druid_store::location::Location;
 use jiff::Timestamp;
 use tokio::runtime::Handle;
 
 use super::progress::Observer;
 use super::read::{self, Base, ReadError};
-use crate::store::location::Location;
 
 /// An object that could not be read.
 pub(super) type Unreadable = Box<(Key, ReadError)>;

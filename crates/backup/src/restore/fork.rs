@@ -13,6 +13,9 @@ use druid_common::clock;
 use druid_etcd::data_dir::DataDir;
 use druid_etcd_format::Revision;
 use druid_etcd_format::data_dir::Identity;
+use druid_store::StoreError;
+use druid_store::encrypted::require_keys;
+use druid_store::location::Location;
 use druid_upgrade::etcd::version::Minor;
 use jiff::Timestamp;
 use thiserror::Error;
@@ -23,9 +26,6 @@ use super::progress::Observer;
 use super::replaced;
 use super::source::RestoreSource;
 use super::upload::{self, UploadError};
-use crate::store::StoreError;
-use crate::store::encrypted::require_keys;
-use crate::store::location::Location;
 use crate::timelines::{author, write_record};
 
 #[derive(Clone, Debug)]

@@ -17,19 +17,19 @@ use druid_etcd_format::Revision;
 use druid_etcd_format::snapshot_file::{
     self, Database, Digested, Extent, SnapshotDamage, VerifyError,
 };
+use druid_store::codec::{Limit, unpack};
+use druid_store::encrypted::is_name_of;
+use druid_store::encryption::Keys;
+use druid_store::encryption::format::{self, DecryptFailure};
+use druid_store::location::Location;
+use druid_store::read::{ObjectReader, store_error};
+use druid_store::{Store, StoreError};
 use druid_util::sha256::Sha256;
 use thiserror::Error;
 use tokio::runtime::Handle;
 
 use super::hasher::Hasher;
 use super::progress::{ObservedFile, Observer, Progress, Unobserved};
-use crate::codec::{Limit, unpack};
-use crate::encryption::Keys;
-use crate::encryption::format::{self, DecryptFailure};
-use crate::store::encrypted::is_name_of;
-use crate::store::location::Location;
-use crate::store::read::{ObjectReader, store_error};
-use crate::store::{Store, StoreError};
 
 /// Bytes decompressed at a time. The first piece is large enough for [`Extent`].
 pub(super) const PIECE: usize = 2 * Extent::HEAD;

@@ -14,6 +14,7 @@ use druid_backup_core::replay::{
 };
 use druid_etcd_format::bolt::{DrainError, ReadAt, Sink};
 use druid_etcd_format::snapshot_file::Database;
+use druid_store::codec::unpack;
 use jiff::Timestamp;
 
 use super::evidence::Unreadable;
@@ -22,7 +23,6 @@ use super::progress::{ObservedFile, Observer, Progress};
 use super::read::{self, Base, Events, PIECE, ReadError};
 use super::shrinking_file::ShrinkingFile;
 use super::source::RestoreSource;
-use crate::codec::unpack;
 
 /// Number of 256 KiB pieces buffered for replay. This bounds memory regardless of delta size.
 const BUFFERED_PIECES: usize = 8;

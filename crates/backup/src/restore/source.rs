@@ -5,9 +5,8 @@ use std::path::Path;
 use druid_backup_core::listing::Listing;
 use druid_backup_core::point::Target;
 use druid_backup_core::restorable::{BaseChoice, Loss};
+use druid_store::location::Location;
 use tokio::runtime::Handle;
-
-use crate::store::location::Location;
 
 #[derive(Clone, Debug)]
 pub struct RestoreSource<'a> {

@@ -7,13 +7,13 @@ use druid_backup_core::listing::{Listing, Object};
 use druid_backup_core::names::Kind;
 use druid_backup_core::restorable::ReadSoFar;
 use druid_etcd_format::Revision;
+use druid_store::location::Location;
 use tokio::runtime::Handle;
 
 use super::agreement;
 use super::progress::{Observer, Unobserved};
 use super::read::{self, ReadError};
 pub(crate) use super::survey_error::SurveyError;
-use crate::store::location::Location;
 
 /// Each object occupies one CPU core while it is decompressed.
 const PARALLEL_READS: usize = 2;

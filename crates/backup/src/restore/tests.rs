@@ -31,6 +31,9 @@ use druid_common::files::read_at::FileAt;
 use druid_etcd_format::Revision;
 use druid_etcd_format::bolt::{self, PageSize, Sink as _, Writer};
 use druid_etcd_format::mvcc::{KeyValue, Lease, RowKey, bucket, meta};
+use druid_store::codec::{Packer, Packing};
+use druid_store::local::Local;
+use druid_store::location::Location;
 use jiff::Timestamp;
 use sha2::{Digest as _, Sha256};
 use tempfile::TempDir;
@@ -41,9 +44,6 @@ use super::database::{self, Replayed, RestoreError};
 use super::progress::Unobserved;
 use super::source::RestoreSource;
 use super::survey;
-use crate::codec::{Packer, Packing};
-use crate::store::local::Local;
-use crate::store::location::Location;
 
 /// The rows of a bucket.
 type Rows = BTreeMap<Vec<u8>, Vec<u8>>;

@@ -8,6 +8,12 @@ use druid_backup_core::names::{Key, Name};
 use druid_backup_core::timeline::Timeline;
 use druid_common::files::read_at::FileAt;
 use druid_etcd_format::bolt::ReadAt as _;
+use druid_store::StoreError;
+use druid_store::codec::{Packer, Packing};
+use druid_store::encrypted::upload_name;
+use druid_store::location::Location;
+use druid_store::read::store_error;
+use druid_store::upload::{Sink, Upload};
 use druid_util::sha256::Sha256;
 use thiserror::Error;
 use tokio::runtime::Handle;
@@ -15,12 +21,6 @@ use tokio::runtime::Handle;
 use super::copy_object;
 use super::progress::Observer;
 use super::read::{PIECE, ReadError};
-use crate::codec::{Packer, Packing};
-use crate::store::StoreError;
-use crate::store::encrypted::upload_name;
-use crate::store::location::Location;
-use crate::store::read::store_error;
-use crate::store::upload::{Sink, Upload};
 
 /// Number of compression threads.
 const THREADS: usize = 2;

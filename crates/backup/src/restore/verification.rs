@@ -25,6 +25,7 @@ use druid_etcd::compare::{hash_at, hash_timeout};
 use druid_etcd::{Client, Error, Keys, Kind, RangeOptions};
 use druid_etcd_format::Revision;
 use druid_etcd_format::mvcc::KeyValue;
+use druid_store::location::Location;
 use druid_upgrade::etcd::hashkv::Hash;
 use tokio::runtime::Handle;
 
@@ -32,7 +33,6 @@ use super::database::{self, Replayed, RestoreError};
 use super::progress::{BesideEtcd, ObservedFile, Observer, Progress};
 use super::source::RestoreSource;
 use crate::meter::{Channel, Meter};
-use crate::store::location::Location;
 
 const REVISION_TIMEOUT: Duration = Duration::from_secs(10);
 const READ_TIMEOUT: Duration = Duration::from_mins(5);
@@ -370,9 +370,9 @@ fn is_compacted(error: &Error) -> bool {
 #[cfg(test)]
 mod tests {
     use druid_backup_core::names::Prefix;
+    use druid_store::local::Local;
 
     use super::*;
-    use crate::store::local::Local;
 
     #[tokio::test(flavor = "multi_thread")]
     async fn running_restore_stops_without_a_caller_or_without_space() {

@@ -20,6 +20,10 @@ use druid_common::schedule::CronSchedule;
 use druid_etcd::Client;
 use druid_etcd_format::Revision;
 use druid_sidecar_core::metrics::Failure;
+use druid_store::encrypted::{check_header, upload_name};
+use druid_store::location::Location;
+use druid_store::put::upload;
+use druid_store::{ErrorKind, Store, StoreError};
 use jiff::{SignedDuration, Timestamp};
 use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
@@ -34,10 +38,6 @@ use super::{
 use crate::capture::{self, Capture, CaptureEvent, Command, SealedFile};
 use crate::collect::{Collector, Round};
 use crate::full::{self, FullError};
-use crate::store::encrypted::{check_header, upload_name};
-use crate::store::location::Location;
-use crate::store::{ErrorKind, Store, StoreError};
-use crate::upload::upload;
 use timeline::{AuditReport, Surveyed};
 
 /// Timeout for the capture to acknowledge a hold.

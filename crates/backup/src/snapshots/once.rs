@@ -3,6 +3,7 @@
 use druid_backup_core::listing::Object;
 use druid_backup_core::timeline::Standing;
 use druid_etcd::Client;
+use druid_store::location::Location;
 use thiserror::Error;
 use tokio::sync::{mpsc, oneshot};
 
@@ -10,7 +11,6 @@ use super::SnapshotterOptions;
 use super::survey::{SurveyError, Surveyor};
 use crate::full::{self, FullError, Request};
 use crate::meter::Channel;
-use crate::store::location::Location;
 
 #[derive(Debug, Error)]
 pub(crate) enum OnceError {

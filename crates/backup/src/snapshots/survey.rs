@@ -22,6 +22,10 @@ use druid_etcd::Client;
 use druid_etcd_format::Revision;
 use druid_etcd_format::data_dir::ClusterId;
 use druid_etcd_format::snapshot_file::Database;
+use druid_store::encrypted::{authenticate_records, outdated_snapshot, require_keys};
+use druid_store::encryption::KeyError;
+use druid_store::location::Location;
+use druid_store::{ErrorKind, Listed, StoreError};
 use thiserror::Error;
 use tokio::runtime::Handle;
 use tokio::task::spawn_blocking;
@@ -29,13 +33,9 @@ use tokio::time::timeout;
 
 use super::{STORE_TIMEOUT, SnapshotterOptions, timeout_message};
 use crate::capture::history::{of_etcd, origin_of};
-use crate::encryption::KeyError;
 use crate::full::FullError;
 use crate::restore::progress::{BesideEtcd, Unobserved};
 use crate::restore::read::{self, ReadError};
-use crate::store::encrypted::{authenticate_records, outdated_snapshot, require_keys};
-use crate::store::location::Location;
-use crate::store::{ErrorKind, Listed, StoreError};
 use crate::timelines::{author, write_record};
 
 pub(super) const ETCD_CALL_TIMEOUT: Duration = Duration::from_secs(5);

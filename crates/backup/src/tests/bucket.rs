@@ -4,17 +4,17 @@ use std::num::NonZeroUsize;
 use std::sync::atomic::AtomicBool;
 
 use druid_common::clock;
+use druid_store::credentials::StoreRole;
+use druid_store::flags::{Provider, StoreFlags};
+use druid_store::location::Location;
+use druid_store::put::put_bytes;
+use druid_store::timeouts::Timeouts;
 use test_support::stores::proxy::{Act, Proxy};
 use test_support::stores::scripted::{Scripted, error, request_lines, version, versions};
 use test_support::stores::{S3_SECRET, S3Server, retention, s3_variables};
 
 use super::*;
 use crate::collect::Collector;
-use crate::store::credentials::StoreRole;
-use crate::store::flags::{Provider, StoreFlags};
-use crate::store::location::Location;
-use crate::store::timeouts::Timeouts;
-use crate::upload::put_bytes;
 
 const OLD: &str = "p/v2/Full-00000000-00000010-1700000000.gz";
 const NEW: &str = "p/v2/Full-00000000-00000020-1700000100.gz";

@@ -2,12 +2,12 @@
 
 use std::num::NonZeroUsize;
 
+use druid_store::StoreError;
+use druid_store::location::Location;
 use jiff::Timestamp;
 
 use super::*;
 use crate::collect::{CollectedKind, Collector, Round};
-use crate::store::StoreError;
-use crate::store::location::Location;
 
 const FULL: &[u8] =
     include_bytes!("../../../../druid/tests/data/store/v2/Full-00000000-00000101-1795355041.gz");

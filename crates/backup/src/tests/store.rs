@@ -6,11 +6,10 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use druid_backup_core::access::Access;
+use druid_store::digests::Digests;
+use druid_store::local::Local;
+use druid_store::{Body, ErrorKind, Listed, Store, StoreError, StoreFuture};
 use jiff::Timestamp;
-
-use crate::store::digests::Digests;
-use crate::store::local::Local;
-use crate::store::{Body, ErrorKind, Listed, Store, StoreError, StoreFuture};
 
 /// Fails the given number of writes and deletions. A negative number fails all of them.
 #[derive(Clone, Debug)]

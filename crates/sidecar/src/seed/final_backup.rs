@@ -5,13 +5,10 @@
 
 use std::io::Write as _;
 
-use druid_backup::codec::{Packer, Packing};
 use druid_backup::meter::{Channel, Meter};
 use druid_backup::restore::data_dir::verify_database;
 use druid_backup::restore::upload;
-use druid_backup::store::encrypted::{require_keys, upload_name};
 use druid_backup::timelines::{author, write_record};
-use druid_backup::upload::put_bytes;
 use druid_backup_core::auth::AuthState;
 use druid_backup_core::codec::Codec;
 use druid_backup_core::database::consistent_index;
@@ -24,6 +21,9 @@ use druid_backup_core::timeline::Reason;
 use druid_backup_core::writer::locate::{Cluster, Evidence, Located, locate};
 use druid_common::files::read_at::FileAt;
 use druid_sidecar_core::recovery::final_delta;
+use druid_store::codec::{Packer, Packing};
+use druid_store::encrypted::{require_keys, upload_name};
+use druid_store::put::put_bytes;
 use tokio::runtime::Handle;
 
 use super::wal_replay::Applied;

@@ -7,19 +7,18 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use druid_backup_core::versions::Versioning;
+use druid_store::ErrorKind;
+use druid_store::encryption::{Keys, format};
+use druid_store::location::Location;
+use druid_store::put::put_bytes;
+use druid_store::read::ObjectReader;
+use druid_store::timeouts::random_number;
 use druid_util::quantity::format_bytes;
 use jiff::Timestamp;
 use rand::rngs::SmallRng;
 use rand::{RngCore as _, SeedableRng as _};
 use serde::Serialize;
 use tokio::runtime::Handle;
-
-use crate::encryption::{Keys, format};
-use crate::store::ErrorKind;
-use crate::store::location::Location;
-use crate::store::read::ObjectReader;
-use crate::store::timeouts::random_number;
-use crate::upload::put_bytes;
 
 /// Four parts at the default part size.
 const BYTES: usize = 16 << 20;

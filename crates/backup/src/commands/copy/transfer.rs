@@ -10,6 +10,9 @@ use druid_backup_core::listing::Listing;
 use druid_backup_core::names::Key;
 use druid_backup_core::timeline::Timeline;
 use druid_common::{clock, units};
+use druid_store::StoreError;
+use druid_store::location::{Location, MAX_RECORD_BYTES};
+use druid_store::put::put_bytes;
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 
@@ -18,9 +21,6 @@ use super::summary::{CopySummary, FailedCopy};
 use crate::meter::{Channel, Meter};
 use crate::restore::copy_object::{CopyObjectError, copy_object, is_whole};
 use crate::restore::read::ReadError;
-use crate::store::StoreError;
-use crate::store::location::{Location, MAX_RECORD_BYTES};
-use crate::upload::put_bytes;
 
 /// Copies the objects that the destination lacks, with up to `parallelism` streams in parallel. If garbage collection
 /// deletes one of them meanwhile, the copy continues with the snapshots that superseded it.
@@ -358,7 +358,7 @@ fn copy_stream(
                 if let CopyObjectError::Read(
                     ReadError::Damaged(_)
                     | ReadError::Store(StoreError {
-                        kind: crate::store::ErrorKind::Archived(_),
+                        kind: druid_store::ErrorKind::Archived(_),
                         ..
                     }),
                 ) = error

@@ -9,14 +9,14 @@ use druid_backup_core::changes::{
 use druid_backup_core::inventory::disagreements;
 use druid_backup_core::listing::Listing;
 use druid_backup_core::restorable::ReadSoFar;
+use druid_store::ErrorKind;
+use druid_store::location::Location;
 use tokio::runtime::Handle;
 
 use super::print::Printer;
 use super::{Args, Error};
 use crate::restore::agreement::compare_overlaps;
 use crate::restore::read::{self, ReadError};
-use crate::store::ErrorKind;
-use crate::store::location::Location;
 
 /// The memory for changes that wait for the checksum at the end of their delta. A delta with more is read twice.
 const MAX_PENDING_BYTES: usize = 4 << 20;

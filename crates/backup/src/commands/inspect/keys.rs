@@ -5,13 +5,12 @@ use std::sync::Arc;
 
 use druid_backup_core::listing::{Listing, Object};
 use druid_common::units;
+use druid_store::encrypted::recipients;
+use druid_store::{Store, StoreError};
 use druid_util::lines::Lines;
 use jiff::Timestamp;
 use serde::Serialize;
 use tokio::task::JoinSet;
-
-use crate::store::encrypted::recipients;
-use crate::store::{Store, StoreError};
 
 const PARALLEL_REQUESTS: usize = 16;
 

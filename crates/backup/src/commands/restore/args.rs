@@ -6,11 +6,11 @@ use std::path::{Path, PathBuf};
 
 use clap::ArgAction::Set;
 use druid_backup_core::raft_index::MAX_START;
+use druid_store::selection::StoreSelection;
 
 use super::target::TargetArgs;
 use crate::commands::output::Format;
 use crate::restore::data_dir::RestoreOptions;
-use crate::store::selection::StoreSelection;
 
 /// Restore a backup into the data directory of an etcd member.
 ///

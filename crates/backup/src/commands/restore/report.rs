@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use druid_backup_core::timeline::{REVISION_BUMP, TimelineId};
 use druid_common::units;
+use druid_store::input::Input;
 use druid_util::lines::Lines;
 use jiff::Timestamp;
 use serde::Serialize;
@@ -11,7 +12,6 @@ use serde::Serialize;
 use super::Args;
 use crate::restore::data_dir::Restored;
 use crate::restore::database::Replayed;
-use crate::store::input::Input;
 
 /// The JSON output.
 #[derive(Serialize)]

@@ -7,14 +7,14 @@ use std::time::Duration;
 
 use druid_etcd::{Client, Snapshot};
 use druid_etcd_format::snapshot_file::{SnapshotDamage, Trailer};
+use druid_store::codec::{Packer, Packing};
+use druid_store::encryption::{Keyring, Keys, format};
 use tokio::runtime::Handle;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 use super::endpoints::{first_with_quorum, newest_survivor};
 use super::{Args, Error};
-use crate::codec::{Packer, Packing};
-use crate::encryption::{Keyring, Keys, format};
 use crate::meter::{Channel, Meter};
 use crate::snapshot_args::compression_threads;
 

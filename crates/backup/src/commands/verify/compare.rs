@@ -9,10 +9,10 @@ use druid_backup_core::listing::Listing;
 use druid_backup_core::verification::{Cause, ScratchBudget, Verdict};
 use druid_etcd::etcdctl::{self, LoginArgs, SettingsError};
 use druid_etcd::{self as etcd, Client, Endpoint, Tls, TlsError};
+use druid_store::location::Location;
 use thiserror::Error;
 
 use crate::restore::verification::RestoreTest;
-use crate::store::location::Location;
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 

@@ -4,9 +4,9 @@ use std::io::Read as _;
 
 use druid_backup_core::codec::Codec;
 use druid_backup_core::inventory::{self, Read};
+use druid_store::codec::unpack;
 
 use super::*;
-use crate::codec::unpack;
 
 const FULL: &str = "Full-00000000-00000101-1795355041.gz";
 const DELTA: &str = "Incr-00000102-00000102-1795355046.gz";

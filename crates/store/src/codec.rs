@@ -1,0 +1,10 @@
+//! Streaming compression and decompression in bounded memory. Both must run on threads that may block.
+
+mod pack;
+mod unpack;
+
+pub use pack::{Packer, Packing};
+pub use unpack::{Limit, unpack};
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,199 @@
+//! Block blobs in Azure Blob Storage.
+
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+use bytes::Bytes;
+use http::Method;
+use serde::Deserialize;
+
+use super::protocol::{
+    EXCLUDE, MultipartUpload, Protocol, encode, encode_path, has_exclude_tag, http_date, paginate,
+    xml_page,
+};
+use super::transport::{Call, Transport};
+use crate::credentials::AbsAccount;
+use crate::site::Site;
+use crate::timeouts::random_number;
+use crate::{ErrorKind, Listed};
+
+const API_VERSION: &str = "2022-11-02";
+
+#[derive(Debug)]
+pub(super) struct Azure {
+    http: Transport,
+    service: String,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Page {
+    blobs: Blobs,
+    #[serde(default)]
+    next_marker: String,
+}
+
+#[derive(Deserialize)]
+struct Blobs {
+    #[serde(default, rename = "Blob")]
+    all: Vec<Blob>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Blob {
+    name: String,
+    properties: Properties,
+    tags: Option<Tags>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct Tags {
+    tag_set: TagSet,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct TagSet {
+    tag: Vec<Tag>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Tag {
+    key: String,
+}
+
+#[derive(Deserialize)]
+struct Properties {
+    #[serde(rename = "Content-Length")]
+    bytes: Option<u64>,
+    #[serde(default, rename = "Last-Modified")]
+    modified: String,
+    #[serde(default, rename = "TagCount")]
+    tags: u32,
+}
+
+impl Azure {
+    pub(super) fn new(http: Transport, site: &Site, account: &AbsAccount) -> Self {
+        let service = site.endpoint.as_ref().unwrap_or(&account.endpoint);
+        Self {
+            http,
+            service: service.trim_end_matches('/').to_owned(),
+        }
+    }
+
+    async fn list_with(&self, parameters: &str, prefix: &str) -> Result<Vec<Listed>, ErrorKind> {
+        let url = format!(
+            "{}/{}?restype=container&comp=list{parameters}",
+            self.service, self.http.container
+        );
+        let mut all = Vec::new();
+        let pages = paginate(&self.http, call(Method::GET, url), prefix, |response| {
+            let Page { blobs, next_marker } = xml_page(response.body())?;
+            all.extend(blobs.all.into_iter().map(|it| Listed {
+                may_be_excluded: match it.tags {
+                    Some(tags) => tags.tag_set.tag.iter().any(|it| it.key == EXCLUDE),
+                    None => it.properties.tags > 0,
+                },
+                ..Listed::new(
+                    it.name,
+                    it.properties.bytes,
+                    http_date(&it.properties.modified),
+                )
+            }));
+            Ok((!next_marker.is_empty()).then(|| format!("marker={}", encode(&next_marker))))
+        });
+        pages.await.map(|()| all)
+    }
+}
+
+fn call(method: Method, url: String) -> Call {
+    Call::new(method, url).header("x-ms-version", API_VERSION)
+}
+
+impl Protocol for Azure {
+    /// A random number, which separates the blocks of two uploads to one blob.
+    type UploadId = u64;
+
+    fn http(&self) -> &Transport {
+        &self.http
+    }
+
+    fn url(&self, key: &str) -> String {
+        format!(
+            "{}/{}/{}",
+            self.service,
+            self.http.container,
+            encode_path(key)
+        )
+    }
+
+    fn read(&self, method: Method, key: &str) -> Call {
+        call(method, self.url(key))
+    }
+
+    fn put(&self, key: &str, content: Bytes) -> Call {
+        call(Method::PUT, self.url(key))
+            .header("x-ms-blob-type", "BlockBlob")
+            .body(content)
+    }
+
+    async fn list(&self, prefix: &str) -> Result<Vec<Listed>, ErrorKind> {
+        match self.list_with("&include=tags", prefix).await {
+            Err(ErrorKind::Denied(_) | ErrorKind::Unsupported(_) | ErrorKind::Rejected(_)) => {
+                self.list_with("", prefix).await
+            }
+            listed => listed,
+        }
+    }
+
+    async fn delete(&self, key: &str) -> Result<(), ErrorKind> {
+        self.http
+            .send(call(Method::DELETE, self.url(key)))
+            .await
+            .map(drop)
+    }
+
+    async fn begin(&self, _: &str) -> Result<u64, ErrorKind> {
+        Ok(random_number())
+    }
+
+    async fn put_part(
+        &self,
+        upload: &MultipartUpload<u64>,
+        number: u32,
+        content: Bytes,
+    ) -> Result<String, ErrorKind> {
+        // All block IDs of a blob must have one length, including those that an earlier release has left.
+        let block =
+            BASE64_STANDARD.encode([upload.id, number.into()].map(u64::to_be_bytes).concat());
+        let call = call(Method::PUT, self.url(&upload.key))
+            .query(&format!("comp=block&blockid={}", encode(&block)));
+        self.http.send(call.body(content)).await?;
+        Ok(format!("<Latest>{block}</Latest>"))
+    }
+
+    fn complete(&self, upload: &MultipartUpload<u64>, entries: &[String]) -> Call {
+        let blocks = format!("<BlockList>{}</BlockList>", entries.concat());
+        call(Method::PUT, self.url(&upload.key))
+            .query("comp=blocklist")
+            .body(blocks)
+    }
+
+    /// Azure has no such operation, and deletes uncommitted blocks after a week.
+    async fn abort(&self, _: &MultipartUpload<u64>, _: u32) -> Result<(), ErrorKind> {
+        Ok(())
+    }
+
+    async fn is_excluded(&self, key: &str) -> Result<bool, ErrorKind> {
+        let tags = self
+            .http
+            .send(self.read(Method::GET, key).query("comp=tags"));
+        Ok(has_exclude_tag(tags.await?.body()))
+    }
+
+    fn list_buckets(&self) -> Option<Call> {
+        Some(call(Method::GET, format!("{}/?comp=list", self.service)))
+    }
+}

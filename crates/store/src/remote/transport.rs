@@ -1,0 +1,185 @@
+//! Signs the requests to a store, applies a timeout to each attempt, and retries transient failures.
+
+use std::fmt::{self, Debug};
+use std::ops::Range;
+use std::time::Duration;
+
+use bytes::Bytes;
+use druid_common::clock;
+use http::header::{CONTENT_LENGTH, HOST};
+use http::{Method, Request, Response};
+use tokio::time::{sleep, timeout};
+
+use super::login::Login;
+use super::{error_responses, http_client, redact};
+use crate::ErrorKind;
+use crate::timeouts::{Retries, Timeouts};
+
+/// A transfer that is slower than this times out. The parts of an upload share the bandwidth.
+const MIN_BYTES_PER_SECOND: u64 = 64 << 10;
+
+/// Limit for a response unless a larger range was requested. A listing page is smaller than 8 MiB.
+const MAX_RESPONSE_BYTES: u64 = 16 << 20;
+
+/// A request that is not signed yet.
+#[derive(Clone)]
+pub(super) struct Call {
+    method: Method,
+    url: String,
+    headers: Vec<(&'static str, String)>,
+    body: Bytes,
+    range_bytes: u64,
+    /// Text that a complete response contains.
+    pub(super) confirmation: Option<&'static str>,
+}
+
+impl Call {
+    pub(super) fn new(method: Method, url: String) -> Self {
+        Self {
+            method,
+            url,
+            headers: Vec::new(),
+            body: Bytes::new(),
+            range_bytes: 0,
+            confirmation: None,
+        }
+    }
+
+    /// Appends encoded query parameters.
+    pub(super) fn query(mut self, parameters: &str) -> Self {
+        let separator = if self.url.contains('?') { '&' } else { '?' };
+        self.url = format!("{}{separator}{parameters}", self.url);
+        self
+    }
+
+    pub(super) fn header(mut self, name: &'static str, value: impl Into<String>) -> Self {
+        self.headers.push((name, value.into()));
+        self
+    }
+
+    pub(super) fn body(self, body: impl Into<Bytes>) -> Self {
+        Self {
+            body: body.into(),
+            ..self
+        }
+    }
+
+    /// Requests a range that is not empty.
+    pub(super) fn range(mut self, range: &Range<u64>) -> Self {
+        self.range_bytes = range.end - range.start;
+        self.header("range", format!("bytes={}-{}", range.start, range.end - 1))
+    }
+
+    fn head(&self) -> Result<http::request::Parts, ErrorKind> {
+        let invalid = |error: &dyn fmt::Display| {
+            ErrorKind::Other(format!("invalid endpoint, container or header: {error}"))
+        };
+        // The signature must cover the host as it is sent: in lower case, and without a default port.
+        let url = reqwest::Url::parse(&self.url).map_err(|it| invalid(&it))?;
+        let mut request = Request::builder().method(&self.method).uri(url.as_str());
+        for (name, value) in &self.headers {
+            request = request.header(*name, value);
+        }
+        // Some servers also require the length of an empty body.
+        if matches!(self.method, Method::PUT | Method::POST) {
+            request = request.header(CONTENT_LENGTH, self.body.len());
+        }
+        Ok(request.body(()).map_err(|it| invalid(&it))?.into_parts().0)
+    }
+}
+
+/// The HTTP client for one backup store.
+pub(super) struct Transport {
+    pub(super) client: reqwest::Client,
+    /// `None` for an emulator.
+    pub(super) login: Option<Box<dyn Login>>,
+    pub(super) timeouts: Timeouts,
+    pub(super) container: String,
+}
+
+impl Debug for Transport {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.container)
+    }
+}
+
+impl Transport {
+    /// Returns a successful response, or the response to a range that starts after the end of the object.
+    pub(super) async fn send(&self, call: Call) -> Result<Response<Bytes>, ErrorKind> {
+        self.send_as(self.login.as_deref(), call).await
+    }
+
+    pub(super) async fn send_as(
+        &self,
+        login: Option<&dyn Login>,
+        call: Call,
+    ) -> Result<Response<Bytes>, ErrorKind> {
+        let bytes = call.range_bytes.saturating_add(call.body.len() as u64);
+        let limit = self.timeouts.deadline + Duration::from_secs(bytes / MIN_BYTES_PER_SECOND);
+        let mut retries = Retries::new(self.timeouts);
+        loop {
+            let kind = match timeout(limit, Box::pin(self.attempt(login, &call))).await {
+                Ok(Ok(response)) => return Ok(response),
+                Ok(Err(kind)) => kind,
+                Err(_) => ErrorKind::TimedOut {
+                    seconds: limit.as_secs(),
+                    tries: 1,
+                },
+            };
+            tracing::debug!(method = %call.method, container = self.container, why = %kind, "backup store request failed");
+            sleep(retries.pause(kind)?).await;
+        }
+    }
+
+    /// A token can expire or be revoked at any time, so a request whose credential is rejected is repeated once.
+    async fn attempt(
+        &self,
+        login: Option<&dyn Login>,
+        call: &Call,
+    ) -> Result<Response<Bytes>, ErrorKind> {
+        let mut rejected = None;
+        loop {
+            let mut head = call.head()?;
+            let credential = match login {
+                Some(login) => Some(login.sign(&mut head, rejected).await?),
+                None => None,
+            };
+            // Google rejects this header in HTTP/2.
+            head.headers.remove(HOST);
+            let (secrets, is_post) = (
+                redact::credentials(&head.uri, &head.headers),
+                head.method == Method::POST,
+            );
+            let request = Request::from_parts(head, call.body.clone());
+            let response = http_client::exchange(
+                &self.client,
+                request,
+                call.range_bytes.max(MAX_RESPONSE_BYTES),
+            )
+            .await?;
+            let is_past_end = call.range_bytes > 0
+                && response.status() == http::StatusCode::RANGE_NOT_SATISFIABLE;
+            if is_past_end || !error_responses::is_failure(&response, is_post) {
+                if call
+                    .confirmation
+                    .is_some_and(|it| !String::from_utf8_lossy(response.body()).contains(it))
+                {
+                    return Err(ErrorKind::Unavailable {
+                        why: "truncated response".to_owned(),
+                        tries: 1,
+                    });
+                }
+                return Ok(response);
+            }
+            let response = response.map(|it| redact::without(&secrets, &it));
+            let kind = error_responses::classify(&response, &self.container, clock::now());
+            if !matches!(kind, ErrorKind::Credentials(_))
+                || credential.is_none()
+                || rejected.is_some()
+            {
+                return Err(kind);
+            }
+            rejected = credential;
+        }
+    }
+}
