@@ -43,6 +43,16 @@ fn pure_crates_depend_on_no_io_library() {
     }
 }
 
+#[test]
+fn the_simulated_clock_is_not_in_the_released_binary() {
+    let features = |selection| {
+        let mut tree = cargo(["tree", "--locked", "--edges=normal", "--format={f}"]);
+        output(tree.arg(selection)).unwrap()
+    };
+    assert!(features("--workspace").contains("simulated-clock"));
+    assert!(!features("--package=druid").contains("simulated-clock"));
+}
+
 /// Collects the source files under `path`, except those of test modules.
 fn sources(path: &Path, all: &mut Vec<PathBuf>) {
     let module = path.file_stem().unwrap().to_str().unwrap();
