@@ -7,6 +7,7 @@ mod group;
 mod outcome;
 mod process_tree;
 mod run;
+mod shard;
 
 use std::error::Error;
 use std::process::{Command, ExitCode};
@@ -17,6 +18,7 @@ use xtask::step_times::Step;
 
 use self::group::{Group, Tier};
 use self::outcome::Outcome;
+use self::shard::Shard;
 use crate::deny;
 
 const INSTALLS: &str = "\
@@ -35,6 +37,7 @@ The suite installs the following when a test first requires it:
 /// A test that this machine cannot run, for example without root, is counted as skipped. If the
 /// environment variable CI is set, such a skip fails the run.
 #[derive(clap::Args)]
+#[expect(clippy::struct_excessive_bools, reason = "command-line flags")]
 pub(crate) struct Options {
     /// Run only the groups whose name contains one of these words, without static checks
     words: Vec<String>,
@@ -44,6 +47,12 @@ pub(crate) struct Options {
     /// Also run the slow scenarios; their groups have `slow` in their name
     #[arg(long)]
     full: bool,
+    /// Run only part K of N of the slow scenarios, without static checks
+    #[arg(long, value_name = "K/N", requires = "full")]
+    shard: Option<Shard>,
+    /// Print the selected groups instead of running them
+    #[arg(long)]
+    list: bool,
     /// Omit the tests that `cargo test` runs
     #[arg(long)]
     after_cargo_test: bool,
@@ -58,6 +67,10 @@ impl Options {
         }
     }
 
+    fn has_static_checks(&self) -> bool {
+        self.words.is_empty() && self.shard.is_none() && !self.quick && !self.list
+    }
+
     fn selects(&self, group: &Group) -> bool {
         self.words.is_empty() || self.words.iter().any(|word| group.name().contains(word))
     }
@@ -65,31 +78,67 @@ impl Options {
 
 pub(crate) fn run(options: &Options) -> Result<ExitCode, Box<dyn Error>> {
     let started = Instant::now();
-    println!("{INSTALLS}\n");
-    if options.words.is_empty() && !options.quick {
+    if !options.list {
+        println!("{INSTALLS}\n");
+    }
+    if options.has_static_checks() {
         static_checks()?;
     }
+
+    let mut groups = matching_groups(options)?;
+    let matching_tests = count_tests(&groups);
+    groups.retain(|group| group.tier() <= options.tier());
+    if let Some(shard) = options.shard {
+        groups.retain(|group| group.tier() == Tier::Full);
+        groups = shard.select(groups);
+    }
+    if groups.is_empty() {
+        return Err(
+            "no test is selected; `cargo xtask test --full --list` prints the groups".into(),
+        );
+    }
+    if options.list {
+        list(groups);
+        return Ok(ExitCode::SUCCESS);
+    }
+
+    let excluded = matching_tests - count_tests(&groups);
+    let mut total = run::all(groups)?;
+    total.excluded = excluded;
+    println!("\nThe test suite took {} s.", started.elapsed().as_secs());
+    Ok(report(&total, std::env::var_os("CI").is_some()))
+}
+
+/// Builds the tests, and returns the groups of all tiers that the options select.
+fn matching_groups(options: &Options) -> Result<Vec<Group>, CommandError> {
     let mut groups = Vec::new();
     for binary in build::all_binaries()? {
         groups.extend(Group::list(&binary)?);
     }
+
     groups.retain(|group| options.selects(group));
     if options.after_cargo_test {
         let covered = build::binaries(&[])?;
         groups.retain(|group| !group.runs_by_default_in(&covered));
     }
-    let (groups, other_tiers): (Vec<_>, Vec<_>) = groups
-        .into_iter()
-        .partition(|group| group.tier() <= options.tier());
-    if groups.is_empty() {
-        let words = options.words.join(" ");
-        return Err(format!("no test group of this tier matches `{words}`").into());
-    }
+    Ok(groups)
+}
 
-    let mut total = run::all(groups)?;
-    total.excluded = other_tiers.iter().map(Group::len).sum();
-    println!("\nThe test suite took {} s.", started.elapsed().as_secs());
-    Ok(report(&total, std::env::var_os("CI").is_some()))
+fn count_tests(groups: &[Group]) -> usize {
+    groups.iter().map(Group::len).sum()
+}
+
+fn list(mut groups: Vec<Group>) {
+    groups.sort_by_key(Group::name);
+    println!("TESTS  TIER     GROUP");
+    for group in groups {
+        println!(
+            "{:5}  {:7}  {}",
+            group.len(),
+            group.tier().name(),
+            group.name()
+        );
+    }
 }
 
 /// Runs the fastest check first and stops at the first failure.
@@ -124,7 +173,7 @@ fn check(command: &mut Command) -> Result<(), CommandError> {
 
 fn report(total: &Outcome, in_ci: bool) -> ExitCode {
     if total.excluded > 0 {
-        println!("skipped: {} tests outside this tier", total.excluded);
+        println!("skipped: {} tests of another tier or shard", total.excluded);
     }
     for (test, reason) in &total.unsupported {
         println!("skipped: {test}: {reason}");

@@ -69,6 +69,17 @@ enum Kind {
     Manual,
 }
 
+impl Tier {
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Self::Quick => "quick",
+            Self::Default => "default",
+            Self::Full => "full",
+            Self::Manual => "manual",
+        }
+    }
+}
+
 impl Kind {
     /// Returns `None` for `#[ignore = "subprocess: ..."]`, which marks an entry point that another test executes.
     fn of(test: &str, ignore_reason: Option<&str>) -> Option<Self> {
@@ -104,7 +115,7 @@ impl Group {
         Ok(Self::split(binary, test_names(&all), &reasons))
     }
 
-    fn split<'a>(
+    pub(super) fn split<'a>(
         binary: &TestBinary,
         tests: impl Iterator<Item = &'a str>,
         reasons: &str,

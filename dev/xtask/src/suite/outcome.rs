@@ -15,7 +15,7 @@ pub(super) struct Outcome {
     pub(super) flaky: Vec<String>,
     /// The tests that called `test_support::skip`, each with its reason.
     pub(super) unsupported: Vec<(String, String)>,
-    /// The number of tests outside the selected tier.
+    /// The number of tests outside the selected tier or shard.
     pub(super) excluded: usize,
 }
 

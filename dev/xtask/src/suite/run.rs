@@ -32,6 +32,8 @@ const START_FIRST: [&str; 9] = [
 ];
 
 const SLOWEST_TESTS: usize = 20;
+/// Shorter tests are omitted from the step times.
+const RECORDED_DURATION: Duration = Duration::from_secs(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const PROGRESS_INTERVAL: Duration = Duration::from_mins(1);
 
@@ -94,6 +96,12 @@ fn run_concurrently(mut groups: Vec<Group>) -> io::Result<Vec<Finished>> {
     println!("\nThe slowest tests:");
     for (took, test) in durations.iter().rev().take(SLOWEST_TESTS) {
         println!("{:5} s  {test}", took.as_secs());
+    }
+    for (took, test) in durations
+        .iter()
+        .filter(|(took, _)| *took >= RECORDED_DURATION)
+    {
+        step_times::note(&format!("{test} took {} s", took.as_secs()));
     }
     Ok(finished)
 }
