@@ -16,6 +16,7 @@ pub mod flags;
 pub mod gates;
 pub mod images;
 pub mod jobs;
+pub mod leases;
 pub mod maintenance;
 pub mod metrics;
 pub mod ops_task;

@@ -14,6 +14,7 @@ use druid_etcd::transport::{Reply, Transport};
 use druid_etcd::{self as etcd, Client, Endpoint, Kind};
 use druid_etcd_format::call::Call;
 use druid_operator_core::etcds::{process, ready};
+use druid_operator_core::leases::renew_time;
 use druid_operator_core::render::owner_labels;
 use druid_sidecar_core::relay::{
     Nonce, Operation, Request, Response, SidecarReply, SidecarRequest, TRANSIT, is_supported,
@@ -141,12 +142,16 @@ impl Relay {
         // A member is named after its pod, with an optional prefix.
         let name = pod.name_any();
         let suffix = format!("-{name}");
-        let renewed = |lease: &Lease| Some(lease.spec.as_ref()?.renew_time.as_ref()?.0);
         let own = |it: &&Lease| it.name_any() == name || it.name_any().ends_with(&suffix);
-        let lease = self.leases.iter().filter(own).max_by_key(|it| renewed(it));
+        let lease = self
+            .leases
+            .iter()
+            .filter(own)
+            .max_by_key(|it| renew_time(it));
         let name = lease.map_or(name, Lease::name_any);
         let is_serving = is_serving(pod);
-        let unavailable = if !lease.is_some_and(|it| is_supported(it.annotations(), renewed(it))) {
+        let unavailable = if !lease.is_some_and(|it| is_supported(it.annotations(), renew_time(it)))
+        {
             Some(RelayError::Unsupported(name.clone()))
         } else if is_serving || has_running_sidecar(pod) {
             None
@@ -157,7 +162,7 @@ impl Relay {
             api: self.api.clone(),
             timer: self.timer.clone(),
             lease: name,
-            renewed: lease.and_then(renewed),
+            renewed: lease.and_then(renew_time),
             unavailable,
             failure: is_serving.then(|| Arc::clone(&self.failure)),
         }

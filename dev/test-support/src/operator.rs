@@ -16,6 +16,7 @@ use std::net::{IpAddr, TcpStream};
 use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard, Weak};
 use std::time::Duration;
 
+use druid_operator_core::election::DEFAULT_LEASE;
 use serde_json::Value;
 use testbed::cluster::processes;
 use testbed::deploy::{self, Build, NAME, NAMESPACE};
@@ -26,7 +27,6 @@ pub const OLD: &str = "3.4.34";
 pub const NEW: &str = "3.5.27";
 /// The maximum delay between a change and its appearance in the status.
 pub const STATUS_LAG: Duration = Duration::from_secs(5);
-const LEASE: &str = "druid-leader-election";
 pub const DEPLOYMENT: &str = "deployment/druid";
 
 /// Poisoned if a test panicked with exclusive access, and may have left the operator stopped or reconfigured.
@@ -134,7 +134,7 @@ impl Operator {
         let leases = self.cluster.list(NAMESPACE, "leases");
         let lease = leases
             .into_iter()
-            .find(|it| it["metadata"]["name"] == LEASE)?;
+            .find(|it| it["metadata"]["name"] == DEFAULT_LEASE)?;
         let holder = lease["spec"]["holderIdentity"].as_str()?;
         // Without POD_NAME the identity begins with the host name, which is the pod's name too.
         let (pod, _) = holder.split_once('_')?;
@@ -165,7 +165,7 @@ impl Operator {
             let delete = ["--namespace", NAMESPACE, "delete", "pod", &name];
             let _ = self.cluster.try_kubectl(&[&delete[..], &at_once].concat());
         }
-        let lease = ["--namespace", NAMESPACE, "delete", "lease", LEASE];
+        let lease = ["--namespace", NAMESPACE, "delete", "lease", DEFAULT_LEASE];
         self.cluster
             .kubectl(&[&lease[..], &["--ignore-not-found"]].concat());
     }

@@ -12,6 +12,7 @@ use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::Pod;
 
 use super::{Process, ready};
+use crate::leases::renew_time;
 
 /// One member, as the API server shows it.
 #[derive(Clone, Debug)]
@@ -81,7 +82,7 @@ pub fn readiness_step<'a>(
 
 impl MemberObjects<'_> {
     fn renewed(&self) -> Option<Timestamp> {
-        Some(self.lease?.spec.as_ref()?.renew_time.as_ref()?.0)
+        renew_time(self.lease?)
     }
 
     /// Returns whether the sidecar that renewed the Lease last is one without the relay.

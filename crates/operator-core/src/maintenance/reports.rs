@@ -11,6 +11,7 @@ use druid_upgrade::etcd::member::MemberId;
 use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::Lease;
 
+use crate::leases::renew_time;
 use crate::render::Spec;
 
 #[derive(Clone, Debug, Default)]
@@ -51,11 +52,11 @@ impl Reports {
                 reports
                     .volumes
                     .extend(volume.map(|it| (spec.pod(ordinal), it)));
-                let renewed = lease.spec.as_ref().and_then(|it| it.renew_time.as_ref());
+
                 let copy = CopyReport::read(annotations);
                 reports
                     .copies
-                    .extend(copy.map(|it| (renewed.map(|at| at.0), it)));
+                    .extend(copy.map(|it| (renew_time(lease), it)));
             }
         }
         reports

@@ -11,6 +11,7 @@ use druid_common::clock::now;
 use druid_operator_core::compaction;
 use druid_operator_core::etcds::effective_spec;
 use druid_operator_core::etcds::in_place::budget::is_restarting;
+use druid_operator_core::leases::renew_time;
 use druid_operator_core::ops_task::{self, Deletion, MemberResources, Owner, Sidecar, TaskFailure};
 use druid_operator_core::render::{HostPaths, Provider, Settings, Source, Spec};
 use druid_sidecar_core::recovery::Instruction;
@@ -173,8 +174,8 @@ impl Cluster {
             };
             let lease = leases.iter().find(|it| it.name_any() == member);
             let owned = MemberResources::of(objects.pods.get(&pod), claim.as_ref(), lease);
-            let renewed = lease.and_then(|it| it.spec.as_ref()?.renew_time.as_ref());
-            if renewed.is_some_and(|it| now().duration_since(it.0) < FRESH_LEASE) {
+            let renewed = lease.and_then(renew_time);
+            if renewed.is_some_and(|it| now().duration_since(it) < FRESH_LEASE) {
                 fresh.insert(MemberName(member.clone()));
             }
             resources.insert(MemberName(member), owned);

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use druid_api::conditions::{Kind, find};
 use druid_api::{Etcd, EtcdOpsTask, names};
 use druid_operator_core::etcds::{is_reconcile_requested, state};
+use druid_operator_core::leases::renew_time;
 use druid_operator_core::rollout::Entry;
 use druid_operator_core::verification::Run;
 use druid_sidecar_core::relay;
@@ -281,7 +282,7 @@ impl CachedObject for WatchedLease {
             etcd,
             ownership: ownership(&lease.metadata),
             held: hasher.finish(),
-            renewed: spec.and_then(|it| it.renew_time.as_ref()).map(|it| it.0),
+            renewed: renew_time(&lease),
             unknown,
         };
         Some((ObjectKey::of(&lease.metadata), watched))

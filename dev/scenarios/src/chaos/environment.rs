@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
+use druid_operator_core::election::DEFAULT_LEASE;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -48,8 +49,6 @@ const TRIED_AHEAD: i32 = 60;
 const CLOCK_NEAR: i64 = 20;
 /// How long a clock offset may take to appear in the Lease.
 const CLOCK_SET: Duration = Duration::from_secs(30);
-/// The operator's Lease.
-const LEASE: &str = "druid-leader-election";
 /// How long the operator and the members may take to be ready.
 const READY: Duration = Duration::from_mins(3);
 /// Generous, because a patch that times out may still be applied, and would then not be reverted.
@@ -249,7 +248,13 @@ impl Environment {
     /// Returns how many seconds the operator's Lease is ahead of the host's clock.
     fn operator_ahead(&self) -> Result<i64, Box<dyn Error>> {
         let mut kubectl = self.node.kubectl();
-        kubectl.args(["--namespace", deploy::NAMESPACE, "get", "lease", LEASE]);
+        kubectl.args([
+            "--namespace",
+            deploy::NAMESPACE,
+            "get",
+            "lease",
+            DEFAULT_LEASE,
+        ]);
         kubectl.arg("--output=jsonpath={.spec.renewTime}");
         let renewed: Timestamp = output_of(kubectl.stdin(Stdio::null()))?.parse()?;
         Ok(renewed.as_second() - now().as_second())

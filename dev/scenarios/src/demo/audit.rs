@@ -2,11 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use druid_operator_core::election::DEFAULT_LEASE;
 use jiff::Timestamp;
 use serde::Deserialize;
-
-/// The lease of the operator's leader election.
-const LEASE: &str = "druid-leader-election";
 
 /// Write counts by verb and resource, such as `patch etcds/status`.
 pub(super) type Counts = BTreeMap<String, u64>;
@@ -61,7 +59,7 @@ pub(super) fn count<'a>(
             request.verb.as_str(),
             "create" | "update" | "patch" | "delete" | "deletecollection"
         );
-        let elects = object.resource == "leases" && object.name == LEASE;
+        let elects = object.resource == "leases" && object.name == DEFAULT_LEASE;
         if request.stage != "ResponseComplete"
             || request.user.username != user
             || !writes
@@ -115,7 +113,7 @@ mod tests {
             line(done, "patch", "kubelet", "pods", "demo", "main-0", 3),
             line(done, "patch", "op", "etcds", "other", "main", 3),
             line("ResponseStarted", "patch", "op", "etcds", "demo", "main", 3),
-            line(done, "update", "op", "leases", "demo", LEASE, 3),
+            line(done, "update", "op", "leases", "demo", DEFAULT_LEASE, 3),
             line(done, "patch", "op", "etcds", "demo", "main", 10),
             "{\"user\":\"op\"".to_owned(),
         ];

@@ -1,6 +1,7 @@
 //! Detects a stopped operator from its leader election Lease. The status cannot show that, because a running operator
 //! does not write to an idle Etcd either.
 
+use druid_operator_core::leases::renew_time;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::coordination::v1::Lease;
 
@@ -13,7 +14,7 @@ const MAX_LEASE_AGE: SignedDuration = SignedDuration::from_mins(5);
 /// Checks only the newest Lease, because an earlier installation leaves its Lease behind.
 pub(super) fn finding(leases: &[Lease], now: Timestamp) -> Option<(Finding, EvidenceSource)> {
     let renewals = leases.iter().filter_map(|it| {
-        let renewed = it.spec.as_ref()?.renew_time.as_ref()?.0;
+        let renewed = renew_time(it)?;
         Some((
             renewed,
             it.metadata.namespace.clone()?,

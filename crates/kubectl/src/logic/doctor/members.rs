@@ -1,6 +1,7 @@
 //! Member health from live responses, with the Etcd status and the Leases as a fallback.
 
 use druid_api::{Etcd, EtcdMember, EtcdStatus};
+use druid_operator_core::leases::renew_time;
 use druid_operator_core::status::{Lookup, Thresholds};
 use druid_upgrade::etcd::cluster::{Answer, Answered, ClusterState, Status};
 use druid_upgrade::etcd::health::Unhealthy;
@@ -232,7 +233,7 @@ impl Sources<'_> {
         let named = leases
             .iter()
             .find(|it| it.metadata.name.as_ref() == Some(&name.0));
-        Some(named?.spec.as_ref()?.renew_time.as_ref()?.0)
+        renew_time(named?)
     }
 
     fn role(

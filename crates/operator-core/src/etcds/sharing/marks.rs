@@ -8,6 +8,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::{Value, json};
 
 use super::Role;
+use crate::leases::renew_time;
 use crate::render::{Identity, Spec, client_urls, peer_urls};
 
 /// The member Leases of one Etcd.
@@ -41,10 +42,7 @@ impl<'a> Marks<'a> {
 
     /// Returns the other Etcd's members according to the latest heartbeat. The Lease of a dead member is outdated.
     pub fn reported(&self) -> Vec<String> {
-        let latest = self
-            .0
-            .iter()
-            .max_by_key(|it| Some(it.spec.as_ref()?.renew_time.as_ref()?.0));
+        let latest = self.0.iter().max_by_key(|it| renew_time(it));
         member_names(latest.and_then(|it| read(Mark::Observed, it)))
     }
 

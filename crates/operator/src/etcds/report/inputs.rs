@@ -6,6 +6,7 @@ use druid_backup_core::snapshotter::Schedule;
 use druid_common::clock::now;
 use druid_common::schedule::CronSchedule;
 use druid_operator_core::etcds::{Process, process};
+use druid_operator_core::leases::renew_time;
 use druid_operator_core::render::has_source_store;
 use druid_operator_core::status::{
     Backup, BackupPlan, Lookup, MemberLease, Pod, SnapshotLease, StatefulSet, StatusInputs,
@@ -44,10 +45,9 @@ pub(crate) fn status_inputs(
     });
     let snapshot = |name: String| {
         let lease = find(&name)?;
-        let renewed = lease.spec.as_ref().and_then(|it| it.renew_time.as_ref());
         Some(SnapshotLease {
             created: lease.creation_timestamp()?.0,
-            renewed: renewed.map(|it| view.cache.clocks.local_time(&name, it.0)),
+            renewed: renew_time(lease).map(|at| view.cache.clocks.local_time(&name, at)),
         })
     };
     let sidecar = spec.pods.as_ref().ok().map(|it| &it.sidecar);

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use druid_api::{EtcdStatus, names};
 use druid_common::clock::now;
 use druid_operator_core::etcds::{StatusWrite, is_reconcile_requested, record_applied_spec};
+use druid_operator_core::leases::renew_time;
 use druid_operator_core::maintenance::Reports;
 use druid_operator_core::rollout::record_history;
 use druid_operator_core::status::metrics::EtcdSeries;
@@ -52,10 +53,8 @@ pub(crate) async fn report_status(
     // The full snapshot Lease states when its snapshot started.
     let full = view.spec().identity.full_snapshot_lease();
     for lease in leases.iter().filter(|it| it.name_any() != full) {
-        if let Some(renewed) = lease.spec.as_ref().and_then(|it| it.renew_time.as_ref()) {
-            view.cache
-                .clocks
-                .observe(&lease.name_any(), renewed.0, now());
+        if let Some(renewed) = renew_time(lease) {
+            view.cache.clocks.observe(&lease.name_any(), renewed, now());
         }
     }
     let inputs = status_inputs(view, &leases, progress);
