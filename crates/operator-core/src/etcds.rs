@@ -39,7 +39,7 @@ pub mod volume_check;
 
 pub use super::images::{BASE, NEXT};
 pub use super::pods::{has_address, ready};
-pub use approval::{Approval, TargetInputs, VersionTarget};
+pub use approval::{Approval, TargetInputs, VersionTarget, has_approval_expired};
 pub use catalog::{Catalog, NoImage};
 pub use claims::{Growth, LeftoverClaim, claim_warning, growth, is_bound, unscheduled_claims};
 pub use conflicts::Conflicts;

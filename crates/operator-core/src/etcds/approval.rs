@@ -6,8 +6,11 @@
 
 use druid_upgrade::etcd::version::{Minor, Version};
 use druid_upgrade::{Phase, Record};
+use k8s_openapi::api::apps::v1::StatefulSet;
 
 use super::catalog::Catalog;
+use super::current_revision::is_on_delete;
+use super::revisions::RevisionHistory;
 use crate::gates::Gates;
 use crate::render::{SpecError, UpgradeSpec};
 
@@ -23,6 +26,18 @@ pub enum Approval {
     Automatic,
     /// All: the Etcd has the reconcile annotation, or a rollout schedules it.
     Granted,
+}
+
+/// Returns whether etcd-druid has written a pod template since the last approval, which ends that approval. Such a
+/// template has a revision that druid does not know, and an update strategy that druid does not use.
+pub fn has_approval_expired(
+    set: Option<&StatefulSet>,
+    update_revision: Option<&str>,
+    revisions: &RevisionHistory,
+) -> bool {
+    let has_foreign_strategy = set.is_some_and(|set| !is_on_delete(set));
+    let has_foreign_template = update_revision.is_some_and(|name| !revisions.0.contains_key(name));
+    has_foreign_strategy && has_foreign_template
 }
 
 /// Everything that determines the target version.

@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use druid_api::{self as api, names};
-use druid_operator_core::etcds::current_revision::is_on_delete;
+use druid_operator_core::etcds::has_approval_expired;
 use druid_operator_core::etcds::sharing::Stop;
 use druid_operator_core::etcds::{EffectiveSpec, effective_spec};
 use druid_upgrade::etcd::member_template::MemberTemplate;
@@ -175,12 +175,8 @@ async fn observe_and_plan<'a>(
     let objects = cluster_objects(apis, key, &desired.spec).await?;
     release_ended_task(apis, key, &mut state.current.grants).await?;
     let mut revisions = cache.revisions(&desired.etcd);
-    // An approval does not outlast a pod template that etcd-druid has written since.
-    if objects.set.as_ref().is_some_and(|it| !is_on_delete(it))
-        && objects
-            .update_revision()
-            .is_some_and(|it| !revisions.0.contains_key(it))
-    {
+    let set = objects.set.as_ref();
+    if has_approval_expired(set, objects.update_revision(), &revisions) {
         state.current.approved_version = None;
     }
     let of_pods = objects.pods.values().filter_map(revision);

@@ -106,8 +106,9 @@ impl StateStore {
         self.stored_status.as_ref() == Some(status)
     }
 
-    /// Returns whether the status lacks the mirror of the stored state, as it does with etcd-druid's CRDs.
-    pub(super) fn is_pruned(&self) -> bool {
+    /// Returns whether readers of the status see nothing of the stored state, as with etcd-druid's CRDs. Unlike
+    /// [`Pruning::is_active`], this also holds before a spec was applied, and not for a CRD that keeps `status.upgrade`.
+    pub(super) fn is_hidden_from_status(&self) -> bool {
         let status = self.stored_status.as_ref();
         self.config_map.is_some()
             && status.is_none_or(|it| it.upgrade.is_none() && it.observed_spec.is_none())

@@ -179,7 +179,7 @@ pub(crate) fn permit(view: &EtcdView<'_>, record: &Record) -> Permit {
         .filter(|it| it.governs(&view.desired.etcd));
     rollout.map_or(Permit::Roll, |it| {
         // The rollout reads `status.upgrade` of all Etcds. Without it, waves and limits would not hold.
-        let turn = if view.state.is_pruned() {
+        let turn = if view.state.is_hidden_from_status() {
             Turn::Later
         } else {
             it.turn(view.key)

@@ -65,7 +65,7 @@ pub(crate) fn spec_errors<'a>(
 
 /// Explains why the members do not get the configured etcd version, with the remedy.
 fn withheld_version(view: &EtcdView<'_>) -> Option<String> {
-    if let Some(version) = pending_version(view).filter(|_| view.state.is_pruned()) {
+    if let Some(version) = pending_version(view).filter(|_| view.state.is_hidden_from_status()) {
         return Some(format!(
             "the rollout of etcd {version} needs druid's CRDs: install them, or remove `rollout` from the \
              operator's configuration"
