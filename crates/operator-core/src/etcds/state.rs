@@ -69,6 +69,9 @@ pub struct State {
     /// Whether the ConfigMap has no owner reference, like the other objects of an Etcd that shares its cluster.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     is_detached: bool,
+    /// Whether the Event about a Local store on several nodes was published.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_local_store_reported: bool,
     /// The etcd version that was the target when a version was last approved.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub approved_version: Option<Version>,
@@ -247,6 +250,7 @@ impl State {
             maintenance: self.maintenance.clone(),
             verification: self.verification.clone(),
             is_detached: Role::recorded(status).is_shared(),
+            is_local_store_reported: self.is_local_store_reported,
             approved_version: self.approved_version,
             pod_specs: self.pod_specs.clone(),
             pinned_images: self.pinned_images.clone(),

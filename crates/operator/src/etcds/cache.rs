@@ -53,7 +53,6 @@ pub(super) struct ReconcileCache {
     /// Whether a Lease marked its member as leaving when the Leases were last read. The condition loses that fact while
     /// the cluster is hibernated or has no StatefulSet.
     pub(super) has_leaving_members: bool,
-    pub(super) is_local_store_reported: bool,
     pub(super) checks: Checks,
     pub(super) clocks: LeaseClocks,
     /// The last refusal that required reading all data.

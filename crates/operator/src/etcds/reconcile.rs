@@ -257,7 +257,7 @@ async fn act_and_report(
     (view.state.current.verification, progress.verification) =
         Box::pin(test_restores(view, &leases, step, errors)).await;
 
-    view.cache.is_local_store_reported = Box::pin(warn_about_local_store(view)).await;
+    view.state.current.is_local_store_reported = Box::pin(warn_about_local_store(view)).await;
     let reported = report_status(view, leases, &progress).await?;
     acknowledge_request(view, &progress).await?;
     if Box::pin(current_revision::start(view, &progress)).await? {

@@ -8,7 +8,7 @@ use druid_operator_core::etcds::local_store::{
 
 use crate::etcds::observe::view::EtcdView;
 
-/// Publishes the Event once for each Etcd and operator process. Returns whether the warning applies.
+/// Publishes the Event once for each Etcd. Returns whether its current Local store has been reported.
 pub(crate) async fn warn_about_local_store(view: &EtcdView<'_>) -> bool {
     let has_several_nodes = {
         let mut nodes = view
@@ -19,10 +19,15 @@ pub(crate) async fn warn_about_local_store(view: &EtcdView<'_>) -> bool {
         nodes.note(view.pods());
         *nodes == SeenNodes::Several
     };
-    let applies = has_several_nodes && has_local_store(&view.desired.spec);
-    if applies && !view.cache.is_local_store_reported {
+    if !has_local_store(&view.desired.spec) {
+        return false;
+    }
+
+    // A restarted operator may not have seen the second node yet, so only another store resets this.
+    let was_reported = view.state.current.is_local_store_reported;
+    if has_several_nodes && !was_reported {
         let message = format!("{PROBLEM}; {REMEDY}");
         view.warn("Backup", REASON, &message).await;
     }
-    applies
+    has_several_nodes || was_reported
 }

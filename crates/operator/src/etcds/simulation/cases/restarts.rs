@@ -35,6 +35,13 @@ fn a_member_on_a_second_node_causes_one_warning_for_each_local_store() {
             it.wait(20).await;
         }
         assert_eq!(warnings(it), 2);
+
+        it.restart();
+        for etcd in [1, 0, 1] {
+            it.perform(Action::Edit(etcd));
+            it.wait(20).await;
+        }
+        assert_eq!(warnings(it), 2, "a restart repeats no Event");
     });
 }
 
