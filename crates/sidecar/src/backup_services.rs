@@ -193,5 +193,6 @@ fn secondary(
         to: renewing::open(flags, Env::of_process())?,
         period: args.secondary_backup_sync_period.0.max(MIN_SYNC_PERIOD),
         collector: retention.map(|it| Collector::new(it, parts_of(provider))),
+        unreadable: Vec::new(),
     })
 }

@@ -6,6 +6,7 @@ use druid_backup::collect::Collector;
 use druid_backup::commands::copy;
 use druid_backup::meter::Channel;
 use druid_backup_core::copying::Limits;
+use druid_backup_core::listing::Listing;
 use druid_backup_core::names::Key;
 use druid_common::clock;
 use druid_sidecar_core::maintenance::CopyReport;
@@ -28,6 +29,8 @@ pub(super) struct Secondary {
     pub(super) period: Duration,
     /// `None` disables garbage collection.
     pub(super) collector: Option<Collector>,
+    /// The superseded snapshots that earlier copies found corrupt or archived.
+    pub(super) unreadable: Vec<Key>,
 }
 
 /// Copies once per period while this member is the leader, and reports each result. A store that could not be opened is
@@ -119,11 +122,20 @@ impl Secondary {
     }
 
     /// A corrupt snapshot is no failure once a full snapshot supersedes it, because no retry can copy it.
-    async fn copy_missing(&self) -> Result<copy::CopySummary, copy::CopyError> {
+    async fn copy_missing(&mut self) -> Result<copy::CopySummary, copy::CopyError> {
         let source = self.from.listing().await?;
+
+        // Each retry would download the whole snapshot again.
+        self.unreadable
+            .retain(|key| is_in_older_chain(&source, key));
+        let unreadable: Vec<_> = self.unreadable.iter().map(Key::to_string).collect();
+        let readable = source
+            .clone()
+            .excluding(unreadable.iter().map(String::as_str));
+
         let (from, to) = (self.from.clone(), self.to.clone());
         let mut report = copy::between(
-            (from, &source),
+            (from, &readable),
             to,
             Limits::default(),
             MAX_CONCURRENT_CHAINS,
@@ -131,20 +143,34 @@ impl Secondary {
             Channel::Log,
         )
         .await?;
-        let (base, deltas) = source.tail();
-        let is_superseded = |key: &Key| deltas.iter().chain(base).all(|it| it.key != *key);
+
+        let is_superseded = |key: &Key| !is_in_newest_chain(&source, key);
         for skipped in report
             .failed
             .extract_if(.., |it| it.corrupt.as_ref().is_some_and(is_superseded))
         {
             tracing::warn!(
-                key = skipped.corrupt.map(tracing::field::display),
+                key = skipped.corrupt.as_ref().map(tracing::field::display),
                 why = skipped.message,
                 "skipped a superseded snapshot that is corrupt or archived in the primary store"
             );
+            self.unreadable.extend(skipped.corrupt);
         }
         Ok(report)
     }
+}
+
+fn is_in_newest_chain(listing: &Listing, key: &Key) -> bool {
+    let (base, deltas) = listing.tail();
+    deltas.iter().chain(base).any(|object| object.key == *key)
+}
+
+/// Returns whether the snapshot exists, and is in no timeline's newest chain. Without a part of such a chain, the copy
+/// would take earlier copies for the backups of another cluster.
+fn is_in_older_chain(listing: &Listing, key: &Key) -> bool {
+    let exists = listing.all_snapshots().any(|object| object.key == *key);
+    let mut timelines = listing.timelines().populated();
+    exists && !timelines.any(|timeline| is_in_newest_chain(&listing.on(timeline.id), key))
 }
 
 #[cfg(test)]
@@ -185,6 +211,7 @@ mod tests {
             from: at(places[0].path()),
             to: at(places[1].path()),
             period: Duration::from_millis(20),
+            unreadable: Vec::new(),
             collector: None,
         };
         let (report, mut reported) = watch::channel(None);
@@ -235,6 +262,7 @@ mod tests {
             from: at(from.path()),
             to: at(to.path()),
             period: Duration::ZERO,
+            unreadable: Vec::new(),
             collector: None,
         };
         let (corrupt, reported) = std::sync::mpsc::channel();
@@ -250,6 +278,11 @@ mod tests {
         fs::copy(genuine.join(FULL), from.path().join(FULL)).unwrap();
         assert_eq!(secondary.copy(on_corrupt).await, CopyReport::Copied);
         assert_eq!(reported.try_iter().collect::<Vec<_>>(), [CORRUPT]);
+
+        // The next copy would succeed if it read the snapshot again.
+        fs::copy(genuine.join(FULL), from.path().join(CORRUPT)).unwrap();
+        assert_eq!(secondary.copy(on_corrupt).await, CopyReport::Copied);
+        assert!(!to.path().join(CORRUPT).exists());
     }
 
     #[tokio::test(flavor = "multi_thread")]
@@ -268,6 +301,7 @@ mod tests {
             from: at(source),
             to: at(destination.path()),
             period: Duration::ZERO,
+            unreadable: Vec::new(),
             collector: Some(Collector::new(
                 Policy {
                     fulls: FullSnapshotPolicy::LimitBased(NonZeroUsize::MIN),
