@@ -162,6 +162,8 @@ pub async fn check_header(
 /// Compares each record with the digest in the newest authentic full snapshot of its timeline, and treats a modified
 /// record as corrupt. Also returns the key of the current timeline's record if it claims the snapshot of another timeline.
 ///
+/// The headers that `recover_timelines` has read are not reused: it skips unreadable ones, and precedes the exclusions.
+///
 /// The initial record is exempt: it decides nothing about other timelines, and may be written after its snapshots.
 pub async fn authenticate_records(
     store: &dyn Store,

@@ -88,20 +88,36 @@ pub fn replay(
     progress: &dyn Observer,
 ) -> Result<Replayed, RestoreError> {
     let open = || into.set_len(0).map(|()| into_file(into));
-    let (replayed, sink) = replay_into(source, plan, &open, progress)?;
-    let bytes = close(sink, into).map_err(RestoreError::output)?;
-    Ok(Replayed { bytes, ..replayed })
+    let finish = |sink| Ok((close(sink, into)?, ()));
+    let (replayed, ()) = replay_into(
+        source,
+        plan,
+        &Output {
+            open: &open,
+            finish: &finish,
+        },
+        progress,
+    )?;
+    Ok(replayed)
+}
+
+/// The destination of a replay.
+pub(super) struct Output<'a, K, T> {
+    /// Returns an empty sink for each attempt.
+    pub(super) open: &'a dyn Fn() -> io::Result<K>,
+    /// Completes the sink after its last row. Returns the number of bytes written, and the result.
+    pub(super) finish: &'a dyn Fn(K) -> io::Result<(u64, T)>,
 }
 
 /// Verifies every object. If one is corrupt, the replay restarts without it. If garbage collection deletes one, it restarts
-/// from a new listing. `open` returns an empty sink for each attempt. The result's `bytes` is 0.
-pub(super) fn replay_into<K: Sink<Error = DrainError<io::Error>>>(
+/// from a new listing.
+pub(super) fn replay_into<K: Sink<Error = DrainError<io::Error>>, T>(
     source: &RestoreSource<'_>,
     plan: &Plan,
-    open: &dyn Fn() -> io::Result<K>,
+    output: &Output<'_, K, T>,
     progress: &dyn Observer,
-) -> Result<(Replayed, K), RestoreError> {
-    let replayed = replay_listed(source, plan, open, progress);
+) -> Result<(Replayed, T), RestoreError> {
+    let replayed = replay_listed(source, plan, output, progress);
     if matches!(&replayed, Err(RestoreError::Store(error)) if error.kind == ErrorKind::NotFound)
         && let Some(listing) = source
             .runtime
@@ -114,19 +130,19 @@ pub(super) fn replay_into<K: Sink<Error = DrainError<io::Error>>>(
                 ..source.clone()
             },
             plan,
-            open,
+            output,
             progress,
         );
     }
     replayed
 }
 
-fn replay_listed<K: Sink<Error = DrainError<io::Error>>>(
+fn replay_listed<K: Sink<Error = DrainError<io::Error>>, T>(
     source: &RestoreSource<'_>,
     plan: &Plan,
-    open: &dyn Fn() -> io::Result<K>,
+    output: &Output<'_, K, T>,
     progress: &dyn Observer,
-) -> Result<(Replayed, K), RestoreError> {
+) -> Result<(Replayed, T), RestoreError> {
     let request = Request::new(
         source.listing,
         &source.begin,
@@ -142,21 +158,21 @@ fn replay_listed<K: Sink<Error = DrainError<io::Error>>>(
     let mut evidence = Evidence::new(source.runtime, source.location, source.spool, &mut known);
     loop {
         // The volume may not have room for an abandoned attempt beside the next download.
-        let mut sink = open().map_err(RestoreError::output)?;
+        let sink = (output.open)().map_err(RestoreError::output)?;
         let done = match request.next(evidence.known)? {
             Step::Read(read) => evidence
                 .read(read, progress)
                 .map(|()| None)
                 .map_err(Failure::from),
             Step::Replay(route) => {
-                follow(source, route, &mut evidence, plan, &mut sink, progress).map(Some)
+                follow(source, route, &mut evidence, plan, sink, output, progress).map(Some)
             }
         };
         match done {
-            Ok(Some(mut replayed)) => {
+            Ok(Some((mut replayed, finished))) => {
                 replayed.time_warning =
                     request.time_warning(evidence.known, replayed.point.revision);
-                return Ok((replayed, sink));
+                return Ok((replayed, finished));
             }
             Ok(None) => {}
             Err(Failure::Object(key, error)) => {
@@ -168,14 +184,15 @@ fn replay_listed<K: Sink<Error = DrainError<io::Error>>>(
     }
 }
 
-fn follow(
+fn follow<K: Sink<Error = DrainError<io::Error>>, T>(
     source: &RestoreSource<'_>,
     Route { chain, lost }: Route,
     evidence: &mut Evidence<'_>,
     plan: &Plan,
-    into: &mut impl Sink<Error = DrainError<io::Error>>,
+    mut sink: K,
+    output: &Output<'_, K, T>,
     progress: &dyn Observer,
-) -> Result<Replayed, Failure> {
+) -> Result<(Replayed, T), Failure> {
     let (listing, bumped_to) = (
         source.listing,
         plan.bump.and_then(|it| it.applied_to(chain.to)),
@@ -222,7 +239,8 @@ fn follow(
     let selection = pass.select_rows(evidence.base(&chain.base, progress)?)?;
     let downloaded = evidence.take_base(&chain.base, progress)?;
     let base = downloaded.summary.clone();
-    let written = pass.write(downloaded, selection, into)?;
+    let written = pass.write(downloaded, selection, &mut sink)?;
+    let (bytes, finished) = (output.finish)(sink).map_err(Failure::Output)?;
     let [before, after] = written.times;
     let point = Point {
         timeline: source.listing.timeline().id,
@@ -230,7 +248,7 @@ fn follow(
         before: before.or_else(|| evidence.time_of(source.listing, chain.to)),
         after: after.or_else(|| evidence.time_of(source.listing, chain.to.next())),
     };
-    Ok(Replayed {
+    let replayed = Replayed {
         chain,
         point,
         lost,
@@ -243,8 +261,9 @@ fn follow(
         auth,
         users,
         raft_index,
-        bytes: 0,
-    })
+        bytes,
+    };
+    Ok((replayed, finished))
 }
 
 /// Records a corrupt object. Any other error aborts the restore.

@@ -12,7 +12,7 @@ use druid_etcd_format::Revision;
 use druid_etcd_format::bolt::{DrainError, Sink};
 use druid_etcd_format::mvcc::{KeyValue, RowKey, bucket};
 
-use super::database::{RestoreError, replay_into};
+use super::database::{Output, RestoreError, replay_into};
 use super::progress::Observer;
 use super::read::PIECE;
 use super::source::RestoreSource;
@@ -48,16 +48,19 @@ impl Keyspace {
                 in_history: false,
             })
         };
-        let (replayed, Indexer { index, records, .. }) =
-            replay_into(source, &Plan::nobody(), &open, progress)?;
-        let records = records
-            .into_inner()
-            .map_err(|it| RestoreError::output(it.into_error()))?;
-        Ok((
-            replayed.point,
-            replayed.time_warning,
-            Self { index, records },
-        ))
+        let finish = |indexer: Indexer| {
+            let keyspace = Self {
+                index: indexer.index,
+                records: indexer.records.into_inner()?,
+            };
+            Ok((indexer.offset, keyspace))
+        };
+        let output = Output {
+            open: &open,
+            finish: &finish,
+        };
+        let (replayed, keyspace) = replay_into(source, &Plan::nobody(), &output, progress)?;
+        Ok((replayed.point, replayed.time_warning, keyspace))
     }
 
     /// Returns the existing keys in ascending order.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use druid_util::lines::excerpt;
-use http::{Response, Uri};
+use http::{Method, Response, Uri};
 use jiff::fmt::rfc2822;
 use jiff::{SignedDuration, Timestamp};
 use serde_json::Value;
@@ -67,9 +67,10 @@ const UNSUPPORTED: [&str; 2] = [
     "FeatureNotYetSupportedForHierarchicalNamespaceAccounts",
 ];
 
-pub(super) fn is_failure(response: &Response<Bytes>, is_post: bool) -> bool {
+pub(super) fn is_failure(response: &Response<Bytes>, method: &Method) -> bool {
     // S3 sends the status early when it completes a multipart upload, because that is slow.
-    !response.status().is_success() || is_post && !element(response.body(), "Code").is_empty()
+    let has_late_error = method == Method::POST && !element(response.body(), "Code").is_empty();
+    !response.status().is_success() || has_late_error
 }
 
 pub(super) fn classify(response: &Response<Bytes>, container: &str, now: Timestamp) -> ErrorKind {
@@ -240,8 +241,8 @@ mod tests {
                 it.header(*name, *value)
             });
         let response = response.body(body.to_owned().into()).unwrap();
-        assert!(is_failure(&response, true));
-        assert_eq!(is_failure(&response, false), status != 200);
+        assert!(is_failure(&response, &Method::POST));
+        assert_eq!(is_failure(&response, &Method::GET), status != 200);
         classify(
             &response,
             "backups",

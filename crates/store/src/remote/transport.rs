@@ -146,10 +146,7 @@ impl Transport {
             };
             // Google rejects this header in HTTP/2.
             head.headers.remove(HOST);
-            let (secrets, is_post) = (
-                redact::credentials(&head.uri, &head.headers),
-                head.method == Method::POST,
-            );
+            let secrets = redact::credentials(&head.uri, &head.headers);
             let request = Request::from_parts(head, call.body.clone());
             let response = http_client::exchange(
                 &self.client,
@@ -159,7 +156,7 @@ impl Transport {
             .await?;
             let is_past_end = call.range_bytes > 0
                 && response.status() == http::StatusCode::RANGE_NOT_SATISFIABLE;
-            if is_past_end || !error_responses::is_failure(&response, is_post) {
+            if is_past_end || !error_responses::is_failure(&response, &call.method) {
                 if call
                     .confirmation
                     .is_some_and(|it| !String::from_utf8_lossy(response.body()).contains(it))
