@@ -4,6 +4,7 @@ use k8s_openapi::api::core::v1::SecretReference as CoreSecretReference;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_with_macros::skip_serializing_none;
 
 use super::schema::{CONTAINER, rule};
 use super::time::Time;
@@ -14,15 +15,14 @@ pub fn annotation<'a>(object: &'a ObjectMeta, name: &str) -> Option<&'a String> 
 }
 
 /// Reference to a Secret in the namespace of the referring object.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 #[schemars(extend("x-kubernetes-map-type" = "atomic"))]
 pub struct SecretReference {
     /// Name of the Secret.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
     /// Ignored. The Secret must be in the namespace of the referring object.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub namespace: Option<String>,
 }
 
@@ -36,29 +36,26 @@ impl From<&SecretReference> for CoreSecretReference {
 }
 
 /// Location and credentials of a backup store.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Store {
     /// Name of the bucket or container.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 63), extend("pattern" = CONTAINER))]
     pub container: Option<String>,
     /// URL of the object store. Default: the provider's endpoint.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("x-kubernetes-validations" =
         [rule("endpoint override must be a valid URL.", "isURL(self)")]))]
     pub endpoint_override: Option<String>,
     /// Path prefix of the snapshots in the bucket.
     pub prefix: String,
     /// Storage provider: S3, ABS, GCS, Swift, OSS, ECS, OCS, Local, or an alias of one of these.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub provider: Option<String>,
     /// Secret with the credentials of the store.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub secret_ref: Option<SecretReference>,
     /// ID, ARN or alias of the AWS KMS key with which S3 encrypts new objects (SSE-KMS). Only for the provider S3.
     /// Default: the bucket's default encryption.
-    #[serde(rename = "sseKMSKeyID", skip_serializing_if = "Option::is_none")]
+    #[serde(rename = "sseKMSKeyID")]
     pub sse_kms_key_id: Option<String>,
 }
 

@@ -5,12 +5,14 @@ use std::collections::BTreeMap;
 use kube_derive::CustomResource;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_with_macros::skip_serializing_none;
 
 use super::common::{Condition, Store};
 use super::number::Int32;
 use super::schema::DURATION_OR_ZERO;
 
 /// Source, target and scope of the copy.
+#[skip_serializing_none]
 #[derive(Clone, CustomResource, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[kube(
     group = "druid.gardener.cloud",
@@ -31,14 +33,11 @@ use super::schema::DURATION_OR_ZERO;
 #[serde(rename_all = "camelCase")]
 pub struct EtcdCopyBackupsTaskSpec {
     /// Additional labels of the copy Job's pod.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub pod_labels: Option<BTreeMap<String, String>>,
     /// Service account of the copy Job, for workload identity. If this is set, the Job gets no token for the Kubernetes API.
     /// Default: `default`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub service_account_name: Option<String>,
     /// Additional environment variables of the copy Job, by name. They do not replace the variables that the operator sets.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub env: Option<BTreeMap<String, String>>,
     /// Backup store to copy from.
     pub source_store: Store,
@@ -46,45 +45,39 @@ pub struct EtcdCopyBackupsTaskSpec {
     pub target_store: Store,
     /// Key with which encrypted snapshots are verified in transit. They stay encrypted. Default: they are copied
     /// without verification.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub encryption: Option<super::Decryption>,
     /// Maximum age of the backups to copy, in days. Default: no limit.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0))]
     pub max_backup_age: Option<Int32>,
     /// Maximum number of full snapshots to copy, counted from the newest. Their delta snapshots are included. Default:
     /// no limit.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0))]
     pub max_backups: Option<Int32>,
     /// Delays the copy until the source store has a final snapshot.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub wait_for_final_snapshot: Option<WaitForFinalSnapshot>,
 }
 
 /// Settings for waiting until the source store has a final snapshot.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct WaitForFinalSnapshot {
     /// Whether to wait for a final snapshot.
     pub enabled: bool,
     /// Maximum time to wait. Default: 0, which means no timeout.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("pattern" = DURATION_OR_ZERO))]
     pub timeout: Option<String>,
 }
 
 /// Observed state of the copy.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct EtcdCopyBackupsTaskStatus {
     /// Conditions of the task, of type `Succeeded` or `Failed`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub conditions: Option<Vec<Condition>>,
     /// Generation of the task that this status describes.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
     /// Most recent error.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub last_error: Option<String>,
 }

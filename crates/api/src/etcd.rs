@@ -27,6 +27,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use kube_derive::CustomResource;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_with_macros::skip_serializing_none;
 
 pub use self::auth::{Auth, SecretKeyReference};
 pub use self::backup::{Backup, Compression, LeaderElection, SnapshotCompaction};
@@ -52,6 +53,7 @@ use super::number::Int32;
 use super::schema::{DNS_LABEL, immutable, rule};
 
 /// Desired state of the etcd cluster.
+#[skip_serializing_none]
 #[derive(Clone, CustomResource, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[kube(
     group = "druid.gardener.cloud",
@@ -162,7 +164,6 @@ use super::schema::{DNS_LABEL, immutable, rule};
 ]))]
 pub struct EtcdSpec {
     /// Prefix of all member names, joined to the pod name with a dash. Immutable. Default: no prefix.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 63), extend(
         "pattern" = DNS_LABEL,
         "x-kubernetes-validations" =
@@ -170,31 +171,24 @@ pub struct EtcdSpec {
     ))]
     pub member_name_prefix: Option<String>,
     /// Ignored. Accepted for compatibility with etcd-druid.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub selector: Option<LabelSelector>,
     /// Additional labels of the pods.
     pub labels: BTreeMap<String, String>,
     /// Additional annotations of the pods.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub annotations: Option<BTreeMap<String, String>>,
     /// Configuration of etcd and its container.
     pub etcd: EtcdConfig,
     /// Configuration of backups and the sidecar container.
     pub backup: Backup,
     /// Certificates that the operator issues and renews. Default: none.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub tls: Option<ManagedTls>,
     /// etcd's authentication. Default: druid neither enables nor disables it.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub auth: Option<Box<Auth>>,
     /// Automatic defragmentation, recovery from NOSPACE, and hash comparison. Default: enabled.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub maintenance: Option<Maintenance>,
     /// Configuration shared by etcd and the sidecar.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub shared_config: Option<SharedConfig>,
     /// Scheduling constraints of the pods.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub scheduling_constraints: Option<SchedulingConstraints>,
     /// Number of members, at most 9. Set to 0 to hibernate the cluster.
     #[schemars(extend("x-kubernetes-validations" = [
@@ -202,48 +196,37 @@ pub struct EtcdSpec {
     ]))]
     pub replicas: Int32,
     /// Name of the priority class of the pods.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub priority_class_name: Option<String>,
     /// Secrets in the namespace of the Etcd with registry credentials for its members and Jobs, in addition to the
     /// operator's `imagePullSecrets`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub image_pull_secrets: Option<Vec<LocalObjectReference>>,
     /// Storage class of the PVCs. Immutable. Default: the default storage class of the Kubernetes cluster.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("x-kubernetes-validations" =
         [immutable("etcd.spec.storageClass is an immutable field")]))]
     pub storage_class: Option<String>,
     /// Requested size of each member's PVC. Default: 16Gi.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub storage_capacity: Option<Quantity>,
     /// Name of the StatefulSet's volume claim template. Immutable. Default: the name of the Etcd.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("x-kubernetes-validations" =
         [immutable("etcd.spec.VolumeClaimTemplate is an immutable field")]))]
     pub volume_claim_template: Option<String>,
     /// Whether the containers run as root instead of user 65532. Default: false.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub run_as_root: Option<bool>,
     /// IPv4 addresses or host names of externally managed members, one per replica. The operator creates their Leases,
     /// their configuration and a StatefulSet with zero replicas as a template, but no pods or Services. The field
     /// cannot be added or removed after creation.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("x-kubernetes-list-type" = "set"))]
     pub externally_managed_member_addresses: Option<Vec<String>>,
     /// Additional volumes of the pods. Mount them with `spec.etcd.volumeMounts` or `spec.backup.volumeMounts`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 5), extend(
         "x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["name"],
     ))]
     pub volumes: Option<Vec<Volume>>,
     /// Retention policy for the PVCs of members that a scale-in removes.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub persistent_volume_claim_retention_policy: Option<VolumeRetention>,
     /// Settings for etcd version upgrades and rollbacks.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub upgrade: Option<Upgrade>,
     /// Initial data of a new Etcd. Ignored once a member has started. Default: an empty cluster.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub bootstrap: Option<Box<Bootstrap>>,
 }
 
@@ -267,11 +250,11 @@ impl Etcd {
 }
 
 /// Retention policy for the PVCs of removed members.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct VolumeRetention {
     /// Whether to retain or delete the PVCs after a scale-in. Hibernation never deletes PVCs. Default: `Retain`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("enum" = ["Retain", "Delete"]))]
     pub when_scaled: Option<String>,
 }
@@ -280,29 +263,26 @@ pub struct VolumeRetention {
 pub const MAX_MEMBERS: u16 = 9;
 
 /// Configuration shared by etcd and the sidecar.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct SharedConfig {
     /// Whether etcd's automatic history compaction is based on time or on revisions. Default: `periodic`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("enum" = ["periodic", "revision"]))]
     pub auto_compaction_mode: Option<String>,
     /// History to retain: a duration in `periodic` mode, or a number of revisions in `revision` mode. Default: 30m.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub auto_compaction_retention: Option<String>,
 }
 
 /// Scheduling constraints of the pods.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct SchedulingConstraints {
     /// Affinity and anti-affinity rules of the pods.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub affinity: Option<Affinity>,
     /// Topology spread constraints of the pods.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub topology_spread_constraints: Option<Vec<TopologySpreadConstraint>>,
     /// Tolerations of the pods.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub tolerations: Option<Vec<Toleration>>,
 }

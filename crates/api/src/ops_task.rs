@@ -12,6 +12,7 @@ mod verify;
 use kube_derive::CustomResource;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_with_macros::skip_serializing_none;
 
 pub use pruning::InvalidConfigAnnotation;
 pub use replace::{ReplaceMember, ReplacementResult};
@@ -24,6 +25,7 @@ use super::schema::{DURATION, immutable, rule};
 use super::time::Time;
 
 /// Operation to run and its target Etcd.
+#[skip_serializing_none]
 #[derive(Clone, CustomResource, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[kube(
     group = "druid.gardener.cloud",
@@ -67,45 +69,39 @@ pub struct EtcdOpsTaskSpec {
         [immutable("ttlSecondsAfterFinished is immutable")]))]
     pub ttl_seconds_after_finished: Int32,
     /// Name of the target Etcd in the namespace of the task. A task without this field is rejected. Immutable.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("x-kubernetes-validations" = [immutable("etcdName is immutable")]))]
     pub etcd_name: Option<String>,
 }
 
 /// Operation to run. Exactly one field must be set.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 #[schemars(extend("minProperties" = 1, "maxProperties" = 1))]
 pub struct EtcdOpsTaskConfig {
     /// Takes a full or delta snapshot.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub on_demand_snapshot: Option<OnDemandSnapshot>,
     /// Compacts the key history, defragments the members, or both.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub on_demand_maintenance: Option<OnDemandMaintenance>,
     /// Recovers a cluster from permanent quorum loss. Requires the annotation `druid.gardener.cloud/confirm-recovery:
     /// "true"` on the task.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub recover_from_quorum_loss: Option<RecoverFromQuorumLoss>,
     /// Merges the latest full snapshot and its delta snapshots into a new full snapshot.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub on_demand_snapshot_compaction: Option<OnDemandSnapshotCompaction>,
     /// Restores the cluster to a revision or time in its backups. Requires the annotation
     /// `druid.gardener.cloud/confirm-restore: "true"` on the task.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub restore: Option<RestoreConfig>,
     /// Replaces a member that is dead, has diverged, or is bound to a lost node. The other members must have quorum.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub replace_member: Option<ReplaceMember>,
     /// Replaces the CAs of `spec.tls.managed`.
-    #[serde(rename = "rotateCA", skip_serializing_if = "Option::is_none")]
+    #[serde(rename = "rotateCA")]
     pub rotate_ca: Option<RotateCa>,
     /// Runs a restore test: restores the latest snapshots to scratch space, and compares the result with the cluster.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub verify_backup: Option<VerifyBackup>,
 }
 
 /// Takes a snapshot.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 #[schemars(extend("x-kubernetes-validations" = [rule(
@@ -118,7 +114,6 @@ pub struct OnDemandSnapshot {
     #[schemars(extend("enum" = ["full", "delta"]))]
     pub kind: String,
     /// Whether to mark a full snapshot as the final snapshot of this cluster. Default: false.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub is_final: Option<bool>,
     /// Timeout of a delta snapshot, in seconds.
     #[serde(default = "a_minute")]
@@ -131,6 +126,7 @@ pub struct OnDemandSnapshot {
 }
 
 /// Compacts, defragments, or both, in this order.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 #[schemars(extend("x-kubernetes-validations" = [
@@ -152,21 +148,17 @@ pub struct OnDemandSnapshot {
 pub struct OnDemandMaintenance {
     /// Whether to compact the key history. Unless `compactionRevision` or `compactionAge` is set, the target is the
     /// newest backed-up revision, or the current revision if backups are disabled. Default: false.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub etcd_compaction: Option<bool>,
     /// Revision up to which the history is compacted. If backups are enabled, they must cover it. Mutually exclusive
     /// with `compactionAge`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1))]
     pub compaction_revision: Option<i64>,
     /// Compacts the history up to the newest revision that was backed up at least this long ago. Requires a backup
     /// store.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("pattern" = DURATION))]
     pub compaction_age: Option<String>,
     /// Whether to defragment the members, one at a time. The leader is last and transfers leadership first. Default:
     /// false.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub etcd_defragmentation: Option<bool>,
     /// Timeout of the entire maintenance, in seconds.
     #[serde(default = "quarter_of_an_hour")]
@@ -175,21 +167,19 @@ pub struct OnDemandMaintenance {
 }
 
 /// Restarts the cluster from one seed member, which the other members then join.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RecoverFromQuorumLoss {
     /// Whether to proceed without an intact backup, or without the data of members whose pods do not start or whose
     /// disks are broken. This can lose more data than necessary. Default: false.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub allow_data_loss: Option<bool>,
     /// Whether to replace the PVCs of the members that rejoin. If false, their old data is moved aside on the same
     /// volume. A PVC in phase `Lost` is always replaced; any other only if its member has reported its data. Default:
     /// false.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub remove_volumes: Option<bool>,
     /// Whether to recover without the members of a joined Etcd that the operator cannot reach, for example in another
     /// Kubernetes cluster. They must be stopped. Writes that only they or their backup have are lost. Default: false.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub abandon_other_etcd: Option<bool>,
     #[serde(flatten)]
     pub timeouts: RecoveryTimeouts,
@@ -276,31 +266,25 @@ fn five_minutes() -> String {
 }
 
 /// Progress and result of the task.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct EtcdOpsTaskStatus {
     /// State of the task. `Succeeded`, `Failed` and `Rejected` are final.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("enum" = ["Pending", "InProgress", "Succeeded", "Failed", "Rejected"]))]
     pub state: Option<String>,
     /// Last time the state changed.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub last_transition_time: Option<Time>,
     /// Time at which the task entered the state `InProgress`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub started_at: Option<Time>,
     /// Number of failed attempts.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub failed_attempts: Option<i64>,
     /// The three most recent errors, oldest first.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 10))]
     pub last_errors: Option<Vec<LastError>>,
     /// Current or most recent step of the task.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub last_operation: Option<TaskOperation>,
     /// Result of the task. The operation determines which fields are set.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub result: Option<TaskResult>,
 }
 
@@ -325,66 +309,48 @@ pub struct TaskOperation {
 }
 
 /// Result of a task. The operation determines which fields are set.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct TaskResult {
     /// Snapshot that the task created.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub snapshot: Option<TaskSnapshot>,
     /// Revision up to which the history was compacted.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub compacted_revision: Option<i64>,
     /// Total number of bytes that defragmentation reclaimed on all members.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub reclaimed_bytes: Option<i64>,
     /// Defragmented members, in the order of defragmentation.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub members: Option<Vec<TaskMember>>,
     /// Alarms that the task cleared.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub cleared_alarms: Option<Vec<String>>,
     /// Name of the seed member from which the cluster was recovered.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub recovered_from: Option<String>,
     /// Source of the seed member's data: `Member` (its own data directory) or `Backup`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("enum" = ["Member", "Backup"]))]
     pub recovered_with: Option<String>,
     /// Revision at which the recovered cluster started.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub recovered_revision: Option<i64>,
     /// Revision that the test restore of the backup reached before the recovery changed anything.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub backup_revision: Option<i64>,
     /// Minor version of etcd that wrote the backup. A recovery keeps the field only if it restores the backup on another version.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub backup_version: Option<String>,
     /// Human-readable description of the writes or the history that may have been lost.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub possible_loss: Option<String>,
     /// Etcd that shares the cluster, as `namespace/name`. The recovery includes its members and its backup.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub joined_etcd: Option<String>,
     /// Members whose data `allowDataLoss` has skipped. The recovery keeps their PVCs.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub skipped_members: Option<Vec<String>>,
     /// Members that had not rejoined when the recovery ended, because their nodes are down or their disks are broken.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub missing_members: Option<Vec<String>>,
     /// Revision of the seed member's data before the revision bump. Absent if the revision was not bumped.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub source_revision: Option<i64>,
     /// Timeline that the recovery or restore started.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub timeline: Option<String>,
     /// State that a restore has chosen, and how to undo the restore.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub restore: Option<Box<RestoreResult>>,
     /// Member that the task replaces.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub replacement: Option<Box<ReplacementResult>>,
     /// Result of a restore test.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub verification: Option<Box<VerificationResult>>,
 }
 
@@ -401,6 +367,7 @@ pub struct TaskMember {
 }
 
 /// A snapshot in the backup store.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct TaskSnapshot {
@@ -409,12 +376,9 @@ pub struct TaskSnapshot {
     /// Last etcd revision in the snapshot.
     pub revision: i64,
     /// Stored size of the snapshot, in bytes.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub size: Option<i64>,
     /// SHA-256 digest of the stored snapshot, in hexadecimal.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub sha256: Option<String>,
     /// Time at which the snapshot was verified to be intact.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub verified_at: Option<Time>,
 }

@@ -2,6 +2,7 @@
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_with_macros::skip_serializing_none;
 
 use crate::schema::rule;
 use crate::{Decryption, Store, Time};
@@ -15,6 +16,7 @@ pub struct Bootstrap {
 }
 
 /// The backup from which a new Etcd starts.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 #[schemars(extend("x-kubernetes-validations" = [rule(
@@ -29,41 +31,33 @@ pub struct Bootstrap {
 )]))]
 pub struct BootstrapRestore {
     /// Backup store to restore from. It is only read, and must differ from `spec.backup.store`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub store: Option<Store>,
     /// Name of a PVC that contains `snapshotFile`, instead of `store`. It is mounted read-only.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub persistent_volume_claim: Option<String>,
     /// Path of a file from `etcdctl snapshot save`, relative to the prefix of `store` or to the root of the PVC.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 1024))]
     pub snapshot_file: Option<String>,
     /// Key of an encrypted store. The new Etcd encrypts its own snapshots only if it sets `spec.backup.encryption`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub encryption: Option<Decryption>,
     /// Last revision to restore.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1))]
     pub revision: Option<i64>,
     /// Point in time to restore, in RFC 3339 format.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub time: Option<Time>,
     /// Timeline to restore, as `druid inspect` lists it. Default: the current timeline of the store.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub timeline: Option<String>,
 }
 
 /// Progress and result of `spec.bootstrap`.
+#[skip_serializing_none]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct BootstrapStatus {
     /// `Restoring`, `Starting`, `Completed` or `Skipped`. The source store is used only in the phase `Restoring`.
     pub phase: String,
     /// Revision of the source that was restored.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub revision: Option<i64>,
     /// Timeline of the source that was restored.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub timeline: Option<String>,
 }
 

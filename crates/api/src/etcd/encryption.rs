@@ -5,33 +5,32 @@ use std::borrow::Cow;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
+use serde_with_macros::skip_serializing_none;
 
 use super::{Etcd, EtcdSpec};
 use crate::{SecretReference, names};
 
 /// Client-side encryption of snapshots.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Encryption {
     /// Whether to encrypt snapshots. A store that has encrypted snapshots accepts no others, so `false` also requires
     /// a new `spec.backup.store.prefix`. Default: true.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub enabled: Option<bool>,
     /// Secret with age identity files. The data key `key.txt` encrypts and decrypts; all other data keys only decrypt.
     /// Required unless `enabled` is false.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub secret_ref: Option<SecretReference>,
     /// Public keys (`age1...`) that can also decrypt new snapshots, such as an offline recovery key.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 16), inner(pattern("^age1[02-9ac-hj-np-z]{58}$")))]
     pub recipients: Option<Vec<String>>,
     /// Whether to restore snapshots that are not encrypted, or that were not written with a key in the Secret. Anyone
     /// who can write to the store can forge those. Default: false.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub allow_unauthenticated: Option<bool>,
 }
 
 /// The key for reading encrypted snapshots.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Decryption {
@@ -39,7 +38,6 @@ pub struct Decryption {
     pub secret_ref: SecretReference,
     /// Whether to accept snapshots that were not written with a key in the Secret. Required for a recovery key.
     /// Default: false.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub allow_unauthenticated: Option<bool>,
 }
 

@@ -2,23 +2,26 @@
 
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
+use serde_with_macros::skip_serializing_none;
 
 use crate::Time;
 use crate::schema::{DNS_LABEL, MEMBER, Rule, rule};
 
 /// Additional URLs that members advertise to external clients and peers.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct AdvertisedUrls {
     /// Additional client URLs.
-    #[serde(rename = "clientURLs", skip_serializing_if = "Option::is_none")]
+    #[serde(rename = "clientURLs")]
     pub client_urls: Option<UrlsOfMembers>,
     /// Additional peer URLs.
-    #[serde(rename = "peerURLs", skip_serializing_if = "Option::is_none")]
+    #[serde(rename = "peerURLs")]
     pub peer_urls: Option<UrlsOfMembers>,
 }
 
 /// Additional URLs, by member.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct UrlsOfMembers {
@@ -26,11 +29,7 @@ pub struct UrlsOfMembers {
     #[schemars(length(min = 1, max = 10), extend("x-kubernetes-list-type" = "atomic"))]
     pub members: Vec<MemberUrls>,
     /// Whether the listed members advertise only these URLs. If false, the URL of the pod is advertised first.
-    #[serde(
-        default,
-        rename = "overrideDefaultURL",
-        skip_serializing_if = "Option::is_none"
-    )]
+    #[serde(default, rename = "overrideDefaultURL")]
     #[schemars(extend("default" = false))]
     pub override_default_url: Option<bool>,
 }

@@ -6,6 +6,7 @@ use k8s_openapi::api::core::v1::{EnvVar, ResourceRequirements, VolumeMount};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_with_macros::skip_serializing_none;
 
 use super::external::{AdvertisedUrls, ExistingCluster};
 use super::tls::{PeerTls, Tls};
@@ -13,6 +14,7 @@ use crate::schema::{CRON, DURATION, MEMBER, rule};
 use crate::{Int32, SecretReference};
 
 /// Configuration of etcd and its container.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 #[schemars(extend("x-kubernetes-validations" = [
@@ -83,96 +85,70 @@ use crate::{Int32, SecretReference};
 ]))]
 pub struct EtcdConfig {
     /// Maximum size of the database (etcd's `quota-backend-bytes`). Default: 8Gi.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub quota: Option<Quantity>,
     /// Tuning keys of etcd, such as `heartbeat-interval`, `election-timeout`, `max-request-bytes` and `max-txn-ops`. The
     /// operator validates them and translates them for each etcd version. Default: etcd's defaults.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("additionalProperties" = { "x-kubernetes-preserve-unknown-fields": true }))]
     pub config: Option<BTreeMap<String, serde_json::Value>>,
     /// Number of applied raft entries that triggers a raft snapshot. Default: 10000.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub snapshot_count: Option<i64>,
     /// Whether to enable etcd's gRPC gateway, which serves the API as JSON over HTTP. Default: false.
-    #[serde(rename = "enableGRPCGateway", skip_serializing_if = "Option::is_none")]
+    #[serde(rename = "enableGRPCGateway")]
     pub enable_grpc_gateway: Option<bool>,
     /// Whether etcd accepts TLS clients without a certificate. Use `spec.auth` to restrict access. Default: false.
-    #[serde(rename = "serverOnlyTLS", skip_serializing_if = "Option::is_none")]
+    #[serde(rename = "serverOnlyTLS")]
     pub server_only_tls: Option<bool>,
     /// Cron schedule of defragmentation, in the local time of the pod. Default: `0 0 */3 * *` (midnight of every third
     /// day).
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("pattern" = CRON))]
     pub defragmentation_schedule: Option<String>,
     /// Port for peer traffic. Default: 2380.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub server_port: Option<Int32>,
     /// Port for client traffic. Default: 2379.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub client_port: Option<Int32>,
     /// Port of the HTTP API of the wrapper process that starts etcd. Default: 9095.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub wrapper_port: Option<Int32>,
     /// Image of the etcd container. Default: the image from the operator's image vector.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub image: Option<String>,
     /// Ignored. Accepted for compatibility with etcd-druid.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub auth_secret_ref: Option<SecretReference>,
     /// Level of detail of etcd's metrics. Default: `basic`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("enum" = ["basic", "extensive"]))]
     pub metrics: Option<String>,
     /// Compute resources of the etcd container. Default: requests of 50m CPU and 128Mi memory, no limits.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub resources: Option<ResourceRequirements>,
     /// TLS configuration for client traffic. Default: TLS is disabled.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub client_url_tls: Option<Tls>,
     /// TLS configuration for peer traffic. Default: TLS is disabled.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub peer_url_tls: Option<PeerTls>,
     /// Timeout of a defragmentation. Default: 15m.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("pattern" = DURATION))]
     pub etcd_defrag_timeout: Option<String>,
     /// Interval at which each sidecar renews its member's Lease. Default: 10s.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("pattern" = DURATION))]
     pub heartbeat_duration: Option<String>,
     /// Configuration of the client Service.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub client_service: Option<ClientService>,
     /// Additional URLs that members advertise to external clients and peers.
-    #[serde(
-        rename = "additionalAdvertisedURLs",
-        skip_serializing_if = "Option::is_none"
-    )]
+    #[serde(rename = "additionalAdvertisedURLs")]
     pub additional_advertised_urls: Option<AdvertisedUrls>,
     /// Additional peer URLs, in the format of etcd-druid before v0.39. They are advertised before the URLs in
     /// `additionalAdvertisedURLs`.
-    #[serde(
-        rename = "additionalAdvertisePeerURLs",
-        skip_serializing_if = "Option::is_none"
-    )]
+    #[serde(rename = "additionalAdvertisePeerURLs")]
     #[schemars(length(max = 10))]
     pub additional_advertise_peer_urls: Option<Vec<AdditionalPeerUrls>>,
     /// Freelist type of the bbolt database. Default: `array`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("enum" = ["array", "map"]))]
     pub backend_bbolt_freelist_type: Option<String>,
     /// Existing etcd cluster that the members join instead of bootstrapping a new cluster. Use it to move a running
     /// cluster into this Etcd. The field cannot be added after creation.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub bootstrap_with_existing_cluster: Option<ExistingCluster>,
     /// Additional environment variables of the etcd container.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 5), extend(
         "x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["name"],
     ))]
     pub env: Option<Vec<EnvVar>>,
     /// Additional volume mounts of the etcd container. Each must refer to a volume in `spec.volumes`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 5), extend(
         "x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["mountPath"],
     ))]
@@ -192,17 +168,15 @@ pub struct AdditionalPeerUrls {
 }
 
 /// Configuration of the client Service.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ClientService {
     /// Annotations of the Service.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub annotations: Option<BTreeMap<String, String>>,
     /// Additional labels of the Service.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub labels: Option<BTreeMap<String, String>>,
     /// Routing preference of the Service (its `spec.trafficDistribution`). Default: no preference.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("enum" = ["PreferSameZone", "PreferSameNode", "PreferClose"]))]
     pub traffic_distribution: Option<String>,
 }

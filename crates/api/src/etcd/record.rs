@@ -3,10 +3,12 @@
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_with_macros::skip_serializing_none;
 
 use crate::Time;
 
 /// Internal state from which the operator resumes an upgrade. Do not edit.
+#[skip_serializing_none]
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct UpgradeRecord {
@@ -15,12 +17,10 @@ pub struct UpgradeRecord {
     /// etcd version at the start of the attempt.
     pub from: String,
     /// Fingerprint of the initial pod template, excluding the etcd version.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub from_template: Option<String>,
     /// Target etcd version.
     pub to: String,
     /// Fingerprint of the target pod template, excluding the etcd version.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub to_template: Option<String>,
     /// Phase of the attempt.
     pub phase: String,
@@ -30,29 +30,25 @@ pub struct UpgradeRecord {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub mixed: Vec<String>,
     /// Last time the preflight checks passed.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub cleared: Option<Time>,
     /// State of the pre-upgrade snapshot.
     pub snapshot: SnapshotRecord,
     /// Whether the attempt has restarted a member.
     pub touched: bool,
     /// The number of restarts since a member last reached the target.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub restarts: Option<i64>,
     /// Member that is being updated.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub current: Option<ReplacementRecord>,
     /// Progress of each member.
     pub members: Vec<MemberRecord>,
     /// Condition that the attempt is waiting for.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub waiting: Option<WaitRecord>,
     /// Reason why the attempt has halted and needs manual intervention.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub halt: Option<HaltRecord>,
 }
 
 /// The snapshot of an attempt.
+#[skip_serializing_none]
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct SnapshotRecord {
@@ -63,17 +59,15 @@ pub struct SnapshotRecord {
     /// State of the snapshot: `Missing`, `Asked` (requested) or `Verified`.
     pub state: String,
     /// Minimum revision of a requested snapshot, or actual revision of a verified snapshot.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub revision: Option<i64>,
     /// SHA-256 digest of the verified snapshot.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub sha256: Option<String>,
     /// Time at which the snapshot entered this state.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub at: Option<Time>,
 }
 
 /// The member that is being updated.
+#[skip_serializing_none]
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ReplacementRecord {
@@ -82,17 +76,14 @@ pub struct ReplacementRecord {
     /// Previous etcd version of the member.
     pub from: String,
     /// Fingerprint of the previous pod template, excluding the etcd version.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub from_template: Option<String>,
     /// Target etcd version of the member.
     pub to: String,
     /// Fingerprint of the target pod template, excluding the etcd version.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub to_template: Option<String>,
     /// Time of the last restart request.
     pub since: Time,
     /// Failure for which the member is being reverted.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub failed: Option<ProblemRecord>,
 }
 
@@ -117,50 +108,42 @@ pub struct WaitRecord {
 }
 
 /// A member's failure. The code determines which other fields are set.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ProblemRecord {
     /// Machine-readable type of the failure.
     pub code: String,
     /// Error message.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub text: Option<String>,
     /// Number of times the etcd process exited.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub exits: Option<i64>,
     /// Replication lag of the member, in raft entries.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub behind: Option<i64>,
     /// etcd version that the member runs.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
 }
 
 /// The reason for a halt. The code determines which other fields are set.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct HaltRecord {
     /// Machine-readable reason for the halt.
     pub code: String,
     /// The number of failed snapshots or restarts.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub failures: Option<i64>,
     /// Last error message, or the hashes that differ.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub text: Option<String>,
     /// Name of the affected member.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub member: Option<String>,
     /// etcd version on which the member failed.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
     /// etcd version to which the member was reverted.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub back: Option<String>,
     /// Failure of the member.
-    #[serde(rename = "trouble", skip_serializing_if = "Option::is_none")]
+    #[serde(rename = "trouble")]
     pub problem: Option<ProblemRecord>,
     /// Revision at which the members' hashes were compared.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub revision: Option<i64>,
 }

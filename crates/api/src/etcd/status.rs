@@ -2,6 +2,7 @@
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_with_macros::skip_serializing_none;
 
 use super::bootstrap::BootstrapStatus;
 use super::external::JoinedCluster;
@@ -10,60 +11,46 @@ use crate::{Condition, Int32, LastError, LastOperation, Time};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 
 /// Observed state of the etcd cluster.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct EtcdStatus {
     /// Generation of the Etcd that this status describes.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
     /// Spec of the observed generation. It stays in effect until a newer spec can be applied.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(default)]
     #[schemars(schema_with = "any_object")]
     pub observed_spec: Option<serde_json::Value>,
     /// Reference to the StatefulSet.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub etcd: Option<CrossVersionObjectReference>,
     /// Current conditions of the cluster.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub conditions: Option<Vec<Condition>>,
     /// Errors of the last operation.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub last_errors: Option<Vec<LastError>>,
     /// The operator's current or most recent operation.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub last_operation: Option<LastOperation>,
     /// Number of pods at the StatefulSet's current revision.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub current_replicas: Option<Int32>,
     /// Total number of pods of the StatefulSet.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub replicas: Option<Int32>,
     /// Number of ready pods.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub ready_replicas: Option<Int32>,
     /// Whether all pods are ready and up to date.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub ready: Option<bool>,
     /// Deprecated and no longer set.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub label_selector: Option<LabelSelector>,
     /// Status of each member that has registered in its Lease.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub members: Option<Vec<EtcdMember>>,
     /// Deprecated and no longer set.
-    #[serde(rename = "peerUrlTLSEnabled", skip_serializing_if = "Option::is_none")]
+    #[serde(rename = "peerUrlTLSEnabled")]
     pub peer_url_tls_enabled: Option<bool>,
     /// Label selector of the pods, for the scale subresource.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub selector: Option<String>,
     /// Existing cluster that the members have joined. Set until all of its original members are removed.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub bootstrap_with_existing_cluster: Option<JoinedCluster>,
     /// Status of the current or most recent upgrade, rollback or rolling update.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub upgrade: Option<UpgradeStatus>,
     /// Progress and result of `spec.bootstrap`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub bootstrap: Option<Box<BootstrapStatus>>,
 }
 
@@ -76,6 +63,7 @@ fn any_object(_: &mut schemars::SchemaGenerator) -> schemars::Schema {
 }
 
 /// Reference to an object by kind and name.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct CrossVersionObjectReference {
@@ -84,21 +72,19 @@ pub struct CrossVersionObjectReference {
     /// Name of the object.
     pub name: String,
     /// API group and version of the object.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub api_version: Option<String>,
 }
 
 /// Status of a member, derived from its Lease.
+#[skip_serializing_none]
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct EtcdMember {
     /// Name of the member.
     pub name: String,
     /// etcd member ID, in hexadecimal.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub id: Option<String>,
     /// Role of the member: `Leader` or `Member`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub role: Option<String>,
     /// Status of the member: `Ready`, `NotReady` or `Unknown`.
     pub status: String,

@@ -4,11 +4,13 @@ use std::borrow::Cow;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_with_macros::skip_serializing_none;
 
 use super::{Etcd, EtcdSpec};
 use crate::SecretReference;
 
 /// TLS configuration of a server and its clients.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Tls {
@@ -19,7 +21,7 @@ pub struct Tls {
     #[serde(rename = "serverTLSSecretRef")]
     pub server: SecretReference,
     /// Secret with the client certificate and key (`tls.crt` and `tls.key`). Defaults to `serverTLSSecretRef`.
-    #[serde(rename = "clientTLSSecretRef", skip_serializing_if = "Option::is_none")]
+    #[serde(rename = "clientTLSSecretRef")]
     pub client: Option<SecretReference>,
 }
 
@@ -32,6 +34,7 @@ impl Tls {
 }
 
 /// TLS configuration for peer traffic.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct PeerTls {
@@ -42,44 +45,38 @@ pub struct PeerTls {
     #[serde(rename = "serverTLSSecretRef")]
     pub server: SecretReference,
     /// Unused. Members authenticate to each other with the certificate in `serverTLSSecretRef`.
-    #[serde(rename = "clientTLSSecretRef", skip_serializing_if = "Option::is_none")]
+    #[serde(rename = "clientTLSSecretRef")]
     pub client: Option<SecretReference>,
     /// Whether a member accepts a peer's client certificate without checking its subject alternative names against the
     /// peer's address. Default: false.
-    #[serde(
-        rename = "skipClientSANVerification",
-        skip_serializing_if = "Option::is_none"
-    )]
+    #[serde(rename = "skipClientSANVerification")]
     pub skip_client_san_verification: Option<bool>,
 }
 
 /// Reference to a CA certificate in a Secret.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 #[schemars(extend("x-kubernetes-map-type" = "atomic"))]
 pub struct CaReference {
     /// Name of the Secret.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
     /// Ignored. The Secret must be in the namespace of the Etcd.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub namespace: Option<String>,
     /// Key of the CA certificate in the Secret. Default: `ca.crt`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub data_key: Option<String>,
 }
 
 /// Certificates that the operator issues and renews.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ManagedTls {
     /// Whether the operator provides mutual TLS for clients, peers and the sidecar. Applications mount the Secret
     /// `NAME-client-tls`. Excludes `clientUrlTls`, `peerUrlTls` and `backup.tls`. To disable it, set it to false;
     /// removing the field is refused. Default: false.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub managed: Option<bool>,
     /// Additional DNS names or IP addresses in the server certificate.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 100))]
     pub dns_names: Option<Vec<String>>,
 }

@@ -2,172 +2,138 @@
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_with_macros::skip_serializing_none;
 
 use super::record::UpgradeRecord;
 use crate::Time;
 use crate::schema::{DURATION, rule};
 
 /// Settings for etcd version upgrades and rollbacks.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Upgrade {
     /// Overrides the operator's upgrade feature gate for this Etcd: `true` selects the newer etcd version, and `false`
     /// selects the older version, with a rollback if necessary. Default: the value of the feature gate. If neither is
     /// set, the cluster keeps its current version.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub enabled: Option<bool>,
     /// etcd minor version to run, such as `"3.6"`. The operator upgrades or rolls back, one minor version at a time, to
     /// the latest patch version in its image vector. Takes precedence over `enabled` and the operator's configuration.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("pattern" = r"^3\.[0-9]{1,2}$"))]
     pub version: Option<String>,
     /// Whether to pause before the next member is restarted. Default: false.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub paused: Option<bool>,
     /// Whether to keep the last member on the old version. The cluster version then does not rise, so a rollback only
     /// exchanges binaries. Ignored during a rollback. Default: false.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub hold_last: Option<bool>,
     /// Whether a version change recreates each pod, even if its images could be updated in place. Default: false.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub replace_pods: Option<bool>,
     /// How long a restarted member may take to become healthy before the operator reverts it or halts the update.
     /// The operator adds one minute per GiB of database.
     /// Default: the operator's `controllers.etcd.memberStartTimeout`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 32), extend("pattern" = DURATION, "x-kubernetes-validations" =
         [rule("memberStartTimeout must be greater than zero", "duration(self) > duration('0s')")]))]
     pub member_start_timeout: Option<String>,
 }
 
 /// Status of the current or most recent upgrade, rollback or rolling update.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct UpgradeStatus {
     /// etcd version at the start of the attempt.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub from: Option<String>,
     /// Target etcd version.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub to: Option<String>,
     /// Type of the change: `Upgrade`, `Rollback`, or `Roll` (a rolling update on the same version).
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub direction: Option<String>,
     /// Current phase: `Preflight`, `Snapshot`, `Rolling`, `Finalizing`, `Succeeded`, `PuttingBack` (reverting a
     /// member), `RolledBack`, `Blocked`, `Refused`, `Waiting` or `Paused`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub phase: Option<String>,
     /// Machine-readable reason why the attempt is not progressing.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
     /// Human-readable explanation of `reason`, with the remedy.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub message: Option<String>,
     /// Start time of the current wait.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub waiting_since: Option<Time>,
     /// Time by which the current wait is expected to end. Investigate if it lasts longer. Unset if only manual
     /// intervention ends the wait.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub waiting_until: Option<Time>,
     /// Full snapshot taken before the upgrade.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub snapshot: Option<UpgradeSnapshot>,
     /// Number of failed snapshots in this attempt.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub attempts: Option<i64>,
     /// Version and progress of each member.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub members: Option<Vec<UpgradeMember>>,
     /// Start time of the attempt.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub started_at: Option<Time>,
     /// Completion time of the attempt.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub finished_at: Option<Time>,
     /// Last time the phase changed.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub last_transition_time: Option<Time>,
     /// etcd version to which the cluster will be upgraded when the operator's `rollout` admits it.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub pending_version: Option<String>,
     /// The earlier waves of the `rollout` that have selected an Etcd while the upgrade of this Etcd has been outstanding.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub awaited_waves: Option<Vec<String>>,
     /// The last upgrade and rollback. Rolling updates on the same version do not overwrite them.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub history: Option<UpgradeHistory>,
     /// Longest period without a committed write, measured during the last upgrade for which `rollout.stop.writeGap` was
     /// set.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub longest_write_gap_milliseconds: Option<i64>,
     /// Internal state from which the operator resumes the attempt. Do not edit.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub record: Option<UpgradeRecord>,
     /// etcd version and template fingerprint of each StatefulSet revision that is still in use.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub revisions: Option<Vec<RevisionRecord>>,
 }
 
 /// The last upgrade and rollback of an Etcd. A rollout opens its next wave on this evidence.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct UpgradeHistory {
     /// The target version of the last upgrade that restarted a member. A rollback clears it.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub upgraded_to: Option<String>,
     /// When that upgrade started to restart members. Set only until the upgrade succeeds.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub started_at: Option<Time>,
     /// When that upgrade succeeded.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub finished_at: Option<Time>,
     /// The longest completed period since that upgrade in which all members were ready, apart from maintenance.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub longest_healthy_seconds: Option<i64>,
     /// The start of the current healthy period. Set only after a maintenance task has made a member unready in it.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub healthy_since: Option<Time>,
     /// The highest version that the Etcd was rolled back from and has not reached again.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub rolled_back_from: Option<String>,
 }
 
 /// The full snapshot taken before an upgrade.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct UpgradeSnapshot {
     /// Name of the snapshot in the backup store.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
     /// Name of the `EtcdOpsTask` that took the snapshot.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub task_name: Option<String>,
     /// Last etcd revision in the snapshot.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub revision: Option<i64>,
     /// Stored size of the snapshot, in bytes.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub size: Option<i64>,
     /// SHA-256 digest of the snapshot, in hexadecimal.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub sha256: Option<String>,
     /// Time at which the snapshot was verified to be intact and recent enough.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub verified_at: Option<Time>,
 }
 
 /// Version and progress of one member.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct UpgradeMember {
     /// Name of the member.
     pub name: String,
     /// etcd version that the member runs.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
     /// Phase of the member: `Pending`, `Replacing`, `Replaced` or `PutBack` (reverted).
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub phase: Option<String>,
 }
 

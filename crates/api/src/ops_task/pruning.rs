@@ -8,6 +8,7 @@
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use serde_with_macros::skip_serializing_none;
 use thiserror::Error;
 
 use super::{
@@ -20,14 +21,12 @@ use crate::names;
 const PLACEHOLDER_TYPE: &str = "delta";
 
 /// What follows the task's UID and a space in `status.lastOperation.runID`.
+#[skip_serializing_none]
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 struct Preserved {
-    #[serde(skip_serializing_if = "Option::is_none")]
     config: Option<EtcdOpsTaskConfig>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     failed_attempts: Option<i64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     result: Option<TaskResult>,
 }
 

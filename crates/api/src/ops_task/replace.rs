@@ -2,6 +2,7 @@
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_with_macros::skip_serializing_none;
 
 use super::quarter_of_an_hour;
 use crate::number::Int32;
@@ -20,27 +21,26 @@ pub struct ReplaceMember {
 }
 
 /// The member that is replaced. The old IDs are recorded before anything changes.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ReplacementResult {
     /// Name of the member.
     pub member: String,
     /// ID of the old member, in hexadecimal. Absent if it was not in the member list.
-    #[serde(rename = "oldMemberID", skip_serializing_if = "Option::is_none")]
+    #[serde(rename = "oldMemberID")]
     pub old_member_id: Option<String>,
     /// UID of the old pod.
-    #[serde(rename = "oldPodUID", skip_serializing_if = "Option::is_none")]
+    #[serde(rename = "oldPodUID")]
     pub old_pod_uid: Option<String>,
     /// UID of the old PVC. The task deletes no other PVC.
-    #[serde(rename = "oldClaimUID", skip_serializing_if = "Option::is_none")]
+    #[serde(rename = "oldClaimUID")]
     pub old_claim_uid: Option<String>,
     /// ID of the new member, once it votes and has the same data as the others.
-    #[serde(rename = "newMemberID", skip_serializing_if = "Option::is_none")]
+    #[serde(rename = "newMemberID")]
     pub new_member_id: Option<String>,
     /// Whether the old PVC is still in use, because the operator may not delete PVCs.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub volume_kept: Option<bool>,
     /// Member that keeps the new member from joining. The join follows automatically when that ends.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub join_blocked_by: Option<String>,
 }

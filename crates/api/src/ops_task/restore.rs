@@ -4,11 +4,13 @@ use std::fmt;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_with_macros::skip_serializing_none;
 
 use super::RecoveryTimeouts;
 use crate::schema::rule;
 
 /// Stops all members, backs up their data, and restarts the cluster from an earlier state.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 #[schemars(extend("x-kubernetes-validations" = [
@@ -17,22 +19,20 @@ use crate::schema::rule;
 ]))]
 pub struct RestoreConfig {
     /// Last revision to restore. Mutually exclusive with `time`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1))]
     pub revision: Option<i64>,
     /// Restores the writes up to this time, in RFC 3339 format. Mutually exclusive with `revision`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("format" = "date-time"))]
     pub time: Option<String>,
     /// Timeline to restore, as `druid inspect` lists it. Without `revision` and `time`, its latest revision is
     /// restored. Default: the timeline that the Etcd was on at that revision or time.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub timeline: Option<String>,
     #[serde(flatten)]
     pub timeouts: RecoveryTimeouts,
 }
 
 /// State that a restore has chosen. It is recorded before any member stops.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RestoreResult {
@@ -43,22 +43,16 @@ pub struct RestoreResult {
     /// Last restored revision.
     pub revision: i64,
     /// Time of the last restored write, if the backups record it.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub last_write: Option<String>,
     /// Time of the first write that is rolled back, if the backups record it.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub next_write: Option<String>,
     /// Why the restored state may not be the requested one: lost users or authentication, a gap, or wrong clocks.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub warning: Option<String>,
     /// Timeline that has the state from before the restore.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub previous_timeline: Option<String>,
     /// Last revision before the restore.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub previous_revision: Option<i64>,
     /// Command that undoes the restore. Absent if the members had no usable data, or data older than all backups.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub undo: Option<String>,
 }
 

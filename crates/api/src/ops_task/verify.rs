@@ -3,15 +3,16 @@
 use druid_util::lines::Line;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_with_macros::skip_serializing_none;
 
 use crate::number::Int32;
 
 /// Runs a restore test: restores the latest snapshots to scratch space, and compares the result with the cluster.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct VerifyBackup {
     /// Whether to take a full snapshot first, and test that snapshot. Default: false.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub take_full_snapshot: Option<bool>,
     /// Timeout of the task, in seconds.
     #[serde(default = "default_timeout")]
@@ -28,6 +29,7 @@ fn default_timeout() -> Int32 {
 }
 
 /// Result of a restore test.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct VerificationResult {
@@ -36,25 +38,19 @@ pub struct VerificationResult {
     #[schemars(extend("enum" = ["Verified", "Mismatch", "NotRestorable", "Inconclusive"]))]
     pub verdict: String,
     /// Why the test was inconclusive: `Compacted`, `NoSpace`, `Unsupported` or `Unavailable`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
     /// Human-readable description of the result.
     pub message: String,
     /// Revision at which the backup was compared with the cluster.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub revision: Option<i64>,
     /// Duration of the restore and the comparison, in milliseconds.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub duration_milliseconds: Option<i64>,
     /// Name of the full snapshot that was restored.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub full_snapshot: Option<String>,
     /// Number of delta snapshots that were replayed.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub delta_snapshots: Option<i64>,
     /// `HashKV` compares the keys and their history. `Range` compares the keys only, and is used if the backup is
     /// compacted further than the cluster.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub method: Option<String>,
 }
 

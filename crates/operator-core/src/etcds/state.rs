@@ -14,6 +14,7 @@ use druid_upgrade::etcd::version::Version;
 use k8s_openapi::api::core::v1::ConfigMap;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use serde_with_macros::skip_serializing_none;
 use thiserror::Error;
 
 use super::pinned_images::PinnedImages;
@@ -37,34 +38,26 @@ pub fn config_map_name(etcd_name: &str) -> String {
 }
 
 /// Everything that the operator must remember about an Etcd across restarts.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct State {
-    #[serde(skip_serializing_if = "Option::is_none")]
     observed_generation: Option<i64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     observed_spec: Option<Value>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     upgrade: Option<UpgradeStatus>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     bootstrap: Option<Box<BootstrapStatus>>,
     /// The last valid value of [`UPGRADE_ANNOTATION`]. gardenlet sometimes replaces all annotations of an Etcd, and
     /// that must not resume a paused upgrade.
-    #[serde(skip_serializing_if = "Option::is_none")]
     upgrade_annotation: Option<String>,
     /// The last valid value of [`MAINTENANCE`], for the same reason.
-    #[serde(skip_serializing_if = "Option::is_none")]
     maintenance_annotation: Option<String>,
     /// The last value of [`VERIFICATION_SCHEDULE`], for the same reason.
-    #[serde(skip_serializing_if = "Option::is_none")]
     verification_annotation: Option<String>,
     /// The upgrade settings while `spec.upgrade` is set. They become the annotation when a CRD prunes that field.
-    #[serde(skip_serializing_if = "Option::is_none")]
     upgrade_settings: Option<String>,
     #[serde(skip_serializing_if = "History::is_empty")]
     pub maintenance: History,
     /// Absent unless the Etcd has a schedule or a result.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub verification: Option<Box<verification::History>>,
     /// Whether the ConfigMap has no owner reference, like the other objects of an Etcd that shares its cluster.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -73,7 +66,6 @@ pub struct State {
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_local_store_reported: bool,
     /// The etcd version that was the target when a version was last approved.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub approved_version: Option<Version>,
     /// A fingerprint of the pod spec, by StatefulSet revision.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
@@ -85,18 +77,18 @@ pub struct State {
     pub tls: TlsState,
     #[serde(skip_serializing_if = "Grants::is_empty")]
     pub grants: Grants,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub predecessor: Option<Box<Predecessor>>,
 }
 
 /// The content of the ConfigMap: the state, and the Etcd as the writer had read it.
+#[skip_serializing_none]
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Document {
     etcd_uid: String,
     etcd_generation: i64,
     /// The record in the status before this write. A status that still has this record is behind the ConfigMap.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(default)]
     replaced_record: Option<UpgradeRecord>,
     /// False if the writer was a version without an arbiter.
     #[serde(default)]
