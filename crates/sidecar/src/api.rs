@@ -28,8 +28,9 @@ use super::initialization::Initialization;
 use super::leadership::{Leadership, Refresh};
 use super::metrics::SharedMetrics;
 use super::mounted_config::{MountedError, Source};
-use super::parts::{self, BoxFuture, NoSnapshot, Snapshots};
 use super::seed::Seed;
+use super::snapshot_error::{self, NoSnapshot};
+use super::snapshots::MemberSnapshots;
 
 const JSON: &str = "application/json";
 /// The timeout of each request to the local member. `/member` takes three times as long if the member hangs.
@@ -59,7 +60,7 @@ pub(crate) struct Api {
     pub(crate) initialization: Arc<Initialization>,
     pub(crate) leadership: watch::Receiver<Leadership>,
     pub(crate) refresh: Refresh,
-    pub(crate) snapshots: Option<Arc<dyn Snapshots>>,
+    pub(crate) snapshots: Option<Arc<MemberSnapshots>>,
     pub(crate) delegate: Arc<Delegate>,
     pub(crate) metrics: SharedMetrics,
 }
@@ -111,14 +112,18 @@ impl Api {
             hashing::ROUTE => self.hash(query).await,
             delegate::HISTORY => self.history(query).await,
             "/snapshot/full" => match is_final(query) {
-                Ok(is_final) => self.snapshot(request, move |it| it.full(is_final)).await,
+                Ok(is_final) => {
+                    self.snapshot(request, async move |it| it.full(is_final).await)
+                        .await
+                }
                 Err(why) => serve::text(StatusCode::BAD_REQUEST, why),
             },
-            "/snapshot/delta" => self.snapshot(request, |it| it.delta()).await,
+            "/snapshot/delta" => self.snapshot(request, async |it| it.delta().await).await,
             "/snapshot/verify" => match parameter(query, "name") {
                 Some(name) if !name.is_empty() => {
                     let name = name.to_owned();
-                    self.snapshot(request, move |it| it.verify(name)).await
+                    self.snapshot(request, async move |it| it.verify(name).await)
+                        .await
                 }
                 Some(_) | None => {
                     let why = "missing parameter: use /snapshot/verify?name=NAME\n";
@@ -372,7 +377,7 @@ impl Api {
     async fn snapshot(
         &self,
         request: &Request<()>,
-        take: impl for<'a> FnOnce(&'a dyn Snapshots) -> BoxFuture<'a, Result<Value, NoSnapshot>> + Send,
+        take: impl AsyncFnOnce(&MemberSnapshots) -> Result<Value, NoSnapshot>,
     ) -> ServerResponse {
         let Some(snapshots) = &self.snapshots else {
             return serve::text(StatusCode::METHOD_NOT_ALLOWED, NO_STORE);
@@ -405,7 +410,7 @@ fn to_response(answer: Result<Value, NoSnapshot>) -> ServerResponse {
         Err(why @ (NoSnapshot::Busy | NoSnapshot::Unavailable(_))) => {
             let mut answer = serve::text(StatusCode::SERVICE_UNAVAILABLE, format!("{why}\n"));
             let headers = answer.headers_mut();
-            headers.insert(RETRY_AFTER, HeaderValue::from(parts::RETRY_AFTER));
+            headers.insert(RETRY_AFTER, HeaderValue::from(snapshot_error::RETRY_AFTER));
             answer
         }
     }

@@ -27,7 +27,6 @@ use super::Shared;
 use super::args::Args;
 use super::backups::StoreBackups;
 use super::bootstrap::Bootstrap;
-use super::parts::{Backups, Snapshots};
 use super::restorer::{Restorer, create_dir};
 use super::secondary::{self, Secondary};
 use super::snapshot_metrics;
@@ -48,9 +47,9 @@ pub enum StoredError {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct BackupServices {
     /// Used before etcd starts.
-    pub(crate) backups: Option<Arc<dyn Backups>>,
+    pub(crate) backups: Option<Arc<StoreBackups>>,
     /// Used while etcd runs.
-    pub(crate) snapshots: Option<Arc<dyn Snapshots>>,
+    pub(crate) snapshots: Option<Arc<MemberSnapshots>>,
     pub(crate) verifier: Option<Verifier>,
 }
 

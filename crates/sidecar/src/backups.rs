@@ -15,8 +15,7 @@ use tokio::runtime::Handle;
 
 use super::bootstrap::Bootstrap;
 use super::data::blocking;
-use super::parts::{self, BoxFuture, RestoreRequest, Target};
-use super::restorer::{Restorer, create_dir, list};
+use super::restorer::{RestoreRequest, Restorer, Target, create_dir, list};
 
 #[derive(Clone, Debug)]
 pub(crate) struct StoreBackups {
@@ -25,64 +24,59 @@ pub(crate) struct StoreBackups {
     pub(crate) bootstrap: Option<Bootstrap>,
 }
 
-impl parts::Backups for StoreBackups {
-    fn newest(&self) -> BoxFuture<'_, Store> {
-        Box::pin(async {
-            let left = self
-                .restorer
-                .dir
-                .left_in_store()
-                .map_err(|error| error.to_string());
-            match (list(&self.location).await, left) {
-                (Ok(listing), Ok(left)) => match self.own_timeline(&listing) {
-                    Ok(listing) => without_skipped_revisions(store_state(&listing), left),
-                    Err(why) => Store::Contested(why),
-                },
-                (Err(why), _) | (_, Err(why)) => Store::Unknown(why),
-            }
-        })
+impl StoreBackups {
+    /// Lists the store and returns its latest revision.
+    pub(crate) async fn newest(&self) -> Store {
+        let left = self
+            .restorer
+            .dir
+            .left_in_store()
+            .map_err(|error| error.to_string());
+        match (list(&self.location).await, left) {
+            (Ok(listing), Ok(left)) => match self.own_timeline(&listing) {
+                Ok(listing) => without_skipped_revisions(store_state(&listing), left),
+                Err(why) => Store::Contested(why),
+            },
+            (Err(why), _) | (_, Err(why)) => Store::Unknown(why),
+        }
     }
 
-    fn continues(&self, local: LocalHistory) -> BoxFuture<'_, Result<History, String>> {
-        Box::pin(async move {
-            let Ok(listing) = self.own_timeline(&list(&self.location).await?) else {
-                return Ok(History::Other);
-            };
-            let task = self.restorer.dir.held_while_current();
-            if task.map_err(|it| it.to_string())?.is_some()
-                && continuity::is_left_by_failed_task(&listing, &local)
-            {
-                return Ok(History::Other);
-            }
-            let (this, runtime) = (self.clone(), Handle::current());
-            blocking(move || this.compare(&runtime, &listing, &local)).await
-        })
+    /// Checks whether a restore would continue the history of the data.
+    pub(crate) async fn continues(&self, local: LocalHistory) -> Result<History, String> {
+        let Ok(listing) = self.own_timeline(&list(&self.location).await?) else {
+            return Ok(History::Other);
+        };
+        let task = self.restorer.dir.held_while_current();
+        if task.map_err(|it| it.to_string())?.is_some()
+            && continuity::is_left_by_failed_task(&listing, &local)
+        {
+            return Ok(History::Other);
+        }
+        let (this, runtime) = (self.clone(), Handle::current());
+        blocking(move || this.compare(&runtime, &listing, &local)).await
     }
 
-    fn restore(
+    /// Restores on a new timeline. The old data directory is moved aside only once the new one is backed up.
+    pub(crate) async fn restore(
         &self,
         target: Target,
         request: RestoreRequest,
-    ) -> BoxFuture<'_, Result<RestoreReport, String>> {
-        Box::pin(async move {
-            let (wanted, writer) = (
-                request.timeline.map(TimelineSelector),
-                self.restorer.writer.as_deref(),
-            );
-            let listing = list(&self.location).await?.select(wanted, writer);
-            let listing = listing.map_err(|error| error.to_string())?;
-            let Self {
-                location, restorer, ..
-            } = self.clone();
-            blocking(move || {
-                restorer.restore(&location, &listing, &target, request, ForkLimits::default())
-            })
-            .await
+    ) -> Result<RestoreReport, String> {
+        let (wanted, writer) = (
+            request.timeline.map(TimelineSelector),
+            self.restorer.writer.as_deref(),
+        );
+        let listing = list(&self.location).await?.select(wanted, writer);
+        let listing = listing.map_err(|error| error.to_string())?;
+        let Self {
+            location, restorer, ..
+        } = self.clone();
+        blocking(move || {
+            restorer.restore(&location, &listing, &target, request, ForkLimits::default())
         })
+        .await
     }
-}
 
-impl StoreBackups {
     /// Selects the timeline that the member may restore without an order.
     fn own_timeline(&self, listing: &Listing) -> Result<Listing, String> {
         let listing = listing.select(None, self.restorer.writer.as_deref());

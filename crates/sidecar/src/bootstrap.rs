@@ -21,8 +21,7 @@ use jiff::Timestamp;
 use thiserror::Error;
 use tokio::runtime::Handle;
 
-use super::parts::{RestoreRequest, Target};
-use super::restorer::{Restorer, RestorerError, list};
+use super::restorer::{RestoreRequest, Restorer, RestorerError, Target, list};
 
 /// etcd preallocates two WAL segments of 64 MB.
 const WAL_BYTES: u64 = 128_000_000;

@@ -14,19 +14,20 @@ use tokio::sync::watch;
 
 use super::api_server::ApiServer;
 use super::clients::Clients;
+use super::data::OnDisk;
 use super::leadership::Leadership;
 use super::leases::{DEADLINE, Leases};
 use super::maintenance::Monitor;
 use super::members::listed;
 use super::mounted_config::Source;
-use super::parts::{DataDir, Snapshots};
+use super::snapshots::MemberSnapshots;
 
 /// What a heartbeat exchanges besides the member's role. The backup reports are thus retried without extra requests.
 #[derive(Debug)]
 pub(crate) struct Reports {
     pub(crate) maintenance: Arc<Monitor>,
-    pub(crate) data: Arc<dyn DataDir>,
-    pub(crate) snapshots: Option<Arc<dyn Snapshots>>,
+    pub(crate) data: Arc<OnDisk>,
+    pub(crate) snapshots: Option<Arc<MemberSnapshots>>,
     /// Receives the instruction in the Lease once per period.
     pub(crate) instruction: watch::Sender<LeaseInstruction>,
 }

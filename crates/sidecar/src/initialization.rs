@@ -27,15 +27,16 @@ use druid_upgrade::etcd::member_files::MemberFiles;
 use thiserror::Error;
 use tokio::sync::watch;
 
+use super::backups::StoreBackups;
 use super::bootstrap::Bootstrap;
 use super::clients::Clients;
-use super::data::blocking;
+use super::data::{OnDisk, blocking};
 use super::delegate::Delegate;
 use super::leases::{Leases, MemberLease, Names};
 use super::members::Members;
 use super::metrics::SharedMetrics;
 use super::mounted_config::{MemberConfig, MountedError, Source};
-use super::parts::{Backups, DataDir, RestoreRequest, Target};
+use super::restorer::{RestoreRequest, Target};
 use super::seed::Seed;
 use probes::KnownBackups;
 
@@ -79,8 +80,8 @@ pub(crate) struct Parts {
     pub(crate) leases: Arc<Leases>,
     pub(crate) delegate: Arc<Delegate>,
     pub(crate) metrics: SharedMetrics,
-    pub(crate) data: Arc<dyn DataDir>,
-    pub(crate) backups: Option<Arc<dyn Backups>>,
+    pub(crate) data: Arc<OnDisk>,
+    pub(crate) backups: Option<Arc<StoreBackups>>,
     pub(crate) bootstrap: Option<Bootstrap>,
     pub(crate) seed: Arc<Seed>,
     pub(crate) snapshot_leases: Option<Names>,

@@ -13,7 +13,7 @@ use super::clients::Clients;
 use super::initialization::Initialization;
 use super::leadership::{Leadership, Refresh, RefreshRequests};
 use super::metrics::SharedMetrics;
-use super::parts::Snapshots;
+use super::snapshots::MemberSnapshots;
 
 #[derive(Debug)]
 pub(crate) struct LeaderWatch {
@@ -22,7 +22,7 @@ pub(crate) struct LeaderWatch {
     pub(crate) initialization: Arc<Initialization>,
     pub(crate) refresh_requests: RefreshRequests,
     /// Receives the member's revision, for the RPO metric.
-    pub(crate) snapshots: Option<Arc<dyn Snapshots>>,
+    pub(crate) snapshots: Option<Arc<MemberSnapshots>>,
     /// The poll interval.
     pub(crate) period: Duration,
     pub(crate) deadline: Duration,

@@ -32,7 +32,6 @@ mod metrics;
 mod mounted_config;
 pub mod old_data;
 mod out_of_service;
-mod parts;
 mod peer_urls;
 mod recovery;
 pub(crate) mod relay;
@@ -40,6 +39,7 @@ mod restorer;
 mod secondary;
 mod seed;
 mod shutdown;
+mod snapshot_error;
 mod snapshot_metrics;
 mod snapshots;
 pub mod start_etcd;
@@ -80,7 +80,7 @@ use leases::Leases;
 use members::Members;
 use metrics::SharedMetrics;
 use mounted_config::{MountedError, Source};
-use parts::Snapshots;
+use snapshots::MemberSnapshots;
 
 /// A forwarded snapshot request gets this much more time than the snapshot itself.
 const FORWARDING_MARGIN: Duration = Duration::from_secs(10);
@@ -281,7 +281,7 @@ struct Prepared {
     shared: Shared,
     delegate: Arc<Delegate>,
     initialization: Arc<Initialization>,
-    snapshots: Option<Arc<dyn Snapshots>>,
+    snapshots: Option<Arc<MemberSnapshots>>,
     /// Publishes the role of the local member.
     sender: watch::Sender<Leadership>,
 }
@@ -358,7 +358,7 @@ impl Shared {
         &self,
         delegate: Arc<Delegate>,
         initialization: Arc<Initialization>,
-        snapshots: Option<Arc<dyn Snapshots>>,
+        snapshots: Option<Arc<MemberSnapshots>>,
         refresh: Refresh,
     ) -> Api {
         Api {
@@ -430,7 +430,7 @@ impl Shared {
     fn report_snapshots(
         &self,
         args: &Args,
-        snapshots: Option<&Arc<dyn Snapshots>>,
+        snapshots: Option<&Arc<MemberSnapshots>>,
     ) -> Option<JoinHandle<()>> {
         let (snapshots, names) = snapshots.zip(snapshot_leases(args))?;
         let (leases, progress) = (Arc::clone(&self.leases), snapshots.progress());

@@ -16,8 +16,8 @@ use druid_sidecar_core::recovery::{
 use super::api::Api;
 use super::initialization::{InitError, Parts};
 use super::mounted_config::MemberConfig;
-use super::parts::{self, RestoreRequest};
 use super::peer_urls::{stop_etcd, wrapper_port};
+use super::restorer::{self, RestoreRequest};
 use super::seed::wal_replay::ReplayOn;
 use super::seed::{Journal, Seed, final_backup};
 
@@ -228,7 +228,7 @@ impl Parts {
     ) -> Result<Executed, InitError> {
         let journal = self.journal(instruction).await?;
         let seen = request(instruction, Reason::Recovery).seen;
-        let member = parts::Target {
+        let member = restorer::Target {
             name: config.name.clone(),
             peer_urls: config.peer_urls.clone(),
         };

@@ -12,16 +12,49 @@ use druid_backup::restore::fork::{self, Fork, ForkError};
 use druid_backup::restore::progress::{Observer, Progress};
 use druid_backup::restore::source::RestoreSource;
 use druid_backup_core::listing::Listing;
+use druid_backup_core::point;
 use druid_backup_core::restorable::{BaseChoice, Loss};
+use druid_backup_core::timeline::{Reason, TaskFingerprint, TimelineId};
 use druid_common::clock;
 use druid_etcd::data_dir::DataDir;
+use druid_etcd_format::Revision;
 use druid_etcd_format::data_dir::{Identity, IdentityError, InitialCluster};
 use druid_sidecar_core::backup_report::RestoreReport;
 use druid_store::location::Location;
+use druid_upgrade::etcd::member::MemberName;
 use thiserror::Error;
 use tokio::runtime::Handle;
 
-use super::parts::{RestoreRequest, Target};
+/// The member for which a backup is restored.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Target {
+    pub(crate) name: MemberName,
+    pub(crate) peer_urls: Vec<String>,
+}
+
+/// What to restore from the member's own backup store.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct RestoreRequest {
+    /// Default: the timeline of this Etcd.
+    pub(crate) timeline: Option<TimelineId>,
+    pub(crate) target: point::Target,
+    pub(crate) reason: Reason,
+    pub(crate) task: Option<TaskFingerprint>,
+    /// The highest revision that a client is known to have seen.
+    pub(crate) seen: Revision,
+}
+
+impl RestoreRequest {
+    pub(crate) fn latest() -> Self {
+        Self {
+            timeline: None,
+            target: point::Target::Latest,
+            reason: Reason::Restore,
+            task: None,
+            seen: Revision::FIRST,
+        }
+    }
+}
 
 /// The timeout of a complete listing. Each request to the store also has its own timeout.
 const LISTING_TIMEOUT: Duration = Duration::from_mins(5);

@@ -36,8 +36,7 @@ use tokio::runtime::Handle;
 use tokio::sync::Mutex;
 
 use super::mounted_config::MemberConfig;
-use super::parts;
-use super::restorer::{create_dir, identity};
+use super::restorer::{self, create_dir, identity};
 use super::verifier::Verifier;
 use wal_replay::{Applied, WalReplay, files};
 
@@ -224,7 +223,7 @@ impl Seed {
         &self,
         runtime: &Handle,
         applied: &Applied,
-        member: &parts::Target,
+        member: &restorer::Target,
         seen: Revision,
     ) -> Fallible<RestoreReport> {
         let spool = self.dir.same_volume();

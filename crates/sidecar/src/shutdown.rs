@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::api_server::runs_in_pod;
 use crate::clients::Clients;
 use crate::leadership::Leadership;
-use crate::parts::Snapshots;
+use crate::snapshots::MemberSnapshots;
 
 /// The time from SIGTERM until the final delta snapshot is abandoned. It includes the wait for etcd.
 const FINAL_DELTA_TIMEOUT: Duration = Duration::from_secs(24);
@@ -52,7 +52,7 @@ pub(crate) async fn await_signal() -> std::io::Result<()> {
 /// A leader keeps accepting writes while its pod leaves the Service. If all pods are deleted at once, no later leader
 /// backs them up, so the snapshotter keeps running until etcd has stopped serving.
 pub(crate) async fn back_up_last_writes(
-    snapshots: &dyn Snapshots,
+    snapshots: &MemberSnapshots,
     clients: &Clients,
     role: Leadership,
 ) {

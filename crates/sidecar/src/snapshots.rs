@@ -22,7 +22,7 @@ use tokio::task::JoinHandle;
 
 use super::leadership::Leadership;
 use super::leases::Progress;
-use super::parts::{self, BackupHealth, BoxFuture, NoSnapshot};
+use super::snapshot_error::NoSnapshot;
 use super::verifier::Verifier;
 
 /// The timeouts of snapshot operations.
@@ -36,7 +36,19 @@ pub(crate) struct Deadlines {
     pub(crate) rpo: SignedDuration,
 }
 
-/// The snapshotter of this member.
+/// Whether the backups are up to date.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct BackupHealth {
+    pub(crate) good: bool,
+    /// Whether writes reach the store. They also do during a conflict with another history.
+    pub(crate) is_backed_up: bool,
+    /// A human-readable description.
+    pub(crate) says: String,
+    /// The age of the latest state that is backed up, in seconds.
+    pub(crate) age: Option<f64>,
+}
+
+/// The snapshotter, which is active while this member is the leader.
 #[derive(Debug)]
 pub(crate) struct MemberSnapshots {
     handle: SnapshotterHandle,
@@ -104,7 +116,8 @@ impl MemberSnapshots {
         }
     }
 
-    async fn listed(&self) -> Result<Value, NoSnapshot> {
+    /// Returns the latest snapshot chain, as the body for `/snapshot/latest`.
+    pub(crate) async fn latest(&self) -> Result<Value, NoSnapshot> {
         let asked = tokio::time::timeout(self.deadlines.quick, self.handle.latest()).await;
         let (listing, listed) = asked
             .map_err(|_| NoSnapshot::Failed("listing the backup store timed out".to_owned()))?
@@ -118,56 +131,50 @@ impl MemberSnapshots {
         let deltas: Vec<Value> = deltas.iter().map(describe_object).collect();
         Ok(snapshot::latest(full.map(describe_object).as_ref(), deltas))
     }
-}
 
-impl parts::Snapshots for MemberSnapshots {
-    fn full(&self, is_final: bool) -> BoxFuture<'_, Result<Value, NoSnapshot>> {
-        Box::pin(async move {
-            let answer = self.handle.full(is_final, self.deadlines.full).await;
-            // The target of a control plane migration may copy with etcd-backup-restore, which would report no error.
-            if let Answer::Taken(object) = &answer
-                && is_final
-                && let Layout::Timeline(timeline) = object.key.layout
-            {
-                return Err(NoSnapshot::Failed(format!(
-                    "the final snapshot is stored outside v2/, so etcd-backup-restore would copy and restore an \
+    /// Takes a full snapshot, and returns the body for `/snapshot/full`.
+    pub(crate) async fn full(&self, is_final: bool) -> Result<Value, NoSnapshot> {
+        let answer = self.handle.full(is_final, self.deadlines.full).await;
+        // The target of a control plane migration may copy with etcd-backup-restore, which would report no error.
+        if let Answer::Taken(object) = &answer
+            && is_final
+            && let Layout::Timeline(timeline) = object.key.layout
+        {
+            return Err(NoSnapshot::Failed(format!(
+                "the final snapshot is stored outside v2/, so etcd-backup-restore would copy and restore an \
                      abandoned timeline; run kubectl druid restore NAME --timeline {timeline}, and retry"
-                )));
-            }
-            self.answer(answer).await
-        })
+            )));
+        }
+        self.answer(answer).await
     }
 
-    fn delta(&self) -> BoxFuture<'_, Result<Value, NoSnapshot>> {
-        Box::pin(async {
-            let answer = self.handle.delta(self.deadlines.quick).await;
-            self.answer(answer).await
-        })
+    /// Takes a delta snapshot. Returns null if there are no new revisions.
+    pub(crate) async fn delta(&self) -> Result<Value, NoSnapshot> {
+        let answer = self.handle.delta(self.deadlines.quick).await;
+        self.answer(answer).await
     }
 
-    fn latest(&self) -> BoxFuture<'_, Result<Value, NoSnapshot>> {
-        Box::pin(self.listed())
+    /// Reports excessive access permissions on the store.
+    pub(crate) async fn access(&self) -> Result<Value, NoSnapshot> {
+        let asked = tokio::time::timeout(self.deadlines.quick, self.handle.access()).await;
+        let access = asked
+            .map_err(|_| NoSnapshot::Failed("the backup store request timed out".to_owned()))?
+            .map_err(|error| NoSnapshot::Failed(error.to_string()))?;
+        Ok(json!(access))
     }
 
-    fn access(&self) -> BoxFuture<'_, Result<Value, NoSnapshot>> {
-        Box::pin(async {
-            let asked = tokio::time::timeout(self.deadlines.quick, self.handle.access()).await;
-            let access = asked
-                .map_err(|_| NoSnapshot::Failed("the backup store request timed out".to_owned()))?
-                .map_err(|error| NoSnapshot::Failed(error.to_string()))?;
-            Ok(json!(access))
-        })
+    /// Downloads and verifies a full snapshot.
+    pub(crate) async fn verify(&self, name: String) -> Result<Value, NoSnapshot> {
+        self.verifier.verify(&name).await
     }
 
-    fn verify(&self, name: String) -> BoxFuture<'_, Result<Value, NoSnapshot>> {
-        Box::pin(async move { self.verifier.verify(&name).await })
-    }
-
-    fn standing(&self) -> Option<Standing> {
+    /// Returns the timeline that this member writes as the leader.
+    pub(crate) fn standing(&self) -> Option<Standing> {
         self.handle.standing().borrow().clone()
     }
 
-    fn failure(&self) -> Option<String> {
+    /// Returns why snapshots fail, if they do.
+    pub(crate) fn failure(&self) -> Option<String> {
         let (Health::Failing { why } | Health::Unrestorable { why }) = &self.state.borrow().health
         else {
             return None;
@@ -175,7 +182,7 @@ impl parts::Snapshots for MemberSnapshots {
         Some(excerpt(why, MAX_ERROR_CHARS))
     }
 
-    fn health(&self) -> BackupHealth {
+    pub(crate) fn health(&self) -> BackupHealth {
         if self.state.has_changed().is_err() {
             return BackupHealth {
                 good: false,
@@ -194,26 +201,26 @@ impl parts::Snapshots for MemberSnapshots {
         }
     }
 
-    fn uploaded(&self) -> BoxFuture<'_, Result<Revision, NoSnapshot>> {
-        Box::pin(async {
-            // The snapshotter lists the store again after an election, and after a delta snapshot on request.
-            let mut state = self.state.clone();
-            let known = async {
-                state
-                    .wait_for(|it| it.covered.is_some())
-                    .await
-                    .ok()?
-                    .covered
-            };
-            let known = tokio::time::timeout(self.deadlines.quick, known).await;
-            known.ok().flatten().ok_or_else(|| {
-                let health = self.health().says;
-                NoSnapshot::Failed(format!("the cluster has no stored snapshot yet ({health})"))
-            })
+    /// Returns the revision up to which snapshots were uploaded.
+    pub(crate) async fn uploaded(&self) -> Result<Revision, NoSnapshot> {
+        // The snapshotter lists the store again after an election, and after a delta snapshot on request.
+        let mut state = self.state.clone();
+        let known = async {
+            state
+                .wait_for(|it| it.covered.is_some())
+                .await
+                .ok()?
+                .covered
+        };
+        let known = tokio::time::timeout(self.deadlines.quick, known).await;
+        known.ok().flatten().ok_or_else(|| {
+            let health = self.health().says;
+            NoSnapshot::Failed(format!("the cluster has no stored snapshot yet ({health})"))
         })
     }
 
-    fn sample(&self, revision: Revision, leadership: &Leadership) {
+    /// Records the result of a poll of the local member.
+    pub(crate) fn sample(&self, revision: Revision, leadership: &Leadership) {
         let (mut rpo, now) = (
             self.rpo.lock().unwrap_or_else(PoisonError::into_inner),
             clock::now(),
@@ -225,33 +232,34 @@ impl parts::Snapshots for MemberSnapshots {
         rpo.set_stored(&self.state.borrow());
     }
 
-    fn rpo(&self) -> (Option<SignedDuration>, SignedDuration) {
+    /// Returns the age of the oldest write that is not stored, unless the member is a follower, and its limit.
+    pub(crate) fn rpo(&self) -> (Option<SignedDuration>, SignedDuration) {
         let mut rpo = self.rpo.lock().unwrap_or_else(PoisonError::into_inner);
         rpo.set_stored(&self.state.borrow());
         (rpo.age(clock::now()), self.deadlines.rpo)
     }
 
-    fn progress(&self) -> watch::Receiver<Progress> {
+    /// Subscribes to the state for the snapshot Leases.
+    pub(crate) fn progress(&self) -> watch::Receiver<Progress> {
         self.progress.clone()
     }
 
-    fn finish(&self, timeout: Duration) -> BoxFuture<'_, ()> {
+    /// Uploads the pending revisions during shutdown.
+    pub(crate) async fn finish(&self, timeout: Duration) {
         let task = self
             .task
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .take();
-        Box::pin(async move {
-            self.handle.stop(timeout).await;
-            if let Some(task) = task
-                && let Err(error) = task.await
-            {
-                tracing::error!(%error, "snapshotter task failed");
-            }
-            if let Some(why) = &self.state.borrow().incomplete {
-                tracing::error!(%why, "the backup is incomplete at shutdown");
-            }
-        })
+        self.handle.stop(timeout).await;
+        if let Some(task) = task
+            && let Err(error) = task.await
+        {
+            tracing::error!(%error, "snapshotter task failed");
+        }
+        if let Some(why) = &self.state.borrow().incomplete {
+            tracing::error!(%why, "the backup is incomplete at shutdown");
+        }
     }
 }
 

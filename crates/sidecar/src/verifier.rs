@@ -28,8 +28,8 @@ use serde_json::{Value, json};
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 
-use super::parts::NoSnapshot;
 use super::restorer::create_dir;
+use super::snapshot_error::NoSnapshot;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Verifier {

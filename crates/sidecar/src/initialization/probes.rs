@@ -18,9 +18,9 @@ use tokio::task::JoinSet;
 
 use super::join::addresses;
 use super::{InitError, Parts};
+use crate::backups::StoreBackups;
 use crate::members::{Retries, is_listening};
 use crate::mounted_config::MemberConfig;
-use crate::parts::Backups;
 
 /// How long an unreachable backup store delays a member that can start without it.
 const OPTIONAL_LISTING_TIMEOUT: Duration = Duration::from_secs(10);
@@ -76,8 +76,8 @@ impl Parts {
     }
 
     /// Lists the store, and falls back to the snapshot Leases if that fails or takes long.
-    async fn store_or_leases(&self, config: &MemberConfig, backups: &dyn Backups) -> Store {
-        let mut listing = backups.newest();
+    async fn store_or_leases(&self, config: &MemberConfig, backups: &StoreBackups) -> Store {
+        let mut listing = std::pin::pin!(backups.newest());
         let listed = tokio::time::timeout(OPTIONAL_LISTING_TIMEOUT, &mut listing).await;
         if matches!(listed, Ok(Store::Unknown(_)) | Err(_))
             && let Some(recorded) = self.recorded(config).await

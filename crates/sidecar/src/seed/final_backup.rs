@@ -28,7 +28,7 @@ use tokio::runtime::Handle;
 
 use super::wal_replay::Applied;
 use super::{Fallible, Seed, stored_fingerprint};
-use crate::parts::NoSnapshot;
+use crate::snapshot_error::NoSnapshot;
 use crate::verifier::Verifier;
 
 /// Returns the point that restores the data. Returns `None` for outdated data that the store has continued but can no
