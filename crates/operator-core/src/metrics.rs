@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use druid_util::exposition::{escaped, head};
+use druid_util::exposition::{Exposition, escaped};
 
 use super::gates::{Gate, Gates, Stage};
 
@@ -17,46 +17,29 @@ pub struct OperatorInfo<'a> {
 
 /// Writes the Prometheus text format.
 impl fmt::Display for OperatorInfo<'_> {
-    fn fmt(&self, text: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut last = "";
-        let leads = u8::from(self.leads);
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut metrics = Exposition::new(f);
         if let Some(lease) = self.lease {
             let name = "leader_election_master_status";
-            head(
-                text,
-                &mut last,
-                name,
-                "Whether this replica is the leader.",
-                "gauge",
-            )?;
-            writeln!(text, "{name}{{name=\"{}\"}} {leads}", escaped(lease))?;
+            let help = "Whether this replica is the leader.";
+            let labels = format!("name=\"{}\"", escaped(lease));
+            metrics.gauge(name, help, labels, u8::from(self.leads))?;
         }
+
         for gate in Gate::ALL {
             let name = "kubernetes_feature_enabled";
-            head(
-                text,
-                &mut last,
-                name,
-                "Whether a feature gate is enabled.",
-                "gauge",
-            )?;
+            let help = "Whether a feature gate is enabled.";
             let stage = match gate.stage() {
                 Stage::Alpha => "ALPHA",
                 Stage::Ga => "",
             };
-            let on = u8::from(self.gates.is_on(gate));
-            let gate = gate.word();
-            writeln!(text, "{name}{{name=\"{gate}\",stage=\"{stage}\"}} {on}")?;
+            let labels = format!("name=\"{}\",stage=\"{stage}\"", gate.word());
+            metrics.gauge(name, help, labels, u8::from(self.gates.is_on(gate)))?;
         }
-        let name = "etcddruid_build_info";
-        head(
-            text,
-            &mut last,
-            name,
-            "The version of the operator.",
-            "gauge",
-        )?;
-        writeln!(text, "{name}{{version=\"{}\"}} 1", escaped(self.version))
+
+        let help = "The version of the operator.";
+        let labels = format!("version=\"{}\"", escaped(self.version));
+        metrics.gauge("etcddruid_build_info", help, labels, 1)
     }
 }
 

@@ -4,10 +4,10 @@
 //! message. Only the backup health gauges are omitted while unknown, because 0 would either fire or hide an alert.
 
 use std::collections::BTreeMap;
-use std::fmt::{self, Write as _};
+use std::fmt;
 use std::time::Duration;
 
-use druid_util::exposition::{Histogram, escaped, head, text};
+use druid_util::exposition::{Exposition, Histogram, escaped};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
@@ -198,82 +198,56 @@ impl Metrics {
 
     /// Renders the metrics in Prometheus text format.
     pub fn text(&self, process: Process) -> String {
-        text(|it| self.write(it, process))
+        let mut text = String::new();
+        // Writing to a string does not fail.
+        let _ = self.write(&mut Exposition::new(&mut text), process);
+        text
     }
 
-    fn write(&self, text: &mut String, process: Process) -> fmt::Result {
-        let mut last = "";
+    fn write(&self, metrics: &mut Exposition<'_>, process: Process) -> fmt::Result {
         for (gauge, value) in &self.gauges {
             let (name, help, kind) = gauge.describe();
-            head(text, &mut last, name, help, "gauge")?;
-            writeln!(text, "{name}{} {value}", kind_label(kind))?;
+            metrics.gauge(name, help, kind_label(kind), value)?;
         }
         for (counter, value) in &self.counters {
             let (name, help, labels) = counter.describe();
-            head(text, &mut last, name, help, "counter")?;
-            writeln!(text, "{name}{labels} {value}")?;
+            metrics.counter(name, help, labels, value)?;
         }
         for ((work, succeeded), histogram) in &self.work {
             let (name, help, label) = work.describe();
-            head(text, &mut last, name, help, "histogram")?;
-            histogram.write(text, name, &format!("{label}succeeded=\"{succeeded}\""))?;
+            let labels = format!("{label}succeeded=\"{succeeded}\"");
+            metrics.histogram(name, help, labels, histogram)?;
         }
-        let name = "etcdbr_defragmentation_duration_seconds";
         for ((endpoint, succeeded), histogram) in &self.defragmentations {
-            head(
-                text,
-                &mut last,
-                name,
-                "Duration of member defragmentations in seconds.",
-                "histogram",
-            )?;
+            let name = "etcdbr_defragmentation_duration_seconds";
+            let help = "Duration of member defragmentations in seconds.";
             let endpoint = escaped(endpoint);
             let labels = format!("endpoint=\"{endpoint}\",succeeded=\"{succeeded}\"");
-            histogram.write(text, name, &labels)?;
+            metrics.histogram(name, help, labels, histogram)?;
         }
-        process.write(text)
+        process.write(metrics)
     }
 }
 
 fn kind_label(kind: Option<Kind>) -> String {
-    kind.map_or(String::new(), |kind| format!("{{kind=\"{kind}\"}}"))
+    kind.map_or(String::new(), |kind| format!("kind=\"{kind}\""))
 }
 
 impl Process {
-    fn write(self, text: &mut String) -> fmt::Result {
-        let mut one = |name: &str, help: &str, kind: &str, value: String| {
-            writeln!(
-                text,
-                "# HELP {name} {help}\n# TYPE {name} {kind}\n{name} {value}"
-            )
-        };
-        let cpu = self.cpu_seconds.to_string();
-        one(
-            "process_cpu_seconds_total",
-            "User and system CPU time in seconds.",
-            "counter",
-            cpu,
-        )?;
-        let bytes = self.resident_bytes.to_string();
-        one(
+    fn write(self, metrics: &mut Exposition<'_>) -> fmt::Result {
+        let help = "User and system CPU time in seconds.";
+        metrics.counter("process_cpu_seconds_total", help, "", self.cpu_seconds)?;
+        let help = "Resident memory in bytes.";
+        metrics.gauge(
             "process_resident_memory_bytes",
-            "Resident memory in bytes.",
-            "gauge",
-            bytes,
+            help,
+            "",
+            self.resident_bytes,
         )?;
-        one(
-            "process_open_fds",
-            "Number of open file descriptors.",
-            "gauge",
-            self.open_files.to_string(),
-        )?;
-        let started = self.started.to_string();
-        one(
-            "process_start_time_seconds",
-            "Process start time in Unix seconds.",
-            "gauge",
-            started,
-        )
+        let help = "Number of open file descriptors.";
+        metrics.gauge("process_open_fds", help, "", self.open_files)?;
+        let help = "Process start time in Unix seconds.";
+        metrics.gauge("process_start_time_seconds", help, "", self.started)
     }
 }
 
@@ -363,17 +337,17 @@ impl Counter {
             Self::Collected(kind, succeeded) => (
                 "etcdbr_snapshot_gc_total",
                 "Number of snapshot deletions by garbage collection.",
-                format!("{{kind=\"{kind}\",succeeded=\"{succeeded}\"}}"),
+                format!("kind=\"{kind}\",succeeded=\"{succeeded}\""),
             ),
             Self::Failed(failure) => (
                 "etcdbr_snapshotter_failure",
                 "Number of failed snapshots.",
-                format!("{{error=\"{}\"}}", failure.word()),
+                format!("error=\"{}\"", failure.word()),
             ),
             Self::Promoted(succeeded) => (
                 "etcdbr_is_learner_count_total",
                 "Number of attempts to promote this member from learner to voter.",
-                format!("{{succeeded=\"{succeeded}\"}}"),
+                format!("succeeded=\"{succeeded}\""),
             ),
             Self::Transmitted => (
                 "etcdbr_network_transmitted_bytes",

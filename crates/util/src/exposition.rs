@@ -3,7 +3,7 @@
 //! The writer is hand-written because metric names must match etcd-backup-restore and etcd-druid. Several of their
 //! counters lack the `_total` suffix that `OpenMetrics` requires.
 
-use std::fmt::{self, Write};
+use std::fmt::{self, Display, Write};
 use std::time::Duration;
 
 use crate::lines::Line;
@@ -13,27 +13,82 @@ const BUCKETS: [f64; 14] = [
     0.01, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0, 60.0, 180.0, 600.0, 1800.0,
 ];
 
-/// Collects the output of `write` into a string.
-pub fn text(write: impl FnOnce(&mut String) -> fmt::Result) -> String {
-    let mut text = String::new();
-    // Writing to a string does not fail.
-    let _ = write(&mut text);
-    text
+/// Writes samples. The samples of one metric must be consecutive; the first one writes the `HELP` and `TYPE` lines.
+///
+/// `labels` is a comma-separated list of `name="value"` with [`escaped`] values, and may be empty.
+pub struct Exposition<'a> {
+    output: &'a mut dyn Write,
+    current_metric: String,
 }
 
-/// Writes the `HELP` and `TYPE` lines before the first sample of a metric.
-pub fn head<'a>(
-    text: &mut impl Write,
-    last: &mut &'a str,
-    name: &'a str,
-    help: &str,
-    kind: &str,
-) -> fmt::Result {
-    if *last != name {
-        *last = name;
-        writeln!(text, "# HELP {name} {help}\n# TYPE {name} {kind}")?;
+impl<'a> Exposition<'a> {
+    pub fn new(output: &'a mut dyn Write) -> Self {
+        Self {
+            output,
+            current_metric: String::new(),
+        }
     }
-    Ok(())
+
+    pub fn counter(
+        &mut self,
+        name: &str,
+        help: &str,
+        labels: impl Display,
+        value: impl Display,
+    ) -> fmt::Result {
+        self.describe(name, help, "counter")?;
+        self.sample(name, labels, value)
+    }
+
+    pub fn gauge(
+        &mut self,
+        name: &str,
+        help: &str,
+        labels: impl Display,
+        value: impl Display,
+    ) -> fmt::Result {
+        self.describe(name, help, "gauge")?;
+        self.sample(name, labels, value)
+    }
+
+    /// Writes the buckets, the sum and the count. `labels` must not be empty.
+    pub fn histogram(
+        &mut self,
+        name: &str,
+        help: &str,
+        labels: impl Display,
+        histogram: &Histogram,
+    ) -> fmt::Result {
+        self.describe(name, help, "histogram")?;
+
+        let finite_bounds = histogram.bounds.iter().map(ToString::to_string);
+        let bounds = finite_bounds.chain(["+Inf".to_owned()]);
+        let mut total = 0;
+        for (bound, count) in bounds.zip(&histogram.counts) {
+            total += count;
+            writeln!(
+                self.output,
+                "{name}_bucket{{{labels},le=\"{bound}\"}} {total}"
+            )?;
+        }
+        writeln!(self.output, "{name}_sum{{{labels}}} {}", histogram.sum)?;
+        writeln!(self.output, "{name}_count{{{labels}}} {total}")
+    }
+
+    fn describe(&mut self, name: &str, help: &str, kind: &str) -> fmt::Result {
+        if self.current_metric == name {
+            return Ok(());
+        }
+        name.clone_into(&mut self.current_metric);
+        writeln!(self.output, "# HELP {name} {help}\n# TYPE {name} {kind}")
+    }
+
+    fn sample(&mut self, name: &str, labels: impl Display, value: impl Display) -> fmt::Result {
+        match labels.to_string().as_str() {
+            "" => writeln!(self.output, "{name} {value}"),
+            labels => writeln!(self.output, "{name}{{{labels}}} {value}"),
+        }
+    }
 }
 
 /// Escapes a label value.
@@ -76,20 +131,5 @@ impl Histogram {
             *count += 1;
         }
         self.sum += seconds;
-    }
-
-    pub fn write(&self, text: &mut impl Write, name: &str, labels: &str) -> fmt::Result {
-        let mut total = 0;
-        let bounds = self
-            .bounds
-            .iter()
-            .map(ToString::to_string)
-            .chain(["+Inf".to_owned()]);
-        for (bound, count) in bounds.zip(&self.counts) {
-            total += count;
-            writeln!(text, "{name}_bucket{{{labels},le=\"{bound}\"}} {total}")?;
-        }
-        writeln!(text, "{name}_sum{{{labels}}} {}", self.sum)?;
-        writeln!(text, "{name}_count{{{labels}}} {total}")
     }
 }

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use druid_util::exposition::{Histogram, escaped, head};
+use druid_util::exposition::{Exposition, Histogram, escaped};
 
 use super::outcome::{Conclusion, Failure, Outcome};
 
@@ -112,34 +112,29 @@ impl CompactionMetrics {
 
 /// Renders the Prometheus text format.
 impl fmt::Display for CompactionMetrics {
-    fn fmt(&self, text: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut last = "";
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut metrics = Exposition::new(f);
         for (of, count) in &self.jobs {
             let help = "Total number of finished compaction Jobs.";
-            head(text, &mut last, JOBS, help, "counter")?;
-            writeln!(text, "{JOBS}{{{of}}} {count}")?;
+            metrics.counter(JOBS, help, of, count)?;
         }
         for ((succeeded, labels), count) in &self.full {
             let help = "Total number of full snapshots triggered instead of a compaction.";
-            head(text, &mut last, FULL, help, "counter")?;
-            writeln!(text, "{FULL}{{succeeded=\"{succeeded}\",{labels}}} {count}")?;
+            let labels = format!("succeeded=\"{succeeded}\",{labels}");
+            metrics.counter(FULL, help, labels, count)?;
         }
         for (labels, etcd) in &self.etcds {
             let help = "Number of running compaction Jobs.";
-            head(text, &mut last, CURRENT, help, "gauge")?;
-            let runs = u8::from(etcd.runs);
-            writeln!(text, "{CURRENT}{{{labels}}} {runs}")?;
+            metrics.gauge(CURRENT, help, labels, u8::from(etcd.runs))?;
         }
         for (of, histogram) in &self.took {
             let help = "Duration of a compaction Job, in seconds.";
-            head(text, &mut last, DURATION, help, "histogram")?;
-            histogram.write(text, DURATION, &of.to_string())?;
+            metrics.histogram(DURATION, help, of, histogram)?;
         }
         for (labels, of) in &self.etcds {
             let help = "Number of etcd events since the last full snapshot.";
             let Some(events) = of.events else { continue };
-            head(text, &mut last, EVENTS, help, "gauge")?;
-            writeln!(text, "{EVENTS}{{{labels}}} {events}")?;
+            metrics.gauge(EVENTS, help, labels, events)?;
         }
         Ok(())
     }

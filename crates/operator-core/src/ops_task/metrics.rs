@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use druid_util::exposition::{Histogram, escaped, head};
+use druid_util::exposition::{Exposition, Histogram, escaped};
 use jiff::Timestamp;
 
 use super::task::{Stage, State, Task};
@@ -62,17 +62,15 @@ impl TaskMetrics {
 
 /// Renders the Prometheus text format.
 impl fmt::Display for TaskMetrics {
-    fn fmt(&self, text: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut last = "";
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut metrics = Exposition::new(f);
         for (labels, count) in &self.ended {
             let help = "Total number of finished tasks.";
-            head(text, &mut last, TOTAL, help, "counter")?;
-            writeln!(text, "{TOTAL}{{{labels}}} {count}")?;
+            metrics.counter(TOTAL, help, labels, count)?;
         }
         for (labels, histogram) in &self.took {
             let help = "Duration of a task from start to finish, in seconds.";
-            head(text, &mut last, DURATION, help, "histogram")?;
-            histogram.write(text, DURATION, &labels.to_string())?;
+            metrics.histogram(DURATION, help, labels, histogram)?;
         }
         Ok(())
     }
@@ -107,18 +105,16 @@ impl FromIterator<Task> for PresentTasks {
 
 /// Renders the Prometheus text format.
 impl fmt::Display for PresentTasks {
-    fn fmt(&self, text: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut last = "";
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut metrics = Exposition::new(f);
         for (labels, (count, _)) in &self.0 {
             let help = "Number of existing tasks, by state.";
-            head(text, &mut last, PRESENT, help, "gauge")?;
-            writeln!(text, "{PRESENT}{{{labels}}} {count}")?;
+            metrics.gauge(PRESENT, help, labels, count)?;
         }
         for (labels, (_, since)) in &self.0 {
             let Some(since) = since else { continue };
             let help = "Unix time at which the oldest unfinished task was created (Pending) or started (InProgress).";
-            head(text, &mut last, WAITING, help, "gauge")?;
-            writeln!(text, "{WAITING}{{{labels}}} {}", since.as_second())?;
+            metrics.gauge(WAITING, help, labels, since.as_second())?;
         }
         Ok(())
     }

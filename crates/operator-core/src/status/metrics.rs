@@ -8,7 +8,7 @@ use std::fmt::{self, Display};
 
 use druid_api::EtcdStatus;
 use druid_api::conditions::{Kind, find};
-use druid_util::exposition::{escaped, head};
+use druid_util::exposition::{Exposition, escaped};
 use jiff::{SignedDuration, Timestamp};
 
 use super::members::State;
@@ -132,66 +132,67 @@ impl EtcdMetrics {
     /// Writes a gauge with one series for each Etcd that has a value.
     fn write_gauge<N: Display>(
         &self,
-        text: &mut fmt::Formatter<'_>,
+        metrics: &mut Exposition<'_>,
         name: &str,
         help: &str,
         number: impl Fn(&EtcdSeries) -> Option<N>,
     ) -> fmt::Result {
-        let mut last = "";
         for (of, etcd) in &self.etcds {
             if let Some(number) = number(etcd) {
-                head(text, &mut last, name, help, "gauge")?;
-                writeln!(text, "{name}{{{}}} {number}", labels(of))?;
+                metrics.gauge(name, help, labels(of), number)?;
             }
         }
         Ok(())
     }
 
-    fn restore_tests(&self, text: &mut fmt::Formatter<'_>) -> fmt::Result {
+    fn restore_tests(&self, metrics: &mut Exposition<'_>) -> fmt::Result {
         let of = |it: &EtcdSeries| it.verification.as_deref().copied();
         let name = "druid_backup_verification_success_timestamp_seconds";
         let help = "Time of an Etcd's last successful restore test, in Unix seconds.";
-        self.write_gauge(text, name, help, |it| {
+        self.write_gauge(metrics, name, help, |it| {
             Some(of(it)?.verified_at?.as_second())
         })?;
         let name = "druid_backup_verification_failure_timestamp_seconds";
         let help =
             "Time of the last restore test that found an Etcd's backup bad, in Unix seconds.";
-        self.write_gauge(text, name, help, |it| Some(of(it)?.failed_at?.as_second()))?;
+        self.write_gauge(metrics, name, help, |it| {
+            Some(of(it)?.failed_at?.as_second())
+        })?;
         let name = "druid_backup_verification_overdue_timestamp_seconds";
         let help =
             "Second scheduled time after an Etcd's last successful restore test, in Unix seconds.";
-        self.write_gauge(text, name, help, |it| Some(of(it)?.overdue_at?.as_second()))?;
+        self.write_gauge(metrics, name, help, |it| {
+            Some(of(it)?.overdue_at?.as_second())
+        })?;
         let name = "druid_backup_verification_duration_seconds";
         let help = "Duration of an Etcd's last restore test, in seconds.";
-        self.write_gauge(text, name, help, |it| {
+        self.write_gauge(metrics, name, help, |it| {
             Some(SignedDuration::from_millis(of(it)?.milliseconds?).as_secs_f64())
         })?;
-        let (name, mut last) = ("druid_backup_verification_failures_total", "");
+        let name = "druid_backup_verification_failures_total";
         for (etcd, series) in self
             .etcds
             .iter()
             .filter_map(|(etcd, it)| Some((etcd, of(it)?)))
         {
             let help = "Number of restore tests that found an Etcd's backup bad.";
-            head(text, &mut last, name, help, "counter")?;
-            writeln!(text, "{name}{{{}}} {}", labels(etcd), series.failures)?;
+            metrics.counter(name, help, labels(etcd), series.failures)?;
         }
         Ok(())
     }
 
-    fn expiries(&self, text: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (name, mut last) = ("druid_certificate_expiry_timestamp_seconds", "");
+    fn expiries(&self, metrics: &mut Exposition<'_>) -> fmt::Result {
+        let name = "druid_certificate_expiry_timestamp_seconds";
         for (of, certificates) in &self.certificates {
             for ((secret, key), expires) in certificates {
                 let help = "Expiry time of a certificate in an Etcd's Secret, in Unix seconds.";
-                head(text, &mut last, name, help, "gauge")?;
-                let (secret, key) = (escaped(secret), escaped(key));
-                let (labels, expires) = (labels(of), expires.as_second());
-                writeln!(
-                    text,
-                    "{name}{{{labels},secret=\"{secret}\",key=\"{key}\"}} {expires}"
-                )?;
+                let labels = format!(
+                    "{},secret=\"{}\",key=\"{}\"",
+                    labels(of),
+                    escaped(secret),
+                    escaped(key)
+                );
+                metrics.gauge(name, help, labels, expires.as_second())?;
             }
         }
         Ok(())
@@ -200,8 +201,8 @@ impl EtcdMetrics {
 
 /// Formats the metrics in the Prometheus text format.
 impl Display for EtcdMetrics {
-    fn fmt(&self, text: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut last = "";
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let metrics = &mut Exposition::new(f);
         for (name, alias, help, count) in [
             (
                 "druid_etcd_reconciles_total",
@@ -216,52 +217,52 @@ impl Display for EtcdMetrics {
                 self.failed,
             ),
         ] {
-            head(text, &mut last, name, help, "counter")?;
-            writeln!(text, "{name} {count}")?;
+            metrics.counter(name, help, "", count)?;
             let help = format!("Deprecated alias of {name}.");
-            head(text, &mut last, alias, &help, "counter")?;
-            writeln!(text, "{alias} {count}")?;
+            metrics.counter(alias, &help, "", count)?;
         }
         let help = "Desired number of members of an Etcd; 0 while hibernated.";
-        self.write_gauge(text, "druid_etcd_members", help, |it| Some(it.members))?;
+        self.write_gauge(metrics, "druid_etcd_members", help, |it| Some(it.members))?;
         let help = "Number of ready members of an Etcd.";
-        self.write_gauge(text, "druid_etcd_members_ready", help, |it| Some(it.ready))?;
+        self.write_gauge(metrics, "druid_etcd_members_ready", help, |it| {
+            Some(it.ready)
+        })?;
         let help = "Number of ready members required for quorum; 0 while hibernated.";
-        self.write_gauge(text, "druid_etcd_members_quorum", help, |it| {
+        self.write_gauge(metrics, "druid_etcd_members_quorum", help, |it| {
             Some(it.quorum())
         })?;
         let name = "druid_etcd_condition";
         for (of, etcd) in &self.etcds {
             let help = "1 for the current status of each Etcd condition; absent while hibernated.";
             for (kind, status) in &etcd.conditions {
-                head(text, &mut last, name, help, "gauge")?;
-                let (labels, kind, status) = (labels(of), kind.word(), escaped(status));
-                writeln!(
-                    text,
-                    "{name}{{{labels},type=\"{kind}\",status=\"{status}\"}} 1"
-                )?;
+                let labels = format!(
+                    "{},type=\"{}\",status=\"{}\"",
+                    labels(of),
+                    kind.word(),
+                    escaped(status)
+                );
+                metrics.gauge(name, help, labels, 1)?;
             }
         }
         let name = "druid_upgrade_phase";
         for (of, etcd) in &self.etcds {
             let help = "1 for the current phase of an Etcd's latest upgrade.";
             if let Some(phase) = &etcd.phase {
-                head(text, &mut last, name, help, "gauge")?;
-                let (labels, phase) = (labels(of), escaped(phase));
-                writeln!(text, "{name}{{{labels},phase=\"{phase}\"}} 1")?;
+                let labels = format!("{},phase=\"{}\"", labels(of), escaped(phase));
+                metrics.gauge(name, help, labels, 1)?;
             }
         }
         let help = "1 if an Etcd's upgrade has halted and needs manual intervention, otherwise 0.";
-        self.write_gauge(text, "druid_upgrade_halted", help, |it| {
+        self.write_gauge(metrics, "druid_upgrade_halted", help, |it| {
             let phase = it.phase.as_deref()?;
             let halted = StatusPhase::read(phase).is_some_and(StatusPhase::is_halted);
             Some(u8::from(halted))
         })?;
         let name = "druid_etcd_hash_comparison_timestamp_seconds";
         let help = "Time of an Etcd's last conclusive scheduled hash comparison, in Unix seconds.";
-        self.write_gauge(text, name, help, |it| Some(it.compared_at?.as_second()))?;
-        self.restore_tests(text)?;
-        self.expiries(text)
+        self.write_gauge(metrics, name, help, |it| Some(it.compared_at?.as_second()))?;
+        self.restore_tests(metrics)?;
+        self.expiries(metrics)
     }
 }
 

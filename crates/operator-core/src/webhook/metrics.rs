@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use druid_util::exposition::head;
+use druid_util::exposition::Exposition;
 use jiff::Timestamp;
 
 use super::verdict::Admission;
@@ -68,24 +68,20 @@ impl WebhookMetrics {
 
 /// Renders the Prometheus text format.
 impl fmt::Display for WebhookMetrics {
-    fn fmt(&self, text: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut last = "";
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut metrics = Exposition::new(f);
         let name = "etcddruid_webhook_requests_total";
         let help = "Total number of requests to the component protection webhook, by decision and status code.";
         for (End { decision, code }, count) in &self.requests {
-            head(text, &mut last, name, help, "counter")?;
-            writeln!(
-                text,
-                "{name}{{decision=\"{decision}\",code=\"{code}\"}} {count}"
-            )?;
+            let labels = format!("decision=\"{decision}\",code=\"{code}\"");
+            metrics.counter(name, help, labels, count)?;
         }
         let Some(expires) = self.expires else {
             return Ok(());
         };
         let name = "etcddruid_webhook_certificate_expiry_timestamp_seconds";
         let help = "Unix time at which the webhook's serving certificate expires.";
-        head(text, &mut last, name, help, "gauge")?;
-        writeln!(text, "{name} {}", expires.as_second())
+        metrics.gauge(name, help, "", expires.as_second())
     }
 }
 
