@@ -6,6 +6,9 @@ on:
   workflow_call:
 permissions:
   contents: read
+env:
+  # rust-toolchain.toml follows stable, where a new lint would fail an unchanged commit.
+  RUSTUP_TOOLCHAIN: 1.95.0
 concurrency:
   group: ci-${{ github.ref }}
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}

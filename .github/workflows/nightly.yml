@@ -5,6 +5,8 @@ on:
   workflow_dispatch:
 permissions:
   contents: read
+env:
+  RUSTUP_TOOLCHAIN: 1.95.0
 jobs:
   nightly:
     name: ${{ matrix.name }}
@@ -15,8 +17,22 @@ jobs:
       matrix:
         # Seeds follow from the run number, so every night has new ones and a retry has the same.
         include:
-        - name: full
-          command: cargo xtask test --full
+        - name: slow-1
+          command: cargo xtask test --full --shard 1/8
+        - name: slow-2
+          command: cargo xtask test --full --shard 2/8
+        - name: slow-3
+          command: cargo xtask test --full --shard 3/8
+        - name: slow-4
+          command: cargo xtask test --full --shard 4/8
+        - name: slow-5
+          command: cargo xtask test --full --shard 5/8
+        - name: slow-6
+          command: cargo xtask test --full --shard 6/8
+        - name: slow-7
+          command: cargo xtask test --full --shard 7/8
+        - name: slow-8
+          command: cargo xtask test --full --shard 8/8
         - name: advisories
           command: cargo xtask advisories
         - name: properties

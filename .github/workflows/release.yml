@@ -6,6 +6,7 @@ on:
 permissions:
   contents: read
 env:
+  RUSTUP_TOOLCHAIN: 1.95.0
   TEST: ${{ endsWith(github.ref_name, '-test') && 'true' || '' }}
 jobs:
   ci:
@@ -18,8 +19,6 @@ jobs:
     timeout-minutes: 90
     # The Containerfile's base image. Binaries that are linked with its glibc run on more systems than the runner's.
     container: docker.io/library/rust:1.95.0-bookworm@sha256:6258907abe69656e41cd992e0b705cdcfabcbbe3db374f92ed2d47121282d4a1
-    env:
-      RUSTUP_TOOLCHAIN: 1.95.0
     steps:
     - uses: actions/checkout@v6
       with:

@@ -1,8 +1,10 @@
 name: Prepare a test host
-description: Installs Go, restores the cache, and lets the test suite run as root.
+description: Installs Rust and Go, restores the cache, and lets the test suite run as root.
 runs:
   using: composite
   steps:
+  - shell: bash
+    run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component clippy,rustfmt
   - uses: actions/setup-go@v6
     with:
       go-version: "1.26"
