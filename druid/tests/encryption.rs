@@ -9,8 +9,9 @@ use flate2::read::MultiGzDecoder;
 use scenarios::rehearsal::rehearse;
 use serde_json::Value;
 use test_support::docs::{example, run_in};
-use test_support::etcd::{Release, free_ports, until};
+use test_support::etcd::{Release, free_ports};
 use test_support::snapshotter::{Live, assert_same, restored_by};
+use test_support::wait::until;
 use test_support::workdir::{druid, files, json, refused, stderr, stdout, succeed};
 use testbed::debian::{self, NoProgram};
 

@@ -8,9 +8,10 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::SystemTime;
 
-use test_support::etcd::{Release, until};
+use test_support::etcd::Release;
 use test_support::ptrace::{Call, Continuation, Step, Traced, assert_synced, each_step, trace};
 use test_support::snapshotter::Live;
+use test_support::wait::until;
 use test_support::workdir::{Workdir, druid, files, json, large, run, succeed, tree};
 
 /// Returns a store's objects by name, without incomplete uploads.

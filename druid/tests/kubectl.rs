@@ -15,8 +15,8 @@ use kube::api::{DeleteParams, DynamicObject, ListParams, Patch, PatchParams, Pos
 use serde_json::{Value, json};
 use test_support::ca::Authority;
 use test_support::cluster::Cluster;
-use test_support::etcd::until_async;
 use test_support::kube_api::{client, define, resources};
+use test_support::wait::until_async;
 
 const AT: &str = "2026-11-24T10:20:30Z";
 /// The timeout of every wait.

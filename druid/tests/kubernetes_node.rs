@@ -7,7 +7,8 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use test_support::cluster::{Cluster, eventually};
+use test_support::cluster::Cluster;
+use test_support::wait::eventually;
 use testbed::cluster::Traces;
 
 const SPACE: &str = "smoke";

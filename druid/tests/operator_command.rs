@@ -10,9 +10,10 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::{Value, json};
 use tempfile::TempDir;
-use test_support::cluster::{Cluster, eventually};
+use test_support::cluster::Cluster;
 use test_support::etcd::{free_ports, http_get};
 use test_support::tcp_proxy::{Mode, relay};
+use test_support::wait::eventually;
 
 const HEAD: &str =
     "apiVersion: config.druid.gardener.cloud/v1alpha1\nkind: OperatorConfiguration\n";

@@ -18,9 +18,10 @@ use nix::unistd::Pid;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use test_support::ca::Authority;
-use test_support::cluster::{Cluster, eventually};
+use test_support::cluster::Cluster;
 use test_support::etcd::{free_ports, http_get};
 use test_support::load_balancer::Balancer;
+use test_support::wait::eventually;
 use testbed::deploy::{self, NAMESPACE};
 
 const EXEMPT: &str = "system:serviceaccount:kube-system:generic-garbage-collector";

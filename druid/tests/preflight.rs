@@ -15,7 +15,8 @@ use assert_cmd::cargo::cargo_bin;
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 use test_support::etcd::Release::{V3_4_34, V3_5_27};
-use test_support::etcd::{Cluster, free_ports, http_get, keeps, until};
+use test_support::etcd::{Cluster, free_ports, http_get, keeps};
+use test_support::wait::until;
 
 const UP: &str = "3.5.27";
 const DOWN: &str = "3.4.34";

@@ -6,7 +6,7 @@ use std::process::{Child, Command, Stdio};
 
 use serde_json::Value;
 use test_support::etcd::Release::{V3_4_34, V3_5_27};
-use test_support::etcd::{Cluster, Release, until};
+use test_support::etcd::{Cluster, Release};
 use test_support::etcd_gateway as gateway;
 use test_support::snapshotter::{assert_same, restored_by};
 use test_support::stores::proxy::{Act, Proxy};
@@ -14,6 +14,7 @@ use test_support::stores::{
     AlibabaServer, AzureServer, BUCKET, GoogleServer, OpenStack, S3_KEY, S3_SECRET, S3Server,
 };
 use test_support::tcp_proxy::{Mode, Relay, relay};
+use test_support::wait::until;
 use test_support::workdir::{druid, json, refused, stderr, succeed, value};
 
 /// The settings for reaching a server, directly or through a proxy.

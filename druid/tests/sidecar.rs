@@ -18,10 +18,11 @@ use druid_upgrade::etcd::cluster::{Answer, Answered, ClusterState};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::json;
+use test_support::etcd::Release;
 use test_support::etcd::Release::{V3_4_34, V3_5_27};
-use test_support::etcd::{Release, until};
 use test_support::sidecar::backed::{call, enable_auth};
 use test_support::sidecar::{Pod, Pods, get, time};
+use test_support::wait::until;
 
 /// Starts members that exist, and waits.
 fn running(release: Release, count: usize) -> Pods {

@@ -11,12 +11,12 @@ use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 use test_support::etcd::Release::{V3_4_34, V3_5_27};
-use test_support::etcd::until;
 use test_support::sidecar::backed::{
     ask, await_based, delete, everything, is_covered, kill_all, names, put, terminate_server,
     with_store,
 };
 use test_support::sidecar::{Pod, Pods};
+use test_support::wait::until;
 
 fn sha256(bytes: &[u8]) -> String {
     let digest = Sha256::digest(bytes);

@@ -14,12 +14,12 @@ use assert_cmd::cargo::cargo_bin;
 use serde_json::{Value, json};
 use test_support::cluster::Cluster;
 use test_support::etcd::Release::{V3_4_34, V3_5_27};
-use test_support::etcd::until;
 use test_support::sidecar::backed::{
     ask, await_based, call, is_covered, put, terminate_server, with_store,
 };
 use test_support::sidecar::{Pod, Pods, get};
 use test_support::tcp_proxy::{Mode, relay};
+use test_support::wait::until;
 
 const TLS_ENABLED: &str = "member.etcd.gardener.cloud/tls-enabled";
 

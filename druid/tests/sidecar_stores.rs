@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::{Value, json};
+use test_support::etcd::Release;
 use test_support::etcd::Release::{V3_4_34, V3_5_27};
-use test_support::etcd::{Release, until};
 use test_support::sidecar::backed::{
     ask, await_based, enable_auth, everything, is_covered, kill_all, log_in, names, put,
     terminate_server, with_store,
@@ -15,6 +15,7 @@ use test_support::sidecar::backed::{
 use test_support::sidecar::{Pod, Pods, get};
 use test_support::stores::{S3_SECRET, S3Server};
 use test_support::tcp_proxy::{Mode, relay};
+use test_support::wait::until;
 
 /// A member whose store is this server, at this address.
 fn with_s3(release: Release, server: &S3Server, url: &str, extra: &[&str]) -> Pods {

@@ -12,9 +12,10 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use serde_json::{Value, json};
 use test_support::ca::Authority;
 use test_support::docs::{example, run_in};
+use test_support::etcd::Release;
 use test_support::etcd::Release::{V3_4_34, V3_5_27, V3_6_15, V3_7_2};
-use test_support::etcd::{Release, until};
 use test_support::sidecar::{Pod, Pods};
+use test_support::wait::until;
 
 /// Issues a certificate for this machine into two files.
 fn issue(ca: &Authority, dir: &Path, name: &str) -> (PathBuf, PathBuf) {

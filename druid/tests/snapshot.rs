@@ -12,9 +12,10 @@ use std::time::{Duration, Instant};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::json;
-use test_support::etcd::{Cluster, Release, until};
+use test_support::etcd::{Cluster, Release};
 use test_support::etcd_gateway as gateway;
 use test_support::snapshotter::{Live, assert_same, restored};
+use test_support::wait::until;
 use test_support::workdir::{
     Workdir, druid, files, json, misused, refused, stderr, stdout, succeed, verified,
 };

@@ -8,9 +8,10 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
+use test_support::etcd::Release;
 use test_support::etcd::Release::{V3_4_34, V3_5_27};
-use test_support::etcd::{Release, until};
 use test_support::sidecar::{Pods, get, is_alive, send};
+use test_support::wait::until;
 
 /// Measures the time until a standalone etcd serves a linearizable read.
 fn bare(release: Release) -> Duration {

@@ -5,8 +5,9 @@ use std::process::{Child, Command};
 
 use druid_operator_core::render::{self, Spec};
 use serde_json::{Value, json};
-use test_support::etcd::{Release, free_ports, http_get, until};
+use test_support::etcd::{Release, free_ports, http_get};
 use test_support::etcd_gateway::{call, put};
+use test_support::wait::until;
 
 struct Process(Child);
 

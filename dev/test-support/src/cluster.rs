@@ -4,9 +4,6 @@
 mod admin;
 mod node;
 
-#[allow(unused_imports, reason = "each test file uses its part")]
-pub use node::{TIMEOUT, eventually, poll, within};
-
 use std::collections::BTreeMap;
 use std::panic::Location;
 use std::path::{Path, PathBuf};

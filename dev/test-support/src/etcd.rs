@@ -6,15 +6,16 @@ use std::net::TcpStream;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use nix::sys::signal::{Signal, kill};
 use nix::sys::wait::{WaitPidFlag, waitpid};
 use nix::unistd::Pid;
 use tempfile::TempDir;
 
+use crate::wait::until;
+
 /// The timeout for any awaited condition.
-const TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Changes one byte of a value in a member's database, as a faulty disk would. A running etcd maps the file, so it sees
 /// the change too.
@@ -297,23 +298,6 @@ impl Drop for Node {
             eprintln!("--- {} said last:", self.name);
             tail.iter().rev().for_each(|line| eprintln!("{line}"));
         }
-    }
-}
-
-pub fn until(what: &str, mut so: impl FnMut() -> bool) {
-    let start = Instant::now();
-    while !so() {
-        assert!(start.elapsed() < TIMEOUT, "not within {TIMEOUT:?}: {what}");
-        std::thread::sleep(Duration::from_millis(30));
-    }
-}
-
-/// Like [`until`], without blocking the runtime.
-pub async fn until_async(what: &str, mut so: impl AsyncFnMut() -> bool) {
-    let start = Instant::now();
-    while !so().await {
-        assert!(start.elapsed() < TIMEOUT, "not within {TIMEOUT:?}: {what}");
-        tokio::time::sleep(Duration::from_millis(30)).await;
     }
 }
 

@@ -25,6 +25,7 @@ mod skip;
 pub mod snapshotter;
 pub mod stores;
 pub mod tcp_proxy;
+pub mod wait;
 pub mod workdir;
 
 use std::path::{Path, PathBuf};

@@ -21,7 +21,8 @@ use serde_json::Value;
 use testbed::cluster::processes;
 use testbed::deploy::{self, Build, NAME, NAMESPACE};
 
-use crate::cluster::{self, Cluster};
+use crate::cluster::Cluster;
+use crate::wait;
 
 pub const OLD: &str = "3.4.34";
 pub const NEW: &str = "3.5.27";
@@ -187,7 +188,7 @@ impl Operator {
 /// Polls until `ask` returns a value, slowly enough to leave CPU time for the members.
 pub fn eventually<T>(what: &str, ask: impl FnMut() -> Option<T>) -> T {
     let pause = Duration::from_millis(350);
-    cluster::poll(cluster::TIMEOUT, pause, what, ask)
+    wait::poll(wait::TIMEOUT, pause, what, ask)
 }
 
 /// Sends an HTTP GET, and returns the response if its status is 200.

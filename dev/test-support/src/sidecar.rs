@@ -13,7 +13,8 @@ use nix::unistd::Pid;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::etcd::{Release, free_ports, until};
+use crate::etcd::{Release, free_ports};
+use crate::wait::until;
 
 pub mod backed;
 

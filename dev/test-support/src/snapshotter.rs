@@ -10,8 +10,9 @@ use base64::engine::general_purpose::STANDARD;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use crate::etcd::{Cluster, Release, until};
+use crate::etcd::{Cluster, Release};
 use crate::etcd_gateway as gateway;
+use crate::wait::until;
 use crate::workdir::{Workdir, druid, succeed, value};
 
 /// One member with some data, and a directory for a backup store.

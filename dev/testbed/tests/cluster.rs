@@ -13,8 +13,8 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use serde_json::json;
-use test_support::cluster::eventually;
 use test_support::named_cluster::{Named, UNABLE};
+use test_support::wait::eventually;
 use testbed::cluster::{Node, NodeError, Partition, Worker};
 
 const KUBELET_PORT: u16 = 10250;

@@ -4,7 +4,7 @@ use std::fs;
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
-use test_support::etcd::until;
+use test_support::wait::until;
 
 use super::host::eventually;
 use super::member::Member;

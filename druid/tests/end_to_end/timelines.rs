@@ -4,9 +4,10 @@ use std::fs;
 use std::path::Path;
 
 use serde_json::json;
-use test_support::etcd::{Cluster, Release, until};
+use test_support::etcd::{Cluster, Release};
 use test_support::etcd_gateway as gateway;
 use test_support::snapshotter::{Live, assert_same, restored, restored_by};
+use test_support::wait::until;
 use test_support::workdir::{druid, files, succeed, verified};
 
 const RELEASE: Release = Release::V3_5_27;

@@ -5,11 +5,11 @@ use std::fs;
 use std::path::Path;
 
 use serde_json::{Value, json};
-use test_support::cluster::eventually;
 use test_support::docs::{examples::examples, run_in};
 use test_support::etcd::Release;
 use test_support::etcd_gateway as gateway;
 use test_support::snapshotter::Live;
+use test_support::wait::eventually;
 use testbed::cluster::ControlPlane;
 
 use crate::encryption::has_age;

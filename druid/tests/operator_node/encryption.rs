@@ -9,12 +9,12 @@ use super::docs::Shell;
 use super::recovery::{TIMEOUT, await_loss, await_recovered, destroy, leader, others, recover};
 use super::tasks::{await_success, create};
 use crate::encryption::{has_age, reveals};
-use test_support::cluster::poll;
 use test_support::docs::blocks;
 use test_support::operator::etcd::{self, Address};
 use test_support::operator::namespace::{Namespace, condition, enabled, text};
 use test_support::operator::writer::Writer;
 use test_support::operator::{NEW, Operator, eventually};
+use test_support::wait::poll;
 use test_support::workdir::{druid, files, json, succeed};
 
 const MARKER: &str = "must-stay-secret";

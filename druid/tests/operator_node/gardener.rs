@@ -13,13 +13,14 @@ use testbed::deploy;
 
 use super::large::{OFFLOADED_BYTES, assert_no_hash_in_etcd};
 use super::obstacles::Closed;
-use test_support::cluster::{Cluster, poll};
+use test_support::cluster::Cluster;
 use test_support::kube_api::etcd_druid::like_etcd_druid;
 use test_support::operator::audit::{self, Mark};
 use test_support::operator::etcd::{Address, fill};
 use test_support::operator::namespace::{Namespace, Pod, condition, text};
 use test_support::operator::writer::Writer;
 use test_support::operator::{NEW, OLD, Operator, eventually, gardener};
+use test_support::wait::poll;
 
 const MAIN: &str = "etcd-main";
 const EVENTS: &str = "etcd-events";

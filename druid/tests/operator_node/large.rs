@@ -5,12 +5,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use serde_json::json;
-use test_support::cluster::{Cluster, poll};
+use test_support::cluster::Cluster;
 use test_support::etcd::{hashes_in_etcd, http_get};
 use test_support::operator::etcd::{self, Address};
 use test_support::operator::namespace::{Namespace, text};
 use test_support::operator::writer::Writer;
 use test_support::operator::{NEW, OLD, Operator};
+use test_support::wait::poll;
 
 /// Enough data for the sidecars to compute the hashes.
 pub(super) const OFFLOADED_BYTES: u64 = 9 << 20;

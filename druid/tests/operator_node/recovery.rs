@@ -13,11 +13,11 @@ use serde_json::{Value, json};
 use crate::operator_node::docs::{Shell, backed_up};
 use crate::operator_node::tasks::{await_success, create, create_with, task};
 use scenarios::outage;
-use test_support::cluster::poll;
 use test_support::docs::blocks;
 use test_support::operator::etcd::{self, Address, Tls};
 use test_support::operator::namespace::{Namespace, text};
 use test_support::operator::{Operator, eventually};
+use test_support::wait::poll;
 
 /// Long enough for a recovery in which the operator is replaced at every step, or an instruction is repeated.
 pub(crate) const TIMEOUT: Duration = Duration::from_mins(8);

@@ -8,12 +8,12 @@ use super::docs::Shell;
 use super::gardener::shoot;
 use super::recovery::{destroy, volume};
 use super::tasks::{await_success, create};
-use test_support::cluster::poll;
 use test_support::docs::blocks;
 use test_support::etcd::alter_database;
 use test_support::operator::etcd::{self, Address};
 use test_support::operator::namespace::{Namespace, TASKS, condition, text};
 use test_support::operator::{NEW, Operator, eventually};
+use test_support::wait::poll;
 
 const SPACE: &str = "DatabaseSpaceAvailable";
 const CONSISTENT: &str = "MemberDataConsistent";

@@ -4,8 +4,9 @@ use serde_json::json;
 
 use super::ask;
 use super::to_3_6::call;
+use test_support::etcd::Cluster;
 use test_support::etcd::Release::{self, V3_5_34, V3_6_15, V3_7_2};
-use test_support::etcd::{Cluster, until};
+use test_support::wait::until;
 
 fn follows_the_advice(members: &[Release], from: &str, target: Release, to: &str) {
     let mut cluster = Cluster::start(members);

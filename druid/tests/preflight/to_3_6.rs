@@ -7,8 +7,9 @@ use druid_etcd_format::bolt::walk;
 use serde_json::{Value, json};
 
 use super::{CommandOutput, ask, gateway};
+use test_support::etcd::Cluster;
 use test_support::etcd::Release::{self, V3_4_34, V3_5_27, V3_5_34, V3_6_15};
-use test_support::etcd::{Cluster, until};
+use test_support::wait::until;
 
 pub(super) fn to_3_6(cluster: &Cluster, more: &[&str]) -> CommandOutput {
     with_data_dirs(cluster, "3.6.15", more)

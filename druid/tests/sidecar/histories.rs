@@ -11,10 +11,11 @@ use druid_sidecar_core::backup_report::{RESTORE, RestoreReport, STANDING};
 use druid_sidecar_core::lease::{KEEP_VOLUMES, START};
 use nix::sys::signal::Signal;
 use serde_json::json;
+use test_support::etcd::Release;
 use test_support::etcd::Release::{V3_4_34, V3_5_27};
-use test_support::etcd::{Release, until};
 use test_support::sidecar::backed::{ask, call, everything, kill_all, names, put, try_call};
 use test_support::sidecar::{Pod, Pods, get};
+use test_support::wait::until;
 
 use super::initialization::{aside, damage, keys, leased, says, starts};
 use super::leases::Leases;

@@ -11,9 +11,9 @@ use serde_json::json;
 
 use super::leases::Leases;
 use test_support::etcd::Release::V3_5_27;
-use test_support::etcd::until;
 use test_support::sidecar::backed::{ask, await_based, call, kill_all, names, put, with_store};
 use test_support::sidecar::{Pod, Pods, get};
+use test_support::wait::until;
 
 const HEARTBEAT: [&str; 2] = [
     "--enable-member-lease-renewal=true",

@@ -5,8 +5,9 @@ use nix::sys::signal::Signal;
 
 use super::running;
 use test_support::etcd::Release::{self, V3_4_34, V3_5_34, V3_6_15};
-use test_support::etcd::{http_get, until};
+use test_support::etcd::http_get;
 use test_support::sidecar::{Pod, Pods};
+use test_support::wait::until;
 
 fn roll(pods: &mut Pods, to: Release) {
     for member in &mut pods.members {

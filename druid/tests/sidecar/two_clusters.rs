@@ -5,9 +5,10 @@ use std::fs;
 use druid_sidecar_core::lease::START;
 use druid_sidecar_core::shared::{Mark, RETIRED};
 use serde_json::{Value, json};
-use test_support::etcd::{free_ports, until};
+use test_support::etcd::free_ports;
 use test_support::sidecar::backed::{call, kill_all, try_call};
 use test_support::sidecar::{Pod, Pods};
+use test_support::wait::until;
 
 use super::histories::{await_annotation, back_up, fill, lose_volume, start, stored};
 use super::initialization::{aside, keys, leased, mount, says, starts};

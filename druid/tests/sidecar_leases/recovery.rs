@@ -9,9 +9,9 @@ use serde_json::{Value, json};
 
 use super::{FLAGS, Namespace, kubeconfig, leads, three_with_one_store};
 use test_support::etcd::Release::V3_5_27;
-use test_support::etcd::until;
 use test_support::sidecar::backed::{ask, await_based, call, put, with_store};
 use test_support::sidecar::{Pod, get};
+use test_support::wait::until;
 
 const INSTRUCTION: &str = "druid.gardener.cloud/recovery";
 const REPORT: &str = "druid.gardener.cloud/recovery-report";

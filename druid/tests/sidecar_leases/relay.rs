@@ -14,9 +14,9 @@ use serde_json::{Value, json};
 
 use super::{FLAGS, Namespace, kubeconfig, leads, three_with_one_store};
 use test_support::etcd::Release::V3_5_27;
-use test_support::etcd::until;
 use test_support::sidecar::Pod;
 use test_support::sidecar::backed::{await_based, put, with_store};
+use test_support::wait::until;
 
 /// The Lease of one member.
 struct Lease<'a>(&'a Namespace, &'a str);

@@ -12,9 +12,9 @@ use nix::unistd::Pid;
 use serde_json::json;
 use test_support::ca::Authority;
 use test_support::etcd::Release::{self, V3_4_34, V3_5_27, V3_6_15, V3_7_2};
-use test_support::etcd::{until, until_async};
 use test_support::sidecar::backed::{await_based, is_covered, terminate_server};
 use test_support::sidecar::{Pod, Pods, send};
+use test_support::wait::{until, until_async};
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 

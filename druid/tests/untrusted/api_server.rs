@@ -14,11 +14,12 @@ use crate::untrusted::damage::{Damage, SECRET, for_any, message, taint};
 use crate::untrusted::files::{self, expand, written};
 use crate::untrusted::output::{Running, assert_clean, druid, judge_all};
 use crate::untrusted::server::{Server, response};
-use test_support::cluster::{Cluster, eventually};
+use test_support::cluster::Cluster;
 use test_support::etcd::{Release, free_ports};
 use test_support::kube_api::{client, define};
 use test_support::sidecar::backed::{await_based, with_store};
 use test_support::sidecar::get;
+use test_support::wait::eventually;
 use test_support::workdir::Workdir;
 
 /// The strings that the proxy modifies.

@@ -8,7 +8,7 @@ use base64::prelude::BASE64_STANDARD;
 use tempfile::NamedTempFile;
 
 use crate::untrusted::damage::SECRET;
-use test_support::etcd::until;
+use test_support::wait::until;
 use test_support::workdir::{self, Workdir};
 
 /// Builds a `druid` command from a shell-style line with leading variable assignments. No variable is inherited.

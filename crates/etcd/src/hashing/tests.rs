@@ -1,6 +1,7 @@
 //! Compares each method with the `HashKV` of real etcd.
 
-use test_support::etcd::{Cluster, Node, Release, hashes_in_etcd, http_get, until_async};
+use test_support::etcd::{Cluster, Node, Release, hashes_in_etcd, http_get};
+use test_support::wait::until_async;
 
 use super::*;
 use crate::Keys;

@@ -10,7 +10,8 @@ use nix::unistd::Pid;
 use tempfile::TempDir;
 
 use super::*;
-use test_support::etcd::{free_ports, until_async};
+use test_support::etcd::free_ports;
+use test_support::wait::until_async;
 
 static TURN: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
 

@@ -2,7 +2,8 @@
 
 use druid_etcd::{Client, Login};
 use test_support::etcd::Release::{V3_4_34, V3_5_27};
-use test_support::etcd::{Cluster, Node, until};
+use test_support::etcd::{Cluster, Node};
+use test_support::wait::until;
 
 use super::*;
 

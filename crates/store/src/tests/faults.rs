@@ -14,9 +14,9 @@ use crate::read::{ObjectReader, store_error};
 use crate::timeouts::Timeouts;
 use crate::{Body, ErrorKind, Piece, Store, StoreError};
 use druid_util::backoff::Backoff;
-use test_support::etcd::until_async;
 use test_support::stores::proxy::{Act, Proxy};
 use test_support::stores::{S3_SECRET, S3Server};
+use test_support::wait::until_async;
 
 /// Opens a store behind the proxy, with three attempts and a short backoff.
 fn behind(proxy: &Proxy, server: &S3Server, deadline: Duration) -> Location {

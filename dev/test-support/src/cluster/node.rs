@@ -4,18 +4,12 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 use std::process::Stdio;
 use std::sync::{Arc, OnceLock};
-use std::time::{Duration, Instant};
 
 use testbed::cluster::{Node, NodeError, Traces};
 use testbed::image;
 
 use super::{Cluster, Running};
-
-/// The timeout for any awaited condition.
-pub const TIMEOUT: Duration = Duration::from_mins(2);
-/// The minimum polling interval.
-const SHORTEST_PAUSE: Duration = Duration::from_millis(50);
-const LONGEST_PAUSE: Duration = Duration::from_millis(400);
+use crate::wait::TIMEOUT;
 
 impl Cluster {
     /// Starts a cluster with a node and druid's images. Startup takes 10 s, or minutes if the components must be built
@@ -161,34 +155,5 @@ impl Cluster {
             "--",
         ];
         self.try_kubectl(&[&args[..], command].concat())
-    }
-}
-
-/// Polls until `ask` returns a value. Panics after [`TIMEOUT`].
-pub fn eventually<T>(what: &str, ask: impl FnMut() -> Option<T>) -> T {
-    within(TIMEOUT, what, ask)
-}
-
-/// Like [`eventually`], with a custom timeout.
-pub fn within<T>(timeout: Duration, what: &str, ask: impl FnMut() -> Option<T>) -> T {
-    poll(timeout, SHORTEST_PAUSE, what, ask)
-}
-
-/// Like [`within`], with a minimum polling interval.
-pub fn poll<T>(
-    timeout: Duration,
-    pause: Duration,
-    what: &str,
-    mut ask: impl FnMut() -> Option<T>,
-) -> T {
-    let start = Instant::now();
-    loop {
-        let asked = Instant::now();
-        if let Some(answer) = ask() {
-            return answer;
-        }
-        assert!(start.elapsed() < timeout, "not within {timeout:?}: {what}");
-        // Without this backoff, polling with kubectl would occupy a whole CPU.
-        std::thread::sleep((3 * asked.elapsed()).min(LONGEST_PAUSE).max(pause));
     }
 }

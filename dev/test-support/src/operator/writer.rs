@@ -7,7 +7,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use super::etcd::{self, Address};
-use crate::cluster::eventually;
+use crate::wait::eventually;
 
 const PREFIX: &str = "written/";
 /// Limits the disk load, because three members persist each write on a shared machine.

@@ -13,7 +13,8 @@ use nix::unistd::Pid;
 use serde_json::{Value, json};
 
 use super::{Pod, Pods};
-use crate::etcd::{Release, until};
+use crate::etcd::Release;
+use crate::wait::until;
 
 /// Prepares a member with a backup store. By default, it takes delta snapshots only on request.
 pub fn with_store(release: Release, extra: &[&str]) -> Pods {

@@ -213,7 +213,7 @@ mod tests {
     use std::os::unix::process::CommandExt as _;
     use std::process::Command;
 
-    use test_support::etcd::until;
+    use test_support::wait::until;
 
     use super::super::build::TestBinary;
     use super::*;

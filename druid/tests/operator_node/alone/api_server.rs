@@ -13,11 +13,12 @@ use serde_json::json;
 
 use crate::operator_node::gate::assert_snapshot_came_first;
 use crate::operator_node::tls::managed::{credentials, refresh_volumes};
-use test_support::cluster::{Cluster, TIMEOUT, poll};
+use test_support::cluster::Cluster;
 use test_support::operator::api_server::{ApiServer, Report};
 use test_support::operator::etcd::{self, Address, Tls};
 use test_support::operator::namespace::{Namespace, condition};
 use test_support::operator::{NEW, OLD, Operator, eventually};
+use test_support::wait::{TIMEOUT, poll};
 
 /// A low rate, because other tests share the CPUs.
 const WRITES_PER_SECOND: u32 = 10;

@@ -7,11 +7,11 @@ use crate::operator_node::recovery::{
     TIMEOUT, await_end, await_free, await_loss, await_recovered, destroy, leader, others, recover,
 };
 use crate::operator_node::tasks::succeeded;
-use test_support::cluster::within;
 use test_support::operator::etcd::Address;
 use test_support::operator::namespace::{Namespace, text};
 use test_support::operator::writer::Writer;
 use test_support::operator::{Operator, eventually};
+use test_support::wait::within;
 
 /// A Node object without a kubelet.
 struct Dead<'a> {

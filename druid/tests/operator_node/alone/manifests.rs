@@ -4,8 +4,8 @@ use std::time::{Duration, Instant};
 
 use testbed::deploy::{self, NAME, NAMESPACE};
 
-use test_support::cluster::eventually;
 use test_support::operator::{DEPLOYMENT, Operator, get};
+use test_support::wait::eventually;
 
 const SOON: Duration = Duration::from_secs(5);
 

@@ -11,11 +11,11 @@ use super::{
 };
 use crate::operator_node::tasks::{succeeded, task};
 use crate::operator_node::tls::on_all_paths;
-use test_support::cluster::within;
 use test_support::operator::etcd::Address;
 use test_support::operator::namespace::{Namespace, TASKS, text};
 use test_support::operator::writer::Writer;
 use test_support::operator::{Operator, eventually};
+use test_support::wait::within;
 
 /// Truncates every file in the directory tree to half its length.
 fn damage(directory: &Path) {

@@ -7,10 +7,10 @@ use super::managed::read;
 use super::{names, secret};
 use crate::operator_node::docs::Shell;
 use test_support::ca::Authority;
-use test_support::cluster::TIMEOUT;
 use test_support::operator::Operator;
 use test_support::operator::etcd::block;
 use test_support::operator::namespace::{Namespace, condition};
+use test_support::wait::TIMEOUT;
 
 const LOCAL_NAME: &str = "main-local";
 

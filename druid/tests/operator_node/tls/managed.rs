@@ -7,11 +7,11 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::json;
 
 use crate::operator_node::docs::Shell;
-use test_support::cluster::poll;
 use test_support::operator::etcd::{self, Address, Tls};
 use test_support::operator::namespace::{Namespace, TASKS, condition, text};
 use test_support::operator::writer::Writer;
 use test_support::operator::{Operator, eventually};
+use test_support::wait::poll;
 
 const TWO_ROLLING_UPDATES: Duration = Duration::from_mins(7);
 const PAUSE: Duration = Duration::from_millis(500);

@@ -6,7 +6,8 @@ use prost::Message;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 use tempfile::TempDir;
 use test_support::etcd::Release::{V3_4_34, V3_5_27};
-use test_support::etcd::{Cluster, Release, until_async};
+use test_support::etcd::{Cluster, Release};
+use test_support::wait::until_async;
 use tonic_prost::ProstCodec;
 
 use super::*;

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::namespace::{TestNamespace, a_while};
 use crate::ops_task::tests::scripted::{Scripted, SnapshotBehavior};
-use test_support::etcd::until_async;
+use test_support::wait::until_async;
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "tools: an API server"]

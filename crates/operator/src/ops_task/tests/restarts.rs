@@ -10,7 +10,7 @@ use serde_json::json;
 use super::fixture::Fixture;
 use super::scripted::{Scripted, SnapshotBehavior};
 use super::sidecar::Sidecar;
-use test_support::etcd::until_async;
+use test_support::wait::until_async;
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "tools: an API server"]
