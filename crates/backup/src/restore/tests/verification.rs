@@ -44,6 +44,8 @@ impl Backed {
         let mut state = handle.state();
         let based = state.wait_for(|it| it.base.is_some());
         tokio::time::timeout(TIMEOUT, based).await.unwrap().unwrap();
+        // The snapshotter flushes its watch after the start, which would split the first writes between two deltas.
+        assert_eq!(handle.delta(TIMEOUT).await, Answer::Nothing);
         Self {
             cluster,
             etcd,
