@@ -466,6 +466,7 @@ mod timing {
 
     /// If the watch needs over 30 s to deliver the deletion, the snapshotter falls back to a full snapshot.
     #[tokio::test(flavor = "multi_thread")]
+    #[ignore = "long: must run alone"]
     async fn mass_deletion_is_stored_as_a_delta() {
         // The deletion exceeds the usual message size.
         let it = Fixture::new(Release::V3_4_34, |_| {}).await;

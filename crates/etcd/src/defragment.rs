@@ -78,6 +78,7 @@ mod tests {
     const D: Duration = Duration::from_secs(30);
 
     #[tokio::test(flavor = "multi_thread")]
+    #[ignore = "long: builds later etcd versions"]
     async fn a_full_volume_or_an_open_snapshot_postpones_the_defragmentation() {
         for release in [
             Release::V3_4_34,

@@ -304,16 +304,19 @@ async fn every_call_works(release: Release, version: Version) {
 }
 
 #[tokio::test]
+#[ignore = "long: waits for real etcd"]
 async fn every_call_works_on_3_4() {
     every_call_works(Release::V3_4_34, Version::new(3, 4, 34)).await;
 }
 
 #[tokio::test]
+#[ignore = "long: waits for real etcd"]
 async fn every_call_works_on_3_5() {
     every_call_works(Release::V3_5_27, Version::new(3, 5, 27)).await;
 }
 
 #[tokio::test]
+#[ignore = "long: waits for real etcd"]
 async fn membership_changes_and_leadership_transfer_work() {
     let mut cluster = Cluster::start(&[Release::V3_4_34; 2]);
     let clients: Vec<_> = cluster

@@ -341,6 +341,7 @@ mod tests {
     }
 
     #[tokio::test]
+    #[ignore = "long: waits for real etcd"]
     async fn each_member_is_defragmented_once_and_only_if_all_respond() {
         let mut cluster = Cluster::start(&[Release::V3_5_27; 3]);
         let clients = clients(&cluster);

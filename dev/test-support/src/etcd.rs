@@ -15,8 +15,6 @@ use tempfile::TempDir;
 
 use crate::wait::until;
 
-/// The timeout for any awaited condition.
-
 /// Changes one byte of a value in a member's database, as a faulty disk would. A running etcd maps the file, so it sees
 /// the change too.
 pub fn alter_database(data_dir: &Path, value: &str) {

@@ -108,6 +108,7 @@ async fn two_writers_of_one_timeline_separate_and_report_each_other() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: waits for real etcd"]
 async fn large_store_is_spot_checked_and_a_deleted_base_is_replaced() {
     const PAGES: usize = 20;
     let root = tempfile::tempdir().unwrap();
@@ -147,6 +148,7 @@ async fn large_store_is_spot_checked_and_a_deleted_base_is_replaced() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: waits for real etcd"]
 async fn an_archived_base_is_reported_and_replaced_at_most_twice() {
     let it = Fixture::new(Release::V3_5_27, |it| {
         it.config.delta_period = Some(SignedDuration::from_secs(1));

@@ -207,6 +207,7 @@ async fn they_start(release: Release, count: usize, source: &Source) {
 }
 
 #[tokio::test]
+#[ignore = "long: builds later etcd versions"]
 async fn restored_member_starts_on_every_version() {
     for from in [Release::V3_4_34, Release::V3_6_15] {
         let source = source(from).await;
@@ -217,6 +218,7 @@ async fn restored_member_starts_on_every_version() {
 }
 
 #[tokio::test]
+#[ignore = "long: builds later etcd versions"]
 async fn separately_restored_members_form_a_cluster_on_every_version() {
     let source = source(Release::V3_5_27).await;
     for release in ALL {
@@ -325,6 +327,7 @@ async fn torn_and_corrupt_wals_are_classified_as_by_etcd() {
 /// The peers are lost while a write is in flight, so it is in the WAL but not known to be committed. It may have been
 /// acknowledged and must be kept. etcd's `--force-new-cluster` would drop it.
 #[tokio::test]
+#[ignore = "long: waits for real etcd"]
 async fn survivor_keeps_its_entire_wal() {
     for release in ALL {
         let mut cluster = Cluster::start(&[release; 3]);
@@ -462,6 +465,7 @@ impl Damage {
 }
 
 #[tokio::test]
+#[ignore = "long: builds later etcd versions"]
 async fn rebuild_of_a_corrupt_wal_keeps_every_write() {
     for (release, damage) in [
         (Release::V3_4_34, Damage::Value),

@@ -209,6 +209,7 @@ fn run_child(does: &str, dir: &DataDir, lives: usize) -> bool {
 }
 
 #[test]
+#[ignore = "long: checks many cases"]
 fn crash_at_any_step_leaves_the_old_or_the_new_directory_intact() {
     let temp = tempfile::tempdir().unwrap();
     let dir = dir_in(&temp);

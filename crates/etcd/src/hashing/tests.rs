@@ -67,6 +67,7 @@ async fn file_has_the_hash_of_etcd(release: Release) {
 }
 
 #[tokio::test]
+#[ignore = "long: waits for real etcd"]
 async fn file_has_the_hash_of_etcd_during_writes_and_compactions() {
     file_has_the_hash_of_etcd(Release::V3_4_34).await;
     file_has_the_hash_of_etcd(Release::V3_5_27).await;

@@ -67,6 +67,7 @@ async fn equal_data_has_equal_hashes_across_versions_and_compactions() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long: waits for real etcd"]
 async fn busy_cluster_is_comparable_and_not_reported_as_lagging() {
     use druid_upgrade::preflight::{PreflightRequest, PreflightVerdict, evaluate};
     // A 500 ms disk stall would cause a leader election, which correctly blocks an upgrade. This test checks only that
@@ -155,6 +156,7 @@ mod timing {
     use super::*;
 
     #[tokio::test]
+    #[ignore = "long: must run alone"]
     async fn observation_sends_few_requests_per_member() {
         let cluster = Cluster::start(&[Release::V3_4_34; 3]);
         let members = members(&cluster);
@@ -175,6 +177,7 @@ mod timing {
     }
 
     #[tokio::test]
+    #[ignore = "long: must run alone"]
     async fn hung_member_times_out_without_hiding_the_others() {
         let cluster = Cluster::start(&[Release::V3_5_27; 3]);
         let members = members(&cluster);

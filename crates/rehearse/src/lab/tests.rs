@@ -146,6 +146,7 @@ fn starts(lab: &Lab, wanted: Cause) -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: waits for real etcd"]
 async fn member_gets_the_template_only_on_request() {
     let lab = Lab::start(spec(Size::Three, V34)).await.unwrap();
     for member in 0..3 {

@@ -41,6 +41,7 @@ async fn assert_empty_password(node: &Node, is_empty: bool) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: waits for real etcd"]
 async fn a_member_that_joins_after_a_rollback_has_an_empty_password_unless_the_users_were_deleted()
 {
     for deletes_users in [false, true] {
@@ -85,6 +86,7 @@ async fn a_member_that_joins_after_a_rollback_has_an_empty_password_unless_the_u
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: waits for real etcd"]
 async fn a_password_from_the_middle_of_an_upgrade_is_empty_until_it_is_set_again() {
     let mut cluster = Cluster::start(&[V3_5_27, V3_4_34]);
     client(&cluster.nodes[0], "")

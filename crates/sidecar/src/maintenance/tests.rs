@@ -115,6 +115,7 @@ async fn reports_the_alarm_and_the_prefixes(release: Release) {
 }
 
 #[tokio::test]
+#[ignore = "long: waits for real etcd"]
 async fn observes_etcd_3_4() {
     only_an_altered_member_differs(Release::V3_4_34).await;
     reports_the_alarm_and_the_prefixes(Release::V3_4_34).await;

@@ -61,6 +61,8 @@ enum Kind {
     Regular,
     /// Marked `#[ignore = "tools: ..."]`, so that `cargo test` installs nothing.
     Tools,
+    /// Marked `#[ignore = "long: ..."]`, so that `cargo test` takes minutes.
+    Long,
     /// In a module named `timing`. The test asserts on latency or throughput, so nothing may run beside it.
     Timing,
     /// Marked `#[ignore = "slow: ..."]`.
@@ -83,12 +85,14 @@ impl Tier {
 impl Kind {
     /// Returns `None` for `#[ignore = "subprocess: ..."]`, which marks an entry point that another test executes.
     fn of(test: &str, ignore_reason: Option<&str>) -> Option<Self> {
-        match ignore_reason {
-            Some(reason) if reason.starts_with("subprocess:") => None,
-            Some(reason) if reason.starts_with("slow:") => Some(Self::Slow),
-            Some(reason) if !reason.starts_with("tools:") => Some(Self::Manual),
-            _ if has_module(test, "timing") => Some(Self::Timing),
-            Some(_) => Some(Self::Tools),
+        let marker = ignore_reason.map(|reason| reason.split(':').next().unwrap_or_default());
+        match marker {
+            Some("subprocess") => None,
+            Some("slow") => Some(Self::Slow),
+            None | Some("tools" | "long") if has_module(test, "timing") => Some(Self::Timing),
+            Some("tools") => Some(Self::Tools),
+            Some("long") => Some(Self::Long),
+            Some(_) => Some(Self::Manual),
             None => Some(Self::Regular),
         }
     }
@@ -146,6 +150,7 @@ impl Group {
         let suffix = match self.kind {
             Kind::Regular | Kind::Manual => "",
             Kind::Tools => " tools",
+            Kind::Long => " long",
             Kind::Timing => " timing",
             Kind::Slow => " slow",
         };
@@ -176,8 +181,10 @@ impl Group {
         match self.kind {
             Kind::Manual => Tier::Manual,
             Kind::Slow => Tier::Full,
-            Kind::Regular | Kind::Tools | Kind::Timing if requires_root => Tier::Default,
-            Kind::Regular | Kind::Tools | Kind::Timing => Tier::Quick,
+            Kind::Regular | Kind::Tools | Kind::Long | Kind::Timing if requires_root => {
+                Tier::Default
+            }
+            Kind::Regular | Kind::Tools | Kind::Long | Kind::Timing => Tier::Quick,
         }
     }
 
@@ -276,8 +283,9 @@ mod tests {
             path: "/t/integration-1".into(),
         };
         let tests = "operator_node::a operator_node::alone::b kill::c kill::disk::d kill::timing::e \
-                     kill::long kill::child kill::bench kill::s3";
-        let reasons = "test kill::long ... ignored, slow: minutes\n\
+                     kill::hours kill::child kill::bench kill::s3 kill::waits";
+        let reasons = "test kill::hours ... ignored, slow: hours\n\
+                       test kill::waits ... ignored, long: elections\n\
                        test kill::child ... ignored, subprocess: of c\n\
                        test kill::s3 ... ignored, tools: a server\n\
                        test kill::bench ... ignored\n";
@@ -289,6 +297,7 @@ mod tests {
         let expected = [
             ("druid kill".to_owned(), Tier::Quick, 2, 1),
             ("druid kill tools".to_owned(), Tier::Quick, 1, 1),
+            ("druid kill long".to_owned(), Tier::Quick, 1, 1),
             ("druid kill timing".to_owned(), Tier::Quick, 1, SLOTS),
             ("druid kill slow".to_owned(), Tier::Full, 1, 1),
             ("druid kill".to_owned(), Tier::Manual, 1, 1),

@@ -19,7 +19,7 @@ use super::process_tree;
 
 /// The prefixes of the groups that start first, so that no long group runs alone at the end. A node leaves other
 /// tests little CPU time, so the groups without short deadlines directly follow `operator_node`.
-const START_FIRST: [&str; 9] = [
+const START_FIRST: [&str; 10] = [
     INSTALLS_STORES,
     "druid operator_node",
     "operator simulation",
@@ -29,6 +29,7 @@ const START_FIRST: [&str; 9] = [
     "druid rehearse",
     "druid providers",
     "operator lib",
+    "etcd lib",
 ];
 
 const SLOWEST_TESTS: usize = 20;

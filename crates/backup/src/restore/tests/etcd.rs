@@ -168,6 +168,7 @@ async fn everything_is_there(backup: &Backup, release: Release, count: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: waits for real etcd"]
 async fn lease_from_a_delta_expires_after_the_restore() {
     let backup = back_up_with_lease(Release::V3_5_27, 15).await;
     let mut cluster = Cluster::prepare(&[Release::V3_5_27], "http", &[]);
@@ -204,6 +205,7 @@ async fn backup_of_3_5_restores_to_3_5_and_3_4() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: builds later etcd versions"]
 async fn backup_of_3_6_restores_to_3_6_and_to_three_members() {
     let backup = back_up(Release::V3_6_15).await;
     everything_is_there(&backup, Release::V3_6_15, 1).await;
@@ -211,6 +213,7 @@ async fn backup_of_3_6_restores_to_3_6_and_to_three_members() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: builds later etcd versions"]
 async fn backup_of_3_7_restores_to_every_minor_version() {
     let backup = back_up(Release::V3_7_2).await;
     everything_is_there(&backup, Release::V3_7_2, 1).await;

@@ -91,6 +91,7 @@ fn every_changed_byte_of_a_full_snapshot_is_detected() {
 }
 
 #[test]
+#[ignore = "long: checks many cases"]
 fn changed_bytes_are_detected() {
     inverted_bytes_are_found(DELTA, 1);
     inverted_bytes_are_found(FULL, 23);
@@ -109,6 +110,7 @@ fn every_bit_flip_in_a_delta_is_detected() {
 }
 
 #[test]
+#[ignore = "long: checks many cases"]
 fn truncation_and_appended_bytes_are_detected() {
     let fixture = fixture();
     for (name, step) in [(FULL, 97), (DELTA, 1)] {

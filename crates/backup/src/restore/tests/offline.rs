@@ -140,6 +140,7 @@ async fn compaction_without_etcd(release: Release, ends_with_a_deletion: bool) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: waits for real etcd"]
 async fn offline_compaction_matches_etcd() {
     for release in [Release::V3_4_34, Release::V3_5_27] {
         for ends_with_a_deletion in [true, false] {

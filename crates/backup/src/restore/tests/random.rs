@@ -225,6 +225,7 @@ fn check(seed: u64, release: Release, rounds: usize, starts: usize) {
 }
 
 #[test]
+#[ignore = "long: waits for real etcd"]
 fn restore_to_any_revision_matches_etcd() {
     check(0, Release::V3_5_27, 12, 2);
 }

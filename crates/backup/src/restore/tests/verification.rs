@@ -220,12 +220,14 @@ async fn hashes_match_through_every_kind_of_compaction(release: Release) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: waits for real etcd"]
 async fn backups_of_3_4_and_3_5_equal_their_cluster() {
     hashes_match_through_every_kind_of_compaction(Release::V3_4_34).await;
     hashes_match_through_every_kind_of_compaction(Release::V3_5_27).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: builds later etcd versions"]
 async fn backups_of_3_6_and_3_7_equal_their_cluster() {
     hashes_match_through_every_kind_of_compaction(Release::V3_6_15).await;
     hashes_match_through_every_kind_of_compaction(Release::V3_7_2).await;

@@ -272,6 +272,7 @@ impl Datastore {
 }
 
 #[tokio::test]
+#[ignore = "long: waits for real etcd"]
 async fn users_without_passwords_survive_an_upgrade_a_revert_and_a_rollback() {
     let mut store = Datastore::start(&[V3_4_34; 3]).await;
 

@@ -188,6 +188,7 @@ fn started() -> Record {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: waits for real etcd"]
 async fn template_change_restarts_each_member_once_and_the_leader_last() {
     let mut here = LabPlatform::start(spec(Size::Three, V34)).await;
     let leader = here.leader().await;
@@ -215,6 +216,7 @@ async fn template_change_restarts_each_member_once_and_the_leader_last() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: waits for real etcd"]
 async fn a_hung_member_is_restarted_first() {
     let mut here = LabPlatform::start(spec(Size::Three, V34)).await;
     let leader = here.leader().await;
@@ -229,6 +231,7 @@ async fn a_hung_member_is_restarted_first() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: waits for real etcd"]
 async fn a_larger_quota_is_rolled_out_although_the_database_is_full() {
     let mut small = spec(Size::Three, V34);
     small.settings.quota = (4 * MIB).cast_signed();
@@ -265,6 +268,7 @@ async fn a_larger_quota_is_rolled_out_although_the_database_is_full() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: waits for real etcd"]
 async fn a_template_that_does_not_start_stops_at_one_member_until_it_is_corrected() {
     let mut here = LabPlatform::start(spec(Size::Three, V34)).await;
     let leader = here.leader().await;

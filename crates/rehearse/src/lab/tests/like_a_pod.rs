@@ -66,6 +66,7 @@ mod timing {
     use super::*;
 
     #[tokio::test(flavor = "multi_thread")]
+    #[ignore = "long: must run alone"]
     async fn a_busy_follower_leaves_the_service_and_restarts_without_a_failed_request() {
         let lab = Lab::start(rehearsal_spec(Size::Three)).await.unwrap();
         let clients = crate::clients(&lab).unwrap();

@@ -22,6 +22,7 @@ fn assert_clean(findings: &Findings) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long: must run alone"]
 async fn undisturbed_load_is_clean_and_checks_detect_violations() {
     let cluster = Cluster::start(3).await;
     let origin = Instant::now();
@@ -168,6 +169,7 @@ async fn assert_detects_external_writes(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long: must run alone"]
 async fn killed_leader_causes_only_a_write_gap() {
     let mut cluster = Cluster::start(3).await;
     let load = Load::start(
@@ -216,6 +218,7 @@ async fn killed_leader_causes_only_a_write_gap() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long: must run alone"]
 async fn minor_upgrade_and_rollback_are_clean() {
     let mut cluster = Cluster::start(3).await;
     for at in 0..3 {
@@ -255,6 +258,7 @@ async fn minor_upgrade_and_rollback_are_clean() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long: must run alone"]
 async fn hung_follower_of_five_is_avoided_until_it_recovers() {
     let cluster = Cluster::start(5).await;
     let load = Load::start(
@@ -296,6 +300,7 @@ async fn hung_follower_of_five_is_avoided_until_it_recovers() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long: must run alone"]
 async fn killed_single_member_keeps_acknowledged_writes() {
     let mut cluster = Cluster::start(1).await;
     let spec = LoadSpec::with_seed(4);
@@ -321,6 +326,7 @@ async fn killed_single_member_keeps_acknowledged_writes() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long: must run alone"]
 async fn acknowledged_writes_are_checked_against_another_etcd() {
     let mut cluster = Cluster::start(1).await;
     let spec = LoadSpec::with_seed(5);
@@ -355,6 +361,7 @@ async fn acknowledged_writes_are_checked_against_another_etcd() {
 }
 
 #[tokio::test]
+#[ignore = "long: must run alone"]
 async fn load_continues_while_the_caller_blocks() {
     let cluster = Cluster::start(1).await;
     let client = || Client::new(cluster.clients[0].endpoint().clone(), None).unwrap();
@@ -372,6 +379,7 @@ async fn load_continues_while_the_caller_blocks() {
 }
 
 #[tokio::test]
+#[ignore = "long: must run alone"]
 async fn interrupted_fill_applies_every_write_once() {
     let mut cluster = Cluster::start(1).await;
     let (clients, members) = (cluster.clients.clone(), cluster.members());

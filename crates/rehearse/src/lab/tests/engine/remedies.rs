@@ -339,6 +339,7 @@ async fn transient(upgrade: &mut Upgrade, code: &str, modify: fn(&mut Status)) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: waits for real etcd"]
 async fn version_and_membership_refusals_end_with_their_remedies() {
     let mut upgrade = Upgrade::paused(Size::Three, V34, V35).await;
     transient(&mut upgrade, "RaftLag", |it| {
@@ -357,6 +358,7 @@ async fn version_and_membership_refusals_end_with_their_remedies() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: waits for real etcd"]
 async fn quota_and_authentication_refusals_end_with_their_remedies() {
     let mut upgrade = Upgrade::paused(Size::One, V34, V35).await;
     auth_enabled(&mut upgrade).await;
@@ -391,6 +393,7 @@ async fn quota_and_authentication_refusals_end_with_their_remedies() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: waits for real etcd"]
 async fn a_hash_mismatch_refusal_ends_when_the_member_is_replaced() {
     let mut upgrade = Upgrade::paused(Size::Three, V34, V35).await;
     let member = upgrade.diverge().await;

@@ -82,6 +82,7 @@ impl LabPlatform {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: waits for real etcd"]
 async fn slow_members_are_hashed_in_turn_and_no_more_often_than_needed() {
     let mut here = LabPlatform::start(spec(Size::Three, V34)).await;
     here.hashes.delay = DEADLINE + Duration::from_millis(200);
@@ -106,6 +107,7 @@ async fn slow_members_are_hashed_in_turn_and_no_more_often_than_needed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: waits for real etcd"]
 async fn member_that_diverges_after_the_preflight_halts_the_update() {
     let mut here = LabPlatform::start(spec(Size::Three, V34)).await;
     let (leader, mut record, mut want) =

@@ -397,6 +397,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(1_000))]
 
     #[test]
+    #[ignore = "long: checks many cases"]
     fn correct_register_history_is_linearizable(plan in plans(1..120, 35, 0.85), unique: bool) {
         let history = sequential(&plan, unique);
         prop_assert_eq!(check(&history, BOUND), Linearizability::Linearizable);
@@ -425,6 +426,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(20_000))]
 
     #[test]
+    #[ignore = "long: checks many cases"]
     fn search_matches_brute_force_on_small_histories(
         plan in prop_oneof![plans(1..8, 25, 0.85), plans(3..10, 40, 0.4)],
         alter: Option<(prop::sample::Index, u8)>,
@@ -496,6 +498,7 @@ fn long_history(count: u64, registers: u16, clients: u16) -> Vec<Operation> {
 }
 
 #[test]
+#[ignore = "long: checks many cases"]
 fn hundreds_of_thousands_of_operations_are_checked() {
     let mut history = long_history(300_000, 20, 24);
     assert_eq!(check(&history, BOUND), Linearizability::Linearizable);
