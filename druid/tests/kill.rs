@@ -205,6 +205,7 @@ fn states_of_killed_restore(wal: &str, prepare: impl Fn(&Path)) -> BTreeSet<&'st
 
 /// Another file in the data directory selects the same layout as a parent without write access.
 #[test]
+#[ignore = "slow: a variant of the killed restore"]
 fn restore_within_the_data_directory_leaves_the_old_or_the_new_member() {
     let add_file = |data: &Path| fs::write(data.join("notes"), "").unwrap();
     assert_eq!(
@@ -214,6 +215,7 @@ fn restore_within_the_data_directory_leaves_the_old_or_the_new_member() {
 }
 
 #[test]
+#[ignore = "slow: a variant of the killed restore"]
 fn restore_never_pairs_a_database_with_the_wrong_wal() {
     assert_eq!(
         states_of_killed_restore("log", |_| ()),

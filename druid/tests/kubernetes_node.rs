@@ -80,6 +80,7 @@ fn etcd() -> Vec<Value> {
 }
 
 #[test]
+#[ignore = "slow: every test of the operator runs this image in CI"]
 fn etcd_of_our_image_runs_on_volumes_and_is_reached_by_name_and_by_service() {
     let Some(cluster) = Cluster::node() else {
         return;
@@ -232,6 +233,7 @@ fn holds_a_node_until_it_is_killed() {
 }
 
 #[test]
+#[ignore = "slow: starts two nodes to test the fixture"]
 fn a_killed_or_dropped_node_leaves_nothing_behind() {
     let mut held = Command::new(std::env::current_exe().unwrap())
         .args(["--ignored", "::holds_a_node_until_it_is_killed"])

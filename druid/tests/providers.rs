@@ -358,6 +358,7 @@ impl Drop for KillOnDrop {
 }
 
 #[test]
+#[ignore = "slow: a variant of S3; the conformance suite covers this provider in CI"]
 fn azure_backup_round_trips() {
     if let Some(server) = AzureServer::start() {
         goes_there_and_back(&Azure(server), V3_4_34);
@@ -365,6 +366,7 @@ fn azure_backup_round_trips() {
 }
 
 #[test]
+#[ignore = "slow: a variant of S3; the conformance suite covers this provider in CI"]
 fn google_backup_round_trips() {
     goes_there_and_back(&Google(GoogleServer::start()), V3_5_27);
 }
@@ -413,12 +415,14 @@ fn ecs_backup_round_trips() {
 }
 
 #[test]
+#[ignore = "slow: a variant of S3; the conformance suite covers this provider in CI"]
 fn alibaba_backup_round_trips() {
     let server = AlibabaServer::start(AlibabaServer::REGION);
     goes_there_and_back(&Alibaba(server), V3_5_27);
 }
 
 #[test]
+#[ignore = "slow: a variant of S3; the conformance suite covers this provider in CI"]
 fn alibabas_own_client_reads_and_writes_the_same_objects() {
     let server = Alibaba(AlibabaServer::start(""));
     let store = server.at(&server.address());

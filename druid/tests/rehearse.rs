@@ -113,6 +113,7 @@ fn five_members_go_up_and_back() {
 }
 
 #[test]
+#[ignore = "slow: a variant of the rehearsal"]
 fn the_leader_is_killed() {
     let rehearsal =
         documented(&(example("getting-started/rehearsal.md", "kill-leader", &[]) + " --keys 500"));

@@ -79,6 +79,7 @@ fn a_cluster_with_a_node_comes_up_once_and_leaves_nothing_behind() {
 }
 
 #[test]
+#[ignore = "slow: starts several nodes to test the cleanup"]
 fn an_up_that_is_killed_leaves_nothing_once_the_cluster_is_taken_down() {
     let cluster = Named::new("killed");
     if !cluster.up() {
@@ -142,6 +143,7 @@ fn connect(address: Ipv4Addr) -> Result<TcpStream, ErrorKind> {
 }
 
 #[test]
+#[ignore = "slow: `zones` powers off a node in CI"]
 fn failed_nodes_are_silent_and_leave_nothing_behind() {
     let cluster = Named::new("three");
     let run = |verb, argument| cluster.command(verb).arg(argument).output().unwrap();

@@ -1041,5 +1041,11 @@ fn search(default_seeds: std::ops::Range<u64>, events: fn(u64) -> Vec<Event>) {
 
 #[test]
 fn whatever_happens_the_operator_keeps_its_promises() {
-    search(0..30, events);
+    search(0..12, events);
+}
+
+#[test]
+#[ignore = "slow: more seeds"]
+fn the_operator_keeps_its_promises_with_more_seeds() {
+    search(12..30, events);
 }

@@ -377,6 +377,7 @@ fn the_template_changes_at_any_time() {
 }
 
 #[test]
+#[ignore = "slow: combines two searches that CI runs"]
 fn the_template_changes_while_members_fail() {
     for members in [1, 3] {
         let faults = budget(|b| (b.template, b.fail, b.expire) = (1, 2, 1));
@@ -457,6 +458,7 @@ fn all_faults_combined() {
 }
 
 #[test]
+#[ignore = "slow: combines two searches that CI runs"]
 fn all_faults_combined_with_template_changes() {
     let budgets = [
         budget(|b| (b.flip, b.template, b.stale) = (1, 1, 1)),

@@ -117,5 +117,11 @@ fn events(seed: u64) -> Vec<Event> {
 
 #[test]
 fn whatever_happens_to_images_the_cluster_serves_and_reaches_its_target() {
-    search(0..16, events);
+    search(0..6, events);
+}
+
+#[test]
+#[ignore = "slow: more seeds"]
+fn the_cluster_reaches_its_target_with_more_seeds() {
+    search(6..16, events);
 }

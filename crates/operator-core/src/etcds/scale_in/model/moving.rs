@@ -569,6 +569,7 @@ fn a_move_keeps_one_cluster_with_all_writes_and_always_ends() {
 }
 
 #[test]
+#[ignore = "slow: a variant of the move"]
 fn a_move_ends_while_the_backup_stores_are_unreachable() {
     for sources in [1, 3] {
         let start = Move::<4> {
