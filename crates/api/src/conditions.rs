@@ -33,7 +33,7 @@ pub enum Kind {
     UpgradeComplete,
 }
 
-/// The conditions that `operator::status` computes.
+/// The conditions that the operator's module `status` computes.
 pub const BY_STATUS: [Kind; 6] = [
     Kind::AllMembersReady,
     Kind::AllMembersUpdated,

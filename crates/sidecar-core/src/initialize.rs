@@ -18,13 +18,13 @@
 //!
 //! | Rule | Evidence or action | Module |
 //! |---|---|---|
-//! | `follow_recovery_order` | The instruction in the Lease | `sidecar::recovery` |
-//! | `check_membership` | The member list to trust | `sidecar::discovery` |
-//! | `check_membership`, `wait_if_behind_store` | Volumes that were set back | `sidecar::set_back` |
-//! | `keep_intact_data` | Whether the backups continue the data | `sidecar::continuity` |
-//! | `rebuild_wal` | A new WAL for an intact database | `etcd::data_dir::rebuild` |
-//! | `wait_for_shared_cluster` | Members of another Etcd | `sidecar::shared` |
-//! | `restore_backup` | The member's own timeline, restored with a revision bump | `backup::timeline` |
+//! | `follow_recovery_order` | The instruction in the Lease | `recovery` |
+//! | `check_membership` | The member list to trust | `discovery` |
+//! | `check_membership`, `wait_if_behind_store` | Volumes that were set back | `set_back` |
+//! | `keep_intact_data` | Whether the backups continue the data | `continuity` |
+//! | `rebuild_wal` | A new WAL for an intact database | `druid_etcd_format::data_dir::rebuild` |
+//! | `wait_for_shared_cluster` | Members of another Etcd | `shared` |
+//! | `restore_backup` | The member's own timeline, restored with a revision bump | `druid_backup_core::timeline` |
 //!
 //! The sidecar writes the reason for a refusal to the member Lease. The operator copies it to the condition
 //! `AllMembersReady` and to an Event.

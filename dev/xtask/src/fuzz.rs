@@ -9,7 +9,7 @@ use thiserror::Error;
 use xtask::command;
 use xtask::root;
 
-/// The cargo-fuzz version that `fuzz/` is written for.
+/// The cargo-fuzz version that `dev/fuzz/` is written for.
 const CARGO_FUZZ: &str = "0.13.2";
 
 #[derive(clap::Args)]

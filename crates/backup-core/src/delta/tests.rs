@@ -1,4 +1,4 @@
-//! Tests for `backup::delta`.
+//! Tests for `delta`.
 
 use proptest::prelude::*;
 use sha2::{Digest as _, Sha256};

@@ -1,4 +1,4 @@
-//! Tests for `backup::listing`.
+//! Tests for `listing`.
 
 use proptest::prelude::*;
 

@@ -1,4 +1,4 @@
-//! Tests for `backup::names`.
+//! Tests for `names`.
 
 use proptest::prelude::*;
 

@@ -1,4 +1,4 @@
-//! Tests for `backup::replay`.
+//! Tests for `replay`.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;

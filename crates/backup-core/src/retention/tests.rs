@@ -1,4 +1,4 @@
-//! Tests for `backup::retention`.
+//! Tests for `retention`.
 
 use proptest::prelude::*;
 

@@ -1,4 +1,4 @@
-//! Tests for `backup::snapshotter`.
+//! Tests for `snapshotter`.
 
 mod model;
 mod rules;

@@ -1,4 +1,4 @@
-//! Tests for `etcd::bolt`.
+//! Tests for `bolt`.
 
 use std::convert::Infallible;
 

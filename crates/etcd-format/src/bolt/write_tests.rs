@@ -1,4 +1,4 @@
-//! Write tests for `etcd::bolt`.
+//! Write tests for `bolt`.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;

@@ -1,4 +1,4 @@
-//! Tests for `etcd::mvcc`.
+//! Tests for `mvcc`.
 
 use proptest::prelude::*;
 

@@ -1,4 +1,4 @@
-//! Tests for `etcd::snapshot_file`.
+//! Tests for `snapshot_file`.
 
 use std::convert::Infallible;
 

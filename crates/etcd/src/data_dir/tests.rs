@@ -1,4 +1,4 @@
-//! Tests for `etcd::data_dir`.
+//! Tests for `data_dir`.
 
 use std::collections::BTreeMap;
 use std::io::Write as _;

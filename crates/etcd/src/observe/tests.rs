@@ -1,4 +1,4 @@
-//! Tests for `etcd::observe`.
+//! Tests for `observe`.
 
 use std::time::Instant;
 

@@ -1,4 +1,4 @@
-//! Tests for `operator::config`.
+//! Tests for `config`.
 
 #![allow(clippy::too_many_lines, reason = "tables of cases")]
 

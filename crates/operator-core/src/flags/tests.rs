@@ -1,4 +1,4 @@
-//! Tests for `operator::flags`.
+//! Tests for `flags`.
 
 use super::super::gates::Gate;
 use super::*;

@@ -1,6 +1,6 @@
 //! Recovery from quorum loss. [`Recovery::next`] returns the next step from the members' pods, PVCs and Leases.
 //!
-//! Progress is stored in the task's status and as instructions in the member Leases (`sidecar::recovery`), so any
+//! Progress is stored in the task's status and as instructions in the member Leases (`druid_sidecar_core::recovery`), so any
 //! operator process can resume a recovery. The steps are:
 //!
 //! 1. Confirm that quorum is lost, and test-restore the backup. Nothing is changed before both checks pass. A ready pod

@@ -1,4 +1,4 @@
-//! Tests for `operator::render`.
+//! Tests for `render`.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot read fails")]
 

@@ -1,4 +1,4 @@
-//! Tests for `operator::status`.
+//! Tests for `status`.
 
 use std::collections::{BTreeMap, BTreeSet};
 

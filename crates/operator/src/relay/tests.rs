@@ -1,4 +1,4 @@
-//! Tests for `operator::relay`.
+//! Tests for `relay`.
 
 use druid_sidecar_core::relay::{Action, Annotations, PREFIX, Responder};
 use kube::api::PostParams;

@@ -1,4 +1,4 @@
-//! Tests for `sidecar::config`.
+//! Tests for `config`.
 
 use druid_upgrade::etcd::member::MemberId;
 use serde_json::json;

@@ -1,4 +1,4 @@
-//! Tests for `sidecar::continuity`, and the in-memory backup store that they share with the model of a member's life.
+//! Tests for `continuity`, and the in-memory backup store that they share with the model of a member's life.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;

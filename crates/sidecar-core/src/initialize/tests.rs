@@ -1,4 +1,4 @@
-//! Tests for `sidecar::initialize`.
+//! Tests for `initialize`.
 
 use super::*;
 use crate::shared::Shared;

@@ -1,4 +1,4 @@
-//! Tests for `sidecar::relay`.
+//! Tests for `relay`.
 
 use druid_upgrade::etcd::member::MemberId;
 

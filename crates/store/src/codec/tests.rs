@@ -1,4 +1,4 @@
-//! Tests for `backup::codec`.
+//! Tests for `codec`.
 
 use std::io::{Read, Write};
 

@@ -1,4 +1,4 @@
-//! Tests for `backup::store::credentials`.
+//! Tests for `credentials`.
 
 use std::fs;
 

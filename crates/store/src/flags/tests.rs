@@ -1,4 +1,4 @@
-//! Tests for `backup::store::flags`.
+//! Tests for `flags`.
 
 use std::fs;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Tests for `backup::store::local`.
+//! Tests for `local`.
 
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, symlink};
 use std::process::Command;

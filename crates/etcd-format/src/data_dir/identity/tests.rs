@@ -1,4 +1,4 @@
-//! Tests for `etcd::data_dir::identity`.
+//! Tests for `data_dir::identity`.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Tests for `etcd::data_dir::rebuild`.
+//! Tests for `data_dir::rebuild`.
 
 use super::super::wal::entry;
 use super::super::wal_read::{Segments, overview, tail};

@@ -1,4 +1,4 @@
-//! Tests for `etcd::data_dir::single_member`.
+//! Tests for `data_dir::single_member`.
 
 use std::io::Cursor;
 

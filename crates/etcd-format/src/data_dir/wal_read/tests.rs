@@ -1,4 +1,4 @@
-//! Tests for `etcd::data_dir::wal_read`.
+//! Tests for `data_dir::wal_read`.
 
 use std::collections::BTreeMap;
 use std::io::Cursor;

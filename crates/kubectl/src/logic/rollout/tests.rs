@@ -1,4 +1,4 @@
-//! Tests for `kubectl::rollout`.
+//! Tests for `rollout`.
 
 use druid_operator_core::config::{API_VERSION, Config, KIND};
 use jiff::SignedDuration;

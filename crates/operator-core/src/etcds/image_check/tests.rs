@@ -1,4 +1,4 @@
-//! Tests for `operator::etcds::image_check`.
+//! Tests for `etcds::image_check`.
 
 use serde_json::{Value, json};
 

@@ -1,4 +1,4 @@
-//! Tests for `operator::etcds::in_place`.
+//! Tests for `etcds::in_place`.
 
 use druid_api::names;
 use druid_upgrade::etcd::cluster::Answered;

@@ -1,4 +1,4 @@
-//! Tests for `operator::etcds::readiness_update`.
+//! Tests for `etcds::readiness_update`.
 
 use druid_upgrade::etcd::member_template::TemplateHash;
 use serde_json::json;

@@ -1,4 +1,4 @@
-//! Tests for `operator::etcds::roll_plan`.
+//! Tests for `etcds::roll_plan`.
 
 use druid_api::Time;
 use druid_upgrade::etcd::cluster::{Alarm, Answered};

@@ -1,4 +1,4 @@
-//! Tests for `operator::etcds::scale_in`.
+//! Tests for `etcds::scale_in`.
 
 use druid_upgrade::etcd::cluster::AlarmKind;
 use druid_upgrade::examples::{self, Changed as _, OLD, name};

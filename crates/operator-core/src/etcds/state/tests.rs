@@ -1,4 +1,4 @@
-//! Tests for `operator::etcds::state`.
+//! Tests for `etcds::state`.
 
 use druid_api::upgrade_settings::{upgrade_annotation_error, upgrade_settings};
 use druid_upgrade::Record;

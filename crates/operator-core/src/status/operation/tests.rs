@@ -1,4 +1,4 @@
-//! Tests for `operator::status::operation`.
+//! Tests for `status::operation`.
 
 use super::*;
 

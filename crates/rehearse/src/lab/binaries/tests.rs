@@ -1,4 +1,4 @@
-//! Tests for `rehearse::lab::binaries`.
+//! Tests for `lab::binaries`.
 
 use super::super::tests::{V34, V35, both};
 use super::*;

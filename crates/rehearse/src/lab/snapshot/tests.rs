@@ -1,4 +1,4 @@
-//! Tests for `rehearse::lab::snapshot`.
+//! Tests for `lab::snapshot`.
 
 use std::os::unix::fs::PermissionsExt as _;
 

@@ -1,4 +1,4 @@
-//! Tests for `rehearse::oracle::linearizability`.
+//! Tests for `oracle::linearizability`.
 
 use proptest::prelude::*;
 
