@@ -2,21 +2,26 @@
 
 use std::time::{Duration, Instant};
 
-/// The default timeout.
+/// The timeout of [`eventually`], for conditions that involve pods.
 pub const TIMEOUT: Duration = Duration::from_mins(2);
+/// The timeout of [`until`] and [`until_async`], for local processes.
+const LOCAL_TIMEOUT: Duration = Duration::from_mins(1);
 const SHORTEST_PAUSE: Duration = Duration::from_millis(30);
 const LONGEST_PAUSE: Duration = Duration::from_millis(400);
 
 /// Polls until `holds` returns true.
 pub fn until(what: &str, mut holds: impl FnMut() -> bool) {
-    eventually(what, || holds().then_some(()));
+    within(LOCAL_TIMEOUT, what, || holds().then_some(()));
 }
 
 /// Like [`until`], without blocking the runtime.
 pub async fn until_async(what: &str, mut holds: impl AsyncFnMut() -> bool) {
     let start = Instant::now();
     while !holds().await {
-        assert!(start.elapsed() < TIMEOUT, "not within {TIMEOUT:?}: {what}");
+        assert!(
+            start.elapsed() < LOCAL_TIMEOUT,
+            "not within {LOCAL_TIMEOUT:?}: {what}"
+        );
         tokio::time::sleep(SHORTEST_PAUSE).await;
     }
 }
