@@ -42,13 +42,13 @@ impl EventRecorder {
         }
     }
 
-    /// Publishes an Event, truncating a long message. A failure is only logged.
-    pub(super) async fn publish(&self, event: Event, regarding: &ObjectReference) {
+    /// Publishes an Event, truncating a long message. Logs a failure, and returns whether the Event was stored.
+    pub(super) async fn publish(&self, event: Event, regarding: &ObjectReference) -> bool {
         // An Event is large, and every reconcile would hold it in its future.
-        Box::pin(self.write(event, regarding)).await;
+        Box::pin(self.write(event, regarding)).await
     }
 
-    async fn write(&self, event: Event, regarding: &ObjectReference) {
+    async fn write(&self, event: Event, regarding: &ObjectReference) -> bool {
         let now = clock::now();
         let first = self.first_occurrence(event, regarding, now);
         let key = series_key(&first);
@@ -68,10 +68,13 @@ impl EventRecorder {
                 api.create(&PostParams::default(), &event).await
             }
         };
-        match with_timeout("publish an Event", written).await {
-            Ok(_) => drop(self.with_recent(|recent| recent.insert(key, event))),
-            Err(error) => tracing::warn!(%error, "failed to publish an Event"),
+        if let Err(error) = with_timeout("publish an Event", written).await {
+            tracing::warn!(%error, "failed to publish an Event");
+            return false;
         }
+
+        self.with_recent(|recent| recent.insert(key, event));
+        true
     }
 
     fn with_recent<T>(&self, access: impl FnOnce(&mut BTreeMap<SeriesKey, CoreEvent>) -> T) -> T {

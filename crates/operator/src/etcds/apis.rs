@@ -507,7 +507,7 @@ impl Apis {
             .await;
     }
 
-    /// Publishes an Event about the Etcd.
+    /// Publishes an Event about the Etcd, and returns whether it was stored.
     pub(crate) async fn report(
         &self,
         etcd: &Etcd,
@@ -515,7 +515,7 @@ impl Apis {
         kind: EventType,
         reason: &str,
         note: &str,
-    ) {
+    ) -> bool {
         let published = Event {
             type_: kind,
             reason: reason.to_owned(),
@@ -523,7 +523,7 @@ impl Apis {
             action: action.to_owned(),
             secondary: None,
         };
-        self.reports.publish(published, &etcd.object_ref(&())).await;
+        self.reports.publish(published, &etcd.object_ref(&())).await
     }
 }
 

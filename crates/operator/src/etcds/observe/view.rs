@@ -94,9 +94,10 @@ impl EtcdView<'_> {
         self.apis.leases(self.key).await
     }
 
-    pub(crate) async fn warn(&self, action: &str, reason: &str, note: &str) {
+    /// Publishes a warning Event, and returns whether it was stored.
+    pub(crate) async fn warn(&self, action: &str, reason: &str, note: &str) -> bool {
         let (apis, etcd) = (self.apis, &self.desired.etcd);
-        apis.report(etcd, action, warning(true), reason, note).await;
+        apis.report(etcd, action, warning(true), reason, note).await
     }
 
     pub(crate) async fn notify(&self, action: &str, reason: &str, note: &str) {

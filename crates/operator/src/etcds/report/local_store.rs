@@ -25,9 +25,10 @@ pub(crate) async fn warn_about_local_store(view: &EtcdView<'_>) -> bool {
 
     // A restarted operator may not have seen the second node yet, so only another store resets this.
     let was_reported = view.state.current.is_local_store_reported;
-    if has_several_nodes && !was_reported {
-        let message = format!("{PROBLEM}; {REMEDY}");
-        view.warn("Backup", REASON, &message).await;
+    if was_reported || !has_several_nodes {
+        return was_reported;
     }
-    has_several_nodes || was_reported
+
+    let message = format!("{PROBLEM}; {REMEDY}");
+    view.warn("Backup", REASON, &message).await
 }

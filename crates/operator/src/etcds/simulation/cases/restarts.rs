@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use druid_operator_core::etcds::in_place::Patched;
 use druid_operator_core::etcds::{BASE, NEXT};
+use http::Method;
 use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::Pod;
 use serde_json::json;
@@ -30,11 +31,19 @@ fn a_member_on_a_second_node_causes_one_warning_for_each_local_store() {
         it.cluster().server.edit("pods", "a-1", it.now, |pod| {
             pod["spec"]["nodeName"] = json!("other");
         });
+        it.cluster().server.denied.push((Method::POST, "events"));
         for etcd in [0, 1, 0] {
             it.perform(Action::Edit(etcd));
             it.wait(20).await;
         }
-        assert_eq!(warnings(it), 2);
+        assert_eq!(warnings(it), 0);
+
+        it.cluster().server.denied.clear();
+        for etcd in [0, 1, 0] {
+            it.perform(Action::Edit(etcd));
+            it.wait(20).await;
+        }
+        assert_eq!(warnings(it), 2, "a denied Event is retried");
 
         it.restart();
         for etcd in [1, 0, 1] {
