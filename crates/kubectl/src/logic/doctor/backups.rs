@@ -2,6 +2,7 @@
 
 use druid_api::conditions::{self, Kind};
 use druid_api::{Condition, Etcd, EtcdStatus, Time};
+use druid_operator_core::leases::renew_time;
 use druid_operator_core::render::Identity;
 use druid_operator_core::status::Lookup;
 use druid_upgrade::etcd::cluster::Answered;
@@ -104,9 +105,7 @@ pub(crate) fn lease(leases: &Lookup<Vec<Lease>>, name: &str) -> Answered<Option<
         Ok(0) => Answered::Known(None),
         Ok(revision) => Answered::Known(Some(Covered {
             revision,
-            at: spec
-                .and_then(|it| it.renew_time.as_ref())
-                .map(|it| Time::seconds(it.0)),
+            at: found.and_then(renew_time).map(Time::seconds),
         })),
         Err(_) => Answered::Unknown(format!(
             "Lease {name} holds the invalid revision {holder:?}"

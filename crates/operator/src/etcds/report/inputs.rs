@@ -176,6 +176,6 @@ fn member_lease(lease: &Lease) -> MemberLease {
         restore: RestoreReport::of(annotations),
         auth: AuthReport::of(annotations),
         holder: spec.holder_identity,
-        renewed: spec.renew_time.map(|it| it.0),
+        renewed: renew_time(lease),
     }
 }
