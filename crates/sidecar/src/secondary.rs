@@ -285,6 +285,24 @@ mod tests {
         assert!(!to.path().join(CORRUPT).exists());
     }
 
+    #[test]
+    fn the_newest_chain_of_an_abandoned_timeline_is_not_an_older_chain() {
+        const SUPERSEDED: &str = "v2/Full-00000000-00000010-1000.gz";
+        const ABANDONED: &str = "v2/Full-00000000-00000020-2000.gz";
+        const CURRENT: &str = "timelines/2/Full-00000000-00000015-3000.gz";
+        const DELETED: &str = "v2/Full-00000000-00000005-500.gz";
+        let prefix = Prefix::parse("").unwrap();
+        let stored = [SUPERSEDED, ABANDONED, "timelines/2.json", CURRENT];
+        let listing = Listing::read(&prefix, stored.map(|key| (key, Some(1))));
+        let key = |text| Key::parse(&prefix, text).unwrap();
+        assert!(is_in_newest_chain(&listing, &key(CURRENT)));
+
+        assert!(is_in_older_chain(&listing, &key(SUPERSEDED)));
+        for text in [ABANDONED, CURRENT, DELETED] {
+            assert!(!is_in_older_chain(&listing, &key(text)), "{text}");
+        }
+    }
+
     #[tokio::test(flavor = "multi_thread")]
     async fn backups_of_another_cluster_are_not_collected() {
         let source = Path::new(concat!(
