@@ -2,9 +2,16 @@
 //! does not start. The job makes every member migrate its data to the earlier storage version, and ends once all
 //! members run that minor version.
 
+use jiff::SignedDuration;
+
 use super::{Act, Round, Step, WaitReason};
 use crate::etcd::cluster::Status;
 use crate::etcd::version::{Minor, requires_downgrade_job};
+use crate::refusal::Refusal;
+
+/// How long the job can outlast its rollback. etcd's leader checks every 5 seconds whether the job is complete, and a
+/// leader change can cost one such check.
+const JOB_END_DELAY: SignedDuration = SignedDuration::from_secs(15);
 
 impl Round<'_> {
     /// Cancels the downgrade job of a rollback that was reversed. A job that druid did not start is left to the
@@ -22,6 +29,17 @@ impl Round<'_> {
         // Set the template first: after the cancellation, a pod on the earlier version could not read the data.
         self.update_template()
             .or(Some(Step::Act(Act::CancelDowngradeJob)))
+    }
+
+    /// Waits instead of refusing while the only blocker may be the job of a rollback that has just succeeded. etcd 3.5
+    /// does not report the target of a job, so only time tells that job from one that a user has started.
+    pub(super) fn await_end_of_previous_job(&mut self, refusals: &[Refusal]) -> Option<Step> {
+        let is_job = |it: &Refusal| matches!(it, Refusal::DowngradeInProgress { .. });
+        let is_early = self.now.duration_since(self.record.started) < JOB_END_DELAY;
+        (is_early && refusals.iter().all(is_job)).then(|| {
+            let why = "downgrade job: it is enabled, and may end by itself after a rollback";
+            self.wait(WaitReason::PreflightUnknown(vec![why.to_owned()]))
+        })
     }
 
     /// Starts the downgrade job if required, and waits until every member has migrated its data. The job, or a member

@@ -298,7 +298,9 @@ impl Round<'_> {
                     .or(Some(Step::Act(Act::ForceRaftSnapshot)));
             }
             if !result.refusals.is_empty() {
-                return Some(Step::Refuse(result.refusals));
+                return self
+                    .await_end_of_previous_job(&result.refusals)
+                    .or(Some(Step::Refuse(result.refusals)));
             }
             if !result.unknowns.is_empty() {
                 return Some(self.wait(WaitReason::PreflightUnknown(result.unknowns)));

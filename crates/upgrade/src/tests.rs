@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use jiff::{SignedDuration, Timestamp};
 
 use super::*;
-use crate::etcd::cluster::{Hashes, Listed, Process, SnapshotWork, Verifier};
+use crate::etcd::cluster::{Hashes, Listed, Process, SnapshotWork, Switch, Verifier};
 use crate::etcd::member::MemberId;
 use crate::etcd::member_template::{MemberTemplate, TemplateHash};
 use crate::etcd::version::Version;
@@ -179,6 +179,37 @@ fn refusal_is_reevaluated() {
         again.step,
         Step::Act(Act::TakeSnapshot("upgrade-1-try-1".to_owned()))
     );
+}
+
+#[test]
+fn the_job_of_the_previous_rollback_has_15_seconds_to_end() {
+    let mut seen = seen(NEW).with_preflight();
+    let DeepReads::Preflight(reads) = &mut seen.deep_reads else {
+        panic!()
+    };
+    reads.downgrade.insert(name(1), Answered::Known(Switch::On));
+    let succeeded = Record::new(
+        MemberTemplate::plain(NEW),
+        NOW - SignedDuration::from_hours(1),
+    );
+
+    let first = decide(&want(OLD), &succeeded, &seen, NOW);
+    assert_eq!(why(&first.step).code(), "PreflightUnknown");
+
+    let end = NOW + SignedDuration::from_secs(15);
+    let before_end = end - SignedDuration::from_nanos(1);
+    let last = decide(&want(OLD), &first.record, &seen, before_end);
+    assert_eq!(why(&last.step).code(), "PreflightUnknown");
+    assert_eq!(
+        decide(&want(OLD), &first.record, &seen, end).step,
+        Step::Refuse(vec![Refusal::DowngradeInProgress { member: name(1) }])
+    );
+
+    seen.alarm(AlarmKind::Corrupt);
+    assert!(matches!(
+        step(&want(OLD), &succeeded, &seen),
+        Step::Refuse(_)
+    ));
 }
 
 #[test]
