@@ -1,6 +1,8 @@
 //! The operator crashes after writes to the API server during an upgrade and a rollback. Each member is still restarted
 //! once per direction, and only one snapshot is taken.
 
+use std::ops::RangeInclusive;
+
 use serde_json::{Value, json};
 
 use test_support::operator::audit::{self, Mark};
@@ -85,14 +87,30 @@ fn repeated_operator_crashes_restart_each_member_once() {
     both_ways(&ns, [3, 4].map(CrashPoint::Every));
 }
 
-/// Takes about ten minutes.
-#[test]
-#[ignore = "slow: cargo xtask test --full"]
-fn an_operator_crash_after_any_single_write_restarts_each_member_once() {
+/// Runs an upgrade and a rollback for each write. The writes are divided among three tests, and thereby among shards.
+fn crash_after_each_write(namespace: &'static str, writes: RangeInclusive<u32>) {
     let Some(operator) = Operator::shared() else {
         return;
     };
     let _alone = Operator::alone();
-    let ns = Namespace::new(operator, "one-crash");
-    both_ways(&ns, (1..=24).map(CrashPoint::Once));
+    let ns = Namespace::new(operator, namespace);
+    both_ways(&ns, writes.map(CrashPoint::Once));
+}
+
+#[test]
+#[ignore = "slow: 16 rolling updates"]
+fn an_operator_crash_after_an_early_write_restarts_each_member_once() {
+    crash_after_each_write("early-crash", 1..=8);
+}
+
+#[test]
+#[ignore = "slow: 16 rolling updates"]
+fn an_operator_crash_after_a_middle_write_restarts_each_member_once() {
+    crash_after_each_write("middle-crash", 9..=16);
+}
+
+#[test]
+#[ignore = "slow: 16 rolling updates"]
+fn an_operator_crash_after_a_late_write_restarts_each_member_once() {
+    crash_after_each_write("late-crash", 17..=24);
 }
