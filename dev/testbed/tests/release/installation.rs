@@ -106,6 +106,18 @@ fn assert_pulled_by_digest(user: &User) {
     }
 }
 
+/// Waits by UID, because the `StatefulSet` immediately recreates each object under its name, which kubectl's own wait can
+/// miss.
+fn delete_volumes(user: &User) {
+    let uids = || user.run("kubectl get pvc -o jsonpath={.items[*].metadata.uid}");
+    let deleted = uids();
+    user.run("kubectl delete pvc,pods -l app.kubernetes.io/part-of=main --wait=false");
+    eventually("the PVCs are deleted", || {
+        let remains = uids().split_whitespace().any(|it| deleted.contains(it));
+        (!remains).then_some(())
+    });
+}
+
 /// Deletes every volume, so that only the backup has the data.
 fn recover_from_backup(user: &User) {
     let client = user.client("main");
@@ -115,13 +127,11 @@ fn recover_from_backup(user: &User) {
         })
     };
     etcd::block(async { etcd::put(&client.channel(), "release/marker", "1").await }).unwrap();
+    user.run("kubectl druid snapshot main --full --wait");
+    delete_volumes(user);
     user.run(
-        "kubectl druid snapshot main --full --wait
-        kubectl delete pvc,pods -l app.kubernetes.io/part-of=main --timeout=2m
-        kubectl wait etcd/main --for=condition=Ready=false --timeout=3m",
-    );
-    user.run(
-        "kubectl druid recover main --confirm --wait
+        "kubectl wait etcd/main --for=condition=Ready=false --timeout=3m
+        kubectl druid recover main --confirm --wait
         kubectl wait etcd/main --for=condition=AllMembersReady --timeout=3m",
     );
     assert_eq!(read(), [("release/marker".to_owned(), "1".to_owned())]);
