@@ -161,27 +161,43 @@ impl Drop for Repository {
     }
 }
 
-fn package(words: &[&str]) {
-    let file = |name| format!("package/{name}-{}.crate", env!("CARGO_PKG_VERSION"));
-    let files = PACKAGES.map(|name| target().join(file(name)));
-    for old in &files {
-        let _ = fs::remove_file(old);
-    }
-    let mut package = cargo(["package", "--offline", "--allow-dirty", "--quiet"]);
-    package.args(words).env("CARGO_TARGET_DIR", target());
+/// Packages the crates, and returns the archives. Cargo's own verification would compile the dependencies again for the
+/// features of each crate.
+fn package(directory: &Path) -> [PathBuf; PACKAGES.len()] {
+    let mut package = cargo(["package", "--offline", "--allow-dirty", "--no-verify"]);
+    package.env("CARGO_TARGET_DIR", directory);
     run(package.args(PACKAGES.map(|name| format!("--package={name}"))));
-    for new in &files {
-        assert!(new.is_file(), "{}", new.display());
-    }
+    PACKAGES.map(|name| directory.join(format!("package/{}.crate", versioned(name))))
+}
+
+fn versioned(package: &str) -> String {
+    format!("{package}-{}", env!("CARGO_PKG_VERSION"))
 }
 
 #[test]
 fn each_crate_can_be_packaged() {
-    package(&["--no-verify"]);
+    let directory = tempfile::tempdir().unwrap();
+    for archive in package(directory.path()) {
+        assert!(archive.is_file(), "{}", archive.display());
+    }
 }
 
 #[test]
-#[ignore = "slow: cargo xtask test --full"]
-fn each_package_compiles() {
-    package(&[]);
+#[ignore = "slow: compiles the packages"]
+fn druid_can_be_installed_from_its_packages() {
+    let directory = tempfile::tempdir().unwrap();
+    for archive in package(directory.path()) {
+        let mut tar = Command::new("tar");
+        run(tar.arg("-xf").arg(archive).current_dir(directory.path()));
+    }
+    let unpacked = |name| directory.path().join(versioned(name)).display().to_string();
+
+    // The patches replace a registry that has the libraries.
+    let libraries = PACKAGES.into_iter().filter(|it| *it != "druid");
+    let patch = |name| format!("--config=patch.crates-io.{name}.path='{}'", unpacked(name));
+    let patches = libraries.map(patch).collect::<Vec<_>>().join(" ");
+    install_and_rehearse(&format!(
+        "cargo install --locked --path {} {patches}",
+        unpacked("druid")
+    ));
 }
