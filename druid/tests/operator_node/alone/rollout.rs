@@ -1,9 +1,14 @@
 //! A two-wave rollout that follows `docs/guides/fleet.md`. An image with the wrong etcd binary stops both waves until it is
-//! corrected.
+//! corrected. The webhook is enabled, and must admit every request of the operator and of Kubernetes' controllers.
+
+use std::sync::Arc;
 
 use serde_json::{Value, json};
 
 use super::image::{await_image_refusal, set_image};
+use super::webhook::{
+    WebhookGuard, assert_controllers_can_delete, assert_users_are_denied, enable_webhook,
+};
 use crate::operator_node::docs::Shell;
 use test_support::cluster::Cluster;
 use test_support::docs::blocks;
@@ -15,7 +20,9 @@ use test_support::operator::{NEW, OLD, Operator, eventually};
 /// The image vector states that this image contains etcd 3.5.27, but it contains 3.6.15.
 const MISLABELLED: &str = "3.5.27-1";
 
-fn in_waves(objects: &mut [Value]) {
+fn in_waves_with_webhook(objects: &mut Vec<Value>) {
+    enable_webhook(objects);
+
     let rollout = json!({
         "waves": [{ "name": "canary", "selector": { "matchLabels": { "tier": "canary" } } }],
         "stop": { "writeGap": "30s" },
@@ -26,6 +33,21 @@ fn in_waves(objects: &mut [Value]) {
         .unwrap();
     let file = &mut map["data"]["config.yaml"];
     *file = json!(format!("{}rollout: {rollout}\n", file.as_str().unwrap()));
+}
+
+fn create_etcds(ns: &Namespace) {
+    for (etcd, replicas) in [("main", 3), ("other", 1)] {
+        let mut spec = ns.spec(etcd);
+        (spec["upgrade"], spec["replicas"]) = (json!({}), json!(replicas));
+        ns.create(etcd, &spec);
+    }
+    for etcd in ["main", "other"] {
+        ns.await_ready(etcd);
+        // Members can be ready before their first Lease renewal, and `upgrade plan` refuses the Etcd until then.
+        ns.until(etcd, "has renewed all member Leases", |it| {
+            (condition(it, "ClusterIDMismatch") != "Unknown").then_some(())
+        });
+    }
 }
 
 fn assert_evicted_pod_keeps_its_version(ns: &Namespace) {
@@ -54,18 +76,9 @@ fn a_wrong_binary_is_refused_without_a_restart_and_stops_the_rollout_until_it_is
         .cluster
         .load_mislabelled_image(MISLABELLED, "3.6.15");
     let ns = Namespace::new(operator, "fleet");
-    for (etcd, replicas) in [("main", 3), ("other", 1)] {
-        let mut spec = ns.spec(etcd);
-        (spec["upgrade"], spec["replicas"]) = (json!({}), json!(replicas));
-        ns.create(etcd, &spec);
-    }
-    for etcd in ["main", "other"] {
-        ns.await_ready(etcd);
-        // Members can be ready before their first Lease renewal, and `upgrade plan` refuses the Etcd until then.
-        ns.until(etcd, "has renewed all member Leases", |it| {
-            (condition(it, "ClusterIDMismatch") != "Unknown").then_some(())
-        });
-    }
+    let webhook = WebhookGuard(Arc::clone(&ns.operator));
+    ns.operator.install_with(false, enable_webhook);
+    create_etcds(&ns);
     let (shell, mut guide) = (Shell::new(&ns), blocks("guides/fleet.md").into_iter());
     shell.follow(guide.next());
     let untouched = ns.pods("other");
@@ -73,7 +86,7 @@ fn a_wrong_binary_is_refused_without_a_restart_and_stops_the_rollout_until_it_is
     let writer = Writer::start(Address::plain(ns.client("main")));
 
     ns.operator.install_with(true, |all| {
-        in_waves(all);
+        in_waves_with_webhook(all);
         set_image(all, "etcd-wrapper-next", &Cluster::image(MISLABELLED));
     });
     let message = await_image_refusal(&ns, &before);
@@ -84,11 +97,10 @@ fn a_wrong_binary_is_refused_without_a_restart_and_stops_the_rollout_until_it_is
     );
     shell.run("kubectl druid upgrade plan", 1);
     assert_evicted_pod_keeps_its_version(&ns);
-    writer.finish();
     assert_eq!(ns.etcd("other")["status"]["upgrade"]["pendingVersion"], NEW);
     assert_eq!(ns.pods("other"), untouched);
 
-    ns.operator.install_with(true, |all| in_waves(all));
+    ns.operator.install_with(true, in_waves_with_webhook);
     let first = ns.await_phase("main", 1, NEW, "Succeeded");
     let second = ns.await_phase("other", 1, NEW, "Succeeded");
     assert!(
@@ -99,8 +111,11 @@ fn a_wrong_binary_is_refused_without_a_restart_and_stops_the_rollout_until_it_is
         first["longestWriteGapMilliseconds"].as_i64() >= Some(50),
         "{first}"
     );
+    writer.finish();
     shell.follow(guide);
-    let operator = std::sync::Arc::clone(&ns.operator);
-    drop(ns);
-    operator.install(false);
+
+    assert_users_are_denied(&ns);
+    assert_controllers_can_delete(&ns);
+    drop(webhook);
+    ns.operator.install(false);
 }

@@ -1,17 +1,15 @@
-//! The webhook, called by the API server through its Service.
+//! Checks of the webhook, which the API server calls through its Service. The rollout test runs them.
 
 use std::sync::Arc;
 
 use serde_json::{Value, json};
 use testbed::deploy;
 
-use test_support::operator::etcd::Address;
-use test_support::operator::namespace::{Namespace, enabled};
-use test_support::operator::writer::Writer;
-use test_support::operator::{NEW, Operator, eventually};
+use test_support::operator::namespace::Namespace;
+use test_support::operator::{Operator, eventually};
 
 /// Enables the webhook and adds `webhook.yaml`, as the manifests instruct.
-fn enable_webhook(objects: &mut Vec<Value>) {
+pub(super) fn enable_webhook(objects: &mut Vec<Value>) {
     let named = |objects: &mut [Value], kind: &str, name: &str| -> usize {
         let mut all = objects.iter();
         all.position(|it| it["kind"] == kind && it["metadata"]["name"] == name)
@@ -26,12 +24,12 @@ fn enable_webhook(objects: &mut Vec<Value>) {
     // The operator reads its configuration only at startup.
     let deployment = named(objects, "Deployment", "druid");
     let template = &mut objects[deployment]["spec"]["template"];
-    template["metadata"]["annotations"]["checksum/config"] = json!("protected");
+    template["metadata"]["annotations"]["webhook"] = json!("enabled");
     objects.extend(deploy::webhook_objects());
 }
 
 /// Unregisters the webhook when dropped.
-struct WebhookGuard(Arc<Operator>);
+pub(super) struct WebhookGuard(pub(super) Arc<Operator>);
 
 impl Drop for WebhookGuard {
     fn drop(&mut self) {
@@ -53,39 +51,27 @@ fn is_denied(ns: &Namespace, args: &[&str]) -> bool {
     denied
 }
 
-#[test]
-fn the_webhook_admits_kubernetes_controllers_and_denies_users() {
-    let Some(operator) = Operator::shared() else {
-        return;
-    };
-    let _alone = Operator::alone();
-    let ns = Namespace::new(operator, "protected");
-    let asked = WebhookGuard(Arc::clone(&ns.operator));
-    ns.operator.install_with(false, enable_webhook);
-    ns.ready("main", &ns.spec("main"));
+/// Asserts that a user cannot delete the objects of the Etcd `main`, also after the operator's pod is replaced.
+pub(super) fn assert_users_are_denied(ns: &Namespace) {
     let forbidden = [
         ["delete", "statefulset", "main"],
         ["delete", "service", "main-client"],
         ["delete", "persistentvolumeclaim", "main-main-0"],
     ];
     for args in forbidden {
-        assert!(is_denied(&ns, &args), "{args:?}");
+        assert!(is_denied(ns, &args), "{args:?}");
     }
-    // The webhook must admit every request of a rolling update.
-    let writer = Writer::start(Address::plain(ns.client("main")));
-    ns.patch("main", &enabled(true));
-    ns.await_phase("main", 1, NEW, "Succeeded");
-    writer.finish();
-    // A replacement pod serves the webhook too.
+
     ns.operator.replace();
     for args in forbidden {
-        eventually("it is denied again", || is_denied(&ns, &args).then_some(()));
+        eventually("it is denied again", || is_denied(ns, &args).then_some(()));
     }
-    // The operator and the garbage collector may delete the Etcd's objects.
-    ns.kubectl(&["delete", "etcds.druid.gardener.cloud", "main"]);
+}
+
+/// Deletes all Etcds, and asserts that the operator and the garbage collector may delete their objects.
+pub(super) fn assert_controllers_can_delete(ns: &Namespace) {
+    ns.kubectl(&["delete", "etcds.druid.gardener.cloud", "--all"]);
     for kind in ["statefulsets", "services", "poddisruptionbudgets", "leases"] {
         eventually(kind, || ns.list(kind).is_empty().then_some(()));
     }
-    drop(asked);
-    ns.operator.install(false);
 }
