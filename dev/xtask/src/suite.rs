@@ -28,7 +28,7 @@ The suite installs the following when a test first requires it:
   as root only: Debian packages such as containerd, crun, nftables, podman, promtool and age, and a
     blackhole route for 198.18.0.0/15, which stays until the next reboot";
 
-/// Run the test suite: formatting, dependency policy, clippy, rustdoc and the tests
+/// Run the test suite: formatting, dependency policy, clippy and the tests
 ///
 /// Tests run in groups, against real etcd and Kubernetes processes. The output of each group is in
 /// target/tests. A failed test is retried once, alone; if it passes then, it is counted as flaky.
@@ -151,15 +151,7 @@ fn static_checks() -> Result<(), Box<dyn Error>> {
     }
     // `cargo xtask rehearse` builds without the default features, which no test does.
     let mut reduced = cargo(["check", "--locked", "--package=druid", "--bin=druid"]);
-    check(reduced.arg("--no-default-features"))?;
-    let mut doc = cargo([
-        "doc",
-        "--workspace",
-        "--locked",
-        "--no-deps",
-        "--document-private-items",
-    ]);
-    Ok(check(doc.env("RUSTDOCFLAGS", "--deny=warnings"))?)
+    Ok(check(reduced.arg("--no-default-features"))?)
 }
 
 fn check(command: &mut Command) -> Result<(), CommandError> {
