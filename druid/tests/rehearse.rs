@@ -86,6 +86,7 @@ fn three_members_go_to_3_6_and_back() {
 }
 
 #[test]
+#[ignore = "slow: a variant of the rehearsal of a backup"]
 fn restored_member_upgrades_through_every_minor_version_and_rolls_back() {
     let etcds = later_releases();
     let instead = [

@@ -163,6 +163,7 @@ fn assert_marker(address: &Address) {
 }
 
 #[test]
+#[ignore = "slow: a variant of the test of managed TLS"]
 fn tls_guide_creates_a_cluster_that_accepts_its_client_certificate() {
     let Some(operator) = Operator::shared() else {
         return;
