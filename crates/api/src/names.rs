@@ -67,6 +67,8 @@ pub const ACCEPT_LOSS: &str = "druid.gardener.cloud/accept-loss";
 /// Annotation of the webhook's certificate Secret: the operator issued the certificate and renews it.
 pub const WEBHOOK_CERTIFICATE: &str = "druid.gardener.cloud/webhook-certificate";
 
+/// Annotation of the `PodDisruptionBudget`: why the budget currently requires all pods.
+pub const EVICTIONS_BLOCKED_BY: &str = "druid.gardener.cloud/evictions-blocked-by";
 /// Annotation of the pod template: the digest of the `ConfigMap`, so that a configuration change updates the pods.
 pub const CONFIG_CHECKSUM: &str = "checksum/etcd-configmap";
 /// Annotation of a pod: the configuration that kubelet should mount, and the time of the request.

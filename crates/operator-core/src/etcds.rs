@@ -13,6 +13,7 @@ mod conflicts;
 mod connection;
 pub mod current_revision;
 mod effective_spec;
+pub mod evictions;
 mod hibernation;
 pub mod image_check;
 pub mod in_place;

@@ -7,6 +7,7 @@ mod act;
 mod apis;
 mod cache;
 mod error;
+mod evictions;
 mod in_sync;
 mod member_access;
 mod members;

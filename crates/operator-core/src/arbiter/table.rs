@@ -112,6 +112,12 @@ impl Activity {
         }
     }
 
+    /// Returns whether no member may be evicted while the activity holds its grant. A scale-out stops no member, and a
+    /// hibernation needs no quorum.
+    pub fn blocks_evictions(self) -> bool {
+        self.is_disruptive() && !matches!(self, Self::ScaleOut | Self::Hibernation)
+    }
+
     pub(super) fn name(self) -> &'static str {
         match self {
             Self::Recovery => "recovery",

@@ -7,7 +7,6 @@
 //! From the patch until the containers are replaced, the member counts as not started, even if the old etcd still
 //! responds.
 
-pub mod budget;
 pub mod config;
 mod fallback;
 mod patch;
@@ -16,4 +15,4 @@ mod tests;
 
 pub use fallback::{Fallback, Patchability};
 pub(super) use patch::statuses;
-pub use patch::{Patched, check, has_images, patch, template_of};
+pub use patch::{Patched, check, has_images, is_restarting, patch, template_of};

@@ -245,6 +245,7 @@ impl ScaleInBlocker {
             | Self::Nameless(_)
             | Self::Alarm(_)
             | Self::Unhealthy { .. }
+            | Self::Eviction(_)
             | Self::SnapshotTaking(_)
             | Self::SnapshotFailed { .. }
             | Self::NotComparable(_)

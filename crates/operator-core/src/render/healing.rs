@@ -18,8 +18,14 @@ const IMMUTABLE_FIELDS: [&str; 4] = [
     "volumeClaimTemplates",
 ];
 
-/// Returns the rendered object with the immutable fields of the existing object.
+/// Returns the rendered object with those fields of the existing object that an apply must not change.
 pub fn applicable(mut rendered: Value, existing: &Value) -> Value {
+    // Lowering a raised budget requires the checks that `etcds::evictions` describes.
+    let is_blocking = existing["metadata"]["annotations"][names::EVICTIONS_BLOCKED_BY].is_string();
+    if rendered["kind"] == "PodDisruptionBudget" && is_blocking {
+        rendered["spec"]["minAvailable"] = existing["spec"]["minAvailable"].clone();
+    }
+
     if rendered["kind"] != "StatefulSet" {
         return rendered;
     }

@@ -36,6 +36,9 @@ pub enum ScaleInBlocker {
         member: MemberName,
         problem: MemberProblem,
     },
+    /// The pod of a member is being evicted or deleted.
+    #[error("pod {0} is being evicted or deleted")]
+    Eviction(String),
     /// The full snapshot that precedes the scale-in is in progress.
     #[error("snapshot {0} is in progress")]
     SnapshotTaking(String),
@@ -72,6 +75,7 @@ impl Diagnostic for ScaleInBlocker {
             Self::Nameless(_) => "MemberNeverStarted",
             Self::Alarm(_) => "AlarmActive",
             Self::Unhealthy { .. } => "MemberUnwell",
+            Self::Eviction(_) => "PodEvicted",
             Self::SnapshotTaking(_) => "SnapshotTaking",
             Self::SnapshotFailed { .. } => "SnapshotFailed",
             Self::Comparing(_) => "ComparingData",
@@ -99,6 +103,7 @@ impl Diagnostic for ScaleInBlocker {
             Self::Unhealthy { .. } => {
                 "check that its pod is running, or restore the previous spec.replicas".to_owned()
             }
+            Self::Eviction(_) => "wait for the pod to be recreated".to_owned(),
             Self::SnapshotTaking(_) => "wait for the snapshot to finish".to_owned(),
             Self::SnapshotFailed { name, .. } => format!(
                 "to retry, delete the EtcdOpsTask whose name ends with {name}; to skip the snapshot, annotate the \

@@ -2,9 +2,9 @@
 
 mod auth;
 pub(super) mod broken_pods;
-pub(super) mod budget;
 pub(super) mod children;
 pub(super) mod current_revision;
+pub(super) mod disruption;
 pub(super) mod fence;
 pub(super) mod images;
 pub(super) mod maintenance;

@@ -17,6 +17,7 @@ use k8s_openapi::api::core::v1::{
     ConfigMap, Endpoints, Event as CoreEvent, PersistentVolumeClaim, Pod, Secret,
 };
 use k8s_openapi::api::discovery::v1::EndpointSlice;
+use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use kube::api::{
     Api, ApiResource, DeleteParams, DynamicObject, ListParams, Patch, PatchParams, PostParams,
     Preconditions,
@@ -144,6 +145,14 @@ impl Apis {
         key: &ObjectKey,
     ) -> Result<Option<StatefulSet>, ApiError> {
         self.get("get the StatefulSet", &key.namespace, &key.name)
+            .await
+    }
+
+    pub(super) async fn disruption_budget(
+        &self,
+        key: &ObjectKey,
+    ) -> Result<Option<PodDisruptionBudget>, ApiError> {
+        self.get("get the PodDisruptionBudget", &key.namespace, &key.name)
             .await
     }
 

@@ -3,6 +3,7 @@
 use druid_operator_core::status::operation::{Code, Component, Failure};
 use thiserror::Error;
 
+use super::evictions::BlockError;
 use super::state::StateError;
 use crate::request::ApiError;
 
@@ -22,6 +23,18 @@ pub(crate) enum ReconcileError {
     /// A relayed call to a serving member was lost, so the observation is no evidence about that member.
     #[error("the operator cannot reach the members directly, and {0}")]
     Unobserved(String),
+    /// A disruption was decided while this pod was still ready.
+    #[error("pod {0} is being evicted or deleted")]
+    Evicted(String),
+}
+
+impl From<BlockError> for ReconcileError {
+    fn from(error: BlockError) -> Self {
+        match error {
+            BlockError::Api(error) => Self::Api(error),
+            BlockError::Evicted(pod) => Self::Evicted(pod),
+        }
+    }
 }
 
 impl From<StateError> for ReconcileError {
@@ -54,6 +67,7 @@ impl ReconcileError {
             | Self::Behind
             | Self::Outdated(_)
             | Self::Json(_)
+            | Self::Evicted(_)
             | Self::Unobserved(_) => return None,
         };
         Some(Failure {
@@ -73,8 +87,8 @@ pub(crate) fn forbidden(cause: String) -> Failure {
     }
 }
 
-/// The StatefulSet has changed since it was observed, so the write is skipped. A late write by a former leader would
-/// otherwise revert the etcd version or the replica count.
+/// An object has changed since it was observed, so the write is skipped. A late write would otherwise revert the etcd
+/// version or the replica count, or unblock evictions.
 #[derive(Debug, Error, PartialEq, Eq)]
-#[error("the StatefulSet has changed since it was read")]
+#[error("the StatefulSet or the PodDisruptionBudget has changed since it was read")]
 pub(crate) struct Outdated;

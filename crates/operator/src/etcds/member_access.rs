@@ -10,7 +10,7 @@ use druid_api as api;
 use druid_common::clock::now;
 use druid_operator_core::compaction;
 use druid_operator_core::etcds::effective_spec;
-use druid_operator_core::etcds::in_place::budget::is_restarting;
+use druid_operator_core::etcds::in_place::is_restarting;
 use druid_operator_core::leases::renew_time;
 use druid_operator_core::ops_task::{self, Deletion, MemberResources, Owner, Sidecar, TaskFailure};
 use druid_operator_core::render::{HostPaths, Provider, Settings, Source, Spec};

@@ -16,6 +16,7 @@ use serde_json::json;
 
 use super::Context;
 use super::act::current_revision;
+use super::act::disruption::settle_budget;
 use super::act::fence::fence_replaced_members;
 use super::act::maintenance::maintain;
 use super::act::removal::{prepare_deletion, remove};
@@ -245,6 +246,7 @@ async fn act_and_report(
 
     let mut leases = view.leases().await?;
     Box::pin(fence_replaced_members(view, &leases)).await?;
+    Box::pin(settle_budget(view, &leases)).await?;
     progress.sharing = Box::pin(assess_sharing(view, &leases)).await?;
     // All earlier steps depend on the role in a move.
     if progress.sharing.iter().any(|it| it.role != view.role()) {

@@ -9,6 +9,7 @@
 mod cases;
 mod cluster;
 mod connection;
+mod drains;
 mod image_faults;
 mod network;
 mod overlaps;
@@ -101,6 +102,8 @@ enum Action {
     DeleteSet(usize),
     DeleteConfig(usize),
     DeletePod(usize, u16),
+    /// Keeps evicting the members of the first Etcd for this many seconds.
+    Drain(u16),
     ChangeImage(usize, u16),
     Fail(usize, u16),
     /// Delays volumes for this many seconds.
@@ -477,14 +480,7 @@ impl Simulation {
                 it["spec"]["etcd"]["quota"] = json!(if other { "7Gi" } else { "8Gi" });
             }),
             Action::EditWrong(of) => self.edit(of, |it| it["spec"]["etcd"]["quota"] = json!("-1")),
-            Action::Tls(of) => self.edit(of, |it| {
-                let tls = &mut it["spec"]["etcd"]["clientUrlTls"];
-                *tls = if tls.is_null() {
-                    connection::tls()
-                } else {
-                    Value::Null
-                };
-            }),
+            Action::Tls(of) => self.toggle_tls(of),
             Action::Sleep(of) => self.scale(of, 0),
             Action::Wake(of) => {
                 let object = self.cluster().server.get("etcds", etcd(of)).cloned();
@@ -497,6 +493,7 @@ impl Simulation {
             Action::DeleteSet(of) => self.delete("statefulsets", etcd(of).to_owned()),
             Action::DeleteConfig(of) => self.delete("configmaps", format!("{}-config", etcd(of))),
             Action::DeletePod(of, member) => self.delete("pods", format!("{}-{member}", etcd(of))),
+            Action::Drain(long) => self.cluster().drain.until = now + seconds(long),
             Action::ChangeImage(of, member) => {
                 self.cluster()
                     .change_image(&format!("{}-{member}", etcd(of)));
@@ -530,6 +527,17 @@ impl Simulation {
                 self.cluster().sidecars.faults.insert(pod, fault);
             }
         }
+    }
+
+    fn toggle_tls(&self, of: usize) {
+        self.edit(of, |it| {
+            let tls = &mut it["spec"]["etcd"]["clientUrlTls"];
+            *tls = if tls.is_null() {
+                connection::tls()
+            } else {
+                Value::Null
+            };
+        });
     }
 
     fn occupy_task_queues(&self, long: u16) {

@@ -5,7 +5,7 @@
 use druid_api::upgrade_settings::UPGRADE_ANNOTATION;
 use druid_api::{Etcd, EtcdStatus};
 use druid_common::clock::now;
-use druid_operator_core::arbiter::{Grant, Grants};
+use druid_operator_core::arbiter::Grant;
 use druid_operator_core::etcds::pruning::Pruning;
 use druid_operator_core::etcds::state::{InvalidState, State, config_map_name};
 use druid_operator_core::render::{Identity, NotOwned, check_ownership};
@@ -29,8 +29,8 @@ pub(crate) enum StateError {
     Invalid(#[from] InvalidState),
     #[error("the operator cannot store its state in ConfigMap {0}: {1}")]
     NotOwned(String, NotOwned),
-    /// The Etcd has changed since it was read. The next reconcile reads it again.
-    #[error("the Etcd has changed since it was read")]
+    /// The next reconcile reads both objects again.
+    #[error("the Etcd or its state ConfigMap has changed since it was read")]
     Outdated,
 }
 
@@ -92,8 +92,22 @@ impl StateStore {
         self.pruning = self.current.fill(etcd);
     }
 
-    pub(super) fn stored_grants(&self) -> &Grants {
-        &self.stored.grants
+    /// Fails if another writer, such as a task that stores its grant, has changed the ConfigMap since it was read.
+    pub(super) async fn require_current(
+        &self,
+        apis: &Apis,
+        etcd: &ObjectKey,
+    ) -> Result<(), StateError> {
+        let known = self
+            .config_map
+            .as_ref()
+            .and_then(|metadata| metadata.resource_version.clone());
+        let stored = apis.state_config_map(etcd).await?;
+        if stored.and_then(|config_map| config_map.metadata.resource_version) == known {
+            Ok(())
+        } else {
+            Err(StateError::Outdated)
+        }
     }
 
     /// Returns whether the ConfigMap holds the state that goes with `status`.

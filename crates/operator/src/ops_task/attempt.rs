@@ -63,6 +63,8 @@ async fn execute(task: &TaskContext) -> Result<TaskOutput, TaskFailure> {
     if let Some(it) = &task.attempt.confirmation {
         Box::pin(confirmation::consume(&task.apis, it)).await?;
     }
+    Box::pin(task.cluster().block_evictions(&task.attempt.grant)).await?;
+
     match &task.attempt.operation.kind {
         Kind::Snapshot(request) => {
             let leader = task.leading_sidecar().await?;

@@ -73,9 +73,6 @@ pub(super) async fn attempt(
     } else {
         Backups::None
     };
-    if wanted.defragment {
-        Box::pin(cluster.await_tight_budget()).await?;
-    }
     let mut work = Work {
         cluster,
         free: Box::pin(free_space(task)).await,

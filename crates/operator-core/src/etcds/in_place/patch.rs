@@ -73,6 +73,11 @@ impl Patched {
     }
 }
 
+/// Returns whether kubelet is restarting the pod's containers. The pod stays Ready for some seconds of that time.
+pub fn is_restarting(pod: &Pod) -> bool {
+    pod.metadata.deletion_timestamp.is_none() && Patched::of(pod).is_pending(pod)
+}
+
 pub(in super::super) fn statuses(pod: &Pod) -> impl Iterator<Item = &ContainerStatus> {
     pod.status
         .iter()

@@ -232,9 +232,11 @@ pub(crate) async fn sync_one(
         if existing.as_ref().map(version) != owner.set.map(|it| version(&it.metadata)) {
             return Err(Outdated);
         }
-        if let Some(existing) = &existing {
-            rendered["metadata"]["resourceVersion"] = existing.resource_version.clone().into();
-        }
+    }
+    // A task can raise the budget at any time.
+    let is_conditional = is_set || child.component == Component::PodDisruptionBudget;
+    if is_conditional && let Some(existing) = &existing {
+        rendered["metadata"]["resourceVersion"] = existing.resource_version.clone().into();
     }
     if let Some(patch) = first
         && let Err(error) = apis.change(namespace, kind, name, &patch).await
@@ -245,7 +247,7 @@ pub(crate) async fn sync_one(
     let applied = apis.apply(namespace, kind, name, rendered, uid.as_deref());
     match applied.await {
         Ok(()) => Ok(None),
-        Err(error) if is_set && error.status() == Some(409) => Err(Outdated),
+        Err(error) if is_conditional && error.status() == Some(409) => Err(Outdated),
         Err(error) => failed(error.to_string()),
     }
 }

@@ -22,6 +22,7 @@ use druid_upgrade::{Act, Decision, Needs, Record, member_files};
 use druid_upgrade_engine::engine::Platform;
 
 use super::children;
+use super::disruption::begin_disruption;
 use super::images::{image_check, pin_selected_image, unverified_images};
 use super::restart::{preparing, restart};
 use super::sync::owner;
@@ -31,7 +32,6 @@ use crate::etcds::error::ReconcileError;
 use crate::etcds::members::write_gap::WriteGap;
 use crate::etcds::observe::engine_inputs::{deep_reads, observation, require_complete_observation};
 use crate::etcds::observe::view::EtcdView;
-use crate::etcds::plan::grants::store_grant;
 use crate::etcds::plan::progress::Progress;
 use crate::etcds::plan::render::rendered;
 use crate::etcds::report::outcome::unapproved_message;
@@ -169,7 +169,13 @@ async fn execute(
                 view.cache.verified = Some((name.clone(), receiver));
             }
         }
-        Act::SetTemplate(version) => set_template(view, *version, progress).await?,
+        Act::SetTemplate(version) => {
+            // With a later version in the template, an eviction would upgrade a member out of turn.
+            if *version > view.template.version {
+                begin_disruption(view, grant).await?;
+            }
+            set_template(view, *version, progress).await?;
+        }
         Act::StartDowngradeJob(to) => {
             network
                 .set_downgrade_job(&view.members().members, Some(*to))
@@ -191,7 +197,7 @@ async fn execute(
             member,
             incarnation,
         } => {
-            let grant = store_grant(view, grant).await?;
+            let grant = begin_disruption(view, grant).await?;
             Box::pin(restart(view, member, *incarnation, &grant)).await?;
         }
     }

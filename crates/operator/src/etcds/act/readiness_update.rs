@@ -7,9 +7,10 @@ use druid_operator_core::etcds::{
 };
 use kube::ResourceExt as _;
 
+use super::disruption::begin_disruption;
 use crate::etcds::error::ReconcileError;
 use crate::etcds::observe::view::EtcdView;
-use crate::etcds::plan::grants::{request_update, store_grant};
+use crate::etcds::plan::grants::request_update;
 use crate::etcds::plan::progress::{Progress, WaitingFor};
 use crate::etcds::report::status::write_status;
 
@@ -60,7 +61,7 @@ pub(crate) async fn update_on_readiness(
             progress.waiting_for = wait(&action);
             // The write fails if another operator has taken over since the observation.
             write_status(view, progress).await?;
-            let grant = store_grant(view, &grant).await?;
+            let grant = begin_disruption(view, &grant).await?;
             if grant.delete_pod(view.apis, &pod).await? {
                 let message = format!("{SUMMARY}; {action}");
                 let (namespace, name) = (&view.key.namespace, &view.key.name);

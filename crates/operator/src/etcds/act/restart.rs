@@ -15,13 +15,12 @@ use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
 use kube::api::PatchParams;
 
-use super::budget::tighten_budget;
+use super::disruption::begin_disruption;
 use super::images::node_verdict;
 use crate::etcds::cache::Prepared;
 use crate::etcds::error::ReconcileError;
 use crate::etcds::observe::objects::revision;
 use crate::etcds::observe::view::EtcdView;
-use crate::etcds::plan::grants::store_grant;
 use crate::etcds::state::StoredGrant;
 use crate::request::ApiError;
 
@@ -152,7 +151,6 @@ async fn patch_images(view: &EtcdView<'_>, pod: &Pod) -> Result<Option<Fallback>
     if !in_place::has_images(&admitted, template) {
         return Ok(Some(Fallback::ImagesRewritten));
     }
-    tighten_budget(view).await?;
     apis.patch_pod(pod, &patch, PatchParams::default()).await?;
     Ok(None)
 }
@@ -167,7 +165,7 @@ pub(crate) async fn replace_overdue(
         .pod_of(member)
         .filter(|it| Patched::of(it).is_overdue(it, now()));
     if let Some(pod) = overdue.cloned() {
-        let grant = store_grant(view, grant).await?;
+        let grant = begin_disruption(view, grant).await?;
         replace_pod(view, &pod, &Fallback::NotRestarted, &grant).await?;
     }
     Ok(())

@@ -22,6 +22,7 @@ use k8s_openapi::api::coordination::v1::Lease;
 use kube::ResourceExt as _;
 use kube::api::ApiResource;
 
+use super::disruption::begin_disruption;
 use super::platform::move_leader;
 use super::source::with_source;
 use super::volumes::delete_claim;
@@ -29,7 +30,6 @@ use crate::etcds::error::ReconcileError;
 use crate::etcds::observe::engine_inputs::{deep_reads, observation};
 use crate::etcds::observe::objects::is_leaving;
 use crate::etcds::observe::view::EtcdView;
-use crate::etcds::plan::grants::store_grant;
 use crate::etcds::plan::progress::Progress;
 use crate::etcds::plan::scale_out::scaling_reason;
 use crate::etcds::plan::verdicts::task_claims;
@@ -93,7 +93,12 @@ pub(crate) async fn advance_scale_in(
         }
         Step::Compare | Step::MoveLeader { .. } | Step::Remove(_) => {
             if let Ok(grant) = &verdict {
-                return disrupt(view, step, &clients, grant).await;
+                match disrupt(view, step, &clients, grant).await {
+                    Err(ReconcileError::Evicted(pod)) => {
+                        progress.scale_in = waits(Some(ScaleInBlocker::Eviction(pod)));
+                    }
+                    result => return result,
+                }
             }
         }
     }
@@ -106,7 +111,7 @@ async fn disrupt(
     clients: &Members<MemberClient>,
     grant: &Grant,
 ) -> Result<Option<Pace>, ReconcileError> {
-    let grant = store_grant(view, grant).await?;
+    let grant = begin_disruption(view, grant).await?;
     match step {
         Step::Remove(member) => return remove_member(view, &member, clients, &grant).await,
         Step::MoveLeader { from, to } => move_leader(view, clients, &from, &to).await,

@@ -9,7 +9,6 @@ use druid_operator_core::etcds::sharing::{OwnMembers, Role, Sharing, SharingInpu
 use druid_operator_core::etcds::{effective_spec, ready};
 use druid_upgrade::etcd::cluster::Answered;
 use k8s_openapi::api::coordination::v1::Lease;
-use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use kube::ResourceExt as _;
 use kube::api::{ApiResource, ListParams};
 use kube::core::DeserializeGuard;
@@ -140,8 +139,7 @@ pub(crate) async fn announce(
     };
     patch_leases(view, &key.namespace, patches).await?;
     // The budget is the last object that the source applies.
-    let kind = ApiResource::erase::<PodDisruptionBudget>(&());
-    let budget = view.apis.child(&key.namespace, &kind, &key.name).await?;
+    let budget = view.apis.disruption_budget(&key).await?;
     let is_applied =
         spec.suspended || budget.is_some_and(|it| it.annotations().contains_key(names::OWNER_UID));
     Ok((role == Role::Source && is_applied)

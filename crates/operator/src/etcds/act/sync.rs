@@ -16,8 +16,8 @@ use druid_upgrade::etcd::version::Version;
 use druid_upgrade::problem::Diagnostic;
 use kube::ResourceExt;
 
-use super::budget::follow_disruptions;
 use super::children::{self, Owner};
+use super::disruption::begin_disruption;
 use super::images::{admit_replacement_image, pin_template_image};
 use super::source::check_source;
 use super::tls::{follow_ca_bundles, is_changing_tls, issue_certificates, stage_peer_tls};
@@ -27,7 +27,6 @@ use crate::etcds::error::ReconcileError;
 use crate::etcds::observe::objects::{cluster_objects, revision};
 use crate::etcds::observe::view::EtcdView;
 use crate::etcds::plan::budget::{desired_min_available, with_min_available};
-use crate::etcds::plan::grants::store_grant;
 use crate::etcds::plan::progress::{Progress, WaitingFor};
 use crate::etcds::plan::render::{render_fingerprint, rendered};
 use crate::etcds::plan::version::{check_version, running_versions, template_version};
@@ -50,7 +49,6 @@ pub(crate) async fn sync_objects(
     is_new: bool,
 ) -> Result<ControlFlow<()>, ReconcileError> {
     if !view.desired.applies || view.spec().suspended {
-        Box::pin(follow_disruptions(view)).await?;
         return Ok(Continue(()));
     }
     adopt(view, progress).await?;
@@ -168,7 +166,7 @@ async fn apply(
         .filter(|it| !(is_blocked && it.component == Component::ConfigMap && is_changing_tls(view)))
         .collect();
     if let Some(grant) = progress.replica_grant.as_ref().filter(|_| !is_blocked) {
-        store_grant(view, grant).await?;
+        begin_disruption(view, grant).await?;
     }
     let apis = view.apis;
     // Only the first reconcile assumes that no object exists. An interrupted reconcile may have created some.

@@ -72,6 +72,20 @@ pub(crate) async fn update_members(
         Box::pin(replace_restoring_pod(view, progress)).await?;
         return Ok(());
     }
+
+    match roll_to_target(view, progress).await {
+        Err(error @ (ReconcileError::Unobserved(_) | ReconcileError::Evicted(_))) => {
+            progress.waiting_for = Some(WaitingFor::Others(format!("{UPDATE_WAITS}: {error}")));
+            Ok(())
+        }
+        result => result,
+    }
+}
+
+async fn roll_to_target(
+    view: &mut EtcdView<'_>,
+    progress: &mut Progress,
+) -> Result<(), ReconcileError> {
     Box::pin(roll_to_next_version(view, progress)).await?;
     // The next step of a longer path starts at once, so that the status never reports success in between.
     if progress.step == Some(Step::Done) && template_version(view) != target_version(view) {
@@ -107,7 +121,7 @@ async fn roll_to_next_version(
         Ok(())
     };
     let want = match plan {
-        RollPlan::Hold if view.spec().suspended && view.is_update_unfinished() => {
+        RollPlan::Hold if view.spec().suspended && has_update_begun(view) => {
             let why = format!("{UPDATE_WAITS} while reconciliation is suspended");
             return wait(WaitingFor::Turn(why));
         }
@@ -139,6 +153,12 @@ async fn roll_to_next_version(
         }
     };
     run_engine(view, &want, record, progress).await
+}
+
+/// A version change begins with the pod template, before any member restarts.
+fn has_update_begun(view: &EtcdView<'_>) -> bool {
+    let mut outdated = view.serving_other_version(view.template.version);
+    view.is_update_unfinished() || outdated.next().is_some()
 }
 
 fn plan_update(
@@ -184,13 +204,7 @@ async fn run_engine(
         // The sidecars may be following the orders of the task, so their refusals to start etcd do not count.
         return replace_broken_pods(view, view.processes()).await;
     };
-    match Box::pin(run_rounds(view, &grant, want, record, progress)).await {
-        Err(error @ ReconcileError::Unobserved(_)) => {
-            progress.waiting_for = Some(WaitingFor::Others(format!("{UPDATE_WAITS}: {error}")));
-            Ok(())
-        }
-        result => result,
-    }
+    Box::pin(run_rounds(view, &grant, want, record, progress)).await
 }
 
 /// Runs up to [`MAX_ROUNDS`] rounds of the engine, unless a cached refusal is still valid.

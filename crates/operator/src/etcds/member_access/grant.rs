@@ -1,21 +1,19 @@
-//! Stores the grant of a task, and waits for the disruption budget that follows from it.
+//! Stores the grant of a task, and blocks evictions for the task.
 
 use std::time::Duration;
 
 use druid_common::clock::now;
 use druid_operator_core::arbiter::{Arbiter, Grant};
-use druid_operator_core::etcds::in_place::budget;
+use druid_operator_core::etcds::evictions::EvictionBlocker;
 use druid_operator_core::ops_task::TaskFailure;
-use k8s_openapi::api::policy::v1::PodDisruptionBudget;
-use kube::api::ApiResource;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
-use super::Cluster;
+use super::{Cluster, failed};
+use crate::etcds::evictions::{BlockError, block_evictions};
 use crate::etcds::state::{StateError, StateStore};
 use crate::request::ApiError;
 
-const BUDGET_TIMEOUT: Duration = Duration::from_secs(10);
-const BUDGET_POLL_INTERVAL: Duration = Duration::from_millis(250);
+const EVICTION_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 impl Cluster {
     /// Returns whether the task may start. It may not if the Etcd controller has obtained a grant since the decision.
@@ -33,31 +31,22 @@ impl Cluster {
         }
     }
 
-    /// Waits until the Etcd controller has tightened the budget. The wait is bounded, because a failing
-    /// reconcile must not prolong a NOSPACE alarm.
-    pub(crate) async fn await_tight_budget(&self) -> Result<(), TaskFailure> {
-        let (spec, _) = self.objects(&self.etcd().await?).await?;
-        let wanted = budget::min_available(&spec).map(i64::from);
-        let (kind, started) = (
-            ApiResource::erase::<PodDisruptionBudget>(&()),
-            Instant::now(),
-        );
-        let (namespace, name) = (&self.key.namespace, &self.key.name);
-        while started.elapsed() < BUDGET_TIMEOUT {
-            let found = self.apis.child(namespace, &kind, name).await;
-            if found.is_ok_and(|it| {
-                it.is_none_or(|it| it.data["spec"]["minAvailable"].as_i64() >= wanted)
-            }) {
-                return Ok(());
+    /// Blocks evictions if the task's activity requires that, and waits until all earlier evictions show in the pods.
+    /// The task's own health checks then account for them.
+    pub(crate) async fn block_evictions(&self, grant: &Grant) -> Result<(), TaskFailure> {
+        let Some(blocker) = EvictionBlocker::for_activity(grant.claim()) else {
+            return Ok(());
+        };
+
+        let etcd = self.etcd().await?;
+        loop {
+            let (_, objects) = self.objects(&etcd).await?;
+            match block_evictions(&self.apis, &etcd, &objects, &blocker).await {
+                Ok(()) => return Ok(()),
+                Err(BlockError::Evicted(_)) => sleep(EVICTION_POLL_INTERVAL).await,
+                Err(BlockError::Api(error)) => return Err(failed(&error)),
             }
-            sleep(BUDGET_POLL_INTERVAL).await;
         }
-        tracing::warn!(
-            namespace,
-            name,
-            "the PodDisruptionBudget still allows an eviction during the defragmentation"
-        );
-        Ok(())
     }
 
     async fn try_store_grant(&self, grant: &Grant) -> Result<bool, StateError> {

@@ -95,6 +95,10 @@ impl ClusterObjects {
         u16::try_from(replicas).unwrap_or_default()
     }
 
+    pub(crate) fn blocking_min_available(&self) -> Option<i32> {
+        etcds::evictions::blocking_min_available(self.replicas(), self.pods.len())
+    }
+
     /// Returns the template that a pod effectively runs. A pod whose image was changed manually matches no desired
     /// template. `reported` is the version that its member reports.
     pub(crate) fn effective_template(

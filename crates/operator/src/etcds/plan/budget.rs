@@ -1,35 +1,47 @@
-//! Selects the disruption budget for an in-place restart, maintenance, a move or scaling. The sync restores the usual
-//! budget afterwards, also after a crash.
+//! Selects the usual disruption budget, and finds what blocks evictions.
 
-use druid_common::clock::now;
 use druid_operator_core::etcds::budget::{min_available, possible_voters};
-use druid_operator_core::etcds::in_place::budget;
+use druid_operator_core::etcds::evictions::EvictionBlocker;
+use druid_operator_core::etcds::in_place::is_restarting;
+use druid_operator_core::etcds::ready;
 use druid_operator_core::render::{Objects, Spec};
+use druid_upgrade::etcd::member::MemberName;
+use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
+use kube::ResourceExt as _;
 
 use super::scale_out::scaling_reason;
+use crate::etcds::observe::objects::is_leaving;
 use crate::etcds::observe::view::EtcdView;
 use crate::request::ApiError;
 
-/// Returns `minAvailable` of the budget, if it must stay tightened.
-fn tightened_budget(view: &EtcdView<'_>, spec: &Spec) -> Option<i32> {
-    // A pod stays ready during the first seconds of a defragmentation.
-    let is_needed = view.state.current.grants.is_held_for_maintenance()
-        || view.pods().any(budget::is_restarting);
-    budget::min_available(spec)
-        .filter(|_| is_needed || !view.spec().suspended && is_patch_due(view))
+/// Returns why no member may be evicted now.
+pub(crate) fn eviction_blocker(view: &EtcdView<'_>, leases: &[Lease]) -> Option<EvictionBlocker> {
+    let holder = view.state.current.grants.holder();
+    if let Some(activity) = holder.and_then(EvictionBlocker::for_activity) {
+        return Some(activity);
+    }
+
+    // An activity that is overdue, suspended or interrupted releases its grant, but its last step can still have effects.
+    if would_eviction_break_hold(view) {
+        return Some(EvictionBlocker::Hold);
+    }
+    let restarting = view.pods().filter(|pod| is_restarting(pod));
+    let leaving = leases
+        .iter()
+        .filter(|lease| is_leaving(lease))
+        .filter_map(|lease| view.pod_of(&MemberName(lease.name_any())));
+    let stopping = restarting.chain(leaving).find(|pod| ready(pod))?;
+    Some(EvictionBlocker::StoppingPod(stopping.name_any()))
 }
 
-fn is_patch_due(view: &EtcdView<'_>) -> bool {
-    let Some(current) = view.current_record().ok().and_then(|it| it.current) else {
-        return false;
-    };
-    let pod = view.pod_of(&current.member);
-    view.patchable()
-        .any(|it| Some(it) == pod && budget::is_patch_due(it, &current, now()))
+fn would_eviction_break_hold(view: &EtcdView<'_>) -> bool {
+    let settings = view.spec().upgrade;
+    let mut pods = view.templates_of_pods();
+    (settings.hold_last || settings.paused) && pods.any(|pod| pod.version < view.template.version)
 }
 
-/// Returns the `minAvailable` for the applied `spec`. It keeps a tightened budget for as long as necessary.
+/// Returns the `minAvailable` for the applied `spec` while nothing blocks evictions.
 pub(crate) async fn desired_min_available(
     view: &EtcdView<'_>,
     spec: &Spec,
@@ -47,8 +59,7 @@ pub(crate) async fn desired_min_available(
     } else {
         spec.replicas
     };
-    let usual = i32::from(min_available(view.role(), spec.replicas, voters));
-    Ok(usual.max(tightened_budget(view, spec).unwrap_or_default()))
+    Ok(min_available(view.role(), spec.replicas, voters).into())
 }
 
 pub(crate) fn with_min_available(mut objects: Objects, pods: i32) -> Objects {

@@ -8,10 +8,8 @@ use druid_upgrade::etcd::cluster::Process;
 
 use super::progress::{Progress, WaitingFor};
 use super::verdicts::task_claims;
-use crate::etcds::error::ReconcileError;
 use crate::etcds::observe::engine_inputs::processes_with_refusals;
 use crate::etcds::observe::view::EtcdView;
-use crate::etcds::state::StoredGrant;
 use crate::request::ApiError;
 
 /// Requests the grant for a rolling update. If the update has to wait, `progress` gets the reason.
@@ -36,16 +34,6 @@ pub(crate) async fn request_update(
         progress.waiting_for = Some(WaitingFor::Others(format!("{UPDATE_WAITS} for {blocker}")));
     }
     Ok(verdict.ok())
-}
-
-pub(crate) async fn store_grant(
-    view: &mut EtcdView<'_>,
-    grant: &Grant,
-) -> Result<StoredGrant, ReconcileError> {
-    Ok(view
-        .state
-        .store_grant(view.apis, &view.desired.etcd, grant)
-        .await?)
 }
 
 /// Renews or releases the controller's grant at the end of a reconcile. The status write stores the result.

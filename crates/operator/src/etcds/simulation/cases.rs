@@ -2,6 +2,7 @@
 
 mod arbitration;
 mod bootstrap;
+mod evictions;
 mod fence;
 mod gardener;
 mod images;

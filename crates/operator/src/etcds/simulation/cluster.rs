@@ -1,6 +1,7 @@
 //! Simulates Kubernetes and etcd: pod creation, member startup, leader election, the cluster version and snapshots.
 
 mod attempts;
+mod drain;
 mod kubelet;
 mod registry;
 pub(super) mod relay;
@@ -99,6 +100,7 @@ pub(super) struct FakeCluster {
     pub(super) now: Timestamp,
     rng: SmallRng,
     pub(super) node: Node,
+    pub(super) drain: drain::Drain,
     pub(super) registry: Registry,
     /// `None` if every pod gets a node at once.
     scheduler: Option<scheduler::Scheduler>,
@@ -165,6 +167,7 @@ impl FakeCluster {
             now,
             rng: SmallRng::seed_from_u64(seed),
             node: Node::Well,
+            drain: drain::Drain::default(),
             registry: Registry::default(),
             scheduler: None,
             db_size: 1,
@@ -350,13 +353,19 @@ impl FakeCluster {
         let pods = self.server.all("pods").filter_map(|(_, it)| leaves(it));
         let reading = self.reading.iter().map(|it| it.0);
         let tasks = self.attempts.iter().map(|it| it.due);
-        let all = members.chain(pods).chain(reading).chain(tasks);
+        let evictions = self.drain.granted.iter().map(|(_, at)| *at);
+        let all = members
+            .chain(pods)
+            .chain(reading)
+            .chain(tasks)
+            .chain(evictions);
         all.filter(|it| *it > self.now).min()
     }
 
     /// Processes all scheduled events up to `now`.
     pub(super) fn advance(&mut self, now: Timestamp) {
         self.now = now;
+        self.delete_evicted_pods();
         self.pods_leave();
         let sets: Vec<_> = self
             .server
@@ -906,7 +915,11 @@ impl Members {
             member.up = Timestamp::MAX;
         }
         cluster.advance(now);
-        if cluster.leader(&etcd).is_none() {
+        let remaining = cluster.listed(&etcd);
+        let staying = remaining
+            .iter()
+            .filter(|pod| cluster.up(pod) && !cluster.drain.is_evicting(pod));
+        if cluster.leader(&etcd).is_none() || staying.count() <= remaining.len() / 2 {
             cluster.breaks(format!("{etcd} has no quorum without {pod}"));
         }
     }

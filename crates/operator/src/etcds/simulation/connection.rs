@@ -141,6 +141,7 @@ impl ApiConnection {
             }
             let mut cluster = self.cluster.lock().unwrap();
             cluster.server.admit(&request)?;
+            cluster.maybe_evict(is_write);
             if is_write {
                 let Request {
                     method, kind, name, ..

@@ -31,9 +31,9 @@ impl Node {
 }
 
 impl FakeCluster {
-    /// Returns whether the member will keep running. A patched pod may be stopped at any time.
+    /// Returns whether the member will keep running. A patched or evicted pod may be stopped at any time.
     pub(super) fn stays_up(&self, pod: &str) -> bool {
-        self.up(pod) && self.members[pod].restarts_at.is_none()
+        self.up(pod) && self.members[pod].restarts_at.is_none() && !self.drain.is_evicting(pod)
     }
 
     pub(super) fn config(&self, etcd: &str) -> String {
