@@ -69,6 +69,8 @@ pub const WEBHOOK_CERTIFICATE: &str = "druid.gardener.cloud/webhook-certificate"
 
 /// Annotation of the `PodDisruptionBudget`: why the budget currently requires all pods.
 pub const EVICTIONS_BLOCKED_BY: &str = "druid.gardener.cloud/evictions-blocked-by";
+/// Annotation of the StatefulSet: the etcd version that the operator has selected for its pod template.
+pub const ETCD_VERSION: &str = "druid.gardener.cloud/etcd-version";
 /// Annotation of the pod template: the digest of the `ConfigMap`, so that a configuration change updates the pods.
 pub const CONFIG_CHECKSUM: &str = "checksum/etcd-configmap";
 /// Annotation of a pod: the configuration that kubelet should mount, and the time of the request.

@@ -7,6 +7,7 @@ use thiserror::Error;
 use super::pinned_images::{PinnedImages, only};
 use super::releases::{Releases, template_image};
 use super::revisions::RevisionHistory;
+use super::selected_version::selected_version;
 use crate::render::Images;
 
 /// All sources of etcd images for one Etcd.
@@ -86,6 +87,19 @@ impl<'a> Catalog<'a> {
                 return agreed;
             }
         }
+
+        selected_version(set).or_else(|| self.inferred_version(set, revisions, latest))
+    }
+
+    /// Infers the version of a template that etcd-druid or an earlier druid has written. `latest` is the latest version
+    /// that a member reports.
+    fn inferred_version(
+        self,
+        set: &StatefulSet,
+        revisions: &RevisionHistory,
+        latest: Option<Version>,
+    ) -> Option<Version> {
+        let image = template_image(set, "etcd")?;
         let revision = set
             .status
             .as_ref()

@@ -2,7 +2,7 @@
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
-use druid_operator_core::etcds::NoImage;
+use druid_operator_core::etcds::{NoImage, store_selected_version};
 use druid_operator_core::render::{self, Objects, RenderInputs};
 use druid_upgrade::etcd::version::Version;
 
@@ -24,6 +24,9 @@ pub(crate) fn render_inputs<'a>(view: &'a EtcdView<'_>, version: Version) -> Ren
 pub(crate) fn rendered(view: &EtcdView<'_>, version: Version) -> Result<Objects, NoImage> {
     let spec = view.spec().with_etcd_image(view.catalog().image(version)?);
     let mut objects = render::objects(&spec, &render_inputs(view, version));
+    if let Ok(set) = &mut objects.stateful_set {
+        store_selected_version(set, version);
+    }
     if view.role().is_shared() {
         objects.detach();
     }

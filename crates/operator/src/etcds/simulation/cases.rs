@@ -6,6 +6,7 @@ mod evictions;
 mod fence;
 mod gardener;
 mod images;
+mod other_tools;
 mod pruning;
 mod recreated;
 mod relay;

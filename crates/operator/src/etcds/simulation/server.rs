@@ -30,6 +30,8 @@ pub(super) struct Server {
     pub(super) conflicting: Vec<(http::Method, &'static str)>,
     /// The tolerations that a mutating webhook sets whenever a StatefulSet is applied.
     pub(super) webhook_tolerations: Option<Value>,
+    /// Whether a mutating webhook appends a digest to the images of StatefulSets.
+    pub(super) appends_digests: bool,
 }
 
 #[derive(Debug)]
@@ -223,6 +225,13 @@ impl Server {
         if let ("statefulsets", Some(tolerations)) = (key.0.as_str(), &self.webhook_tolerations) {
             object["spec"]["template"]["spec"]["tolerations"] = tolerations.clone();
         }
+        if key.0 == "statefulsets" && self.appends_digests {
+            let containers = &mut object["spec"]["template"]["spec"]["containers"];
+            for container in containers.as_array_mut().unwrap() {
+                let name = without_digest(container["image"].as_str().unwrap());
+                container["image"] = json!(format!("{name}@sha256:00"));
+            }
+        }
     }
 
     /// Deletes an object. Pods and objects with finalizers are removed later.
@@ -331,6 +340,10 @@ impl Server {
             self.drifted.extend(etcd.map(str::to_owned));
         }
     }
+}
+
+pub(super) fn without_digest(image: &str) -> &str {
+    image.split_once('@').map_or(image, |(name, _)| name)
 }
 
 fn prune(etcd: &mut Value) {

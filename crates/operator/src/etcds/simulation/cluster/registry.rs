@@ -10,6 +10,7 @@ use druid_upgrade::etcd::version::Version;
 use serde_json::{Value, json};
 
 use super::FakeCluster;
+use crate::etcds::simulation::server::without_digest;
 
 /// The registry, and admission on the way to it.
 #[derive(Debug, Default)]
@@ -78,7 +79,7 @@ pub(super) fn version(image: &Value) -> Version {
     static NEXT_IMAGE: OnceLock<String> = OnceLock::new();
     let next =
         NEXT_IMAGE.get_or_init(|| ImageVector::default().images(Release::Next).unwrap().etcd);
-    let image = image.as_str().unwrap_or_default();
+    let image = without_digest(image.as_str().unwrap_or_default());
     let words = image.rsplit(['/', ':', '-', 'v']);
     let mut versions = words.filter_map(|it| it.parse::<Version>().ok());
     let tagged = versions.find(|it| it.minor.major == 3);
