@@ -38,6 +38,7 @@ mod target;
 mod template_hash;
 mod upgrade_slots;
 pub mod volume_check;
+mod voters;
 
 pub use super::images::{BASE, NEXT};
 pub use super::pods::{has_address, ready};
@@ -69,3 +70,4 @@ pub use snapshot::{
 };
 pub use template_hash::{pod_spec_hash, template_hash};
 pub use upgrade_slots::{UpgradeProgress, UpgradeSlots, is_progressing};
+pub use voters::{MemberEvidence, protect_voters};

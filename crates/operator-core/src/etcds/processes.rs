@@ -10,7 +10,7 @@ use k8s_openapi::api::core::v1::{ContainerState, ContainerStatus, Pod, PodSpec};
 use super::in_place::{Patched, statuses};
 
 /// The name of the etcd container.
-const ETCD: &str = "etcd";
+pub(super) const ETCD: &str = "etcd";
 
 /// The reasons for a waiting container that do not resolve by themselves.
 const FATAL_REASONS: [&str; 6] = [

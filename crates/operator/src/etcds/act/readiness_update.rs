@@ -3,7 +3,8 @@
 
 use druid_common::clock::now;
 use druid_operator_core::etcds::{
-    MemberObjects, ReadinessStep, ReadinessUpdate, process, readiness_step,
+    MemberEvidence, MemberObjects, ReadinessStep, ReadinessUpdate, process, protect_voters,
+    readiness_step,
 };
 use kube::ResourceExt as _;
 
@@ -27,17 +28,26 @@ pub(crate) async fn update_on_readiness(
     }
     let leases = view.leases().await?;
     let (spec, objects) = (&view.desired.spec, &view.observed.objects);
-    let members = (0..spec.replicas).map(|ordinal| {
-        let (name, pod) = (spec.member(ordinal), objects.pods.get(&spec.pod(ordinal)));
+    let evidence = (0..spec.replicas).map(|ordinal| {
+        let pod = view.pod(ordinal);
         let created_from = pod.map_or_else(
             || view.template.clone(),
             |it| objects.revision_template(it, &view.revisions, &view.template, None),
         );
+        MemberEvidence {
+            pod,
+            process: process(pod, created_from, view.context.limits.exits),
+            response: None,
+        }
+    });
+    let processes = protect_voters(&evidence.collect::<Vec<_>>());
+    let members = (0..spec.replicas).zip(processes).map(|(ordinal, process)| {
+        let name = spec.member(ordinal);
         MemberObjects {
             lease: leases.iter().find(|it| it.name_any() == name),
             name,
-            pod,
-            process: process(pod, created_from, view.context.limits.exits),
+            pod: view.pod(ordinal),
+            process,
         }
     });
     let members: Vec<_> = members.collect();

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 
 use druid_api::names;
 use druid_etcd::observe::Survey;
-use druid_operator_core::etcds::{self, RevisionHistory, manually_changed_template, process};
+use druid_operator_core::etcds::{
+    self, MemberEvidence, RevisionHistory, manually_changed_template, process, protect_voters,
+};
 use druid_operator_core::render::{Spec, check_ownership};
 use druid_operator_core::tls::peer_stage::PeerStage;
 use druid_sidecar_core::lease::Membership;
@@ -151,14 +153,21 @@ impl ClusterObjects {
         let all = (0..spec.replicas).map(|ordinal| {
             let name = MemberName(spec.member(ordinal));
             let pod = self.pods.get(&spec.pod(ordinal));
-            let reported = etcd.members.get(&name).and_then(Answer::status);
-            let reported = reported.map(|it| it.version);
+            let response = etcd.members.get(&name).and_then(Answer::status);
+            let reported = response.map(|it| it.version);
             let member_template =
                 pod.map(|it| self.effective_template(it, revisions, template, reported));
             let member_template = member_template.unwrap_or_else(|| template.clone());
-            (name, process(pod, member_template, max_exits))
+            MemberEvidence {
+                pod,
+                process: process(pod, member_template, max_exits),
+                response,
+            }
         });
-        all.collect()
+
+        let processes = protect_voters(&all.collect::<Vec<_>>());
+        let names = (0..spec.replicas).map(|ordinal| MemberName(spec.member(ordinal)));
+        names.zip(processes).collect()
     }
 
     /// Queries the members. A member whose pod receives no traffic counts as not ready, whatever it reports.

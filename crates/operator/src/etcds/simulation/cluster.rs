@@ -60,6 +60,8 @@ pub(super) struct Member {
     quota: Option<u64>,
     /// Why its containers do not run.
     failure: Option<&'static str>,
+    /// Whether admission has injected a container that crash-loops.
+    has_crashing_agent: bool,
 }
 
 impl Member {
@@ -76,20 +78,29 @@ impl Member {
         } else {
             json!({ "waiting": { "reason": "ContainerCreating" } })
         };
-        let ready = if up { "True" } else { "False" };
+        let ready = if up && !self.has_crashing_agent {
+            "True"
+        } else {
+            "False"
+        };
         let container = |name| {
             json!({
                 "name": name, "image": "i", "imageID": "", "ready": up, "state": state,
                 "restartCount": self.restarts + crashes, "containerID": self.restarts.to_string(),
             })
         };
+        let mut containers = vec![container("etcd"), container("backup-restore")];
+        if self.has_crashing_agent {
+            let state = json!({ "waiting": { "reason": "CrashLoopBackOff" } });
+            containers.push(json!({ "name": "agent", "restartCount": 2, "state": state }));
+        }
         let ip = begun.then(|| format!("10.0.{}.{}", self.number / 250 % 250, self.number % 250));
         json!({
             "podIP": ip,
             "conditions": [
                 { "type": "Ready", "status": ready }, { "type": "ContainersReady", "status": ready },
             ],
-            "containerStatuses": [container("etcd"), container("backup-restore")],
+            "containerStatuses": containers,
         })
     }
 }
@@ -232,6 +243,13 @@ impl FakeCluster {
     pub(super) fn crash_loop(&mut self, pod: &str) {
         let member = self.members.get_mut(pod).unwrap();
         (member.failure, member.shown) = (Some("CrashLoopBackOff"), None);
+    }
+
+    /// Makes an injected container crash beside a healthy etcd, until the pod is replaced.
+    pub(super) fn crash_agent(&mut self, pod: &str) {
+        let member = self.members.get_mut(pod).unwrap();
+        member.has_crashing_agent = true;
+        member.shown = None;
     }
 
     /// Checks that a restart is safe. Called before the operator deletes a pod or patches its images.
@@ -530,6 +548,7 @@ impl FakeCluster {
                 config: self.config(etcd),
                 quota: self.quota(etcd),
                 failure: self.registry.waiting_reason(&image),
+                has_crashing_agent: false,
             },
         );
         if self.is_marked_as_leaving(pod) {

@@ -3,7 +3,7 @@
 use druid_operator_core::etcds::{BASE, NEXT};
 
 use super::case;
-use crate::etcds::simulation::Action;
+use crate::etcds::simulation::{Action, seconds};
 
 #[test]
 fn an_upgrade_and_a_rollback_finish_although_admission_appends_digests() {
@@ -17,4 +17,39 @@ fn an_upgrade_and_a_rollback_finish_although_admission_appends_digests() {
             assert_eq!(it.operation("a")["state"], "Succeeded");
         }
     });
+}
+
+#[test]
+fn a_voter_with_a_crashing_agent_is_not_restarted_while_another_member_is_down() {
+    for is_network_blocked in [false, true] {
+        case(true, async |it| {
+            it.cluster().sidecars.network_blocked = is_network_blocked;
+            it.cluster().crash_agent("a-0");
+            it.cluster().fail("a-1", it.now + seconds(15));
+            let (_, pods) = it.members("a");
+
+            it.perform(Action::Edit(0));
+            it.wait(14).await;
+            assert_eq!(it.members("a").1, pods);
+
+            it.wait(40).await;
+            assert_eq!(it.open(), None);
+        });
+    }
+}
+
+#[test]
+fn a_spec_change_repairs_crashing_agents_in_all_pods_one_at_a_time() {
+    for is_network_blocked in [false, true] {
+        case(true, async |it| {
+            it.cluster().sidecars.network_blocked = is_network_blocked;
+            for pod in ["a-0", "a-1", "a-2"] {
+                it.cluster().crash_agent(pod);
+            }
+
+            it.perform(Action::Edit(0));
+            it.wait(40).await;
+            assert_eq!(it.open(), None);
+        });
+    }
 }
