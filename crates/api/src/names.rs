@@ -73,6 +73,8 @@ pub const EVICTIONS_BLOCKED_BY: &str = "druid.gardener.cloud/evictions-blocked-b
 pub const ETCD_VERSION: &str = "druid.gardener.cloud/etcd-version";
 /// Annotation of the pod template: the digest of the `ConfigMap`, so that a configuration change updates the pods.
 pub const CONFIG_CHECKSUM: &str = "checksum/etcd-configmap";
+/// Annotation of the pod template, set by `kubectl rollout restart` and by Argo CD's restart action.
+pub const RESTARTED_AT: &str = "kubectl.kubernetes.io/restartedAt";
 /// Annotation of a pod: the configuration that kubelet should mount, and the time of the request.
 pub const CONFIG_REFRESH: &str = "druid.gardener.cloud/config-refresh";
 /// Annotation of a pod: its state when its images were last patched.

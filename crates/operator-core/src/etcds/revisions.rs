@@ -6,10 +6,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use druid_api::{EtcdSpec, RevisionRecord};
+use druid_api::{EtcdSpec, RevisionRecord, annotation, names};
 pub use druid_upgrade::etcd::member_template::MemberTemplate;
 use druid_upgrade::etcd::member_template::TemplateHash;
 use druid_upgrade::etcd::version::{Version, requires_downgrade_job};
+use k8s_openapi::api::core::v1::{Pod, PodTemplateSpec};
 
 use super::template_hash;
 
@@ -93,10 +94,33 @@ impl RevisionHistory {
         pod_specs: &BTreeMap<String, String>,
         of_pods: impl Iterator<Item = &'a str>,
     ) -> bool {
-        of_pods.filter(|it| *it != newest).any(|revision| {
-            self.0.get(revision) == self.0.get(newest)
-                && pod_specs.get(revision) != pod_specs.get(newest)
-        })
+        of_pods
+            .filter(|revision| self.is_older_equivalent(revision, newest))
+            .any(|revision| pod_specs.get(revision) != pod_specs.get(newest))
+    }
+
+    /// Returns whether a pod counts as updated although it predates a `kubectl rollout restart`. `template` belongs to
+    /// the `newest` revision.
+    pub fn hides_restart_request(
+        &self,
+        newest: &str,
+        template: &PodTemplateSpec,
+        pod: &Pod,
+    ) -> bool {
+        let metadata = template.metadata.as_ref();
+        let requested = metadata.and_then(|metadata| annotation(metadata, names::RESTARTED_AT));
+        if requested.is_none() || requested == annotation(&pod.metadata, names::RESTARTED_AT) {
+            return false;
+        }
+
+        let labels = pod.metadata.labels.as_ref();
+        let revision = labels.and_then(|labels| labels.get(names::REVISION));
+        revision.is_some_and(|revision| self.is_older_equivalent(revision, newest))
+    }
+
+    /// Returns whether the pods of an older revision need no update.
+    fn is_older_equivalent(&self, revision: &str, newest: &str) -> bool {
+        revision != newest && self.0.get(revision) == self.0.get(newest)
     }
 
     /// Returns the version to use when the StatefulSet is gone. Of two versions it returns the earlier: the upgrade

@@ -329,18 +329,23 @@ async fn adopt(view: &mut EtcdView<'_>, progress: &Progress) -> Result<(), Recon
     write_status(view, progress).await
 }
 
-/// On a requested reconcile, changes the template if a pod lacks images or placement that the StatefulSet has.
-/// Without a request those changes restart no member.
+/// Starts a rolling update after `kubectl rollout restart`, and on a requested reconcile if a pod lacks images or
+/// placement that the StatefulSet has. Without a request, a change of the StatefulSet restarts no member.
 fn restart_outdated_pods(view: &mut EtcdView<'_>) -> Result<(), ReconcileError> {
-    let objects = &view.observed.objects;
-    let Some(newest) = objects.update_revision() else {
+    let newest = view.observed.objects.update_revision();
+    let Some((newest, template)) = newest.zip(view.pod_template()) else {
         return Ok(());
     };
+
     let pod_specs = &view.state.current.pod_specs;
-    let of_pods = objects.pods.values().filter_map(revision);
-    if is_reconcile_requested(&view.desired.etcd)
-        && view.revisions.hides_changes(newest, pod_specs, of_pods)
-    {
+    let of_pods = view.observed.objects.pods.values().filter_map(revision);
+    let has_approved_changes = is_reconcile_requested(&view.desired.etcd)
+        && view.revisions.hides_changes(newest, pod_specs, of_pods);
+    let is_restart_requested = view
+        .pods()
+        .any(|pod| view.revisions.hides_restart_request(newest, template, pod));
+
+    if has_approved_changes || is_restart_requested {
         view.template.template = view.revisions.restart_hash(&view.template_spec())?;
         view.note_revision();
     }

@@ -1,6 +1,8 @@
 //! Other tools in the Kubernetes cluster change the Etcd's objects.
 
+use druid_api::names::RESTARTED_AT;
 use druid_operator_core::etcds::{BASE, NEXT};
+use serde_json::json;
 
 use super::case;
 use crate::etcds::simulation::{Action, seconds};
@@ -52,4 +54,26 @@ fn a_spec_change_repairs_crashing_agents_in_all_pods_one_at_a_time() {
             assert_eq!(it.open(), None);
         });
     }
+}
+
+#[test]
+fn each_rollout_restart_restarts_every_member_once() {
+    case(false, async |it| {
+        for request in 1..=2 {
+            it.cluster()
+                .server
+                .edit("statefulsets", "a", it.now, |set| {
+                    set["spec"]["template"]["metadata"]["annotations"][RESTARTED_AT] =
+                        json!(it.now.to_string());
+                });
+            it.wait(30).await;
+
+            let writes = it.operator.connection.writes();
+            let deletions = writes
+                .iter()
+                .filter(|write| write.starts_with("DELETE pods/"));
+            assert_eq!(deletions.count(), 3 * request);
+            assert_eq!(it.open(), None);
+        }
+    });
 }
