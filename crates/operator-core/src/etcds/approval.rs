@@ -53,6 +53,8 @@ pub struct TargetInputs<'a> {
     pub approval: Approval,
     /// The target of the previous reconcile.
     pub last_approved: Option<Version>,
+    /// The version that the members ran under etcd-druid.
+    pub taken_over: Option<Version>,
     /// The version in the pod template, if it is known.
     pub template: Option<Version>,
     /// The last attempt.
@@ -73,6 +75,17 @@ pub struct VersionTarget {
 impl TargetInputs<'_> {
     fn unfinished(&self) -> Option<&Record> {
         self.record.filter(|it| it.phase != Phase::Done)
+    }
+
+    /// etcd-druid can ship a later patch than the image vector has. A gate or a minor version requests no particular
+    /// patch, so a cluster that was taken over does not fall back to the `offered` one.
+    fn without_patch_downgrade(&self, offered: Version) -> Version {
+        match self.taken_over {
+            Some(version) if self.current() == Some(version) && version.minor == offered.minor => {
+                version.max(offered)
+            }
+            Some(_) | None => offered,
+        }
     }
 
     /// Returns the version to keep if none is requested. A paused upgrade has the old version in its template, but
@@ -96,9 +109,12 @@ impl Catalog<'_> {
             None => self.requested(inputs, inputs.minor, inputs.gates),
         };
         let explicit = requested.clone().unwrap_or_default();
-        let configured = explicit
+        let mut configured = explicit
             .or(current.map(|it| self.closest(it).unwrap_or(it)))
             .unwrap_or(self.releases.base.0);
+        if self.custom.is_none() {
+            configured = inputs.without_patch_downgrade(configured);
+        }
         let needs_approval = self.custom.is_none() && inputs.approval != Approval::Granted;
         let approved = match current.filter(|_| needs_approval) {
             None => configured,
@@ -208,6 +224,26 @@ mod tests {
                 ..TargetInputs::default()
             };
             assert_eq!(approved(gate, inputs), expected, "{gate:?} {inputs:?}");
+        }
+    }
+
+    #[test]
+    fn a_takeover_lowers_no_patch_version() {
+        let earlier = Version::new(3, 5, 26);
+        let later = Version::new(3, 5, 34);
+        for (gate, running, expected) in [
+            (Some(true), later, later),
+            (None, later, later),
+            (Some(false), later, BASE),
+            (Some(true), earlier, NEXT),
+        ] {
+            let inputs = TargetInputs {
+                approval: Approval::Granted,
+                template: Some(running),
+                taken_over: Some(running),
+                ..TargetInputs::default()
+            };
+            assert_eq!(approved(gate, inputs), expected, "{gate:?} {running}");
         }
     }
 

@@ -67,6 +67,8 @@ pub struct State {
     pub is_local_store_reported: bool,
     /// The etcd version that was the target when a version was last approved.
     pub approved_version: Option<Version>,
+    /// The etcd version that the members ran when the Etcd was last taken over from etcd-druid.
+    pub taken_over_version: Option<Version>,
     /// A fingerprint of the pod spec, by StatefulSet revision.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub pod_specs: BTreeMap<String, String>,
@@ -244,6 +246,7 @@ impl State {
             is_detached: Role::recorded(status).is_shared(),
             is_local_store_reported: self.is_local_store_reported,
             approved_version: self.approved_version,
+            taken_over_version: self.taken_over_version,
             pod_specs: self.pod_specs.clone(),
             pinned_images: self.pinned_images.clone(),
             tls: self.tls.clone(),

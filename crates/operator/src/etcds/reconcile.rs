@@ -177,7 +177,8 @@ async fn observe_and_plan<'a>(
     release_ended_task(apis, key, &mut state.current.grants).await?;
     let mut revisions = cache.revisions(&desired.etcd);
     let set = objects.set.as_ref();
-    if has_approval_expired(set, objects.update_revision(), &revisions) {
+    let is_takeover = has_approval_expired(set, objects.update_revision(), &revisions);
+    if is_takeover {
         state.current.approved_version = None;
     }
     let of_pods = objects.pods.values().filter_map(revision);
@@ -216,6 +217,9 @@ async fn observe_and_plan<'a>(
     view.inherited_version = read_inherited_version(&view).await?;
     view.is_bootstrapping_again = has_bootstrap_failed(&view).await?;
     view.template = current_template(&view)?;
+    if is_takeover {
+        view.state.current.taken_over_version = Some(view.template.version);
+    }
     // The target stays approved after the reconcile annotation is removed.
     view.state.current.approved_version = Some(target_version(&view));
     Ok((view, progress))

@@ -42,6 +42,7 @@ fn target_from(view: &EtcdView<'_>, template: Option<Version>) -> VersionTarget 
         gates: view.context.gates,
         approval: approval(view),
         last_approved: view.state.current.approved_version,
+        taken_over: view.state.current.taken_over_version,
         template,
         record: record.as_ref(),
     })

@@ -2,6 +2,7 @@
 
 use druid_api::names::RESTARTED_AT;
 use druid_operator_core::etcds::{BASE, NEXT};
+use druid_upgrade::etcd::version::Version;
 use serde_json::json;
 
 use super::case;
@@ -75,5 +76,31 @@ fn each_rollout_restart_restarts_every_member_once() {
             assert_eq!(deletions.count(), 3 * request);
             assert_eq!(it.open(), None);
         }
+    });
+}
+
+#[test]
+fn members_keep_a_later_patch_version_of_etcd_druid() {
+    case(true, async |it| {
+        let later = Version::new(3, 4, 40);
+        for pod in ["a-0", "a-1", "a-2"] {
+            let mut cluster = it.cluster();
+            cluster.members.get_mut(pod).unwrap().version = later;
+            cluster.data.insert(pod.to_owned(), later);
+            cluster.server.edit("pods", pod, it.now, |pod| {
+                pod["spec"]["containers"][0]["image"] =
+                    json!("registry.example/etcd-wrapper:v3.4.40");
+            });
+        }
+        it.deployment.gate = Some(false);
+        it.delete("configmaps", "a-druid-state".to_owned());
+        it.left_by_etcd_druid("a", "v3.4.40");
+
+        it.wait(20).await;
+        it.restart();
+        it.wait(20).await;
+
+        assert_eq!(it.versions("a"), [later; 3]);
+        assert_eq!(it.operation("a")["state"], "Succeeded");
     });
 }
