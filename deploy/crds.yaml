@@ -2808,6 +2808,14 @@ spec:
             - message: all backup.volumeMounts must reference a volume declared in spec.volumes
               rule: "!has(self.backup.volumeMounts) || has(self.volumes) && self.backup.volumeMounts.all(m, self.volumes.exists(v, v.name == m.name))"
           status:
+            default:
+              conditions:
+              - lastTransitionTime: "1970-01-01T00:00:00Z"
+                lastUpdateTime: "1970-01-01T00:00:00Z"
+                message: No operator has processed the object yet
+                reason: AwaitingOperator
+                status: Unknown
+                type: Ready
             description: Observed state of the etcd cluster.
             properties:
               bootstrap:
@@ -4041,8 +4049,50 @@ spec:
             - config
             type: object
           status:
+            default:
+              conditions:
+              - lastTransitionTime: "1970-01-01T00:00:00Z"
+                lastUpdateTime: "1970-01-01T00:00:00Z"
+                message: No operator has processed the object yet
+                reason: AwaitingOperator
+                status: Unknown
+                type: Ready
             description: Progress and result of the task.
             properties:
+              conditions:
+                description: "The state for Helm and Flux: `Reconciling` until the task ends, and `Stalled` if it has failed or was rejected."
+                items:
+                  description: One aspect of the current state of a resource.
+                  properties:
+                    lastTransitionTime:
+                      description: Last time the status of the condition changed.
+                      format: date-time
+                      type: string
+                    lastUpdateTime:
+                      description: Last time the condition was updated.
+                      format: date-time
+                      type: string
+                    message:
+                      description: Human-readable details about the status.
+                      type: string
+                    reason:
+                      description: Machine-readable reason for the status.
+                      type: string
+                    status:
+                      description: "Status of the condition: `True`, `False` or `Unknown`."
+                      type: string
+                    type:
+                      description: Type of the condition.
+                      type: string
+                  required:
+                  - lastTransitionTime
+                  - lastUpdateTime
+                  - message
+                  - reason
+                  - status
+                  - type
+                  type: object
+                type: array
               failedAttempts:
                 description: Number of failed attempts.
                 format: int64

@@ -629,12 +629,13 @@ fn with_the_roles_of_the_chart_it_works_in_their_namespaces_and_leaves_others_al
                 .find(|it| it["reconcile"] == span)
         });
     }
-    let path = "jsonpath={.metadata.finalizers}{.status}";
     let outside = get(
         "roles-c",
-        &["etcds.druid.gardener.cloud", "main", "-o", path],
+        &["etcds.druid.gardener.cloud", "main", "-o", "json"],
     );
-    assert_eq!(String::from_utf8_lossy(&outside.stdout), "");
+    let outside: druid_api::Etcd = serde_json::from_slice(&outside.stdout).unwrap();
+    assert_eq!(outside.metadata.finalizers, None);
+    assert!(!outside.has_written_status(), "{:?}", outside.status);
     let refused = |it: &Value| it.to_string().contains("forbidden");
     assert!(!operator.log().iter().any(refused), "{:#?}", operator.log());
 }

@@ -25,10 +25,12 @@ pub enum Kind {
     LastSnapshotCompactionSucceeded,
     MemberDataConsistent,
     Ready,
+    Reconciling,
     RestoreSpaceAvailable,
     Restored,
     ScaleOperationComplete,
     SecondaryBackupReady,
+    Stalled,
     TlsHandshakeSucceeded,
     UpgradeComplete,
 }
@@ -44,7 +46,7 @@ pub const BY_STATUS: [Kind; 6] = [
 ];
 
 impl Kind {
-    pub const ALL: [Self; 22] = [
+    pub const ALL: [Self; 24] = [
         Self::AllFieldsStored,
         Self::AllMembersReady,
         Self::AllMembersUpdated,
@@ -61,10 +63,12 @@ impl Kind {
         Self::LastSnapshotCompactionSucceeded,
         Self::MemberDataConsistent,
         Self::Ready,
+        Self::Reconciling,
         Self::RestoreSpaceAvailable,
         Self::Restored,
         Self::ScaleOperationComplete,
         Self::SecondaryBackupReady,
+        Self::Stalled,
         Self::TlsHandshakeSucceeded,
         Self::UpgradeComplete,
     ];
@@ -88,10 +92,12 @@ impl Kind {
             Self::LastSnapshotCompactionSucceeded => "LastSnapshotCompactionSucceeded",
             Self::MemberDataConsistent => "MemberDataConsistent",
             Self::Ready => "Ready",
+            Self::Reconciling => "Reconciling",
             Self::RestoreSpaceAvailable => "RestoreSpaceAvailable",
             Self::Restored => "Restored",
             Self::ScaleOperationComplete => "ScaleOperationComplete",
             Self::SecondaryBackupReady => "SecondaryBackupReady",
+            Self::Stalled => "Stalled",
             Self::TlsHandshakeSucceeded => "TLSHandshakeSucceeded",
             Self::UpgradeComplete => "UpgradeComplete",
         }
@@ -136,12 +142,16 @@ impl Kind {
                 "the last hash comparison found no difference between members; absent until the first mismatch"
             }
             Self::Ready => "a majority of the members is ready, so the cluster has quorum",
+            Self::Reconciling => "the members do not match the spec yet; absent instead of false",
             Self::RestoreSpaceAvailable => {
                 "the volumes are large enough for a restore, a recovery and a restore test; absent until it is first false"
             }
             Self::Restored => "the cluster was restored; the message describes the last restore",
             Self::ScaleOperationComplete => "the cluster has the desired number of members",
             Self::SecondaryBackupReady => "the last copy to the secondary store succeeded",
+            Self::Stalled => {
+                "the reconciliation has halted or makes no progress; absent instead of false"
+            }
             Self::TlsHandshakeSucceeded => {
                 "the operator can connect to a member; absent until a certificate is first rejected"
             }
@@ -191,7 +201,7 @@ impl Finding {
     }
 
     /// Adds the timestamps. An unchanged condition keeps both, so it causes no status write.
-    fn into_condition(self, before: Option<&Condition>, now: Timestamp) -> Condition {
+    pub fn into_condition(self, before: Option<&Condition>, now: Timestamp) -> Condition {
         let now = Time::seconds(now);
         let same_status = before.filter(|before| before.status == self.status);
         let same = same_status
@@ -205,6 +215,26 @@ impl Finding {
             reason: self.reason,
             message: self.message,
         }
+    }
+}
+
+/// Returns the only condition of an Etcd or a task whose status no operator has written. It is the default in the CRD,
+/// because Helm and Flux take an object without a status for ready.
+///
+/// The CRD must also work with etcd-druid and earlier versions of druid. They overwrite `Ready`, but would keep
+/// `Reconciling` forever. With the usual default, `observedGeneration: -1`, they would not create a new Etcd without the
+/// reconcile annotation.
+pub fn awaiting_operator() -> Condition {
+    let message = "No operator has processed the object yet";
+    Finding::new(Kind::Ready, Truth::Unknown, "AwaitingOperator", message)
+        .into_condition(None, Timestamp::UNIX_EPOCH)
+}
+
+/// Removes [`awaiting_operator`], whose transition time would make a new cluster look overdue.
+pub fn remove_default(status: &mut EtcdStatus) {
+    if let Some(conditions) = &mut status.conditions {
+        let default = awaiting_operator();
+        conditions.retain(|condition| *condition != default);
     }
 }
 

@@ -4,9 +4,12 @@ use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomRe
 use kube_core::CustomResourceExt as _;
 use serde_json::{Map, Value, json};
 
+use super::conditions::awaiting_operator;
 use super::etcd::ROOT_RULES;
 use super::schema::{QUANTITY, Rule};
 use super::{Etcd, EtcdCopyBackupsTask, EtcdOpsTask};
+
+const ROOT_SCHEMA: &str = "/spec/versions/0/schema/openAPIV3Schema";
 
 /// A kind of custom resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -25,9 +28,9 @@ impl Kind {
     /// Fails if the derived CRD cannot be serialized.
     pub fn definition(self) -> Result<Value, serde_json::Error> {
         match self {
-            Self::Etcd => finalize(&Etcd::crd(), &ROOT_RULES),
+            Self::Etcd => finalize(&Etcd::crd(), &ROOT_RULES).map(with_default_status),
             Self::EtcdCopyBackupsTask => finalize(&EtcdCopyBackupsTask::crd(), &[]),
-            Self::EtcdOpsTask => finalize(&EtcdOpsTask::crd(), &[]),
+            Self::EtcdOpsTask => finalize(&EtcdOpsTask::crd(), &[]).map(with_default_status),
         }
     }
 }
@@ -38,7 +41,7 @@ fn finalize(
     rules: &[Rule],
 ) -> Result<Value, serde_json::Error> {
     let mut definition = serde_json::to_value(definition)?;
-    if let Some(root) = definition.pointer_mut("/spec/versions/0/schema/openAPIV3Schema") {
+    if let Some(root) = definition.pointer_mut(ROOT_SCHEMA) {
         normalize_schema(root);
         if !rules.is_empty() {
             root["x-kubernetes-validations"] = json!(rules);
@@ -48,6 +51,13 @@ fn finalize(
         root["properties"]["metadata"] = json!({ "type": "object" });
     }
     Ok(definition)
+}
+
+fn with_default_status(mut definition: Value) -> Value {
+    if let Some(root) = definition.pointer_mut(ROOT_SCHEMA) {
+        root["properties"]["status"]["default"] = json!({ "conditions": [awaiting_operator()] });
+    }
+    definition
 }
 
 /// Fields of Kubernetes types. Their nested descriptions are omitted, because Kubernetes documents them.

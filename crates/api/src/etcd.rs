@@ -231,6 +231,17 @@ pub struct EtcdSpec {
 }
 
 impl Etcd {
+    /// Returns whether an operator has written the status, which is otherwise absent or the CRD's default.
+    pub fn has_written_status(&self) -> bool {
+        let default = EtcdStatus {
+            conditions: Some(vec![crate::conditions::awaiting_operator()]),
+            ..EtcdStatus::default()
+        };
+        self.status
+            .as_ref()
+            .is_some_and(|status| *status != default)
+    }
+
     pub fn bootstrap_phase(&self) -> Option<BootstrapPhase> {
         Some(self.status.as_ref()?.bootstrap.as_ref()?.phase())
     }

@@ -273,6 +273,8 @@ pub struct EtcdOpsTaskStatus {
     /// State of the task. `Succeeded`, `Failed` and `Rejected` are final.
     #[schemars(extend("enum" = ["Pending", "InProgress", "Succeeded", "Failed", "Rejected"]))]
     pub state: Option<String>,
+    /// The state for Helm and Flux: `Reconciling` until the task ends, and `Stalled` if it has failed or was rejected.
+    pub conditions: Option<Vec<crate::Condition>>,
     /// Last time the state changed.
     pub last_transition_time: Option<Time>,
     /// Time at which the task entered the state `InProgress`.

@@ -158,8 +158,9 @@ const OTHERWISE: [&str; 5] = [
 ];
 
 /// Intended additions to etcd-druid's CRD.
-const MORE: [&str; 26] = [
+const MORE: [&str; 27] = [
     "Etcd required ",
+    "Etcd.status default ",
     "Etcd.spec.auth",
     "Etcd.spec.etcd.serverOnlyTLS",
     ".sseKMSKeyID",

@@ -37,6 +37,7 @@ mod members;
 pub mod metrics;
 pub mod operation;
 mod pods;
+pub mod progress;
 mod quorum;
 mod restored;
 pub(super) mod scale_in_blocker;

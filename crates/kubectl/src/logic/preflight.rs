@@ -85,7 +85,7 @@ impl PreflightReport {
         if let Some(upgrade) = &status.upgrade {
             self.upgrade(etcd, upgrade);
         }
-        if etcd.status.is_none() {
+        if !etcd.has_written_status() {
             self.blockers.push(UpgradeBlocker::NoStatus);
         } else if !self.hibernated {
             self.conditions(status);
@@ -197,7 +197,7 @@ impl PreflightReport {
         }
         let seen = status.observed_generation;
         let generation = etcd.metadata.generation;
-        if etcd.status.is_some() && seen.unwrap_or(0) < generation.unwrap_or(0) {
+        if etcd.has_written_status() && seen.unwrap_or(0) < generation.unwrap_or(0) {
             self.warnings.push(format!(
                 "the operator has not reconciled the latest spec change (annotate the Etcd with {}={})",
                 names::OPERATION,

@@ -857,6 +857,16 @@ fn operator_problems_require_action() {
     let refused = json!({ "phase": "Refused", "reason": "R", "message": "M" });
     for (code, path, value) in [
         ("OperatorSilent", "status", Value::Null),
+        (
+            "OperatorSilent",
+            "status",
+            json!({ "conditions": [druid_api::conditions::awaiting_operator()] }),
+        ),
+        (
+            "Stalled",
+            "status/conditions/0",
+            condition("Stalled", "True", "ProgressDeadlineExceeded", "M"),
+        ),
         ("OperatorFailed", "status/lastOperation", failed),
         ("SpecProblem", "spec/backup/store/provider", json!("Floppy")),
         (

@@ -24,6 +24,7 @@ use super::{Predecessor, RevisionHistory};
 use crate::arbiter::Grants;
 use crate::maintenance::{self, History};
 use crate::render::{Identity, detach, owned_metadata};
+use crate::status::progress::ProgressDeadline;
 use crate::tls::TlsState;
 use crate::verification;
 
@@ -80,6 +81,8 @@ pub struct State {
     #[serde(skip_serializing_if = "Grants::is_empty")]
     pub grants: Grants,
     pub predecessor: Option<Box<Predecessor>>,
+    /// Absent unless an operation is unfinished.
+    pub progress_deadline: Option<Box<ProgressDeadline>>,
 }
 
 /// The content of the ConfigMap: the state, and the Etcd as the writer had read it.
@@ -252,6 +255,7 @@ impl State {
             tls: self.tls.clone(),
             grants: self.grants.clone(),
             predecessor: self.predecessor.clone(),
+            progress_deadline: self.progress_deadline.clone(),
         }
     }
 

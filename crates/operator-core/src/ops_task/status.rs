@@ -1,6 +1,9 @@
 //! Builds the status and Events of a task. Texts that etcd-druid also writes are identical to etcd-druid's.
 
-use druid_api::{EtcdOpsTaskStatus, LastError, TaskOperation, TaskResult, TaskSnapshot, Time};
+use druid_api::conditions::{Finding, Kind, Truth};
+use druid_api::{
+    Condition, EtcdOpsTaskStatus, LastError, TaskOperation, TaskResult, TaskSnapshot, Time,
+};
 use jiff::Timestamp;
 
 use super::answer::{Snapshot, TaskOutput};
@@ -233,6 +236,7 @@ pub(super) fn write(
     let state_changed = state.is_some() && state != status.state;
     if state_changed {
         status.state = state;
+        status.conditions = standard_condition(change, now).map(|condition| vec![condition]);
         status.last_transition_time = Some(Time::seconds(now));
     }
     if change.state == Some(State::InProgress) && status.started_at.is_none() {
@@ -271,6 +275,20 @@ pub(super) fn write(
         note: note(change),
     });
     (Some(status), event)
+}
+
+/// Returns the condition from which Helm and Flux read the new state. They take a task without one for successful.
+fn standard_condition(change: &Change, now: Timestamp) -> Option<Condition> {
+    let state = change.state?;
+    let (kind, message) = match state {
+        State::Succeeded => return None,
+        State::Pending | State::InProgress => (
+            Kind::Reconciling,
+            "The task has not ended; see status.lastOperation".to_owned(),
+        ),
+        State::Failed | State::Rejected => (Kind::Stalled, note(change)),
+    };
+    Some(Finding::new(kind, Truth::True, state.word(), message).into_condition(None, now))
 }
 
 fn note(change: &Change) -> String {

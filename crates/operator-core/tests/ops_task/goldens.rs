@@ -183,6 +183,13 @@ fn is_as(spec: &str, stored: &str, cluster: EtcdLookup, meets: &[AttemptCase]) {
     };
     let expected = json!({ "snapshot": { "name": named, "revision": 7 } });
     assert_eq!(result, succeeded.then_some(expected), "{stored}");
+    let conditions = more.remove("conditions").unwrap_or_default();
+    let expected = match golden["status"]["state"].as_str().unwrap() {
+        "Succeeded" => None,
+        "Failed" | "Rejected" => Some("Stalled"),
+        _ => Some("Reconciling"),
+    };
+    assert_eq!(conditions[0]["type"].as_str(), expected, "{stored}");
     let failed = more.remove("failedAttempts");
     let several = meets
         .iter()

@@ -1,5 +1,6 @@
 //! Phase 4 of a reconcile: writes the status, Events and metrics, and schedules the next reconcile.
 
+mod convergence;
 pub(super) mod failures;
 pub(super) mod inputs;
 pub(super) mod local_store;

@@ -15,7 +15,8 @@ use druid_operator_core::{Config, Gates};
 use super::monitoring::monitors;
 use super::*;
 
-const HANDWRITTEN: [&str; 7] = [
+const HANDWRITTEN: [&str; 8] = [
+    "argocd/health.yaml",
     "example.yaml",
     "images/images.yaml",
     "images/kustomization.yaml",
@@ -48,7 +49,13 @@ fn generated_files_are_up_to_date() {
         );
         expected.insert(root.join(path));
     }
-    let directories = ["deploy", "deploy/images", "deploy/monitoring"].map(|it| root.join(it));
+    let directories = [
+        "deploy",
+        "deploy/argocd",
+        "deploy/images",
+        "deploy/monitoring",
+    ]
+    .map(|it| root.join(it));
     for entry in directories.iter().flat_map(|it| it.read_dir().unwrap()) {
         let path = entry.unwrap().path();
         assert!(

@@ -206,6 +206,9 @@ pub enum Finding {
     /// No operator is reconciling the Etcd.
     #[error("no operator is reconciling this Etcd: {0}")]
     OperatorSilent(String),
+    /// An operation has made no progress within its deadline.
+    #[error("the operation makes no progress: {0}")]
+    Stalled(String),
     /// The spec is invalid; see the spec errors.
     #[error("{0}")]
     Spec(SpecError),
@@ -393,6 +396,7 @@ impl Finding {
             Self::OperatorFailed(_) => "OperatorFailed",
             Self::OperatorDown { .. } => "OperatorDown",
             Self::OperatorSilent(_) => "OperatorSilent",
+            Self::Stalled(_) => "Stalled",
             Self::Spec(_) => "SpecProblem",
             Self::NearQuota { .. } => "NearQuota",
             Self::PodNotReady { .. } => "PodNotReady",
@@ -485,6 +489,7 @@ impl Finding {
             | Self::OperatorSilent(_)
             | Self::Spec(_)
             | Self::PodNotReady { .. }
+            | Self::Stalled(_)
             | Self::RecoveryOrder {
                 by: OrderingTask::Over(_) | OrderingTask::Gone,
                 ..

@@ -154,7 +154,7 @@ impl Judge {
 
     /// Checks that an operator reconciles the Etcd, and does so successfully.
     fn operator(&mut self, etcd: &Etcd, status: &EtcdStatus) {
-        if etcd.status.is_none() {
+        if !etcd.has_written_status() {
             let says = "the Etcd has no status".to_owned();
             self.add(
                 Finding::OperatorSilent(says),
@@ -176,6 +176,11 @@ impl Judge {
             self.add(
                 Finding::OperatorFailed(says),
                 EvidenceSource::Field("status.lastErrors"),
+            );
+        } else if let Some(condition) = conditions::find(status, Kind::Stalled) {
+            self.add(
+                Finding::Stalled(condition.message.clone()),
+                EvidenceSource::condition(Kind::Stalled, condition),
             );
         }
         self.found.extend(operator_waiting(status));
@@ -512,7 +517,7 @@ impl Judge {
             return;
         }
         let seen = etcd.status.as_ref().and_then(|it| it.observed_generation);
-        if etcd.status.is_some() && seen < etcd.metadata.generation {
+        if etcd.has_written_status() && seen < etcd.metadata.generation {
             self.add(
                 Finding::NotReconciled,
                 EvidenceSource::Field("status.observedGeneration"),

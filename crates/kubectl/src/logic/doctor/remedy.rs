@@ -367,6 +367,10 @@ impl Finding {
             Self::JoinBlocked { blocker, .. } => vec![of.replace("start that pod, or replace its member", blocker)],
             Self::LocalStoreOnSeveralNodes => vec![run(local_store::REMEDY, of.edit("spec.backup.store", "edit"))],
             Self::PodNotReady { pod, .. } => vec![run("find the cause", of.describe(pod))],
+            Self::Stalled(_) => vec![run(
+                "remove the cause, or revert the last change of the spec; the operator then continues",
+                of.edit("status.conditions", "get -o yaml"),
+            )],
             Self::OperatorFailed(_) => vec![run(
                 "fix the reported error; the operator retries automatically",
                 of.edit("status.lastErrors", "get -o yaml"),

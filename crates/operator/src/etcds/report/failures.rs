@@ -6,6 +6,7 @@ use druid_operator_core::render::{SpecError, SpecErrors};
 use druid_operator_core::status::operation::{
     Code, Component, Failure, Operation, OperationKind, Outcome,
 };
+use druid_operator_core::status::progress::Convergence;
 use druid_upgrade::problem::Diagnostic as _;
 
 use crate::etcds::Context;
@@ -48,6 +49,7 @@ async fn write_failures(
     };
     let mut status = etcd.status.clone().unwrap_or_default();
     operation.apply(&mut status, run_id(etcd).as_str(), now());
+    Convergence::Halted.apply(&operation, &mut status, now());
     if etcd.status.as_ref() != Some(&status) {
         context.apis.write_status(etcd, &status).await?;
     }

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use druid_api::EtcdStatus;
+use druid_api::conditions::remove_default;
 use druid_backup_core::snapshotter::Schedule;
 use druid_common::clock::now;
 use druid_common::schedule::CronSchedule;
@@ -95,8 +97,14 @@ pub(crate) fn status_inputs(
         claims: view.observed.claims.clone(),
         live: is_surveyed.then(|| view.observed.survey.etcd.clone()),
         thresholds: view.context.config.thresholds,
-        previous: view.desired.etcd.status.clone().unwrap_or_default(),
+        previous: previous_status(view),
     }
+}
+
+fn previous_status(view: &EtcdView<'_>) -> EtcdStatus {
+    let mut status = view.status().cloned().unwrap_or_default();
+    remove_default(&mut status);
+    status
 }
 
 /// Returns the number of members, excluding those that a scale-in has already removed.

@@ -20,6 +20,7 @@ use k8s_openapi::api::coordination::v1::Lease;
 use kube::ResourceExt as _;
 use serde_json::json;
 
+use super::convergence::{convergence, progress_deadline};
 use super::failures::run_id;
 use super::inputs::status_inputs;
 use super::outcome::outcome;
@@ -59,17 +60,23 @@ pub(crate) async fn report_status(
     }
     let inputs = status_inputs(view, &leases, progress);
     drop(leases);
+    view.state.current.progress_deadline = progress_deadline(view, progress);
     let (status, until) = compute_status(view, &inputs, progress)?;
     let shown_until = progress.shown.as_ref().and_then(|it| it.next_change);
     let at = now();
     // No watch reports that a managed certificate is due for renewal.
     let first_expiry = progress.expiries.iter().flat_map(|it| it.values()).min();
     let renewed = first_expiry.map(|it| certificate::recheck_at(*it, at));
+    let deadline = view.state.current.progress_deadline.as_ref();
+    let stalls_at = deadline
+        .map(|deadline| deadline.at)
+        .filter(|time| *time >= at);
     let first = |until: Option<Timestamp>| {
         until
             .into_iter()
             .chain(shown_until)
             .chain(renewed)
+            .chain(stalls_at)
             .chain(progress.maintenance.recheck_at)
             .chain(progress.verification.recheck_at)
             .min()
@@ -111,6 +118,7 @@ pub(crate) async fn write_status(
     progress: &Progress,
 ) -> Result<(), ReconcileError> {
     let inputs = status_inputs(view, &view.leases().await?, progress);
+    view.state.current.progress_deadline = progress_deadline(view, progress);
     let (status, _) = compute_status(view, &inputs, progress)?;
     if !is_written(view, &status) {
         Box::pin(persist(view, &status, progress)).await?;
@@ -209,6 +217,7 @@ fn compute_status(
         outcome: outcome(view, progress),
     };
     operation.apply(&mut after, &run_id(&view.desired.etcd), at);
+    convergence(view, progress).apply(&operation, &mut after, at);
     if progress.is_spec_applied {
         record_applied_spec(
             &mut after,

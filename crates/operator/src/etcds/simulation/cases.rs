@@ -13,6 +13,7 @@ mod relay;
 mod remedies;
 mod restarts;
 mod scheduling;
+mod standard_status;
 mod tls;
 mod wal_replay;
 mod waves;
