@@ -7,6 +7,7 @@ mod copies;
 mod docs;
 mod edits;
 mod encryption;
+mod evictions;
 mod gardener;
 mod gate;
 mod in_place;

@@ -20,6 +20,13 @@ impl Cluster {
         Some(Arc::new(cluster))
     }
 
+    /// Like [`Self::node`], with three nodes.
+    pub fn three_nodes() -> Option<Arc<Self>> {
+        let cluster = Self::from_started(Node::start_with_workers(3))?;
+        cluster.load_images(&image::RELEASES);
+        Some(Arc::new(cluster))
+    }
+
     /// Loads druid's images for these etcd versions.
     pub fn load_images(&self, releases: &[&str]) {
         let archive = self.layout().directory().join("druid.tar");
@@ -39,7 +46,11 @@ impl Cluster {
 
     /// Starts a node without druid's images.
     pub fn start_node() -> Option<Self> {
-        match Node::start() {
+        Self::from_started(Node::start())
+    }
+
+    fn from_started(node: Result<Node, NodeError>) -> Option<Self> {
+        match node {
             Ok(node) => Some(Self {
                 running: Running::Node(Box::new(node)),
                 admin: OnceLock::new(),
