@@ -136,7 +136,8 @@ fn live_data(etcd: &str, full: &Full, reports: &Reports) -> String {
         .collect();
     format!(
         "After compaction and defragmentation, the database still uses {} of its {} quota{}. Largest key prefixes \
-         (estimated): {}. Raise spec.etcd.quota, or delete keys and run `kubectl druid compact {etcd} --defrag`",
+         (estimated): {}. Raise spec.etcd.quota, or delete keys and run `kubectl druid compact {etcd} --defrag`. A new \
+         quota reaches all members only if spec.upgrade.paused and holdLast are unset",
         format_bytes(full.bytes),
         format_bytes(full.quota),
         if reports.has_nospace_alarm() {
