@@ -10,7 +10,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
 /// Sends a request, and returns the JSON response.
-fn ask(method: &str, url: &str, path: &str, body: &Value) -> Value {
+pub fn ask(method: &str, url: &str, path: &str, body: &Value) -> Value {
     let address = url.split_once("://").unwrap().1;
     let mut stream = TcpStream::connect(address).unwrap();
     let timeout = Some(Duration::from_secs(15));

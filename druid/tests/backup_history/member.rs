@@ -9,6 +9,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 use test_support::etcd::{Cluster, Release};
 use test_support::etcd_gateway as gateway;
+use test_support::wait::until;
 
 pub(super) struct Member(Cluster);
 
@@ -70,6 +71,14 @@ impl Member {
 
     pub(super) fn call(&self, method: &str, body: &Value) -> Value {
         gateway::call(self.url(), &format!("/v3/{method}"), body)
+    }
+
+    /// On a busy machine, the deletion can exceed etcd's request timeout. A retry deletes nothing more, and adds no revision.
+    pub(super) fn delete_bulk_keys(&self) {
+        until("etcd confirms the deletion", || {
+            let response = gateway::ask("POST", self.url(), "/v3/kv/deleterange", &range("/bulk"));
+            response.get("header").is_some()
+        });
     }
 
     /// Returns the current revision and data.

@@ -47,7 +47,8 @@ impl World {
     pub(super) fn delete_many(&mut self) {
         // A full snapshot may overtake the watch, which leaves a gap in the times.
         self.watched_moment = None;
-        self.request("kv/deleterange", &range("/bulk"));
+        self.member.delete_bulk_keys();
+        self.record.add_write(self.member.read());
         self.write_and_await_backup();
     }
 
