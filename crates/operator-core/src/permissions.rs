@@ -20,7 +20,7 @@ const REQUIRED: [Rule; 15] = [
     (DRUID, "etcdopstasks", MANAGE),
     (DRUID, "etcdopstasks/status", &["patch"]),
     ("", "configmaps", MANAGE),
-    ("", "persistentvolumeclaims", &["get", "list"]),
+    ("", "persistentvolumeclaims", &["get", "list", "watch"]),
     ("", "pods", &["get", "list", "watch", "delete"]),
     ("", "secrets", RECONCILE),
     ("", "serviceaccounts", MANAGE),

@@ -58,16 +58,26 @@ impl LeftoverClaim {
 /// How a PVC's size compares with the requested size.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Growth {
-    /// The PVC has the requested size.
+    /// The PVC needs no change.
     Unchanged,
+    /// The PVC is too small, but Kubernetes expands only bound PVCs.
+    AwaitsBinding,
     /// This merge patch expands the PVC.
     Expand(Value),
     /// The PVC is larger, and cannot shrink.
     CannotShrink(SpecError),
 }
 
-/// Decides whether a PVC must be expanded.
-pub fn growth(claim: &PersistentVolumeClaim, wanted: Quantity) -> Growth {
+/// Decides whether a PVC must be expanded. `initial_bytes` is the size in the StatefulSet's volume claim template.
+pub fn growth(
+    claim: &PersistentVolumeClaim,
+    wanted: Quantity,
+    initial_bytes: Option<i64>,
+) -> Growth {
+    if claim.metadata.deletion_timestamp.is_some() {
+        return Growth::Unchanged;
+    }
+
     let spec = claim.spec.as_ref();
     let requests = spec.and_then(|it| it.resources.as_ref()?.requests.as_ref());
     let has = requests.and_then(|it| it.get("storage")?.0.parse::<Quantity>().ok());
@@ -76,10 +86,13 @@ pub fn growth(claim: &PersistentVolumeClaim, wanted: Quantity) -> Growth {
     };
     match has.value().cmp(&wanted.value()) {
         std::cmp::Ordering::Equal => Growth::Unchanged,
+        std::cmp::Ordering::Less if !is_bound(claim) => Growth::AwaitsBinding,
         std::cmp::Ordering::Less => Growth::Expand(json!({
             "metadata": { "resourceVersion": claim.metadata.resource_version },
             "spec": { "resources": { "requests": { "storage": wanted.to_string() } } },
         })),
+        // The spec requests no resize, so a PVC that an autoscaler or an administrator has enlarged is no error.
+        std::cmp::Ordering::Greater if initial_bytes == Some(wanted.value()) => Growth::Unchanged,
         std::cmp::Ordering::Greater => Growth::CannotShrink(SpecError::VolumeSmaller {
             claim: claim.metadata.name.clone().unwrap_or_default(),
             has: has.to_string(),
@@ -141,6 +154,7 @@ mod tests {
             serde_json::from_value(json!({
                 "metadata": { "name": "main-main-0", "resourceVersion": "7" },
                 "spec": { "resources": { "requests": { "storage": size } } },
+                "status": { "phase": "Bound" },
             }))
             .unwrap()
         };
@@ -149,9 +163,9 @@ mod tests {
             "metadata": { "resourceVersion": "7" },
             "spec": { "resources": { "requests": { "storage": "25Gi" } } },
         });
-        assert_eq!(growth(&claim("16Gi"), wanted), Growth::Expand(patch));
-        assert_eq!(growth(&claim("25600Mi"), wanted), Growth::Unchanged);
-        let Growth::CannotShrink(problem) = growth(&claim("32Gi"), wanted) else {
+        assert_eq!(growth(&claim("16Gi"), wanted, None), Growth::Expand(patch));
+        assert_eq!(growth(&claim("25600Mi"), wanted, None), Growth::Unchanged);
+        let Growth::CannotShrink(problem) = growth(&claim("32Gi"), wanted, None) else {
             panic!()
         };
         assert!(problem.remedy().contains("32Gi"), "{}", problem.remedy());

@@ -48,8 +48,8 @@ pub(super) struct ReconcileCache {
     pub(super) logged: String,
     /// Since when a status change has been waiting to be written.
     pub(super) unwritten: Option<Timestamp>,
-    /// The size, replica count and StatefulSet for which all PVCs were found to have the requested size.
-    pub(super) volumes: Option<String>,
+    /// Whether all PVCs had the requested size, and neither the spec nor a watched object has changed since.
+    pub(super) are_claims_in_sync: bool,
     /// Whether a Lease marked its member as leaving when the Leases were last read. The condition loses that fact while
     /// the cluster is hibernated or has no StatefulSet.
     pub(super) has_leaving_members: bool,

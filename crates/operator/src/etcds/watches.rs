@@ -14,7 +14,7 @@ use futures_util::TryStreamExt as _;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::coordination::v1::Lease;
-use k8s_openapi::api::core::v1::{ConfigMap, Pod, Service, ServiceAccount};
+use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolumeClaim, Pod, Service, ServiceAccount};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::api::rbac::v1::{Role, RoleBinding};
 use kube::api::{Api, ApiResource, DynamicObject, ObjectMeta};
@@ -67,6 +67,8 @@ pub(super) fn watch_children(context: &Arc<Context>) -> Store<WatchedLease> {
         ApiResource::erase::<Role>(&()),
         ApiResource::erase::<RoleBinding>(&()),
         ApiResource::erase::<PodDisruptionBudget>(&()),
+        // Kubernetes labels a PVC with the selector of its StatefulSet.
+        ApiResource::erase::<PersistentVolumeClaim>(&()),
     ];
     for kind in kinds {
         let watched = namespaces.watched().into_iter();

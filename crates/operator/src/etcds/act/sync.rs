@@ -79,6 +79,7 @@ pub(crate) async fn sync_objects(
     if in_sync.is_due(view.key, render_fingerprint(view, version, budget), now())
         || must_rewrite(view)
     {
+        view.cache.are_claims_in_sync = false;
         let applied = Box::pin(apply(view, version, budget, progress, is_new)).await;
         if !matches!(applied, Ok(Applied::All)) || !progress.failures.is_empty() {
             in_sync.forget(view.key);

@@ -17,22 +17,18 @@ use crate::etcds::observe::view::EtcdView;
 use crate::request::ApiError;
 
 /// Expands the PVCs directly, because a StatefulSet's volume claim template is immutable. Returns an error for each
-/// PVC that cannot be resized.
+/// PVC that cannot be resized. The template says nothing about a PVC: a new one gets its size, but a kept one does not.
 pub(crate) async fn expand_volumes(
     view: &mut EtcdView<'_>,
 ) -> Result<Vec<SpecError>, ReconcileError> {
     let Ok(pods) = &view.spec().pods else {
         return Ok(Vec::new());
     };
+    if view.cache.are_claims_in_sync || !view.spec().has_pods() {
+        return Ok(Vec::new());
+    }
+
     let wanted = pods.volume.capacity;
-    if view.observed.objects.capacity() == Some(wanted.value()) {
-        return Ok(Vec::new());
-    }
-    let set = view.stateful_set().and_then(ResourceExt::uid);
-    let key = format!("{wanted} {} {set:?}", view.spec().replicas);
-    if view.cache.volumes.as_ref() == Some(&key) {
-        return Ok(Vec::new());
-    }
     let (apis, namespace) = (view.apis, &view.key.namespace);
     let kind = ApiResource::erase::<PersistentVolumeClaim>(&());
     let (mut complete, mut problems) = (true, Vec::new());
@@ -41,12 +37,16 @@ pub(crate) async fn expand_volumes(
         let Some(name) = name else {
             return Ok(Vec::new());
         };
+        // The watch reports when a missing PVC is created.
         let Some(claim) = apis.claim(namespace, &name).await? else {
-            complete = false;
             continue;
         };
-        let problem = match growth(&claim, wanted) {
+        let problem = match growth(&claim, wanted, view.observed.objects.capacity()) {
             Growth::Unchanged => continue,
+            Growth::AwaitsBinding => {
+                complete = false;
+                continue;
+            }
             Growth::CannotShrink(problem) => problem,
             Growth::Expand(patch) => match apis.change(namespace, &kind, &name, &patch).await {
                 Ok(()) => continue,
@@ -63,7 +63,7 @@ pub(crate) async fn expand_volumes(
         complete = false;
         problems.push(problem);
     }
-    view.cache.volumes = complete.then_some(key);
+    view.cache.are_claims_in_sync = complete;
     Ok(problems)
 }
 

@@ -15,6 +15,7 @@ mod restarts;
 mod scheduling;
 mod standard_status;
 mod tls;
+mod volumes;
 mod wal_replay;
 mod waves;
 
@@ -1003,11 +1004,14 @@ fn stalled_operator_does_not_delete_the_volume_of_a_new_member() {
             it["spec"]["persistentVolumeClaimRetentionPolicy"] = json!({ "whenScaled": "Delete" });
         });
         it.wait(5).await;
-        it.operator
-            .connection
-            .hang_at(Method::GET, "persistentvolumeclaims");
-        it.operator.connection.goes_on_with(3);
         it.scale(0, 1);
+        // From then on, the operator reads the PVC only to delete it.
+        let deadline = it.now + seconds(8);
+        while it.now < deadline && it.get("statefulsets", "a")["spec"]["replicas"] != 1 {
+            it.advance(deadline).await.unwrap();
+        }
+        it.operator.connection.hang_at(Method::GET, "a-a-1");
+        it.operator.connection.goes_on_with(3);
         it.wait(8).await;
         assert!(it.old_leader.is_some() && claim(it).is_null());
         it.scale(0, 3);

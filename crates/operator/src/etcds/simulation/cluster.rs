@@ -563,8 +563,10 @@ impl FakeCluster {
         );
         let key = ("persistentvolumeclaims".to_owned(), name);
         if !self.server.objects.contains_key(&key) {
-            let claim =
-                json!({ "metadata": {}, "spec": claim["spec"], "status": { "phase": "Bound" } });
+            let claim = json!({
+                "metadata": { "labels": set["spec"]["selector"]["matchLabels"] },
+                "spec": claim["spec"], "status": { "phase": "Bound" },
+            });
             self.server.put(key, claim, now);
             if let Some(scheduler) = &mut self.scheduler {
                 scheduler.volumes.remove(pod);

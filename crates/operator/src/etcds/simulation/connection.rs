@@ -32,7 +32,7 @@ struct State {
     dies: Option<u8>,
     /// Requests left before the operator hangs.
     hangs: Option<u8>,
-    /// Alternatively, the operator hangs at the next request with this method and kind.
+    /// Alternatively, the operator hangs at the next request with this method, and this kind or object name.
     hangs_at: Option<(Method, &'static str)>,
     /// Requests allowed after the hang.
     more: u8,
@@ -68,8 +68,8 @@ impl ApiConnection {
         self.state().hangs = Some(requests);
     }
 
-    pub(super) fn hang_at(&self, method: Method, kind: &'static str) {
-        self.state().hangs_at = Some((method, kind));
+    pub(super) fn hang_at(&self, method: Method, target: &'static str) {
+        self.state().hangs_at = Some((method, target));
     }
 
     pub(super) fn goes_on_with(&self, more: u8) {
@@ -106,7 +106,10 @@ impl ApiConnection {
         let hangs = {
             let mut state = self.state();
             state.hangs = state.hangs.map(|it| it.saturating_sub(1));
-            let is_it = |it: &mut (Method, &str)| it.0 == request.method && it.1 == request.kind;
+            let is_it = |(method, target): &mut (Method, &str)| {
+                *method == request.method
+                    && (*target == request.kind || request.name.as_deref() == Some(*target))
+            };
             let hangs = state.hangs == Some(0) || state.hangs_at.take_if(is_it).is_some();
             if hangs {
                 (state.hangs, state.hung) = (None, true);

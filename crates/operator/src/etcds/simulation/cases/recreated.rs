@@ -8,7 +8,7 @@ use super::{Action, Node, Simulation, case};
 
 impl Simulation {
     /// Recreates `a` without a version setting.
-    async fn recreate(&mut self, edit: impl FnOnce(&mut Value)) {
+    pub(super) async fn recreate(&mut self, edit: impl FnOnce(&mut Value)) {
         let mut etcd = self.get("etcds", "a");
         self.delete("etcds", "a".to_owned());
         self.wait(10).await;

@@ -1,0 +1,71 @@
+//! PVCs follow `spec.storageCapacity`, whichever of the two changes.
+
+use druid_api::names;
+use serde_json::{Value, json};
+
+use super::{Action, Simulation, case};
+
+const CLAIMS: &str = "persistentvolumeclaims";
+
+impl Simulation {
+    fn claim_sizes(&self) -> [Value; 3] {
+        ["a-a-0", "a-a-1", "a-a-2"]
+            .map(|name| self.get(CLAIMS, name)["spec"]["resources"]["requests"]["storage"].take())
+    }
+
+    fn edit_claim(&self, name: &str, edit: impl FnOnce(&mut Value)) {
+        self.cluster().server.edit(CLAIMS, name, self.now, edit);
+    }
+}
+
+#[test]
+fn a_replaced_pvc_is_expanded_without_another_approval() {
+    case(false, async |it| {
+        it.perform(Action::Grow(0));
+        it.edit(0, |etcd| {
+            etcd["metadata"]["annotations"][names::OPERATION] = json!(names::OPERATION_RECONCILE);
+        });
+        it.wait(10).await;
+        assert_eq!(it.claim_sizes(), ["32Gi"; 3]);
+
+        it.delete(CLAIMS, "a-a-1".to_owned());
+        it.perform(Action::DeletePod(0, 1));
+        it.wait(10).await;
+        assert_eq!(it.claim_sizes(), ["32Gi"; 3]);
+    });
+}
+
+#[test]
+fn the_kept_pvcs_of_a_recreated_etcd_are_expanded() {
+    case(true, async |it| {
+        it.recreate(|spec| spec["storageCapacity"] = json!("32Gi"))
+            .await;
+        it.wait(15).await;
+        assert_eq!(it.claim_sizes(), ["32Gi"; 3]);
+    });
+}
+
+#[test]
+fn a_pending_pvc_is_expanded_once_it_is_bound() {
+    case(true, async |it| {
+        it.edit_claim("a-a-1", |claim| claim["status"]["phase"] = json!("Pending"));
+        it.perform(Action::Grow(0));
+        it.wait(5).await;
+        assert_eq!(it.claim_sizes(), ["32Gi", "16Gi", "32Gi"]);
+
+        it.edit_claim("a-a-1", |claim| claim["status"]["phase"] = json!("Bound"));
+        it.wait(5).await;
+        assert_eq!(it.claim_sizes(), ["32Gi"; 3]);
+    });
+}
+
+#[test]
+fn a_pvc_that_another_tool_has_enlarged_is_no_error() {
+    case(true, async |it| {
+        it.edit_claim("a-a-1", |claim| {
+            claim["spec"]["resources"]["requests"]["storage"] = json!("20Gi");
+        });
+        it.wait(5).await;
+        assert_eq!(it.operation("a")["state"], "Succeeded");
+    });
+}
