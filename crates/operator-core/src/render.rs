@@ -11,6 +11,7 @@ mod additions;
 mod advertised;
 mod auth;
 mod bootstrap;
+mod check_job;
 mod compaction_job;
 mod config_map;
 mod conflicts;
@@ -26,6 +27,7 @@ mod healing;
 mod host_paths;
 mod image_check_job;
 mod inputs;
+mod job_pod;
 mod lease;
 mod managed_tls;
 mod meta;
@@ -56,10 +58,13 @@ pub mod stored;
 pub use access::{role, role_binding, role_rules, service_account};
 pub(crate) use auth::JWT_VOLUME;
 pub use bootstrap::has_source_store;
-pub use compaction_job::compaction_job;
+pub use check_job::with_member_resources;
+pub(crate) use compaction_job::compaction_job_beside;
+pub use compaction_job::{COMPACTION_CONTAINER, compaction_job};
 pub use config_map::{checksum, client_urls, config_map, file_checksum, peer_urls};
 pub use copy_job::{
-    Bucket, COPY_JOB, CopySpec, Wait, accepts_loss, copy_accepts_loss, copy_job, copy_job_name,
+    Bucket, COPY_CONTAINER, COPY_JOB, CopySpec, Wait, accepts_loss, copy_accepts_loss, copy_job,
+    copy_job_name,
 };
 pub use difference::{Difference, compare};
 pub use disruption_budget::{disruption_budget, required_pods};

@@ -4,9 +4,11 @@ use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::batch::v1::Job;
 
 use crate::ops_task::TaskFailure;
-use crate::render::{HostPaths, Images, Release, RenderInputs, Settings, Spec, compaction_job};
+use crate::render::{
+    HostPaths, Images, Release, RenderInputs, Settings, Spec, compaction_job_beside,
+};
 
-/// Renders the Job with the sidecar image and the pull secrets of the StatefulSet.
+/// Renders the Job with the sidecar image and the pod settings of the StatefulSet.
 ///
 /// # Errors
 /// Fails if the backup store is missing or misconfigured.
@@ -21,21 +23,15 @@ pub fn job(
         backup_restore: sidecar_image(set).unwrap_or_default(),
         init: String::new(),
     };
-    let pod = set.spec.as_ref().and_then(|it| it.template.spec.as_ref());
-    let settings = &Settings {
-        image_pull_secrets: pod
-            .and_then(|it| it.image_pull_secrets.clone())
-            .unwrap_or_default(),
-        ..*settings
-    };
+    let members = set.spec.clone().unwrap_or_default().template;
     let inputs = RenderInputs {
         release: Release::Base,
         images: &images,
         live_images: &images,
         settings,
-        host_paths: &host_paths.with_mounts_of(pod),
+        host_paths: &host_paths.with_mounts_of(members.spec.as_ref()),
     };
-    let rendered = compaction_job(spec, &inputs);
+    let rendered = compaction_job_beside(&members, spec, &inputs);
     let rendered = rendered.map_err(|problems| TaskFailure::JobNotCreated(problems.to_string()))?;
     rendered.ok_or_else(|| TaskFailure::NoStore(spec.identity.name.clone()))
 }

@@ -1,21 +1,21 @@
 //! The Job that compacts the latest full snapshot and its delta snapshots into a new full snapshot.
 
-use druid_api::names;
 use k8s_openapi::api::batch::v1::{Job, JobSpec};
 use k8s_openapi::api::core::v1::{
     Container, EmptyDirVolumeSource, EnvVar, PodSpec, PodTemplateSpec, Volume, VolumeMount,
 };
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
-use super::eviction::mark_evictable;
 use super::inputs::RenderInputs;
+use super::job_pod::job_pod;
 use super::meta;
 use super::problem::SpecErrors;
-use super::pull_secrets::pull_secrets;
 use super::security;
 use super::sidecar::{self, Arguments, CREDENTIALS};
 use super::spec::{Pods, Spec};
+use super::stateful_set::pod_settings;
 use super::store::{self, Provider, Role, Store, host_volume, mount, secret_volume};
+
+pub const COMPACTION_CONTAINER: &str = "compact-backup";
 
 const WORKSPACE: &str = "etcd-workspace-dir";
 const BUCKETS: &str = "host-storage";
@@ -23,6 +23,16 @@ const BUCKETS: &str = "host-storage";
 /// Renders the Job. Returns `None` without a backup store or snapshot Leases, and fails if the store's configuration is
 /// invalid.
 pub fn compaction_job(spec: &Spec, inputs: &RenderInputs<'_>) -> Result<Option<Job>, SpecErrors> {
+    let pods = spec.pods.as_ref().map_err(Clone::clone)?;
+    compaction_job_beside(&pod_settings(spec, pods, inputs.settings), spec, inputs)
+}
+
+/// Like [`compaction_job`], for the stored pod template of the members, which admission may have changed.
+pub(crate) fn compaction_job_beside(
+    members: &PodTemplateSpec,
+    spec: &Spec,
+    inputs: &RenderInputs<'_>,
+) -> Result<Option<Job>, SpecErrors> {
     let pods = spec.pods.as_ref().map_err(Clone::clone)?;
     let Some(store) = &pods.store else {
         return Ok(None);
@@ -41,45 +51,24 @@ pub fn compaction_job(spec: &Spec, inputs: &RenderInputs<'_>) -> Result<Option<J
         let label = format!("networking.gardener.cloud/to-{network}");
         labels.insert(label, "allowed".to_owned());
     }
-    // Azure's webhook selects pods by a label. The labels may also select the members, so other Jobs do not get them.
-    let uses_identity = matches!(store.provider, Provider::Cloud { secret: None, .. });
-    let mut pod_labels = if uses_identity {
-        pods.labels.clone()
-    } else {
-        [].into()
-    };
-    pod_labels.extend(labels.clone());
-    let mut annotations = pods.annotations.clone();
-    annotations.remove(names::SAFE_TO_EVICT);
-    mark_evictable(&mut annotations, &[WORKSPACE]);
+
     let seconds = inputs.settings.compaction_deadline.0.as_secs();
     let deadline = i64::try_from(seconds).unwrap_or(i64::MAX);
+    let pod = PodSpec {
+        active_deadline_seconds: Some(deadline),
+        containers: vec![container(spec, pods, store, inputs)],
+        restart_policy: Some("Never".to_owned()),
+        security_context: Some(security::of_pod(pods.user)),
+        termination_grace_period_seconds: Some(60),
+        volumes: Some(volumes(pods, store, inputs)?),
+        ..PodSpec::default()
+    };
     Ok(Some(Job {
         spec: Some(JobSpec {
             active_deadline_seconds: Some(deadline),
             backoff_limit: Some(0),
             completions: Some(1),
-            template: PodTemplateSpec {
-                metadata: Some(ObjectMeta {
-                    labels: Some(pod_labels),
-                    annotations: Some(annotations),
-                    ..ObjectMeta::default()
-                }),
-                spec: Some(PodSpec {
-                    active_deadline_seconds: Some(deadline),
-                    containers: vec![container(spec, pods, store, inputs)],
-                    image_pull_secrets: pull_secrets(&[
-                        &pods.image_pull_secrets,
-                        &inputs.settings.image_pull_secrets,
-                    ]),
-                    restart_policy: Some("Never".to_owned()),
-                    security_context: Some(security::of_pod(pods.user)),
-                    service_account_name: Some(identity.name.clone()),
-                    termination_grace_period_seconds: Some(60),
-                    volumes: Some(volumes(pods, store, inputs)?),
-                    ..PodSpec::default()
-                }),
-            },
+            template: job_pod(members, labels.clone(), pod),
             ..JobSpec::default()
         }),
         metadata,
@@ -117,7 +106,7 @@ fn container(spec: &Spec, pods: &Pods, store: &Store, inputs: &RenderInputs<'_>)
         env: Some(env),
         image: Some(sidecar::image(pods, inputs.live_images)),
         image_pull_policy: Some("IfNotPresent".to_owned()),
-        name: "compact-backup".to_owned(),
+        name: COMPACTION_CONTAINER.to_owned(),
         resources: Some(pods.compaction.resources.clone()),
         security_context: Some(security::of_container(pods.user)),
         volume_mounts: Some(mounts),

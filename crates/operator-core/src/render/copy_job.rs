@@ -11,9 +11,9 @@ use k8s_openapi::api::core::v1::{
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use super::encryption::{COPY_SECRET, Encryption};
-use super::eviction::mark_evictable;
 use super::host_paths::HostPaths;
 use super::inputs::Images;
+use super::job_pod::job_pod;
 use super::meta::{self, Owner};
 use super::problem::{SpecError, SpecErrors};
 use super::pull_secrets::pull_secrets;
@@ -176,6 +176,8 @@ const ACCEPT_LOSS: &str = "--accept-loss";
 /// The value of the component label of these Jobs.
 pub const COPY_JOB: &str = "etcd-copy-backups-job";
 
+pub const COPY_CONTAINER: &str = "copy-backups";
+
 pub fn copy_job_name(task: &str) -> String {
     format!("{task}-worker")
 }
@@ -196,36 +198,38 @@ pub fn copy_job(
     host_paths: &HostPaths,
 ) -> Result<Job, SpecErrors> {
     let metadata = meta::metadata(Owner::CopyTask, &spec.identity, spec.job(), COPY_JOB);
-    let mut labels = metadata.labels.clone().unwrap_or_default();
-    labels.extend(spec.pod_labels.clone());
+    let labels = metadata.labels.clone().unwrap_or_default();
     let mut volumes = volumes(spec, host_paths)?;
     volumes.push(security::home_volume(HOME));
     volumes.extend(spec.encryption.as_ref().map(|it| it.volume(Role::Target)));
-    let mut annotations = BTreeMap::new();
-    mark_evictable(&mut annotations, &[HOME]);
+
+    // A copy belongs to no Etcd, so the task's fields stand in for the settings of members.
+    let settings = PodTemplateSpec {
+        metadata: Some(ObjectMeta {
+            labels: Some(spec.pod_labels.clone()),
+            ..ObjectMeta::default()
+        }),
+        spec: Some(PodSpec {
+            image_pull_secrets: pull_secrets(&[image_pull_secrets]),
+            service_account_name: spec.service_account.clone(),
+            ..PodSpec::default()
+        }),
+    };
+    let pod = PodSpec {
+        containers: vec![container(spec, images)],
+        init_containers: init_container(spec, images).map(|it| vec![it]),
+        restart_policy: Some("OnFailure".to_owned()),
+        security_context: Some(security::of_pod(User::Nonroot)),
+        share_process_namespace: Some(true),
+        // The author of a task must not gain the RBAC permissions of a ServiceAccount.
+        automount_service_account_token: spec.service_account.as_ref().map(|_| false),
+        volumes: Some(volumes),
+        ..PodSpec::default()
+    };
     Ok(Job {
         metadata,
         spec: Some(JobSpec {
-            template: PodTemplateSpec {
-                metadata: Some(ObjectMeta {
-                    labels: Some(labels),
-                    annotations: Some(annotations),
-                    ..ObjectMeta::default()
-                }),
-                spec: Some(PodSpec {
-                    containers: vec![container(spec, images)],
-                    image_pull_secrets: pull_secrets(&[image_pull_secrets]),
-                    init_containers: init_container(spec, images).map(|it| vec![it]),
-                    restart_policy: Some("OnFailure".to_owned()),
-                    security_context: Some(security::of_pod(User::Nonroot)),
-                    share_process_namespace: Some(true),
-                    service_account_name: spec.service_account.clone(),
-                    // The author of a task must not gain the RBAC permissions of a ServiceAccount.
-                    automount_service_account_token: spec.service_account.as_ref().map(|_| false),
-                    volumes: Some(volumes),
-                    ..PodSpec::default()
-                }),
-            },
+            template: job_pod(&settings, labels, pod),
             ..JobSpec::default()
         }),
         ..Job::default()
@@ -240,7 +244,7 @@ fn container(spec: &CopySpec, images: &Images) -> Container {
         env: Some(environment(spec)),
         image: Some(images.backup_restore.clone()),
         image_pull_policy: Some("IfNotPresent".to_owned()),
-        name: "copy-backups".to_owned(),
+        name: COPY_CONTAINER.to_owned(),
         security_context: Some(security::of_container(User::Nonroot)),
         volume_mounts: Some(mounts),
         ..Container::default()

@@ -105,7 +105,7 @@ const JOB: &str = "Job";
 const ROLE: &str = "Role";
 const SET: &str = "StatefulSet";
 
-pub const FIELDS: [Deviation; 47] = [
+pub const FIELDS: [Deviation; 51] = [
     // With etcd-druid, a Job's pod counts as a member, which allows one eviction too many.
     added(
         BUDGET,
@@ -286,6 +286,20 @@ pub const FIELDS: [Deviation; 47] = [
         JOB,
         "/spec/template/spec/volumes",
         r#"[{"emptyDir":{},"name":"home"}]"#,
+    ),
+    // A Job's pod has the members' labels, here those of the golden files, but never passes for a member: `job_pod.rs`.
+    added(JOB, "/spec/template/metadata/labels/app", ANY),
+    added(JOB, "/spec/template/metadata/labels/role", ANY),
+    added(
+        JOB,
+        "/spec/template/spec/readinessGates",
+        r#"[{"conditionType":"druid.gardener.cloud/serves-clients"}]"#,
+    ),
+    changed(
+        JOB,
+        "/spec/template/metadata/labels/app.kubernetes.io~1component",
+        r#""user-component""#,
+        r#""etcd-copy-backups-job""#,
     ),
     // etcd-druid ignores the limits, so a `ResourceQuota` on limits rejects the pod.
     added(

@@ -13,7 +13,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta};
 use super::config_map::{self, FILE};
 use super::deviations;
 use super::eviction::mark_evictable;
-use super::inputs::{Images, RenderInputs};
+use super::inputs::{Images, RenderInputs, Settings};
 use super::meta;
 use super::problem::SpecErrors;
 use super::pull_secrets::pull_secrets;
@@ -54,15 +54,43 @@ pub fn stateful_set(spec: &Spec, inputs: &RenderInputs<'_>) -> Result<StatefulSe
     })
 }
 
+/// Renders the part of the members' pod template that says who they are and where they run.
+pub(super) fn pod_settings(spec: &Spec, pods: &Pods, settings: &Settings) -> PodTemplateSpec {
+    let identity = &spec.identity;
+    let mut labels = pods.labels.clone();
+    labels.extend(meta::labels(&identity.name, &identity.name, COMPONENT));
+
+    PodTemplateSpec {
+        metadata: Some(ObjectMeta {
+            labels: Some(labels),
+            annotations: Some(pods.annotations.clone()),
+            ..ObjectMeta::default()
+        }),
+        spec: Some(PodSpec {
+            affinity: pods.affinity.clone(),
+            image_pull_secrets: pull_secrets(&[
+                &pods.image_pull_secrets,
+                &settings.image_pull_secrets,
+            ]),
+            priority_class_name: pods.priority_class.clone(),
+            security_context: Some(security::of_pod(pods.user)),
+            service_account_name: spec.runtime_components.then(|| identity.name.clone()),
+            tolerations: pods.tolerations.clone(),
+            topology_spread_constraints: pods.topology_spread_constraints.clone(),
+            ..PodSpec::default()
+        }),
+    }
+}
+
 fn template(
     spec: &Spec,
     pods: &Pods,
     inputs: &RenderInputs<'_>,
 ) -> Result<PodTemplateSpec, SpecErrors> {
     let identity = &spec.identity;
-    let mut labels = pods.labels.clone();
-    labels.extend(meta::labels(&identity.name, &identity.name, COMPONENT));
-    let mut annotations = pods.annotations.clone();
+    let settings = pod_settings(spec, pods, inputs.settings);
+    let mut metadata = settings.metadata.unwrap_or_default();
+    let annotations = metadata.annotations.get_or_insert_default();
     let checksum = config_map::checksum(&config_map::config_map(spec, inputs.release));
     annotations.insert(names::CONFIG_CHECKSUM.to_owned(), checksum);
     for (name, tls) in [
@@ -72,16 +100,11 @@ fn template(
         annotations.extend(tls.is_some().then(|| (name.to_owned(), "https".to_owned())));
     }
     if pods.user == User::Nonroot {
-        mark_evictable(&mut annotations, &HOMES);
+        mark_evictable(annotations, &HOMES);
     }
     Ok(PodTemplateSpec {
-        metadata: Some(ObjectMeta {
-            labels: Some(labels),
-            annotations: Some(annotations),
-            ..ObjectMeta::default()
-        }),
+        metadata: Some(metadata),
         spec: Some(store::with_ecs_secret(PodSpec {
-            affinity: pods.affinity.clone(),
             containers: vec![
                 etcd_container::container(spec, pods, inputs.images),
                 sidecar::container(spec, pods, inputs),
@@ -90,19 +113,10 @@ fn template(
                 hostnames: Some(vec![identity.local_host()]),
                 ip: "127.0.0.1".to_owned(),
             }]),
-            image_pull_secrets: pull_secrets(&[
-                &pods.image_pull_secrets,
-                &inputs.settings.image_pull_secrets,
-            ]),
             init_containers: init_container(pods, inputs.images).map(|it| vec![it]),
-            priority_class_name: pods.priority_class.clone(),
-            security_context: Some(security::of_pod(pods.user)),
-            service_account_name: spec.runtime_components.then(|| identity.name.clone()),
             share_process_namespace: Some(true),
-            tolerations: pods.tolerations.clone(),
-            topology_spread_constraints: pods.topology_spread_constraints.clone(),
             volumes: Some(volumes(spec, pods, inputs)?),
-            ..PodSpec::default()
+            ..settings.spec.unwrap_or_default()
         })),
     })
 }

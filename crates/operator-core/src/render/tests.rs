@@ -4,6 +4,7 @@
 
 mod bootstrap;
 mod encryption;
+mod jobs;
 mod tls;
 
 use druid_api::{self as api, names};

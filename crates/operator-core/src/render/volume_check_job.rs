@@ -4,16 +4,17 @@ use druid_etcd_format::snapshot_file::hex;
 use druid_util::sha256::Sha256;
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::{
-    Affinity, Container, PersistentVolumeClaim, PersistentVolumeClaimVolumeSource, PodSpec,
-    PodTemplateSpec, Volume, VolumeMount,
+    Container, PersistentVolumeClaim, PersistentVolumeClaimVolumeSource, PodSpec, PodTemplateSpec,
+    Volume, VolumeMount,
 };
 use serde_json::json;
 
+use super::check_job::{check_job, check_pod, container};
 use super::config_map::DATA_DIR;
-use super::image_check_job::{check_job, container};
 use super::spec::Identity;
 use super::store::mount;
 
+const COMPONENT: &str = "etcd-volume-check";
 const VOLUME: &str = "data";
 
 /// Renders the Job. `node` is the node of a pod that still uses the PVC, which no other node could attach.
@@ -36,15 +37,8 @@ pub fn volume_check_job(
         }]),
         ..container(etcd)
     };
-    let mut pod = PodSpec {
-        affinity: member.affinity.map(|it| Affinity {
-            node_affinity: it.node_affinity,
-            ..Affinity::default()
-        }),
+    let own = PodSpec {
         containers: member.containers.iter().take(1).map(reader).collect(),
-        image_pull_secrets: member.image_pull_secrets,
-        security_context: member.security_context,
-        tolerations: member.tolerations,
         volumes: Some(vec![Volume {
             name: VOLUME.to_owned(),
             persistent_volume_claim: Some(PersistentVolumeClaimVolumeSource {
@@ -55,9 +49,11 @@ pub fn volume_check_job(
         }]),
         ..PodSpec::default()
     };
+    let mut pod = check_pod(COMPONENT, template, own);
+
     // A corrected spec gets a new Job.
     let digest = Sha256::digest(json!([identity.uid, claim.metadata.uid, pod]).to_string());
     let name = format!("{:.45}-volume-{}", identity.name, hex(&digest[..5]));
-    pod.node_name = node;
-    check_job(identity, name, "etcd-volume-check", pod)
+    pod.spec.get_or_insert_default().node_name = node;
+    check_job(identity, name, COMPONENT, pod)
 }

@@ -30,7 +30,7 @@ pub(crate) struct Child {
     pub(crate) rewrite: bool,
 }
 
-fn child<K>(component: Component, object: &K) -> Result<Child, serde_json::Error>
+pub(super) fn child<K>(component: Component, object: &K) -> Result<Child, serde_json::Error>
 where
     K: Resource<DynamicType = ()> + Serialize,
 {

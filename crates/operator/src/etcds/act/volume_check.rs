@@ -8,12 +8,15 @@ use druid_etcd_format::data_dir::summary::DataSummary;
 use druid_operator_core::etcds::in_place::template_of;
 use druid_operator_core::etcds::ready;
 use druid_operator_core::etcds::volume_check::{VolumeCheck, may_have_data};
-use druid_operator_core::render::{SpecError, volume_check_job};
+use druid_operator_core::render::{SpecError, service_account, volume_check_job};
+use druid_operator_core::status::operation::{Component, Failure};
 use druid_upgrade::problem::Diagnostic as _;
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use kube::ResourceExt as _;
 
+use super::children::{child, sync_one};
+use super::sync::owner;
 use crate::etcds::error::ReconcileError;
 use crate::etcds::observe::view::EtcdView;
 use crate::etcds::plan::progress::Progress;
@@ -55,6 +58,12 @@ pub(crate) async fn check_volumes(
     let Some(jobs) = jobs(view, &claims, &pods) else {
         return Ok(Continue(()));
     };
+    if !jobs.is_empty()
+        && let Some(failure) = Box::pin(sync_service_account(view)).await?
+    {
+        progress.failures.push(failure);
+        return Ok(Break(()));
+    }
     let (result, claim) = read_claims(view, &claims, &jobs).await?;
     known.is_unchecked = result == VolumeCheck::Unsupported;
     let pending = "reading the etcd version and the members from the existing PVCs";
@@ -87,6 +96,13 @@ pub(crate) async fn check_volumes(
         view.apis.delete(job).await?;
     }
     Ok(Break(()))
+}
+
+/// The Jobs run as the members' ServiceAccount, before the Etcd's other objects are created.
+async fn sync_service_account(view: &EtcdView<'_>) -> Result<Option<Failure>, ReconcileError> {
+    let account = service_account(view.spec(), &view.context.render);
+    let account = child(Component::ServiceAccount, &account)?;
+    Ok(sync_one(view.apis, owner(view), &account).await?)
 }
 
 /// The StatefulSet controller fails to create a pod whose name is taken, and its backoff soon reaches minutes. A pod on a
