@@ -6,7 +6,7 @@
   resources: [configmaps]
   verbs: [create, delete, get, list, patch, update, watch]
 
-# The operator records its own Events and reads the Events of PVCs.
+# The operator records its own Events and reads the Events of PVCs, StatefulSets and Jobs.
 - apiGroups: [""]
   resources: [events]
   verbs: [create, list, patch]

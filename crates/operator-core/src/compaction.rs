@@ -12,6 +12,7 @@
 //! - The Job uses the sidecar image that the cluster runs.
 //! - A full snapshot is requested directly from the leader's pod.
 //! - A Job that cannot be created is reported in the condition, with the reason `JobNotMade`.
+//! - A Job's pod that is denied or unschedulable is reported in the condition while the Job keeps waiting.
 //! - A threshold in an Etcd that is not positive is ignored.
 
 mod inputs;
@@ -83,7 +84,7 @@ pub struct CompactionInputs<'a> {
 /// An action for the controller to execute.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Act {
-    /// Report the result of a full snapshot.
+    /// Report the result of a full snapshot, or a blocked Job.
     Conclude(Conclusion),
     /// Report the result of the Job, and then delete it. If the deletion fails, the result is reported again, because
     /// timestamps from other clocks cannot prove that it was already reported.
@@ -133,6 +134,7 @@ pub fn decide(inputs: &CompactionInputs<'_>, limits: &Limits, now: Timestamp) ->
     };
     report_full_snapshot(inputs.work)
         .or_else(|| report_finished_job(inputs.job))
+        .or_else(|| report_blocked_job(inputs.job, backed))
         .or_else(|| wait_while_busy(inputs))
         .unwrap_or_else(|| start_if_due(inputs, backed, limits, now))
 }
@@ -140,7 +142,7 @@ pub fn decide(inputs: &CompactionInputs<'_>, limits: &Limits, now: Timestamp) ->
 /// Deletes the Job of an Etcd that is being deleted or no longer has backups.
 fn delete_unneeded_job(job: &JobState, why: SkipReason) -> Decision {
     match job {
-        JobState::Running { uid } | JobState::Ended { uid, .. } => {
+        JobState::Running { uid, .. } | JobState::Ended { uid, .. } => {
             Decision::Act(Act::DeleteJob { uid: uid.clone() })
         }
         JobState::None
@@ -174,6 +176,28 @@ fn report_finished_job(job: &JobState) -> Option<Decision> {
         | JobState::Deleting
         | JobState::Running { .. } => None,
     }
+}
+
+/// Reports each kind of blocker once. The Job is kept, because a node may still be added, and its deadline leads to a
+/// full snapshot.
+fn report_blocked_job(job: &JobState, backed: &BackedUpEtcd) -> Option<Decision> {
+    let JobState::Running {
+        blocker: Some(blocker),
+        ..
+    } = job
+    else {
+        return None;
+    };
+    if backed
+        .last
+        .as_ref()
+        .is_some_and(|last| last.reports(blocker))
+    {
+        return None;
+    }
+    Some(Decision::Act(Act::Conclude(Conclusion::JobBlocked(
+        blocker.clone(),
+    ))))
 }
 
 /// Waits while a Job or a full snapshot is in progress, or while the Job's name is taken.

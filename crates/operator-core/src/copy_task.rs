@@ -20,11 +20,13 @@ use std::collections::BTreeSet;
 use druid_api::{EtcdCopyBackupsTask, EtcdCopyBackupsTaskStatus, names};
 use druid_upgrade::problem::Diagnostic;
 use jiff::Timestamp;
-use k8s_openapi::api::batch::v1::Job;
 use thiserror::Error;
 
-use crate::jobs::{self, JobOutcome};
-use crate::render::{CopySpec, SpecError, SpecErrors, copy_accepts_loss, copy_job_name};
+use crate::jobs::{self, JobOutcome, ObservedJob};
+use crate::pod_blocker::PodBlocker;
+use crate::render::{
+    COPY_CONTAINER, CopySpec, SpecError, SpecErrors, copy_accepts_loss, copy_job_name,
+};
 pub use status::Notice;
 use status::{mirrored, succeeded};
 
@@ -41,6 +43,8 @@ pub enum CopyBlocker {
     /// The Job could not be rendered, or the API server rejected it.
     #[error("cannot create the copy Job: {0}")]
     Refused(String),
+    #[error("the copy Job cannot run: {}", .0.with_remedy())]
+    Pod(PodBlocker),
 }
 
 fn problems_text(problems: &SpecErrors) -> String {
@@ -63,16 +67,20 @@ pub enum JobState {
     },
     Running {
         uid: String,
+        blocker: Option<PodBlocker>,
     },
     Ended {
         uid: String,
         how: JobOutcome,
+        /// Whether an injected container keeps the pod running.
+        is_active: bool,
     },
 }
 
 impl JobState {
     /// Classifies a Job. `task` is the UID of the task, and `accepts_loss` reflects its annotation.
-    pub fn of(job: &Job, task: &str, accepts_loss: bool) -> Self {
+    pub fn of(observed: &ObservedJob, task: &str, accepts_loss: bool) -> Self {
+        let job = &observed.job;
         let uid = job.metadata.uid.clone().unwrap_or_default();
         if !jobs::is_owned_by(job, task) {
             return Self::Foreign;
@@ -80,11 +88,23 @@ impl JobState {
         if job.metadata.deletion_timestamp.is_some() {
             return Self::Deleting;
         }
-        match jobs::outcome(job) {
-            Some(how) if how.complete => Self::Ended { uid, how },
+        let is_active = observed.is_active();
+        match observed.outcome(COPY_CONTAINER) {
+            Some(how) if how.complete => Self::Ended {
+                uid,
+                how,
+                is_active,
+            },
             Some(_) | None if accepts_loss && !copy_accepts_loss(job) => Self::Refused { uid },
-            Some(how) => Self::Ended { uid, how },
-            None => Self::Running { uid },
+            Some(how) => Self::Ended {
+                uid,
+                how,
+                is_active,
+            },
+            None => Self::Running {
+                uid,
+                blocker: observed.blocker.clone(),
+            },
         }
     }
 }
@@ -151,7 +171,7 @@ fn finalize(job: &JobState) -> Option<Act<'_>> {
     match job {
         JobState::None | JobState::Foreign => Some(Act::RemoveFinalizer),
         JobState::Deleting => None,
-        JobState::Refused { uid } | JobState::Running { uid } | JobState::Ended { uid, .. } => {
+        JobState::Refused { uid } | JobState::Running { uid, .. } | JobState::Ended { uid, .. } => {
             Some(Act::DeleteJob(uid))
         }
     }
@@ -159,7 +179,14 @@ fn finalize(job: &JobState) -> Option<Act<'_>> {
 
 fn next_action<'a>(inputs: &CopyTaskInputs<'a>) -> (Option<Act<'a>>, Option<CopyBlocker>) {
     match inputs.job {
-        JobState::Running { .. } | JobState::Ended { .. } | JobState::Deleting => {
+        JobState::Running { blocker, .. } => return (None, blocker.clone().map(CopyBlocker::Pod)),
+        // The Job has no deadline, so its pod would run forever. The status records the success before the deletion.
+        JobState::Ended {
+            uid,
+            how,
+            is_active: true,
+        } if how.complete => return (Some(Act::DeleteJob(uid)), None),
+        JobState::Ended { .. } | JobState::Deleting => {
             return (None, None);
         }
         JobState::Refused { uid } => return (Some(Act::DeleteJob(uid)), None),

@@ -21,6 +21,7 @@ pub mod maintenance;
 pub mod metrics;
 pub mod ops_task;
 pub mod permissions;
+pub mod pod_blocker;
 mod pods;
 mod reader;
 pub mod render;

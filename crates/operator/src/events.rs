@@ -1,4 +1,4 @@
-//! Publishes Events in the core API group. kube's recorder writes to `events.k8s.io`, which Gardener's
+//! Reads and publishes Events in the core API group. kube's recorder writes to `events.k8s.io`, which Gardener's
 //! `ClusterRole` does not allow. Both groups serve the same objects.
 
 use std::collections::BTreeMap;
@@ -9,7 +9,7 @@ use druid_util::lines::Line;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Event as CoreEvent, EventSeries, EventSource, ObjectReference};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, Time};
-use kube::api::{ObjectMeta, Patch, PatchParams, PostParams};
+use kube::api::{ListParams, ObjectMeta, Patch, PatchParams, PostParams};
 use kube::runtime::events::{Event, EventType};
 use kube::{Api, Client, ResourceExt as _};
 
@@ -21,6 +21,22 @@ const SERIES_WINDOW: SignedDuration = SignedDuration::from_mins(6);
 
 /// Identifies the repeats of an Event: the object's namespace, name and UID, then type, reason and action.
 type SeriesKey = [Option<String>; 6];
+
+/// Lists the Events of an object. They only explain a wait, so a failed request yields none.
+pub(super) async fn events_about(client: &Client, object: &ObjectMeta) -> Vec<CoreEvent> {
+    let namespace = object.namespace.as_deref().unwrap_or_default();
+    let uid = object.uid.as_deref().unwrap_or_default();
+    let params = ListParams::default().fields(&format!("involvedObject.uid={uid}"));
+
+    let api = Api::<CoreEvent>::namespaced(client.clone(), namespace);
+    match with_timeout("list the Events", api.list(&params)).await {
+        Ok(events) => events.items,
+        Err(error) => {
+            tracing::warn!(%error, namespace, name = object.name, "cannot determine why a pod is missing");
+            Vec::new()
+        }
+    }
+}
 
 /// Publishes Events in the name of a controller. Cheap to clone.
 #[derive(Clone)]

@@ -2,16 +2,16 @@
 
 use druid_api::Etcd;
 use jiff::SignedDuration;
-use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::Pod;
 
 use super::outcome::{LastCompaction, Outcome};
 use super::skip_reason::SkipReason;
 use crate::config::Compaction;
-use crate::jobs::{self, JobPurpose};
+use crate::jobs::{self, JobPurpose, ObservedJob};
 use crate::ops_task::{Cluster, Sidecar};
-use crate::render::{Identity, Spec};
+use crate::pod_blocker::PodBlocker;
+use crate::render::{COMPACTION_CONTAINER, Identity, Spec};
 
 /// Matches etcd-druid's default.
 const DEFAULT_SNAPSHOT_TIMEOUT: SignedDuration = SignedDuration::from_mins(15);
@@ -155,6 +155,7 @@ pub enum JobState {
     Deleting,
     Running {
         uid: String,
+        blocker: Option<PodBlocker>,
     },
     Ended {
         uid: String,
@@ -163,28 +164,32 @@ pub enum JobState {
 }
 
 impl JobState {
-    /// Classifies a Job. `etcd` is the UID of the Etcd. Only `pods` can show why the Job failed.
-    pub fn of(job: &Job, etcd: &str, pods: &[Pod]) -> Self {
+    /// Classifies a Job. `etcd` is the UID of the Etcd.
+    pub fn of(observed: &ObservedJob, etcd: &str) -> Self {
+        let job = &observed.job;
         let metadata = &job.metadata;
         let uid = metadata.uid.clone().unwrap_or_default();
         if metadata.deletion_timestamp.is_some() {
             return Self::Deleting;
         }
         if !jobs::is_owned_by(job, etcd) {
-            return match (jobs::purpose(job), jobs::outcome(job)) {
+            return match (jobs::purpose(job), observed.outcome(COMPACTION_CONTAINER)) {
                 (JobPurpose::Task, None) => Self::OfTask,
                 (JobPurpose::Task, Some(_)) => Self::LeftByTask { uid },
                 (JobPurpose::Etcd | JobPurpose::Other, _) => Self::Foreign,
             };
         }
-        let Some(ended) = jobs::outcome(job) else {
-            return Self::Running { uid };
+        let Some(ended) = observed.outcome(COMPACTION_CONTAINER) else {
+            return Self::Running {
+                uid,
+                blocker: observed.blocker.clone(),
+            };
         };
         let is_owned = |pod: &&Pod| {
             let owners = pod.metadata.owner_references.as_deref();
             owners.unwrap_or_default().iter().any(|it| it.uid == uid)
         };
-        let outcome = Outcome::of(job, &ended, pods.iter().filter(is_owned));
+        let outcome = Outcome::of(job, &ended, observed.pod.iter().filter(is_owned));
         Self::Ended { uid, outcome }
     }
 }

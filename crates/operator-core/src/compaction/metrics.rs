@@ -86,7 +86,7 @@ impl CompactionMetrics {
         let labels = EtcdLabels::new(namespace, etcd);
         match conclusion {
             Conclusion::Job(outcome) => self.ended(labels, outcome),
-            Conclusion::JobNotCreated(_) => {}
+            Conclusion::JobNotCreated(_) | Conclusion::JobBlocked(_) => {}
             Conclusion::FullSnapshot(result) => {
                 *self.full.entry((result.is_ok(), labels)).or_default() += 1;
             }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use druid_api::conditions::{Kind, Truth, find};
 use druid_api::{Condition, EtcdStatus, Time};
+use druid_upgrade::problem::Diagnostic as _;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::Pod;
@@ -12,6 +13,7 @@ use super::skip_reason::SkipReason;
 use super::{Act, Limits};
 use crate::jobs::JobOutcome;
 use crate::ops_task::{TaskFailure, TaskOutput};
+use crate::pod_blocker::PodBlocker;
 use crate::render::Identity;
 
 /// The reason of the condition when the sidecar did not take a full snapshot.
@@ -128,6 +130,7 @@ pub enum Conclusion {
     Job(Outcome),
     /// The Job could not be created.
     JobNotCreated(TaskFailure),
+    JobBlocked(PodBlocker),
     FullSnapshot(Result<TaskOutput, TaskFailure>),
 }
 
@@ -157,7 +160,7 @@ impl Conclusion {
     fn succeeded(&self) -> bool {
         match self {
             Self::Job(outcome) => outcome.failure.is_none(),
-            Self::JobNotCreated(_) => false,
+            Self::JobNotCreated(_) | Self::JobBlocked(_) => false,
             Self::FullSnapshot(result) => result.is_ok(),
         }
     }
@@ -166,6 +169,7 @@ impl Conclusion {
         match self {
             Self::Job(outcome) => outcome.failure.map_or("None", Failure::word),
             Self::JobNotCreated(_) => "JobNotMade",
+            Self::JobBlocked(blocker) => blocker.code(),
             Self::FullSnapshot(Ok(_)) => "FullSnapshotTakenSuccessfully",
             Self::FullSnapshot(Err(_)) => FULL_SNAPSHOT_FAILED,
         }
@@ -180,6 +184,10 @@ impl Conclusion {
                 let retried = failure.map_or("", |_| ", Compaction will be retried");
                 format!("Compaction job {namespace}/{job} completed with state {state}{retried}")
             }
+            Self::JobBlocked(blocker) => format!(
+                "Compaction job {namespace}/{job}: {}",
+                blocker.with_remedy()
+            ),
             Self::JobNotCreated(why) => format!(
                 "Compaction job {namespace}/{job} could not be created: {why}, Compaction will be retried"
             ),
@@ -199,7 +207,9 @@ impl Conclusion {
             warning: !self.succeeded(),
             reason: match self {
                 Self::Job(outcome) if outcome.failure.is_none() => "SnapshotCompactionSucceeded",
-                Self::Job(_) | Self::JobNotCreated(_) => "SnapshotCompactionFailed",
+                Self::Job(_) | Self::JobNotCreated(_) | Self::JobBlocked(_) => {
+                    "SnapshotCompactionFailed"
+                }
                 Self::FullSnapshot(Ok(_)) => "FullSnapshotTaken",
                 Self::FullSnapshot(Err(_)) => "FullSnapshotFailed",
             },
@@ -255,6 +265,10 @@ impl LastCompaction {
             since: condition.last_transition_time.at().unwrap_or(updated),
             updated,
         })
+    }
+
+    pub(super) fn reports(&self, blocker: &PodBlocker) -> bool {
+        self.reason == blocker.code()
     }
 
     /// Returns whether to fall back to a full snapshot: the Job exceeded its deadline, or the last fallback failed.

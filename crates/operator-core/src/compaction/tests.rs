@@ -130,6 +130,7 @@ impl Case {
 
 fn runs() -> JobState {
     JobState::Running {
+        blocker: None,
         uid: "j".to_owned(),
     }
 }

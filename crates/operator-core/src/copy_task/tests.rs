@@ -1,6 +1,7 @@
 //! Tests of the copy task decision.
 
 use druid_api::names::{ACCEPT_LOSS, FINALIZER};
+use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::EnvVar;
 use serde_json::{Value, json};
 
@@ -71,12 +72,14 @@ fn decided(
 
 fn runs() -> JobState {
     JobState::Running {
+        blocker: None,
         uid: "j".to_owned(),
     }
 }
 
 fn over(complete: bool) -> JobState {
     JobState::Ended {
+        is_active: false,
         uid: "j".to_owned(),
         how: JobOutcome {
             complete,
@@ -147,7 +150,7 @@ fn job_is_recreated_once_data_loss_is_accepted() {
         job
     };
     let of = |task: &EtcdCopyBackupsTask, job: &Job| {
-        let seen = JobState::of(job, "t", accepts_loss(&task.metadata));
+        let seen = JobState::of(&job.clone().into(), "t", accepts_loss(&task.metadata));
         decided(task, &[], &seen).2
     };
     let (refused, running, done) = (
@@ -283,23 +286,26 @@ fn job_is_classified_by_owner_and_status() {
     };
     let ended = |kind: &str| json!({ "conditions": [{ "type": kind, "status": "True", "reason": "R", "message": "m" }] });
     assert_eq!(
-        JobState::of(&job("x", ended("Complete")), "t", false),
+        JobState::of(&job("x", ended("Complete")).into(), "t", false),
         JobState::Foreign
     );
-    assert_eq!(JobState::of(&job("t", json!({})), "t", false), runs());
     assert_eq!(
-        JobState::of(&job("t", ended("FailureTarget")), "t", false),
+        JobState::of(&job("t", json!({})).into(), "t", false),
         runs()
     );
     assert_eq!(
-        JobState::of(&job("t", ended("Complete")), "t", false),
+        JobState::of(&job("t", ended("FailureTarget")).into(), "t", false),
+        runs()
+    );
+    assert_eq!(
+        JobState::of(&job("t", ended("Complete")).into(), "t", false),
         over(true)
     );
     assert_eq!(
-        JobState::of(&job("t", ended("Failed")), "t", false),
+        JobState::of(&job("t", ended("Failed")).into(), "t", false),
         over(false)
     );
     let mut leaves = job("t", json!({}));
     leaves.metadata.deletion_timestamp = serde_json::from_value(json!("2026-11-24T10:00:00Z")).ok();
-    assert_eq!(JobState::of(&leaves, "t", false), JobState::Deleting);
+    assert_eq!(JobState::of(&leaves.into(), "t", false), JobState::Deleting);
 }

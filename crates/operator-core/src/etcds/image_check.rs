@@ -10,7 +10,7 @@ use k8s_openapi::api::core::v1::{Container, ContainerStatus, Pod};
 
 use super::in_place::{Fallback, Patchability, has_images, statuses};
 use super::processes::NO_IMAGE;
-use crate::jobs;
+use crate::jobs::{self, ObservedJob};
 
 /// A quota or admission has rejected the pod of a Job that has none after this time.
 const POD_TIMEOUT: SignedDuration = SignedDuration::from_secs(15);
@@ -20,6 +20,8 @@ const CHECK_TIMEOUT: SignedDuration = SignedDuration::from_mins(1);
 const VALIDITY: SignedDuration = SignedDuration::from_mins(5);
 /// Go's `flag` package and clap exit with this code for an unknown flag, so etcd-wrapper does too.
 pub(super) const USAGE_ERROR: i32 = 2;
+/// Admission can add other containers to the Job as well as to its pod.
+const OWN_CONTAINERS: [&str; 2] = ["etcd", "backup-restore"];
 
 /// The result of one Job.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,17 +46,21 @@ pub enum Verdict {
 
 impl Verdict {
     /// Judges a Job and its pod. etcd must report `version`.
-    pub fn of(job: &Job, pod: Option<&Pod>, version: Version, now: Timestamp) -> Self {
+    pub fn of(observed: &ObservedJob, version: Version, now: Timestamp) -> Self {
+        let job = &observed.job;
+        let pod = observed.pod.as_ref();
         if let Some(verdict) = pod.and_then(|it| judge_pod(job, it, version)) {
             return verdict;
         }
         let name = job.metadata.name.as_deref().unwrap_or_default();
         let (age, limit) = (age(job, now), CHECK_TIMEOUT.as_secs());
+        let not_run = |symptom: &str| match &observed.blocker {
+            Some(blocker) => Self::NotRun(format!("Job {name}: {blocker}")),
+            None => Self::NotRun(format!("Job {name} {symptom}")),
+        };
         match pod {
             None if jobs::has_had_pod(job) => Self::Lost,
-            None if age > POD_TIMEOUT => {
-                Self::NotRun(format!("Job {name} has no pod; see its Events"))
-            }
+            None if age > POD_TIMEOUT => not_run("has no pod; see its Events"),
             // kubelet terminates no pod during a pull. A member would hang in the same pull, and could not be reverted.
             Some(pod) if age >= CHECK_TIMEOUT && is_being_created(pod) => {
                 let node = pod.spec.as_ref().and_then(|it| it.node_name.as_deref());
@@ -64,7 +70,7 @@ impl Verdict {
                 ))
             }
             Some(_) if age >= CHECK_TIMEOUT => {
-                Self::NotRun(format!("Job {name} has not finished within {limit} s"))
+                not_run(&format!("has not finished within {limit} s"))
             }
             Some(_) | None => Self::Running(format!("Job {name} pulls and runs the new images")),
         }
@@ -148,6 +154,7 @@ fn judge_pod(job: &Job, pod: &Pod, version: Version) -> Option<Verdict> {
     let ours = &template.spec.as_ref()?.containers;
     let verdicts: Vec<_> = ours
         .iter()
+        .filter(|container| OWN_CONTAINERS.contains(&container.name.as_str()))
         .map(|ours| {
             let mut admitted = pod.spec.as_ref()?.containers.iter();
             let container = admitted.find(|it| it.name == ours.name)?;

@@ -5,12 +5,12 @@
 
 use druid_etcd_format::data_dir::summary::DataSummary;
 use jiff::{SignedDuration, Timestamp};
-use k8s_openapi::api::batch::v1::Job;
-use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
+use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 
 use super::image_check::{USAGE_ERROR, age};
 use super::in_place::statuses;
 use super::is_bound;
+use crate::jobs::ObservedJob;
 
 /// After this time, the next PVC is read too, because the node of this PVC may be lost.
 const TIMEOUT: SignedDuration = SignedDuration::from_mins(1);
@@ -44,12 +44,16 @@ impl VolumeCheck {
         }
     }
 
-    pub fn of(job: &Job, pod: Option<&Pod>, now: Timestamp) -> Self {
+    pub fn of(observed: &ObservedJob, now: Timestamp) -> Self {
+        let job = &observed.job;
+        let pod = observed.pod.as_ref();
         let name = job.metadata.name.as_deref().unwrap_or_default();
         let status = pod.and_then(|it| statuses(it).find(|it| it.name == "etcd"));
         let Some(ended) = status.and_then(|it| it.state.as_ref()?.terminated.as_ref()) else {
             return if age(job, now) < TIMEOUT {
                 Self::Running
+            } else if let Some(blocker) = &observed.blocker {
+                Self::Failed(format!("Job {name}: {blocker}"))
             } else {
                 Self::Failed(format!(
                     "Job {name} has not finished (see the Events of the Job and its pod)"

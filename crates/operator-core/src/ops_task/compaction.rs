@@ -8,7 +8,9 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use super::owner::Owner;
 use super::policy::{Policy, Requirement, Timed, seconds};
 use crate::arbiter::Activity;
-use crate::jobs::{self, JobPurpose};
+use crate::jobs::{self, JobPurpose, ObservedJob};
+use crate::pod_blocker::PodBlocker;
+use crate::render::COMPACTION_CONTAINER;
 
 /// The Job does not use etcd, so the Etcd need not be ready.
 pub(super) const POLICY: Policy = Policy {
@@ -38,7 +40,8 @@ pub enum JobState {
     Obsolete {
         uid: String,
     },
-    /// The Job has had no pod for [`POD_TIMEOUT`].
+    Blocked(PodBlocker),
+    /// The Job has had no pod for [`POD_TIMEOUT`], and no Event has the reason.
     WithoutPod,
     Running,
     Complete {
@@ -68,16 +71,20 @@ fn lacks_pod(job: &Job, now: Timestamp) -> bool {
 
 impl JobState {
     /// Classifies a Job. The tasks of an Etcd run one at a time, so a finished Job of another task is already reported.
-    pub fn of(job: &Job, owner: &Owner, now: Timestamp) -> Self {
+    pub fn of(observed: &ObservedJob, owner: &Owner, now: Timestamp) -> Self {
+        let job = &observed.job;
         if job.metadata.deletion_timestamp.is_some() {
             return Self::Deleting;
         }
         if !jobs::is_owned_by(job, &owner.uid) {
-            return Self::of_another(job, now);
+            return Self::of_another(observed, now);
         }
-        match jobs::outcome(job) {
-            None if lacks_pod(job, now) => Self::WithoutPod,
-            None => Self::Running,
+        match observed.outcome(COMPACTION_CONTAINER) {
+            None => match &observed.blocker {
+                Some(blocker) => Self::Blocked(blocker.clone()),
+                None if lacks_pod(job, now) => Self::WithoutPod,
+                None => Self::Running,
+            },
             Some(ended) if ended.complete => Self::Complete {
                 began: jobs::start_time(job).unwrap_or(now),
             },
@@ -89,13 +96,14 @@ impl JobState {
         }
     }
 
-    fn of_another(job: &Job, now: Timestamp) -> Self {
+    fn of_another(observed: &ObservedJob, now: Timestamp) -> Self {
+        let job = &observed.job;
         let purpose = jobs::purpose(job);
         if purpose == JobPurpose::Other {
             return Self::Foreign;
         }
         let uid = job.metadata.uid.clone().unwrap_or_default();
-        match jobs::outcome(job) {
+        match observed.outcome(COMPACTION_CONTAINER) {
             None => Self::Predecessor,
             Some(ended) => {
                 let report_timed_out = ended
@@ -161,7 +169,11 @@ mod tests {
     }
 
     fn seen(job: &Job, second: i64) -> JobState {
-        JobState::of(job, &owner(), Timestamp::from_second(second).unwrap())
+        JobState::of(
+            &job.clone().into(),
+            &owner(),
+            Timestamp::from_second(second).unwrap(),
+        )
     }
 
     fn complete(second: i64) -> JobState {

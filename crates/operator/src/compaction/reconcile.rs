@@ -38,6 +38,12 @@ struct CompactionState {
     work: Work,
 }
 
+impl CompactionState {
+    fn has_running_job(&self) -> bool {
+        matches!(self.job, JobState::Running { .. } | JobState::OfTask)
+    }
+}
+
 pub(super) async fn reconcile(context: &Context, key: &ObjectKey) -> Next {
     Next::of(
         Box::pin(try_reconcile(context, key)).await,
@@ -60,6 +66,10 @@ async fn try_reconcile(context: &Context, key: &ObjectKey) -> Result<Next, ApiEr
     };
     let subject = Subject::of(&etcd, &context.settings.config);
     let mut inputs = context.cached_state(key, &of);
+    if inputs.has_running_job() {
+        // The cache lacks the Job's pod.
+        inputs.job = context.job(&of).await?;
+    }
     let mut decision = context.decide(&subject, &inputs);
     if matches!(decision, Decision::Act(_)) {
         inputs = Box::pin(context.live_state(key, &etcd, &of)).await?;
@@ -70,6 +80,9 @@ async fn try_reconcile(context: &Context, key: &ObjectKey) -> Result<Next, ApiEr
         Decision::Wait { why, until } => {
             let (namespace, name) = (&of.namespace, &of.name);
             tracing::debug!(namespace, name, %why, "snapshot compaction skipped");
+            if inputs.has_running_job() {
+                return Ok(Next::RequeueAfter(jobs::POLL_INTERVAL));
+            }
             Ok(until.map_or(Next::AwaitChange, |at| Next::RequeueAfter(time_until(at))))
         }
         Decision::Act(act) => context.act(key, &etcd, &of, &subject, act).await,
@@ -135,7 +148,7 @@ impl Context {
         let (full, delta, job, tasks) = tokio::try_join!(
             with_timeout("get a Lease", leases.get_opt(&full)),
             with_timeout("get a Lease", leases.get_opt(&delta)),
-            self.job(key, of),
+            self.job(of),
             self.apis.tasks(&of.namespace),
         )?;
         let arbiter = Arbiter::new(&grants, claims(&of.name, &tasks), now());
@@ -155,19 +168,10 @@ impl Context {
         })
     }
 
-    /// Fetches the Job. For a finished Job, also fetches the pods, which show the cause of a failure.
-    async fn job(&self, key: &ObjectKey, of: &Identity) -> Result<JobState, ApiError> {
-        let found =
-            with_timeout("get the Job", self.jobs(of).get_opt(&of.compaction_job())).await?;
-        let Some(job) = found else {
-            return Ok(JobState::None);
-        };
-        let seen = JobState::of(&job, &of.uid, &[]);
-        if !matches!(seen, JobState::Ended { .. }) {
-            return Ok(seen);
-        }
-        let pods = self.apis.pods(key).await?;
-        Ok(JobState::of(&job, &of.uid, &pods))
+    async fn job(&self, of: &Identity) -> Result<JobState, ApiError> {
+        let name = of.compaction_job();
+        let found = Box::pin(jobs::observe(&self.apis.client, &of.namespace, &name)).await?;
+        Ok(found.map_or(JobState::None, |observed| JobState::of(&observed, &of.uid)))
     }
 
     fn jobs(&self, of: &Identity) -> Api<Job> {

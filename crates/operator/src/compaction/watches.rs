@@ -2,6 +2,7 @@
 
 use druid_api::names;
 use druid_operator_core::compaction::{Backlog, JobState, Revision};
+use druid_operator_core::jobs::ObservedJob;
 use druid_operator_core::render::Identity;
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::coordination::v1::Lease;
@@ -115,13 +116,14 @@ impl CachedObject for WatchedJob {
         let owners = job.metadata.owner_references.as_deref();
         let owner = owners.unwrap_or_default().first();
         let owner = owner.map(|it| it.uid.clone()).unwrap_or_default();
+        let observed = ObservedJob::from(job);
         let watched = Self {
-            etcd: part_of(&job.metadata)?,
-            own: JobState::of(&job, &owner, &[]),
-            other: JobState::of(&job, "", &[]),
+            etcd: part_of(&observed.job.metadata)?,
+            own: JobState::of(&observed, &owner),
+            other: JobState::of(&observed, ""),
             owner: owner.into(),
         };
-        Some((ObjectKey::of(&job.metadata), watched))
+        Some((ObjectKey::of(&observed.job.metadata), watched))
     }
 
     fn etcd(&self, key: &ObjectKey) -> ObjectKey {

@@ -56,7 +56,7 @@ async fn try_reconcile(context: &Context, key: &ObjectKey) -> Result<Next, ApiEr
     };
     let jobs: Api<Job> = Api::namespaced(context.client.clone(), &key.namespace);
     let name = copy_job_name(&key.name);
-    let job = with_timeout("get the Job", jobs.get_opt(&name)).await?;
+    let job = Box::pin(jobs::observe(&context.client, &key.namespace, &name)).await?;
     let uid = task.uid().unwrap_or_default();
     let job = job.map_or(JobState::None, |it| {
         JobState::of(&it, &uid, accepts_loss(&task.metadata))
@@ -76,6 +76,9 @@ async fn try_reconcile(context: &Context, key: &ObjectKey) -> Result<Next, ApiEr
     let decision = decide(&inputs, now());
     let task = context.report(key, task.clone(), &decision).await?;
     match decision.act {
+        None if matches!(job, JobState::Running { .. }) => {
+            Ok(Next::RequeueAfter(jobs::POLL_INTERVAL))
+        }
         None => Ok(Next::AwaitChange),
         Some(Act::Retry) => Ok(Next::Failed),
         Some(Act::AddFinalizer) => context.set_finalizer(key, &task.metadata, true).await,

@@ -167,3 +167,27 @@ async fn missing_secret_is_reported_and_awaited() {
     api.delete("odd", &DeleteParams::default()).await.unwrap();
     when(&ns, "odd", Value::is_null).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "tools: an API server"]
+async fn a_denied_pod_is_reported_and_an_injected_proxy_is_not_awaited() {
+    let ns = TestNamespace::new("meshed-copy").await;
+    create(&ns, "t", "Local", None).await;
+    let first = operator(&ns);
+    let job = worker(&ns, "t").await;
+
+    // A restart triggers a reconcile, so the test waits for only one poll.
+    drop(first);
+    ns.deny_pod(&job).await;
+    let _operator = operator(&ns);
+    when(&ns, "t", |task| {
+        task["status"]["lastError"]
+            .to_string()
+            .contains("exceeded quota")
+    })
+    .await;
+
+    ns.succeed_beside_proxy(&job).await;
+    when(&ns, "t", |task| says(task, "Succeeded")).await;
+    ns.gone(&job).await;
+}

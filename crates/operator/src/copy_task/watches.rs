@@ -75,12 +75,13 @@ impl CachedObject for WatchedJob {
         let owners = job.metadata.owner_references.as_deref();
         let owner = owners.unwrap_or_default().first();
         let owner = owner.map(|it| it.uid.clone()).unwrap_or_default();
+        let key = ObjectKey::of(&job.metadata);
         let watched = Self {
             task: part_of(&job.metadata)?,
-            state: JobState::of(&job, &owner, false),
+            state: JobState::of(&job.into(), &owner, false),
             owner: owner.into(),
         };
-        Some((ObjectKey::of(&job.metadata), watched))
+        Some((key, watched))
     }
 
     fn etcd(&self, key: &ObjectKey) -> ObjectKey {

@@ -6,8 +6,10 @@ use druid_api::{Etcd, EtcdOpsTask, EtcdStatus};
 use druid_common::clock::now;
 use druid_operator_core::arbiter::Grants;
 use druid_operator_core::etcds::state;
+use druid_operator_core::jobs::ObservedJob;
 use druid_operator_core::ops_task::Task;
-use druid_operator_core::render::owner_labels;
+use druid_operator_core::pod_blocker::PodBlocker;
+use druid_operator_core::render::{Spec, owner_labels, with_member_resources};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::api::apps::v1::{ControllerRevision, StatefulSet};
@@ -29,6 +31,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use crate::events::EventRecorder;
+use crate::jobs;
 use crate::merge_patch::changes;
 use crate::object_key::ObjectKey;
 use crate::request::{ApiError, ignore_not_found, with_timeout};
@@ -425,32 +428,38 @@ impl Apis {
         .await
     }
 
-    /// Creates a Job unless it exists. Returns the stored Job and its pod.
-    pub(super) async fn run_job(&self, job: &Job) -> Result<(Job, Option<Pod>), ApiError> {
+    /// Starts or polls a check. If its pod is denied, a Job with the members' resources stands in.
+    pub(super) async fn run_check(
+        &self,
+        job: &Job,
+        spec: &Spec,
+    ) -> Result<Box<ObservedJob>, ApiError> {
+        let observed = Box::pin(self.run_job(job)).await?;
+        if let (Some(PodBlocker::Denied(_)), Ok(pods)) = (&observed.blocker, &spec.pods) {
+            return Box::pin(self.run_job(&with_member_resources(job, pods))).await;
+        }
+        Ok(observed)
+    }
+
+    /// Deletes the Jobs of [`Self::run_check`].
+    pub(super) async fn delete_check(&self, job: &Job, spec: &Spec) -> Result<(), ApiError> {
+        if let Ok(pods) = &spec.pods {
+            self.delete(&with_member_resources(job, pods)).await?;
+        }
+        self.delete(job).await
+    }
+
+    /// Creates a Job unless it exists.
+    async fn run_job(&self, job: &Job) -> Result<Box<ObservedJob>, ApiError> {
         let namespace = job.namespace().unwrap_or_default();
-        let Some(job) = self
-            .get::<Job>("get the Job", &namespace, &job.name_any())
-            .await?
-        else {
-            let created = with_timeout(
-                "create the Job",
-                self.of::<Job>(&namespace)
-                    .create(&PostParams::default(), job),
-            )
-            .await?;
-            return Ok((created, None));
-        };
-        let selector = format!(
-            "batch.kubernetes.io/controller-uid={}",
-            job.uid().unwrap_or_default()
-        );
-        let pods = with_timeout(
-            "list the pods",
-            self.of::<Pod>(&namespace)
-                .list(&ListParams::default().labels(&selector)),
-        )
-        .await?;
-        Ok((job, pods.items.into_iter().next()))
+        if let Some(observed) = jobs::observe(&self.client, &namespace, &job.name_any()).await? {
+            return Ok(observed);
+        }
+
+        let api = self.of::<Job>(&namespace);
+        let created =
+            with_timeout("create the Job", api.create(&PostParams::default(), job)).await?;
+        Ok(Box::new(created.into()))
     }
 
     /// Creates a task unless it exists.

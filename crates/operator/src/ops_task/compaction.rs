@@ -8,6 +8,7 @@ use druid_operator_core::ops_task::{
     JobState, Snapshot, TaskFailure, TaskOutput, job_of_task, newest,
 };
 use druid_operator_core::render::Settings;
+use druid_upgrade::problem::Diagnostic as _;
 use druid_util::duration::GoDuration;
 use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::Job;
@@ -47,10 +48,11 @@ impl Operation for Work<'_> {
             job: name.clone(),
             why: error.to_string(),
         };
-        let found = with_timeout("get the Job", api.get_opt(&name)).await;
+        let observing = jobs::observe(&task.apis.client, &task.attempt.sidecar.namespace, &name);
+        let found = Box::pin(observing).await.map_err(unknown)?;
         let state = found
-            .map_err(unknown)?
-            .map(|it| JobState::of(&it, &task.attempt.owner, now()));
+            .as_ref()
+            .map(|observed| JobState::of(observed, &task.attempt.owner, now()));
         let mut step = format!("Job {name} is compacting the snapshots");
         match state {
             None => {
@@ -72,8 +74,13 @@ impl Operation for Work<'_> {
                 });
             }
             Some(JobState::Complete { began }) => {
-                let compacted = compacted_snapshot(task, began).await;
-                return Ok(Outcome::Finished(TaskOutput::Compacted(compacted?)));
+                let compacted = compacted_snapshot(task, began).await?;
+                // An injected container would hold the pod's resources until the task is deleted.
+                if let Some(observed) = found.filter(|observed| observed.is_active()) {
+                    let uid = observed.job.metadata.uid.as_deref().unwrap_or_default();
+                    jobs::delete(&api, &name, uid).await.map_err(unknown)?;
+                }
+                return Ok(Outcome::Finished(TaskOutput::Compacted(compacted)));
             }
             Some(JobState::Obsolete { uid }) => {
                 jobs::delete(&api, &name, &uid).await.map_err(unknown)?;
@@ -85,11 +92,14 @@ impl Operation for Work<'_> {
             Some(JobState::Deleting) => {
                 step = format!("Waiting for Job {name}, which is being deleted");
             }
-            Some(JobState::WithoutPod) => {
-                step = format!(
-                    "Job {name} has no pod; check its Events for an exceeded ResourceQuota"
+            Some(JobState::Blocked(blocker)) => {
+                task.report(
+                    format!("Job {name}: {}", blocker.with_remedy()),
+                    &TaskResult::default(),
                 );
+                return Ok(Outcome::Postponed(jobs::POLL_INTERVAL));
             }
+            Some(JobState::WithoutPod) => step = format!("Job {name} has no pod; check its Events"),
             Some(JobState::Running) => {}
         }
         task.report(step, &TaskResult::default());

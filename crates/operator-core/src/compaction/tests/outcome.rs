@@ -168,7 +168,11 @@ fn failure_cause_is_read_from_the_pod() {
         (vec![pod("other", &exited(1))], Failure::Unknown),
         (vec![], Failure::Unknown),
     ] {
-        let seen = JobState::of(&job("e", &failed_with("BackoffLimitExceeded")), "e", &pods);
+        let observed = crate::jobs::ObservedJob {
+            pod: pods.into_iter().next(),
+            ..job("e", &failed_with("BackoffLimitExceeded")).into()
+        };
+        let seen = JobState::of(&observed, "e");
         let outcome = Outcome {
             state: "BackoffLimitExceeded".to_owned(),
             failure: Some(failure),
@@ -177,7 +181,7 @@ fn failure_cause_is_read_from_the_pod() {
         let uid = "j".to_owned();
         assert_eq!(seen, JobState::Ended { uid, outcome });
     }
-    let late = JobState::of(&job("e", &failed_with("DeadlineExceeded")), "e", &[]);
+    let late = JobState::of(&job("e", &failed_with("DeadlineExceeded")).into(), "e");
     assert!(
         matches!(&late, JobState::Ended { outcome, .. } if outcome.failure == Some(Failure::DeadlineExceeded)),
         "{late:?}"
@@ -189,27 +193,27 @@ fn job_is_classified_by_owner_and_status() {
     let complete = json!({ "conditions": [{ "type": "Complete", "status": "True", "reason": "R",
         "lastTransitionTime": at(5).to_string() }] });
     assert_eq!(
-        JobState::of(&job("e", &json!({ "active": 1 })), "e", &[]),
+        JobState::of(&job("e", &json!({ "active": 1 })).into(), "e"),
         runs()
     );
-    assert_eq!(JobState::of(&job("e", &json!({})), "e", &[]), runs());
+    assert_eq!(JobState::of(&job("e", &json!({})).into(), "e"), runs());
     assert_eq!(
-        JobState::of(&job("t", &complete), "e", &[]),
+        JobState::of(&job("t", &complete).into(), "e"),
         JobState::Foreign
     );
     let mut of_task = job("t", &complete);
     let owner = &mut of_task.metadata.owner_references.as_mut().unwrap()[0];
     owner.api_version = druid_api::names::API_VERSION.to_owned();
     owner.kind = "EtcdOpsTask".to_owned();
-    assert_eq!(JobState::of(&of_task, "e", &[]), left());
+    assert_eq!(JobState::of(&of_task.clone().into(), "e"), left());
     of_task.status = None;
-    assert_eq!(JobState::of(&of_task, "e", &[]), JobState::OfTask);
-    let done = JobState::of(&job("e", &complete), "e", &[]);
+    assert_eq!(JobState::of(&of_task.into(), "e"), JobState::OfTask);
+    let done = JobState::of(&job("e", &complete).into(), "e");
     assert!(
         matches!(&done, JobState::Ended { outcome, .. } if outcome.failure.is_none()),
         "{done:?}"
     );
     let mut leaves = job("e", &complete);
     leaves.metadata.deletion_timestamp = leaves.metadata.creation_timestamp.clone();
-    assert_eq!(JobState::of(&leaves, "e", &[]), JobState::Deleting);
+    assert_eq!(JobState::of(&leaves.into(), "e"), JobState::Deleting);
 }

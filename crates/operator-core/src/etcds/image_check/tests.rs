@@ -59,14 +59,18 @@ fn negative_evidence_is_told_apart_from_a_check_that_could_not_be_made() {
         let status = json!({ "containerStatuses": [{ "name": "etcd", "state": state }] });
         let pod =
             serde_json::from_value(json!({ "spec": pod_spec(image), "status": status })).unwrap();
-        let verdict = Verdict::of(&job(&json!({})), Some(&pod), NEXT, at(age));
+        let observed = ObservedJob {
+            pod,
+            ..job(&json!({})).into()
+        };
+        let verdict = Verdict::of(&observed, NEXT, at(age));
         assert_eq!(kind(&verdict), expected, "{image} {state}");
     }
 }
 
 #[test]
 fn a_deleted_pod_is_not_mistaken_for_a_rejected_one() {
-    let judge = |status, age| kind(&Verdict::of(&job(&status), None, NEXT, at(age)));
+    let judge = |status, age| kind(&Verdict::of(&job(&status).into(), NEXT, at(age)));
     assert_eq!(judge(json!({}), 15), "Running");
     assert_eq!(judge(json!({}), 16), "NotRun");
     assert_eq!(judge(json!({ "failed": 1 }), 400), "Lost");

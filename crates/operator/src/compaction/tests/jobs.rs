@@ -199,3 +199,24 @@ async fn job_creation_failure_is_reported_and_unneeded_job_is_deleted() {
     ns.snapshot("main", "delta", 1101).await;
     ns.gone(&job).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "tools: an API server"]
+async fn a_denied_pod_is_reported_and_an_injected_proxy_is_not_awaited() {
+    let ns = TestNamespace::new("meshed-job").await;
+    ns.etcd("main", 1, 100).await;
+    let _operator = ns.operator();
+    let job = ns.job("main", &Value::Null).await;
+
+    ns.deny_pod(&job).await;
+    // A new snapshot triggers a reconcile, so the test waits for only one poll.
+    ns.snapshot("main", "delta", 1101).await;
+    let denied = ns.await_condition("main", "PodDenied").await;
+    assert!(denied.to_string().contains("exceeded quota"), "{denied}");
+    a_while().await;
+    assert_eq!(condition(&ns.read::<Etcd>("main").await), denied);
+
+    ns.succeed_beside_proxy(&job).await;
+    assert_eq!(ns.await_condition("main", "None").await["status"], "True");
+    ns.gone(&job).await;
+}

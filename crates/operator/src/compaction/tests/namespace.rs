@@ -12,7 +12,7 @@ use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::coordination::v1::Lease;
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::core::v1::{Event, Pod};
 use kube::Resource;
 use kube::api::{Patch, PatchParams, PostParams};
 use serde::de::DeserializeOwned;
@@ -248,6 +248,7 @@ impl TestNamespace {
             "metadata": { "name": name, "ownerReferences": [owner], "labels": {
                 "app.kubernetes.io/managed-by": "etcd-druid",
                 "app.kubernetes.io/part-of": etcd,
+                "batch.kubernetes.io/controller-uid": job["metadata"]["uid"],
             } },
             "spec": { "containers": [{ "name": "c", "image": "i" }],
                 "automountServiceAccountToken": false },
@@ -257,6 +258,34 @@ impl TestNamespace {
         let container = json!({ "name": "c", "image": "i", "imageID": "i", "ready": false,
             "restartCount": 0, "state": ended });
         self.patch_status::<Pod>(name, json!({ "containerStatuses": [container] }))
+            .await;
+    }
+
+    /// Records that a quota denies the Job's pod, as the Job controller would.
+    pub(crate) async fn deny_pod(&self, job: &Value) {
+        self.create::<Event>(json!({
+            "metadata": { "name": "denial" },
+            "involvedObject": { "kind": "Job", "namespace": self.fixture.namespace, "uid": job["metadata"]["uid"] },
+            "reason": "FailedCreate",
+            "message": "Error creating: pods \"job-x7k2p\" is forbidden: exceeded quota: q",
+        }))
+        .await;
+    }
+
+    /// Creates a pod in which the Job's container has succeeded, while an injected proxy still runs.
+    pub(crate) async fn succeed_beside_proxy(&self, job: &Value) {
+        let template = &job["spec"]["template"];
+        let own = &template["spec"]["containers"][0]["name"];
+        self.create::<Pod>(json!({
+            "metadata": { "name": "meshed", "labels": template["metadata"]["labels"] },
+            "spec": { "containers": [{ "name": own, "image": "i" }, { "name": "proxy", "image": "i" }] },
+        }))
+        .await;
+        let containers = json!([
+            { "name": own, "state": { "terminated": { "exitCode": 0 } } },
+            { "name": "proxy", "state": { "running": {} } },
+        ]);
+        self.patch_status::<Pod>("meshed", json!({ "containerStatuses": containers }))
             .await;
     }
 

@@ -161,14 +161,14 @@ async fn run_check(
     if let Some(verdict) = previous.filter(is_final) {
         return Ok(verdict.clone());
     }
-    let verdict = match apis.run_job(job).await {
-        Ok((job, pod)) => {
-            let verdict = Verdict::of(&job, pod.as_ref(), version, now());
+    let verdict = match apis.run_check(job, view.spec()).await {
+        Ok(observed) => {
+            let verdict = Verdict::of(&observed, version, now());
             // A slow pull keeps its Job, because a new Job would wait for the same pull.
             let is_pulling = matches!(verdict, Verdict::Stalled(_));
             let verdict = verdict.after(previous);
-            if verdict.needs_retry(&job, now()) && !is_pulling {
-                apis.delete(&job).await?;
+            if verdict.needs_retry(&observed.job, now()) && !is_pulling {
+                apis.delete(&observed.job).await?;
             }
             verdict
         }

@@ -93,7 +93,7 @@ pub(crate) async fn check_volumes(
     write_status(view, progress).await?;
     // Even a finished pod keeps its PVC from being deleted.
     for job in &jobs {
-        view.apis.delete(job).await?;
+        view.apis.delete_check(job, view.spec()).await?;
     }
     Ok(Break(()))
 }
@@ -179,8 +179,8 @@ async fn read_claims(
 }
 
 async fn run(view: &EtcdView<'_>, job: &Job) -> Result<VolumeCheck, ApiError> {
-    match view.apis.run_job(job).await {
-        Ok((job, pod)) => Ok(VolumeCheck::of(&job, pod.as_ref(), now())),
+    match view.apis.run_check(job, view.spec()).await {
+        Ok(observed) => Ok(VolumeCheck::of(&observed, now())),
         Err(error) if error.is_rejection() => Ok(VolumeCheck::Failed(error.to_string())),
         Err(error) => Err(error),
     }

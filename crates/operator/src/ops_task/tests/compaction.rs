@@ -117,3 +117,27 @@ async fn job_result_is_found_without_a_leader() {
     let created = &status["result"]["snapshot"]["name"];
     assert_eq!(*created, sidecar.newest()["snapName"]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "tools: an API server"]
+async fn a_denied_pod_is_reported_and_an_injected_proxy_is_not_awaited() {
+    let ns = TestNamespace::new("meshed-task").await;
+    let sidecar = Sidecar::plain(&[]).await;
+    ns.etcd("main", sidecar.port, 1).await;
+    let _operator = ns.fixture.operator();
+    ns.fixture
+        .task("t", "main", json!({ COMPACTS: {} }), 3600)
+        .await;
+    let job = ns.job("main", &Value::Null).await;
+
+    ns.deny_pod(&job).await;
+    ns.fixture
+        .when("t", |task| {
+            task["status"].to_string().contains("exceeded quota")
+        })
+        .await;
+
+    ns.succeed_beside_proxy(&job).await;
+    ns.fixture.state("t", "Succeeded").await;
+    ns.gone(&job).await;
+}
