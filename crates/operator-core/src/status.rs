@@ -49,6 +49,7 @@ mod timing;
 use druid_api::EtcdStatus;
 use druid_api::conditions::{BY_STATUS, Finding, Kind, Truth, find, merge};
 use druid_api::names::{MANAGED_BY, MANAGER, PART_OF};
+use druid_upgrade::problem::Diagnostic as _;
 use jiff::{SignedDuration, Timestamp};
 
 use self::members::{Member, State};
@@ -167,16 +168,25 @@ const BOOTSTRAP_GRACE: SignedDuration = SignedDuration::from_secs(15);
 
 const NOT_ALL_READY: &str = "At least one member is not ready";
 
-/// Formats the sidecars' reports about members that have not started, as a message suffix.
+/// Returns why each member has not started. A blocked pod has no sidecar, so a report in its Lease is outdated.
+fn start_problems(inputs: &StatusInputs) -> Vec<(String, String)> {
+    let problems = inputs.expected().filter_map(|(member, pod)| {
+        let problem = match inputs.pod_blockers.get(&pod) {
+            Some(blocker) => blocker.with_remedy(),
+            None => inputs.leases.get(&member)?.start.clone()?,
+        };
+        Some((member.0, problem))
+    });
+    problems.collect()
+}
+
+/// Formats why members have not started, as a message suffix.
 fn start_reports(inputs: &StatusInputs) -> String {
-    let all = inputs.leases.iter();
-    let all: Vec<_> = all
-        .filter_map(|(member, it)| Some((member.0.as_str(), it.start.as_ref()?)))
-        .collect();
+    let all = start_problems(inputs);
     let all: Vec<_> = all
         .chunk_by(|a, b| a.1 == b.1)
         .filter_map(|same| {
-            let members: Vec<_> = same.iter().map(|it| it.0).collect();
+            let members: Vec<_> = same.iter().map(|it| it.0.as_str()).collect();
             Some(format!("{}: {}", members.join(", "), same.first()?.1))
         })
         .collect();

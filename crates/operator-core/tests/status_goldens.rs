@@ -224,6 +224,7 @@ fn inputs_of(case: &str, folder: &Path, etcd: &Etcd) -> StatusInputs {
             None => Lookup::Missing,
         },
         pods: pods(&name, existing),
+        pod_blockers: [].into(),
         claims: Lookup::Found(claims(etcd, &name, replicas)),
         live: None,
         thresholds: Thresholds::default(),

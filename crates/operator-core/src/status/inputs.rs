@@ -15,6 +15,7 @@ use druid_util::duration::later;
 use jiff::{SignedDuration, Timestamp};
 
 use super::scale_in_blocker::ScaleInBlocker;
+use crate::pod_blocker::PodBlocker;
 
 /// A scale-in that is in progress or blocked.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -89,6 +90,8 @@ pub struct StatusInputs {
     pub stateful_set: Lookup<StatefulSet>,
     /// The pods of the StatefulSet, by name.
     pub pods: BTreeMap<String, Pod>,
+    /// The pods that are denied or unschedulable, by name.
+    pub pod_blockers: BTreeMap<String, PodBlocker>,
     /// The warnings of each unbound PVC. `Missing` is equivalent to an empty map.
     pub claims: Lookup<BTreeMap<String, Vec<ClaimWarning>>>,
     /// The members' responses by member name, if they were queried.

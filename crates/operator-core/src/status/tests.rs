@@ -71,6 +71,7 @@ fn inputs() -> StatusInputs {
             good_revisions: BTreeSet::new(),
         }),
         pods: (0..3).map(|it| (format!("e-{it}"), pod())).collect(),
+        pod_blockers: [].into(),
         claims: Lookup::Missing,
         live: None,
         thresholds: Thresholds::default(),

@@ -15,6 +15,7 @@ use jiff::{SignedDuration, Timestamp};
 
 use super::members::clients::Clients;
 use super::members::write_gap::WriteGap;
+use super::observe::pod_blockers::Denials;
 
 /// Losing this cache is always safe. Every Etcd has one, so large fields that are usually absent are boxed.
 #[derive(Debug, Default)]
@@ -50,6 +51,7 @@ pub(super) struct ReconcileCache {
     pub(super) unwritten: Option<Timestamp>,
     /// Whether all PVCs had the requested size, and neither the spec nor a watched object has changed since.
     pub(super) are_claims_in_sync: bool,
+    pub(super) denials: Option<Box<Denials>>,
     /// Whether a Lease marked its member as leaving when the Leases were last read. The condition loses that fact while
     /// the cluster is hibernated or has no StatefulSet.
     pub(super) has_leaving_members: bool,

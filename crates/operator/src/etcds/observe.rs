@@ -4,4 +4,5 @@ pub(super) mod claims;
 pub(super) mod cluster;
 pub(super) mod engine_inputs;
 pub(super) mod objects;
+pub(super) mod pod_blockers;
 pub(super) mod view;

@@ -340,7 +340,7 @@ impl Finding {
     pub(super) fn remedy(&self, of: Target<'_>) -> Vec<Act> {
         match self {
             Self::QuorumLost { down, wanted, .. } => of.quorum(down, *wanted),
-            Self::MemberNotStarted(_) => vec![run("apply the reported remedy; the sidecar logs have details", of.sidecar_logs())],
+            Self::MemberNotStarted(_) => vec![run("apply the reported remedy; if the pod runs, its sidecar logs have details", of.sidecar_logs())],
             Self::Corrupt => of.diverged(&["POD".to_owned()]),
             Self::DataDiverged { pods, .. } => of.diverged(pods),
             Self::DatabaseFull(_) => vec![of.quota(), of.compact("or delete keys, then compact and defragment")],

@@ -4,12 +4,14 @@ use std::collections::BTreeMap;
 
 use druid_api::TaskSnapshot;
 use druid_etcd::observe::Survey;
+use druid_operator_core::pod_blocker::PodBlocker;
 use druid_operator_core::render::Spec;
 use druid_operator_core::status::{ClaimWarning, Lookup};
 use druid_operator_core::upgrade_summary::SnapshotTask;
 
 use super::claims::claims;
 use super::objects::ClusterObjects;
+use super::pod_blockers::pod_blockers;
 use crate::etcds::Context;
 use crate::etcds::cache::ReconcileCache;
 use crate::etcds::members::clients::{Certificates, Clients, certificates};
@@ -21,6 +23,8 @@ pub(crate) struct ObservedCluster {
     pub(crate) objects: ClusterObjects,
     /// The unbound PVCs of unscheduled pods, with their warnings.
     pub(crate) claims: Lookup<BTreeMap<String, Vec<ClaimWarning>>>,
+    /// The pods that are denied or unschedulable, by name.
+    pub(crate) pod_blockers: BTreeMap<String, PodBlocker>,
     pub(crate) certificates: Certificates,
     pub(crate) survey: Survey,
     /// Whether the survey went through the members' Leases.
@@ -84,6 +88,7 @@ impl ObservedCluster {
     ) -> Self {
         let (apis, namespace) = (&context.apis, &spec.identity.namespace);
         let claims = claims(apis, namespace, &objects).await;
+        let pod_blockers = pod_blockers(apis, spec, &objects, &mut cache.denials).await;
         let certificates = certificates(apis, spec, objects.pods.values()).await;
         let mut relayed = None;
         if cache.clients.relay.take().is_some() {
@@ -113,6 +118,7 @@ impl ObservedCluster {
             is_relayed,
             objects,
             claims,
+            pod_blockers,
             certificates,
             fresh: true,
             snapshot_task: None,

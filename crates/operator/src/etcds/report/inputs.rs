@@ -94,6 +94,7 @@ pub(crate) fn status_inputs(
         leases: members.collect(),
         stateful_set: stateful_set_inputs(view),
         pods: pod_inputs(view),
+        pod_blockers: view.observed.pod_blockers.clone(),
         claims: view.observed.claims.clone(),
         live: is_surveyed.then(|| view.observed.survey.etcd.clone()),
         thresholds: view.context.config.thresholds,

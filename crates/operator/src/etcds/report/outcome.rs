@@ -2,6 +2,7 @@
 
 use druid_api::names;
 use druid_operator_core::etcds::ready;
+use druid_operator_core::pod_blocker::PodBlocker;
 use druid_operator_core::render::SpecError;
 use druid_operator_core::status::operation::Outcome;
 use druid_operator_core::tls::peer_stage::PeerStage;
@@ -51,7 +52,18 @@ pub(crate) fn outcome(view: &EtcdView<'_>, progress: &Progress) -> Outcome {
         }
         Outcome::Succeeded if !approved => Outcome::Approved(unapproved_message(view)),
         Outcome::Succeeded => withheld_version(view).map_or(outcome, Outcome::Approved),
-        Outcome::Processing(_) | Outcome::Approved(_) | Outcome::Waiting(_) => outcome,
+        Outcome::Processing(Some(what)) => Outcome::Processing(Some(with_denial(view, what))),
+        Outcome::Waiting(what) => Outcome::Waiting(with_denial(view, what)),
+        Outcome::Processing(None) | Outcome::Approved(_) => outcome,
+    }
+}
+
+/// Appends why a pod is missing. To the upgrade engine, such a member only seems to start slowly.
+fn with_denial(view: &EtcdView<'_>, message: String) -> String {
+    let mut blockers = view.observed.pod_blockers.iter();
+    match blockers.find(|(_, blocker)| matches!(blocker, PodBlocker::Denied(_))) {
+        Some((pod, denial)) => format!("{message}; {pod}: {denial}"),
+        None => message,
     }
 }
 
