@@ -13,6 +13,7 @@ mod drains;
 mod image_faults;
 mod network;
 mod overlaps;
+mod pod_policies;
 mod server;
 
 use std::cell::Cell;
@@ -38,6 +39,7 @@ use scenarios::outage;
 use serde_json::{Value, json};
 
 use self::cluster::Members;
+use self::cluster::pod_policy::PodPolicy;
 use self::cluster::relay::SidecarFault;
 use self::cluster::{FakeCluster, Node};
 use self::connection::ApiConnection;
@@ -119,6 +121,8 @@ enum Action {
     Rollout(usize, u16),
     /// Blocks in-place restarts.
     Node(Node),
+    /// Replaces the policy that denies pods.
+    PodPolicy(Option<PodPolicy>),
     /// The watches deliver no events.
     WatchOutage(u16),
     /// The API server rejects this many requests.
@@ -508,6 +512,7 @@ impl Simulation {
             Action::Task(of, activity) => drop(self.cluster().create_task(etcd(of), activity)),
             Action::ScaleOut(of) => self.scale(of, 5),
             Action::Node(fault) => self.cluster().node = fault,
+            Action::PodPolicy(policy) => self.cluster().pod_policy = policy,
             Action::Rollout(first, pause) => self.roll_out(first, pause),
             Action::Auth => self.cluster().auth = Some(now),
             Action::WatchOutage(long) => self.watch_outage = now + seconds(long),
@@ -653,6 +658,7 @@ impl Simulation {
             .denied
             .retain(|it| it.1 != "persistentvolumeclaims");
         cluster.node = Node::Well;
+        cluster.pod_policy = None;
         (cluster.volumes_from, cluster.tasks_from) = (self.now, self.now);
         drop(cluster);
         self.operator.connection.end_faults();

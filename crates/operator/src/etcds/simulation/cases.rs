@@ -7,6 +7,7 @@ mod fence;
 mod gardener;
 mod images;
 mod other_tools;
+mod pod_policies;
 mod pruning;
 mod recreated;
 mod relay;

@@ -3,6 +3,7 @@
 mod attempts;
 mod drain;
 mod kubelet;
+pub(super) mod pod_policy;
 mod registry;
 pub(super) mod relay;
 mod scheduler;
@@ -115,6 +116,7 @@ pub(super) struct FakeCluster {
     pub(super) registry: Registry,
     /// `None` if every pod gets a node at once.
     scheduler: Option<scheduler::Scheduler>,
+    pub(super) pod_policy: Option<pod_policy::PodPolicy>,
     /// The size of every database, in bytes.
     pub(super) db_size: u64,
     /// How many seconds the members' clocks are behind the operator's.
@@ -181,6 +183,7 @@ impl FakeCluster {
             drain: drain::Drain::default(),
             registry: Registry::default(),
             scheduler: None,
+            pod_policy: None,
             db_size: 1,
             clock_lag: 0,
             sidecars: relay::Sidecars::default(),
@@ -456,7 +459,9 @@ impl FakeCluster {
         }
         for at in 0..replicas {
             let pod = format!("{name}-{at}");
-            if self.server.get("pods", &pod).is_none() {
+            if self.server.get("pods", &pod).is_none()
+                && self.admits_pod("statefulsets", name, &pod)
+            {
                 self.create(&pod, name);
             }
         }

@@ -54,9 +54,13 @@ impl Request {
         let (kind, name, sub) = (next().unwrap_or_default(), next(), next());
         let query = uri.query().unwrap_or_default().replace("%3D", "=");
         let query = query.replace("%2C", ",").replace("%2F", "/");
-        let selector = query
-            .split('&')
-            .find_map(|it| it.strip_prefix("labelSelector="));
+        // A stored Event has its selectable fields as labels.
+        let parameter = if kind == "events" {
+            "fieldSelector="
+        } else {
+            "labelSelector="
+        };
+        let selector = query.split('&').find_map(|it| it.strip_prefix(parameter));
         let pairs = selector.unwrap_or_default().split(',');
         let pairs = pairs.filter_map(|it| it.split_once('='));
         Self {

@@ -172,7 +172,9 @@ impl FakeCluster {
             (format!("job.{name}"), pod)
         });
         for (name, pod) in pods.collect::<Vec<_>>() {
-            self.server.put(("pods".to_owned(), name), pod, self.now);
+            if self.admits_pod("jobs", name.trim_start_matches("job."), &name) {
+                self.server.put(("pods".to_owned(), name), pod, self.now);
+            }
         }
     }
 }
