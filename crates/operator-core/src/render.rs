@@ -76,6 +76,7 @@ pub use image_check_job::{IMAGE_CHECK, image_check_job};
 pub use inputs::{Images, Release, RenderInputs, Settings};
 pub use lease::{member_leases, snapshot_leases};
 pub(crate) use managed_tls::check_tls_change;
+pub(crate) use meta::STATE_COMPONENT;
 pub(crate) use meta::of_etcd as owned_metadata;
 pub use meta::owner_labels;
 pub use objects::{Objects, Runtime, Services, objects};

@@ -23,13 +23,13 @@ use super::sharing::Role;
 use super::{Predecessor, RevisionHistory};
 use crate::arbiter::Grants;
 use crate::maintenance::{self, History};
-use crate::render::{Identity, detach, owned_metadata};
+use crate::render::{Identity, STATE_COMPONENT, detach, owned_metadata};
 use crate::status::progress::ProgressDeadline;
 use crate::tls::TlsState;
 use crate::verification;
 
 /// The value of the ConfigMap's component label.
-pub const COMPONENT: &str = "etcd-operator-state";
+pub const COMPONENT: &str = STATE_COMPONENT;
 /// The ConfigMap's only key.
 const KEY: &str = "state.json";
 

@@ -1,5 +1,6 @@
 //! The intended differences from the objects that etcd-druid v0.37.1 renders. There are no others, unless the
-//! operator's configuration enables them.
+//! operator's configuration enables them, a Job inherits the members' placement, or the spec has metadata that `meta.rs`
+//! reserves.
 
 use druid_sidecar_core::shutdown::{PROBE_FAILURE_THRESHOLD, PROBE_PERIOD_SECONDS};
 use k8s_openapi::api::core::v1::{ConfigMap, Probe};

@@ -7,6 +7,9 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference}
 
 use super::spec::Identity;
 
+/// The component label of the ConfigMap with the operator's state.
+pub(crate) const STATE_COMPONENT: &str = "etcd-operator-state";
+
 pub(super) type Labels = BTreeMap<String, String>;
 
 /// Returns the labels that select all objects of an owner.
@@ -22,6 +25,32 @@ pub(super) fn labels(owner: &str, name: &str, component: &str) -> Labels {
     labels.insert(names::NAME.to_owned(), name.replace(':', "-"));
     labels.insert(names::COMPONENT.to_owned(), component.to_owned());
     labels
+}
+
+/// Drops the labels from a spec that would take an object out of the operator's watches and lists, and out of the
+/// webhook's protection. A chart's common labels often include `app.kubernetes.io/managed-by`.
+pub(super) fn without_reserved_labels(mut labels: Labels) -> Labels {
+    labels.retain(|key, value| match key.as_str() {
+        names::MANAGED_BY | names::PART_OF => false,
+        names::COMPONENT => value != STATE_COMPONENT,
+        _ => true,
+    });
+    labels
+}
+
+/// Drops the annotations from a spec in which the operator records its own state on an object.
+pub(super) fn without_reserved_annotations(
+    mut annotations: BTreeMap<String, String>,
+) -> BTreeMap<String, String> {
+    for key in [
+        names::OWNER_UID,
+        names::RETIRED,
+        names::PATCHED,
+        names::CONFIG_REFRESH,
+    ] {
+        annotations.remove(key);
+    }
+    annotations
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

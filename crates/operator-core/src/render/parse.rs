@@ -11,6 +11,7 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity as Written;
 
 use super::additions;
 use super::encryption::Encryption;
+use super::meta::{without_reserved_annotations, without_reserved_labels};
 use super::problem::{Notice, SpecError, SpecErrors};
 use super::reader::Reader;
 use super::spec::{
@@ -209,8 +210,11 @@ fn client_service(wanted: &api::EtcdSpec, reader: &mut Reader) -> ClientService 
     };
     let distribution = service.traffic_distribution.as_ref();
     ClientService {
-        annotations: service.annotations.clone(),
-        labels: service.labels.clone().unwrap_or_default(),
+        annotations: service
+            .annotations
+            .clone()
+            .map(without_reserved_annotations),
+        labels: without_reserved_labels(service.labels.clone().unwrap_or_default()),
         traffic_distribution: distribution.map(|it| {
             reader.word(
                 "spec.etcd.clientService.trafficDistribution",
@@ -244,7 +248,7 @@ fn pods(wanted: &api::EtcdSpec, name: &str) -> Result<Pods, SpecErrors> {
     let scheduling = wanted.scheduling_constraints.clone().unwrap_or_default();
     let mut pods = Pods {
         labels: wanted.labels.clone(),
-        annotations: wanted.annotations.clone().unwrap_or_default(),
+        annotations: without_reserved_annotations(wanted.annotations.clone().unwrap_or_default()),
         etcd_image: non_empty(etcd.image.as_ref()),
         backup_image: non_empty(backup.image.as_ref()),
         etcd_additions: Additions::new(etcd.env.as_ref(), etcd.volume_mounts.as_ref()),

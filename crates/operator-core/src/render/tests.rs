@@ -1043,3 +1043,29 @@ fn copy_job_gets_an_identity_but_no_api_token() {
         .collect();
     assert_eq!(values, "cch");
 }
+
+#[test]
+fn metadata_from_the_spec_hides_no_object_from_the_operator() {
+    let state = crate::etcds::state::COMPONENT;
+    let labels = json!({ names::MANAGED_BY: "Helm", names::PART_OF: "shop", names::COMPONENT: state, "team": "db" });
+    let annotations = json!({ names::RETIRED: "true", names::PATCHED: "{}", "owner": "db" });
+    let changes = [
+        ("/spec/labels", labels.clone()),
+        ("/spec/annotations", annotations.clone()),
+        ("/spec/etcd/clientService/labels", labels),
+        ("/spec/etcd/clientService/annotations", annotations),
+    ];
+
+    let [members, compaction, _] = pod_templates(&changes);
+    for object in [json!(client_service(&spec(&changes))), members, compaction] {
+        let labels = &object["metadata"]["labels"];
+        assert_eq!(labels[names::MANAGED_BY], names::MANAGER);
+        assert_eq!(labels[names::PART_OF], "main");
+        assert_ne!(labels[names::COMPONENT], state);
+        assert_eq!(labels["team"], "db");
+
+        let annotations = &object["metadata"]["annotations"];
+        assert!(annotations[names::RETIRED].is_null() && annotations[names::PATCHED].is_null());
+        assert_eq!(annotations["owner"], "db");
+    }
+}
