@@ -17,12 +17,34 @@ pub struct Predecessor {
     pub recorded_version: Option<Version>,
     /// The UIDs of the PVCs that existed during the volume check.
     pub claims: Vec<String>,
+    /// The custom image without a version in its tag that the volume check has compared with the data.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub untagged_image: Option<String>,
     pub data: DataSummary,
     /// Whether the PVCs were not read. A version must then be recorded, or stated in the spec.
     pub is_unchecked: bool,
 }
 
+fn untagged_image(catalog: Catalog<'_>) -> Option<&str> {
+    if catalog.is_untagged() {
+        catalog.custom
+    } else {
+        None
+    }
+}
+
 impl Predecessor {
+    /// Returns whether the volume check has covered the PVCs with these UIDs, and the image that will start on them.
+    pub fn covers(&self, claims: &[String], catalog: Catalog<'_>) -> bool {
+        let has_same_image = self.untagged_image.as_deref() == untagged_image(catalog);
+        self.claims == claims && (claims.is_empty() || has_same_image)
+    }
+
+    pub fn record_check(&mut self, claims: Vec<String>, catalog: Catalog<'_>) {
+        self.claims = claims;
+        self.untagged_image = untagged_image(catalog).map(str::to_owned);
+    }
+
     /// Returns the version to start on, or `None` if any version will do. The data records no patch version.
     ///
     /// # Errors

@@ -52,7 +52,7 @@ pub(crate) async fn check_volumes(
     }
     let uids: Vec<_> = claims.iter().filter_map(|it| it.1.uid()).collect();
     let mut known = view.state.current.predecessor.clone().unwrap_or_default();
-    if known.claims == uids {
+    if known.covers(&uids, view.catalog()) {
         return Ok(Continue(()));
     }
     let Some(jobs) = jobs(view, &claims, &pods) else {
@@ -87,7 +87,7 @@ pub(crate) async fn check_volumes(
         return Ok(Break(()));
     }
     report_data(view, &claim, &known.data).await;
-    known.claims = uids;
+    known.record_check(uids, view.catalog());
     view.state.current.predecessor = Some(known);
     progress.pending_check = Some(pending.to_owned());
     write_status(view, progress).await?;

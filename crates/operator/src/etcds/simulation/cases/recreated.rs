@@ -145,3 +145,19 @@ fn an_untagged_image_of_another_version_is_refused() {
         assert_eq!(it.versions("a"), [NEXT; 3]);
     });
 }
+
+#[test]
+fn an_untagged_image_that_is_set_after_the_volume_check_is_checked_too() {
+    case(true, async |it| {
+        it.upgrade().await;
+        it.recreate(|spec| spec["etcd"]["serverPort"] = json!(2390))
+            .await;
+        it.assert_refused("peer URLs such as").await;
+
+        it.edit(0, |etcd| {
+            etcd["spec"]["etcd"]["serverPort"] = Value::Null;
+            etcd["spec"]["etcd"]["image"] = json!("custom:latest");
+        });
+        it.assert_refused("contains etcd 3.4").await;
+    });
+}
