@@ -45,6 +45,7 @@ mod scaling;
 #[cfg(test)]
 mod tests;
 mod timing;
+pub mod unreadable;
 
 use druid_api::EtcdStatus;
 use druid_api::conditions::{BY_STATUS, Finding, Kind, Truth, find, merge};

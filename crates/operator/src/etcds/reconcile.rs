@@ -43,6 +43,7 @@ use super::report::failures;
 use super::report::local_store::warn_about_local_store;
 use super::report::requeue::requeue;
 use super::report::status::{acknowledge_request, report_status, write_status};
+use super::report::unreadable::report_unreadable;
 use super::state::StateStore;
 use crate::object_key::ObjectKey;
 use crate::request::ApiError;
@@ -127,7 +128,7 @@ async fn try_reconcile(
     let etcd = match etcd {
         Ok(etcd) => etcd,
         Err(error) => {
-            tracing::warn!(name = key.name, error, "cannot parse the Etcd");
+            Box::pin(report_unreadable(&context.apis, metadata, &error)).await?;
             return Ok(Some(Next::AwaitChange));
         }
     };

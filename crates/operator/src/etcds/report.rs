@@ -8,3 +8,4 @@ pub(super) mod metrics;
 pub(super) mod outcome;
 pub(super) mod requeue;
 pub(super) mod status;
+pub(super) mod unreadable;

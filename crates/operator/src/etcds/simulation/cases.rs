@@ -16,6 +16,7 @@ mod restarts;
 mod scheduling;
 mod standard_status;
 mod tls;
+mod unreadable;
 mod volumes;
 mod wal_replay;
 mod waves;
