@@ -45,7 +45,7 @@ pub use answer::{
 };
 pub(crate) use automatic::automatic_task;
 pub use compaction::{JobState, job_of_task};
-pub use confirmation::Confirmation;
+pub use confirmation::{Confirmation, ConfirmationRecords};
 use druid_api::{EtcdOpsTaskStatus, TaskResult};
 use druid_util::backoff::Backoff;
 use druid_util::duration::later;
@@ -215,6 +215,26 @@ pub fn decide(inputs: &TaskInputs<'_>, limits: &Limits, now: Timestamp) -> Decis
         .iter()
         .find_map(|rule| rule(&round))
         .unwrap_or_default()
+}
+
+/// Returns the rejection of a task that awaits admission, if an earlier task has used its confirmation.
+pub fn reject_repeated(
+    task: &Task,
+    records: &ConfirmationRecords,
+    now: Timestamp,
+) -> Option<Decision> {
+    let repeated = Confirmation::of(task)?.consume(records).err()?;
+    let (status, event) = status::write(
+        task,
+        &Change::rejected(&repeated),
+        &Progress::default(),
+        now,
+    );
+    Some(Decision {
+        status,
+        event,
+        ..Decision::default()
+    })
 }
 
 /// The inputs of one decision, shared by all rules.

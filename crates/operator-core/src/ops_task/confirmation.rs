@@ -3,6 +3,10 @@
 //! A ConfigMap without an owner maps each task's fingerprint to its first UID, so the record outlives the Etcd, as the
 //! PVCs do. A rejected task counts too, because it could be admitted much later. A restore, which discards writes, is
 //! also recorded in its timeline, and that record outlives the namespace.
+//!
+//! If the ConfigMap is denied, an annotation of the Etcd holds the entry, which needs no new object.
+
+use std::collections::BTreeMap;
 
 use druid_backup_core::timeline::TaskFingerprint;
 use k8s_openapi::api::core::v1::ConfigMap;
@@ -12,10 +16,18 @@ use super::failure::TaskFailure;
 use super::kind::Kind;
 use super::task::Task;
 
+/// Where the entries of an Etcd's tasks are stored.
+#[derive(Clone, Debug, Default)]
+pub struct ConfirmationRecords {
+    pub config_map: Option<ConfigMap>,
+    pub etcd_annotations: BTreeMap<String, String>,
+}
+
 /// The entry of a destructive task.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Confirmation {
     pub namespace: String,
+    pub etcd: String,
     pub config_map: String,
     pub fingerprint: TaskFingerprint,
     /// Whether the task fails if a ResourceQuota or an admission policy denies the ConfigMap. The other kinds end an outage
@@ -42,6 +54,7 @@ impl Confirmation {
         };
         Some(Self {
             namespace: task.namespace.clone(),
+            etcd: task.etcd.clone()?,
             config_map: format!("{}-druid-tasks", task.etcd.as_ref()?),
             fingerprint: TaskFingerprint::new(&task.name, &target),
             is_required: !task.recovers,
@@ -49,11 +62,32 @@ impl Confirmation {
         })
     }
 
-    /// Returns the ConfigMap to create or to merge into `stored`, unless that already has the entry.
+    /// Returns the entry as the key and the value of an annotation.
+    pub fn annotation(&self) -> (String, &str) {
+        (
+            format!("druid.gardener.cloud/task-{}", self.fingerprint),
+            &self.holder,
+        )
+    }
+
+    /// Returns the ConfigMap to create or to merge into the stored one, unless that already has the entry.
     ///
     /// # Errors
     /// Fails if an earlier object has used the confirmation.
-    pub fn consume(&self, stored: Option<&ConfigMap>) -> Result<Option<ConfigMap>, TaskFailure> {
+    pub fn consume(&self, records: &ConfirmationRecords) -> Result<Option<ConfigMap>, TaskFailure> {
+        let (annotation, own) = self.annotation();
+        if records
+            .etcd_annotations
+            .get(&annotation)
+            .is_some_and(|holder| holder != own)
+        {
+            return Err(TaskFailure::Repeated(format!(
+                "the annotation {annotation} of Etcd {}",
+                self.etcd
+            )));
+        }
+
+        let stored = records.config_map.as_ref();
         let key = self.fingerprint.to_string();
         match stored.and_then(|it| it.data.as_ref()?.get(&key)) {
             Some(holder) if *holder == self.holder => Ok(None),
@@ -103,13 +137,17 @@ mod tests {
         ] {
             let first = confirmation("1", &config, "true").unwrap();
             assert_eq!(first.is_required, config["replaceMember"].is_object());
-            let stored = first.consume(None).unwrap();
-            assert_eq!(json!(stored)["data"], json!({ stored_key: "t 1" }));
-            assert_eq!(first.consume(stored.as_ref()), Ok(None));
+            let mut records = ConfirmationRecords::default();
+            records.config_map = first.consume(&records).unwrap();
+            assert_eq!(
+                json!(records.config_map)["data"],
+                json!({ stored_key: "t 1" })
+            );
+            assert_eq!(first.consume(&records), Ok(None));
             let recreate = |config| {
                 confirmation("2", &config, "true")
                     .unwrap()
-                    .consume(stored.as_ref())
+                    .consume(&records)
             };
             assert!(recreate(config).unwrap_err().rejects());
             assert!(recreate(json!({ "restore": { "revision": 6 } })).is_ok());

@@ -1,5 +1,6 @@
 //! The claims that tasks have on their Etcd.
 
+use super::confirmation::Confirmation;
 use super::kind::Kind;
 use super::task::{Stage, Task};
 use crate::arbiter::{Activity, Claim};
@@ -20,10 +21,22 @@ impl Task {
     pub fn claim(&self, held: bool) -> Option<Claim> {
         let is_running = held || self.is_in_progress();
         let is_queued = self.stage == Stage::Waiting && !self.deleting && self.wanted.is_ok();
+        if is_queued && !is_running && self.awaits_admission() {
+            // The task may be a repetition, so it only keeps its place in the queue. A user's snapshot does the same.
+            return Some(Claim {
+                activity: Activity::Snapshot,
+                ..self.request()
+            });
+        }
         (is_running || is_queued).then(|| Claim {
             is_running,
             ..self.request()
         })
+    }
+
+    /// A destructive task gets its finalizer only after its [`Confirmation`] was found to be unused.
+    pub fn awaits_admission(&self) -> bool {
+        self.waits() && !self.deleting && !self.finalizer && Confirmation::of(self).is_some()
     }
 
     pub(super) fn request(&self) -> Claim {

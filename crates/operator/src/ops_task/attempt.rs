@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use druid_common::clock::now;
-use druid_operator_core::ops_task::{Attempt, Confirmation, Kind, Task, TaskFailure, TaskOutput};
+use druid_operator_core::ops_task::{Attempt, Kind, Task, TaskFailure, TaskOutput};
 use tokio::time::Instant;
 
 use super::api::Apis;
@@ -46,16 +46,8 @@ impl Executor for PodExecutor {
         if task.recovers && !Box::pin(wind_up::step(apis, object, task)).await? {
             return Ok(false);
         }
-        // A task has no entry yet if it was rejected before its first attempt, or if an older operator has run it.
-        let Some(mut it) = Confirmation::of(task).filter(|_| !task.deleting) else {
-            return Ok(true);
-        };
-        // A finished task must be able to lose its finalizer.
-        it.is_required = false;
-        match Box::pin(confirmation::consume(apis, &it)).await {
-            Ok(()) | Err(TaskFailure::Repeated(_)) => Ok(true),
-            Err(failure) => Err(failure),
-        }
+        Box::pin(confirmation::consume_finished(apis, task)).await?;
+        Ok(true)
     }
 }
 

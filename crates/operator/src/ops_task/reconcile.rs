@@ -12,6 +12,7 @@ use jiff::{SignedDuration, Timestamp};
 use kube::runtime::reflector::{ObjectRef, Store};
 
 use super::api::Apis;
+use super::confirmation::check_admission;
 use super::running_tasks::{AbortGuard, ProgressReporter, RunningTasks, key};
 use super::watches::{others, parse, successors};
 use super::{Object, Settings};
@@ -111,6 +112,12 @@ async fn try_reconcile(
     context: &Context<impl Executor>,
 ) -> Result<Next, ApiError> {
     let task = parse(object);
+    if task.awaits_admission()
+        && let Some(rejection) = Box::pin(check_admission(&context.apis, &task)).await?
+    {
+        return Box::pin(execute(object, &task, rejection, context)).await;
+    }
+
     let mut decision = context.decide(&task, None, now());
     if decision.act == Some(Act::FetchEtcd) {
         let name = task.etcd.as_deref().unwrap_or_default();

@@ -15,7 +15,7 @@ use tokio::sync::oneshot;
 use super::api::Apis;
 use super::reconcile::{Context, Executor, reconcile};
 use super::running_tasks::{ProgressReporter, RunningTasks};
-use super::{Object, Settings, watches};
+use super::{Object, Settings, confirmation, watches};
 use crate::object_key::ObjectKey;
 use crate::sidecar_client::Sidecars;
 use crate::workqueue::{self, Next};
@@ -42,7 +42,8 @@ impl Executor for Handover {
         }
     }
 
-    async fn wind_up(&self, _: &Apis, _: &Object, _: &Task) -> Result<bool, TaskFailure> {
+    async fn wind_up(&self, apis: &Apis, _: &Object, task: &Task) -> Result<bool, TaskFailure> {
+        Box::pin(confirmation::consume_finished(apis, task)).await?;
         Ok(true)
     }
 }

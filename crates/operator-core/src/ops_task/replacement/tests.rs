@@ -159,7 +159,8 @@ fn the_task_yields_to_the_replacement_of_a_second_dead_member() {
 fn a_replacement_overtakes_waiting_tasks_and_stops_the_engine() {
     let task = |name: &str, config: Value, state: &str| {
         let object = json!({
-            "metadata": { "name": name }, "spec": { "etcdName": "m", "config": config }, "status": { "state": state },
+            "metadata": { "name": name, "finalizers": [names::OPS_TASK_FINALIZER] },
+            "spec": { "etcdName": "m", "config": config }, "status": { "state": state },
         });
         Task::of(&serde_json::from_value(object).unwrap())
     };

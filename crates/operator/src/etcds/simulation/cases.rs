@@ -12,6 +12,7 @@ mod pruning;
 mod recreated;
 mod relay;
 mod remedies;
+mod repeated_tasks;
 mod restarts;
 mod scheduling;
 mod standard_status;

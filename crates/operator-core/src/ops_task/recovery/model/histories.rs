@@ -159,7 +159,11 @@ fn invalid_config_names_its_field() {
 fn restore_needs_its_own_confirmation_and_excludes_rolling_updates() {
     let task = |confirms: &str, state: &str| {
         let object = json!({
-            "metadata": {"name": "t", "annotations": {format!("druid.gardener.cloud/confirm-{confirms}"): "true"}},
+            "metadata": {
+                "name": "t",
+                "annotations": {format!("druid.gardener.cloud/confirm-{confirms}"): "true"},
+                "finalizers": [names::OPS_TASK_FINALIZER],
+            },
             "spec": {"etcdName": "m", "config": {"restore": {"revision": 5}}},
             "status": {"state": state},
         });
