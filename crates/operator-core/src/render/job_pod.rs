@@ -1,7 +1,7 @@
 //! The pod settings of all Jobs.
 //!
 //! Admission policies and node pools are set up for the members, so a Job's pod has their labels, annotations,
-//! ServiceAccount and node placement. It lacks their priority, because Kubernetes would evict other pods for it, and
+//! service account and node placement. It lacks their priority, because Kubernetes would evict other pods for it, and
 //! their rules about other pods, because it is not a member.
 
 use std::collections::BTreeMap;

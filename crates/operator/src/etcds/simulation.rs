@@ -503,9 +503,8 @@ impl Simulation {
                     .change_image(&format!("{}-{member}", etcd(of)));
             }
             Action::Fail(of, member) => {
-                let until = now + seconds(50);
-                self.cluster()
-                    .fail(&format!("{}-{member}", etcd(of)), until);
+                let pod = format!("{}-{member}", etcd(of));
+                self.cluster().fail(&pod, now + seconds(50));
             }
             Action::SlowVolumes(long) => self.cluster().volumes_from = now + seconds(long),
             Action::Busy(long) => self.occupy_task_queues(long),

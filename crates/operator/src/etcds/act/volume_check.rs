@@ -98,7 +98,7 @@ pub(crate) async fn check_volumes(
     Ok(Break(()))
 }
 
-/// The Jobs run as the members' ServiceAccount, before the Etcd's other objects are created.
+/// The Jobs run as the members' service account, before the Etcd's other objects are created.
 async fn sync_service_account(view: &EtcdView<'_>) -> Result<Option<Failure>, ReconcileError> {
     let account = service_account(view.spec(), &view.context.render);
     let account = child(Component::ServiceAccount, &account)?;

@@ -34,7 +34,7 @@ pub(crate) async fn pod_blockers(
     for name in (0..objects.replicas()).map(|ordinal| spec.pod(ordinal)) {
         match objects.pods.get(&name) {
             Some(pod) => {
-                blockers.extend(PodBlocker::from_pod(pod, now()).map(|blocker| (name, blocker)))
+                blockers.extend(PodBlocker::from_pod(pod, now()).map(|blocker| (name, blocker)));
             }
             None => missing.push(name),
         }

@@ -568,10 +568,8 @@ impl FakeCluster {
         );
         let key = ("persistentvolumeclaims".to_owned(), name);
         if !self.server.objects.contains_key(&key) {
-            let claim = json!({
-                "metadata": { "labels": set["spec"]["selector"]["matchLabels"] },
-                "spec": claim["spec"], "status": { "phase": "Bound" },
-            });
+            let mut claim = json!({ "spec": claim["spec"], "status": { "phase": "Bound" } });
+            claim["metadata"]["labels"] = set["spec"]["selector"]["matchLabels"].clone();
             self.server.put(key, claim, now);
             if let Some(scheduler) = &mut self.scheduler {
                 scheduler.volumes.remove(pod);

@@ -8,7 +8,7 @@ use super::FakeCluster;
 pub(in super::super) enum PodPolicy {
     /// Pods need the label `app` from `spec.labels`.
     RequiresLabel,
-    /// Pods need an existing ServiceAccount other than `default`, as on OpenShift.
+    /// Pods need an existing service account other than `default`, as under a security context constraint.
     RequiresServiceAccount,
     /// A `LimitRange` whose minimum is the members' default request.
     MinimumMemory,
@@ -50,7 +50,7 @@ impl FakeCluster {
                     .then_some("the ServiceAccount may not select a UID")
             }
             PodPolicy::MinimumMemory => {
-                let mut containers = spec["containers"].as_array().unwrap().iter();
+                let mut containers = spec["containers"].as_array()?.iter();
                 let is_too_small = containers
                     .any(|container| container["resources"]["requests"]["memory"] != "128Mi");
                 is_too_small.then_some("minimum memory usage per Container is 128Mi")
