@@ -1,6 +1,7 @@
 //! Tests the output, writes and errors of `kubectl druid` against a real API server.
 
 mod etcd_druid_crds;
+mod switch_back;
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::{IpAddr, TcpListener, TcpStream, UdpSocket};

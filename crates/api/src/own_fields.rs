@@ -12,45 +12,91 @@ pub const INSTALL_CRDS: &str = "druid crds | kubectl apply --server-side --force
 const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct OwnField {
-    pub path: &'static str,
-    /// The annotation that stands in for the field.
-    annotation: Option<&'static str>,
+pub enum OwnField {
+    Auth,
+    Encryption,
+    RestoreWindow,
+    SecondaryStore,
+    SecondarySyncPeriod,
+    KmsKey,
+    VerificationSchedule,
+    Bootstrap,
+    EtcdConfig,
+    ServerOnlyTls,
+    ImagePullSecrets,
+    Maintenance,
+    ClaimRetention,
+    Tolerations,
+    ManagedTls,
+    Upgrade,
 }
-
-const fn field(path: &'static str, annotation: Option<&'static str>) -> OwnField {
-    OwnField { path, annotation }
-}
-
-const ENCRYPTION: OwnField = field("spec.backup.encryption", Some(names::BACKUP_ENCRYPTION));
-const BOOTSTRAP: OwnField = field("spec.bootstrap", None);
 
 pub const OWN_FIELDS: [OwnField; 16] = [
-    field("spec.auth", None),
-    ENCRYPTION,
-    field("spec.backup.restoreWindow", None),
-    field("spec.backup.secondaryStore", None),
-    field("spec.backup.secondarySyncPeriod", None),
-    field("spec.backup.store.sseKMSKeyID", None),
-    field(
-        "spec.backup.verificationSchedule",
-        Some(names::VERIFICATION_SCHEDULE),
-    ),
-    BOOTSTRAP,
-    field("spec.etcd.config", None),
-    field("spec.etcd.serverOnlyTLS", None),
-    field("spec.imagePullSecrets", None),
-    field("spec.maintenance", Some(names::MAINTENANCE)),
-    field("spec.persistentVolumeClaimRetentionPolicy", None),
-    field("spec.schedulingConstraints.tolerations", None),
-    field("spec.tls", None),
-    field("spec.upgrade", Some(UPGRADE_ANNOTATION)),
+    OwnField::Auth,
+    OwnField::Encryption,
+    OwnField::RestoreWindow,
+    OwnField::SecondaryStore,
+    OwnField::SecondarySyncPeriod,
+    OwnField::KmsKey,
+    OwnField::VerificationSchedule,
+    OwnField::Bootstrap,
+    OwnField::EtcdConfig,
+    OwnField::ServerOnlyTls,
+    OwnField::ImagePullSecrets,
+    OwnField::Maintenance,
+    OwnField::ClaimRetention,
+    OwnField::Tolerations,
+    OwnField::ManagedTls,
+    OwnField::Upgrade,
 ];
 
 impl OwnField {
+    pub fn path(self) -> &'static str {
+        match self {
+            Self::Auth => "spec.auth",
+            Self::Encryption => "spec.backup.encryption",
+            Self::RestoreWindow => "spec.backup.restoreWindow",
+            Self::SecondaryStore => "spec.backup.secondaryStore",
+            Self::SecondarySyncPeriod => "spec.backup.secondarySyncPeriod",
+            Self::KmsKey => "spec.backup.store.sseKMSKeyID",
+            Self::VerificationSchedule => "spec.backup.verificationSchedule",
+            Self::Bootstrap => "spec.bootstrap",
+            Self::EtcdConfig => "spec.etcd.config",
+            Self::ServerOnlyTls => "spec.etcd.serverOnlyTLS",
+            Self::ImagePullSecrets => "spec.imagePullSecrets",
+            Self::Maintenance => "spec.maintenance",
+            Self::ClaimRetention => "spec.persistentVolumeClaimRetentionPolicy",
+            Self::Tolerations => "spec.schedulingConstraints.tolerations",
+            Self::ManagedTls => "spec.tls",
+            Self::Upgrade => "spec.upgrade",
+        }
+    }
+
+    /// Returns the annotation that stands in for the field.
+    fn annotation(self) -> Option<&'static str> {
+        match self {
+            Self::Encryption => Some(names::BACKUP_ENCRYPTION),
+            Self::VerificationSchedule => Some(names::VERIFICATION_SCHEDULE),
+            Self::Maintenance => Some(names::MAINTENANCE),
+            Self::Upgrade => Some(UPGRADE_ANNOTATION),
+            Self::Auth
+            | Self::RestoreWindow
+            | Self::SecondaryStore
+            | Self::SecondarySyncPeriod
+            | Self::KmsKey
+            | Self::Bootstrap
+            | Self::EtcdConfig
+            | Self::ServerOnlyTls
+            | Self::ImagePullSecrets
+            | Self::ClaimRetention
+            | Self::Tolerations
+            | Self::ManagedTls => None,
+        }
+    }
+
     fn get(self, spec: &Value) -> Option<&Value> {
         let found = self
-            .path
+            .path()
             .split('.')
             .skip(1)
             .try_fold(spec, |at, name| at.get(name));
@@ -59,7 +105,7 @@ impl OwnField {
 
     fn set(self, spec: &mut Value, value: &Value) {
         let place = self
-            .path
+            .path()
             .split('.')
             .skip(1)
             .fold(spec, |at, name| &mut at[name]);
@@ -68,7 +114,7 @@ impl OwnField {
 
     /// Returns whether the Etcd has the field or its annotation.
     pub fn is_set(self, etcd: &Etcd) -> bool {
-        self.annotation
+        self.annotation()
             .is_some_and(|it| annotation(&etcd.metadata, it).is_some())
             || self.get(&json!(etcd.spec)).is_some()
     }
@@ -78,7 +124,7 @@ impl OwnField {
 pub fn paths(fields: &[OwnField]) -> String {
     fields
         .iter()
-        .map(|it| it.path)
+        .map(|it| it.path())
         .collect::<Vec<_>>()
         .join(", ")
 }
@@ -87,7 +133,7 @@ pub fn paths(fields: &[OwnField]) -> String {
 pub fn keep_applied(etcd: &mut Etcd, applied: &Value, is_pruning: bool) -> Vec<OwnField> {
     let mut keep = |field: &OwnField| {
         let value = field.get(applied).filter(|_| !field.is_set(etcd))?;
-        if *field == ENCRYPTION {
+        if *field == OwnField::Encryption {
             // `Etcd::backup_encryption` keeps this field, also after a user has removed it.
             return is_pruning.then_some(*field);
         }
@@ -106,7 +152,7 @@ pub fn missing_from_manifest(etcd: &Etcd) -> Vec<(OwnField, Value)> {
         annotation(&etcd.metadata, LAST_APPLIED).and_then(|it| serde_json::from_str(it).ok());
     let manifest: Value = manifest.unwrap_or_default();
     let missing = |field: OwnField| {
-        let is_used_up = field == BOOTSTRAP && etcd.bootstrap_phase().is_some();
+        let is_used_up = field == OwnField::Bootstrap && etcd.bootstrap_phase().is_some();
         let value = field
             .get(&manifest["spec"])
             .filter(|_| !is_used_up && !field.is_set(etcd))?;

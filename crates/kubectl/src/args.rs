@@ -163,20 +163,24 @@ pub(super) struct TakeoverArgs {
 
 /// Prepare a return to etcd-druid: check the Etcds, take full snapshots, and print the remaining steps.
 ///
-/// Run it while druid is still the operator. No pod is restarted.
+/// Run it while druid is still the operator, and again with --clean-up after the switch. No pod is restarted.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_long_help = "\
 Examples:
   kubectl druid switch-back -A --dry-run
   kubectl druid switch-back -A
+  kubectl druid switch-back -A --clean-up
 
-Exit codes: 0 no blockers; 1 a blocker was found, or a check or a snapshot failed.")]
+Exit codes: 0 no blockers; 1 a blocker was found, or a check, a snapshot or a cleanup failed.")]
 pub(super) struct SwitchBackArgs {
     #[command(flatten)]
     pub(super) etcds: EtcdSelection,
     /// Only check, and take no snapshot.
     #[arg(long)]
     pub(super) dry_run: bool,
+    /// Remove druid's status, state ConfigMap and finished tasks from Etcds that etcd-druid has reconciled.
+    #[arg(long, conflicts_with = "dry_run")]
+    pub(super) clean_up: bool,
     /// How long to wait for each snapshot.
     #[arg(long, default_value = "30m", value_name = "DURATION")]
     pub(super) timeout: GoDuration,

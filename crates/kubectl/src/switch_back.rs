@@ -1,5 +1,8 @@
 //! `kubectl druid switch-back`.
 
+mod admission;
+mod cleanup;
+
 use std::process::ExitCode;
 
 use druid_operator_core::ops_task::Task;
@@ -20,6 +23,10 @@ pub(super) async fn run(
     args: &SwitchBackArgs,
 ) -> Result<ExitCode, KubectlError> {
     let targets = args.etcds.given().chosen(&cluster.namespace)?;
+    if args.clean_up {
+        return cleanup::run(cluster, &targets, args).await;
+    }
+
     let mut report = SwitchBack::new(check(cluster, &targets, &[]).await?, &targets);
     if report.etcds.is_empty() {
         eprint_line(targets.empty_message());
@@ -84,11 +91,21 @@ async fn check(
         );
     }
     tasks.retain(|it| !own_tasks.contains(&it.uid));
-    Ok(etcds
-        .found
-        .into_iter()
-        .map(|it| EtcdCheck::of(&states.restore(it), &sets, &tasks))
-        .collect())
+
+    let checks = etcds.found.into_iter().map(async |etcd| {
+        let etcd = states.restore(etcd);
+        let set = sets.iter().find(|set| {
+            set.name_any() == etcd.name && set.namespace().as_ref() == Some(&etcd.namespace)
+        });
+
+        let mut check = EtcdCheck::of(&etcd, set, &tasks);
+        check.check_admission(&admission::check(cluster, &etcd, set).await, targets);
+        check
+    });
+    Ok(stream::iter(checks)
+        .buffered(MAX_CONCURRENT_REQUESTS)
+        .collect()
+        .await)
 }
 
 /// Starts a new chain, because etcd-backup-restore cannot restore overlapping deltas. Returns the UID of the task.

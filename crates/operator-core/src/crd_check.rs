@@ -99,7 +99,7 @@ impl RequiredDefinition {
             let spec = OWN_FIELDS
                 .iter()
                 .filter(|_| self.kind == Kind::Etcd)
-                .map(|it| it.path);
+                .map(|it| it.path());
             Ok(spec
                 .chain(self.fields.iter().copied())
                 .filter(is_pruned)
@@ -120,6 +120,32 @@ mod tests {
         let mut stored = kind.definition().unwrap();
         stored["status"] = json!({ "conditions": [{ "type": "Established", "status": "True" }] });
         stored
+    }
+
+    /// Returns the outermost fields below `path` that etcd-druid's CRD lacks.
+    fn added_fields(schema: &Value, path: &str) -> Vec<String> {
+        let upstream = include_str!("../tests/etcd-druid-output/schema-v0.39.txt");
+        if !upstream.contains(&format!("Etcd.{path} ")) {
+            return vec![path.to_owned()];
+        }
+        let properties = schema["properties"].as_object().into_iter().flatten();
+        properties
+            .flat_map(|(name, property)| added_fields(property, &format!("{path}.{name}")))
+            .collect()
+    }
+
+    #[test]
+    fn every_field_that_etcd_druid_lacks_is_an_own_field() {
+        let crd = stored(Kind::Etcd);
+        let root = &crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"];
+        let mut added = added_fields(&root["properties"]["spec"], "spec");
+
+        // etcd-druid had this field until v0.38.
+        added.retain(|path| path != "spec.etcd.additionalAdvertisePeerURLs");
+        // Earlier versions lack this field.
+        added.push("spec.schedulingConstraints.tolerations".to_owned());
+        added.sort();
+        assert_eq!(added, OWN_FIELDS.map(druid_api::own_fields::OwnField::path));
     }
 
     #[test]

@@ -27,6 +27,10 @@ impl StoredStates {
         Some(key)
     }
 
+    pub fn contains(&self, etcd: &Key) -> bool {
+        self.0.contains_key(etcd)
+    }
+
     /// Removes a ConfigMap, and returns the key of its Etcd.
     pub fn remove(&mut self, config_map: &ConfigMap) -> Option<Key> {
         let removed = self.0.remove_entry(&etcd_of(config_map)?);

@@ -1,21 +1,26 @@
 //! `kubectl druid switch-back`: whether etcd-druid can run the Etcds, and etcd-backup-restore can restore them.
 
+pub mod admission;
+pub mod cleanup;
+mod fields;
+
 use std::collections::BTreeSet;
 
 use druid_api::Etcd;
 use druid_api::conditions::{Kind, find};
-use druid_api::own_fields::{OWN_FIELDS, paths};
+use druid_api::own_fields::OWN_FIELDS;
 use druid_operator_core::etcds::current_revision::is_behind;
 use druid_operator_core::etcds::sharing::Role;
-use druid_operator_core::etcds::{NEXT, RevisionHistory};
+use druid_operator_core::etcds::{BASE, NEXT, RevisionHistory};
 use druid_operator_core::ops_task::{Stage, Task};
 use druid_operator_core::status::RECENT_FORK_REASON;
-use druid_upgrade::etcd::version::Minor;
+use druid_upgrade::etcd::version::{Minor, Version, known_issues};
 use druid_util::lines::Lines;
 use k8s_openapi::api::apps::v1::StatefulSet;
-use kube_core::ResourceExt as _;
 use serde::Serialize;
 
+use self::admission::PodAdmission;
+use self::fields::{Consequence, consequence};
 use super::etcd_object::EtcdObject;
 use super::move_cluster::busy;
 use super::{Scope, Targets};
@@ -40,8 +45,8 @@ pub struct EtcdCheck {
 }
 
 impl EtcdCheck {
-    /// `sets` and `tasks` hold the objects of all Etcds.
-    pub fn of(found: &EtcdObject, sets: &[StatefulSet], tasks: &[Task]) -> Self {
+    /// `tasks` holds the tasks of all Etcds.
+    pub fn of(found: &EtcdObject, set: Option<&StatefulSet>, tasks: &[Task]) -> Self {
         let (namespace, name) = found.key();
         let mut check = Self {
             namespace,
@@ -53,6 +58,7 @@ impl EtcdCheck {
                 .blockers
                 .push(format!("the Etcd cannot be read: {why}")),
             Ok(etcd) => {
+                check.check_own_fields(etcd);
                 check.check_backups(etcd);
                 check.check_members(etcd);
                 check.check_tls(etcd);
@@ -69,30 +75,52 @@ impl EtcdCheck {
                 ));
             }
         }
-        let set = sets.iter().find(|it| {
-            it.name_any() == found.name && it.namespace().as_ref() == Some(&found.namespace)
-        });
         if set.is_some_and(is_behind) && found.readable().is_some_and(|it| it.spec.replicas.0 > 0) {
             check.warnings.push(OUTDATED_PODS.to_owned());
         }
         check
     }
 
+    /// A denial blocks the replacement of the operator, which requires a check of all Etcds. A single Etcd is also
+    /// checked before it migrates to another Kubernetes cluster, where the policies of this namespace do not apply.
+    pub fn check_admission(&mut self, admission: &PodAdmission, targets: &Targets) {
+        match admission {
+            PodAdmission::Admitted => {}
+            PodAdmission::Unknown(why) => self.warnings.push(format!(
+                "cannot check whether the namespace admits etcd-druid's pods: {why}"
+            )),
+            PodAdmission::Denied(why) => {
+                let message = format!(
+                    "the namespace denies etcd-druid's pods, so a replaced member would stay down: {why}; relax that \
+                     policy before you replace the operator, for example to the Pod Security level baseline"
+                );
+                if selects_all_etcds(targets) {
+                    self.blockers.push(message);
+                } else {
+                    self.warnings.push(message);
+                }
+            }
+        }
+    }
+
+    fn check_own_fields(&mut self, etcd: &Etcd) {
+        for field in OWN_FIELDS {
+            let cause = format!("etcd-druid ignores {}", field.path());
+            match consequence(field, etcd) {
+                None => {}
+                Some(Consequence::Warning { effect }) => {
+                    self.warnings.push(format!("{cause}: {effect}"));
+                }
+                Some(Consequence::Blocker { effect, remedy }) => {
+                    self.blockers.push(format!("{cause}: {effect}; {remedy}"));
+                }
+            }
+        }
+    }
+
     fn check_backups(&mut self, etcd: &Etcd) {
         if etcd.spec.backup.store.is_none() {
             return;
-        }
-        // The sidecars run with the applied settings, and only a snapshot proves that a change has reached the store.
-        let applied = etcd
-            .status
-            .as_ref()
-            .and_then(|it| it.observed_spec.as_ref()?.pointer("/backup/encryption"));
-        if etcd
-            .backup_encryption()
-            .is_some_and(|it| it.enabled != Some(false) || etcd.spec.replicas.0 == 0)
-            || applied.is_some_and(|it| it["enabled"] != false)
-        {
-            self.blockers.push(ENCRYPTED.to_owned());
         }
         let history = etcd
             .status
@@ -117,7 +145,7 @@ impl EtcdCheck {
     /// The CRD accepts TLS settings with which etcd-druid starts no member.
     fn check_tls(&mut self, etcd: &Etcd) {
         if etcd.spec.has_managed_tls() {
-            return self.blockers.push(MANAGED_TLS.to_owned());
+            return;
         }
 
         let of_etcd = etcd.spec.etcd.client_url_tls.as_ref();
@@ -150,38 +178,54 @@ impl EtcdCheck {
             .status
             .as_ref()
             .and_then(|it| it.upgrade.as_ref()?.revisions.as_deref());
-        let version = RevisionHistory::read(revisions)
-            .last_known_version()
-            .map(|it| it.minor);
-        match version {
+        match RevisionHistory::read(revisions).last_known_version() {
             None => self.blockers.push(
                 "druid has recorded no etcd version; check that druid manages the Etcd".to_owned(),
             ),
-            Some(it) if it > NEXT.minor => self.blockers.push(format!(
-                "etcd-druid does not support etcd {it}; roll back to {}",
-                NEXT.minor
+            Some(running) if running.minor > NEXT.minor => self.blockers.push(format!(
+                "etcd-druid does not support etcd {}; roll back to {}",
+                running.minor, NEXT.minor
             )),
-            Some(_) => self.version = version.filter(|_| etcd.spec.etcd.image.is_none()),
-        }
-        let ignored: Vec<_> = OWN_FIELDS
-            .into_iter()
-            // TLS and encryption are blockers unless they are disabled.
-            .filter(|it| {
-                it.is_set(etcd) && !matches!(it.path, "spec.tls" | "spec.backup.encryption")
-            })
-            .collect();
-        if !ignored.is_empty() {
-            self.warnings
-                .push(format!("etcd-druid ignores {}", paths(&ignored)));
+            // etcd-druid keeps a custom image.
+            Some(_) if etcd.spec.etcd.image.is_some() => {}
+            Some(running) => {
+                self.version = Some(running.minor);
+                self.warnings.extend(patch_version_warning(running));
+            }
         }
     }
 }
 
-const ENCRYPTED: &str = "etcd-backup-restore cannot restore encrypted backups; run the members with enabled: false in \
-    spec.backup.encryption or in the annotation druid.gardener.cloud/backup-encryption, and with a new prefix for the \
-    store and the secondary store";
-const MANAGED_TLS: &str = "etcd-druid would disable TLS, because it ignores spec.tls; with druid's CRDs, set \
-    spec.tls.managed to false and reference the Secrets NAME-server-tls, NAME-peer-tls and NAME-client-tls in one change";
+/// Describes the change to the patch version in etcd-druid's default images.
+fn patch_version_warning(running: Version) -> Option<String> {
+    let default = [BASE, NEXT]
+        .into_iter()
+        .find(|version| version.minor == running.minor && *version != running)?;
+    let change = format!("etcd-druid's default image replaces etcd {running} with {default}");
+
+    let lost_fixes: Vec<_> = known_issues(default)
+        .filter(|issue| issue.fixed_in <= running)
+        .map(|issue| issue.what)
+        .collect();
+    if lost_fixes.is_empty() {
+        return Some(change);
+    }
+    Some(format!(
+        "{change}, which has these issues: {}",
+        lost_fixes.join("; ")
+    ))
+}
+
+fn selects_all_etcds(targets: &Targets) -> bool {
+    matches!(
+        targets,
+        Targets::Found(Scope {
+            namespace: None,
+            selector: None
+        })
+    )
+}
+
 const PARTIAL_TLS: &str = "etcd-druid's readiness probe would use the wrong scheme, so no new pod would become ready; \
     set both spec.etcd.clientUrlTls and spec.backup.tls, or neither";
 const HIBERNATED: &str =
@@ -209,13 +253,7 @@ impl SwitchBack {
         if report.is_blocked() {
             return report;
         }
-        if matches!(
-            targets,
-            Targets::Found(Scope {
-                namespace: None,
-                selector: None
-            })
-        ) {
+        if selects_all_etcds(targets) {
             report.steps.push(format!(
                 "Set etcd-druid's feature gate UpgradeEtcdVersion to {is_next}."
             ));
@@ -257,12 +295,13 @@ impl SwitchBack {
 
 const CHECK_ALL: &str =
     "Before you replace the operator, check all Etcds: kubectl druid switch-back -A";
-const STEPS: [&str; 5] = [
-    "Under Gardener, remove both image overrides, and skip the other steps.",
+const STEPS: [&str; 6] = [
+    "Under Gardener, remove both image overrides, and skip to the last step.",
     "Delete the ValidatingWebhookConfiguration druid-webhook.",
     "Scale druid's Deployment to 0, and wait for its pods to terminate.",
     "Scale up etcd-druid, and apply its chart again to recreate its ValidatingWebhookConfiguration.",
     "Run kubectl druid reconciliation trigger -A, so that etcd-druid replaces the pods.",
+    "Once etcd-druid has reconciled the Etcds, remove druid's status: kubectl druid switch-back -A --clean-up",
 ];
 
 #[cfg(test)]
@@ -276,7 +315,7 @@ mod tests {
         selector: None,
     });
 
-    fn check(version: &str, edit: fn(&mut Value)) -> EtcdCheck {
+    fn check(version: &str, edit: impl FnOnce(&mut Value)) -> EtcdCheck {
         let mut etcd = json!({
             "metadata": { "name": "main", "namespace": "n", "uid": "u", "generation": 1 },
             "spec": { "replicas": 3, "labels": {}, "etcd": {}, "backup": { "store": { "prefix": "p" } } },
@@ -286,7 +325,7 @@ mod tests {
             },
         });
         edit(&mut etcd);
-        EtcdCheck::of(&etcd.into(), &[], &[])
+        EtcdCheck::of(&etcd.into(), None, &[])
     }
 
     fn conflict(etcd: &mut Value, reason: &str) {
@@ -324,6 +363,55 @@ mod tests {
             );
             assert!(report.steps.is_empty());
         }
+    }
+
+    #[test]
+    fn authentication_blocks_until_the_sidecars_have_disabled_it() {
+        for (is_enabled, reason, blockers) in [
+            (None, "AuthenticationEnabled", 1),
+            (Some(true), "AuthenticationDisabled", 1),
+            (Some(false), "AuthenticationPending", 1),
+            (Some(false), "AuthenticationDisabled", 0),
+        ] {
+            let checked = check("3.5.27", |etcd| {
+                etcd["spec"]["auth"] =
+                    json!({ "enabled": is_enabled, "rootPasswordSecretRef": { "name": "root" } });
+                etcd["status"]["observedSpec"] = etcd["spec"].clone();
+                conflict(etcd, reason);
+                etcd["status"]["conditions"][0]["type"] = json!("AuthenticationReady");
+            });
+            assert_eq!(checked.blockers.len(), blockers, "{checked:?}");
+            assert!(checked.warnings.is_empty(), "{checked:?}");
+        }
+    }
+
+    #[test]
+    fn a_field_blocks_only_if_its_value_matters_to_clients_or_backups() {
+        let tolerations = json!({ "tolerations": [{ "operator": "Exists" }] });
+        let store = json!({ "prefix": "p", "sseKMSKeyID": "key" });
+        for (spec, blockers, warnings) in [
+            (json!({ "etcd": { "serverOnlyTLS": true } }), 1, 0),
+            (json!({ "etcd": { "serverOnlyTLS": false } }), 0, 0),
+            (json!({ "imagePullSecrets": [{ "name": "s" }] }), 1, 0),
+            (json!({ "imagePullSecrets": [] }), 0, 0),
+            (json!({ "schedulingConstraints": tolerations }), 1, 0),
+            (json!({ "backup": { "store": store } }), 1, 0),
+            (json!({ "backup": { "restoreWindow": "24h" } }), 0, 1),
+            (json!({ "upgrade": { "enabled": true } }), 0, 1),
+        ] {
+            let checked = check("3.5.27", |etcd| json_patch::merge(&mut etcd["spec"], &spec));
+            assert_eq!(checked.blockers.len(), blockers, "{spec}");
+            assert_eq!(checked.warnings.len(), warnings, "{spec}");
+        }
+    }
+
+    #[test]
+    fn a_changed_patch_version_is_named() {
+        let warnings = check("3.5.34", |_| {}).warnings.concat();
+        assert!(warnings.contains("3.5.34 with 3.5.27, which"), "{warnings}");
+
+        let custom = check("3.5.34", |etcd| etcd["spec"]["etcd"]["image"] = json!("i"));
+        assert!(custom.warnings.is_empty());
     }
 
     fn tls() -> Value {

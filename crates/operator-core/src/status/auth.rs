@@ -45,7 +45,7 @@ pub fn note(
 }
 
 /// Returns whether `spec.auth` has been applied, and authentication is not known to be disabled.
-pub(crate) fn needs_credentials(status: &EtcdStatus) -> bool {
+pub fn needs_credentials(status: &EtcdStatus) -> bool {
     status
         .observed_spec
         .as_ref()

@@ -22,7 +22,7 @@ const OTHER_FIELDS: [(&str, &str); 11] = [
 pub fn like_etcd_druid(mut crd: Value) -> Value {
     let kind = crd["spec"]["names"]["kind"].clone();
     let root = &mut crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"];
-    let own = OWN_FIELDS.map(|it| ("Etcd", it.path));
+    let own = OWN_FIELDS.map(|it| ("Etcd", it.path()));
     for (_, path) in own
         .iter()
         .chain(&OTHER_FIELDS)

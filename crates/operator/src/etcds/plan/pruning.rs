@@ -31,7 +31,9 @@ pub(crate) async fn check_pruned_fields(
             };
         if is_pruned {
             progress.pruning.lost.push(field);
-            let problem = SpecError::FieldPruned { field: field.path };
+            let problem = SpecError::FieldPruned {
+                field: field.path(),
+            };
             progress.refuse(view.key, is_new.then(|| problem.with_remedy()));
         }
     }
