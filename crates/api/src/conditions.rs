@@ -19,6 +19,7 @@ pub enum Kind {
     ClusterIdMismatch,
     ClusterShared,
     BootstrappedWithExistingCluster,
+    DataLost,
     DataVolumesReady,
     DatabaseSpaceAvailable,
     /// Written by the compaction controller.
@@ -46,7 +47,7 @@ pub const BY_STATUS: [Kind; 6] = [
 ];
 
 impl Kind {
-    pub const ALL: [Self; 24] = [
+    pub const ALL: [Self; 25] = [
         Self::AllFieldsStored,
         Self::AllMembersReady,
         Self::AllMembersUpdated,
@@ -58,6 +59,7 @@ impl Kind {
         Self::BootstrappedWithExistingCluster,
         Self::ClusterIdMismatch,
         Self::ClusterShared,
+        Self::DataLost,
         Self::DataVolumesReady,
         Self::DatabaseSpaceAvailable,
         Self::LastSnapshotCompactionSucceeded,
@@ -87,6 +89,7 @@ impl Kind {
             Self::BootstrappedWithExistingCluster => "BootstrappedWithExistingCluster",
             Self::ClusterIdMismatch => "ClusterIDMismatch",
             Self::ClusterShared => "ClusterShared",
+            Self::DataLost => "DataLost",
             Self::DataVolumesReady => "DataVolumesReady",
             Self::DatabaseSpaceAvailable => "DatabaseSpaceAvailable",
             Self::LastSnapshotCompactionSucceeded => "LastSnapshotCompactionSucceeded",
@@ -132,6 +135,9 @@ impl Kind {
             }
             Self::ClusterShared => {
                 "a move has joined this Etcd and another into one cluster; false for a retired source"
+            }
+            Self::DataLost => {
+                "a single member without a backup store has started empty; the message describes the last loss"
             }
             Self::DataVolumesReady => "the data volumes have no warnings",
             Self::DatabaseSpaceAvailable => {

@@ -21,6 +21,9 @@ pub const SUSPEND_RECONCILE: &str = "druid.gardener.cloud/suspend-etcd-spec-reco
 pub const SKIP_UPDATE_SNAPSHOT: &str = "druid.gardener.cloud/skip-spec-update-snapshot";
 /// Annotation with any value: a new Etcd starts on existing PVCs without reading their version and members.
 pub const SKIP_VOLUME_CHECK: &str = "druid.gardener.cloud/skip-volume-check";
+/// Annotation: whether a single member without a backup store starts empty after losing its data. Any value other than
+/// `true` forbids that.
+pub const START_EMPTY: &str = "druid.gardener.cloud/start-empty-after-data-loss";
 /// Annotation with any value: the webhook allows all changes to the objects of this Etcd.
 pub const DISABLE_PROTECTION: &str = "druid.gardener.cloud/disable-etcd-component-protection";
 /// Annotation with any value: only the `ConfigMap` and a StatefulSet with zero replicas are created.

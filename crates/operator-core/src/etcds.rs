@@ -12,6 +12,7 @@ mod claims;
 mod conflicts;
 mod connection;
 pub mod current_revision;
+pub mod data_policy;
 mod effective_spec;
 pub mod evictions;
 mod hibernation;

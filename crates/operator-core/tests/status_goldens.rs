@@ -153,6 +153,7 @@ fn member_leases(leases: &BTreeMap<String, Value>) -> BTreeMap<MemberName, Membe
                     standing: None,
                     backup_failure: None,
                     restore: None,
+                    loss: None,
                     auth: None,
                     holder,
                     renewed,

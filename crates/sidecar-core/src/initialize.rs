@@ -10,7 +10,8 @@
 //! - Without a recovery order, the member list of another cluster never replaces intact data.
 //! - Unknown is not the same as absent. An unreachable store is not an empty store, and an unreadable Lease does not
 //!   mean that the member has never run.
-//! - A new cluster is bootstrapped only if no earlier cluster can exist, or if the user has accepted the data loss.
+//! - A new cluster is bootstrapped only if no earlier cluster can exist, if the user has accepted the data loss, or if the
+//!   operator has marked the data of a single member without a backup store as disposable.
 //!
 //! # Rules
 //!
@@ -25,6 +26,7 @@
 //! | `rebuild_wal` | A new WAL for an intact database | `druid_etcd_format::data_dir::rebuild` |
 //! | `wait_for_shared_cluster` | Members of another Etcd | `shared` |
 //! | `restore_backup` | The member's own timeline, restored with a revision bump | `druid_backup_core::timeline` |
+//! | `replace_disposable_data` | The policy in the Lease | `data_loss` |
 //!
 //! The sidecar writes the reason for a refusal to the member Lease. The operator copies it to the condition
 //! `AllMembersReady` and to an Event.
@@ -42,6 +44,7 @@ use druid_upgrade::etcd::member::MemberName;
 use serde_json::Value;
 use thiserror::Error;
 
+use super::data_loss::DataPolicy;
 use super::history::PeerHistory;
 use super::lease;
 use super::lease::RunHistory;
@@ -88,6 +91,8 @@ pub struct StartInputs {
     pub mode: Mode,
     /// `--accept-empty-store`: the user allows a single member that has lost its data to start empty.
     pub accept_empty_store: bool,
+    /// The policy in the member Lease. Data is protected while the Lease is unreadable.
+    pub data_policy: DataPolicy,
 }
 
 /// Whether the configured members create a cluster or join one.
@@ -128,6 +133,24 @@ pub enum Data {
         /// The result of validating every database page and the entire WAL.
         deep: OnDemand<()>,
     },
+}
+
+impl Data {
+    /// Returns the corruption that the checks have found so far.
+    pub fn corruption(&self) -> Option<&str> {
+        match self {
+            Self::Broken(why)
+            | Self::Readable {
+                log: OnDemand::Broken(why),
+                ..
+            }
+            | Self::Readable {
+                deep: OnDemand::Broken(why),
+                ..
+            } => Some(why),
+            Self::Absent | Self::Incomplete | Self::Locked | Self::Readable { .. } => None,
+        }
+    }
 }
 
 /// The result of an expensive check that runs only when a rule requires it.
@@ -257,6 +280,8 @@ pub enum Action {
     Clone,
     /// Start without data and bootstrap a new cluster.
     Begin,
+    /// Report the loss of the data, then proceed as for [`Action::Begin`].
+    StartEmpty,
     /// Start without data: the member has already been added to the cluster.
     Follow,
     /// Add this member as a learner and start without data.
@@ -274,6 +299,7 @@ impl Action {
             | Self::Alone
             | Self::Rebuild
             | Self::Begin
+            | Self::StartEmpty
             | Self::Restore
             | Self::Clone => false,
         }
@@ -400,7 +426,8 @@ pub enum Refusal {
     StoreEmpty { broken: String },
     #[error(
         "the data is corrupt ({broken}) and there is no backup; the data was left unchanged: repair it, or start \
-         without data by setting --accept-empty-store or mounting a new volume"
+         without data by annotating the Etcd with druid.gardener.cloud/start-empty-after-data-loss=true or by \
+         setting --accept-empty-store"
     )]
     NoBackup { broken: String },
     /// The volume was emptied or replaced.
@@ -450,7 +477,7 @@ impl Wait {
 type Rule = fn(&StartInputs) -> Result<Option<Decision>, Probe>;
 
 /// The rules in order of precedence. The first decision wins, so each rule may assume that no earlier rule applies.
-const RULES: [Rule; 15] = [
+const RULES: [Rule; 16] = [
     refuse_foreign_volume,
     stay_retired,
     follow_recovery_order,
@@ -463,6 +490,7 @@ const RULES: [Rule; 15] = [
     rebuild_wal,
     wait_for_shared_cluster,
     restore_backup,
+    replace_disposable_data,
     refuse_data_loss,
     clone_source_store,
     require_no_previous_cluster,
@@ -731,6 +759,23 @@ fn restore_backup(inputs: &StartInputs) -> Result<Option<Decision>, Probe> {
         Store::Contested(why) => refuse(Refusal::StoreContested { why: why.clone() }),
         Store::Holds(_) => Some(replace_data(inputs, Action::Restore)),
     })
+}
+
+/// Starts a single member empty if its data is lost and disposable. The policy in the Lease may be outdated, so the
+/// member's own configuration must also rule out another copy of the data.
+fn replace_disposable_data(inputs: &StartInputs) -> Result<Option<Decision>, Probe> {
+    let is_only_copy =
+        inputs.store == Store::None && !inputs.has_peers() && inputs.origin == Origin::New;
+    if inputs.data_policy == DataPolicy::Protected || !is_only_copy {
+        return Ok(None);
+    }
+
+    let is_lost = match assess_data(inputs)? {
+        DataCondition::Missing(_) => inputs.ran == RunHistory::Before,
+        DataCondition::Broken(_) => true,
+        DataCondition::Intact | DataCondition::Behind(_) | DataCondition::Unknown(_) => false,
+    };
+    Ok(is_lost.then_some(Decision::Do(Action::StartEmpty)))
 }
 
 /// Refuses to start empty if the member had data and no usable copy is left. The user must accept the loss explicitly.

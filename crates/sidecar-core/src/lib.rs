@@ -7,7 +7,7 @@
 //!   snapshot), [`shared`] (a move), and [`recovery`] and [`fence`] (orders after quorum loss).
 //! - Starting etcd: [`argv`] (Go-style flags), [`handshake`] (when etcd may start) and [`config`].
 //! - Stopping etcd: [`shutdown`].
-//! - Communication with the operator: [`lease`] and [`relay`] (calls through the Lease).
+//! - Communication with the operator: [`lease`], [`data_loss`] and [`relay`] (calls through the Lease).
 //! - The HTTP API: [`caller`] (authorization), [`snapshot`], [`member`] and [`metrics`].
 
 pub mod argv;
@@ -18,6 +18,7 @@ pub mod caller;
 pub mod config;
 pub mod config_file;
 pub mod continuity;
+pub mod data_loss;
 pub mod defragment;
 pub mod discovery;
 pub mod fence;

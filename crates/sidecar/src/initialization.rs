@@ -16,6 +16,7 @@ use druid_common::clock;
 use druid_etcd as etcd;
 use druid_etcd_format::Revision;
 use druid_sidecar_core::backup_report::RestoreReport;
+use druid_sidecar_core::data_loss::LossReport;
 use druid_sidecar_core::handshake::Status;
 use druid_sidecar_core::history::{self, PeerHistory};
 use druid_sidecar_core::initialize::{
@@ -27,6 +28,7 @@ use druid_upgrade::etcd::member_files::MemberFiles;
 use thiserror::Error;
 use tokio::sync::watch;
 
+use super::api_server::ApiError;
 use super::backups::StoreBackups;
 use super::bootstrap::Bootstrap;
 use super::clients::Clients;
@@ -54,6 +56,10 @@ pub(crate) enum InitError {
     Refused(#[from] Refusal),
     #[error("cannot move the old data aside: {0}")]
     Aside(String),
+    #[error(
+        "cannot report the loss of the data in the member Lease: {0}; the start will be retried"
+    )]
+    LossReport(ApiError),
     #[error("cannot rebuild the WAL: {0}; the old data is unchanged")]
     Rebuild(String),
     #[error("the restore failed: {0}; the old data is unchanged")]
@@ -196,6 +202,9 @@ impl Parts {
                             "cannot check the Lease for a recovery order; starting anyway"
                         );
                     }
+                    if action == Action::StartEmpty {
+                        self.report_loss(&inputs.data, &config).await?;
+                    }
                     self.seed.replay.discard();
                     self.act(action, &config).await?;
                     return self.data.hold(false).await.map_err(InitError::Data);
@@ -219,6 +228,17 @@ impl Parts {
             }
             tokio::time::sleep(pause).await;
         }
+    }
+
+    /// The report precedes the start, because nothing on the volume shows the loss afterwards.
+    async fn report_loss(&self, data: &Data, config: &MemberConfig) -> Result<(), InitError> {
+        let report = LossReport::new(data.corruption(), clock::now());
+        self.leases
+            .report_loss(&config.name, &report)
+            .await
+            .map_err(InitError::LossReport)?;
+        tracing::warn!(member = %config.name, "{report}");
+        Ok(())
     }
 
     async fn report_start(&self, message: &str) {
@@ -320,6 +340,7 @@ impl Parts {
             unlisted_peer: None,
             mode,
             accept_empty_store: self.accept_empty_store,
+            data_policy: lease.data_policy,
         })
     }
 
@@ -346,7 +367,7 @@ impl Parts {
                 self.report_start(REBUILT_MESSAGE).await;
                 Ok(())
             }
-            Action::Begin | Action::Follow => self.move_data_aside().await,
+            Action::Begin | Action::StartEmpty | Action::Follow => self.move_data_aside().await,
             Action::Restore => self
                 .restore(config, RestoreRequest::latest())
                 .await

@@ -7,6 +7,7 @@ use druid_backup_core::timeline::TimelineId;
 use druid_common::clock;
 use druid_etcd_format::Revision;
 use druid_etcd_format::data_dir::ClusterId;
+use druid_sidecar_core::data_loss::{DataPolicy, LossReport};
 use druid_sidecar_core::discovery::{LastRun, Responder};
 use druid_sidecar_core::initialize::LeaseInstruction;
 use druid_sidecar_core::lease::{self, LeaseState, RunHistory};
@@ -49,6 +50,7 @@ pub(super) struct MemberLease {
     pub(super) instruction: LeaseInstruction,
     pub(super) sharing: Sharing,
     pub(super) last_run: LastRun,
+    pub(super) data_policy: DataPolicy,
 }
 
 /// The Lease client. Without an API server, its operations do nothing.
@@ -84,6 +86,7 @@ impl Leases {
             instruction,
             sharing: Sharing::default(),
             last_run: LastRun::default(),
+            data_policy: DataPolicy::Protected,
         };
         let Some(api) = &self.api else {
             return unread(RunHistory::NotKept, LeaseInstruction::Nothing);
@@ -94,6 +97,7 @@ impl Leases {
                 instruction: LeaseInstruction::of(&lease),
                 sharing: Sharing::of_lease(&lease),
                 last_run: LastRun::of(&lease),
+                data_policy: DataPolicy::from_lease(&lease),
             },
             // The operator may create the Lease after the pod.
             Err(ApiError::NoLease { .. }) => unread(RunHistory::Never, LeaseInstruction::Nothing),
@@ -189,6 +193,15 @@ impl Leases {
         {
             tracing::info!(%error, "writing the start message to the Lease failed");
         }
+    }
+
+    pub(super) async fn report_loss(
+        &self,
+        member: &MemberName,
+        report: &LossReport,
+    ) -> Result<(), ApiError> {
+        let Some(api) = &self.api else { return Ok(()) };
+        api.patch(&member.0, &report.patch(), self.deadline).await
     }
 
     /// Records a full snapshot that a command other than `server` created. Retries transient failures for a few

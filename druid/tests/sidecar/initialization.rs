@@ -6,9 +6,11 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
+use druid_sidecar_core::data_loss;
 use nix::sys::signal::Signal;
 use serde_json::json;
 
+use super::histories::lose_volume;
 use super::leases::Leases;
 use test_support::etcd::Release::V3_5_27;
 use test_support::sidecar::backed::{ask, await_based, call, kill_all, names, put, with_store};
@@ -330,6 +332,38 @@ fn total_data_loss_requires_manual_intervention() {
     assert!(member.log("server").contains("there is no backup"));
     assert_eq!(fs::read(&database).unwrap(), vec![7; 40_000]);
     assert!(aside(member).is_empty());
+}
+
+#[test]
+fn disposable_member_starts_empty_and_reports_each_loss() {
+    let (mut pods, leases) = leased(1);
+    leases.annotate("a-0", data_loss::DISPOSABLE, "true");
+    let report = || leases.annotation("a-0", data_loss::REPORT);
+    let start_empty_and_write = |member: &mut Pod| {
+        member.start();
+        member.await_ready();
+        assert_eq!(keys(member), 0);
+        put(member, "k", "v");
+    };
+
+    let member = &mut pods.members[0];
+    start_empty_and_write(member);
+    until("the Lease is renewed", || leases.has_holder("a-0"));
+    assert_eq!(report(), "");
+
+    lose_volume(member);
+    start_empty_and_write(member);
+    assert!(report().contains(r#""corruption":null"#), "{}", report());
+
+    kill_all(member);
+    let garbage = vec![7; 40_000];
+    fs::write(member.data_dir().join("member/snap/db"), &garbage).unwrap();
+    start_empty_and_write(member);
+    assert!(report().contains(r#""corruption":""#), "{}", report());
+    assert_eq!(
+        fs::read(aside(member)[0].join("member/snap/db")).unwrap(),
+        garbage
+    );
 }
 
 #[test]

@@ -6,6 +6,7 @@
 pub(crate) mod backups;
 mod certificates;
 mod cluster;
+mod data_loss;
 mod databases;
 mod election;
 mod events;

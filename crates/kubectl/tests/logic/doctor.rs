@@ -9,6 +9,8 @@ use druid_kubectl::logic::doctor::{
 };
 use druid_kubectl::logic::{Colours, EtcdObject};
 use druid_operator_core::status::Lookup;
+use druid_sidecar_core::data_loss::LossReport;
+use druid_sidecar_core::lease::annotate;
 use druid_upgrade::etcd::cluster::{
     Alarm, AlarmKind, Answer, Answered, ClusterState, Listed, Status,
 };
@@ -1134,6 +1136,25 @@ fn a_local_store_is_a_problem_only_on_several_nodes() {
             warns,
             "{provider} {nodes:?}"
         );
+    }
+}
+
+#[test]
+fn a_data_loss_needs_attention_for_a_day() {
+    for (hours, verdict) in [(23, OverallHealth::Action), (25, OverallHealth::Healthy)] {
+        let mut leases = leases([3, 5, 8], 41);
+        annotate(
+            &mut leases[0],
+            &LossReport::new(None, ago(hours * 3600)).patch(),
+        );
+        let seen = DoctorInputs {
+            leases: found(leases),
+            ..healthy()
+        };
+
+        let report = diagnose(&seen, now());
+        assert_eq!(codes(&report), ["DataLost"]);
+        assert_eq!(report.verdict, verdict);
     }
 }
 

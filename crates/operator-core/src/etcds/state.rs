@@ -10,6 +10,7 @@ use druid_api::names::{MAINTENANCE, VERIFICATION_SCHEDULE};
 use druid_api::own_fields::keep_applied;
 use druid_api::upgrade_settings::{UPGRADE_ANNOTATION, upgrade_settings, valid_upgrade_annotation};
 use druid_api::{BootstrapStatus, Etcd, EtcdStatus, UpgradeRecord, UpgradeStatus, annotation};
+use druid_sidecar_core::data_loss::DataPolicy;
 use druid_upgrade::etcd::version::Version;
 use k8s_openapi::api::core::v1::ConfigMap;
 use serde::{Deserialize, Serialize};
@@ -63,6 +64,8 @@ pub struct State {
     /// Whether the ConfigMap has no owner reference, like the other objects of an Etcd that shares its cluster.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     is_detached: bool,
+    /// The last decision of [`super::data_policy`].
+    pub data_policy: Option<DataPolicy>,
     /// Whether the Event about a Local store on several nodes was published.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_local_store_reported: bool,
@@ -150,6 +153,10 @@ impl State {
             current.approved_version = None;
         }
         if mirror.observed_generation > current.observed_generation {
+            // The other operator may have applied a spec with a backup store.
+            if current.data_policy == Some(DataPolicy::Disposable) {
+                current.data_policy = None;
+            }
             current.observed_generation = mirror.observed_generation;
             current.observed_spec = mirror.observed_spec;
             current.approved_version = None;
@@ -247,6 +254,7 @@ impl State {
             maintenance: self.maintenance.clone(),
             verification: self.verification.clone(),
             is_detached: Role::recorded(status).is_shared(),
+            data_policy: self.data_policy,
             is_local_store_reported: self.is_local_store_reported,
             approved_version: self.approved_version,
             taken_over_version: self.taken_over_version,

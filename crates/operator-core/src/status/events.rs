@@ -32,6 +32,11 @@ pub fn backup_events(before: Option<&EtcdStatus>, after: &EtcdStatus) -> Vec<(St
             event(it, LOSSY.contains(&it.reason.as_str())),
         ));
     }
+    if let Some(loss) = find(after, Kind::DataLost)
+        && previous(Kind::DataLost).is_none_or(|old| old.message != loss.message)
+    {
+        events.push(("Start".to_owned(), event(loss, true)));
+    }
     for kind in [
         Kind::BackupHistoryConsistent,
         Kind::RestoreSpaceAvailable,

@@ -73,6 +73,7 @@ mod tests {
             standing: None,
             backup_failure: None,
             restore: None,
+            loss: None,
             auth: None,
             holder: Some(text.to_owned()),
             renewed: None,

@@ -8,6 +8,7 @@ use druid_backup_core::snapshotter::Schedule;
 use druid_backup_core::timeline::Standing;
 use druid_sidecar_core::auth::AuthReport;
 use druid_sidecar_core::backup_report::RestoreReport;
+use druid_sidecar_core::data_loss::LossReport;
 use druid_upgrade::etcd::cluster::ClusterState;
 use druid_upgrade::etcd::member::MemberName;
 use druid_upgrade::problem::Diagnostic as _;
@@ -124,6 +125,8 @@ pub struct MemberLease {
     pub standing: Option<Standing>,
     /// The member's last restore.
     pub restore: Option<RestoreReport>,
+    /// The member's last start without its data.
+    pub loss: Option<LossReport>,
     pub auth: Option<AuthReport>,
 }
 

@@ -37,6 +37,7 @@ fn inputs() -> StatusInputs {
         standing: None,
         backup_failure: None,
         restore: None,
+        loss: None,
         auth: None,
         holder: Some(format!(
             "a{ordinal}:c1:{}",

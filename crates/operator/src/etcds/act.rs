@@ -4,6 +4,7 @@ mod auth;
 pub(super) mod broken_pods;
 pub(super) mod children;
 pub(super) mod current_revision;
+pub(super) mod data_policy;
 pub(super) mod disruption;
 pub(super) mod fence;
 pub(super) mod images;

@@ -16,6 +16,7 @@ use serde_json::json;
 
 use super::Context;
 use super::act::current_revision;
+use super::act::data_policy::{protect_data_before_sync, publish_data_policy};
 use super::act::disruption::settle_budget;
 use super::act::fence::fence_replaced_members;
 use super::act::maintenance::maintain;
@@ -234,6 +235,7 @@ async fn act_and_report(
     if Box::pin(current_revision::finish(view)).await? {
         return Ok(Next::RequeueAfter(STRATEGY_POLL_INTERVAL));
     }
+    Box::pin(protect_data_before_sync(view)).await?;
     // Nothing else changes while a member is being removed.
     if let Some(pace) = Box::pin(advance_scale_in(view, &mut progress)).await? {
         view.state.current.grants = settled_grants(view, &progress);
@@ -252,6 +254,7 @@ async fn act_and_report(
     let mut leases = view.leases().await?;
     Box::pin(fence_replaced_members(view, &leases)).await?;
     Box::pin(settle_budget(view, &leases)).await?;
+    Box::pin(publish_data_policy(view, &leases)).await?;
     progress.sharing = Box::pin(assess_sharing(view, &leases)).await?;
     // All earlier steps depend on the role in a move.
     if progress.sharing.iter().any(|it| it.role != view.role()) {

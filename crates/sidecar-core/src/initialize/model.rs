@@ -115,6 +115,8 @@ struct ModelState {
     old: bool,
     /// How many volumes may still be lost or corrupted.
     faults: u8,
+    /// The policy in the Leases. It is never revoked, so the members must notice a store or a scale-out themselves.
+    data_policy: DataPolicy,
 }
 
 fn name(member: usize) -> MemberName {
@@ -153,6 +155,7 @@ impl ModelState {
             lags: store == Backups::Old,
             old: false,
             faults: 1,
+            data_policy: DataPolicy::Protected,
         }
     }
 
@@ -222,6 +225,14 @@ impl ModelState {
         }
     }
 
+    fn readable_policy(&self) -> DataPolicy {
+        if self.api {
+            self.data_policy
+        } else {
+            DataPolicy::Protected
+        }
+    }
+
     fn instruction(&self, at: usize) -> LeaseInstruction {
         match (self.api, self.hold && at == 0) {
             (false, _) => LeaseInstruction::Unknown(String::new()),
@@ -258,6 +269,7 @@ impl ModelState {
             cluster: Cluster::NotYet,
             others: PeerHistory::NotYet,
             is_multi_member: self.size > 1,
+            data_policy: self.readable_policy(),
             ..tests::inputs()
         };
         loop {
@@ -348,6 +360,11 @@ impl ModelState {
                 if let Some(disk) = &mut self.members[at].disk {
                     disk.damaged = false;
                 }
+            }
+            Action::StartEmpty => {
+                // The former cluster ends with its only member. `settle` fails if the write survives anywhere.
+                self.roles[0][at] = MemberRole::None;
+                return self.act(at, Action::Begin);
             }
             Action::Clone => return Err("no source store is configured"),
             Action::Restore => {
@@ -516,6 +533,21 @@ fn no_split_brain_and_no_lost_write_in_any_state() {
     }
     let start = ModelState::new(1, Backups::None);
     search(start, true, DisabledGuard::Nothing).unwrap();
+}
+
+#[test]
+fn a_disposable_member_starts_empty_only_if_no_copy_of_a_write_is_left() {
+    for (store, holds) in [
+        (Backups::None, false),
+        (Backups::None, true),
+        (Backups::All, false),
+    ] {
+        let start = ModelState {
+            data_policy: DataPolicy::Disposable,
+            ..ModelState::new(1, store)
+        };
+        search(start, holds, DisabledGuard::Nothing).unwrap();
+    }
 }
 
 #[test]

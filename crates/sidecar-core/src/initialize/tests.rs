@@ -41,6 +41,7 @@ pub(super) fn inputs() -> StartInputs {
         unlisted_peer: None,
         mode: Mode::Full,
         accept_empty_store: false,
+        data_policy: DataPolicy::Protected,
     }
 }
 
@@ -172,7 +173,7 @@ fn invariants_hold_for_every_combination() {
                 }
                 Action::Follow => inputs.is_multi_member && !had_data(&inputs) && answers,
                 Action::Join | Action::Rejoin => inputs.is_multi_member && answers,
-                Action::Alone | Action::Clone => false,
+                Action::Alone | Action::Clone | Action::StartEmpty => false,
             },
             Ok(Decision::Obey(..)) => false,
             Ok(Decision::Wait(_)) => !had_data(&inputs),
@@ -778,5 +779,39 @@ fn a_replaced_source_member_joins_until_the_move_removes_one_of_its_peers() {
         assert_eq!(joins(&replaced), replaced.data == Data::Absent);
         replaced.unlisted_peer = Some("main-2".into());
         assert!(!joins(&replaced));
+    }
+}
+
+#[test]
+fn disposable_data_changes_only_the_refusals_of_a_single_member_without_a_store() {
+    for mut inputs in all_inputs().into_iter().filter(|it| !it.accept_empty_store) {
+        let protected = decide(&inputs);
+        let is_lost = matches!(
+            protected,
+            Ok(Decision::Refuse(
+                Refusal::DataLost | Refusal::NoBackup { .. }
+            ))
+        );
+        let expected = if is_lost && inputs.store == Store::None && !inputs.is_multi_member {
+            Ok(Decision::Do(Action::StartEmpty))
+        } else {
+            protected
+        };
+
+        inputs.data_policy = DataPolicy::Disposable;
+        assert_eq!(decide(&inputs), expected, "{inputs:?}");
+    }
+}
+
+#[test]
+fn a_member_whose_data_has_another_source_never_starts_empty() {
+    for origin in [Origin::Existing, Origin::SourceStore] {
+        let inputs = StartInputs {
+            origin,
+            ran: RunHistory::Before,
+            data_policy: DataPolicy::Disposable,
+            ..inputs()
+        };
+        assert_eq!(decide(&inputs), Ok(Decision::Refuse(Refusal::DataLost)));
     }
 }

@@ -5,6 +5,7 @@ use druid_api::{Condition, Time};
 use druid_operator_core::etcds::local_store;
 use druid_operator_core::ops_task::Maintenance;
 use druid_operator_core::render::SpecError;
+use druid_sidecar_core::data_loss::LossReport;
 use druid_sidecar_core::recovery::Order;
 use druid_upgrade::etcd::member::MemberName;
 use druid_upgrade::etcd::version::{KnownBad, Version};
@@ -89,6 +90,9 @@ pub enum Finding {
         /// The pods that differ from the majority; empty without a majority.
         pods: Vec<String>,
     },
+    /// A single member without a backup store lost its data and started empty. After 24 hours, this is only a note.
+    #[error("{report}")]
+    DataLost { report: LossReport, is_recent: bool },
     /// The database is full, and automatic maintenance has not freed enough space.
     #[error("{0}")]
     DatabaseFull(String),
@@ -371,6 +375,7 @@ impl Finding {
             Self::QuorumLost { .. } => "QuorumLost",
             Self::Corrupt => "AlarmCorrupt",
             Self::DataDiverged { .. } => "DataDiverged",
+            Self::DataLost { .. } => "DataLost",
             Self::DatabaseFull(_) => "DatabaseFull",
             Self::RestoreTestFailed(_) => "RestoreTestFailed",
             Self::RestoreTestInconclusive(_) => "RestoreTestInconclusive",
@@ -470,6 +475,9 @@ impl Finding {
             | Self::StorePublic(_)
             | Self::NearQuota { .. } => Severity::Critical,
             Self::MemberDown { .. }
+            | Self::DataLost {
+                is_recent: true, ..
+            }
             | Self::MemberNotStarted(_)
             | Self::JoinBlocked { .. }
             | Self::RestoreTestInconclusive(_)
@@ -513,6 +521,9 @@ impl Finding {
             | Self::UpgradeWaiting { .. }
             | Self::OperatorWaiting { .. }
             | Self::Acknowledged
+            | Self::DataLost {
+                is_recent: false, ..
+            }
             | Self::NoStore
             | Self::StoreCredentialsWide
             | Self::NoTls { .. } => Severity::Note,

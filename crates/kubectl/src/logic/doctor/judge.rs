@@ -19,8 +19,8 @@ use super::finding::{EvidenceSource, Finding};
 use super::members::{Member, live_state, members};
 use super::remedy::Target;
 use super::{
-    Diagnosis, DoctorInputs, Gap, OverallHealth, Report, databases, election, events, orders,
-    tasks, upgrade,
+    Diagnosis, DoctorInputs, Gap, OverallHealth, Report, data_loss, databases, election, events,
+    orders, tasks, upgrade,
 };
 use crate::logic::Progress;
 use crate::logic::etcd_object::annotation;
@@ -118,6 +118,7 @@ impl Judge {
             self.check_blocked_join(observed, report);
             self.members(etcd, report);
         }
+        self.found.extend(data_loss::finding(&observed.leases, now));
         let (orders, gaps) = orders::orders(observed);
         self.found.extend(orders);
         self.gaps.extend(gaps);

@@ -108,6 +108,16 @@ impl Target<'_> {
         vec![run("reconcile the spec", command)]
     }
 
+    fn data_lost(self) -> Vec<Act> {
+        vec![
+            only("restart the clients that watch, because the revision has returned to 1"),
+            run(
+                "if the data matters, configure a backup store",
+                self.edit("spec.backup.store", "edit"),
+            ),
+        ]
+    }
+
     fn describe(self, pod: &str) -> String {
         self.kubectl(&format!("describe pod {pod}"))
     }
@@ -412,6 +422,7 @@ impl Finding {
             Self::Deleting => vec![only("if the deletion does not complete, check that the operator is running")],
             Self::Suspended => of.reconciliation("resume"),
             Self::NotReconciled => of.reconciliation("trigger"),
+            Self::DataLost { .. } => of.data_lost(),
             Self::NoStore => vec![run("configure a backup store", of.edit("spec.backup.store", "edit"))],
             Self::StorePublic(_) => vec![only(PUBLIC_STORE_REMEDY)],
             Self::StoreCredentialsWide => vec![only(WIDE_CREDENTIALS_REMEDY)],

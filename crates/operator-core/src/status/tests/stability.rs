@@ -35,6 +35,7 @@ fn a_lease() -> impl Strategy<Value = Option<MemberLease>> {
         standing: None,
         backup_failure: None,
         restore: None,
+        loss: None,
         auth: None,
         holder,
         renewed: renewed.map(at),

@@ -15,6 +15,7 @@ use druid_operator_core::status::{
 };
 use druid_sidecar_core::auth::AuthReport;
 use druid_sidecar_core::backup_report::{FAILURE, RestoreReport, standing};
+use druid_sidecar_core::data_loss::LossReport;
 use druid_sidecar_core::lease::START;
 use druid_upgrade::etcd::cluster::Answered;
 use druid_upgrade::etcd::member::MemberName;
@@ -183,6 +184,7 @@ fn member_lease(lease: &Lease) -> MemberLease {
         backup_failure: annotations.get(FAILURE).cloned(),
         standing: standing(annotations),
         restore: RestoreReport::of(annotations),
+        loss: LossReport::from_annotations(annotations),
         auth: AuthReport::of(annotations),
         holder: spec.holder_identity,
         renewed: renew_time(lease),

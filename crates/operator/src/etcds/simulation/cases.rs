@@ -2,6 +2,7 @@
 
 mod arbitration;
 mod bootstrap;
+mod data_loss;
 mod evictions;
 mod fence;
 mod gardener;
