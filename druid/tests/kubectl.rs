@@ -883,7 +883,8 @@ async fn doctor_exit_code_reflects_findings() {
     assert!(page.contains("revision 120"), "{page}");
     let report: Value = serde_json::from_str(&ends(ask(&["-o", "json"]), 1)).unwrap();
     assert_eq!(report["verdict"], "unknown");
-    assert_eq!(report["unknown"].as_array().unwrap().len(), 1, "{report:#}");
+    // The operator, the members, and the two access checks of the store.
+    assert_eq!(report["unknown"].as_array().unwrap().len(), 4, "{report:#}");
     assert_eq!(report["cluster"]["quorum"], json!({ "known": true }));
     assert_eq!(
         report["cluster"]["alarms"],
@@ -945,6 +946,14 @@ async fn doctor_finds_the_lease_of_a_stopped_operator_in_another_namespace() {
     let report: Value = serde_json::from_str(&ends(doctor(), 3)).unwrap();
     let finding = &report["findings"][0];
     assert_eq!(finding["code"], "OperatorDown");
+    for (lease, code) in [
+        ("kube-system/druid-leader-election", 3),
+        ("default/druid-leader-election", 1),
+        ("other", 1),
+    ] {
+        let args = ["doctor", "main", "--operator-lease", lease];
+        ends(druid(&cluster, "default", &args), code);
+    }
     let delete = finding["remedy"][1]["command"].as_str().unwrap();
     cluster.kubectl(&delete.split(' ').skip(1).collect::<Vec<_>>());
     assert!(!ends(doctor(), 1).contains("OperatorDown"));
@@ -1019,6 +1028,13 @@ async fn doctor_reports_forbidden_objects_as_unknown() {
     let unknown = page.find("Could not be checked").unwrap();
     let secrets = page.find("secrets \"server\" is forbidden").unwrap();
     assert!(unknown < secrets, "{page}");
+    for skipped in [
+        "whether the operator is running: cannot list Leases",
+        "upgrade progress and pauses: cannot list ConfigMaps",
+        "public access to the backups: main-2: status 403",
+    ] {
+        assert!(page.contains(skipped), "{page}");
+    }
     assert!(!page.contains("Problems"), "{page}");
 }
 

@@ -1,5 +1,7 @@
 //! The plugin's requests to the API server. Each request has a timeout.
 
+use std::collections::BTreeMap;
+
 use druid_api::{Etcd, EtcdOpsTask, names};
 use druid_operator_core::render::owner_labels;
 use druid_operator_core::status::Lookup;
@@ -35,6 +37,13 @@ pub(super) type Object = DeserializeGuard<Etcd>;
 pub(super) struct FoundEtcds {
     pub(super) found: Vec<EtcdObject>,
     pub(super) failed: Vec<KubectlError>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct FoundTasks {
+    pub(super) parsed: Vec<EtcdOpsTask>,
+    /// The parse errors, by `NAMESPACE/NAME`.
+    pub(super) unreadable: BTreeMap<String, String>,
 }
 
 impl Cluster {
@@ -160,10 +169,6 @@ impl Cluster {
         lookup(self.listed("list events", &api, warnings).await)
     }
 
-    pub(super) async fn namespace_tasks(&self) -> Lookup<Vec<EtcdOpsTask>> {
-        lookup(self.all_tasks(Some(&self.namespace)).await)
-    }
-
     pub(super) async fn secret(&self, name: &str) -> Lookup<Secret> {
         let api: Api<Secret> = Api::namespaced(self.client.clone(), &self.namespace);
         match self.request("get the Secret", api.get_opt(name)).await {
@@ -201,22 +206,38 @@ impl Cluster {
         &self,
         namespace: Option<&str>,
     ) -> Result<Vec<EtcdOpsTask>, KubectlError> {
+        let tasks = self.found_tasks(namespace).await?;
+        for (name, why) in &tasks.unreadable {
+            eprint_line(format_args!(
+                "warning: EtcdOpsTask {name} cannot be read: {why}"
+            ));
+        }
+        Ok(tasks.parsed)
+    }
+
+    pub(super) async fn found_tasks(
+        &self,
+        namespace: Option<&str>,
+    ) -> Result<FoundTasks, KubectlError> {
         let api: Api<DeserializeGuard<EtcdOpsTask>> = self.of(namespace);
         let found = self
             .listed("list EtcdOpsTasks", &api, ListParams::default())
             .await?;
-        let read = found.into_iter().filter_map(|it| match it.0 {
-            Ok(task) => Some(task.restored()),
-            Err(invalid) => {
-                let name = invalid.metadata.name.unwrap_or_default();
-                eprint_line(format_args!(
-                    "warning: EtcdOpsTask {name} cannot be read: {}",
-                    invalid.error
-                ));
-                None
+
+        let mut tasks = FoundTasks::default();
+        for object in found {
+            match object.0 {
+                Ok(task) => tasks.parsed.push(task.restored()),
+                Err(invalid) => {
+                    let namespace = invalid.metadata.namespace.unwrap_or_default();
+                    let name = invalid.metadata.name.unwrap_or_default();
+                    tasks
+                        .unreadable
+                        .insert(format!("{namespace}/{name}"), invalid.error);
+                }
             }
-        });
-        Ok(read.collect())
+        }
+        Ok(tasks)
     }
 
     /// Creates a task. If the CRD does not accept its config, the task carries the config in an annotation.
@@ -382,7 +403,7 @@ pub(super) fn parsed(object: EtcdObject) -> Result<Box<Etcd>, KubectlError> {
     etcd.map_err(|why| KubectlError::Unreadable { name, why })
 }
 
-fn lookup<T>(found: Result<T, KubectlError>) -> Lookup<T> {
+pub(super) fn lookup<T>(found: Result<T, KubectlError>) -> Lookup<T> {
     match found {
         Ok(found) => Lookup::Found(found),
         Err(error) => Lookup::Unknown(error.to_string()),

@@ -352,6 +352,9 @@ Examples:
 pub(super) struct DoctorArgs {
     #[command(flatten)]
     pub(super) etcd: EtcdArg,
+    /// The operator's leader election Lease, as NAME or NAMESPACE/NAME. Default: druid-leader-election, in any namespace.
+    #[arg(long, value_name = "LEASE")]
+    pub(super) operator_lease: Option<Name>,
     /// Comma-separated client URLs of all members, to query them directly instead of through their sidecars.
     #[arg(long, value_delimiter = ',', value_name = "URL")]
     pub(super) endpoints: Vec<Endpoint>,

@@ -16,13 +16,14 @@ use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::Node;
 use kube::api::{Api, ListParams};
 
+use super::api::lookup;
 use super::args::DoctorArgs;
 use super::connect::Cluster;
 use super::error::KubectlError;
 use super::move_cluster::certificate_covers;
 use super::output::{colours, show};
-use crate::logic::EtcdObject;
 use crate::logic::doctor::{Certificate, DoctorInputs, OverallHealth, diagnose};
+use crate::logic::{EtcdObject, Name};
 
 /// The exit code when action is needed. `druid preflight` uses the same code for blockers.
 pub(super) const ACTION: u8 = 3;
@@ -30,7 +31,12 @@ pub(super) const ACTION: u8 = 3;
 pub(super) async fn run(cluster: &Cluster, args: &DoctorArgs) -> Result<ExitCode, KubectlError> {
     let members = Members::new(&args.endpoints, &args.reach)?;
     let (cluster, name) = cluster.for_etcd(&args.etcd.name);
-    let etcd = cluster.restored_etcd(&name).await?;
+    let etcd = cluster.etcd(&name).await?;
+    let (etcd, state_error) = match cluster.with_stored_state(etcd.clone()).await {
+        Ok(restored) => (restored, None),
+        Err(error) => (etcd, Some(error.to_string())),
+    };
+
     let (
         pods,
         leases,
@@ -44,18 +50,25 @@ pub(super) async fn run(cluster: &Cluster, args: &DoctorArgs) -> Result<ExitCode
     ) = tokio::join!(
         cluster.pods(&name),
         cluster.leases(&name),
-        cluster.election_leases(),
-        cluster.namespace_tasks(),
+        cluster.election_leases(args.operator_lease.as_ref()),
+        cluster.found_tasks(Some(&cluster.namespace)),
         cluster.warnings(),
         cluster.certificates(etcd.etcd.as_deref().ok()),
         cluster.asked(members, args.reach.timeout, &etcd),
         cluster.access(&etcd),
         cluster.has_several_nodes(),
     );
+    let (tasks, unreadable_tasks) = match tasks {
+        Ok(tasks) => (Lookup::Found(tasks.parsed), tasks.unreadable),
+        Err(error) => (Lookup::Unknown(error.to_string()), BTreeMap::new()),
+    };
+
     let now = clock::now();
     let observed = DoctorInputs {
         missing_name: cluster.missing_sidecar_name(&etcd).await,
         etcd,
+        state_error,
+        unreadable_tasks,
         pods,
         leases,
         election_leases,
@@ -78,35 +91,45 @@ pub(super) async fn run(cluster: &Cluster, args: &DoctorArgs) -> Result<ExitCode
 
 impl Cluster {
     /// Returns the Secret of the sidecars' certificate and the name to add, if the operator accepts none of its names.
-    pub(super) async fn missing_sidecar_name(&self, etcd: &EtcdObject) -> Option<(String, String)> {
-        let parsed = etcd.etcd.as_deref().ok()?;
-        let name = Spec::parse(parsed).ok()?.pods.ok()?.backup_tls?.server;
-        let sidecar = ops_task::Cluster::of(parsed).sidecar;
-        let Lookup::Found(secret) = self.at(&etcd.namespace).secret(&name).await else {
-            return None;
+    pub(super) async fn missing_sidecar_name(&self, etcd: &EtcdObject) -> Lookup<(String, String)> {
+        let Some(parsed) = etcd.readable() else {
+            return Lookup::Missing;
+        };
+        let spec = Spec::parse(parsed).ok();
+        let Some(tls) = spec.and_then(|spec| spec.pods.ok()?.backup_tls) else {
+            return Lookup::Missing;
+        };
+        let secret = match self.at(&etcd.namespace).secret(&tls.server).await {
+            Lookup::Found(secret) => secret,
+            Lookup::Missing => return Lookup::Missing,
+            Lookup::Unknown(why) => return Lookup::Unknown(why),
         };
 
-        let host = sidecar.server_name();
-        let is_accepted = certificate_covers(&secret, &host)?
-            || certificate_covers(&secret, &sidecar.local_name())?;
-        (!is_accepted).then_some((name, host))
+        let sidecar = ops_task::Cluster::of(parsed).sidecar;
+        let hosts = [sidecar.server_name(), sidecar.local_name()];
+        match hosts.map(|host| certificate_covers(&secret, &host)) {
+            [Some(true), _] | [_, Some(true)] => Lookup::Missing,
+            [Some(false), Some(false)] => Lookup::Found((tls.server, sidecar.server_name())),
+            [None, _] | [_, None] => {
+                Lookup::Unknown(format!("Secret {} has no valid certificate", tls.server))
+            }
+        }
     }
 
-    async fn election_leases(&self) -> Vec<Lease> {
-        let api = Api::<Lease>::all(self.client.clone());
-        let named = ListParams::default().fields(&format!("metadata.name={DEFAULT_LEASE}"));
-        self.listed("list Leases", &api, named)
-            .await
-            .unwrap_or_default()
+    async fn election_leases(&self, selected: Option<&Name>) -> Lookup<Vec<Lease>> {
+        let namespace = selected.and_then(|lease| lease.namespace.as_deref());
+        let name = selected.map_or(DEFAULT_LEASE, |lease| &lease.name);
+        let named = ListParams::default().fields(&format!("metadata.name={name}"));
+        lookup(self.listed("list Leases", &self.of(namespace), named).await)
     }
 
-    async fn has_several_nodes(&self) -> bool {
+    async fn has_several_nodes(&self) -> Lookup<bool> {
         let (api, two) = (
             Api::<Node>::all(self.client.clone()),
             ListParams::default().limit(2),
         );
         let nodes = self.request("list nodes", api.list_metadata(&two)).await;
-        nodes.is_ok_and(|it| it.items.len() > 1)
+        lookup(nodes.map(|nodes| nodes.items.len() > 1))
     }
 
     /// Reads the expiry of the certificates that the pods mount, with one request per Secret.

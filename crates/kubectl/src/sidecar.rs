@@ -19,6 +19,7 @@ use druid_sidecar_core::member::{merge, parse_answer};
 use druid_sidecar_core::recovery::test_restore::{CAPACITY_ROUTE, LATEST_ROUTE};
 use druid_upgrade::etcd::cluster::ClusterState;
 use druid_upgrade::etcd::member::MemberName;
+use druid_util::lines::{MAX_ERROR_CHARS, excerpt};
 use futures_util::future::join_all;
 use http::request::{Builder, Request};
 use k8s_openapi::api::coordination::v1::Lease;
@@ -101,27 +102,29 @@ impl Cluster {
         }
     }
 
-    /// Returns the store access check of the first sidecar that provides it. Older sidecars do not.
-    pub(super) async fn access(&self, etcd: &EtcdObject) -> Access {
+    /// Returns the store access check of the first sidecar that provides it, or `Missing` without a store or members.
+    pub(super) async fn access(&self, etcd: &EtcdObject) -> Lookup<Access> {
         let spec = etcd.etcd.as_ref().ok();
         let spec = spec.and_then(|it| Spec::parse(it).ok());
         let has_store = |spec: &Spec| spec.pods.as_ref().is_ok_and(|it| it.store.is_some());
-        let Some(spec) = spec.filter(has_store) else {
-            return Access::default();
+        let Some(spec) = spec.filter(|spec| has_store(spec) && spec.replicas > 0) else {
+            return Lookup::Missing;
         };
-        let Ok(client) = self.direct().await else {
-            return Access::default();
+        let client = match self.direct().await {
+            Ok(client) => client,
+            Err(error) => return Lookup::Unknown(error.to_string()),
         };
-        for at in 0..spec.running() {
-            let pod = spec.pod(at);
-            let answers = self.ask(&client, &spec, &pod, "/backup/access", LIST_TIMEOUT);
-            if let Ok((200, body)) = answers.await
-                && let Ok(access) = serde_json::from_slice(&body)
-            {
-                return access;
+
+        let mut last_error = "the Etcd has no pods whose sidecars could be queried".to_owned();
+        for ordinal in 0..spec.running() {
+            let pod = spec.pod(ordinal);
+            let response = self.ask(&client, &spec, &pod, "/backup/access", LIST_TIMEOUT);
+            match parse_access(response.await) {
+                Ok(access) => return Lookup::Found(access),
+                Err(why) => last_error = format!("{pod}: {why}"),
             }
         }
-        Access::default()
+        Lookup::Unknown(last_error)
     }
 
     /// Returns the store listing of the leader's sidecar, and the first successful test restore.
@@ -236,6 +239,18 @@ impl Cluster {
             "/api/v1/namespaces/{namespace}/pods/{scheme}{pod}:{port}/proxy{route}"
         ))
     }
+}
+
+fn parse_access(response: Response) -> Result<Access, String> {
+    let (status, body) = response?;
+    if status != 200 {
+        let text = String::from_utf8_lossy(&body);
+        return Err(format!(
+            "status {status}: {}",
+            excerpt(text.trim(), MAX_ERROR_CHARS)
+        ));
+    }
+    serde_json::from_slice(&body).map_err(|error| excerpt(&error.to_string(), MAX_ERROR_CHARS))
 }
 
 fn lease_uid<'a>(spec: &Spec, pod: &str, leases: &'a Lookup<Vec<Lease>>) -> Option<&'a str> {

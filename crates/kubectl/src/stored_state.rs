@@ -68,6 +68,14 @@ impl Cluster {
     /// The same for commands that write. They fail instead of deciding on incomplete state.
     pub(super) async fn etcd_to_change(&self, name: &str) -> Result<EtcdObject, KubectlError> {
         let etcd = self.etcd(name).await?;
+        self.with_stored_state(etcd).await
+    }
+
+    /// Fails only if the Etcd needs its state.
+    pub(super) async fn with_stored_state(
+        &self,
+        etcd: EtcdObject,
+    ) -> Result<EtcdObject, KubectlError> {
         match self.stored_states(&Targets::Named(vec![etcd.key()])).await {
             Ok(states) => Ok(states.restore(etcd)),
             Err(error) if etcd.needs_stored_state() => Err(error),

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use druid_api::own_fields::INSTALL_CRDS;
 use druid_operator_core::crd_check;
+use druid_operator_core::status::Lookup;
 use futures_util::{StreamExt as _, stream};
 use k8s_openapi::api::admissionregistration::v1::ValidatingWebhookConfiguration;
 use k8s_openapi::api::apps::v1::Deployment;
@@ -36,7 +37,7 @@ pub(super) async fn run(cluster: &Cluster, args: &TakeoverArgs) -> Result<ExitCo
     let (etcds, sets) = tokio::try_join!(cluster.found(&everywhere), cluster.stateful_sets(None))?;
     let checks = etcds.found.iter().map(async |etcd| {
         let mut takeover = Takeover::of(etcd, &sets);
-        if let Some((secret, host)) = cluster.missing_sidecar_name(etcd).await {
+        if let Lookup::Found((secret, host)) = cluster.missing_sidecar_name(etcd).await {
             takeover
                 .warnings
                 .push(Finding::CertificateName { secret, host }.to_string());

@@ -16,14 +16,16 @@ pub fn remedies(etcd: &Value, now: Timestamp) -> Result<Vec<String>, String> {
         pods: Lookup::Missing,
         leases: Lookup::Missing,
         certificates: Vec::new(),
-        missing_name: None,
+        missing_name: Lookup::Missing,
         tasks: Lookup::Missing,
         events: Lookup::Missing,
         live: None,
         unasked: [].into(),
-        access: <_>::default(),
-        election_leases: Vec::new(),
-        has_several_nodes: false,
+        access: Lookup::Missing,
+        election_leases: Lookup::Missing,
+        has_several_nodes: Lookup::Missing,
+        state_error: None,
+        unreadable_tasks: [].into(),
     };
     let report = diagnose(&inputs, now);
     let finding = report

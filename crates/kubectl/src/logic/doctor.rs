@@ -17,6 +17,7 @@ mod orders;
 pub(crate) mod page;
 mod pod;
 pub(crate) mod remedy;
+mod store_access;
 mod tasks;
 mod upgrade;
 
@@ -44,21 +45,26 @@ pub use self::members::{Member, Role};
 pub use self::remedy::Act;
 use crate::logic::{EtcdObject, Progress, TaskRow};
 
+/// Every input that takes a request keeps its error, so that no failure looks like a passed check.
 #[derive(Clone, Debug)]
 pub struct DoctorInputs {
     pub etcd: EtcdObject,
+    /// Why the fields that the Etcd's CRD prunes could not be read from the state ConfigMap.
+    pub state_error: Option<String>,
     /// `Missing` is treated as an empty list, here and in the other lookups.
     pub pods: Lookup<Vec<Pod>>,
     /// The member Leases and the snapshot Leases.
     pub leases: Lookup<Vec<Lease>>,
-    /// The operators' leader election Leases in all namespaces. Empty without the permission to list them.
-    pub election_leases: Vec<Lease>,
+    /// The leader election Leases that may belong to the Etcd's operator.
+    pub election_leases: Lookup<Vec<Lease>>,
     /// The certificates that the pods mount.
     pub certificates: Vec<Certificate>,
     /// The Secret of the sidecars' certificate and the name that the operator verifies, if the certificate lacks that name.
-    pub missing_name: Option<(String, String)>,
+    pub missing_name: Lookup<(String, String)>,
     /// All tasks in the namespace.
     pub tasks: Lookup<Vec<EtcdOpsTask>>,
+    /// The tasks in the namespace that do not parse, each with the error.
+    pub unreadable_tasks: BTreeMap<String, String>,
     /// All Warning Events in the namespace.
     pub events: Lookup<Vec<Event>>,
     /// The responses of the members that could be queried.
@@ -66,9 +72,8 @@ pub struct DoctorInputs {
     /// The members that could not be queried, each with the error.
     pub unasked: BTreeMap<MemberName, String>,
     /// Excess access to the backup store, as detected by a sidecar.
-    pub access: Access,
-    /// Whether several Nodes are listed. False without the permission; the nodes of the pods then decide.
-    pub has_several_nodes: bool,
+    pub access: Lookup<Access>,
+    pub has_several_nodes: Lookup<bool>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -87,6 +92,18 @@ pub struct Gap {
     pub what: String,
     pub why: String,
 }
+
+impl Gap {
+    fn new(what: &str, why: impl Into<String>) -> Self {
+        Self {
+            what: what.to_owned(),
+            why: why.into(),
+        }
+    }
+}
+
+/// The result of a check: a finding, a pass, or the reason why the check could not run.
+type CheckResult = Result<Option<(Finding, EvidenceSource)>, Gap>;
 
 /// A finding as it appears in the output.
 #[derive(Clone, Debug, PartialEq, Serialize)]

@@ -186,10 +186,15 @@ fn healthy() -> DoctorInputs {
         events: found(json!([])),
         live: None,
         unasked: BTreeMap::new(),
-        access: Access::default(),
-        election_leases: Vec::new(),
-        has_several_nodes: false,
-        missing_name: None,
+        access: Lookup::Found(Access {
+            anybody_reads: Some(false),
+            sees_other_buckets: Some(false),
+        }),
+        election_leases: found(json!([lease("druid-leader-election", "druid", 1)])),
+        has_several_nodes: Lookup::Found(false),
+        missing_name: Lookup::Missing,
+        state_error: None,
+        unreadable_tasks: BTreeMap::new(),
     }
 }
 
@@ -977,14 +982,15 @@ fn excess_store_access_is_reported_only_if_known() {
         };
         diagnose(
             &DoctorInputs {
-                access,
+                access: Lookup::Found(access),
                 ..healthy()
             },
             now(),
         )
     };
-    assert_eq!(with(None, None), diagnose(&healthy(), now()));
-    assert_eq!(with(Some(false), Some(false)), with(None, None));
+    assert!(with(None, None).findings.is_empty());
+    assert_eq!(with(None, None).unknown.len(), 2);
+    assert_eq!(with(Some(false), Some(false)), diagnose(&healthy(), now()));
     let public = with(Some(true), None);
     assert_eq!(codes(&public).first(), Some(&"StorePublic"));
     assert_eq!(public.verdict, OverallHealth::Action);
@@ -1099,7 +1105,7 @@ fn the_operator_is_down_if_every_leader_election_lease_is_stale() {
             serde_json::from_value(lease).unwrap()
         });
         let seen = DoctorInputs {
-            election_leases: leases.into(),
+            election_leases: Lookup::Found(leases.into()),
             ..healthy()
         };
         let report = diagnose(&seen, now());
@@ -1110,6 +1116,45 @@ fn the_operator_is_down_if_every_leader_election_lease_is_stale() {
         );
         assert_eq!(report.verdict == OverallHealth::Action, is_down);
     }
+}
+
+#[test]
+fn a_check_that_cannot_run_is_never_healthy() {
+    fn denied<T>() -> Lookup<T> {
+        Lookup::Unknown("denied".to_owned())
+    }
+
+    let failures: [fn(&mut DoctorInputs); 8] = [
+        |seen| seen.election_leases = denied(),
+        |seen| seen.election_leases = found(json!([])),
+        |seen| seen.election_leases = found(json!([lease("a", "", 1), lease("b", "", 301)])),
+        |seen| seen.access = denied(),
+        |seen| seen.missing_name = denied(),
+        |seen| seen.state_error = Some("denied".to_owned()),
+        |seen| seen.unreadable_tasks = [("t".to_owned(), "invalid".to_owned())].into(),
+        |seen| {
+            let mut etcd = etcd();
+            etcd["spec"]["backup"]["store"]["provider"] = json!("Local");
+            seen.etcd = etcd.into();
+            seen.has_several_nodes = denied();
+        },
+    ];
+    for (index, fail) in failures.into_iter().enumerate() {
+        let mut seen = healthy();
+        fail(&mut seen);
+        assert_eq!(
+            diagnose(&seen, now()).verdict,
+            OverallHealth::Unknown,
+            "{index}"
+        );
+    }
+
+    // The Nodes matter only to a Local store.
+    let seen = DoctorInputs {
+        has_several_nodes: denied(),
+        ..healthy()
+    };
+    assert_eq!(diagnose(&seen, now()).verdict, OverallHealth::Healthy);
 }
 
 #[test]
@@ -1128,7 +1173,7 @@ fn a_local_store_is_a_problem_only_on_several_nodes() {
         let seen = DoctorInputs {
             etcd: EtcdObject::from(etcd),
             pods: found(json!(pods)),
-            has_several_nodes,
+            has_several_nodes: Lookup::Found(has_several_nodes),
             ..healthy()
         };
         assert_eq!(
@@ -1257,7 +1302,7 @@ fn a_rejected_recovery_shows_its_cause_and_is_not_advised_again() {
 #[test]
 fn a_missing_certificate_name_requires_action() {
     let mut seen = healthy();
-    seen.missing_name = Some(("main-server".to_owned(), "main-client.shop".to_owned()));
+    seen.missing_name = Lookup::Found(("main-server".to_owned(), "main-client.shop".to_owned()));
     assert_eq!(codes(&diagnose(&seen, now())), ["CertificateName"]);
 }
 

@@ -19,8 +19,8 @@ use super::finding::{EvidenceSource, Finding};
 use super::members::{Member, live_state, members};
 use super::remedy::Target;
 use super::{
-    Diagnosis, DoctorInputs, Gap, OverallHealth, Report, data_loss, databases, election, events,
-    orders, tasks, upgrade,
+    CheckResult, Diagnosis, DoctorInputs, Gap, OverallHealth, Report, data_loss, databases,
+    election, events, orders, store_access, tasks, upgrade,
 };
 use crate::logic::Progress;
 use crate::logic::etcd_object::annotation;
@@ -90,10 +90,14 @@ fn versions(members: &[Member]) -> impl Iterator<Item = Version> {
 
 impl Judge {
     fn gap(&mut self, what: &str, why: &str) {
-        self.gaps.push(Gap {
-            what: what.to_owned(),
-            why: why.to_owned(),
-        });
+        self.gaps.push(Gap::new(what, why));
+    }
+
+    fn record(&mut self, result: CheckResult) {
+        match result {
+            Ok(finding) => self.found.extend(finding),
+            Err(gap) => self.gaps.push(gap),
+        }
     }
 
     fn add(&mut self, finding: Finding, how: EvidenceSource) {
@@ -109,8 +113,7 @@ impl Judge {
         report: &Report,
         now: Timestamp,
     ) {
-        self.found
-            .extend(election::finding(&observed.election_leases, now));
+        self.record(election::check(&observed.election_leases, now));
         self.operator(etcd, status);
         if report.replicas > 0 {
             self.check_conditions(status);
@@ -130,7 +133,7 @@ impl Judge {
         }
         self.found
             .extend(report.upgrade.iter().flat_map(upgrade::findings));
-        if let Some((secret, host)) = observed.missing_name.clone() {
+        if let Lookup::Found((secret, host)) = observed.missing_name.clone() {
             let how = EvidenceSource::Secret(secret.clone());
             self.add(Finding::CertificateName { secret, host }, how);
         }
@@ -370,16 +373,21 @@ impl Judge {
     }
 
     fn check_local_store(&mut self, observed: &DoctorInputs, etcd: &Etcd) {
+        if !Spec::parse(etcd).is_ok_and(|spec| has_local_store(&spec)) {
+            return;
+        }
+
         let mut nodes = SeenNodes::default();
         if let Lookup::Found(pods) = &observed.pods {
             nodes.note(pods);
         }
-        let has_several_nodes = observed.has_several_nodes || nodes == SeenNodes::Several;
-        if has_several_nodes && Spec::parse(etcd).is_ok_and(|it| has_local_store(&it)) {
+        if nodes == SeenNodes::Several || observed.has_several_nodes == Lookup::Found(true) {
             self.add(
                 Finding::LocalStoreOnSeveralNodes,
                 EvidenceSource::Field("spec.backup.store"),
             );
+        } else if let Lookup::Unknown(why) = &observed.has_several_nodes {
+            self.gap("whether the Local store spans several nodes", why);
         }
     }
 
@@ -397,14 +405,8 @@ impl Judge {
         if report.replicas == 0 {
             return;
         }
-        if observed.access.anybody_reads == Some(true) {
-            self.add(
-                Finding::StorePublic(backups.store.clone()),
-                EvidenceSource::Store,
-            );
-        }
-        if observed.access.sees_other_buckets == Some(true) {
-            self.add(Finding::StoreCredentialsWide, EvidenceSource::Store);
+        for result in store_access::checks(etcd, &backups.store, &observed.access) {
+            self.record(result);
         }
         let history = conditions::find(status, Kind::BackupHistoryConsistent);
         if let Some(condition) = history.filter(|it| it.status == "False") {
@@ -455,17 +457,45 @@ impl Judge {
 
     /// Records a gap for each input that could not be read.
     fn record_unreadable_inputs(&mut self, observed: &DoctorInputs, report: &Report) {
-        if let Lookup::Unknown(why) = &observed.pods {
+        // The pattern is exhaustive, so that the failure of a new input cannot be forgotten.
+        let DoctorInputs {
+            state_error,
+            pods,
+            leases,
+            missing_name,
+            unreadable_tasks,
+            events,
+            live,
+            // The checks of these inputs record their own gaps.
+            etcd: _,
+            election_leases: _,
+            certificates: _,
+            tasks: _,
+            unasked: _,
+            access: _,
+            has_several_nodes: _,
+        } = observed;
+
+        if let Some(why) = state_error {
+            self.gap("upgrade progress and pauses", why);
+        }
+        if let Lookup::Unknown(why) = missing_name {
+            self.gap("names in the sidecars' certificate", why);
+        }
+        for (task, why) in unreadable_tasks {
+            self.gap(&format!("EtcdOpsTask {task}"), why);
+        }
+        if let Lookup::Unknown(why) = pods {
             self.gap("pods", why);
         }
-        if let Lookup::Unknown(why) = &observed.leases {
+        if let Lookup::Unknown(why) = leases {
             self.gap("Lease renewal and backup coverage", why);
         }
-        if let Answered::Unknown(why) = &report.events {
+        if let Lookup::Unknown(why) = events {
             self.gap("Warning Events", why);
         }
         self.unasked(observed, report);
-        let answers = observed.live.iter().flat_map(|it| &it.members);
+        let answers = live.iter().flat_map(|it| &it.members);
         for (name, answer) in answers {
             let shown = report.members.iter().any(|it| it.name == *name);
             match answer {
