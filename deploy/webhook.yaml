@@ -220,8 +220,14 @@ webhooks:
     scope: Namespaced
   sideEffects: None
   timeoutSeconds: 10
-# The scale subresource has no labels, so it needs a webhook without an objectSelector.
 - name: stsscale.etcdcomponents.webhooks.druid.gardener.cloud
+  # The scale subresource has no labels, but it has the StatefulSet's immutable selector. Other StatefulSets must not depend
+  # on the operator.
+  matchConditions:
+  - name: belongs-to-an-etcd
+    expression: >-
+      has(oldObject.status.selector) &&
+      'app.kubernetes.io/managed-by=etcd-druid' in oldObject.status.selector.split(',')
   admissionReviewVersions:
   - v1
   # The operator sets caBundle.

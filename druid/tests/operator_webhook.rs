@@ -296,6 +296,20 @@ fn claim(name: &str, etcd: &str) -> Value {
     claim
 }
 
+fn stateful_set(name: &str, labels: &Value) -> Value {
+    json!({
+        "apiVersion": "apps/v1", "kind": "StatefulSet",
+        "metadata": { "name": name, "labels": labels },
+        "spec": {
+            "serviceName": name, "replicas": 3, "selector": { "matchLabels": labels },
+            "template": {
+                "metadata": { "labels": labels },
+                "spec": { "containers": [{ "name": "c", "image": "i" }] },
+            },
+        },
+    })
+}
+
 const DRY: &str = "--dry-run=server";
 const CHANGE: [&str; 2] = ["changed=yes", DRY];
 
@@ -359,15 +373,8 @@ fn only_the_operator_may_modify_managed_resources() {
 fn labels_scaling_and_pvcs_do_not_bypass_the_webhook() {
     let fixture = Fixture::shared();
     fixture.etcd("apart", "b");
-    let mut set = labelled("apps/v1", "StatefulSet", "b", "b");
-    let labels = json!({ "app": "b" });
-    set["spec"] = json!({
-        "serviceName": "b", "replicas": 3, "selector": { "matchLabels": labels },
-        "template": { "metadata": { "labels": labels },
-            "spec": { "containers": [{ "name": "c", "image": "i" }] } },
-    });
-    let mut foreign = set.clone();
-    foreign["metadata"] = json!({ "name": "foreign" });
+    let set = stateful_set("b", &json!(owner_labels("b")));
+    let foreign = stateful_set("foreign", &json!({ "app": "b" }));
     fixture.apply(
         "apart",
         vec![map("b", "b"), set, foreign, claim("b-b-0", "b")],
@@ -494,6 +501,17 @@ fn the_exempt_wait(fixture: &Fixture, change: &[&str], delete: &[&str]) {
     fixture.allows(EXEMPT, "apart", delete);
 }
 
+fn assert_only_other_applications_can_scale(fixture: &Fixture) {
+    let own = stateful_set("d", &json!(owner_labels("d")));
+    let foreign = stateful_set("shop", &json!({ "app": "shop" }));
+    fixture.apply("apart", vec![own, foreign]);
+
+    let scale = |set| ["scale", "statefulset", set, "--replicas=1"];
+    fixture.allows(PERSON, "apart", &scale("shop"));
+    let (_, printed) = fixture.asked(PERSON, "apart", &scale("d"));
+    assert!(printed.contains("failed calling webhook"), "{printed}");
+}
+
 #[test]
 fn remaining_replica_responds_and_files_are_reloaded() {
     let fixture = Fixture::new();
@@ -516,6 +534,7 @@ fn remaining_replica_responds_and_files_are_reloaded() {
     // Requests to a killed replica fail closed.
     second.child.kill().unwrap();
     second.child.wait().unwrap();
+    assert_only_other_applications_can_scale(&fixture);
     let delete = ["delete", "configmap/d", "--wait=false"];
     let (done, printed) = fixture.asked(PERSON, "apart", &delete);
     assert!(
