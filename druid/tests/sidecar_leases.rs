@@ -11,6 +11,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use assert_cmd::cargo::cargo_bin;
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use serde_json::{Value, json};
 use test_support::cluster::Cluster;
 use test_support::etcd::Release::{V3_4_34, V3_5_27};
@@ -454,4 +456,26 @@ fn compaction_renews_the_full_snapshot_lease() {
     assert_eq!(refused.status.code(), Some(1));
     let reply = String::from_utf8(refused.stderr).unwrap();
     assert!(reply.contains("--enable-snapshot-lease-renewal") && reply.contains("nowhere"));
+}
+
+#[test]
+fn a_snapshot_request_to_a_hung_leader_can_be_retried_on_its_successor() {
+    let namespace = Namespace::new("hung");
+    let mut pods = three_with_one_store(&namespace);
+    namespace.make(&["a-0", "a-1", "a-2", "a-full-snap", "a-delta-snap"]);
+    for member in &mut pods.members {
+        member
+            .server_args
+            .push("--etcd-connection-timeout=5m".to_owned());
+        member.start();
+    }
+    pods.members.iter().for_each(Pod::await_ready);
+    let leader = &pods.members[leads(&pods)];
+    ask(leader, "/snapshot/full");
+
+    // The sidecar takes its member for the leader until a poll has timed out.
+    kill(Pid::from_raw(leader.etcd_pid()), Signal::SIGSTOP).unwrap();
+    let reply = leader.ask("/snapshot/full");
+    assert_eq!(reply.status, 503, "{}", reply.body);
+    ask(&pods.members[leads(&pods)], "/snapshot/full");
 }

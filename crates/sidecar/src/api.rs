@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use druid_backup::restore::replaced;
+use druid_backup_core::snapshotter::Denial;
 use druid_common::web::serve::{self, ServerResponse, Service};
 use druid_etcd::compare::hash_timeout;
 use druid_etcd::{hashing, observe};
@@ -25,7 +26,7 @@ use tokio::sync::watch;
 use super::clients::Clients;
 use super::delegate::{self, Delegate};
 use super::initialization::Initialization;
-use super::leadership::{Leadership, Refresh};
+use super::leadership::{Leadership, Refresh, stays_unknown};
 use super::metrics::SharedMetrics;
 use super::mounted_config::{MountedError, Source};
 use super::seed::Seed;
@@ -35,6 +36,8 @@ use super::snapshots::MemberSnapshots;
 const JSON: &str = "application/json";
 /// The timeout of each request to the local member. `/member` takes three times as long if the member hangs.
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a snapshot request waits for a leader that does not respond. The other members elect a new one much sooner.
+const SILENT_LEADER_TIMEOUT: Duration = Duration::from_secs(10);
 /// Prometheus's default scrape timeout.
 const METRICS_TIMEOUT: Duration = Duration::from_secs(10);
 const METRICS_CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
@@ -390,7 +393,31 @@ impl Api {
             let path = request.uri().path_and_query().map_or("/", |it| it.as_str());
             return self.delegate.forward(path).await;
         }
-        to_response(take(snapshots.as_ref()).await)
+
+        let result = tokio::select! {
+            result = take(snapshots.as_ref()) => result,
+            () = self.leader_is_lost() => Err(Denial::LeaderUnknown.into()),
+        };
+        match result {
+            // The member is the likely cause, so the next leader may succeed.
+            Err(NoSnapshot::Failed(why)) if !self.is_leader().await => {
+                tracing::warn!(why, "snapshot request failed while the leader was lost");
+                to_response(Err(Denial::LeaderUnknown.into()))
+            }
+            result => to_response(result),
+        }
+    }
+
+    /// Returns when a request should move on to another member. A hung etcd never reports that it was deposed, and the
+    /// timeouts of a snapshot are longer than those of a task.
+    async fn leader_is_lost(&self) {
+        stays_unknown(self.leadership.clone(), SILENT_LEADER_TIMEOUT).await;
+
+        // A single member has no successor, and may only be defragmenting.
+        let config = self.source.member_config();
+        if config.is_ok_and(|config| !config.file.several()) {
+            std::future::pending::<()>().await;
+        }
     }
 }
 
@@ -446,18 +473,20 @@ fn is_final(query: &str) -> Result<bool, String> {
 
 #[cfg(test)]
 mod tests {
-    use druid_backup_core::snapshotter::Denial;
     use druid_operator_core::ops_task::is_transient_status;
 
     use super::*;
 
     #[test]
-    fn a_task_retries_a_snapshot_that_a_leader_change_has_canceled() {
+    fn a_task_retries_a_snapshot_after_a_leader_change_or_a_timeout() {
         let is_retried =
             |it: Denial| is_transient_status(to_response(Err(it.into())).status().as_u16());
         for denial in [Denial::NotLeader, Denial::LeaderUnknown, Denial::Stopping] {
             assert!(is_retried(denial));
         }
+        assert!(is_retried(Denial::TimedOut {
+            last_failure: String::new()
+        }));
         assert!(!is_retried(Denial::Failed("access denied".to_owned())));
     }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot, watch};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Leadership {
@@ -35,6 +35,17 @@ impl Refresh {
         let (waiter, done) = oneshot::channel();
         if self.0.try_send(waiter).is_ok() {
             let _ = tokio::time::timeout(Self::DEADLINE, done).await;
+        }
+    }
+}
+
+/// Returns once the role has been unknown for `period` without interruption, or is no longer polled.
+pub(crate) async fn stays_unknown(mut leadership: watch::Receiver<Leadership>, period: Duration) {
+    let is_unknown = |role: &Leadership| *role == Leadership::Unknown;
+    while leadership.wait_for(is_unknown).await.is_ok() {
+        let known_again = leadership.wait_for(|role| !is_unknown(role));
+        if !matches!(tokio::time::timeout(period, known_again).await, Ok(Ok(_))) {
+            return;
         }
     }
 }

@@ -12,7 +12,7 @@ pub(crate) enum NoSnapshot {
     Damaged(String),
     #[error("another verification or test restore is in progress; retry in {RETRY_AFTER} s")]
     Busy,
-    /// The leader is changing, so a retry will help.
+    /// The leader is changing or has not responded in time, so a retry can help.
     #[error(transparent)]
     Unavailable(Denial),
 }
@@ -20,10 +20,11 @@ pub(crate) enum NoSnapshot {
 impl From<Denial> for NoSnapshot {
     fn from(denial: Denial) -> Self {
         match denial {
-            Denial::NotLeader | Denial::LeaderUnknown | Denial::Stopping => {
-                Self::Unavailable(denial)
-            }
-            Denial::Failed(_) | Denial::TimedOut { .. } => Self::Failed(denial.to_string()),
+            Denial::NotLeader
+            | Denial::LeaderUnknown
+            | Denial::Stopping
+            | Denial::TimedOut { .. } => Self::Unavailable(denial),
+            Denial::Failed(_) => Self::Failed(denial.to_string()),
         }
     }
 }
