@@ -18,7 +18,7 @@ pub enum DefragmentError {
     #[error("the new file needs {needed} bytes, but {free} are free; raise spec.storageCapacity")]
     VolumeFull { needed: u64, free: u64 },
     /// The caller must check the health of all members again before it retries.
-    #[error("{OPEN_READ}")]
+    #[error("{OPEN_READ}, or the member's metrics did not respond")]
     OpenRead,
     #[error(transparent)]
     Etcd(Error),
@@ -51,13 +51,20 @@ impl Client {
     /// Fails while the member streams a snapshot or computes a hash. A defragmentation would take all of etcd's locks
     /// and then wait for the open transaction, which lasts as long as a snapshot's upload.
     pub async fn require_no_open_read(&self) -> Result<(), Error> {
-        // A member may serve HTTP on another port only.
-        if self
+        let is_reading = self
             .http
             .is_serving(&["Snapshot", "Hash"], METRICS_TIMEOUT)
-            .await
-            == Ok(true)
-        {
+            .await;
+        let may_be_reading = match is_reading {
+            Ok(is_reading) => is_reading,
+            // The load of a snapshot is a likely cause of a timeout.
+            Err(error) if matches!(error.kind, Kind::DeadlineExceeded(_)) => true,
+            // Such a member could otherwise never be defragmented.
+            Err(error) if error.may_be_from_grpc_only_port() => false,
+            Err(error) => return Err(error),
+        };
+
+        if may_be_reading {
             return Err(self.error(Call::Defragment.name(), Kind::Refused(OPEN_READ.to_owned())));
         }
         Ok(())
@@ -76,6 +83,19 @@ mod tests {
     use super::*;
 
     const D: Duration = Duration::from_secs(30);
+
+    #[tokio::test]
+    async fn a_timeout_of_the_metrics_postpones_the_defragmentation() {
+        let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let url = format!("http://{}", silent.local_addr().unwrap());
+        let etcd = Client::new(url.parse().unwrap(), None).unwrap();
+
+        let result = defragment(&etcd, 10, None, D).await;
+        assert!(
+            matches!(result, Err(DefragmentError::OpenRead)),
+            "{result:?}"
+        );
+    }
 
     #[tokio::test(flavor = "multi_thread")]
     #[ignore = "long: builds later etcd versions"]

@@ -100,6 +100,14 @@ mod grpc_code {
 }
 
 impl Error {
+    /// Returns whether an HTTP request failed as it does on a member with `listen-client-http-urls`.
+    pub(crate) fn may_be_from_grpc_only_port(&self) -> bool {
+        matches!(
+            self.kind,
+            Kind::Unavailable(_) | Kind::BadAnswer(_) | Kind::Other { .. }
+        )
+    }
+
     /// Returns whether etcd rejected the credentials, or their absence.
     pub fn is_access_denied(&self) -> bool {
         matches!(

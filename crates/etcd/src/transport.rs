@@ -193,11 +193,7 @@ async fn full_status(client: &Client, deadline: Duration) -> Answer {
 
 /// Returns a hint for a member that serves gRPC but not HTTP on its client URL.
 fn http_hint(error: &Error) -> &'static str {
-    let answered = matches!(
-        error.kind,
-        Kind::Unavailable(_) | Kind::BadAnswer(_) | Kind::Other { .. }
-    );
-    if answered {
+    if error.may_be_from_grpc_only_port() {
         "; if the member sets listen-client-http-urls, specify them with --http-endpoints"
     } else {
         ""
