@@ -6,6 +6,7 @@ use druid_operator_core::etcds::{Growth, LeftoverClaim, Placement, growth, is_sc
 use druid_operator_core::render::SpecError;
 use druid_operator_core::status::is_scale_out_reason;
 use druid_upgrade::etcd::cluster::Answered;
+use druid_upgrade::problem::Diagnostic as _;
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::ResourceExt;
@@ -60,6 +61,14 @@ pub(crate) async fn expand_volumes(
                 Err(error) => return Err(error.into()),
             },
         };
+
+        // Such a PVC predates the StatefulSet, so no change of the spec has failed. An error would fail every reconcile of
+        // a Gardener shoot, whose operator may not patch PVCs.
+        if view.observed.objects.capacity() == Some(wanted.value()) {
+            view.warn("Reconcile", "VolumeNotExpanded", &problem.with_remedy())
+                .await;
+            continue;
+        }
         complete = false;
         problems.push(problem);
     }

@@ -69,3 +69,18 @@ fn a_pvc_that_another_tool_has_enlarged_is_no_error() {
         assert_eq!(it.operation("a")["state"], "Succeeded");
     });
 }
+
+#[test]
+fn a_kept_pvc_that_cannot_be_expanded_fails_no_reconcile() {
+    case(true, async |it| {
+        it.perform(Action::GardenerRole);
+        it.edit_claim("a-a-1", |claim| {
+            claim["spec"]["resources"]["requests"]["storage"] = json!("10Gi");
+        });
+        it.wait(5).await;
+
+        assert_eq!(it.operation("a")["state"], "Succeeded");
+        let events = it.cluster().server.events.join("\n");
+        assert!(events.contains("a-a-1"), "{events}");
+    });
+}
