@@ -221,7 +221,9 @@ impl Group {
     }
 
     pub(super) fn command(&self, threads: usize) -> Command {
-        let mut command = Command::new(&self.binary.path);
+        // The tests end with the runner, even if a signal reaches only the runner.
+        let mut command = Command::new("setpriv");
+        command.args(["--pdeathsig", "KILL"]).arg(&self.binary.path);
         command.current_dir(&self.binary.directory);
         command.arg(format!("--test-threads={threads}"));
         command

@@ -237,16 +237,16 @@ mod tests {
         child.wait().unwrap();
     }
 
-    #[test]
-    fn a_hanging_test_is_named_and_killed_with_its_processes() {
+    /// Returns the group, and the PID of the test's child. `name` selects the log file.
+    fn start_hanging_test(name: &str) -> (Running, i32) {
         let binary = TestBinary {
             directory: root().join("dev/xtask"),
-            target: "hanging".to_owned(),
+            target: name.to_owned(),
             path: std::env::current_exe().unwrap(),
         };
         let group = Group::list(&binary).unwrap().remove(0);
         let group = group.with_tests(vec![HANGS.to_owned()]);
-        let mut running = Running::start(group, 2, "log").unwrap();
+        let running = Running::start(group, 2, "log").unwrap();
 
         let child_pid = || {
             let log = fs::read_to_string(&running.log).unwrap();
@@ -255,6 +255,22 @@ mod tests {
         };
         until("the test has started its child", || child_pid().is_some());
         let child = child_pid().unwrap();
+        (running, child)
+    }
+
+    #[test]
+    fn a_test_ends_with_its_runner() {
+        // For the kernel, the parent is the thread that has started the process.
+        let runner = std::thread::spawn(|| start_hanging_test("orphaned"));
+        let (mut running, child) = runner.join().unwrap();
+
+        until("the test is killed", || running.poll().unwrap());
+        process_tree::kill(Pid::from_raw(child).unwrap());
+    }
+
+    #[test]
+    fn a_hanging_test_is_named_and_killed_with_its_processes() {
+        let (mut running, child) = start_hanging_test("hanging");
         running.poll().unwrap();
         until("the child runs", || is_running(child));
 
