@@ -13,6 +13,7 @@ use std::error::Error;
 use std::process::{Command, ExitCode};
 use std::time::Instant;
 
+use thiserror::Error;
 use xtask::command::{CommandError, cargo, line, succeed};
 use xtask::step_times::Step;
 
@@ -42,7 +43,7 @@ pub(crate) struct Options {
     /// Run only the groups whose name contains one of these words, without static checks
     words: Vec<String>,
     /// Run only the tests that need neither root nor a Kubernetes node, without static checks
-    #[arg(long, conflicts_with = "full")]
+    #[arg(long, conflicts_with_all = ["full", "shard"])]
     quick: bool,
     /// Also run the slow scenarios; their groups have `slow` in their name
     #[arg(long)]
@@ -74,6 +75,28 @@ impl Options {
     fn selects(&self, group: &Group) -> bool {
         self.words.is_empty() || self.words.iter().any(|word| group.name().contains(word))
     }
+
+    /// Fails if a word selects nothing, so that a typo does not pass for a successful run.
+    fn require_match_for_each_word(&self, groups: &[Group]) -> Result<(), SelectionError> {
+        let is_matched = |word: &str| groups.iter().any(|group| group.name().contains(word));
+        match self.words.iter().find(|word| !is_matched(word)) {
+            Some(word) => Err(SelectionError::UnmatchedWord {
+                word: word.clone(),
+                tier: self.tier().name(),
+            }),
+            None => Ok(()),
+        }
+    }
+}
+
+#[derive(Debug, Error)]
+enum SelectionError {
+    #[error(
+        "no group of the {tier} tier matches {word:?}; `cargo xtask test --full --list` prints the groups"
+    )]
+    UnmatchedWord { word: String, tier: &'static str },
+    #[error("the shard has none of the selected slow tests; use fewer shards")]
+    EmptyShard,
 }
 
 pub(crate) fn run(options: &Options) -> Result<ExitCode, Box<dyn Error>> {
@@ -88,14 +111,13 @@ pub(crate) fn run(options: &Options) -> Result<ExitCode, Box<dyn Error>> {
     let mut groups = matching_groups(options)?;
     let matching_tests = count_tests(&groups);
     groups.retain(|group| group.tier() <= options.tier());
+    options.require_match_for_each_word(&groups)?;
     if let Some(shard) = options.shard {
         groups.retain(|group| group.tier() == Tier::Full);
         groups = shard.select(groups);
-    }
-    if groups.is_empty() {
-        return Err(
-            "no test is selected; `cargo xtask test --full --list` prints the groups".into(),
-        );
+        if groups.is_empty() {
+            return Err(SelectionError::EmptyShard.into());
+        }
     }
     if options.list {
         list(groups);
@@ -192,7 +214,34 @@ fn report(total: &Outcome, in_ci: bool) -> ExitCode {
 
 #[cfg(test)]
 mod tests {
+    use clap::Parser as _;
+
     use super::*;
+
+    #[derive(clap::Parser)]
+    struct Cli {
+        #[command(flatten)]
+        options: Options,
+    }
+
+    #[test]
+    fn a_word_that_matches_no_group_is_named() {
+        let binary = build::TestBinary {
+            directory: "/a/util".into(),
+            target: "lib".to_owned(),
+            path: "/t/util-1".into(),
+        };
+        let groups = Group::split(&binary, std::iter::once("a"), "");
+        let options = Cli::parse_from(["test", "util", "typo"]).options;
+
+        let error = options.require_match_for_each_word(&groups).unwrap_err();
+        assert!(error.to_string().contains("typo"), "{error}");
+    }
+
+    #[test]
+    fn the_quick_tier_has_no_shards() {
+        assert!(Cli::try_parse_from(["test", "--quick", "--shard=1/8"]).is_err());
+    }
 
     #[test]
     fn a_test_that_the_machine_cannot_run_fails_only_in_ci() {
