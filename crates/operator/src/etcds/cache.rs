@@ -6,6 +6,7 @@ use druid_api as api;
 use druid_operator_core::etcds::image_check::Verdict;
 use druid_operator_core::etcds::in_place::Patchability;
 use druid_operator_core::etcds::{Conflicts, RevisionHistory};
+use druid_operator_core::pod_blocker::PodBlocker;
 use druid_operator_core::status::LeaseClocks;
 use druid_operator_core::upgrade_summary::UpgradeSummary;
 use druid_upgrade::etcd::cluster::{ForcedSnapshots, Listed};
@@ -15,7 +16,6 @@ use jiff::{SignedDuration, Timestamp};
 
 use super::members::clients::Clients;
 use super::members::write_gap::WriteGap;
-use super::observe::pod_blockers::Denials;
 
 /// Losing this cache is always safe. Every Etcd has one, so large fields that are usually absent are boxed.
 #[derive(Debug, Default)]
@@ -100,6 +100,13 @@ pub(super) struct UnwrittenRecord {
     pub(super) record: Record,
     /// The revisions that match `record`. The stored revisions could name a version that it has already left.
     pub(super) revisions: RevisionHistory,
+}
+
+/// Why the missing pods were denied, according to the last list of Events.
+#[derive(Debug)]
+pub(super) struct Denials {
+    pub(super) since: Timestamp,
+    pub(super) by_pod: BTreeMap<String, PodBlocker>,
 }
 
 /// A cached refusal. Evaluating it again would read all data of the members.

@@ -3,7 +3,6 @@
 use druid_operator_core::status::operation::{Code, Component, Failure};
 use thiserror::Error;
 
-use super::evictions::BlockError;
 use super::state::StateError;
 use crate::request::ApiError;
 
@@ -26,15 +25,6 @@ pub(crate) enum ReconcileError {
     /// A disruption was decided while this pod was still ready.
     #[error("pod {0} is being evicted or deleted")]
     Evicted(String),
-}
-
-impl From<BlockError> for ReconcileError {
-    fn from(error: BlockError) -> Self {
-        match error {
-            BlockError::Api(error) => Self::Api(error),
-            BlockError::Evicted(pod) => Self::Evicted(pod),
-        }
-    }
 }
 
 impl From<StateError> for ReconcileError {

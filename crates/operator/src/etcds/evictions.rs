@@ -10,6 +10,7 @@ use kube::runtime::events::EventType;
 use thiserror::Error;
 
 use super::apis::Apis;
+use super::error::ReconcileError;
 use super::observe::objects::ClusterObjects;
 use crate::object_key::ObjectKey;
 use crate::request::ApiError;
@@ -21,6 +22,15 @@ pub(super) enum BlockError {
     Api(#[from] ApiError),
     #[error("pod {0} is being evicted or deleted")]
     Evicted(String),
+}
+
+impl From<BlockError> for ReconcileError {
+    fn from(error: BlockError) -> Self {
+        match error {
+            BlockError::Api(error) => Self::Api(error),
+            BlockError::Evicted(pod) => Self::Evicted(pod),
+        }
+    }
 }
 
 /// Reads the Etcd's budget. Returns `None` if the budget is missing or belongs to another application.

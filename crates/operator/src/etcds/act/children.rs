@@ -19,6 +19,7 @@ use serde_json::Value;
 
 use crate::etcds::apis::{Apis, MANAGER};
 use crate::etcds::error::Outdated;
+use crate::etcds::observe::view::EtcdView;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Child {
@@ -122,6 +123,13 @@ const CONCURRENT_REQUESTS: usize = 3;
 pub(crate) struct Owner<'a> {
     pub(crate) etcd: &'a Identity,
     pub(crate) set: Option<&'a StatefulSet>,
+}
+
+pub(crate) fn owner<'a>(view: &'a EtcdView<'_>) -> Owner<'a> {
+    Owner {
+        etcd: &view.spec().identity,
+        set: view.stateful_set(),
+    }
 }
 
 /// Applies all objects in stages, and stops after a stage that fails. Returns the failures.

@@ -21,11 +21,10 @@ use druid_upgrade::etcd::version::{Direction, Version};
 use druid_upgrade::{Act, Decision, Needs, Record, member_files};
 use druid_upgrade_engine::engine::Platform;
 
-use super::children;
+use super::children::{self, owner};
 use super::disruption::begin_disruption;
 use super::images::{image_check, pin_selected_image, unverified_images};
 use super::restart::{preparing, restart};
-use super::sync::owner;
 use super::wal_replay::{force_raft_snapshot, wal_preparation, write_probe};
 use crate::etcds::cache::UnwrittenRecord;
 use crate::etcds::error::ReconcileError;

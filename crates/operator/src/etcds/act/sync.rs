@@ -16,7 +16,7 @@ use druid_upgrade::etcd::version::Version;
 use druid_upgrade::problem::Diagnostic;
 use kube::ResourceExt;
 
-use super::children::{self, Owner};
+use super::children::{self, owner};
 use super::disruption::begin_disruption;
 use super::images::{admit_replacement_image, pin_template_image};
 use super::source::check_source;
@@ -351,11 +351,4 @@ fn restart_outdated_pods(view: &mut EtcdView<'_>) -> Result<(), ReconcileError> 
         view.note_revision();
     }
     Ok(())
-}
-
-pub(crate) fn owner<'a>(view: &'a EtcdView<'_>) -> Owner<'a> {
-    Owner {
-        etcd: &view.spec().identity,
-        set: view.stateful_set(),
-    }
 }

@@ -15,8 +15,7 @@ use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use kube::ResourceExt as _;
 
-use super::children::{child, sync_one};
-use super::sync::owner;
+use super::children::{child, owner, sync_one};
 use crate::etcds::error::ReconcileError;
 use crate::etcds::observe::view::EtcdView;
 use crate::etcds::plan::progress::Progress;

@@ -5,22 +5,16 @@ use std::collections::BTreeMap;
 use druid_common::clock::now;
 use druid_operator_core::pod_blocker::PodBlocker;
 use druid_operator_core::render::Spec;
-use jiff::{SignedDuration, Timestamp};
+use jiff::SignedDuration;
 
 use super::objects::ClusterObjects;
 use crate::etcds::apis::Apis;
+use crate::etcds::cache::Denials;
 use crate::events::events_about;
 
 /// How long a pod is missing before the Events are listed, and the time between two lists. Every restart has a moment
 /// without a pod, and the API server has no cache for Events.
 const LIST_INTERVAL: SignedDuration = SignedDuration::from_secs(5);
-
-/// The result of the last list, kept while a pod is missing.
-#[derive(Debug)]
-pub(crate) struct Denials {
-    since: Timestamp,
-    by_pod: BTreeMap<String, PodBlocker>,
-}
 
 /// Returns the blockers by pod name. Makes no request if all pods exist.
 pub(crate) async fn pod_blockers(
