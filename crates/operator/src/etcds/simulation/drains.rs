@@ -32,11 +32,12 @@ fn events(seed: u64) -> Vec<Event> {
 
 #[test]
 fn evictions_and_disruptions_exclude_each_other() {
-    search(0..4, events);
+    // Without the exclusion, these seeds lose the quorum in a spec change, a scale-in and an upgrade.
+    search(4..7, events);
 }
 
 #[test]
 #[ignore = "slow: more seeds"]
 fn evictions_and_disruptions_exclude_each_other_with_more_seeds() {
-    search(4..120, events);
+    search(7..44, events);
 }

@@ -2,7 +2,7 @@
 
 use druid_api::names::{EVICTIONS_BLOCKED_BY, SUSPEND_RECONCILE};
 use druid_operator_core::arbiter::Activity;
-use druid_operator_core::etcds::{BASE, NEXT};
+use druid_operator_core::etcds::NEXT;
 use http::Method;
 use serde_json::json;
 
@@ -20,6 +20,13 @@ impl Simulation {
             if blocker.is_some() { 3 } else { 2 }
         );
         blocker.map(str::to_owned)
+    }
+
+    fn evict_member_on_old_version(&self) -> bool {
+        let mut cluster = self.cluster();
+        let mut pods = cluster.listed("a").into_iter();
+        let old = pods.find(|pod| cluster.data[pod] < NEXT).unwrap();
+        cluster.evict(&old)
     }
 
     fn count_members_on_next_version(&self) -> usize {
@@ -42,15 +49,23 @@ fn the_held_member_cannot_be_evicted_onto_the_new_version() {
                     json!({ "enabled": true, "holdLast": true, "replacePods": true });
             });
             let deadline = it.now + seconds(400);
-            while it.versions("a") != [BASE, BASE, NEXT] && it.versions("a") != [BASE, NEXT] {
+            while it.count_members_on_next_version() == 0 {
                 assert!(it.now < deadline, "no member was upgraded");
                 it.advance(deadline).await.unwrap();
             }
 
             it.perform(Action::SlowVolumes(delay));
-            while !it.cluster().evict("a-0") {
+            // The operator would otherwise take the grant again as soon as the late pod starts.
+            it.perform(Action::WatchOutage(delay + 10));
+            while it.count_members_on_next_version() < 2 || !it.evict_member_on_old_version() {
                 assert!(it.now < deadline, "evictions stay blocked during the hold");
                 it.advance(deadline).await.unwrap();
+            }
+
+            // Kubernetes deletes and recreates the pod before the operator reacts.
+            for _ in 0..2 {
+                it.now += seconds(1);
+                it.cluster().advance(it.now);
             }
             it.wait(20).await;
 
