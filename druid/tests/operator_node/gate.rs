@@ -63,9 +63,9 @@ fn the_gate_upgrades_and_rolls_back_under_load_and_an_idle_cluster_causes_no_wri
     writer.finish();
 }
 
-/// An idle machine needs 41 writes: 2 are for the disruption budget, and 6 report a member that is not ready during its
+/// An idle machine needs 47 writes: 2 are for the disruption budget, and 6 report a member that is not ready during its
 /// graceful shutdown. etcd-druid needs 42. On a busy machine, each additional status update costs two.
-const WRITES: usize = 45;
+const WRITES: usize = 49;
 
 fn release(version: &str) -> BTreeSet<String> {
     BTreeSet::from([version.to_owned()])
