@@ -6,6 +6,7 @@ mod initialization;
 mod leases;
 mod life;
 mod removal_marks;
+mod replaced_objects;
 mod two_clusters;
 
 use std::fs;

@@ -22,6 +22,7 @@
 //! | `follow_recovery_order` | The instruction in the Lease | `recovery` |
 //! | `check_membership` | The member list to trust | `discovery` |
 //! | `check_membership`, `wait_if_behind_store` | Volumes that were set back | `set_back` |
+//! | `wait_for_matching_objects` | Kubernetes objects that were restored or recreated | `replaced_objects` |
 //! | `keep_intact_data` | Whether the backups continue the data | `continuity` |
 //! | `rebuild_wal` | A new WAL for an intact database | `druid_etcd_format::data_dir::rebuild` |
 //! | `wait_for_shared_cluster` | Members of another Etcd | `shared` |
@@ -40,6 +41,7 @@ use std::time::Duration;
 
 use druid_backup_core::history::History;
 use druid_etcd_format::Revision;
+use druid_etcd_format::data_dir::summary::DataSummary;
 use druid_upgrade::etcd::member::MemberName;
 use serde_json::Value;
 use thiserror::Error;
@@ -50,6 +52,7 @@ use super::lease;
 use super::lease::RunHistory;
 pub use super::membership::Cluster;
 use super::recovery::{Instruction, InstructionAction, Memory, Order, OrderProgress};
+use super::replaced_objects::{Mismatch, SKIP_VOLUME_CHECK};
 use super::set_back::{PeerData, only_lags};
 use super::shared::{Mark, RETIRED, Sharing};
 
@@ -93,6 +96,8 @@ pub struct StartInputs {
     pub accept_empty_store: bool,
     /// The policy in the member Lease. Data is protected while the Lease is unreadable.
     pub data_policy: DataPolicy,
+    /// What the data records about its cluster, if the member last ran with other Kubernetes objects.
+    pub inherited_data: Option<DataSummary>,
 }
 
 /// Whether the configured members create a cluster or join one.
@@ -368,6 +373,12 @@ pub enum Wait {
         lease::KEEP_VOLUMES
     )]
     BehindStore { reached: Revision, newest: Revision },
+    #[error(
+        "{0}, and the Etcd's objects were restored or recreated since this member last ran; delete the Etcd, which \
+         keeps its PVCs, and create it again, so that the operator reads the PVCs first; to start anyway, annotate each \
+         member Lease with {SKIP_VOLUME_CHECK}=true"
+    )]
+    ObjectsDiffer(Mismatch),
 }
 
 /// Why etcd must not start. Most refusals require manual intervention.
@@ -466,6 +477,7 @@ impl Wait {
             | Self::Unlisted { .. }
             | Self::Member { .. }
             | Self::BehindStore { .. }
+            | Self::ObjectsDiffer(_)
             | Self::PeerUnknown { .. } => {
                 (waited / 8).clamp(Duration::from_millis(100), Duration::from_secs(5))
             }
@@ -477,12 +489,13 @@ impl Wait {
 type Rule = fn(&StartInputs) -> Result<Option<Decision>, Probe>;
 
 /// The rules in order of precedence. The first decision wins, so each rule may assume that no earlier rule applies.
-const RULES: [Rule; 16] = [
+const RULES: [Rule; 17] = [
     refuse_foreign_volume,
     stay_retired,
     follow_recovery_order,
     refuse_locked_database,
     check_membership,
+    wait_for_matching_objects,
     wait_if_behind_store,
     keep_intact_data,
     rejoin_running_cluster,
@@ -618,6 +631,19 @@ fn check_membership(inputs: &StartInputs) -> Result<Option<Decision>, Probe> {
         (Cluster::Added, Data::Absent | Data::Incomplete) => Some(Decision::Do(Action::Follow)),
         (Cluster::Added | Cluster::Listed | Cluster::Silent, _) => None,
     })
+}
+
+/// Keeps a pod that does not match its data from starting a stopped cluster. In a running cluster, the operator observes
+/// the members and controls their versions.
+fn wait_for_matching_objects(inputs: &StartInputs) -> Result<Option<Decision>, Probe> {
+    let is_cluster_running = inputs.has_peers() && inputs.cluster != Cluster::Silent;
+    if is_cluster_running {
+        return Ok(None);
+    }
+
+    let data = inputs.inherited_data.as_ref();
+    let mismatch = data.and_then(|data| Mismatch::find(data, inputs.has_peers()));
+    Ok(mismatch.map(|mismatch| Decision::Wait(Wait::ObjectsDiffer(mismatch))))
 }
 
 /// Keeps members whose volumes were set back from forming a quorum without writes that the backup store has.

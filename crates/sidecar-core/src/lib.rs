@@ -4,7 +4,8 @@
 //! Start with [`initialize`], which decides with which data a member starts. Related modules:
 //! - Its inputs: [`discovery`] and [`membership`] (the member list), [`history`] (whether the peers have run),
 //!   [`marker`] (clean shutdown), [`continuity`] (whether the backups continue the data), [`set_back`] (volumes from a
-//!   snapshot), [`shared`] (a move), and [`recovery`] and [`fence`] (orders after quorum loss).
+//!   snapshot), [`replaced_objects`] (a StatefulSet from a backup), [`shared`] (a move), and [`recovery`] and [`fence`]
+//!   (orders after quorum loss).
 //! - Starting etcd: [`argv`] (Go-style flags), [`handshake`] (when etcd may start) and [`config`].
 //! - Stopping etcd: [`shutdown`].
 //! - Communication with the operator: [`lease`], [`data_loss`] and [`relay`] (calls through the Lease).
@@ -34,6 +35,7 @@ pub mod membership;
 pub mod metrics;
 pub mod recovery;
 pub mod relay;
+pub mod replaced_objects;
 pub mod set_back;
 pub mod shared;
 pub mod shutdown;

@@ -25,7 +25,7 @@ use tokio::sync::watch;
 
 use super::clients::Clients;
 use super::delegate::{self, Delegate};
-use super::initialization::Initialization;
+use super::initialization::{Initialization, StartRequest};
 use super::leadership::{Leadership, Refresh, stays_unknown};
 use super::metrics::SharedMetrics;
 use super::mounted_config::{MountedError, Source};
@@ -97,7 +97,10 @@ impl Api {
             "/backup/healthz" => self.backup_healthz(),
             "/initialization/start" => {
                 self.seed().replay.end_isolation();
-                self.initialization.start(mode(query));
+                self.initialization.start(StartRequest {
+                    mode: mode(query),
+                    version: parameter(query, "version").and_then(|text| text.parse().ok()),
+                });
                 serve::empty(StatusCode::OK)
             }
             "/initialization/status" => {

@@ -11,10 +11,12 @@ use druid_etcd::data_dir::volume::volume;
 use druid_etcd::data_dir::{DataDir, DataDirError};
 use druid_etcd_format::Revision;
 use druid_etcd_format::data_dir::ClusterId;
+use druid_etcd_format::data_dir::summary::DataSummary;
 use druid_sidecar_core::backup_report::RestoreReport;
 use druid_sidecar_core::continuity::LocalHistory;
 use druid_sidecar_core::initialize::{Data, OnDemand, Probe, Volume};
 use druid_sidecar_core::recovery::{MemberData, Memory};
+use druid_sidecar_core::replaced_objects::LeaseIdentity;
 use druid_sidecar_core::shared::VolumeRecord;
 use druid_sidecar_core::{fence, set_back};
 use druid_upgrade::etcd::member::MemberId;
@@ -174,6 +176,25 @@ impl OnDisk {
     pub(crate) async fn remember_shared(&self, record: Option<VolumeRecord>) -> Result<(), String> {
         let dir = self.dir.clone();
         blocking(move || dir.remember_shared(record.as_ref())).await
+    }
+
+    /// Returns what the data records about its cluster, if the member last ran with another Lease than `lease`.
+    pub(crate) async fn inherited_data(
+        &self,
+        lease: LeaseIdentity,
+    ) -> Result<Option<DataSummary>, String> {
+        let dir = self.dir.clone();
+        blocking(move || match dir.lease_uid()? {
+            Some(recorded) if lease.replaces(&recorded) => dir.summary().map(Some),
+            Some(_) | None => Ok(None),
+        })
+        .await
+    }
+
+    pub(crate) async fn remember_lease_uid(&self, uid: Option<&str>) -> Result<(), String> {
+        let dir = self.dir.clone();
+        let uid = uid.map(str::to_owned);
+        blocking(move || dir.remember_lease_uid(uid.as_deref())).await
     }
 
     /// Makes `start-etcd` stop the etcd that runs on the data.

@@ -8,6 +8,7 @@ use druid_etcd_format::data_dir::ClusterId;
 use druid_sidecar_core::backup_report::{FAILURE, standing_patch};
 use druid_sidecar_core::initialize::LeaseInstruction;
 use druid_sidecar_core::lease::{self, Heartbeat};
+use druid_sidecar_core::replaced_objects::lease_uid;
 use druid_sidecar_core::shared::{Mark, Shared, VolumeRecord};
 use druid_upgrade::etcd::member::MemberId;
 use tokio::sync::watch;
@@ -134,6 +135,9 @@ async fn renew_member_lease(
     reports
         .instruction
         .send_replace(LeaseInstruction::of(&lease));
+    if let Err(error) = reports.data.remember_lease_uid(lease_uid(&lease)).await {
+        tracing::warn!(error, "recording the member Lease on the volume failed");
+    }
     // Another restore may have replaced the data during the request.
     if restore.is_some() && restore == reports.data.unpublished_restore().await {
         reports.data.set_unpublished_restore(None).await?;

@@ -15,6 +15,7 @@ use druid_backup_core::timeline::{Reason, TimelineId};
 use druid_common::clock;
 use druid_etcd as etcd;
 use druid_etcd_format::Revision;
+use druid_etcd_format::data_dir::summary::DataSummary;
 use druid_sidecar_core::backup_report::RestoreReport;
 use druid_sidecar_core::data_loss::LossReport;
 use druid_sidecar_core::handshake::Status;
@@ -25,6 +26,7 @@ use druid_sidecar_core::initialize::{
 };
 use druid_sidecar_core::metrics::{Restore, Work};
 use druid_upgrade::etcd::member_files::MemberFiles;
+use druid_upgrade::etcd::version::Minor;
 use thiserror::Error;
 use tokio::sync::watch;
 
@@ -75,6 +77,14 @@ pub(crate) enum InitError {
     JoinBlocked { error: etcd::Error, down: String },
     #[error("cannot join because the cluster does not respond; the join will be retried")]
     Silent,
+}
+
+/// The parameters of `/initialization/start`.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct StartRequest {
+    pub(crate) mode: Mode,
+    /// The version of the etcd that will start. etcd-wrapper does not send it.
+    pub(crate) version: Option<Minor>,
 }
 
 /// The dependencies of an initialization.
@@ -134,7 +144,7 @@ impl Initialization {
     }
 
     /// Starts an initialization unless one is in progress.
-    pub(crate) fn start(&self, mode: Mode) {
+    pub(crate) fn start(&self, request: StartRequest) {
         let begun = self.status.send_if_modified(|status| {
             let idle = *status != Status::Progress;
             *status = Status::Progress;
@@ -147,7 +157,7 @@ impl Initialization {
         let run = Arc::clone(&parts);
         tokio::spawn(async move {
             // The nested task turns a panic into `Failed`, so that `start-etcd` does not wait forever.
-            let run = tokio::spawn(async move { run.run(mode).await }).await;
+            let run = tokio::spawn(async move { run.run(request).await }).await;
             let result = match run {
                 Ok(Ok(())) => Status::Successful,
                 Ok(Err(error)) => {
@@ -178,19 +188,24 @@ impl Initialization {
 }
 
 impl Parts {
-    async fn run(&self, mode: Mode) -> Result<(), InitError> {
+    async fn run(&self, request: StartRequest) -> Result<(), InitError> {
         let began = Instant::now();
         let mut last_reported = None;
         let mut known = KnownBackups::default();
         loop {
             // The configured members may change while this member waits.
             let config = self.source.member_config()?;
-            let (inputs, decision) = self.decide(&config, mode, &mut known).await?;
+            let (inputs, decision) = self.decide(&config, request, &mut known).await?;
             if let Some(progress) = inputs.skipped_order_progress(&decision) {
                 self.report(&inputs.instruction, progress, &config).await;
             }
             if let Decision::Do(action) | Decision::Obey(_, action) = decision {
                 self.record_join(&inputs.sharing, action).await?;
+                // The new objects are accepted. An upgrade may restart the member before a heartbeat has recorded them.
+                if inputs.inherited_data.is_some() {
+                    let forgotten = self.data.remember_lease_uid(None).await;
+                    forgotten.map_err(InitError::Data)?;
+                }
             }
             let wait = match decision {
                 Decision::Do(action) => {
@@ -251,13 +266,13 @@ impl Parts {
     async fn decide(
         &self,
         config: &MemberConfig,
-        mode: Mode,
+        request: StartRequest,
         known: &mut KnownBackups,
     ) -> Result<(StartInputs, Decision), InitError> {
         let started = Instant::now();
         let lease = self.lease(config).await?;
         let mut leased = lease.last_run;
-        let mut inputs = self.start_inputs(config, lease, mode).await?;
+        let mut inputs = self.start_inputs(config, lease, request).await?;
         let mut probes = Vec::new();
         let decision = loop {
             match decide(&inputs) {
@@ -314,12 +329,26 @@ impl Parts {
         &self,
         config: &MemberConfig,
         lease: MemberLease,
-        mode: Mode,
+        request: StartRequest,
     ) -> Result<StartInputs, InitError> {
         let volume = self.data.volume().await.map_err(InitError::Data)?;
+        let data = self.data.inspect(&[]).await.map_err(InitError::Data)?;
+
+        let inherited_data = if let Data::Readable { .. } = data {
+            let summary = self.data.inherited_data(lease.identity).await;
+            summary
+                .map_err(InitError::Data)?
+                .map(|summary| DataSummary {
+                    binary_version: request.version,
+                    ..summary
+                })
+        } else {
+            None
+        };
+
         Ok(StartInputs {
             volume,
-            data: self.data.inspect(&[]).await.map_err(InitError::Data)?,
+            data,
             rebuilt: OnDemand::NotYet,
             memory: self.data.recovered().await.map_err(InitError::Data)?,
             held: self.data.held().await.map_err(InitError::Data)?,
@@ -338,9 +367,10 @@ impl Parts {
             },
             unknown_member: None,
             unlisted_peer: None,
-            mode,
+            mode: request.mode,
             accept_empty_store: self.accept_empty_store,
             data_policy: lease.data_policy,
+            inherited_data,
         })
     }
 

@@ -12,9 +12,11 @@ use druid_sidecar_core::discovery::{LastRun, Responder};
 use druid_sidecar_core::initialize::LeaseInstruction;
 use druid_sidecar_core::lease::{self, LeaseState, RunHistory};
 use druid_sidecar_core::recovery::Report;
+use druid_sidecar_core::replaced_objects::LeaseIdentity;
 use druid_sidecar_core::shared::Sharing;
 use druid_store::timeouts::Timeouts;
 use druid_upgrade::etcd::member::MemberName;
+use http::StatusCode;
 use jiff::Timestamp;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -51,6 +53,7 @@ pub(super) struct MemberLease {
     pub(super) sharing: Sharing,
     pub(super) last_run: LastRun,
     pub(super) data_policy: DataPolicy,
+    pub(super) identity: LeaseIdentity,
 }
 
 /// The Lease client. Without an API server, its operations do nothing.
@@ -81,15 +84,20 @@ impl Leases {
     }
 
     pub(super) async fn member(&self, member: &MemberName) -> MemberLease {
-        let unread = |ran, instruction| MemberLease {
+        let unread = |ran, instruction, identity| MemberLease {
             ran,
             instruction,
+            identity,
             sharing: Sharing::default(),
             last_run: LastRun::default(),
             data_policy: DataPolicy::Protected,
         };
         let Some(api) = &self.api else {
-            return unread(RunHistory::NotKept, LeaseInstruction::Nothing);
+            return unread(
+                RunHistory::NotKept,
+                LeaseInstruction::Nothing,
+                LeaseIdentity::Unavailable,
+            );
         };
         match api.lease(&member.0, self.deadline).await {
             Ok(lease) => MemberLease {
@@ -98,12 +106,18 @@ impl Leases {
                 sharing: Sharing::of_lease(&lease),
                 last_run: LastRun::of(&lease),
                 data_policy: DataPolicy::from_lease(&lease),
+                identity: LeaseIdentity::from_lease(&lease),
             },
             // The operator may create the Lease after the pod.
-            Err(ApiError::NoLease { .. }) => unread(RunHistory::Never, LeaseInstruction::Nothing),
+            Err(ApiError::NoLease { .. }) => unread(
+                RunHistory::Never,
+                LeaseInstruction::Nothing,
+                LeaseIdentity::Missing,
+            ),
             Err(error) => unread(
                 RunHistory::Unknown(error.to_string()),
                 LeaseInstruction::Unknown(error.to_string()),
+                identity_after(&error),
             ),
         }
     }
@@ -124,7 +138,7 @@ impl Leases {
             Err(
                 ApiError::NoLease { .. }
                 | ApiError::Status {
-                    status: http::StatusCode::FORBIDDEN,
+                    status: StatusCode::FORBIDDEN,
                     ..
                 },
             ) => Responder::Unchecked,
@@ -267,6 +281,19 @@ impl Leases {
         let held = LeaseState::of(&api.lease(name, self.deadline).await?);
         let patch = lease::delta(&held, newest, clock::now());
         api.patch(name, &patch, self.deadline).await
+    }
+}
+
+/// Returns what a failed read shows about the member Lease.
+fn identity_after(error: &ApiError) -> LeaseIdentity {
+    if let ApiError::Status {
+        status: StatusCode::FORBIDDEN,
+        ..
+    } = error
+    {
+        LeaseIdentity::Missing
+    } else {
+        LeaseIdentity::Unavailable
     }
 }
 

@@ -73,7 +73,7 @@ use backup_services::StoredError;
 use clients::{Clients, ClientsError};
 use defragment::{Defragmenter, Schedule, ScheduleError};
 use delegate::Delegate;
-use initialization::{Initialization, Parts};
+use initialization::{Initialization, Parts, StartRequest};
 use leader_watch::LeaderWatch;
 use leadership::{Leadership, Refresh};
 use leases::Leases;
@@ -191,7 +191,10 @@ async fn initialize_once(args: &InitializeArgs) -> Result<bool, ServerError> {
         "sanity" => Mode::Sanity,
         _ => Mode::Full,
     };
-    prepared.initialization.start(mode);
+    prepared.initialization.start(StartRequest {
+        mode,
+        version: None,
+    });
     loop {
         match prepared.initialization.status() {
             Status::Successful => return Ok(true),

@@ -23,7 +23,7 @@ use druid_common::web::serve::tls::Certificates;
 use druid_etcd::data_dir::{DataDir, DataDirError, database_of};
 use druid_sidecar_core::fence;
 use druid_sidecar_core::marker::{self, End, Signal};
-use druid_upgrade::etcd::version::Version;
+use druid_upgrade::etcd::version::{Minor, Version};
 use nix::sys::signal::Signal as Kill;
 use thiserror::Error;
 use tokio::net::TcpListener;
@@ -105,12 +105,16 @@ fn write_version(binary: &Path, file: &Path) -> Result<u8, StartError> {
 
 fn write_data_summary(binary: &Path, data_dir: &Path, file: &Path) -> Result<u8, StartError> {
     let mut summary = DataDir::new(data_dir)?.summary()?;
-    let output = version_output(binary)?.stdout;
-    summary.binary_version =
-        Version::from_output(&String::from_utf8_lossy(&output)).map(|it| it.minor);
+    summary.binary_version = binary_version(binary)?;
     std::fs::write(file, serde_json::json!(summary).to_string())
         .map_err(StartError::SummaryFile)?;
     Ok(0)
+}
+
+fn binary_version(binary: &Path) -> Result<Option<Minor>, StartError> {
+    let output = version_output(binary)?.stdout;
+    let version = Version::from_output(&String::from_utf8_lossy(&output));
+    Ok(version.map(|version| version.minor))
 }
 
 fn version_output(binary: &Path) -> Result<std::process::Output, StartError> {
@@ -141,8 +145,9 @@ async fn start(args: &Args) -> Result<u8, StartError> {
     // A broken disk must not prevent the initialization, which reports it to a recovery.
     let mode = marker::mode(files.marker().unwrap_or_default().as_deref());
     let sidecar = Sidecar::new(args)?;
+    let version = binary_version(&args.etcd_binary)?;
     let prepared = tokio::select! {
-        config = sidecar.prepare(mode) => config,
+        config = sidecar.prepare(mode, version) => config,
         Some(ask) = asked.recv() => {
             tracing::info!(?ask, "shutdown requested before etcd started");
             return Ok(0);

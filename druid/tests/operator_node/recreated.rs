@@ -2,9 +2,9 @@
 
 use serde_json::{Value, json};
 use test_support::operator::etcd::{self, Address};
-use test_support::operator::namespace::Namespace;
+use test_support::operator::namespace::{Namespace, enabled};
 use test_support::operator::writer::Writer;
-use test_support::operator::{NEW, Operator, eventually};
+use test_support::operator::{NEW, OLD, Operator, eventually};
 
 use super::docs::Shell;
 use super::recovery::await_recovered;
@@ -108,4 +108,65 @@ fn the_storage_class_is_changed_by_recreating_the_etcd_and_replacing_its_members
     check_and_write(&ns, &shell, 2);
     let classes = shell.output("kubectl get pvc -o jsonpath='{.items[*].spec.storageClassName}'");
     assert_eq!(classes, "faster faster faster");
+}
+
+#[test]
+#[ignore = "slow: upgrades and recreates three members"]
+fn objects_from_before_an_upgrade_do_not_start_the_members_on_the_old_version() {
+    let Some(operator) = Operator::shared() else {
+        return;
+    };
+    let _shared = Operator::share();
+    let ns = Namespace::new(operator, "restored-objects");
+    let mut spec = ns.spec("main");
+    spec["upgrade"] = json!({ "enabled": false });
+    ns.ready("main", &spec);
+    assert_eq!(ns.versions("main", None), [OLD.to_owned()].into());
+    let backup = back_up_objects(&ns);
+
+    ns.patch("main", &enabled(true));
+    ns.await_release("main", NEW);
+    ns.kubectl(&["delete", "etcd", "main"]);
+    eventually("the pods are gone", || {
+        ns.member_pods().is_empty().then_some(())
+    });
+
+    // The pause withholds the rollback that the restored spec requests.
+    spec["upgrade"]["paused"] = json!(true);
+    ns.operator.cluster.apply(&backup);
+    ns.create("main", &spec);
+    ns.until("main", "reports the difference", |etcd| {
+        let conditions = etcd["status"]["conditions"].to_string();
+        let report =
+            "main-0, main-1, main-2: the volume has data of etcd 3.5, but the pod has etcd 3.4";
+        conditions.contains(report).then_some(())
+    });
+
+    ns.kubectl(&["delete", "etcd", "main"]);
+    ns.ready("main", &spec);
+    assert_eq!(ns.versions("main", None), [NEW.to_owned()].into());
+}
+
+/// Returns the Etcd's objects without their UIDs, owners and status, as Velero restores them.
+fn back_up_objects(ns: &Namespace) -> Vec<Value> {
+    let kinds = "serviceaccounts,configmaps,roles,rolebindings,leases,statefulsets";
+    let listed = ns.kubectl(&[
+        "get",
+        kinds,
+        "-l",
+        "app.kubernetes.io/part-of=main",
+        "-o",
+        "json",
+    ]);
+    let listed: Value = serde_json::from_str(&listed).unwrap();
+
+    let mut objects = listed["items"].as_array().unwrap().clone();
+    for object in &mut objects {
+        object.as_object_mut().unwrap().remove("status");
+        let metadata = object["metadata"].as_object_mut().unwrap();
+        metadata.retain(|key, _| {
+            ["name", "namespace", "labels", "annotations"].contains(&key.as_str())
+        });
+    }
+    objects
 }

@@ -55,7 +55,7 @@ pub(super) fn start(members: &mut [Pod]) {
 }
 
 /// Stops etcd gracefully, so that its database has every write.
-fn stop(member: &mut Pod) {
+pub(super) fn stop(member: &mut Pod) {
     member.signal_etcd(Signal::SIGTERM);
     member.etcd_ended();
     member.kill();

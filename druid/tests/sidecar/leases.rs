@@ -93,6 +93,16 @@ impl Leases {
             .insert(member.to_owned(), empty);
     }
 
+    /// Replaces the Lease, as the restore of its namespace does. `None` deletes it.
+    pub(crate) fn recreate(&self, member: &str, uid: Option<&str>) {
+        let leases = &mut self.state.lock().unwrap().leases;
+        leases.remove(member);
+        if let Some(uid) = uid {
+            let lease = json!({"metadata": {"uid": uid}, "spec": {}});
+            leases.insert(member.to_owned(), lease);
+        }
+    }
+
     pub(crate) fn of(&self, member: &str) -> Value {
         self.state.lock().unwrap().leases[member].clone()
     }

@@ -62,6 +62,7 @@ fn corrupt_backups_and_data_directories_leak_no_value() {
             "safe_guard",
             "recovered",
             "held",
+            "lease_uid",
             "data/member/left_in_store",
         ] {
             fs::write(workdir.path("volume").join(marker), damage.apply(ESCAPES)).unwrap();

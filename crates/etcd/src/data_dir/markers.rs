@@ -1,4 +1,5 @@
-//! What a volume records about recoveries and moves. The files are next to the data directory, so they outlast a rejoin.
+//! What a volume records about recoveries, moves and its member Lease. The files are next to the data directory, so they
+//! outlast a rejoin.
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write as _};
@@ -15,6 +16,8 @@ const RECOVERED: &str = "recovered";
 const HELD: &str = "held";
 /// The file that exists while the cluster has members of another Etcd.
 const SHARED: &str = "shared";
+/// The file that contains the UID of the member Lease with which etcd last ran.
+const LEASE_UID: &str = "lease_uid";
 
 impl DataDir {
     /// Returns the last order that was started or completed. An invalid file counts as no order, because it is safe to
@@ -72,6 +75,18 @@ impl DataDir {
             _ if record == self.shared()?.as_ref() => Ok(()),
             Some(record) => self.write(SHARED, &serde_json::json!(record).to_string()),
             None => self.remove_record(SHARED),
+        }
+    }
+
+    pub fn lease_uid(&self) -> Result<Option<String>, DataDirError> {
+        self.read_record(LEASE_UID)
+    }
+
+    pub fn remember_lease_uid(&self, uid: Option<&str>) -> Result<(), DataDirError> {
+        match uid {
+            _ if uid == self.lease_uid()?.as_deref() => Ok(()),
+            Some(uid) => self.write(LEASE_UID, uid),
+            None => self.remove_record(LEASE_UID),
         }
     }
 

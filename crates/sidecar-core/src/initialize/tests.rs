@@ -1,5 +1,7 @@
 //! Tests for `initialize`.
 
+use druid_upgrade::etcd::version::Minor;
+
 use super::*;
 use crate::shared::Shared;
 
@@ -42,6 +44,7 @@ pub(super) fn inputs() -> StartInputs {
         mode: Mode::Full,
         accept_empty_store: false,
         data_policy: DataPolicy::Protected,
+        inherited_data: None,
     }
 }
 
@@ -813,5 +816,49 @@ fn a_member_whose_data_has_another_source_never_starts_empty() {
             ..inputs()
         };
         assert_eq!(decide(&inputs), Ok(Decision::Refuse(Refusal::DataLost)));
+    }
+}
+
+#[test]
+fn replaced_objects_do_not_change_the_version_of_a_stopped_cluster() {
+    let (data, image) = (Minor::new(3, 5), Minor::new(3, 4));
+    let wait = Decision::Wait(Wait::ObjectsDiffer(Mismatch::Version { data, image }));
+
+    for (is_multi_member, cluster, expected) in [
+        (false, Cluster::NotYet, wait.clone()),
+        (true, Cluster::Silent, wait),
+        (true, Cluster::Listed, Decision::Do(Action::Keep)),
+    ] {
+        let decision = decide(&StartInputs {
+            data: readable(OnDemand::NotYet, OnDemand::Found(())),
+            inherited_data: Some(DataSummary {
+                version: Some(data),
+                binary_version: Some(image),
+                ..DataSummary::default()
+            }),
+            is_multi_member,
+            cluster,
+            ..inputs()
+        });
+        assert_eq!(decision, Ok(expected), "{cluster:?}");
+    }
+}
+
+#[test]
+fn objects_from_before_a_scale_out_do_not_restore_a_backup() {
+    for (members, expected) in [
+        (1, Decision::Do(Action::Restore)),
+        (3, Decision::Wait(Wait::ObjectsDiffer(Mismatch::Members(3)))),
+    ] {
+        let decision = decide(&StartInputs {
+            data: readable(OnDemand::Found(revision(50)), OnDemand::Found(())),
+            store: Store::Holds(revision(60)),
+            inherited_data: Some(DataSummary {
+                members: vec![String::new(); members],
+                ..DataSummary::default()
+            }),
+            ..inputs()
+        });
+        assert_eq!(decision, Ok(expected));
     }
 }

@@ -8,6 +8,7 @@ use druid_common::web::{HttpClient, HttpError, HttpResponse, Trust};
 use druid_sidecar_core::handshake::{self, Handshake, Next, Status};
 use druid_sidecar_core::initialize::Mode;
 use druid_sidecar_core::marker;
+use druid_upgrade::etcd::version::Minor;
 use http::StatusCode;
 
 use super::Args;
@@ -64,12 +65,12 @@ impl Sidecar {
     }
 
     /// Waits for a successful initialization, then returns etcd's configuration.
-    pub(crate) async fn prepare(&self, mode: Mode) -> Bytes {
-        self.initialize(mode).await;
+    pub(crate) async fn prepare(&self, mode: Mode, version: Option<Minor>) -> Bytes {
+        self.initialize(mode, version).await;
         self.config().await
     }
 
-    async fn initialize(&self, mode: Mode) {
+    async fn initialize(&self, mode: Mode, version: Option<Minor>) {
         let mut handshake = Handshake::default();
         let mut problems = ThrottledLog::default();
         tracing::info!(
@@ -93,7 +94,7 @@ impl Sidecar {
                     tracing::error!(?pause, "initialization failed; see the sidecar's log");
                     pause
                 }
-                Next::Begin => match self.begin(mode).await {
+                Next::Begin => match self.begin(mode, version).await {
                     Ok(()) => handshake.begun(),
                     Err(why) => problems.on("initialization request failed", why),
                 },
@@ -110,8 +111,12 @@ impl Sidecar {
             .map_err(|error: handshake::UnknownStatus| error.to_string())
     }
 
-    async fn begin(&self, mode: Mode) -> Result<(), String> {
-        let path = format!("/initialization/start?mode={}", marker::word(mode));
+    async fn begin(&self, mode: Mode, version: Option<Minor>) -> Result<(), String> {
+        let mode = marker::word(mode);
+        let path = match version {
+            Some(version) => format!("/initialization/start?mode={mode}&version={version}"),
+            None => format!("/initialization/start?mode={mode}"),
+        };
         self.ok(&path, REQUEST_TIMEOUT).await.map(|_| ())
     }
 

@@ -246,6 +246,7 @@ impl<const N: usize> ModelState<N> {
             sharing: druid_sidecar_core::shared::Sharing::default(),
             mode: start::Mode::Full,
             accept_empty_store: false,
+            inherited_data: None,
             data_policy: druid_sidecar_core::data_loss::DataPolicy::Protected,
         }
     }
