@@ -67,7 +67,7 @@ pub use copy_job::{
     copy_job_name,
 };
 pub use difference::{Difference, compare};
-pub use disruption_budget::{disruption_budget, required_pods};
+pub use disruption_budget::{disruption_budget, required_pods, unhealthy_pod_eviction_policy};
 pub use encryption::Encryption;
 pub use external_members::Source;
 pub use healing::{applicable, before_apply};

@@ -9,7 +9,12 @@
 //! # Blocking
 //!
 //! The operator raises `minAvailable` to all pods. That takes effect at once, because the API server refuses evictions
-//! until the disruption controller has observed the new generation.
+//! of ready pods until the disruption controller has observed the new generation.
+//!
+//! An unready pod can still vote, or be the held member of an upgrade, so the operator also removes the policy
+//! `AlwaysAllow`. Kubernetes then evicts an unready pod only while the budget is met, which the raised budget never is.
+//! That check reads the budget's status, so it lags behind by one sync of the disruption controller. No budget protects a
+//! `Pending` pod, whose member does not run.
 //!
 //! An eviction may have been granted just before. The API server first adds the pod to `status.disruptedPods`, with a
 //! write that conflicts with any other change of the budget, and then deletes the pod. The disruption controller removes
@@ -37,8 +42,9 @@ use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use serde_json::{Value, json};
 
-use super::ready;
+use super::voters::may_vote;
 use crate::arbiter::Claim;
+use crate::render::{Spec, unhealthy_pod_eviction_policy};
 
 /// Kubernetes assumes that a granted eviction has failed if its pod is not deleted within this time.
 const DELETION_TIMEOUT: SignedDuration = SignedDuration::from_mins(2);
@@ -97,7 +103,7 @@ pub fn blocking_patch(
 
     Some(json!({
         "metadata": { "annotations": { EVICTIONS_BLOCKED_BY: blocker } },
-        "spec": { "minAvailable": min_available },
+        "spec": { "minAvailable": min_available, "unhealthyPodEvictionPolicy": null },
     }))
 }
 
@@ -106,19 +112,22 @@ pub fn is_blocking(budget: &PodDisruptionBudget) -> bool {
     annotation(&budget.metadata, EVICTIONS_BLOCKED_BY).is_some()
 }
 
-/// Returns the merge patch that restores the usual `min_available`, provided that the budget is unchanged.
-pub fn unblocking_patch(budget: &PodDisruptionBudget, min_available: i32) -> Value {
+/// Returns the merge patch that restores the usual budget, provided that the budget is unchanged.
+pub fn unblocking_patch(budget: &PodDisruptionBudget, spec: &Spec, min_available: i32) -> Value {
     json!({
         "metadata": {
             "resourceVersion": budget.metadata.resource_version,
             "annotations": { EVICTIONS_BLOCKED_BY: null },
         },
-        "spec": { "minAvailable": min_available },
+        "spec": {
+            "minAvailable": min_available,
+            "unhealthyPodEvictionPolicy": unhealthy_pod_eviction_policy(spec),
+        },
     })
 }
 
-/// Returns a pod that was ready when it was `observed`, and has since been evicted or deleted. `current` must have been
-/// listed after the budget was raised.
+/// Returns a pod whose member voted when it was `observed`, and that has since been evicted or deleted. `current` must have
+/// been listed after the budget was raised.
 pub fn evicted_pod<'a>(
     observed: &'a BTreeMap<String, Pod>,
     budget: &PodDisruptionBudget,
@@ -127,7 +136,7 @@ pub fn evicted_pod<'a>(
 ) -> Option<&'a str> {
     observed
         .iter()
-        .filter(|(_, pod)| ready(pod))
+        .filter(|(_, pod)| may_vote(pod))
         .find(|(name, pod)| is_deleted(pod, current) || is_eviction_granted(name, budget, now))
         .map(|(name, _)| name.as_str())
 }

@@ -13,6 +13,7 @@ use k8s_openapi::api::core::v1::Pod;
 
 use super::in_place::{is_restarting, statuses};
 use super::processes::ETCD;
+use super::ready;
 
 /// What is known about one member.
 #[derive(Clone, Debug)]
@@ -68,9 +69,17 @@ impl MemberEvidence<'_> {
         // A network policy explains the silence of all members, and a failed sidecar relays no call. kubelet's probe of
         // etcd, which requires a quorum, is then the only evidence.
         let may_be_unreachable = !is_any_responding || self.process.is_down();
-        may_be_unreachable
-            && statuses(pod).any(|container| container.name == ETCD && container.ready)
+        may_be_unreachable && is_etcd_ready(pod)
     }
+}
+
+/// Returns whether kubelet reports a serving etcd in a pod that is staying, whatever its other containers do.
+pub(super) fn may_vote(pod: &Pod) -> bool {
+    ready(pod) || (pod.metadata.deletion_timestamp.is_none() && is_etcd_ready(pod))
+}
+
+fn is_etcd_ready(pod: &Pod) -> bool {
+    statuses(pod).any(|container| container.name == ETCD && container.ready)
 }
 
 fn without_failure(process: &Process) -> Process {

@@ -14,6 +14,11 @@ pub fn required_pods(voters: u16) -> u16 {
     if voters <= 1 { 0 } else { voters / 2 + 1 }
 }
 
+/// Returns the budget's policy for unready pods, or `None` for Kubernetes' default.
+pub fn unhealthy_pod_eviction_policy(spec: &Spec) -> Option<&'static str> {
+    spec.unhealthy_eviction.then_some("AlwaysAllow")
+}
+
 pub fn disruption_budget(spec: &Spec) -> PodDisruptionBudget {
     let identity = &spec.identity;
     let available = required_pods(spec.replicas);
@@ -30,9 +35,7 @@ pub fn disruption_budget(spec: &Spec) -> PodDisruptionBudget {
                 match_labels: Some(members),
                 ..LabelSelector::default()
             }),
-            unhealthy_pod_eviction_policy: spec
-                .unhealthy_eviction
-                .then(|| "AlwaysAllow".to_owned()),
+            unhealthy_pod_eviction_policy: unhealthy_pod_eviction_policy(spec).map(str::to_owned),
             ..PodDisruptionBudgetSpec::default()
         }),
         ..PodDisruptionBudget::default()

@@ -18,12 +18,17 @@ const IMMUTABLE_FIELDS: [&str; 4] = [
     "volumeClaimTemplates",
 ];
 
+const EVICTION_POLICY: &str = "unhealthyPodEvictionPolicy";
+
 /// Returns the rendered object with those fields of the existing object that an apply must not change.
 pub fn applicable(mut rendered: Value, existing: &Value) -> Value {
     // Lowering a raised budget requires the checks that `etcds::evictions` describes.
     let is_blocking = existing["metadata"]["annotations"][names::EVICTIONS_BLOCKED_BY].is_string();
     if rendered["kind"] == "PodDisruptionBudget" && is_blocking {
         rendered["spec"]["minAvailable"] = existing["spec"]["minAvailable"].clone();
+        if let Some(spec) = rendered["spec"].as_object_mut() {
+            spec.remove(EVICTION_POLICY);
+        }
     }
 
     if rendered["kind"] != "StatefulSet" {
@@ -52,6 +57,11 @@ pub fn before_apply(rendered: &Value, existing: &Value, drift: &[Difference]) ->
     let mut patch = unchanged.clone();
     if rendered["kind"] == "Service" && drift.iter().any(of_ports) {
         patch["spec"] = json!({ "ports": rendered["spec"]["ports"] });
+    }
+    // Server-side apply keeps a field that a merge patch has written, as the one that unblocks evictions does.
+    if existing["spec"][EVICTION_POLICY].is_string() && rendered["spec"][EVICTION_POLICY].is_null()
+    {
+        patch["spec"] = json!({ EVICTION_POLICY: null });
     }
     // Server-side apply keeps an owner reference that another field manager, such as etcd-druid, has written.
     let detached_from = &rendered["metadata"]["annotations"][names::OWNER_UID];
@@ -89,6 +99,15 @@ mod tests {
             json!([{ "uid": "other" }])
         );
         assert_eq!(before_apply(&json!({}), &existing, &[]), None);
+    }
+
+    #[test]
+    fn an_eviction_policy_that_is_no_longer_rendered_is_removed() {
+        let with_policy = json!({ "spec": { EVICTION_POLICY: "AlwaysAllow" } });
+        let patch = before_apply(&json!({ "spec": {} }), &with_policy, &[]).unwrap();
+
+        assert_eq!(patch["spec"], json!({ EVICTION_POLICY: null }));
+        assert_eq!(before_apply(&with_policy, &with_policy, &[]), None);
     }
 
     #[test]

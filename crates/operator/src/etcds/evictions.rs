@@ -45,7 +45,7 @@ pub(super) async fn read_budget(
     Ok(budget.filter(|budget| is_owned_by(&budget.metadata, &uid)))
 }
 
-/// Blocks evictions, and confirms that the ready pods in `observed` are staying.
+/// Blocks evictions, and confirms that the voting members in `observed` are staying.
 pub(super) async fn block_evictions(
     apis: &Apis,
     etcd: &Etcd,

@@ -27,6 +27,18 @@ fn a_pod_that_is_terminating_recreated_or_gone_counts_as_evicted() {
 }
 
 #[test]
+fn an_unready_pod_counts_as_evicted_only_if_its_etcd_was_ready() {
+    for (is_etcd_ready, expected) in [(true, Some("main-0")), (false, None)] {
+        let etcd = json!({ "name": "etcd", "ready": is_etcd_ready });
+        let pod = from_value(json!({ "status": { "containerStatuses": [etcd] } })).unwrap();
+        let observed = [("main-0".to_owned(), pod)].into();
+
+        let budget = PodDisruptionBudget::default();
+        assert_eq!(evicted_pod(&observed, &budget, &[], NOW), expected);
+    }
+}
+
+#[test]
 fn a_granted_eviction_counts_until_it_expires() {
     let current = [ready_pod(&json!({ "uid": "1" }))];
     let observed = [("main-0".to_owned(), current[0].clone())].into();

@@ -62,7 +62,7 @@ pub(crate) async fn settle_budget(
         applied.replicas = objects.replicas();
         let usual = desired_min_available(view, &applied).await?;
         view.apis
-            .merge(&budget, &unblocking_patch(&budget, usual), false)
+            .merge(&budget, &unblocking_patch(&budget, &applied, usual), false)
             .await?;
     }
     Ok(())

@@ -4,10 +4,12 @@ use std::collections::BTreeMap;
 
 use druid_api::{Etcd, EtcdOpsTask, names};
 use druid_operator_core::ops_task::TaskFailure;
-use druid_operator_core::render::owner_labels;
+use druid_operator_core::render::{Spec, disruption_budget, owner_labels};
 use druid_sidecar_core::recovery::{Instruction, Order};
 use druid_upgrade::etcd::member::MemberName;
+use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::coordination::v1::Lease;
+use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use kube::api::{Patch, PatchParams, PostParams};
 use serde_json::{Value, json};
 
@@ -248,4 +250,41 @@ async fn a_recreated_task_is_rejected_although_its_etcd_is_new() {
     fixture.delete("replace").await;
     fixture.etcd("main", 1).await;
     assert_eq!(codes(&create().await), ["ERR_TASK_REPEATED"]);
+}
+
+/// The Etcd controller does not run here, so only the task can raise the budget.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "tools: an API server"]
+async fn a_task_blocks_evictions_before_it_examines_the_members() {
+    let fixture = Fixture::new("blocks-evictions").await;
+    fixture.etcd("main", 1).await;
+    let three = Patch::Merge(json!({ "spec": { "replicas": 3 } }));
+    let etcds = fixture.api::<Etcd>();
+    let etcd = etcds
+        .patch("main", &PatchParams::default(), &three)
+        .await
+        .unwrap();
+
+    let budget = disruption_budget(&Spec::parse(&etcd).unwrap());
+    let labels = owner_labels("main");
+    let pod = json!({ "metadata": { "labels": labels }, "spec": { "containers": [{ "name": "etcd", "image": "etcd" }] } });
+    let set = json!({
+        "metadata": budget.metadata,
+        "spec": { "replicas": 3, "selector": { "matchLabels": labels }, "template": pod },
+    });
+    let set: StatefulSet = serde_json::from_value(set).unwrap();
+    let params = PostParams::default();
+    fixture.api().create(&params, &set).await.unwrap();
+    let budgets = fixture.api::<PodDisruptionBudget>();
+    budgets.create(&params, &budget).await.unwrap();
+
+    let unknown_member = json!({ "replaceMember": { "member": "main-7" } });
+    fixture.task("replace", "main", unknown_member, 3600).await;
+    let _operator = fixture.operator();
+    fixture.state("replace", "Rejected").await;
+
+    let budget = json!(budgets.get("main").await.unwrap());
+    assert_eq!(budget["spec"]["minAvailable"], 3);
+    let blocker = &budget["metadata"]["annotations"][names::EVICTIONS_BLOCKED_BY];
+    assert_eq!(blocker, "EtcdOpsTask replace");
 }

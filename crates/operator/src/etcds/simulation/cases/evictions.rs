@@ -1,6 +1,6 @@
 //! Evictions at the worst moment, and the end of each period in which they are blocked.
 
-use druid_api::names::{EVICTIONS_BLOCKED_BY, SUSPEND_RECONCILE};
+use druid_api::names::{ALLOW_UNHEALTHY_EVICTION, EVICTIONS_BLOCKED_BY, SUSPEND_RECONCILE};
 use druid_operator_core::arbiter::Activity;
 use druid_operator_core::etcds::NEXT;
 use http::Method;
@@ -85,6 +85,32 @@ fn a_stuck_update_allows_evictions_again() {
 
         it.wait(200).await;
         assert_eq!(it.eviction_blocker(), None);
+    });
+}
+
+#[test]
+fn unready_pods_are_not_exempt_while_evictions_are_blocked() {
+    case(true, async |it| {
+        let policy =
+            |it: &Simulation| it.get(BUDGETS, "a")["spec"]["unhealthyPodEvictionPolicy"].take();
+        it.edit(0, |etcd| {
+            etcd["metadata"]["annotations"][ALLOW_UNHEALTHY_EVICTION] = json!("");
+        });
+        it.wait(5).await;
+        assert_eq!(policy(it), "AlwaysAllow");
+
+        it.perform(Action::SlowVolumes(20));
+        it.perform(Action::Edit(0));
+        it.wait(5).await;
+        // A new operator compares all objects with the spec.
+        it.restart();
+        it.wait(5).await;
+        assert!(it.eviction_blocker().is_some());
+        assert!(policy(it).is_null());
+
+        it.wait(90).await;
+        assert_eq!(it.eviction_blocker(), None);
+        assert_eq!(policy(it), "AlwaysAllow");
     });
 }
 
