@@ -74,6 +74,8 @@ pub const WEBHOOK_CERTIFICATE: &str = "druid.gardener.cloud/webhook-certificate"
 pub const EVICTIONS_BLOCKED_BY: &str = "druid.gardener.cloud/evictions-blocked-by";
 /// Annotation of the StatefulSet: the etcd version that the operator has selected for its pod template.
 pub const ETCD_VERSION: &str = "druid.gardener.cloud/etcd-version";
+/// The etcd image of a StatefulSet's pod template, before admission.
+pub const ETCD_IMAGE: &str = "druid.gardener.cloud/etcd-image";
 /// Annotation of the pod template: the digest of the `ConfigMap`, so that a configuration change updates the pods.
 pub const CONFIG_CHECKSUM: &str = "checksum/etcd-configmap";
 /// Annotation of the pod template, set by `kubectl rollout restart` and by Argo CD's restart action.

@@ -7,7 +7,7 @@ use thiserror::Error;
 use super::pinned_images::{PinnedImages, only};
 use super::releases::{Releases, template_image};
 use super::revisions::RevisionHistory;
-use super::selected_version::selected_version;
+use super::selected_version::{selected_image, selected_version};
 use crate::render::Images;
 
 /// All sources of etcd images for one Etcd.
@@ -78,7 +78,7 @@ impl<'a> Catalog<'a> {
         let Some(set) = set else {
             return revisions.last_known_version();
         };
-        let image = template_image(set, "etcd")?;
+        let image = selected_image(set)?;
         let latest = running.iter().max().copied();
         if self.custom == Some(image) && self.custom_version().is_none() {
             // Only the members know the version of such an image.

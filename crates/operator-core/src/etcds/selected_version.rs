@@ -1,28 +1,38 @@
-//! Stores the etcd version of the pod template in an annotation of the StatefulSet.
+//! Stores the etcd version and image of the pod template in annotations of the StatefulSet.
 //!
-//! The image is no evidence of the version, because admission can rewrite it in any way. Unlike the state ConfigMap, the
-//! annotation changes in the same write as the template. It is outside the template, so it restarts no pod.
+//! The template's image is no evidence of either, because admission can rewrite it in any way. Unlike the state ConfigMap,
+//! the annotations change in the same write as the template. They are outside the template, so they restart no pod.
 
 use druid_api::annotation;
-use druid_api::names::ETCD_VERSION;
+use druid_api::names::{ETCD_IMAGE, ETCD_VERSION};
 use druid_upgrade::etcd::version::Version;
 use k8s_openapi::api::apps::v1::StatefulSet;
 
 use super::current_revision::is_on_delete;
+use super::releases::template_image;
 
-/// Adds the version to a rendered StatefulSet.
-pub fn store_selected_version(set: &mut StatefulSet, version: Version) {
+/// Adds the version and its image to a rendered StatefulSet.
+pub fn store_selected_version(set: &mut StatefulSet, version: Version, image: &str) {
     let annotations = set.metadata.annotations.get_or_insert_default();
     annotations.insert(ETCD_VERSION.to_owned(), version.to_string());
+    annotations.insert(ETCD_IMAGE.to_owned(), image.to_owned());
 }
 
 /// Returns the stored version, or `None` if another operator has written the template last.
-///
-/// An earlier druid removes the annotation when it applies the StatefulSet. etcd-druid may keep the annotation, but sets
-/// its own update strategy.
 pub(super) fn selected_version(set: &StatefulSet) -> Option<Version> {
+    own_annotation(set, ETCD_VERSION)?.parse().ok()
+}
+
+/// Returns the stored image, or the template's image if another operator has written the template last.
+pub fn selected_image(set: &StatefulSet) -> Option<&str> {
+    own_annotation(set, ETCD_IMAGE).or_else(|| template_image(set, "etcd"))
+}
+
+/// An earlier druid removes the annotations when it applies the StatefulSet. etcd-druid may keep them, but sets its own
+/// update strategy.
+fn own_annotation<'a>(set: &'a StatefulSet, name: &str) -> Option<&'a str> {
     if !is_on_delete(set) {
         return None;
     }
-    annotation(&set.metadata, ETCD_VERSION)?.parse().ok()
+    annotation(&set.metadata, name).map(String::as_str)
 }

@@ -6,7 +6,7 @@ use std::ops::ControlFlow::{self, Break, Continue};
 use druid_common::clock::now;
 use druid_operator_core::etcds::image_check::{Verdict, combine};
 use druid_operator_core::etcds::in_place::template_of;
-use druid_operator_core::etcds::{NoImage, PinnedImages, ready, template_image};
+use druid_operator_core::etcds::{NoImage, PinnedImages, ready, selected_image};
 use druid_operator_core::render::{self, SpecError, image_check_job};
 use druid_upgrade::etcd::cluster::ImageCheck;
 use druid_upgrade::etcd::version::Version;
@@ -28,7 +28,7 @@ pub(crate) fn pin_template_image(view: &mut EtcdView<'_>, version: Version) {
         *pinned = PinnedImages::default();
     } else if pinned.get(version).is_none()
         && let Some(set) = &view.observed.objects.set
-        && let Some(image) = template_image(set, "etcd")
+        && let Some(image) = selected_image(set)
     {
         pinned.pin(version, image.to_owned());
     }

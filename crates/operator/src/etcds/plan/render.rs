@@ -22,10 +22,11 @@ pub(crate) fn render_inputs<'a>(view: &'a EtcdView<'_>, version: Version) -> Ren
 
 /// Renders the Etcd's objects with the pinned image of a version.
 pub(crate) fn rendered(view: &EtcdView<'_>, version: Version) -> Result<Objects, NoImage> {
-    let spec = view.spec().with_etcd_image(view.catalog().image(version)?);
+    let image = view.catalog().image(version)?;
+    let spec = view.spec().with_etcd_image(image);
     let mut objects = render::objects(&spec, &render_inputs(view, version));
     if let Ok(set) = &mut objects.stateful_set {
-        store_selected_version(set, version);
+        store_selected_version(set, version, image);
     }
     if view.role().is_shared() {
         objects.detach();

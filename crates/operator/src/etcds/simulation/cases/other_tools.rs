@@ -1,6 +1,6 @@
 //! Other tools in the Kubernetes cluster change the Etcd's objects.
 
-use druid_api::names::RESTARTED_AT;
+use druid_api::names::{ETCD_VERSION, RESTARTED_AT};
 use druid_operator_core::etcds::{BASE, NEXT};
 use druid_upgrade::etcd::version::Version;
 use serde_json::json;
@@ -23,11 +23,25 @@ fn an_upgrade_and_a_rollback_finish_although_admission_appends_digests() {
 }
 
 #[test]
-fn a_voter_with_a_crashing_agent_is_not_restarted_while_another_member_is_down() {
-    for is_network_blocked in [false, true] {
+fn an_untagged_custom_image_gets_its_version_although_admission_appends_digests() {
+    case(true, async |it| {
+        it.cluster().server.appends_digests = true;
+        let etcd = json!({ "image": "custom:build-of-3.5.27" });
+        it.create("c", json!({ "replicas": 1, "etcd": etcd }));
+        it.wait(40).await;
+
+        let set = it.get("statefulsets", "c");
+        assert_eq!(set["metadata"]["annotations"][ETCD_VERSION], "3.5.27");
+        assert_eq!(it.operation("c")["state"], "Succeeded");
+    });
+}
+
+#[test]
+fn a_voter_with_a_crashing_container_is_not_restarted_while_another_member_is_down() {
+    for (container, is_network_blocked) in CRASHES {
         case(true, async |it| {
             it.cluster().sidecars.network_blocked = is_network_blocked;
-            it.cluster().crash_agent("a-0");
+            it.cluster().crash_container("a-0", container);
             it.cluster().fail("a-1", it.now + seconds(15));
             let (_, pods) = it.members("a");
 
