@@ -12,7 +12,7 @@ use super::{
     Act, Halt, MemberPhase, MemberProblem, Phase, Replacement, Restarts, Round, Step, WaitReason,
 };
 use crate::Needs;
-use crate::etcd::cluster::{AlarmKind, Answer, Answered, DeepReads, Process};
+use crate::etcd::cluster::{AlarmKind, Answer, Answered, DeepReads, Hashes, Process};
 use crate::etcd::member_template::{MemberTemplate, TemplateHash};
 use crate::etcd::size::{ASSUMED_BYTES, read_allowance};
 use crate::etcd::version::{Direction, requires_downgrade_job};
@@ -298,8 +298,16 @@ impl Round<'_> {
     /// Restarts an outdated member that is down while the cluster has no leader. No replacement can be verified without
     /// a quorum, and the new template may restore it.
     fn restart_to_regain_quorum(&mut self) -> Option<Step> {
-        let keeps_version = self.record.direction() == Direction::Same;
-        if !keeps_version || self.want.policy.paused || self.seen.etcd.leader().is_some() {
+        if self.seen.etcd.leader().is_some() {
+            return None;
+        }
+        self.restart_down_member()
+    }
+
+    /// In a same-version update, restarts an outdated member that crash-loops or has not started. The replacement in
+    /// progress stays unverified until the final comparison, which covers all members.
+    fn restart_down_member(&mut self) -> Option<Step> {
+        if self.record.direction() != Direction::Same || self.want.policy.paused {
             return None;
         }
         let (member, _) = self.seen.unhealthy().find(|(member, problem)| {
@@ -403,6 +411,12 @@ impl Round<'_> {
         let Some(hashes) = hashes else {
             return Some(self.observe(Needs::Member(member)));
         };
+        // The comparison requires a response from every member, and a member that is down may need the new template first.
+        if let Hashes::Unknown(_) = hashes
+            && let Some(step) = self.restart_down_member()
+        {
+            return Some(step);
+        }
         self.require_equal_hashes(hashes)
             .or_else(|| self.finish_replacement(replacement))
     }

@@ -2,10 +2,7 @@
 //! [`druid_operator_core::etcds::readiness_step`] decides.
 
 use druid_common::clock::now;
-use druid_operator_core::etcds::{
-    MemberEvidence, MemberObjects, ReadinessStep, ReadinessUpdate, process, protect_voters,
-    readiness_step,
-};
+use druid_operator_core::etcds::{MemberObjects, ReadinessStep, ReadinessUpdate, readiness_step};
 use kube::ResourceExt as _;
 
 use super::disruption::begin_disruption;
@@ -27,29 +24,15 @@ pub(crate) async fn update_on_readiness(
         return Ok(ReadinessUpdate::NotApplicable);
     }
     let leases = view.leases().await?;
-    let (spec, objects) = (&view.desired.spec, &view.observed.objects);
-    let evidence = (0..spec.replicas).map(|ordinal| {
-        let pod = view.pod(ordinal);
-        let created_from = pod.map_or_else(
-            || view.template.clone(),
-            |it| objects.revision_template(it, &view.revisions, &view.template, None),
-        );
-        MemberEvidence {
-            pod,
-            process: process(pod, created_from, view.context.limits.exits),
-            response: None,
-        }
-    });
-    let processes = protect_voters(&evidence.collect::<Vec<_>>());
-    let members = (0..spec.replicas).zip(processes).map(|(ordinal, process)| {
-        let name = spec.member(ordinal);
-        MemberObjects {
-            lease: leases.iter().find(|it| it.name_any() == name),
-            name,
-            pod: view.pod(ordinal),
+    let members = view
+        .processes()
+        .into_iter()
+        .map(|(member, process)| MemberObjects {
+            lease: leases.iter().find(|lease| lease.name_any() == member.0),
+            pod: view.pod_of(&member),
+            name: member.0,
             process,
-        }
-    });
+        });
     let members: Vec<_> = members.collect();
     let lease_age = view.context.config.thresholds.unknown;
     let wait = |why: &str| Some(WaitingFor::Others(format!("{SUMMARY}; {why}")));

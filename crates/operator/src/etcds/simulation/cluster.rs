@@ -61,11 +61,17 @@ pub(super) struct Member {
     quota: Option<u64>,
     /// Why its containers do not run.
     failure: Option<&'static str>,
-    /// Whether admission has injected a container that crash-loops.
-    has_crashing_agent: bool,
+    /// The container that crash-loops beside a healthy etcd.
+    crashing_container: Option<&'static str>,
 }
 
+pub(super) const SIDECAR: &str = "backup-restore";
+
 impl Member {
+    fn is_sidecar_crashing(&self) -> bool {
+        self.crashing_container == Some(SIDECAR)
+    }
+
     fn pod_status(&self, begun: bool, up: bool) -> Value {
         let crashes = if self.failure == Some("CrashLoopBackOff") {
             2
@@ -79,7 +85,7 @@ impl Member {
         } else {
             json!({ "waiting": { "reason": "ContainerCreating" } })
         };
-        let ready = if up && !self.has_crashing_agent {
+        let ready = if up && self.crashing_container.is_none() {
             "True"
         } else {
             "False"
@@ -90,10 +96,11 @@ impl Member {
                 "restartCount": self.restarts + crashes, "containerID": self.restarts.to_string(),
             })
         };
-        let mut containers = vec![container("etcd"), container("backup-restore")];
-        if self.has_crashing_agent {
+        let mut containers = vec![container("etcd"), container(SIDECAR)];
+        if let Some(name) = self.crashing_container {
+            containers.retain(|container| container["name"] != name);
             let state = json!({ "waiting": { "reason": "CrashLoopBackOff" } });
-            containers.push(json!({ "name": "agent", "restartCount": 2, "state": state }));
+            containers.push(json!({ "name": name, "restartCount": 2, "state": state }));
         }
         let ip = begun.then(|| format!("10.0.{}.{}", self.number / 250 % 250, self.number % 250));
         json!({
@@ -248,10 +255,10 @@ impl FakeCluster {
         (member.failure, member.shown) = (Some("CrashLoopBackOff"), None);
     }
 
-    /// Makes an injected container crash beside a healthy etcd, until the pod is replaced.
-    pub(super) fn crash_agent(&mut self, pod: &str) {
+    /// Makes [`SIDECAR`] or an injected container crash beside a healthy etcd, until the pod is replaced.
+    pub(super) fn crash_container(&mut self, pod: &str, name: &'static str) {
         let member = self.members.get_mut(pod).unwrap();
-        member.has_crashing_agent = true;
+        member.crashing_container = Some(name);
         member.shown = None;
     }
 
@@ -553,7 +560,7 @@ impl FakeCluster {
                 config: self.config(etcd),
                 quota: self.quota(etcd),
                 failure: self.registry.waiting_reason(&image),
-                has_crashing_agent: false,
+                crashing_container: None,
             },
         );
         if self.is_marked_as_leaving(pod) {
@@ -668,6 +675,7 @@ impl FakeCluster {
                 let held = self.server.get("leases", &pod).map(|it| &it["spec"]);
                 if held
                     .is_some_and(|it| it["renewTime"] != renewed || it["holderIdentity"] != holder)
+                    && !member.is_sidecar_crashing()
                 {
                     self.server.edit("leases", &pod, now, |it| {
                         it["spec"]["holderIdentity"] = json!(holder);

@@ -6,7 +6,16 @@ use druid_upgrade::etcd::version::Version;
 use serde_json::json;
 
 use super::case;
+use crate::etcds::simulation::cluster::SIDECAR;
 use crate::etcds::simulation::{Action, seconds};
+
+/// A container that crashes beside etcd, and whether the network blocks the operator's calls.
+const CRASHES: [(&str, bool); 4] = [
+    ("agent", false),
+    ("agent", true),
+    (SIDECAR, false),
+    (SIDECAR, true),
+];
 
 #[test]
 fn an_upgrade_and_a_rollback_finish_although_admission_appends_digests() {
@@ -50,25 +59,42 @@ fn a_voter_with_a_crashing_container_is_not_restarted_while_another_member_is_do
             assert_eq!(it.members("a").1, pods);
 
             it.wait(40).await;
-            assert_eq!(it.open(), None);
+            assert_eq!(it.open(), None, "{container} {is_network_blocked}");
         });
     }
 }
 
 #[test]
-fn a_spec_change_repairs_crashing_agents_in_all_pods_one_at_a_time() {
-    for is_network_blocked in [false, true] {
+fn a_spec_change_repairs_crashing_containers_in_all_pods_one_at_a_time() {
+    for (container, is_network_blocked) in CRASHES {
         case(true, async |it| {
             it.cluster().sidecars.network_blocked = is_network_blocked;
             for pod in ["a-0", "a-1", "a-2"] {
-                it.cluster().crash_agent(pod);
+                it.cluster().crash_container(pod, container);
             }
 
             it.perform(Action::Edit(0));
             it.wait(40).await;
-            assert_eq!(it.open(), None);
+            assert_eq!(it.open(), None, "{container} {is_network_blocked}");
         });
     }
+}
+
+#[test]
+fn a_spec_change_repairs_two_crashing_members_of_five() {
+    case(true, async |it| {
+        // Scaling restarts no member.
+        it.cluster().older_pods_stay.insert("a".to_owned());
+        it.replicas(0, 5);
+        it.wait(30).await;
+        for pod in ["a-1", "a-3"] {
+            it.cluster().crash_loop(pod);
+        }
+
+        it.perform(Action::Edit(0));
+        it.wait(40).await;
+        assert_eq!(it.operation("a")["state"], "Succeeded");
+    });
 }
 
 #[test]

@@ -104,7 +104,8 @@ impl Members {
         let mut cluster = self.cluster();
         cluster.sidecars.clock += pause;
         let started = cluster.members.iter();
-        let started = started.filter(|(_, it)| it.mounted <= cluster.now);
+        let started =
+            started.filter(|(_, it)| it.mounted <= cluster.now && !it.is_sidecar_crashing());
         let pods: Vec<_> = started.map(|(pod, _)| pod.clone()).collect();
         drop(cluster);
         for pod in pods {
