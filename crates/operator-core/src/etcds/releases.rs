@@ -101,7 +101,8 @@ impl Releases {
     /// `None` unless the pod template was rendered with this ConfigMap.
     ///
     /// etcd-druid sets `backend-bbolt-freelist-type` only while its feature gate is on, and etcd-wrapper has
-    /// etcd 3.5 from v0.7.0 on.
+    /// etcd 3.5 from v0.7.0 on. The patch version in a wrapper after v0.8 is unknown, so the latest patch in the image
+    /// vector stands in for it.
     pub fn rendered_by_etcd_druid(&self, set: &StatefulSet, config: &ConfigMap) -> Option<Version> {
         let annotations = set
             .spec
@@ -121,7 +122,9 @@ impl Releases {
         let has_key = lines.any(|it| it.starts_with("backend-bbolt-freelist-type:"));
         let wrapper = template_image(set, "etcd")?.rsplit_once("etcd-wrapper:v0.");
         let wrapper = wrapper.and_then(|(_, tag)| tag.split('.').next()?.parse::<u32>().ok());
-        Some(if has_key || wrapper >= Some(7) {
+        Some(if wrapper > Some(8) {
+            self.of(self.latest(self.next.0.minor)?).0
+        } else if has_key || wrapper >= Some(7) {
             self.next.0
         } else {
             self.base.0
@@ -212,7 +215,12 @@ mod tests {
         let gate_off = config("name: a\n");
         let gate_on = config("name: a\nbackend-bbolt-freelist-type: map\n");
         let taken_over = config("name: a\npre-vote: true\n");
+        let latest = Version::new(3, 5, 34);
+        let mut releases = releases();
+        releases.later.push((latest, images(3)));
         for (tag, rendered_with, found, expected) in [
+            ("v0.8.0", &gate_on, &gate_on, Some(NEXT)),
+            ("v0.9.0", &gate_on, &gate_on, Some(latest)),
             ("v0.6.2", &gate_off, &gate_off, Some(BASE)),
             ("v0.6.2", &gate_off, &taken_over, Some(BASE)),
             ("v0.7.0", &gate_off, &gate_off, Some(NEXT)),
@@ -223,7 +231,7 @@ mod tests {
             let annotations = [(names::CONFIG_CHECKSUM.to_owned(), checksum(rendered_with))];
             let template = &mut set.spec.as_mut().unwrap().template;
             template.metadata.get_or_insert_default().annotations = Some(annotations.into());
-            let version = releases().rendered_by_etcd_druid(&set, found);
+            let version = releases.rendered_by_etcd_druid(&set, found);
             assert_eq!(version, expected, "{tag}");
         }
     }
