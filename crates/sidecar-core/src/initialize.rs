@@ -444,7 +444,9 @@ pub enum Refusal {
     /// The volume was emptied or replaced.
     #[error(
         "the Lease shows that this member has run before, but it has neither data nor a backup; mount its \
-         previous volume, or, to start without data, delete the member Lease (the operator recreates it)"
+         previous volume; to start without data, annotate the Etcd with \
+         druid.gardener.cloud/start-empty-after-data-loss=true, or, if it has a backup store, delete the member Lease \
+         (the operator recreates it)"
     )]
     DataLost,
     #[error(

@@ -2,13 +2,14 @@
 //!
 //! Data is disposable if the Etcd is known never to have had a backup store or a second member. Otherwise a bucket or a
 //! retained PVC may hold a copy, and an empty cluster would accept writes that conflict with it. The decision is part of
-//! the stored state, and only the annotation [`START_EMPTY`] makes protected data disposable.
+//! the stored state. Only the annotation [`START_EMPTY`] makes protected data disposable, and only while it is set.
 
 use druid_api::names::START_EMPTY;
 use druid_api::{Etcd, annotation};
 use druid_sidecar_core::data_loss::DataPolicy;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::coordination::v1::Lease;
+use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube_core::ResourceExt as _;
 
 use super::sharing::Role;
@@ -28,17 +29,36 @@ pub struct PolicyInputs<'a> {
     pub set: Option<&'a StatefulSet>,
     /// The member Leases and the snapshot Leases.
     pub leases: &'a [Lease],
+    /// The member's PVC. It is required only until a decision is recorded.
+    pub claim: Option<&'a PersistentVolumeClaim>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PolicyDecision {
+    pub policy: DataPolicy,
+    /// Whether the data is disposable only because of the annotation.
+    pub is_overridden: bool,
 }
 
 impl PolicyInputs<'_> {
-    pub fn decide(&self) -> DataPolicy {
-        if self.has_other_copy() {
-            return DataPolicy::Protected;
+    pub fn decide(&self) -> PolicyDecision {
+        let requested = annotation(&self.etcd.metadata, START_EMPTY)
+            .map(|value| DataPolicy::from_annotation(Some(value)));
+        let by_history = self.policy_by_history();
+
+        let policy = if self.has_other_copy() {
+            DataPolicy::Protected
+        } else {
+            requested.unwrap_or(by_history)
+        };
+        PolicyDecision {
+            policy,
+            is_overridden: policy == DataPolicy::Disposable && by_history == DataPolicy::Protected,
         }
-        if let Some(value) = annotation(&self.etcd.metadata, START_EMPTY) {
-            return DataPolicy::from_annotation(Some(value));
-        }
-        if self.may_have_had_other_copy() {
+    }
+
+    fn policy_by_history(&self) -> DataPolicy {
+        if self.state.is_data_policy_overridden || self.may_have_had_other_copy() {
             return DataPolicy::Protected;
         }
 
@@ -63,12 +83,19 @@ impl PolicyInputs<'_> {
         let member = self.spec.member(0);
         let has_other_lease = self.leases.iter().any(|lease| lease.name_any() != member);
 
-        let has_older_set = self
-            .set
-            .is_some_and(|set| set.creation_timestamp() < self.etcd.creation_timestamp());
-        let is_recreated = has_older_set || self.state.predecessor.is_some();
+        let is_recreated = self.has_inherited_volume() || self.state.predecessor.is_some();
 
         has_other_lease || is_recreated || self.etcd.spec.bootstrap.is_some()
+    }
+
+    /// Returns whether the PVC predates the Etcd, or was filled from a snapshot.
+    fn has_inherited_volume(&self) -> bool {
+        let Some(claim) = self.claim else {
+            return false;
+        };
+        let spec = claim.spec.as_ref();
+        let has_source = spec.is_some_and(|spec| spec.data_source_ref.is_some());
+        has_source || claim.creation_timestamp() < self.etcd.creation_timestamp()
     }
 
     /// Returns whether no operator can have applied another spec.
@@ -110,17 +137,19 @@ mod tests {
         edit(&mut objects);
 
         let leases: Vec<Lease> = serde_json::from_value(objects["leases"].take()).unwrap();
-        let set: Option<StatefulSet> = serde_json::from_value(objects["set"].take()).unwrap();
+        let claim: Option<PersistentVolumeClaim> =
+            serde_json::from_value(objects["claim"].take()).unwrap();
         let state = serde_json::from_value(objects["state"].take()).unwrap();
         let etcd = serde_json::from_value(objects).unwrap();
         let inputs = PolicyInputs {
             etcd: &etcd,
             spec: &Spec::parse(&etcd).unwrap(),
             state: &state,
-            set: set.as_ref(),
+            set: None,
             leases: &leases,
+            claim: claim.as_ref(),
         };
-        inputs.decide()
+        inputs.decide().policy
     }
 
     #[test]
@@ -141,12 +170,16 @@ mod tests {
 
     #[test]
     fn any_sign_of_an_earlier_copy_protects_the_data() {
-        let signs: [fn(&mut Value); 4] = [
+        let signs: [fn(&mut Value); 5] = [
             |objects| objects["leases"][0]["metadata"]["name"] = json!("main-full-snap"),
             |objects| objects["leases"][0]["metadata"]["name"] = json!("main-2"),
             |objects| objects["state"]["predecessor"] = json!({}),
             |objects| {
-                objects["set"]["metadata"]["creationTimestamp"] = json!("2026-01-01T00:00:00Z");
+                objects["claim"]["metadata"]["creationTimestamp"] = json!("2026-01-01T00:00:00Z");
+            },
+            |objects| {
+                objects["claim"]["metadata"]["creationTimestamp"] = json!("2026-01-03T00:00:00Z");
+                objects["claim"]["spec"]["dataSourceRef"] = json!({ "kind": "VolumeSnapshot" });
             },
         ];
         for sign in signs {

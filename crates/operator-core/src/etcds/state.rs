@@ -66,6 +66,9 @@ pub struct State {
     is_detached: bool,
     /// The last decision of [`super::data_policy`].
     pub data_policy: Option<DataPolicy>,
+    /// Whether that decision ends with the user's annotation.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_data_policy_overridden: bool,
     /// Whether the Event about a Local store on several nodes was published.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_local_store_reported: bool,
@@ -255,6 +258,7 @@ impl State {
             verification: self.verification.clone(),
             is_detached: Role::recorded(status).is_shared(),
             data_policy: self.data_policy,
+            is_data_policy_overridden: self.is_data_policy_overridden,
             is_local_store_reported: self.is_local_store_reported,
             approved_version: self.approved_version,
             taken_over_version: self.taken_over_version,

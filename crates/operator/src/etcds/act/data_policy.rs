@@ -1,6 +1,6 @@
 //! Publishes in the member Lease whether the member may start empty. [`druid_operator_core::etcds::data_policy`] decides.
 
-use druid_operator_core::etcds::data_policy::PolicyInputs;
+use druid_operator_core::etcds::data_policy::{PolicyDecision, PolicyInputs};
 use druid_sidecar_core::data_loss::{DISPOSABLE, DataPolicy};
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::ResourceExt as _;
@@ -16,7 +16,7 @@ pub(crate) async fn protect_data_before_sync(view: &mut EtcdView<'_>) -> Result<
         Some(recorded) => recorded == DataPolicy::Disposable,
         None => view.stateful_set().is_some(),
     };
-    if may_be_disposable && decide(view, &[]) == DataPolicy::Protected {
+    if may_be_disposable && decide(view, &[]).await?.policy == DataPolicy::Protected {
         let leases = view.leases().await?;
         publish_data_policy(view, &leases).await?;
     }
@@ -28,7 +28,10 @@ pub(crate) async fn publish_data_policy(
     view: &mut EtcdView<'_>,
     leases: &[Lease],
 ) -> Result<(), ApiError> {
-    let policy = decide(view, leases);
+    let PolicyDecision {
+        policy,
+        is_overridden,
+    } = decide(view, leases).await?;
     let member = view.spec().member(0);
 
     if let Some(lease) = leases.iter().find(|lease| lease.name_any() == member) {
@@ -42,16 +45,23 @@ pub(crate) async fn publish_data_policy(
     }
 
     view.state.current.data_policy = Some(policy);
+    view.state.current.is_data_policy_overridden = is_overridden;
     Ok(())
 }
 
-fn decide(view: &EtcdView<'_>, leases: &[Lease]) -> DataPolicy {
+async fn decide(view: &EtcdView<'_>, leases: &[Lease]) -> Result<PolicyDecision, ApiError> {
+    let claim = match (view.state.current.data_policy, view.spec().claim(0)) {
+        (None, Some(name)) => view.apis.claim(&view.key.namespace, &name).await?,
+        (Some(_), _) | (None, None) => None,
+    };
+
     let inputs = PolicyInputs {
         etcd: &view.desired.etcd,
         spec: view.spec(),
         state: &view.state.current,
         set: view.stateful_set(),
         leases,
+        claim: claim.as_ref(),
     };
-    inputs.decide()
+    Ok(inputs.decide())
 }

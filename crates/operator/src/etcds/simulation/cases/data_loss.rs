@@ -53,6 +53,42 @@ fn data_stays_protected_after_a_store_a_scale_out_or_the_annotation_is_reverted(
 }
 
 #[test]
+fn protected_data_is_disposable_only_while_the_annotation_is_set() {
+    case(true, async |simulation| {
+        create_disposable(simulation).await;
+        for (annotations, expected) in [
+            (json!({ START_EMPTY: "false" }), DataPolicy::Protected),
+            (json!({ START_EMPTY: "true" }), DataPolicy::Disposable),
+            (json!({}), DataPolicy::Protected),
+        ] {
+            simulation.restart();
+            edit(simulation, |etcd| {
+                etcd["metadata"]["annotations"] = annotations
+            })
+            .await;
+            assert_eq!(policy(simulation), expected);
+        }
+    });
+}
+
+#[test]
+fn a_recreated_etcd_stays_protected_without_its_state() {
+    case(true, async |simulation| {
+        create_disposable(simulation).await;
+        simulation.delete("etcds", "c".to_owned());
+        simulation.wait(10).await;
+        simulation.create("c", json!({ "replicas": 1, "etcd": {} }));
+        simulation.wait(20).await;
+        assert_eq!(policy(simulation), DataPolicy::Protected);
+
+        simulation.delete("configmaps", "c-druid-state".to_owned());
+        simulation.restart();
+        simulation.wait(20).await;
+        assert_eq!(policy(simulation), DataPolicy::Protected);
+    });
+}
+
+#[test]
 fn data_is_protected_before_members_are_added() {
     case(true, async |simulation| {
         create_disposable(simulation).await;
