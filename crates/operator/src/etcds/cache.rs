@@ -51,6 +51,8 @@ pub(super) struct ReconcileCache {
     pub(super) unwritten: Option<Timestamp>,
     /// Whether all PVCs had the requested size, and neither the spec nor a watched object has changed since.
     pub(super) are_claims_in_sync: bool,
+    /// The UIDs of the kept PVCs whose expansion was rejected, and is retried only on request.
+    pub(super) unexpandable_claims: Vec<String>,
     pub(super) denials: Option<Box<Denials>>,
     /// Whether a Lease marked its member as leaving when the Leases were last read. The condition loses that fact while
     /// the cluster is hibernated or has no StatefulSet.

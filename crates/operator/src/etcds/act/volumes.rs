@@ -2,7 +2,9 @@
 
 use druid_api::conditions::{Kind, find};
 use druid_common::clock::now;
-use druid_operator_core::etcds::{Growth, LeftoverClaim, Placement, growth, is_scheduled};
+use druid_operator_core::etcds::{
+    Growth, LeftoverClaim, Placement, growth, is_reconcile_requested, is_scheduled,
+};
 use druid_operator_core::render::SpecError;
 use druid_operator_core::status::is_scale_out_reason;
 use druid_upgrade::etcd::cluster::Answered;
@@ -30,6 +32,11 @@ pub(crate) async fn expand_volumes(
     }
 
     let wanted = pods.volume.capacity;
+    let is_template_current = view.observed.objects.capacity() == Some(wanted.value());
+    if !is_template_current || is_reconcile_requested(&view.desired.etcd) {
+        view.cache.unexpandable_claims.clear();
+    }
+
     let (apis, namespace) = (view.apis, &view.key.namespace);
     let kind = ApiResource::erase::<PersistentVolumeClaim>(&());
     let (mut complete, mut problems) = (true, Vec::new());
@@ -42,6 +49,11 @@ pub(crate) async fn expand_volumes(
         let Some(claim) = apis.claim(namespace, &name).await? else {
             continue;
         };
+        let uid = claim.uid().unwrap_or_default();
+        if view.cache.unexpandable_claims.contains(&uid) {
+            continue;
+        }
+
         let problem = match growth(&claim, wanted, view.observed.objects.capacity()) {
             Growth::Unchanged => continue,
             Growth::AwaitsBinding => {
@@ -64,9 +76,10 @@ pub(crate) async fn expand_volumes(
 
         // Such a PVC predates the StatefulSet, so no change of the spec has failed. An error would fail every reconcile of
         // a Gardener shoot, whose operator may not patch PVCs.
-        if view.observed.objects.capacity() == Some(wanted.value()) {
+        if is_template_current {
             view.warn("Reconcile", "VolumeNotExpanded", &problem.with_remedy())
                 .await;
+            view.cache.unexpandable_claims.push(uid);
             continue;
         }
         complete = false;

@@ -71,7 +71,7 @@ fn a_pvc_that_another_tool_has_enlarged_is_no_error() {
 }
 
 #[test]
-fn a_kept_pvc_that_cannot_be_expanded_fails_no_reconcile() {
+fn a_kept_pvc_that_cannot_be_expanded_is_reported_once_and_fails_no_reconcile() {
     case(true, async |it| {
         it.perform(Action::GardenerRole);
         it.edit_claim("a-a-1", |claim| {
@@ -82,5 +82,9 @@ fn a_kept_pvc_that_cannot_be_expanded_fails_no_reconcile() {
         assert_eq!(it.operation("a")["state"], "Succeeded");
         let events = it.cluster().server.events.join("\n");
         assert!(events.contains("a-a-1"), "{events}");
+
+        it.wait(700).await;
+        let events = it.cluster().server.events.join("\n");
+        assert_eq!(events.matches("PVC a-a-1").count(), 1, "{events}");
     });
 }
