@@ -61,6 +61,11 @@ impl PodBlocker {
         Some(Self::Denied(Line::new(reason).into()))
     }
 
+    /// Returns whether a pod with more resources might be admitted, as under a `LimitRange`. A quota would deny it too.
+    pub fn may_admit_larger_pod(&self) -> bool {
+        matches!(self, Self::Denied(reason) if !reason.contains("exceeded quota"))
+    }
+
     /// Like [`Self::from_events`], for one pod of a StatefulSet.
     pub fn from_stateful_set_events(events: &[Event], pod: &str) -> Option<Self> {
         // The Events about the pod's PVC do not match. If the PVC is denied, the pod's Event repeats the reason.

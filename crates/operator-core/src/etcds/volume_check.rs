@@ -54,6 +54,10 @@ impl VolumeCheck {
                 Self::Running
             } else if let Some(blocker) = &observed.blocker {
                 Self::Failed(format!("Job {name}: {blocker}"))
+            } else if let Some(rejection) =
+                pod.and_then(|pod| pod.status.as_ref()?.message.as_ref())
+            {
+                Self::Failed(format!("Job {name}: {rejection}"))
             } else {
                 Self::Failed(format!(
                     "Job {name} has not finished (see the Events of the Job and its pod)"
@@ -80,7 +84,28 @@ pub fn may_have_data(claim: &PersistentVolumeClaim) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::{from_value, json};
+
     use super::*;
+
+    #[test]
+    fn a_pod_that_kubelet_rejects_is_reported_with_the_reason() {
+        let job =
+            json!({ "metadata": { "name": "check", "creationTimestamp": Timestamp::UNIX_EPOCH } });
+        let pod =
+            json!({ "status": { "phase": "Failed", "message": "Pod was rejected: OutOfcpu" } });
+        let observed = ObservedJob {
+            job: from_value(job).unwrap(),
+            pod: from_value(pod).unwrap(),
+            blocker: None,
+        };
+
+        let expected = VolumeCheck::Failed("Job check: Pod was rejected: OutOfcpu".to_owned());
+        assert_eq!(
+            VolumeCheck::of(&observed, Timestamp::UNIX_EPOCH + TIMEOUT),
+            expected
+        );
+    }
 
     #[test]
     fn a_pvc_that_a_scale_in_may_have_left_does_not_stand_in_for_an_unreadable_pvc() {

@@ -8,7 +8,6 @@ use druid_operator_core::arbiter::Grants;
 use druid_operator_core::etcds::state;
 use druid_operator_core::jobs::ObservedJob;
 use druid_operator_core::ops_task::Task;
-use druid_operator_core::pod_blocker::PodBlocker;
 use druid_operator_core::render::{Spec, owner_labels, with_member_resources};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::NamespaceResourceScope;
@@ -435,7 +434,9 @@ impl Apis {
         spec: &Spec,
     ) -> Result<Box<ObservedJob>, ApiError> {
         let observed = Box::pin(self.run_job(job)).await?;
-        if let (Some(PodBlocker::Denied(_)), Ok(pods)) = (&observed.blocker, &spec.pods) {
+        if let (Some(blocker), Ok(pods)) = (&observed.blocker, &spec.pods)
+            && blocker.may_admit_larger_pod()
+        {
             return Box::pin(self.run_job(&with_member_resources(job, pods))).await;
         }
         Ok(observed)

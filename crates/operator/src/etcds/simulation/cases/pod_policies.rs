@@ -52,6 +52,9 @@ fn a_denied_volume_check_is_reported_with_the_reason() {
             "{}",
             it.operation("a")
         );
+        // A second Job with the members' resources would compete with them for the quota.
+        let jobs = it.cluster().server.all("jobs").count();
+        assert_eq!(jobs, 3, "one Job per PVC");
 
         it.perform(Action::PodPolicy(None));
         it.wait(15).await;
