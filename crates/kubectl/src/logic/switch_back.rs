@@ -59,6 +59,7 @@ impl EtcdCheck {
                 .push(format!("the Etcd cannot be read: {why}")),
             Ok(etcd) => {
                 check.check_own_fields(etcd);
+                check.check_advertised_urls(etcd);
                 check.check_backups(etcd);
                 check.check_members(etcd);
                 check.check_tls(etcd);
@@ -115,6 +116,23 @@ impl EtcdCheck {
                     self.blockers.push(format!("{cause}: {effect}; {remedy}"));
                 }
             }
+        }
+    }
+
+    /// etcd-druid has each of these fields in some versions only.
+    fn check_advertised_urls(&mut self, etcd: &Etcd) {
+        let config = &etcd.spec.etcd;
+        let effect = "the members stop advertising those URLs";
+
+        if config.additional_advertised_urls.is_some() {
+            self.warnings.push(format!(
+                "etcd-druid before v0.39 ignores spec.etcd.additionalAdvertisedURLs: {effect}"
+            ));
+        }
+        if config.additional_advertise_peer_urls.is_some() {
+            self.warnings.push(format!(
+                "etcd-druid from v0.39 on ignores spec.etcd.additionalAdvertisePeerURLs: {effect}"
+            ));
         }
     }
 
@@ -453,6 +471,17 @@ mod tests {
                 SwitchBack::new(report.etcds, &Targets::Named(Vec::new())).steps,
                 [CHECK_ALL]
             );
+        }
+    }
+
+    #[test]
+    fn advertised_urls_that_some_versions_ignore_cause_a_warning() {
+        for (field, value) in [
+            ("additionalAdvertisedURLs", json!({})),
+            ("additionalAdvertisePeerURLs", json!([])),
+        ] {
+            let check = check("3.4.34", |etcd| etcd["spec"]["etcd"][field] = value);
+            assert!(check.warnings.concat().contains(field), "{check:?}");
         }
     }
 }
