@@ -49,7 +49,7 @@ mod timing;
 pub mod unreadable;
 
 use druid_api::EtcdStatus;
-use druid_api::conditions::{BY_STATUS, Finding, Kind, Truth, find, merge};
+use druid_api::conditions::{BY_STATUS, Finding, Kind, Truth, awaiting_operator, find, merge};
 use druid_api::names::{MANAGED_BY, MANAGER, PART_OF};
 use druid_upgrade::problem::Diagnostic as _;
 use jiff::{SignedDuration, Timestamp};
@@ -217,9 +217,14 @@ pub fn not_started(status: &EtcdStatus) -> Option<&str> {
 
 /// Returns the conditions of a hibernated cluster, which keep their last status.
 fn hibernated(inputs: &StatusInputs) -> Vec<Finding> {
-    let applies = |kind: &Kind| *kind != Kind::BackupReady || inputs.backup.is_some();
-    let kinds = BY_STATUS.into_iter().filter(applies);
-    kinds
+    // Helm and Flux would wait for an unknown `Ready` forever, so an Etcd that has never run has no such condition.
+    let has_run =
+        find(&inputs.previous, Kind::Ready).is_some_and(|ready| *ready != awaiting_operator());
+
+    BY_STATUS
+        .into_iter()
+        .filter(|kind| *kind != Kind::BackupReady || inputs.backup.is_some())
+        .filter(|kind| *kind != Kind::Ready || has_run)
         .map(|kind| {
             let before = find(&inputs.previous, kind);
             let status = before.map_or(Truth::Unknown.word(), |before| &before.status);

@@ -36,6 +36,9 @@ const OTHERWISE: [(&str, &str, &str); 1] = [
     ),
 ];
 
+/// An Etcd that is created with no replicas lacks etcd-druid's `Ready=Unknown`, for which Helm and Flux would wait.
+const WITHOUT_READY: [&str; 2] = ["gate-off/55-replicas-0", "gate-on/55-replicas-0"];
+
 /// The Lease age in seconds, for cases in which a Lease was not just renewed.
 const AGES: [(&str, i64); 3] = [
     ("affinity-topology-1", 120),
@@ -300,7 +303,11 @@ fn compare(case: &str, golden: &EtcdStatus, ours: &EtcdStatus) {
         let all = status.conditions.iter().flatten();
         all.map(|it| fields_of(case, is_ours, it)).collect()
     };
-    assert_eq!(conditions(ours, true), conditions(golden, false), "{case}");
+    let mut expected = conditions(golden, false);
+    if WITHOUT_READY.contains(&case) {
+        expected.retain(|[kind, status, ..]| kind != "Ready" || status != "Unknown");
+    }
+    assert_eq!(conditions(ours, true), expected, "{case}");
     assert_eq!(members(ours), members(golden), "{case}");
     assert_eq!(ours.etcd, golden.etcd, "{case}");
     assert_eq!(ours.ready, golden.ready, "{case}");

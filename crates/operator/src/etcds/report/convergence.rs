@@ -17,8 +17,12 @@ use crate::etcds::plan::progress::{Progress, WaitingFor};
 use crate::etcds::plan::version::next_version;
 
 /// Classifies the reconcile. The state must have the result of [`progress_deadline`].
-pub(super) fn convergence(view: &EtcdView<'_>, progress: &Progress) -> Convergence {
-    if is_settled(view, progress) {
+pub(super) fn convergence(
+    view: &EtcdView<'_>,
+    progress: &Progress,
+    outcome: &Outcome,
+) -> Convergence {
+    if is_settled(outcome, progress) {
         return Convergence::Settled;
     }
     let update = progress.shown.as_ref();
@@ -52,7 +56,7 @@ pub(super) fn progress_deadline(
     view: &EtcdView<'_>,
     progress: &Progress,
 ) -> Option<Box<ProgressDeadline>> {
-    if is_settled(view, progress) || waits_for_task(view, progress) {
+    if is_settled(&outcome(view, progress), progress) || waits_for_task(view, progress) {
         return None;
     }
 
@@ -70,8 +74,8 @@ pub(super) fn progress_deadline(
 }
 
 /// A pause, a hold or the turn in a rollout can last for days, and must not fail the release of an application.
-fn is_settled(view: &EtcdView<'_>, progress: &Progress) -> bool {
-    match outcome(view, progress) {
+fn is_settled(outcome: &Outcome, progress: &Progress) -> bool {
+    match outcome {
         Outcome::Succeeded | Outcome::Approved(_) => true,
         Outcome::Processing(_) | Outcome::Failed(_) => false,
         Outcome::Waiting(_) => {

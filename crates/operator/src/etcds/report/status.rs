@@ -217,7 +217,7 @@ fn compute_status(
         outcome: outcome(view, progress),
     };
     operation.apply(&mut after, &run_id(&view.desired.etcd), at);
-    convergence(view, progress).apply(&operation, &mut after, at);
+    convergence(view, progress, &operation.outcome).apply(&operation, &mut after, at);
     if progress.is_spec_applied {
         record_applied_spec(
             &mut after,

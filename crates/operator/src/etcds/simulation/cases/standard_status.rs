@@ -18,10 +18,12 @@ impl Simulation {
     fn kstatus(&self, kind: &str, name: &str) -> Kstatus {
         let object = self.get(kind, name);
         let status = &object["status"];
-        let has = |kind: &str| {
+        let is_true = |kind: &str| {
             let mut conditions = status["conditions"].as_array().into_iter().flatten();
-            conditions.any(|condition| condition["type"] == kind && condition["status"] == "True")
+            let condition = conditions.find(|condition| condition["type"] == kind)?;
+            Some(condition["status"] == "True")
         };
+        let has = |kind| is_true(kind) == Some(true);
 
         let observed = status.get("observedGeneration");
         if observed.is_some_and(|observed| *observed != object["metadata"]["generation"])
@@ -30,6 +32,8 @@ impl Simulation {
             Kstatus::InProgress
         } else if has("Stalled") {
             Kstatus::Failed
+        } else if is_true("Ready") == Some(false) {
+            Kstatus::InProgress
         } else {
             Kstatus::Current
         }
@@ -55,6 +59,18 @@ fn an_upgrade_is_in_progress_until_it_is_held_or_complete() {
                 .filter(|version| *version == NEXT);
             assert_eq!(on_next.count(), upgraded);
         }
+    });
+}
+
+#[test]
+fn an_etcd_without_replicas_is_current_whether_or_not_it_has_run() {
+    case(true, async |it| {
+        it.create("c", json!({ "replicas": 0, "etcd": {} }));
+        it.perform(Action::Sleep(1));
+        it.wait(20).await;
+
+        assert_eq!(it.kstatus("etcds", "b"), Kstatus::Current);
+        assert_eq!(it.kstatus("etcds", "c"), Kstatus::Current);
     });
 }
 
