@@ -142,6 +142,9 @@ fn live_data_gets_one_task_until_keys_are_deleted_or_the_quota_grows() {
         world.fill(850);
         assert_eq!(world.run(DAY), [0]);
         assert_eq!(world.reason(), "LiveDataFillsQuota");
+        // A held member keeps its quota.
+        let condition = find(&world.status, Kind::DatabaseSpaceAvailable).unwrap();
+        assert!(condition.message.contains("holdLast"), "{condition:?}");
         remedy(&mut world);
         assert_eq!(world.run(DAY), [0]);
         assert_eq!(world.reason(), "SpaceAvailable");
