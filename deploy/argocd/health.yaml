@@ -26,3 +26,4 @@ data:
     end
     return health
   resource.customizations.health.druid.gardener.cloud_EtcdOpsTask: *check
+  resource.customizations.health.druid.gardener.cloud_EtcdCopyBackupsTask: *check

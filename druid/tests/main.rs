@@ -6,6 +6,7 @@
     reason = "a test that cannot go on fails"
 )]
 
+mod argocd;
 mod backup_history;
 mod custom_resources;
 mod encryption;

@@ -3590,10 +3590,53 @@ spec:
                 format: int32
                 minimum: 0.0
                 type: integer
+              nodeSelector:
+                additionalProperties:
+                  type: string
+                description: Labels that the node of the copy Job must have.
+                type: object
+              podAnnotations:
+                additionalProperties:
+                  type: string
+                description: Additional annotations of the copy Job's pod.
+                type: object
               podLabels:
                 additionalProperties:
                   type: string
                 description: Additional labels of the copy Job's pod.
+                type: object
+              resources:
+                description: "Compute resources of the copy Job's containers. Default: no requests or limits."
+                properties:
+                  claims:
+                    items:
+                      properties:
+                        name:
+                          type: string
+                        request:
+                          type: string
+                      required:
+                      - name
+                      type: object
+                    type: array
+                  limits:
+                    additionalProperties:
+                      anyOf:
+                      - type: integer
+                      - type: string
+                      pattern: >-
+                        ^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))))?$
+                      x-kubernetes-int-or-string: true
+                    type: object
+                  requests:
+                    additionalProperties:
+                      anyOf:
+                      - type: integer
+                      - type: string
+                      pattern: >-
+                        ^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))))?$
+                      x-kubernetes-int-or-string: true
+                    type: object
                 type: object
               serviceAccountName:
                 description: |-
@@ -3678,6 +3721,23 @@ spec:
                 required:
                 - prefix
                 type: object
+              tolerations:
+                description: Tolerations of the copy Job's pod.
+                items:
+                  properties:
+                    effect:
+                      type: string
+                    key:
+                      type: string
+                    operator:
+                      type: string
+                    tolerationSeconds:
+                      format: int64
+                      type: integer
+                    value:
+                      type: string
+                  type: object
+                type: array
               waitForFinalSnapshot:
                 description: Delays the copy until the source store has a final snapshot.
                 properties:
@@ -3696,10 +3756,20 @@ spec:
             - targetStore
             type: object
           status:
+            default:
+              conditions:
+              - lastTransitionTime: "1970-01-01T00:00:00Z"
+                lastUpdateTime: "1970-01-01T00:00:00Z"
+                message: No operator has processed the object yet
+                reason: AwaitingOperator
+                status: Unknown
+                type: Ready
             description: Observed state of the copy.
             properties:
               conditions:
-                description: Conditions of the task, of type `Succeeded` or `Failed`.
+                description: |-
+                  Conditions of the task, of type `Succeeded` or `Failed`. For Helm and Flux, the task is also `Reconciling` until it
+                  ends, and `Stalled` if it has failed.
                 items:
                   description: One aspect of the current state of a resource.
                   properties:

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use k8s_openapi::api::core::v1::{ResourceRequirements, Toleration};
 use kube_derive::CustomResource;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -34,6 +35,14 @@ use super::schema::DURATION_OR_ZERO;
 pub struct EtcdCopyBackupsTaskSpec {
     /// Additional labels of the copy Job's pod.
     pub pod_labels: Option<BTreeMap<String, String>>,
+    /// Additional annotations of the copy Job's pod.
+    pub pod_annotations: Option<BTreeMap<String, String>>,
+    /// Labels that the node of the copy Job must have.
+    pub node_selector: Option<BTreeMap<String, String>>,
+    /// Tolerations of the copy Job's pod.
+    pub tolerations: Option<Vec<Toleration>>,
+    /// Compute resources of the copy Job's containers. Default: no requests or limits.
+    pub resources: Option<ResourceRequirements>,
     /// Service account of the copy Job, for workload identity. If this is set, the Job gets no token for the Kubernetes API.
     /// Default: `default`.
     pub service_account_name: Option<String>,
@@ -74,7 +83,8 @@ pub struct WaitForFinalSnapshot {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct EtcdCopyBackupsTaskStatus {
-    /// Conditions of the task, of type `Succeeded` or `Failed`.
+    /// Conditions of the task, of type `Succeeded` or `Failed`. For Helm and Flux, the task is also `Reconciling` until it
+    /// ends, and `Stalled` if it has failed.
     pub conditions: Option<Vec<Condition>>,
     /// Generation of the task that this status describes.
     pub observed_generation: Option<i64>,

@@ -29,7 +29,9 @@ impl Kind {
     pub fn definition(self) -> Result<Value, serde_json::Error> {
         match self {
             Self::Etcd => finalize(&Etcd::crd(), &ROOT_RULES).map(with_default_status),
-            Self::EtcdCopyBackupsTask => finalize(&EtcdCopyBackupsTask::crd(), &[]),
+            Self::EtcdCopyBackupsTask => {
+                finalize(&EtcdCopyBackupsTask::crd(), &[]).map(with_default_status)
+            }
             Self::EtcdOpsTask => finalize(&EtcdOpsTask::crd(), &[]).map(with_default_status),
         }
     }

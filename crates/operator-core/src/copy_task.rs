@@ -121,7 +121,7 @@ pub struct CopyTaskInputs<'a> {
 }
 
 /// An action for the controller to execute.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Act<'a> {
     AddFinalizer,
     RemoveFinalizer,

@@ -1,5 +1,6 @@
 //! The status and Events of a copy task.
 
+use druid_api::conditions::{Finding, Kind, Truth};
 use druid_api::{Condition, EtcdCopyBackupsTask, EtcdCopyBackupsTaskStatus, Time};
 use jiff::Timestamp;
 
@@ -19,33 +20,62 @@ pub(super) fn succeeded(task: &EtcdCopyBackupsTask) -> bool {
         && all.any(|it| it.kind == SUCCEEDED && it.status == "True")
 }
 
-/// Mirrors the Job in the status. The conditions outlive a deleted Job, and are cleared while a Job runs.
+/// Mirrors the Job in the status. The result outlives a deleted Job, and is cleared while a Job runs.
 pub(super) fn mirrored(
     task: &EtcdCopyBackupsTask,
     job: &JobState,
     problem: Option<&CopyBlocker>,
     now: Timestamp,
 ) -> EtcdCopyBackupsTaskStatus {
-    let before = task.status.clone().unwrap_or_default();
-    let conditions = match job {
-        JobState::None | JobState::Foreign | JobState::Deleting => before.conditions,
+    let status = task.status.as_ref();
+    let before = status.and_then(|status| status.conditions.as_deref());
+    let before = before.unwrap_or_default();
+
+    let result = match job {
+        JobState::None | JobState::Foreign | JobState::Deleting => before
+            .iter()
+            .find(|condition| [SUCCEEDED, FAILED].contains(&condition.kind.as_str()))
+            .cloned(),
         JobState::Refused { .. } | JobState::Running { .. } => None,
-        JobState::Ended { how, .. } => {
-            Some(vec![condition(how, before.conditions.as_deref(), now)])
-        }
+        JobState::Ended { how, .. } => Some(condition(how, before, now)),
     };
+    let standard = standard_condition(result.as_ref(), problem).map(|finding| {
+        let previous = before
+            .iter()
+            .find(|condition| condition.kind == finding.kind.word());
+        finding.into_condition(previous, now)
+    });
+
     EtcdCopyBackupsTaskStatus {
-        conditions,
+        conditions: Some(result.into_iter().chain(standard).collect()),
         observed_generation: task.metadata.generation,
         last_error: problem.map(ToString::to_string),
     }
+}
+
+/// Returns the condition from which Helm and Flux read the state. They take a task without one for successful.
+fn standard_condition(
+    result: Option<&Condition>,
+    problem: Option<&CopyBlocker>,
+) -> Option<Finding> {
+    let (kind, reason, message) = match (result, problem) {
+        (Some(result), _) if result.kind == SUCCEEDED => return None,
+        (Some(failure), _) => (Kind::Stalled, FAILED, failure.message.clone()),
+        (None, Some(problem)) => (Kind::Reconciling, "Pending", problem.to_string()),
+        (None, None) => (
+            Kind::Reconciling,
+            "InProgress",
+            "The copy has not ended".to_owned(),
+        ),
+    };
+    Some(Finding::new(kind, Truth::True, reason, message))
 }
 
 fn kind(ended: &JobOutcome) -> &'static str {
     if ended.complete { SUCCEEDED } else { FAILED }
 }
 
-fn condition(ended: &JobOutcome, before: Option<&[Condition]>, now: Timestamp) -> Condition {
+fn condition(ended: &JobOutcome, before: &[Condition], now: Timestamp) -> Condition {
     let now = Time::seconds(now);
     let fresh = Condition {
         kind: kind(ended).to_owned(),
@@ -59,11 +89,7 @@ fn condition(ended: &JobOutcome, before: Option<&[Condition]>, now: Timestamp) -
         (&it.kind, &it.status, &it.reason, &it.message)
             == (&fresh.kind, &fresh.status, &fresh.reason, &fresh.message)
     };
-    let same = before
-        .unwrap_or_default()
-        .iter()
-        .find(is_unchanged)
-        .cloned();
+    let same = before.iter().find(is_unchanged).cloned();
     same.unwrap_or(fresh)
 }
 

@@ -96,8 +96,23 @@ fn condition(kind: &str, second: i64) -> Value {
         "lastTransitionTime": at, "lastUpdateTime": at })
 }
 
+/// Returns the status of a copy that has not ended.
 fn seen() -> Value {
-    json!({ "observedGeneration": 3 })
+    let mut reconciling = condition("Reconciling", 0);
+    reconciling["reason"] = json!("InProgress");
+    reconciling["message"] = json!("The copy has not ended");
+    json!({ "observedGeneration": 3, "conditions": [reconciling] })
+}
+
+/// Returns the status of a copy that has ended at this second.
+fn ended(kind: &str, second: i64) -> Value {
+    let mut conditions = vec![condition(kind, second)];
+    if kind == "Failed" {
+        let mut stalled = condition("Stalled", second);
+        stalled["reason"] = json!("Failed");
+        conditions.push(stalled);
+    }
+    json!({ "observedGeneration": 3, "conditions": conditions })
 }
 
 #[test]
@@ -111,11 +126,10 @@ fn adds_finalizer_creates_job_and_mirrors_its_status() {
     let nothing = (Value::Null, None, String::new());
     assert_eq!(decided(&local(&seen()), &[], &runs()), nothing);
     for (complete, kind) in [(true, "Succeeded"), (false, "Failed")] {
-        let status = json!({ "observedGeneration": 3, "conditions": [condition(kind, 0)] });
-        let ended = decided(&local(&seen()), &[], &over(complete));
-        assert_eq!(ended, (status, Some(kind), String::new()));
+        let decision = decided(&local(&seen()), &[], &over(complete));
+        assert_eq!(decision, (ended(kind, 0), Some(kind), String::new()));
         // The result is reported once, and its timestamps do not change.
-        let reported = json!({ "observedGeneration": 3, "conditions": [condition(kind, -9)] });
+        let reported = ended(kind, -9);
         assert_eq!(decided(&local(&reported), &[], &over(complete)), nothing);
     }
 }
@@ -131,7 +145,7 @@ fn only_a_failed_task_recreates_its_deleted_job() {
     let older = json!({ "observedGeneration": 2, "conditions": [condition("Succeeded", -9)] });
     let (_, _, act) = decided(&local(&older), &[], &JobState::None);
     assert_eq!(act, "CreateJob copy-worker");
-    let failed = json!({ "observedGeneration": 3, "conditions": [condition("Failed", -9)] });
+    let failed = ended("Failed", -9);
     let again = (Value::Null, None, "CreateJob copy-worker".to_owned());
     assert_eq!(decided(&local(&failed), &[], &JobState::None), again);
     let (status, _, _) = decided(&local(&failed), &[], &runs());
@@ -170,6 +184,30 @@ fn job_is_recreated_once_data_loss_is_accepted() {
     for ended in [None, Some("Failed")] {
         assert_eq!(of(&task, &job(&task, ended)), "");
     }
+}
+
+#[test]
+fn the_task_sets_the_placement_and_resources_of_its_pod() {
+    let resources = json!({ "requests": { "cpu": "10m" } });
+    let tolerations = json!([{ "key": "pool", "operator": "Exists" }]);
+    let mut task = json!(local(&Value::Null));
+    task["spec"]["podAnnotations"] = json!({ "sidecar.istio.io/inject": "false" });
+    task["spec"]["nodeSelector"] = json!({ "pool": "etcd" });
+    task["spec"]["tolerations"] = tolerations.clone();
+    task["spec"]["resources"] = resources.clone();
+
+    let spec = CopySpec::parse(&serde_json::from_value(task).unwrap()).unwrap();
+    let job = json!(copy_job(&spec, &images(), &[], &HostPaths::default()).unwrap());
+
+    let pod = &job["spec"]["template"];
+    assert_eq!(
+        pod["metadata"]["annotations"]["sidecar.istio.io/inject"],
+        "false"
+    );
+    assert_eq!(pod["spec"]["nodeSelector"]["pool"], "etcd");
+    assert_eq!(pod["spec"]["tolerations"], tolerations);
+    assert_eq!(pod["spec"]["containers"][0]["resources"], resources);
+    assert_eq!(pod["spec"]["initContainers"][0]["resources"], resources);
 }
 
 #[test]

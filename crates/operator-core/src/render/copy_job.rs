@@ -6,7 +6,8 @@ use druid_api::{self as api, names};
 use druid_util::duration::GoDuration;
 use k8s_openapi::api::batch::v1::{Job, JobSpec};
 use k8s_openapi::api::core::v1::{
-    Container, EnvVar, LocalObjectReference, PodSpec, PodTemplateSpec, Volume, VolumeMount,
+    Container, EnvVar, LocalObjectReference, PodSpec, PodTemplateSpec, ResourceRequirements,
+    Toleration, Volume, VolumeMount,
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
@@ -28,10 +29,14 @@ use super::store::{
 };
 
 /// The validated spec of an `EtcdCopyBackupsTask`.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct CopySpec {
     pub identity: Identity,
     pub pod_labels: BTreeMap<String, String>,
+    pub pod_annotations: Option<BTreeMap<String, String>>,
+    pub node_selector: Option<BTreeMap<String, String>>,
+    pub tolerations: Option<Vec<Toleration>>,
+    pub resources: Option<ResourceRequirements>,
     pub service_account: Option<String>,
     pub env: BTreeMap<String, String>,
     pub source: Bucket,
@@ -92,6 +97,10 @@ impl CopySpec {
             (Some(source), Some(target)) if problems.0.is_empty() => Ok(Self {
                 identity,
                 pod_labels: wanted.pod_labels.clone().unwrap_or_default(),
+                pod_annotations: wanted.pod_annotations.clone(),
+                node_selector: wanted.node_selector.clone(),
+                tolerations: wanted.tolerations.clone(),
+                resources: wanted.resources.clone(),
                 service_account: wanted.service_account_name.clone(),
                 env: wanted.env.clone().unwrap_or_default(),
                 source,
@@ -207,11 +216,14 @@ pub fn copy_job(
     let settings = PodTemplateSpec {
         metadata: Some(ObjectMeta {
             labels: Some(spec.pod_labels.clone()),
+            annotations: spec.pod_annotations.clone(),
             ..ObjectMeta::default()
         }),
         spec: Some(PodSpec {
             image_pull_secrets: pull_secrets(&[image_pull_secrets]),
+            node_selector: spec.node_selector.clone(),
             service_account_name: spec.service_account.clone(),
+            tolerations: spec.tolerations.clone(),
             ..PodSpec::default()
         }),
     };
@@ -245,6 +257,7 @@ fn container(spec: &CopySpec, images: &Images) -> Container {
         image: Some(images.backup_restore.clone()),
         image_pull_policy: Some("IfNotPresent".to_owned()),
         name: COPY_CONTAINER.to_owned(),
+        resources: spec.resources.clone(),
         security_context: Some(security::of_container(User::Nonroot)),
         volume_mounts: Some(mounts),
         ..Container::default()
@@ -366,7 +379,10 @@ fn init_container(spec: &CopySpec, images: &Images) -> Option<Container> {
     match &spec.target.store.provider {
         Provider::Local { .. } => {
             let paths = [directory(&spec.target), directory(&spec.source)];
-            Some(chown_container(&paths, mounts(spec), images))
+            Some(Container {
+                resources: spec.resources.clone(),
+                ..chown_container(&paths, mounts(spec), images)
+            })
         }
         Provider::Unset | Provider::Ecs { .. } | Provider::Cloud { .. } => None,
     }

@@ -124,7 +124,7 @@ async fn failed_job_is_reported_and_recreated_after_deletion() {
         !it.is_null() && it["metadata"]["uid"] != job["metadata"]["uid"]
     })
     .await;
-    when(&ns, "copy", |it| it["status"]["conditions"].is_null()).await;
+    when(&ns, "copy", |it| says(it, "Reconciling")).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
