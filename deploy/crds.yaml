@@ -110,6 +110,7 @@ spec:
                 - rootPasswordSecretRef
                 type: object
               backup:
+                default: {}
                 description: Configuration of backups and the sidecar container.
                 properties:
                   compression:
@@ -685,6 +686,7 @@ spec:
                 - restore
                 type: object
               etcd:
+                default: {}
                 description: Configuration of etcd and its container.
                 properties:
                   additionalAdvertisePeerURLs:
@@ -1278,6 +1280,7 @@ spec:
               labels:
                 additionalProperties:
                   type: string
+                default: {}
                 description: Additional labels of the pods.
                 type: object
               maintenance:
@@ -2781,9 +2784,6 @@ spec:
                 - name
                 x-kubernetes-list-type: map
             required:
-            - backup
-            - etcd
-            - labels
             - replicas
             type: object
             x-kubernetes-validations:

@@ -94,7 +94,10 @@ async fn validation_responses_match_etcd_druid() {
         cases.extend(more);
     }
     let mut wrong = Vec::new();
-    for case in &cases {
+    // druid's CRD has defaults for these fields.
+    let is_defaulted =
+        |case: &Value| case["case"] == "missing-labels" || case["case"] == "missing-backup";
+    for case in cases.iter().filter(|case| !is_defaulted(case)) {
         let expected = json!({
             "code": case["code"], "message": case["message"], "causes": case["causes"],
         });
@@ -105,6 +108,36 @@ async fn validation_responses_match_etcd_druid() {
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
     assert_eq!(cases.len(), 57 + 83);
+}
+
+#[tokio::test]
+async fn omitted_fields_are_stored_as_etcd_druid_requires_them() {
+    let cluster = Cluster::shared();
+    let client = client(&cluster).await;
+    define(&client).await;
+    cluster.kubectl(&["create", "namespace", "omitted"]);
+
+    let smallest = object("Etcd", &json!({ "replicas": 3 }));
+    let stored = create(&client, "omitted", &smallest).await.unwrap();
+    let explicit = json!({ "replicas": 3, "labels": {}, "etcd": {}, "backup": {} });
+    assert_eq!(stored["spec"], explicit);
+
+    // A new generation would start a reconcile when a user removes the empty fields from a manifest.
+    let etcds = resources(&client, "omitted", "Etcd");
+    let params = PatchParams::default();
+    let removal = json!({ "spec": { "labels": null, "etcd": null, "backup": null } });
+    let patched = etcds.patch("main", &params, &Patch::Merge(&removal)).await;
+    assert_eq!(patched.unwrap().metadata.generation, Some(1));
+
+    // This transition rule runs only if the old object has `spec.etcd`.
+    let source = json!({
+        "clientEndpoints": ["http://source:2379"],
+        "members": [{ "name": "source-0", "peerUrls": ["http://source:2380"] }],
+    });
+    let join = json!({ "spec": { "etcd": { "bootstrapWithExistingCluster": source } } });
+    let patched = etcds.patch("main", &params, &Patch::Merge(&join)).await;
+    let message = patched.unwrap_err().to_string();
+    assert!(message.contains("cannot be added after"), "{message}");
 }
 
 /// Sends the request of a case, and returns the response.

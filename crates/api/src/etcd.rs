@@ -173,12 +173,17 @@ pub struct EtcdSpec {
     /// Ignored. Accepted for compatibility with etcd-druid.
     pub selector: Option<LabelSelector>,
     /// Additional labels of the pods.
+    // etcd-druid and the CEL rules require `labels`, `etcd` and `backup`. They have defaults instead of being `Option`s,
+    // so that the API server stores them, and an omitted field has the same template hash as an empty one.
+    #[serde(default)]
     pub labels: BTreeMap<String, String>,
     /// Additional annotations of the pods.
     pub annotations: Option<BTreeMap<String, String>>,
     /// Configuration of etcd and its container.
+    #[serde(default)]
     pub etcd: EtcdConfig,
     /// Configuration of backups and the sidecar container.
+    #[serde(default)]
     pub backup: Backup,
     /// Certificates that the operator issues and renews. Default: none.
     pub tls: Option<ManagedTls>,

@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use druid_api::{Etcd, EtcdCopyBackupsTask, EtcdOpsTask, Kind};
+use druid_api::{Etcd, EtcdCopyBackupsTask, EtcdOpsTask, EtcdSpec, Kind};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -96,6 +96,14 @@ fn unusual_object_deserializes() {
     assert_eq!(read.spec.ttl_seconds_after_finished.0, 3600);
 }
 
+/// The template hash and the stored state are derived from the serialized spec.
+#[test]
+fn omitted_fields_serialize_like_empty_ones() {
+    let spec: EtcdSpec = serde_json::from_value(json!({ "replicas": 3 })).unwrap();
+    let explicit = json!({ "replicas": 3, "labels": {}, "etcd": {}, "backup": {} });
+    assert_eq!(json!(spec), explicit);
+}
+
 /// Collects the types, bounds, defaults and validation messages of each field.
 fn facts(field: &str, schema: &Value, found: &mut BTreeSet<String>) {
     for (key, value) in schema.as_object().unwrap() {
@@ -146,7 +154,9 @@ fn etcd_schema_has_all_etcd_druid_fields_and_bounds() {
 }
 
 /// Intended differences from etcd-druid's CRD.
-const OTHERWISE: [&str; 5] = [
+const OTHERWISE: [&str; 6] = [
+    // `labels`, `etcd` and `backup` have defaults instead.
+    "Etcd.spec required ",
     // Merge strategies of lists and maps, and defaults that the API server applies to pods anyway.
     " x-kubernetes-list-",
     " x-kubernetes-map-type ",
@@ -158,7 +168,11 @@ const OTHERWISE: [&str; 5] = [
 ];
 
 /// Intended additions to etcd-druid's CRD.
-const MORE: [&str; 27] = [
+const MORE: [&str; 31] = [
+    r#"Etcd.spec required ["replicas"]"#,
+    "Etcd.spec.labels default {}",
+    "Etcd.spec.etcd default {}",
+    "Etcd.spec.backup default {}",
     "Etcd required ",
     "Etcd.status default ",
     "Etcd.spec.auth",
