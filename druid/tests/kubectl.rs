@@ -1,5 +1,6 @@
 //! Tests the output, writes and errors of `kubectl druid` against a real API server.
 
+mod create;
 mod etcd_druid_crds;
 mod switch_back;
 

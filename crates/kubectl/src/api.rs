@@ -17,7 +17,7 @@ use kube::api::{
 use kube::core::{DeserializeGuard, GroupVersionKind};
 use kube::{Error, Resource};
 use serde::de::DeserializeOwned;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::connect::{Cluster, DEADLINE};
 use super::error::KubectlError;
@@ -195,6 +195,37 @@ impl Cluster {
         patched
             .map(EtcdObject::of)
             .map_err(|error| self.missing(name, error))
+    }
+
+    /// Checks with a dry run that the API server accepts a new Etcd, and that the CRD prunes none of its fields.
+    pub(super) async fn require_storable(&self, etcd: &Etcd) -> Result<(), KubectlError> {
+        let dry_run = PostParams {
+            dry_run: true,
+            ..PostParams::default()
+        };
+        let stored = self.post_etcd(etcd, &dry_run).await?;
+
+        match removed_path(&json!(etcd.spec), &json!(stored.spec)) {
+            Some(path) => Err(KubectlError::Pruned(
+                format!("spec{path}").replace('/', "."),
+            )),
+            None => Ok(()),
+        }
+    }
+
+    pub(super) async fn create_etcd(&self, etcd: &Etcd) -> Result<(), KubectlError> {
+        self.post_etcd(etcd, &PostParams::default()).await.map(drop)
+    }
+
+    async fn post_etcd(&self, etcd: &Etcd, params: &PostParams) -> Result<Etcd, KubectlError> {
+        let api = self.of::<Etcd>(Some(&self.namespace));
+        let create = Box::pin(api.create(params, etcd));
+        match self.request("create the Etcd", create).await {
+            Err(error) if error.is_missing() => {
+                Err(KubectlError::NoNamespace(self.namespace.clone()))
+            }
+            created => created,
+        }
     }
 
     fn tasks(&self) -> Api<EtcdOpsTask> {
@@ -396,6 +427,13 @@ fn is_config_pruned(error: &Error) -> bool {
     };
     let mut causes = status.details.iter().flat_map(|it| &it.causes);
     status.code == 422 && causes.any(|it| it.field == "spec.config")
+}
+
+/// The JSON pointer of a field that `before` has and `after` lacks.
+pub(super) fn removed_path(before: &Value, after: &Value) -> Option<String> {
+    let mut changes = json_patch::diff(before, after).0.into_iter();
+    let removal = changes.find(|it| matches!(it, json_patch::PatchOperation::Remove(_)));
+    removal.map(|it| it.path().to_string())
 }
 
 pub(super) fn parsed(object: EtcdObject) -> Result<Box<Etcd>, KubectlError> {

@@ -1,5 +1,7 @@
 //! The plugin's command line.
 
+mod create;
+
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -10,13 +12,14 @@ use druid_etcd::members::ConnectionArgs;
 use druid_util::duration::{DurationError, GoDuration};
 use jiff::Timestamp;
 
+pub(super) use self::create::CreateArgs;
 use super::connect::Connection;
 use crate::logic::{Filter, Name, TargetArgs};
 
 /// The value name of Etcd arguments.
 pub(super) const ETCD: &str = "ETCD";
 
-/// Inspect Etcds in a Kubernetes cluster, follow their upgrades, and request snapshots.
+/// Create and inspect Etcds in a Kubernetes cluster, follow their upgrades, and request snapshots.
 ///
 /// Specify an Etcd as NAME or NAMESPACE/NAME. Every command supports -o json and -o yaml.
 #[derive(Clone, Debug, clap::Args)]
@@ -24,6 +27,7 @@ pub(super) const ETCD: &str = "ETCD";
 Install this binary in your PATH as kubectl-druid to run it as `kubectl druid ...`.
 
 Examples:
+  kubectl druid create main --store s3://my-bucket/main --store-secret backup-s3
   kubectl druid list -A
   kubectl druid doctor main -n shoot
   kubectl druid restore-plan main -n shoot
@@ -43,6 +47,7 @@ pub struct Args {
 
 #[derive(Clone, Debug, Subcommand)]
 pub(super) enum Command {
+    Create(Box<CreateArgs>),
     List(ListArgs),
     /// Monitor, plan, pause and resume etcd upgrades.
     Upgrade {

@@ -46,6 +46,17 @@ pub(super) enum KubectlError {
     },
     #[error(transparent)]
     Move(#[from] crate::logic::move_cluster::Refusal),
+    #[error(transparent)]
+    Create(#[from] crate::logic::create::Refusal),
+    #[error(
+        "Etcd {namespace}/{name} exists, but is not ready ({state}); diagnose it with: kubectl druid doctor {name} -n \
+         {namespace}"
+    )]
+    NotReady {
+        namespace: String,
+        name: String,
+        state: String,
+    },
     #[error("timed out: {0}; run the same command again to resume")]
     Unfinished(String),
     #[error("the kubeconfig has no current context; {}", choices(contexts))]
@@ -162,6 +173,8 @@ impl KubectlError {
             | Self::OperatorConfig(_)
             | Self::File { .. }
             | Self::Move(_)
+            | Self::Create(_)
+            | Self::NotReady { .. }
             | Self::Unfinished(_)
             | Self::Kubeconfig(_)
             | Self::NoContext { .. }

@@ -1,4 +1,4 @@
-//! `kubectl druid`: inspects and changes Etcds through the API server. `crate::logic` builds the output.
+//! `kubectl druid`: creates, inspects and changes Etcds through the API server. `crate::logic` builds the output.
 //!
 //! The plugin connects to members directly only with `--endpoints`.
 //!
@@ -10,6 +10,7 @@ mod args;
 mod change;
 mod complete;
 mod connect;
+mod create;
 mod doctor;
 mod error;
 mod list;
@@ -141,6 +142,7 @@ async fn dispatch(args: Args) -> Result<ExitCode, KubectlError> {
     let cluster = args.connection.open().await?;
     let changed = |args, request| Box::pin(change::run(&cluster, args, request));
     match &args.command {
+        Command::Create(args) => return Box::pin(create::run(&cluster, args)).await,
         Command::List(list) => return list::run(&cluster, list).await,
         Command::Preflight { etcd, output } => {
             return preflight::run(&cluster, etcd, *output).await;
@@ -234,6 +236,14 @@ mod tests {
     #[test]
     fn invalid_arguments_are_rejected() {
         for line in [
+            "kubectl-druid create main",
+            "kubectl-druid create main --store s3://bucket/main --replicas 0",
+            "kubectl-druid create main --store s3://bucket/main --etcd-version 3.6.15",
+            "kubectl-druid create main --store s3://bucket/main --quota 8",
+            "kubectl-druid create main --store s3://bucket/main --memory 512m",
+            "kubectl-druid create main --store s3://bucket/main --verification-schedule daily",
+            "kubectl-druid create main --store s3://bucket/main --encryption-recipient age1",
+            "kubectl-druid create main --store s3://bucket/main --dry-run --wait",
             "kubectl-druid snapshot main",
             "kubectl-druid snapshot main --full --delta",
             "kubectl-druid snapshot main --delta --final",

@@ -6,6 +6,7 @@ pub(crate) mod age;
 mod ca_rotation;
 mod change;
 pub(crate) mod colour;
+pub mod create;
 pub mod doctor;
 mod documents;
 pub(crate) mod etcd_object;

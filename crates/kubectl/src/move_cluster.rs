@@ -9,10 +9,10 @@ use druid_operator_core::status::Lookup;
 use druid_upgrade::problem::Diagnostic as _;
 use druid_util::lines::Line;
 use k8s_openapi::api::core::v1::Secret;
-use kube::api::{Api, DeleteParams, Patch, PatchParams, PostParams, Preconditions};
+use kube::api::{Api, DeleteParams, Patch, PatchParams, Preconditions};
 use serde_json::{Value, json};
 
-use super::api::parsed;
+use super::api::{parsed, removed_path};
 use super::args::{Format, MoveArgs};
 use super::connect::{Cluster, Connection};
 use super::error::KubectlError;
@@ -174,23 +174,10 @@ impl Side {
         if let Some(missing) = missing_secrets(&target, &there).first() {
             return Err(Refusal::InvalidSpec(missing.with_remedy()).into());
         }
-        let create = async |dry_run| {
-            let (api, field_manager) = (self.api(), None);
-            let params = PostParams {
-                dry_run,
-                field_manager,
-            };
-            let created = api.create(&params, &target);
-            self.cluster.request("create the Etcd", created).await
-        };
         // A target without its advertised URLs would add a member that the source cannot reach.
-        let spec = |etcd: &Etcd| json!({ "spec": etcd.spec });
-        if let Some(path) = removed_path(&spec(&target), &spec(&create(true).await?)) {
-            let field = path.trim_start_matches('/').replace('/', ".");
-            return Err(KubectlError::Pruned(field));
-        }
+        self.cluster.require_storable(&target).await?;
         if !args.dry_run {
-            create(false).await?;
+            self.cluster.create_etcd(&target).await?;
         }
         Ok(target)
     }
@@ -254,13 +241,6 @@ fn patched(target: &Etcd, patch: &Value) -> Result<Etcd, String> {
     let read: Etcd = serde_json::from_value(merged.clone()).map_err(|it| it.to_string())?;
     let lost = removed_path(&merged, &json!(read));
     lost.map_or(Ok(read), |it| Err(format!("an Etcd has no field {it}")))
-}
-
-/// The JSON pointer of a field that `before` has and `after` lacks.
-fn removed_path(before: &Value, after: &Value) -> Option<String> {
-    let mut changes = json_patch::diff(before, after).0.into_iter();
-    let removal = changes.find(|it| matches!(it, json_patch::PatchOperation::Remove(_)));
-    removal.map(|it| it.path().to_string())
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@ use std::io;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use druid_api::Etcd;
 use futures_util::{StreamExt as _, stream};
 use tokio::time::Instant;
 
@@ -34,9 +35,16 @@ pub(super) async fn trigger(
     };
     let mut rows: Vec<_> = outcomes.iter().map(row).collect();
     if args.wait_till_ready || args.watch {
+        let mut documents = Documents::default();
+        let report = |rows: &[Reconciliation]| {
+            if args.watch {
+                print_changes(&mut documents, rows, args.change.output)?;
+            }
+            Ok(())
+        };
         tokio::select! {
             // A closed pipe ends the wait. The exit code still reports the result.
-            _ = follow(cluster, args, &mut rows) => {}
+            _ = follow(cluster, &mut rows, args.timeout.0, ReconciliationState::of, report) => {}
             _ = tokio::signal::ctrl_c() => return Ok(INTERRUPTED.into()),
         }
     }
@@ -55,21 +63,23 @@ pub(super) async fn trigger(
     Ok(code)
 }
 
-/// Polls until all reconciles have finished or the timeout expires.
-async fn follow(
+/// Polls until all reconciles have finished or the timeout expires. Calls `report` after each poll, and stops if it
+/// fails.
+pub(super) async fn follow(
     cluster: &Cluster,
-    args: &TriggerArgs,
     rows: &mut [Reconciliation],
+    timeout: Duration,
+    state_of: fn(&Etcd) -> ReconciliationState,
+    mut report: impl FnMut(&[Reconciliation]) -> io::Result<()>,
 ) -> io::Result<()> {
     let began = Instant::now();
-    let mut documents = Documents::default();
     loop {
         let waiting = rows.iter_mut().filter(|it| !it.is_over());
         let polls = waiting.map(async |row| {
             let found = cluster.at(&row.namespace).readable(&row.name).await;
             let seconds = began.elapsed().as_secs();
             match found {
-                Ok(etcd) => row.observed(&ReconciliationState::of(&etcd), seconds),
+                Ok(etcd) => row.observed(&state_of(&etcd), seconds),
                 Err(error) => row.record_error(error.to_string(), error.is_transient(), seconds),
             }
         });
@@ -77,10 +87,8 @@ async fn follow(
             .buffer_unordered(MAX_CONCURRENT_REQUESTS)
             .collect()
             .await;
-        if args.watch {
-            print_changes(&mut documents, rows, args.change.output)?;
-        }
-        if rows.iter().all(Reconciliation::is_over) || began.elapsed() >= args.timeout.0 {
+        report(rows)?;
+        if rows.iter().all(Reconciliation::is_over) || began.elapsed() >= timeout {
             return Ok(());
         }
         tokio::time::sleep(POLL_INTERVAL).await;

@@ -19,6 +19,10 @@ pub enum ReconciliationState {
     Behind,
     Updating(String),
     Starting(String),
+    /// The operator reports an error for a new Etcd.
+    Failing(String),
+    /// The members of a new Etcd are ready, but have stored no backup.
+    AwaitingBackup(String),
     Done,
 }
 
@@ -29,6 +33,8 @@ impl fmt::Display for ReconciliationState {
             Self::Behind => f.write_str("the status reflects an older spec"),
             Self::Updating(why) => write!(f, "pods are not up to date: {why}"),
             Self::Starting(why) => write!(f, "members are not ready: {why}"),
+            Self::Failing(why) => write!(f, "the operator reports an error: {why}"),
+            Self::AwaitingBackup(why) => write!(f, "waiting for the first backup: {why}"),
             Self::Done => f.write_str("all members are up to date and ready"),
         }
     }
@@ -49,21 +55,39 @@ impl ReconciliationState {
         if annotation(etcd, names::DISABLE_RUNTIME_COMPONENTS).is_some() {
             return Self::Done;
         }
-        let lacks = |kind| {
-            let condition = status.and_then(|it| conditions::find(it, kind));
-            match condition {
-                Some(it) if it.status == "True" => None,
-                Some(it) => Some(it.message.clone()),
-                None => Some(format!("the status has no condition {}", kind.word())),
-            }
-        };
-        if let Some(why) = lacks(Kind::AllMembersUpdated) {
+        if let Some(why) = unmet_condition(etcd, Kind::AllMembersUpdated) {
             return Self::Updating(why);
         }
-        match lacks(Kind::AllMembersReady) {
+        match unmet_condition(etcd, Kind::AllMembersReady) {
             Some(why) if etcd.spec.replicas.0 > 0 => Self::Starting(why),
             Some(_) | None => Self::Done,
         }
+    }
+
+    /// Also waits for a backup, because only a backup proves that the store of a new Etcd accepts writes.
+    pub fn of_new_etcd(etcd: &Etcd) -> Self {
+        let state = Self::of(etcd);
+        if state == Self::Done {
+            return unmet_condition(etcd, Kind::BackupReady).map_or(state, Self::AwaitingBackup);
+        }
+
+        let status = etcd.status.as_ref();
+        match status.and_then(|status| status.last_errors.as_ref()?.first()) {
+            Some(error) => Self::Failing(error.description.clone()),
+            // A new Etcd has no older spec.
+            None if state == Self::Behind => Self::Asked,
+            None => state,
+        }
+    }
+}
+
+/// Returns why a condition is not true.
+fn unmet_condition(etcd: &Etcd, kind: Kind) -> Option<String> {
+    let status = etcd.status.as_ref();
+    match status.and_then(|status| conditions::find(status, kind)) {
+        Some(condition) if condition.status == "True" => None,
+        Some(condition) => Some(condition.message.clone()),
+        None => Some(format!("the status has no condition {}", kind.word())),
     }
 }
 
@@ -113,8 +137,11 @@ impl Reconciliation {
         self.pods_up_to_date = Some(match state {
             ReconciliationState::Asked
             | ReconciliationState::Behind
+            | ReconciliationState::Failing(_)
             | ReconciliationState::Updating(_) => false,
-            ReconciliationState::Starting(_) | ReconciliationState::Done => true,
+            ReconciliationState::Starting(_)
+            | ReconciliationState::AwaitingBackup(_)
+            | ReconciliationState::Done => true,
         });
         self.says = state.to_string();
     }

@@ -1,5 +1,6 @@
 //! The output and the decisions of the plugin, without a cluster.
 
 mod cli;
+mod create;
 mod doctor;
 mod restore_plan;

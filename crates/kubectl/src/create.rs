@@ -1,0 +1,202 @@
+//! `kubectl druid create`.
+
+use std::collections::BTreeMap;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use druid_api::Etcd;
+use druid_common::text;
+use druid_operator_core::etcds::Releases;
+use druid_operator_core::status::Lookup;
+use druid_upgrade::etcd::version::Minor;
+use druid_util::lines::{Line, Lines};
+use k8s_openapi::api::apps::v1::Deployment;
+use k8s_openapi::api::core::v1::ConfigMap;
+
+use super::args::{CreateArgs, Format};
+use super::connect::Cluster;
+use super::error::KubectlError;
+use super::output::{INTERRUPTED, eprint_line, say, show};
+use super::reconciliation::follow;
+use crate::logic::create::{
+    CreateOptions, ImageSource, ImagesUnknown, Refusal, image_source, manifest, read_releases,
+    require_same, select_version, specified_version,
+};
+use crate::logic::{Reconciliation, ReconciliationState};
+
+/// The name that the Helm chart and the manifests use.
+const OPERATOR_DEPLOYMENT: &str = "druid";
+
+pub(super) async fn run(cluster: &Cluster, args: &CreateArgs) -> Result<ExitCode, KubectlError> {
+    let (cluster, name) = cluster.for_etcd(&args.name);
+    let options = args.options(&cluster.namespace);
+
+    if args.dry_run {
+        let etcd = build(&options, version(&cluster, args).await?)?;
+        let format = match args.output {
+            Format::Json => Format::Json,
+            Format::Text | Format::Yaml => Format::Yaml,
+        };
+        show(&etcd, format, Lines::default);
+        return Ok(ExitCode::SUCCESS);
+    }
+
+    let (etcd, message) = match cluster.readable(&name).await {
+        Ok(existing) => Box::pin(confirm_existing(&cluster, args, &options, &existing)).await?,
+        Err(KubectlError::NoEtcd { .. }) => Box::pin(create(&cluster, args, &options)).await?,
+        Err(error) => return Err(error),
+    };
+    if args.output == Format::Text {
+        // The Etcd exists even if stdout is closed.
+        let _ = say(message);
+    } else {
+        message.lines().for_each(eprint_line);
+        show(&etcd, args.output, Lines::default);
+    }
+
+    if args.wait {
+        tokio::select! {
+            result = wait(&cluster, &name, args.timeout.0) => result?,
+            _ = tokio::signal::ctrl_c() => return Ok(INTERRUPTED.into()),
+        }
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Returns the manifest, and the message for the user.
+async fn create(
+    cluster: &Cluster,
+    args: &CreateArgs,
+    options: &CreateOptions,
+) -> Result<(Etcd, Lines), KubectlError> {
+    let version = version(cluster, args).await?;
+    let etcd = build(options, version)?;
+
+    // This check comes first, because it names a missing namespace, in which every Secret would be missing too.
+    cluster.require_storable(&etcd).await?;
+    check_secrets(cluster, options).await?;
+
+    cluster.create_etcd(&etcd).await?;
+    Ok((etcd, options.summary(version)))
+}
+
+/// Like [`create`], for an Etcd that an earlier run may have created.
+async fn confirm_existing(
+    cluster: &Cluster,
+    args: &CreateArgs,
+    options: &CreateOptions,
+    existing: &Etcd,
+) -> Result<(Etcd, Lines), KubectlError> {
+    // The same command must still succeed after the operator has received a newer image.
+    let version = match args.members.etcd_version.or(specified_version(existing)) {
+        Some(version) => version,
+        None => version(cluster, args).await?,
+    };
+    let etcd = manifest(options, version)?.etcd;
+    require_same(existing, &etcd)?;
+
+    let message = Line::new(format_args!(
+        "Etcd {}/{} already exists with this spec; nothing was changed.",
+        options.namespace, options.name
+    ));
+    Ok((etcd, message.into()))
+}
+
+/// Builds the manifest, and prints its warnings.
+fn build(options: &CreateOptions, version: Minor) -> Result<Etcd, Refusal> {
+    let manifest = manifest(options, version)?;
+    for warning in &manifest.warnings {
+        eprint_line(format_args!("warning: {warning}"));
+    }
+    Ok(manifest.etcd)
+}
+
+async fn version(cluster: &Cluster, args: &CreateArgs) -> Result<Minor, Refusal> {
+    let requested = args.members.etcd_version;
+    let releases = operator_releases(cluster, &args.operator.operator_namespace).await;
+
+    match (releases, requested) {
+        (Ok(releases), _) => select_version(&releases, requested),
+        // A tenant usually may not read the operator's namespace.
+        (Err(cause), Some(version)) => {
+            eprint_line(format_args!(
+                "warning: cannot check that the operator has an image of etcd {version}: {cause}"
+            ));
+            Ok(version)
+        }
+        (Err(cause), None) => Err(Refusal::VersionUnknown(cause)),
+    }
+}
+
+async fn operator_releases(cluster: &Cluster, namespace: &str) -> Result<Releases, ImagesUnknown> {
+    let request_failed = |error: KubectlError| ImagesUnknown::Request(error.to_string());
+
+    let deployments = cluster.of::<Deployment>(Some(namespace));
+    let get = deployments.get_opt(OPERATOR_DEPLOYMENT);
+    let found = cluster.request("get the operator's Deployment", get).await;
+    let Some(operator) = found.map_err(request_failed)? else {
+        let name = format!("{namespace}/{OPERATOR_DEPLOYMENT}");
+        return Err(ImagesUnknown::NoDeployment(name));
+    };
+    let ImageSource::ConfigMap { name, key } = image_source(&operator)? else {
+        return read_releases(None);
+    };
+
+    let config_maps = cluster.of::<ConfigMap>(Some(namespace));
+    let get = config_maps.get(&name);
+    let found = cluster.request("get the operator's ConfigMap", get).await;
+    let data = found.map_err(request_failed)?.data.unwrap_or_default();
+
+    let file = data.get(&key).ok_or(ImagesUnknown::NotInConfigMap)?;
+    let file = text::kubernetes_yaml(file).map_err(ImagesUnknown::InvalidYaml)?;
+    read_releases(Some(&file))
+}
+
+async fn check_secrets(cluster: &Cluster, options: &CreateOptions) -> Result<(), Refusal> {
+    let names = [options.store_secret(), options.encryption_secret.clone()];
+
+    let mut secrets = BTreeMap::new();
+    for name in names.into_iter().flatten() {
+        let secret = match cluster.secret(&name).await {
+            Lookup::Found(secret) => Some(secret),
+            Lookup::Missing => None,
+            // Creating an Etcd does not require access to Secrets, and the operator reports a missing one.
+            Lookup::Unknown(cause) => {
+                eprint_line(format_args!("warning: Secret {name} is unchecked: {cause}"));
+                continue;
+            }
+        };
+        secrets.insert(name, secret);
+    }
+    options.check_secrets(&secrets)
+}
+
+/// Waits until the Etcd is ready and backed up, and prints each change of its state.
+async fn wait(cluster: &Cluster, name: &str, timeout: Duration) -> Result<(), KubectlError> {
+    let key = (cluster.namespace.clone(), name.to_owned());
+    let mut rows = [Reconciliation::triggered(&key)];
+
+    let mut printed = String::new();
+    let print_change = |rows: &[Reconciliation]| {
+        for row in rows {
+            if row.says != printed {
+                eprint_line(row.line());
+                printed.clone_from(&row.says);
+            }
+        }
+        Ok(())
+    };
+    let state_of = ReconciliationState::of_new_etcd;
+    // The wait fails only if `print_change` does, and the row has the result.
+    let _ = follow(cluster, &mut rows, timeout, state_of, print_change).await;
+
+    let [row] = rows;
+    if row.is_failed() {
+        return Err(KubectlError::NotReady {
+            namespace: row.namespace,
+            name: row.name,
+            state: row.says,
+        });
+    }
+    Ok(())
+}

@@ -1,0 +1,373 @@
+//! `kubectl druid create`: builds the manifest of a production Etcd.
+//!
+//! The CRD's defaults are etcd-druid's, and cannot change without changing existing Etcds. The manifest therefore
+//! states every choice, and means the same to any later operator.
+
+mod images;
+mod refusal;
+mod store_url;
+
+use std::collections::BTreeMap;
+
+use druid_api::{
+    Backup, Encryption, Etcd, EtcdConfig, EtcdSpec, Int32, ManagedSecret, ManagedTls,
+    SchedulingConstraints, SecretReference, Store, Upgrade,
+};
+use druid_operator_core::render::{Notice, Spec, SpecErrors};
+use druid_sidecar_core::maintenance::VolumeReport;
+use druid_sidecar_core::recovery::test_restore::Capacity;
+use druid_upgrade::etcd::version::Minor;
+use druid_util::lines::Lines;
+use druid_util::quantity::Quantity;
+use k8s_openapi::api::core::v1::{EnvVar, ResourceRequirements, Secret, TopologySpreadConstraint};
+use k8s_openapi::apimachinery::pkg::api::resource::Quantity as WireQuantity;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
+use serde_json::json;
+use thiserror::Error;
+
+pub use images::{ImageSource, ImagesUnknown, image_source, read_releases, select_version};
+pub use refusal::Refusal;
+pub use store_url::{StoreUrl, StoreUrlError};
+
+const NODE_LABEL: &str = "kubernetes.io/hostname";
+const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
+/// The usual size of a member's WAL.
+const WAL_BYTES: u64 = 400_000_000;
+/// The data key of the age identity that encrypts snapshots.
+const ENCRYPTION_KEY: &str = "key.txt";
+
+/// The user's choices for a new Etcd, except for the version, which may depend on the operator.
+#[derive(Clone, Debug)]
+pub struct CreateOptions {
+    pub namespace: String,
+    pub name: String,
+    pub replicas: u16,
+    pub spread: Spread,
+    pub has_managed_tls: bool,
+    pub quota: Quantity,
+    /// `None` selects a size that fits the quota.
+    pub storage_capacity: Option<Quantity>,
+    pub storage_class: Option<String>,
+    pub etcd_requests: Requests,
+    pub backup_requests: Requests,
+    pub store: StoreUrl,
+    pub credentials: StoreCredentials,
+    pub backup_env: Vec<EnvVar>,
+    pub restore_window: String,
+    pub verification_schedule: String,
+    /// The Secret with the age identity. `None` disables encryption.
+    pub encryption_secret: Option<String>,
+    pub encryption_recipients: Vec<String>,
+}
+
+/// How the members are distributed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub enum Spread {
+    /// Require an even spread over nodes, and prefer one over zones.
+    Nodes,
+    /// Require an even spread over nodes and zones. Nodes without a zone label get no member.
+    Zones,
+    /// Prefer an even spread over nodes and zones, but never keep a member pending.
+    BestEffort,
+}
+
+/// The resource requests of a container.
+#[derive(Clone, Copy, Debug)]
+pub struct Requests {
+    pub cpu: Quantity,
+    pub memory: Quantity,
+}
+
+/// How the sidecars authenticate to the backup store.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum StoreCredentials {
+    /// The Secret `NAME-store`, or none for a Local store.
+    DefaultSecret,
+    Secret(String),
+    WorkloadIdentity,
+}
+
+/// A choice that is valid, but unsafe for production.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+pub enum CreateWarning {
+    #[error(
+        "a Local store is a directory on each node, and is lost with the node; use it only for tests on a single node"
+    )]
+    LocalStore,
+    #[error(
+        "a volume of {capacity} is too small to restore a database that fills the quota; set --storage-capacity to \
+         {needed}, or lower --quota"
+    )]
+    SmallVolume {
+        capacity: Quantity,
+        needed: Quantity,
+    },
+    #[error("{0}")]
+    Spec(Notice),
+}
+
+/// A validated Etcd that does not exist yet.
+#[derive(Clone, Debug)]
+pub struct Manifest {
+    pub etcd: Etcd,
+    pub warnings: Vec<CreateWarning>,
+}
+
+/// Builds the Etcd, and validates it as the operator will.
+pub fn manifest(options: &CreateOptions, version: Minor) -> Result<Manifest, Refusal> {
+    let needed = volume_size(options.quota, options.replicas);
+    let capacity = options.storage_capacity.unwrap_or(needed);
+    let labels = BTreeMap::from([("app".to_owned(), format!("etcd-{}", options.name))]);
+
+    let spec = EtcdSpec {
+        replicas: Int32(options.replicas.into()),
+        scheduling_constraints: Some(scheduling_constraints(options.spread, &labels)),
+        labels,
+        upgrade: Some(Upgrade {
+            version: Some(version.to_string()),
+            ..Upgrade::default()
+        }),
+        tls: Some(ManagedTls {
+            managed: Some(options.has_managed_tls),
+            dns_names: None,
+        }),
+        storage_capacity: Some(wire_quantity(capacity)),
+        storage_class: options.storage_class.clone(),
+        etcd: EtcdConfig {
+            quota: Some(wire_quantity(options.quota)),
+            resources: Some(resources(options.etcd_requests)),
+            ..EtcdConfig::default()
+        },
+        backup: backup(options),
+        ..EtcdSpec::default()
+    };
+    let mut etcd = Etcd::new(&options.name, spec);
+    etcd.metadata.namespace = Some(options.namespace.clone());
+
+    let notices = validate(&etcd).map_err(Refusal::InvalidSpec)?.notices;
+    let mut warnings: Vec<_> = notices.into_iter().map(CreateWarning::Spec).collect();
+    if capacity.value() < needed.value() {
+        warnings.push(CreateWarning::SmallVolume { capacity, needed });
+    }
+    if options.store.is_local() {
+        warnings.push(CreateWarning::LocalStore);
+    }
+    Ok(Manifest { etcd, warnings })
+}
+
+fn validate(etcd: &Etcd) -> Result<Spec, SpecErrors> {
+    // The operator parses only stored objects, which have a UID.
+    let mut stored = etcd.clone();
+    stored.metadata.uid = Some("unassigned".to_owned());
+
+    let spec = Spec::parse(&stored)?;
+    match &spec.pods {
+        Ok(_) => Ok(spec),
+        Err(errors) => Err(errors.clone()),
+    }
+}
+
+/// Returns the size that the condition `RestoreSpaceAvailable` would demand for a database that fills the quota.
+fn volume_size(quota: Quantity, replicas: u16) -> Quantity {
+    let without_volume = Capacity {
+        database: quota.value().unsigned_abs(),
+        wal: WAL_BYTES,
+        replays_in_place: replicas == 1,
+        ..Capacity::default()
+    };
+    let gib = VolumeReport::of(&without_volume).map_or(0, |report| report.needed_gib);
+    Quantity::binary(i64::try_from(gib << 30).unwrap_or(i64::MAX))
+}
+
+/// Uses topology spread constraints, because a required anti-affinity would keep two of three members pending on a
+/// single node. The skew counts only the nodes that exist, so members share a node only if every node has one.
+fn scheduling_constraints(
+    spread: Spread,
+    labels: &BTreeMap<String, String>,
+) -> SchedulingConstraints {
+    const REQUIRED: &str = "DoNotSchedule";
+    const PREFERRED: &str = "ScheduleAnyway";
+
+    // A required constraint excludes all nodes that lack its label, so the default only prefers zones.
+    let (over_nodes, over_zones) = match spread {
+        Spread::Nodes => (REQUIRED, PREFERRED),
+        Spread::Zones => (REQUIRED, REQUIRED),
+        Spread::BestEffort => (PREFERRED, PREFERRED),
+    };
+    let constraint = |topology_key: &str, when_unsatisfiable: &str| TopologySpreadConstraint {
+        topology_key: topology_key.to_owned(),
+        max_skew: 1,
+        when_unsatisfiable: when_unsatisfiable.to_owned(),
+        // By default, a tainted control plane node counts as a free node, and a member would wait for it forever.
+        node_taints_policy: Some("Honor".to_owned()),
+        label_selector: Some(LabelSelector {
+            match_labels: Some(labels.clone()),
+            match_expressions: None,
+        }),
+        ..TopologySpreadConstraint::default()
+    };
+
+    SchedulingConstraints {
+        topology_spread_constraints: Some(vec![
+            constraint(NODE_LABEL, over_nodes),
+            constraint(ZONE_LABEL, over_zones),
+        ]),
+        ..SchedulingConstraints::default()
+    }
+}
+
+fn backup(options: &CreateOptions) -> Backup {
+    let store = Store {
+        provider: Some(options.store.provider.to_string()),
+        container: Some(options.store.container.clone()),
+        prefix: options.store.prefix.clone(),
+        secret_ref: options.store_secret().map(secret_reference),
+        ..Store::default()
+    };
+    let encryption = options.encryption_secret.clone().map(|secret| Encryption {
+        secret_ref: Some(secret_reference(secret)),
+        recipients: non_empty(&options.encryption_recipients),
+        ..Encryption::default()
+    });
+
+    Backup {
+        store: Some(store),
+        encryption: encryption.map(Box::new),
+        resources: Some(resources(options.backup_requests)),
+        restore_window: Some(options.restore_window.clone()),
+        verification_schedule: Some(options.verification_schedule.clone()),
+        env: non_empty(&options.backup_env),
+        ..Backup::default()
+    }
+}
+
+/// Sets no limits, because a throttled member misses heartbeats, and etcd's memory grows with its database.
+fn resources(requests: Requests) -> ResourceRequirements {
+    ResourceRequirements {
+        requests: Some(BTreeMap::from([
+            ("cpu".to_owned(), wire_quantity(requests.cpu)),
+            ("memory".to_owned(), wire_quantity(requests.memory)),
+        ])),
+        ..ResourceRequirements::default()
+    }
+}
+
+fn wire_quantity(quantity: Quantity) -> WireQuantity {
+    WireQuantity(quantity.to_string())
+}
+
+fn secret_reference(name: String) -> SecretReference {
+    SecretReference {
+        name: Some(name),
+        namespace: None,
+    }
+}
+
+fn non_empty<T: Clone>(items: &[T]) -> Option<Vec<T>> {
+    (!items.is_empty()).then(|| items.to_vec())
+}
+
+impl CreateOptions {
+    /// Returns the name of the Secret that the backup store needs.
+    pub fn store_secret(&self) -> Option<String> {
+        match &self.credentials {
+            StoreCredentials::Secret(name) => Some(name.clone()),
+            StoreCredentials::DefaultSecret if !self.store.is_local() => {
+                Some(format!("{}-store", self.name))
+            }
+            StoreCredentials::DefaultSecret | StoreCredentials::WorkloadIdentity => None,
+        }
+    }
+
+    /// Checks the Secrets that the pods mount. `secrets` has `None` for a Secret that does not exist, and no entry for
+    /// a Secret that the user may not read.
+    pub fn check_secrets(&self, secrets: &BTreeMap<String, Option<Secret>>) -> Result<(), Refusal> {
+        if let Some(name) = self.store_secret()
+            && secrets.get(&name) == Some(&None)
+        {
+            return Err(Refusal::StoreSecretMissing {
+                namespace: self.namespace.clone(),
+                name,
+                provider: self.store.provider,
+            });
+        }
+
+        if let Some(name) = &self.encryption_secret
+            && let Some(secret) = secrets.get(name)
+            && !secret.as_ref().is_some_and(has_encryption_key)
+        {
+            return Err(Refusal::EncryptionKeyMissing {
+                namespace: self.namespace.clone(),
+                name: name.clone(),
+            });
+        }
+        Ok(())
+    }
+
+    /// Describes a new Etcd, and how to use it.
+    pub fn summary(&self, version: Minor) -> Lines {
+        let Self {
+            namespace, name, ..
+        } = self;
+        let mut lines = Lines::default();
+        lines.add(format_args!(
+            "Created Etcd {namespace}/{name} with etcd {version}."
+        ));
+
+        let address = format!("{name}-client.{namespace}.svc:2379");
+        if self.has_managed_tls {
+            let secret = ManagedSecret::Client.name(name);
+            lines.add(format_args!(
+                "Clients connect to https://{address} with the certificate in Secret {secret}."
+            ));
+        } else {
+            lines.add(format_args!("Clients connect to http://{address}."));
+        }
+
+        if let Some(secret) = &self.encryption_secret {
+            lines.add(format_args!(
+                "Keep a copy of the key in Secret {secret} outside the cluster. A restore needs it."
+            ));
+        }
+        lines.add(format_args!(
+            "To check its health: kubectl druid doctor {name} -n {namespace}"
+        ));
+        lines
+    }
+}
+
+fn has_encryption_key(secret: &Secret) -> bool {
+    let data = secret.data.as_ref();
+    data.is_some_and(|data| data.contains_key(ENCRYPTION_KEY))
+}
+
+/// Returns the minor version in the spec of an existing Etcd.
+pub fn specified_version(etcd: &Etcd) -> Option<Minor> {
+    etcd.spec.upgrade.as_ref()?.version.as_ref()?.parse().ok()
+}
+
+/// Succeeds if an existing Etcd is the one that the command would create.
+pub fn require_same(existing: &Etcd, wanted: &Etcd) -> Result<(), Refusal> {
+    let namespace = wanted.metadata.namespace.clone().unwrap_or_default();
+    let name = wanted.metadata.name.clone().unwrap_or_default();
+    if existing.metadata.deletion_timestamp.is_some() {
+        return Err(Refusal::BeingDeleted { namespace, name });
+    }
+
+    let changes = json_patch::diff(&json!(existing.spec), &json!(wanted.spec));
+    let mut fields: Vec<_> = changes
+        .0
+        .iter()
+        .map(|change| format!("spec{}", change.path()).replace('/', "."))
+        .collect();
+    if fields.is_empty() {
+        return Ok(());
+    }
+
+    fields.sort();
+    Err(Refusal::AlreadyExists {
+        namespace,
+        name,
+        fields,
+    })
+}

@@ -1,0 +1,88 @@
+//! The reasons for which `kubectl druid create` creates nothing. Each message starts with a stable code.
+
+use druid_operator_core::render::SpecErrors;
+use druid_store::flags::Provider;
+use druid_upgrade::etcd::version::Minor;
+use thiserror::Error;
+
+use super::images::ImagesUnknown;
+
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+pub enum Refusal {
+    #[error("InvalidSpec: {0}")]
+    InvalidSpec(SpecErrors),
+    #[error(
+        "StoreSecretMissing: Secret {name} does not exist in namespace {namespace}; create it with {} (see \
+         docs/guides/stores.md), or name another Secret with --store-secret{}",
+        secret_keys(*provider),
+        workload_identity_hint(*provider)
+    )]
+    StoreSecretMissing {
+        namespace: String,
+        name: String,
+        provider: Provider,
+    },
+    #[error(
+        "EncryptionKeyMissing: namespace {namespace} has no Secret {name} with the key key.txt; create it: age-keygen \
+         -o key.txt && kubectl create secret generic {name} -n {namespace} --from-file=key.txt"
+    )]
+    EncryptionKeyMissing { namespace: String, name: String },
+    #[error(
+        "VersionUnknown: cannot select the newest etcd version, because the operator's images are unknown ({0}); \
+         specify the version with --etcd-version, or the operator's namespace with --operator-namespace"
+    )]
+    VersionUnknown(ImagesUnknown),
+    #[error(
+        "NoImage: the operator has no supported image of etcd {version}; set --etcd-version to one of {}, or add the \
+         image to the operator's image vector (see docs/guides/images.md)",
+        list(available)
+    )]
+    NoImage {
+        version: Minor,
+        available: Vec<Minor>,
+    },
+    #[error(
+        "UnsupportedSidecar: the operator runs members with {image}, which has no restore window, restore tests or \
+         encryption; install the operator with druid's images (see docs/guides/images.md)"
+    )]
+    UnsupportedSidecar { image: String },
+    #[error(
+        "AlreadyExists: Etcd {namespace}/{name} exists with other values of {}, and was not changed; choose another \
+         name, or change it with: kubectl edit etcd {name} -n {namespace}",
+        fields.join(", ")
+    )]
+    AlreadyExists {
+        namespace: String,
+        name: String,
+        fields: Vec<String>,
+    },
+    #[error(
+        "BeingDeleted: Etcd {namespace}/{name} is being deleted; wait until it is gone, or choose another name"
+    )]
+    BeingDeleted { namespace: String, name: String },
+}
+
+fn secret_keys(provider: Provider) -> &'static str {
+    match provider {
+        Provider::S3 => "the keys region, accessKeyID and secretAccessKey",
+        Provider::Abs => "the keys storageAccount and storageKey",
+        Provider::Gcs => "the key serviceaccount.json",
+        Provider::Swift => "the keys authURL, domainName, tenantName, username and password",
+        Provider::Oss => "the keys storageEndpoint, accessKeyID and accessKeySecret",
+        Provider::Ocs => "the keys endpoint, region, accessKeyID and secretAccessKey",
+        Provider::Ecs => "the keys endpoint, accessKeyID and secretAccessKey",
+        Provider::Local => "the key hostPath",
+    }
+}
+
+fn workload_identity_hint(provider: Provider) -> &'static str {
+    match provider {
+        Provider::S3 | Provider::Abs | Provider::Gcs => ", or pass --workload-identity",
+        Provider::Swift | Provider::Oss | Provider::Ocs | Provider::Ecs | Provider::Local => "",
+    }
+}
+
+fn list(versions: &[Minor]) -> String {
+    let versions: Vec<_> = versions.iter().map(Minor::to_string).collect();
+    versions.join(", ")
+}
