@@ -13,6 +13,9 @@ spec:
   # No alert fires for a hibernated Etcd: the operator exports no conditions for it, the metrics of etcd and the sidecar
   # disappear with the pods, and the remaining rules require druid_etcd_members > 0.
   #
+  # Other programs export some of the same metrics. druid's etcd series have the label etcd_namespace, from the
+  # PodMonitor, and the operator's series come from a target that also exports etcddruid_build_info.
+  #
   # Each alert has a promtool test in druid/tests/monitoring/alerts and a runbook in docs/runbooks/alerts.md.
   groups:
   - name: druid-upgrades
@@ -36,7 +39,7 @@ spec:
           Find the cause with `kubectl druid upgrade status {{ $labels.etcd }} -n {{ $labels.etcd_namespace }}` and fix
           it. `kubectl druid preflight {{ $labels.etcd }} -n {{ $labels.etcd_namespace }}` lists the remaining blockers.
           Then resume: `kubectl druid upgrade acknowledge {{ $labels.etcd }} -n {{ $labels.etcd_namespace }}`. To roll
-          back instead, set the feature gate UpgradeEtcdVersion or spec.upgrade.enabled to false.
+          back instead, set spec.upgrade.version to the previous minor version, or revert spec.etcd.image if it is set.
 
     - alert: EtcdUpgradeStuck
       expr: >-
@@ -97,9 +100,28 @@ spec:
           {{ $labels.etcd }} -n {{ $labels.etcd_namespace }} -o yaml` (status.members). Check their pods, nodes and
           volumes. Do not drain a node that runs a ready member.
 
+    # EtcdQuorumAtRisk covers the smaller clusters, in which the first failure already puts quorum at risk.
+    - alert: EtcdMemberNotReady
+      expr: >-
+        max by (etcd_namespace, etcd) (druid_etcd_members_ready) < max by (etcd_namespace, etcd) (druid_etcd_members)
+        and max by (etcd_namespace, etcd) (druid_etcd_members - druid_etcd_members_quorum) > 1
+      for: 30m
+      labels:
+        severity: warning
+      annotations:
+        summary: >-
+          A member of Etcd {{ $labels.etcd_namespace }}/{{ $labels.etcd }} is not ready
+        description: >-
+          At least one member has been unready for 30 minutes, so the cluster tolerates fewer failures than its size
+          allows.
+        runbook_url: docs/runbooks/alerts.md#etcdmembernotready
+        runbook: >-
+          Run `kubectl druid doctor {{ $labels.etcd }} -n {{ $labels.etcd_namespace }}`, which names the member and the
+          cause. Check its pod, node and volume.
+
     - alert: EtcdMemberWithoutLeader
       expr: >-
-        min by (etcd_namespace, etcd, pod) (etcd_server_has_leader) == 0
+        min by (etcd_namespace, etcd, pod) (etcd_server_has_leader{etcd_namespace!=""}) == 0
       for: 2m
       labels:
         severity: warning
@@ -149,6 +171,40 @@ spec:
           `kubectl druid doctor {{ $labels.etcd }} -n {{ $labels.etcd_namespace }}` names the member in the minority,
           and the command that replaces it with a replaceMember task. Check the disk of its node. Afterwards, take a
           snapshot: `kubectl druid snapshot {{ $labels.etcd }} -n {{ $labels.etcd_namespace }} --full --wait`.
+
+    - alert: EtcdStalled
+      expr: >-
+        max by (etcd_namespace, etcd) (druid_etcd_condition{type="Stalled",status="True"}) == 1
+        unless max by (etcd_namespace, etcd) (druid_upgrade_halted) == 1
+      for: 15m
+      labels:
+        severity: warning
+      annotations:
+        summary: >-
+          The operator cannot apply the spec of Etcd {{ $labels.etcd_namespace }}/{{ $labels.etcd }}
+        description: >-
+          An operation has exceeded its progress deadline, for example because the spec is invalid or a pod cannot start.
+          The operator keeps retrying.
+        runbook_url: docs/runbooks/alerts.md#etcdstalled
+        runbook: >-
+          Run `kubectl druid doctor {{ $labels.etcd }} -n {{ $labels.etcd_namespace }}`. The condition Stalled and
+          status.lastErrors have the cause.
+
+    - alert: EtcdTLSHandshakeFailing
+      expr: >-
+        max by (etcd_namespace, etcd) (druid_etcd_condition{type="TLSHandshakeSucceeded",status="False"}) == 1
+      for: 15m
+      labels:
+        severity: warning
+      annotations:
+        summary: >-
+          The operator cannot connect to Etcd {{ $labels.etcd_namespace }}/{{ $labels.etcd }} with TLS
+        description: >-
+          A certificate has expired, or the members have not loaded its CA. Operations that need a connection to the
+          members cannot run, and clients may be rejected too.
+        runbook_url: docs/runbooks/alerts.md#etcdtlshandshakefailing
+        runbook: >-
+          Run `kubectl druid doctor {{ $labels.etcd }} -n {{ $labels.etcd_namespace }}`, which checks the certificates.
 
   - name: druid-backups
     rules:
@@ -259,6 +315,23 @@ spec:
         runbook: >-
           Run `kubectl druid verify {{ $labels.etcd }} -n {{ $labels.etcd_namespace }} --wait`, which verifies the backup
           or reports the cause.
+
+    - alert: EtcdVolumeTooSmallForRestore
+      expr: >-
+        max by (etcd_namespace, etcd) (druid_etcd_condition{type="RestoreSpaceAvailable",status="False"}) == 1
+      for: 30m
+      labels:
+        severity: warning
+      annotations:
+        summary: >-
+          A volume of Etcd {{ $labels.etcd_namespace }}/{{ $labels.etcd }} is too small for a restore
+        description: >-
+          A member's volume lacks the free space to restore the current database. Restores, recoveries and restore tests
+          can fail.
+        runbook_url: docs/runbooks/alerts.md#etcdvolumetoosmallforrestore
+        runbook: >-
+          Run `kubectl druid doctor {{ $labels.etcd }} -n {{ $labels.etcd_namespace }}`, which reports the required
+          size, and raise spec.storageCapacity.
 
     - alert: EtcdBackupHistoryConflict
       expr: >-
@@ -372,9 +445,10 @@ spec:
     rules:
     - alert: EtcdDatabaseFragmented
       expr: >-
-        max by (etcd_namespace, etcd, pod) ((etcd_mvcc_db_total_size_in_bytes - etcd_mvcc_db_total_size_in_use_in_bytes)
-        / etcd_mvcc_db_total_size_in_bytes > 0.5
-        and etcd_mvcc_db_total_size_in_bytes / etcd_server_quota_backend_bytes > 0.25)
+        max by (etcd_namespace, etcd, pod) (1 - etcd_mvcc_db_total_size_in_use_in_bytes{etcd_namespace!=""}
+        / etcd_mvcc_db_total_size_in_bytes{etcd_namespace!=""} > 0.5
+        and etcd_mvcc_db_total_size_in_bytes{etcd_namespace!=""}
+        / etcd_server_quota_backend_bytes{etcd_namespace!=""} > 0.25)
       for: 1h
       labels:
         severity: warning
@@ -393,7 +467,8 @@ spec:
 
     - alert: EtcdDatabaseNearQuota
       expr: >-
-        max by (etcd_namespace, etcd, pod) (etcd_mvcc_db_total_size_in_bytes / etcd_server_quota_backend_bytes) > 0.85
+        max by (etcd_namespace, etcd, pod) (etcd_mvcc_db_total_size_in_bytes{etcd_namespace!=""}
+        / etcd_server_quota_backend_bytes{etcd_namespace!=""}) >= 0.9
       for: 15m
       labels:
         severity: critical
@@ -402,8 +477,9 @@ spec:
           The database of member {{ $labels.pod }} of Etcd {{ $labels.etcd_namespace }}/{{ $labels.etcd }} is near its
           quota
         description: >-
-          The database file uses more than 85% of the quota. At the quota, etcd raises the NOSPACE alarm and rejects
-          writes until the alarm is disarmed. The alarm also blocks upgrades.
+          The database file has used at least 90% of the quota for 15 minutes, so automatic maintenance is disabled,
+          blocked or insufficient. At the quota, etcd raises the NOSPACE alarm and rejects writes until the alarm is
+          disarmed. The alarm also blocks upgrades.
         runbook_url: docs/runbooks/alerts.md#etcddatabasenearquota
         runbook: >-
           If much of the file is free space (see the dashboard), defragment: `kubectl druid defrag {{ $labels.etcd }} -n
@@ -480,7 +556,8 @@ spec:
     rules:
     - alert: DruidOperatorAbsent
       expr: >-
-        absent(etcddruid_build_info) or sum(leader_election_master_status) == 0
+        absent(etcddruid_build_info)
+        or sum(leader_election_master_status and on (job, instance) etcddruid_build_info) == 0
       for: 10m
       labels:
         severity: warning
@@ -494,6 +571,24 @@ spec:
         runbook: >-
           Check `kubectl get pods -n druid-system` and `kubectl logs -n druid-system deployment/druid`. `kubectl get
           lease -n druid-system` shows the holder of the leader election Lease.
+
+    # The operator retries a failed reconcile at least every 30 seconds.
+    - alert: DruidReconcileFailing
+      expr: >-
+        sum(rate(druid_etcd_reconcile_failures_total[5m])) > 0
+      for: 15m
+      labels:
+        severity: warning
+      annotations:
+        summary: >-
+          Reconciles of Etcds are failing
+        description: >-
+          Reconciles have failed repeatedly for 15 minutes. The affected Etcds are not repaired or updated, and their
+          status and metrics may be outdated.
+        runbook_url: docs/runbooks/alerts.md#druidreconcilefailing
+        runbook: >-
+          Find the Etcds and the cause with `kubectl logs -n druid-system deployment/druid | grep 'reconcile failed'`.
+          Common causes are missing RBAC permissions, admission policies and resource quotas.
 
   - name: druid-webhook
     rules:

@@ -1,5 +1,6 @@
 //! Tests that the alerts and the dashboard query only exported metrics, and that each alert fires when expected.
 
+mod dashboard;
 pub(crate) mod exported;
 mod expression;
 
@@ -69,11 +70,7 @@ fn expressions() -> Vec<(String, String)> {
         .map(|it| (text(&it["alert"]), text(&it["expr"])))
         .collect();
     let dashboard = monitoring::dashboard();
-    for panel in dashboard["panels"].as_array().unwrap() {
-        for target in panel["targets"].as_array().into_iter().flatten() {
-            all.push((text(&panel["title"]), text(&target["expr"])));
-        }
-    }
+    all.extend(dashboard::panel_queries(&dashboard));
     for variable in dashboard["templating"]["list"].as_array().unwrap() {
         if let Some(query) = variable["query"]["query"].as_str() {
             all.push((text(&variable["name"]), query.to_owned()));
@@ -300,6 +297,7 @@ fn prometheus_accepts_the_rules() {
 fn every_alert_fires_when_it_should_and_not_when_it_should_not() {
     let Some(promtool) = tool() else { return };
     let directory = tempfile::tempdir().unwrap();
+    let control_plane = control_plane_series();
     let cases = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/monitoring/alerts");
     let alerts = alerts();
     let files = fs::read_dir(&cases).unwrap().count();
@@ -310,17 +308,51 @@ fn every_alert_fires_when_it_should_and_not_when_it_should_not() {
         let mut file: Value = serde_saphyr::from_str(&text).unwrap();
         assert_cases_complete(&file, alert);
         annotate(&mut file, alert);
+        for test in file["tests"].as_array_mut().unwrap() {
+            let series = test["input_series"].as_array_mut().unwrap();
+            series.extend_from_slice(&control_plane);
+        }
         // The rules are independent, and promtool would evaluate all of them for each minute.
         let alone = json!({ "groups": [{ "name": name, "rules": [alert] }] });
         write_rules(directory.path(), &alone);
-        let path = directory.path().join(format!("{name}.yaml"));
-        fs::write(&path, serde_saphyr::to_string(&file).unwrap()).unwrap();
-        let output = Command::new(&promtool)
-            .args(["test", "rules"])
-            .arg(&path)
-            .output()
-            .unwrap();
-        assert!(output.status.success(), "{name}: {}", output_text(&output));
+        assert_promtool_passes(&promtool, directory.path(), name, &file);
+    }
+}
+
+/// Runs a promtool test file in a directory that has its rule files.
+fn assert_promtool_passes(promtool: &Path, directory: &Path, name: &str, file: &Value) {
+    let path = directory.join(format!("{name}.yaml"));
+    fs::write(&path, serde_saphyr::to_string(file).unwrap()).unwrap();
+    let output = Command::new(promtool)
+        .args(["test", "rules"])
+        .arg(&path)
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "{name}: {}", output_text(&output));
+}
+
+/// Returns the input series that stand for the other targets of a shared Prometheus.
+fn control_plane_series() -> Vec<Value> {
+    serde_saphyr::from_str(include_str!("monitoring/control-plane.yaml")).unwrap()
+}
+
+#[test]
+fn control_plane_series_include_every_queried_metric_that_is_not_specific_to_druid() {
+    let control_plane = control_plane_series();
+    let exported: BTreeSet<_> = control_plane
+        .iter()
+        .filter_map(|it| Some(it["series"].as_str()?.split_once('{')?.0))
+        .collect();
+    for (place, text) in expressions() {
+        for selector in Expression::parse(&text).selectors {
+            let metric = selector.metric.as_str();
+            let prefixes = ["druid_", "etcddruid_", "etcdbr_"];
+            let is_specific = prefixes.iter().any(|it| metric.starts_with(it));
+            assert!(
+                is_specific || exported.contains(metric),
+                "{place}: add {metric} to control-plane.yaml"
+            );
+        }
     }
 }
 

@@ -5,7 +5,7 @@ tests:
   interval: 1m
   input_series:
   - series: 'etcd_mvcc_db_total_size_in_bytes{etcd_namespace="ns",etcd="a",namespace="ns",pod="a-0"}'
-    values: '6000000000x5 7000000000x40 5000000000x20'
+    values: '6000000000x5 7300000000x40 5000000000x20'
   - series: 'etcd_mvcc_db_total_size_in_use_in_bytes{etcd_namespace="ns",etcd="a",namespace="ns",pod="a-0"}'
     values: '1000000000x100'
   - series: 'etcd_server_quota_backend_bytes{etcd_namespace="ns",etcd="a",namespace="ns",pod="a-0"}'
@@ -21,13 +21,13 @@ tests:
   - eval_time: 50m
     alertname: EtcdDatabaseNearQuota
     exp_alerts: []
-- name: silent below the threshold
+- name: silent below the threshold of automatic maintenance
   interval: 1m
   input_series:
   - series: 'etcd_mvcc_db_total_size_in_bytes{etcd_namespace="ns",etcd="a",namespace="ns",pod="a-0"}'
-    values: '6700000000x100'
+    values: '7100000000x100'
   - series: 'etcd_mvcc_db_total_size_in_use_in_bytes{etcd_namespace="ns",etcd="a",namespace="ns",pod="a-0"}'
-    values: '6700000000x100'
+    values: '7100000000x100'
   - series: 'etcd_server_quota_backend_bytes{etcd_namespace="ns",etcd="a",namespace="ns",pod="a-0"}'
     values: '8000000000x100'
   alert_rule_test:
