@@ -139,6 +139,35 @@ rules:
   verbs: [get]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: druid-view
+  labels:
+    app.kubernetes.io/name: druid
+    rbac.authorization.k8s.io/aggregate-to-admin: "true"
+    rbac.authorization.k8s.io/aggregate-to-edit: "true"
+    rbac.authorization.k8s.io/aggregate-to-view: "true"
+rules:
+- apiGroups: [druid.gardener.cloud]
+  resources: [etcdcopybackupstasks, etcdopstasks, etcds]
+  verbs: [get, list, watch]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: druid-edit
+  labels:
+    app.kubernetes.io/name: druid
+    rbac.authorization.k8s.io/aggregate-to-admin: "true"
+    rbac.authorization.k8s.io/aggregate-to-edit: "true"
+rules:
+# Writing these resources equals creating pods, which both roles allow. The operator acts on the status, so only the
+# operator may write it.
+- apiGroups: [druid.gardener.cloud]
+  resources: [etcdcopybackupstasks, etcdopstasks, etcds]
+  verbs: [create, delete, deletecollection, patch, update]
+---
+apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
 metadata:
   name: druid-operator

@@ -5,8 +5,8 @@
 #     tagSuffix: -r2                      # optional; selects tags such as etcd-3.5.27-r2
 #
 # A released chart names its own images by digest, and `repository` selects a mirror of them. They are its default,
-# unless image.repository or imageVectorOverwrite is set, or the installation already runs etcd-druid's images.
-# Otherwise, and with `repository: ""`, members use etcd-druid's images, which support neither upgrades nor recovery.
+# unless image.repository or imageVectorOverwrite is set. Otherwise, and with `repository: ""`, members use etcd-druid's
+# images, which support neither upgrades nor recovery. An upgrade is refused if a default would replace the images.
 memberImages: {}
 
 # The operator's image. Default: the image of memberImages, or of the release, with etcd 3.5.27.
@@ -37,12 +37,20 @@ affinity: {}
 tolerations: []
 topologySpreadConstraints: []
 
-# Annotations of the operator's pods.
+# The PriorityClass of the operator's pods.
+priorityClassName: ""
+
+# Annotations and additional labels of the operator's pods.
 podAnnotations: {}
+podLabels: {}
 
 # The operator's service account. The chart creates it and grants it the RBAC permissions in files/rules.yaml.
 serviceAccount:
   name: druid
+  annotations: {}
+
+# Lets the built-in ClusterRole `view` read Etcds and their tasks, and lets `edit` and `admin` also write them.
+aggregateRoles: true
 
 # Restricts the operator to these namespaces, with a Role in each. The namespaces must exist. Default: all namespaces,
 # with a ClusterRole.

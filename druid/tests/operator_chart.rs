@@ -6,6 +6,9 @@ use test_support::docs::{arguments, example};
 use test_support::operator::{Operator, eventually};
 use testbed::deploy::{self, Build, NAME, NAMESPACE};
 
+/// Replaces the manual's placeholder for the installed chart.
+const CHART: [(&str, &str); 1] = [("CHART", deploy::CHART)];
+
 /// The kinds that Helm installs.
 const KINDS: &str = "deployments,replicasets,pods,services,configmaps,serviceaccounts,\
                      poddisruptionbudgets,clusterroles,clusterrolebindings,secrets";
@@ -79,7 +82,7 @@ fn remove_settings(cluster: &Cluster, file: &str, names: &[&str]) {
 fn options_are_taken(cluster: &Cluster) {
     helm(
         cluster,
-        &example("guides/monitoring.md", "helm upgrade", &[]),
+        &example("guides/monitoring.md", "helm upgrade", &CHART),
     );
     let get = [
         "get",
@@ -91,7 +94,7 @@ fn options_are_taken(cluster: &Cluster) {
     assert!(cluster.kubectl(&get).ends_with("/druid\n"));
     helm(
         cluster,
-        &(example("guides/security.md", "helm upgrade", &[]) + " --dry-run=server"),
+        &(example("guides/security.md", "helm upgrade", &CHART) + " --dry-run=server"),
     );
     kubectl(
         cluster,
@@ -145,7 +148,7 @@ fn helm_installs_the_operator_switches_its_gate_and_removes_it() {
     );
     helm(
         &cluster,
-        &example("getting-started/installation.md", "helm upgrade", &[]),
+        &example("getting-started/installation.md", "helm upgrade", &CHART),
     );
     assert_eq!(generation(), before);
 
@@ -159,7 +162,7 @@ fn helm_installs_the_operator_switches_its_gate_and_removes_it() {
 
     helm(
         &cluster,
-        &example("guides/fleet.md", "UpgradeEtcdVersion", &[]),
+        &example("guides/fleet.md", "UpgradeEtcdVersion", &CHART),
     );
     assert!(!safe.iter().any(|it| file().contains(it)), "{}", file());
     let second = eventually("another leads", || {

@@ -88,6 +88,9 @@ druid-operator{{ with .Values.namespaces }}-{{ $.Release.Namespace }}{{ end }}
 {{- fail (printf "%s: unsupported value; %s" $name $instead) -}}
 {{- end -}}
 {{- end -}}
+{{- if hasKey (.Values.podLabels | default dict) "app.kubernetes.io/name" -}}
+{{- fail "podLabels: app.kubernetes.io/name is the selector of the operator's Deployment; remove the label" -}}
+{{- end -}}
 {{- $config := .Values.operatorConfig | default dict -}}
 {{- if hasKey $config "logConfiguration" -}}
 {{- fail "operatorConfig.logConfiguration: unknown field (etcd-druid ignores it); move it to operatorConfig.logging" -}}

@@ -32,21 +32,14 @@ etcd-{{ last . }}{{ $suffix }}
 {{/*
 The repository of the members' images, or nothing if the chart selects none.
 
-A release's images are not the default for values that select their own images, nor for an installation that runs
-etcd-druid's. They would replace the sidecar at the next restart, and their later patch versions would start an upgrade.
-An installation that has the chart's images keeps them, so that overriding one image does not replace all others.
+A release's images are not the default for values that select their own images. They would replace the sidecar at the
+next restart, and their later patch versions would start an upgrade.
 */}}
 {{- define "druid.memberRepository" -}}
-{{- $release := include "druid.release" . | fromJson -}}
 {{- if hasKey (.Values.memberImages | default dict) "repository" -}}
 {{- .Values.memberImages.repository -}}
-{{- else if $release -}}
-{{- $vector := lookup "v1" "ConfigMap" .Release.Namespace "druid-images" -}}
-{{- $hasChartImages := dig "metadata" "annotations" "druid.gardener.cloud/member-images" "" $vector -}}
-{{- $hasBuiltInImages := and (not $vector) (lookup "v1" "ConfigMap" .Release.Namespace "druid-config") -}}
-{{- if or $hasChartImages (not (or .Values.imageVectorOverwrite .Values.image.repository $hasBuiltInImages)) -}}
-{{- $release.repository -}}
-{{- end -}}
+{{- else if not (or .Values.imageVectorOverwrite .Values.image.repository) -}}
+{{- (include "druid.release" . | fromJson).repository | default "" -}}
 {{- end -}}
 {{- end }}
 
@@ -66,4 +59,57 @@ An installation that has the chart's images keeps them, so that overriding one i
 {{- $_ := set $vector "images" $images -}}
 {{- end -}}
 {{- with $vector }}{{ toYaml . }}{{ end -}}
+{{- end }}
+
+{{/* `true` if neither the values nor a release name the operator's repository. No registry serves the placeholder. */}}
+{{- define "druid.hasPlaceholderImage" -}}
+{{- $released := (include "druid.release" . | fromJson).repository -}}
+{{- if not (or $released .Values.image.repository (.Values.memberImages | default dict).repository) }}true{{ end -}}
+{{- end }}
+
+{{/*
+Refuses an upgrade that would replace images without a value that requests it. The installation is read only to refuse,
+never to select an image, so `helm template` renders the same images.
+*/}}
+{{- define "druid.checkImages" -}}
+{{- $members := .Values.memberImages | default dict -}}
+{{- $release := include "druid.release" . | fromJson -}}
+{{- $namespace := .Release.Namespace -}}
+
+{{- if and .Release.IsUpgrade (include "druid.hasPlaceholderImage" .) -}}
+{{- $containers := dig "spec" "template" "spec" "containers" list (lookup "apps/v1" "Deployment" $namespace "druid") -}}
+{{- if not (contains "druid.local/druid:" (toJson $containers)) -}}
+{{- fail "memberImages.repository: not set, and the chart of a clone has no images of its own; upgrade with the released chart that you installed, or set the value to the repository of your own images" -}}
+{{- end -}}
+{{- end -}}
+
+{{- if lookup "v1" "ConfigMap" $namespace "druid-config" -}}
+{{- $installed := lookup "v1" "ConfigMap" $namespace "druid-images" -}}
+{{- $oldRepository := dig "metadata" "annotations" "druid.gardener.cloud/member-images" "" $installed -}}
+{{- $oldVector := dig "data" "images.yaml" "" $installed -}}
+{{- $newRepository := include "druid.memberRepository" . -}}
+{{- $newVector := include "druid.imageVector" . -}}
+
+{{- if not (hasKey $members "repository") -}}
+{{- if and $oldRepository (ne $oldRepository $newRepository) -}}
+{{- fail (printf "memberImages.repository: not set, so the upgrade would replace the member images from %s; to keep that repository, set memberImages.repository=%s" $oldRepository $oldRepository) -}}
+{{- else if ne $oldRepository $newRepository -}}
+{{- fail (printf "memberImages.repository: not set, so the upgrade would replace the images of %s with those of this release; set memberImages.repository=%s to accept that, or keep your values and set it to \"\"" (empty $oldVector | ternary "etcd-druid" "imageVectorOverwrite") $newRepository) -}}
+{{- else if and $oldVector (not $newVector) -}}
+{{- fail "imageVectorOverwrite: no longer set, so the upgrade would select etcd-druid's member images; pass the value again, for example with --reset-then-reuse-values, or set memberImages.repository" -}}
+{{- end -}}
+{{- end -}}
+
+{{- /* A release and a clone use different tags, so a repository that serves one may lack those of the other. */ -}}
+{{- if and $newRepository (eq $oldRepository $newRepository) (not (hasKey $members "tagSuffix")) -}}
+{{- $releasedImage := printf "%s:etcd-[0-9.]+-druid-[^@]+@sha256:" (regexQuoteMeta $newRepository) -}}
+{{- $wasReleased := regexMatch $releasedImage $oldVector -}}
+{{- $isReleased := regexMatch $releasedImage $newVector -}}
+{{- if and $wasReleased (not $isReleased) -}}
+{{- fail (printf "memberImages.tagSuffix: not set, and the chart of a clone would replace the released images in %s with tags such as etcd-3.5.27; upgrade with the released chart, or push your own images and set the value to their suffix or to \"\"" $newRepository) -}}
+{{- else if and $isReleased (not $wasReleased) (ne $newRepository ($release.repository | default "")) -}}
+{{- fail (printf "memberImages.tagSuffix: not set, and a released chart would replace your own images in %s with those of the release; upgrade with the chart of your clone, or copy the images in the release's images.txt there and set the value to \"\"" $newRepository) -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
 {{- end }}

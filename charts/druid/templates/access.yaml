@@ -15,6 +15,10 @@ metadata:
   namespace: {{ .Release.Namespace }}
   labels:
     {{- include "druid.labels" . | nindent 4 }}
+  {{- with .Values.serviceAccount.annotations }}
+  annotations:
+    {{- toYaml . | nindent 4 }}
+  {{- end }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
@@ -73,4 +77,36 @@ subjects:
   name: {{ $.Values.serviceAccount.name | quote }}
   namespace: {{ $.Release.Namespace }}
 {{- end }}
+{{- end }}
+{{- if .Values.aggregateRoles }}
+{{- $suffix := include "druid.clusterRole" . | trimPrefix "druid-operator" }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: druid-view{{ $suffix }}
+  labels:
+    {{- include "druid.labels" . | nindent 4 }}
+    rbac.authorization.k8s.io/aggregate-to-admin: "true"
+    rbac.authorization.k8s.io/aggregate-to-edit: "true"
+    rbac.authorization.k8s.io/aggregate-to-view: "true"
+rules:
+- apiGroups: [druid.gardener.cloud]
+  resources: [etcdcopybackupstasks, etcdopstasks, etcds]
+  verbs: [get, list, watch]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: druid-edit{{ $suffix }}
+  labels:
+    {{- include "druid.labels" . | nindent 4 }}
+    rbac.authorization.k8s.io/aggregate-to-admin: "true"
+    rbac.authorization.k8s.io/aggregate-to-edit: "true"
+rules:
+# Writing these resources equals creating pods, which both roles allow. The operator acts on the status, so only the
+# operator may write it.
+- apiGroups: [druid.gardener.cloud]
+  resources: [etcdcopybackupstasks, etcdopstasks, etcds]
+  verbs: [create, delete, deletecollection, patch, update]
 {{- end }}

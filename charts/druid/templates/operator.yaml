@@ -1,4 +1,5 @@
 {{- include "druid.check" . -}}
+{{- include "druid.checkImages" . -}}
 {{- $imageVector := include "druid.imageVector" . -}}
 apiVersion: apps/v1
 kind: Deployment
@@ -21,6 +22,9 @@ spec:
     metadata:
       labels:
         {{- include "druid.selector" . | nindent 8 }}
+        {{- with .Values.podLabels }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
       annotations:
         # The operator reads its configuration only at startup, so a change must replace the pod.
         checksum/config: {{ include "druid.config" . | sha256sum }}
@@ -32,6 +36,9 @@ spec:
         {{- end }}
     spec:
       serviceAccountName: {{ .Values.serviceAccount.name | quote }}
+      {{- with .Values.priorityClassName }}
+      priorityClassName: {{ quote . }}
+      {{- end }}
       # Enough to stop the controllers, release the Lease and finish open requests.
       terminationGracePeriodSeconds: 20
       securityContext:

@@ -313,6 +313,44 @@ fn network_policies_are_opt_in_and_admit_the_listed_peers() {
 }
 
 #[test]
+fn built_in_roles_get_only_the_custom_resources_without_their_status() {
+    let aggregated = |values: &Value, role: &str| -> Vec<Value> {
+        let label = format!("rbac.authorization.k8s.io/aggregate-to-{role}");
+        let objects = rendered(values).into_values();
+        objects
+            .filter(|it| it["metadata"]["labels"][&label] == "true")
+            .flat_map(|it| it["rules"].as_array().unwrap().clone())
+            .collect()
+    };
+    let rule = |verbs: &[&str]| {
+        let resources = ["etcdcopybackupstasks", "etcdopstasks", "etcds"];
+        json!({ "apiGroups": ["druid.gardener.cloud"], "resources": resources, "verbs": verbs })
+    };
+    let read = rule(&["get", "list", "watch"]);
+    let write = rule(&["create", "delete", "deletecollection", "patch", "update"]);
+    for role in ["edit", "admin"] {
+        assert_eq!(aggregated(&json!({}), role), [write.clone(), read.clone()]);
+    }
+    assert_eq!(aggregated(&json!({}), "view"), [read]);
+    let disabled = json!({ "aggregateRoles": false });
+    assert_eq!(aggregated(&disabled, "admin"), Vec::<Value>::new());
+
+    // Releases that are restricted to namespaces share a cluster, and Helm refuses an object of another release.
+    let restricted = rendered(&json!({ "namespaces": ["a"] }));
+    for (kind, name) in restricted.keys() {
+        assert!(kind != "ClusterRole" || name.ends_with(NAMESPACE), "{name}");
+    }
+}
+
+#[test]
+fn chart_requires_a_supported_kubernetes_version() {
+    for (version, is_supported) in [("1.28.9", false), ("1.29.0-eks-1", true)] {
+        let output = helm(&["template", NAME, deploy::CHART, "--kube-version", version]);
+        assert_eq!(output.status.success(), is_supported, "{output:?}");
+    }
+}
+
+#[test]
 fn lint_finds_nothing() {
     let output = helm(&["lint", deploy::CHART, "--strict"]);
     let text = String::from_utf8_lossy(&output.stdout);
@@ -341,7 +379,9 @@ fn each_value_arrives_where_it_belongs() {
         "tolerations": tolerations,
         "topologySpreadConstraints": spread,
         "podAnnotations": { "note": "1" },
-        "serviceAccount": { "name": "somebody" },
+        "podLabels": { "team": "storage" },
+        "priorityClassName": "high",
+        "serviceAccount": { "name": "somebody", "annotations": { "note": "2" } },
         "featureGates": { "UpgradeEtcdVersion": true },
         "imageVectorOverwrite": images,
         "operatorConfig": {
@@ -352,7 +392,10 @@ fn each_value_arrives_where_it_belongs() {
     assert_eq!(of(&objects, "Deployment", "druid")["spec"]["replicas"], 3);
     let template = pod(&objects);
     assert_eq!(template["metadata"]["annotations"]["note"], "1");
+    let labels = json!({ "app.kubernetes.io/name": "druid", "team": "storage" });
+    assert_eq!(template["metadata"]["labels"], labels);
     let spec = &template["spec"];
+    assert_eq!(spec["priorityClassName"], "high");
     assert_eq!(spec["nodeSelector"], json!({ "disk": "fast" }));
     assert_eq!(spec["affinity"], affinity);
     assert_eq!(spec["tolerations"], tolerations);
@@ -370,7 +413,8 @@ fn each_value_arrives_where_it_belongs() {
     assert_eq!(container["ports"][0]["containerPort"], 9999);
     let service = of(&objects, "Service", "druid-metrics");
     assert_eq!(service["spec"]["ports"][0]["port"], 9999);
-    of(&objects, "ServiceAccount", "somebody");
+    let account = of(&objects, "ServiceAccount", "somebody");
+    assert_eq!(account["metadata"]["annotations"]["note"], "2");
     let binding = of(&objects, "ClusterRoleBinding", "druid-operator");
     assert_eq!(binding["subjects"][0]["name"], "somebody");
 
@@ -516,6 +560,10 @@ fn unknown_or_invalid_values_are_rejected_by_name() {
             "'/memberImages/repository'",
         ),
         ("nodeSelector.disk=true", "'/nodeSelector/disk'"),
+        (
+            r"podLabels.app\.kubernetes\.io/name=a",
+            "podLabels: app.kubernetes.io/name is the selector",
+        ),
         ("tolerations=all", "'/tolerations'"),
         ("serviceAccount.create=false", "'create' not allowed"),
         ("serviceAccount.name=", "'/serviceAccount/name'"),

@@ -87,7 +87,9 @@ fn install(ns: &Namespace, gate: bool) {
         for object in objects {
             match text(&object["kind"]).as_str() {
                 "CustomResourceDefinition" => *object = like_etcd_druid(object.take()),
-                "ClusterRole" => object["rules"] = json!(gardener::rules()),
+                "ClusterRole" if object["metadata"]["name"] == "druid-operator" => {
+                    object["rules"] = json!(gardener::rules());
+                }
                 "ConfigMap" if object["metadata"]["name"] == deploy::CONFIG_MAP => {
                     object["data"]["config.yaml"] = json!(configuration(gate).to_string());
                 }

@@ -69,7 +69,9 @@ fn installation_with_etcd_druids_images_keeps_them_until_it_opts_in() {
     xtask::command::succeed(&mut tag).unwrap();
 
     let members = install_old_chart(&user, &json!({}));
-    for flags in ["--reuse-values", ""] {
+    let refusal = user.run("! helm upgrade druid $CHART -n druid-system 2>&1");
+    assert!(refusal.contains("memberImages.repository: not set"));
+    for flags in ["--reuse-values --set memberImages.repository=", ""] {
         assert!(upgrade(&user, flags, &members).contains("set memberImages.repository"));
         assert_eq!(image_vector(&user), "");
     }
@@ -77,8 +79,8 @@ fn installation_with_etcd_druids_images_keeps_them_until_it_opts_in() {
     user.run(r#"kubectl patch etcd main --type merge -p '{"spec":{"upgrade":{"version":null,"enabled":true}}}'"#);
     for flags in [
         "--set memberImages.repository=$REPOSITORY",
-        // From now on, overriding one image keeps the other images of the release.
-        "--reset-values --set imageVectorOverwrite.images[0].name=alpine,imageVectorOverwrite.images[0].tag=edge",
+        // Overriding one image keeps the other images of the release.
+        "--reset-then-reuse-values --set imageVectorOverwrite.images[0].name=alpine,imageVectorOverwrite.images[0].tag=edge",
     ] {
         upgrade(&user, flags, &members);
         assert!(image_vector(&user).contains("etcd-wrapper-3.7.2"));
