@@ -374,9 +374,9 @@ pub enum Wait {
     )]
     BehindStore { reached: Revision, newest: Revision },
     #[error(
-        "{0}, and the Etcd's objects were restored or recreated since this member last ran; delete the Etcd, which \
-         keeps its PVCs, and create it again, so that the operator reads the PVCs first; to start anyway, annotate each \
-         member Lease with {SKIP_VOLUME_CHECK}=true"
+        "{0}, and the Etcd's objects were restored or recreated since this member last ran; delete the Etcd and its \
+         StatefulSet, which keeps the PVCs, and create the Etcd again with the version and replicas that you want; to start \
+         anyway, annotate each member Lease with {SKIP_VOLUME_CHECK}=true"
     )]
     ObjectsDiffer(Mismatch),
 }

@@ -8,7 +8,7 @@ mod join;
 mod probes;
 
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use druid_backup_core::point::Point;
 use druid_backup_core::timeline::{Reason, TimelineId};
@@ -47,6 +47,9 @@ use probes::KnownBackups;
 /// The message in the member Lease after a rebuild.
 const REBUILT_MESSAGE: &str = "the WAL was corrupt and was rebuilt from its readable part; the latest writes may be \
     lost; the corrupt data is kept next to the data directory";
+/// How often a waiting member repeats its start message, because its Lease may be created or replaced later.
+const WAIT_REPORT_INTERVAL: Duration = Duration::from_secs(10);
+
 /// Why etcd must not start.
 #[derive(Debug, Error)]
 pub(crate) enum InitError {
@@ -190,7 +193,8 @@ impl Initialization {
 impl Parts {
     async fn run(&self, request: StartRequest) -> Result<(), InitError> {
         let began = Instant::now();
-        let mut last_reported = None;
+        let mut last_wait = None;
+        let mut reported_at = began;
         let mut known = KnownBackups::default();
         loop {
             // The configured members may change while this member waits.
@@ -236,11 +240,15 @@ impl Parts {
                 self.hold(&inputs.instruction, &config).await?;
             }
             let pause = wait.retry_delay(began.elapsed());
-            if last_reported.as_ref() != Some(&wait) {
+            let is_new = last_wait.as_ref() != Some(&wait);
+            if is_new {
                 tracing::warn!(%wait, "etcd start postponed");
-                self.report_start(&wait.to_string()).await;
-                last_reported = Some(wait);
             }
+            if is_new || reported_at.elapsed() > WAIT_REPORT_INTERVAL {
+                self.report_start(&wait.to_string()).await;
+                reported_at = Instant::now();
+            }
+            last_wait = Some(wait);
             tokio::time::sleep(pause).await;
         }
     }

@@ -49,11 +49,9 @@ fn a_restored_pod_does_not_roll_back_newer_data_unless_the_check_is_skipped() {
 
     leases.recreate("a-0", None);
     start_on(member, V3_4_34);
-    says(member, VERSION_DIFFERS);
-    member.kill();
+    says(member, "writing the start message to the Lease failed");
 
     leases.recreate("a-0", Some("restored"));
-    member.start();
     await_annotation(&leases, "a-0", START, VERSION_DIFFERS);
     assert_eq!(starts(member), 1);
 
