@@ -43,7 +43,7 @@ pub enum CopyBlocker {
     /// The Job could not be rendered, or the API server rejected it.
     #[error("cannot create the copy Job: {0}")]
     Refused(String),
-    #[error("the copy Job cannot run: {}", .0.with_remedy())]
+    #[error("the copy Job cannot run: {}; after a change of the task, delete its Job", .0.with_remedy())]
     Pod(PodBlocker),
 }
 
