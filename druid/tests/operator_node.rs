@@ -22,6 +22,7 @@ mod recreated;
 mod replacement;
 mod restore;
 mod roll_times;
+mod routes;
 mod scaling;
 mod space;
 mod tasks;

@@ -17,6 +17,7 @@ use druid_operator_core::config::FIELDS;
 use druid_operator_core::gates::Gate;
 use druid_operator_core::status::operation::{Code, Component};
 use druid_operator_core::upgrade_summary::StatusPhase;
+use druid_util::routes::{Access, Listener, ROUTES};
 use serde_json::Value;
 
 use crate::monitoring::exported;
@@ -490,4 +491,40 @@ fn threat_model_matches_the_certificate_alert_thresholds() {
     );
     let text = std::fs::read_to_string(repository().join("docs/concepts/threat-model.md")).unwrap();
     assert!(text.contains(&output), "{output}");
+}
+
+#[test]
+fn threat_model_lists_every_route() {
+    let path = repository().join("docs/concepts/threat-model.md");
+    let page = std::fs::read_to_string(&path).unwrap();
+    let (before, rest) = page.split_once(" -->\n\n").unwrap();
+    let (_, after) = rest.split_once("## ").unwrap();
+
+    let mut table = "| Listener | Route | Requires | Effect |\n|---|---|---|---|\n".to_owned();
+    for route in ROUTES {
+        let listener = match route.listener {
+            Listener::Sidecar => "Sidecar",
+            Listener::StartEtcd => "`start-etcd`",
+            Listener::Operator => "Operator",
+            Listener::Webhook => "Webhook",
+        };
+        let requires = match route.access {
+            Access::Anyone => "Nothing",
+            Access::Authenticated => "Authentication",
+            Access::AuthenticatedOrPod => "Authentication, or the pod",
+            Access::AuthenticatedOrLeaseReader => "Authentication, or the member Lease's UID",
+            Access::CertificateOrPod => "A client certificate, or the pod",
+        };
+        row(
+            &mut table,
+            &[
+                listener,
+                &format!("`{}`", route.path),
+                requires,
+                route.effect,
+            ],
+        );
+    }
+
+    expect_test::expect_file![path].assert_eq(&format!("{before} -->\n\n{table}\n## {after}"));
 }

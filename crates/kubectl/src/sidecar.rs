@@ -14,12 +14,12 @@ use druid_operator_core::ops_task::{
 };
 use druid_operator_core::render::Spec;
 use druid_operator_core::status::Lookup;
-use druid_sidecar_core::caller::LEASE_UID_HEADER;
 use druid_sidecar_core::member::{merge, parse_answer};
 use druid_sidecar_core::recovery::test_restore::{CAPACITY_ROUTE, LATEST_ROUTE};
 use druid_upgrade::etcd::cluster::ClusterState;
 use druid_upgrade::etcd::member::MemberName;
 use druid_util::lines::{MAX_ERROR_CHARS, excerpt};
+use druid_util::routes::LEASE_UID_HEADER;
 use futures_util::future::join_all;
 use http::request::{Builder, Request};
 use k8s_openapi::api::coordination::v1::Lease;

@@ -5,6 +5,7 @@ use std::fmt;
 use druid_common::web::serve::{self, ServerResponse, Service, gzip};
 use druid_operator_core::Gates;
 use druid_operator_core::metrics::OperatorInfo;
+use druid_util::routes::{Access, Listener};
 use http::{Request, StatusCode};
 use hyper::body::Incoming;
 use tokio::sync::watch;
@@ -57,6 +58,10 @@ pub(super) struct WebhookReadiness {
 }
 
 impl Service for Health {
+    fn access(path: &str) -> Option<Access> {
+        Listener::Operator.access(path)
+    }
+
     async fn answer(&self, request: Request<Incoming>) -> ServerResponse {
         match request.uri().path() {
             "/healthz" => serve::text(StatusCode::OK, "ok\n"),
@@ -69,7 +74,7 @@ impl Service for Health {
                 let metrics = fmt::from_fn(|f| self.write_metrics(f));
                 gzip::reply(METRICS, metrics)
             }
-            _ => serve::text(StatusCode::NOT_FOUND, "404 page not found\n"),
+            _ => serve::not_found(),
         }
     }
 }

@@ -9,13 +9,12 @@
 //! - Starting etcd: [`argv`] (Go-style flags), [`handshake`] (when etcd may start) and [`config`].
 //! - Stopping etcd: [`shutdown`].
 //! - Communication with the operator: [`lease`], [`data_loss`] and [`relay`] (calls through the Lease).
-//! - The HTTP API: [`caller`] (authorization), [`snapshot`], [`member`] and [`metrics`].
+//! - The HTTP API: [`snapshot`], [`member`] and [`metrics`]. [`druid_util::routes`] has its access rules.
 
 pub mod argv;
 pub mod auth;
 #[cfg(feature = "kubernetes")]
 pub mod backup_report;
-pub mod caller;
 pub mod config;
 pub mod config_file;
 pub mod continuity;

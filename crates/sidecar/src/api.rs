@@ -9,13 +9,13 @@ use druid_common::web::serve::{self, ServerResponse, Service};
 use druid_etcd::compare::hash_timeout;
 use druid_etcd::{hashing, observe};
 use druid_etcd_format::Revision;
-use druid_sidecar_core::caller::{Caller, LEASE_UID_HEADER, allowed};
 use druid_sidecar_core::initialize::Mode;
 use druid_sidecar_core::metrics::Gauge;
 use druid_sidecar_core::recovery::test_restore::{
     CAPACITY_ROUTE, Capacity, LATEST_ROUTE, POINT_ROUTE, RestoreTarget,
 };
 use druid_sidecar_core::relay::RESTORE_TEST_ROUTE;
+use druid_util::routes::{Access, Listener};
 use http::header::RETRY_AFTER;
 use http::{HeaderValue, Request, StatusCode};
 use hyper::body::Incoming;
@@ -69,20 +69,15 @@ pub(crate) struct Api {
 }
 
 impl Service for Api {
+    fn access(path: &str) -> Option<Access> {
+        Listener::Sidecar.access(path)
+    }
+
+    fn is_lease_uid(&self, uid: &[u8]) -> bool {
+        self.lease_uid.borrow().as_deref().map(str::as_bytes) == Some(uid)
+    }
+
     async fn answer(&self, request: Request<Incoming>) -> ServerResponse {
-        let uri = request.uri();
-        let caller = request.extensions().get::<serve::Caller>();
-        let sent_uid = request.headers().get(LEASE_UID_HEADER);
-        let caller = Caller {
-            in_pod: caller.is_some_and(|it| it.address.is_loopback()),
-            reads_lease: sent_uid
-                .zip(self.lease_uid.borrow().as_ref())
-                .is_some_and(|(sent, uid)| sent == uid),
-            known: caller.and_then(|it| it.known),
-        };
-        if let Err(unknown) = allowed(caller, uri.path()) {
-            return serve::text(StatusCode::FORBIDDEN, format!("{unknown}\n"));
-        }
         self.route(&request.map(drop)).await
     }
 }
@@ -150,7 +145,7 @@ impl Api {
             ),
             "/backup/access" => self.access().await,
             "/snapshot/latest" => self.latest(request).await,
-            _ => serve::text(StatusCode::NOT_FOUND, "404 page not found\n"),
+            _ => serve::not_found(),
         }
     }
 

@@ -193,6 +193,7 @@ impl Delegate {
 mod tests {
     use druid_common::web::serve::Service;
     use druid_common::web::serve::tls::Certificates;
+    use druid_util::routes::{Access, Caller, ClientCertificate};
     use hyper::body::Incoming;
     use tokio::sync::watch;
 
@@ -204,10 +205,14 @@ mod tests {
     struct Leader;
 
     impl Service for Leader {
+        fn access(_path: &str) -> Option<Access> {
+            Some(Access::Anyone)
+        }
+
         async fn answer(&self, request: Request<Incoming>) -> ServerResponse {
-            let caller = request.extensions().get::<serve::Caller>().unwrap();
+            let caller = request.extensions().get::<Caller>().unwrap();
             match request.uri().path() {
-                "/snapshot/full" if caller.known == Some(false) => {
+                "/snapshot/full" if caller.certificate == ClientCertificate::Untrusted => {
                     serve::empty(StatusCode::FORBIDDEN)
                 }
                 "/healthz" => serve::empty(StatusCode::OK),

@@ -162,7 +162,7 @@ async fn start(args: &Args) -> Result<u8, StartError> {
     let certificates = settings
         .server_pair
         .as_ref()
-        .map(|(cert, key)| Certificates::read(cert, key))
+        .map(|(cert, key)| Certificates::read_with(cert, key, settings.ca.as_deref()))
         .transpose()?;
     let listener = serve::listen(args.etcd_wrapper_port)
         .await

@@ -7,5 +7,6 @@ pub mod exposition;
 pub mod lines;
 pub mod logging;
 pub mod quantity;
+pub mod routes;
 pub mod sha256;
 pub mod text;

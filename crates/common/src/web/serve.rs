@@ -12,6 +12,7 @@ use std::net::{IpAddr, Ipv6Addr, SocketAddr, SocketAddrV6};
 use std::sync::Arc;
 use std::time::Duration;
 
+use druid_util::routes::{Access, Caller, ClientCertificate, LEASE_UID_HEADER};
 use http::header::{CONTENT_TYPE, HeaderName, HeaderValue};
 use http::{Request, Response, StatusCode};
 use http_body_util::Full;
@@ -35,19 +36,20 @@ const GRACE: Duration = Duration::from_secs(5);
 
 pub type ServerResponse = Response<Full<Bytes>>;
 
-/// The client's identity, stored in the request's extensions.
-#[derive(Clone, Copy, Debug)]
-pub struct Caller {
-    pub address: IpAddr,
-    /// Whether the client presented a trusted certificate. `None` if client authentication is disabled.
-    pub known: Option<bool>,
-}
-
 /// A request handler.
 pub trait Service: Send + Sync + 'static {
     /// The header read timeout, which also limits how long a keep-alive connection may be idle.
     const HEAD: Duration = HEAD;
 
+    /// Returns who may call `path`, or `None` if there is no such route. See [`druid_util::routes`].
+    fn access(path: &str) -> Option<Access>;
+
+    /// Returns whether `uid` is the UID of the member Lease.
+    fn is_lease_uid(&self, _uid: &[u8]) -> bool {
+        false
+    }
+
+    /// Answers a request that [`Self::access`] admits. Its extensions contain the [`Caller`].
     fn answer(&self, request: Request<Incoming>) -> impl Future<Output = ServerResponse> + Send;
 }
 
@@ -119,8 +121,11 @@ async fn connection(
 ) {
     let _ = stream.set_nodelay(true);
     let mut caller = Caller {
-        address: address.to_canonical(),
-        known: None,
+        in_pod: stream
+            .local_addr()
+            .is_ok_and(|local| is_in_pod(address, local.ip())),
+        reads_lease: false,
+        certificate: ClientCertificate::NotRequested,
     };
     let Some(Acceptor { tls, clients }) = acceptor else {
         return requests(stream, service, stop, limits, (caller, false)).await;
@@ -128,9 +133,43 @@ async fn connection(
     // Failed handshakes are not logged, because port probes are common.
     if let Ok(Ok(stream)) = tokio::time::timeout(HEAD, tls.accept(stream)).await {
         let shown = stream.get_ref().1.peer_certificates();
-        caller.known = clients.map(|it| it.know(shown));
+        caller.certificate = match clients {
+            None => ClientCertificate::NotRequested,
+            Some(clients) if clients.know(shown) => ClientCertificate::Trusted,
+            Some(_) => ClientCertificate::Untrusted,
+        };
         requests(stream, service, stop, limits, (caller, true)).await;
     }
+}
+
+/// A mesh proxy forwards requests of other pods from a loopback address, but keeps the pod's IP as their destination.
+fn is_in_pod(source: IpAddr, destination: IpAddr) -> bool {
+    source.to_canonical().is_loopback() && destination.to_canonical().is_loopback()
+}
+
+/// Passes a request to the service if its route exists and admits the caller.
+async fn answer_if_admitted<S: Service>(
+    service: &S,
+    mut caller: Caller,
+    mut request: Request<Incoming>,
+) -> ServerResponse {
+    let path = request.uri().path();
+    let Some(access) = S::access(path) else {
+        return not_found();
+    };
+
+    let lease_uid = request.headers().get(LEASE_UID_HEADER);
+    caller.reads_lease = lease_uid.is_some_and(|uid| service.is_lease_uid(uid.as_bytes()));
+    if !access.admits(caller) {
+        return text(StatusCode::FORBIDDEN, access.denial(path) + "\n");
+    }
+
+    request.extensions_mut().insert(caller);
+    service.answer(request).await
+}
+
+pub fn not_found() -> ServerResponse {
+    text(StatusCode::NOT_FOUND, "404 page not found\n")
 }
 
 async fn requests<S: Service>(
@@ -147,10 +186,9 @@ async fn requests<S: Service>(
         let (response_budget, late) = (response_budget.clone(), Arc::clone(&is_late));
         async move {
             request.extensions_mut().insert(busy.clone());
-            request.extensions_mut().insert(caller);
             let _working = busy.begin();
             let accepts_gzip = gzip::is_accepted(request.headers());
-            let mut answer = service.answer(request).await;
+            let mut answer = answer_if_admitted(service.as_ref(), caller, request).await;
             if tls {
                 secure(&mut answer);
             }

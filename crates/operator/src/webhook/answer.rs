@@ -8,9 +8,10 @@ use druid_common::web::serve::{self, ServerResponse, Service};
 use druid_operator_core::config::Protection;
 use druid_operator_core::webhook::metrics::End;
 use druid_operator_core::webhook::{
-    Admission, Item, Next, Object, PATH, ProtectedEtcd, Request as AdmissionRequest, failure,
-    judge, scaled,
+    Admission, Item, Next, Object, ProtectedEtcd, Request as AdmissionRequest, failure, judge,
+    scaled,
 };
+use druid_util::routes::{Access, Listener};
 use http::header::{CONNECTION, HeaderValue};
 use http::{Method, Request, StatusCode};
 use hyper::body::Incoming;
@@ -57,6 +58,10 @@ impl Service for Webhook {
     /// Exceeds the API server's idle timeout of 90 s. Closing the connection first could race with a request.
     const HEAD: Duration = Duration::from_mins(2);
 
+    fn access(path: &str) -> Option<Access> {
+        Listener::Webhook.access(path)
+    }
+
     async fn answer(&self, request: Request<Incoming>) -> ServerResponse {
         let mut answer = self.handle(request).await;
         if *self.draining.borrow() {
@@ -70,9 +75,6 @@ impl Service for Webhook {
 
 impl Webhook {
     async fn handle(&self, request: Request<Incoming>) -> ServerResponse {
-        if request.uri().path() != PATH {
-            return serve::text(StatusCode::NOT_FOUND, "404 page not found\n");
-        }
         if request.method() != Method::POST {
             return serve::text(StatusCode::METHOD_NOT_ALLOWED, "POST an AdmissionReview\n");
         }

@@ -9,6 +9,7 @@ use std::sync::{Mutex, PoisonError};
 use druid_common::web::serve::{self, ServerResponse, Service};
 use druid_sidecar_core::maintenance::{DefragmentRequest, LeaseAnnotation as _};
 use druid_sidecar_core::recovery::{Instruction, Order, OrderProgress};
+use druid_util::routes::Access;
 use http::{Method, Request, StatusCode};
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
@@ -51,6 +52,10 @@ fn merge(into: &mut Value, requested: &Value) {
 struct Api(Arc<FakeLeases>);
 
 impl Service for Api {
+    fn access(_path: &str) -> Option<Access> {
+        Some(Access::Anyone)
+    }
+
     async fn answer(&self, request: Request<Incoming>) -> ServerResponse {
         self.0.asked.fetch_add(1, Ordering::SeqCst);
         if let Some(status) = *self.0.fails.lock().unwrap() {

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use druid_common::web::serve::{self, ServerResponse, Service};
 use druid_etcd::Tls;
+use druid_util::routes::{Access, Listener};
 use http::{Method, Request, StatusCode};
 use hyper::body::Incoming;
 use tokio::sync::mpsc;
@@ -166,6 +167,10 @@ impl Answers {
 }
 
 impl Service for Answers {
+    fn access(path: &str) -> Option<Access> {
+        Listener::StartEtcd.access(path)
+    }
+
     async fn answer(&self, request: Request<Incoming>) -> ServerResponse {
         match request.uri().path() {
             "/readyz" if self.probe.belongs_in_service() => serve::empty(StatusCode::OK),
@@ -177,7 +182,7 @@ impl Service for Answers {
                 }
                 serve::empty(StatusCode::OK)
             }
-            _ => serve::empty(StatusCode::NOT_FOUND),
+            _ => serve::not_found(),
         }
     }
 }

@@ -12,6 +12,10 @@ use crate::web::{HttpClient, Trust};
 struct Echo;
 
 impl Service for Echo {
+    fn access(_path: &str) -> Option<Access> {
+        Some(Access::Anyone)
+    }
+
     async fn answer(&self, request: Request<Incoming>) -> ServerResponse {
         let path = request.uri().path().to_owned();
         match path.as_str() {
@@ -160,3 +164,16 @@ async fn renewed_certificate_is_loaded_and_invalid_certificate_is_ignored() {
 }
 
 const EVERY_AND_A_BIT: Duration = Duration::from_millis(2200);
+
+#[test]
+fn a_request_through_a_mesh_proxy_is_not_from_the_pod() {
+    for (source, destination, expected) in [
+        ("127.0.0.1", "127.0.0.1", true),
+        ("::ffff:127.0.0.1", "::ffff:127.0.0.1", true),
+        ("127.0.0.6", "10.0.0.1", false),
+        ("10.0.0.2", "10.0.0.1", false),
+    ] {
+        let in_pod = is_in_pod(source.parse().unwrap(), destination.parse().unwrap());
+        assert_eq!(in_pod, expected, "{source} to {destination}");
+    }
+}

@@ -7,6 +7,7 @@ use std::time::Duration;
 use druid_common::clock;
 use druid_common::web::serve::tls::Certificates;
 use druid_common::web::serve::{self, ServerResponse, Service};
+use druid_util::routes::Access;
 use http::{Request, StatusCode};
 use hyper::body::Incoming;
 use serde_json::{Value, json};
@@ -142,6 +143,10 @@ impl Drop for InFlightGuard<'_> {
 }
 
 impl Service for Script {
+    fn access(_path: &str) -> Option<Access> {
+        Some(Access::Anyone)
+    }
+
     async fn answer(&self, request: Request<Incoming>) -> ServerResponse {
         let _counted = (request.method() == "POST").then(|| InFlightGuard::new(self));
         if request.uri().path() == "/healthz" {
