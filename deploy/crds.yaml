@@ -353,7 +353,8 @@ spec:
                   restoreWindow:
                     description: |-
                       How far back a point-in-time restore must be possible, such as 24h. Garbage collection keeps the snapshots that
-                      this requires, in addition to those that the retention policy keeps. Default: 0s.
+                      this requires, in addition to those that the retention policy keeps. Default: 24h, or 0s if
+                      `garbageCollectionPolicy`, `maxBackupsLimitBasedGC` or `deltaSnapshotRetentionPeriod` is set.
                     pattern: ^([0-9]+(\.[0-9]+)?(ns|us|µs|ms|s|m|h))+$
                     type: string
                   secondaryStore:

@@ -45,7 +45,12 @@ pub struct SnapshotArgs {
     #[arg(long, default_value = "0s", value_name = "DURATION")]
     pub(crate) delta_snapshot_retention_period: GoDuration,
     /// Keep all snapshots that a point-in-time restore within this period requires
-    #[arg(long, default_value = "0s", value_name = "DURATION")]
+    #[arg(
+        long,
+        env = "RESTORE_WINDOW",
+        default_value = "0s",
+        value_name = "DURATION"
+    )]
     pub(crate) restore_window: GoDuration,
     /// Interval between garbage collection runs; 1s or less disables garbage collection
     #[arg(long, default_value = "1m", value_name = "DURATION")]

@@ -87,7 +87,7 @@ pub use secrets::{
     secret_references,
 };
 pub use service::{client_service, peer_service};
-pub use sidecar::CLIENT_CA;
+pub use sidecar::{CLIENT_CA, RESTORE_WINDOW};
 pub use spec::{
     Additions, AdvertisedUrls, Auth, BootstrapSource, Ca, ClientService, Compaction, Config,
     GarbageCollection, Identity, PeerCa, PeerTls, Pods, Ports, SecondaryStore, SecretKey, Sidecar,

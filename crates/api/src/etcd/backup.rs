@@ -66,7 +66,8 @@ pub struct Backup {
     #[schemars(extend("pattern" = DURATION))]
     pub delta_snapshot_retention_period: Option<String>,
     /// How far back a point-in-time restore must be possible, such as 24h. Garbage collection keeps the snapshots that
-    /// this requires, in addition to those that the retention policy keeps. Default: 0s.
+    /// this requires, in addition to those that the retention policy keeps. Default: 24h, or 0s if
+    /// `garbageCollectionPolicy`, `maxBackupsLimitBasedGC` or `deltaSnapshotRetentionPeriod` is set.
     #[schemars(extend("pattern" = DURATION))]
     pub restore_window: Option<String>,
     /// Schedule of restore tests: a cron expression in UTC, an interval such as `@every 12h`, or `never`. Each Etcd

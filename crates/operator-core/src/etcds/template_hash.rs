@@ -8,6 +8,8 @@ use druid_util::sha256::Sha256;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use serde_json::Value;
 
+use crate::render::RESTORE_WINDOW;
+
 /// Spec fields that require no restart: they concern other objects or the replica count, or are immutable.
 const IGNORED_FIELDS: [&[&str]; 12] = [
     &["replicas"],
@@ -43,7 +45,8 @@ pub fn template_hash(spec: &EtcdSpec) -> Result<TemplateHash, serde_json::Error>
 
 /// Returns the fingerprint of the pod spec in a StatefulSet as the API server stores it, with its images and with
 /// whatever mutating webhooks have added. It ignores the configuration checksum, which changes with the number of
-/// members, and the limits of etcd's readiness probe, which do not justify a restart.
+/// members. It also ignores the limits of etcd's readiness probe and the default restore window, which do not justify a
+/// restart.
 pub fn pod_spec_hash(set: &StatefulSet) -> Result<String, serde_json::Error> {
     let mut pod = set.spec.as_ref().and_then(|it| it.template.spec.clone());
 
@@ -53,6 +56,11 @@ pub fn pod_spec_hash(set: &StatefulSet) -> Result<String, serde_json::Error> {
         // The fingerprints that earlier versions have stored contain these values.
         probe.failure_threshold = Some(5);
         probe.timeout_seconds = Some(1);
+    }
+
+    let containers = pod.iter_mut().flat_map(|pod| &mut pod.containers);
+    for variables in containers.filter_map(|container| container.env.as_mut()) {
+        variables.retain(|variable| variable.name != RESTORE_WINDOW);
     }
 
     Ok(fingerprint(&serde_json::to_value(pod)?))
@@ -183,5 +191,21 @@ mod tests {
             spec.pointer_mut(parent).unwrap()[name] = value;
             assert_ne!(of(spec), base, "{path}");
         }
+    }
+
+    #[test]
+    fn the_default_restore_window_restarts_no_member() {
+        let hash = |names: &[&str]| {
+            let env: Vec<_> = names
+                .iter()
+                .map(|name| serde_json::json!({ "name": name }))
+                .collect();
+            let pod =
+                serde_json::json!({ "containers": [{ "name": "backup-restore", "env": env }] });
+            let set = serde_json::json!({ "spec": { "template": { "spec": pod } } });
+            pod_spec_hash(&serde_json::from_value(set).unwrap()).unwrap()
+        };
+        assert_eq!(hash(&["A"]), hash(&["A", RESTORE_WINDOW]));
+        assert_ne!(hash(&["A"]), hash(&["A", "B"]));
     }
 }

@@ -106,7 +106,7 @@ const JOB: &str = "Job";
 const ROLE: &str = "Role";
 const SET: &str = "StatefulSet";
 
-pub const FIELDS: [Deviation; 51] = [
+pub const FIELDS: [Deviation; 52] = [
     // With etcd-druid, a Job's pod counts as a member, which allows one eviction too many.
     added(
         BUDGET,
@@ -123,6 +123,12 @@ pub const FIELDS: [Deviation; 51] = [
         SET,
         "/spec/template/metadata/annotations/druid.gardener.cloud~1sidecar-scheme",
         r#""https""#,
+    ),
+    // Without deltas, a mistake cannot be undone after the next full snapshot.
+    added(
+        SET,
+        "/spec/template/spec/containers/1/env/*",
+        r#"{"name":"RESTORE_WINDOW","value":"24h"}"#,
     ),
     // Scratch volumes do not block the cluster autoscaler: `eviction.rs`.
     added(SET, EVICTABLE, r#""etcd-home,backup-restore-home""#),

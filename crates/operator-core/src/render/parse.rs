@@ -381,6 +381,10 @@ fn sidecar(wanted: &api::EtcdSpec, reader: &mut Reader) -> Sidecar {
             &backup.delta_snapshot_retention_period,
         ),
         restore_window: time("spec.backup.restoreWindow", &backup.restore_window),
+        has_explicit_retention: backup.restore_window.is_some()
+            || backup.delta_snapshot_retention_period.is_some()
+            || backup.garbage_collection_policy.is_some()
+            || backup.max_backups_limit_based_gc.is_some(),
         garbage_collection_period: time(
             "spec.backup.garbageCollectionPeriod",
             &backup.garbage_collection_period,

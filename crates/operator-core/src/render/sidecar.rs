@@ -23,6 +23,12 @@ pub(super) const PEER_SERVICE: &str = "PEER_SERVICE";
 /// The environment variable that makes a sidecar verify client certificates.
 pub const CLIENT_CA: &str = "SERVER_CLIENT_CA";
 
+/// The environment variable with the default of `--restore-window`.
+pub const RESTORE_WINDOW: &str = "RESTORE_WINDOW";
+
+/// A mistake is usually noticed within a day.
+const DEFAULT_RESTORE_WINDOW: &str = "24h";
+
 pub(super) fn container(spec: &Spec, pods: &Pods, inputs: &RenderInputs<'_>) -> Container {
     let mut container = Container {
         args: Some(arguments(spec, pods)),
@@ -56,25 +62,33 @@ pub(super) fn container(spec: &Spec, pods: &Pods, inputs: &RenderInputs<'_>) -> 
     {
         require_client_certificates(tls, &mut container);
     }
+    if pods.store.is_some() && !pods.sidecar.has_explicit_retention {
+        add_default_variable(&mut container, RESTORE_WINDOW, DEFAULT_RESTORE_WINDOW);
+    }
     container
 }
 
-/// Enables client certificates, for incoming requests and for requests to other sidecars. Uses environment variables,
-/// because etcd-backup-restore ignores those but rejects unknown flags. User-defined values take precedence.
-fn require_client_certificates(tls: &Tls, container: &mut Container) {
+/// Passes a setting that the user has not requested. etcd-backup-restore ignores an unknown environment variable, but
+/// rejects an unknown flag. A user-defined value takes precedence.
+fn add_default_variable(container: &mut Container, name: &str, value: &str) {
     let env = container.env.get_or_insert_default();
+    if env.iter().all(|variable| variable.name != name) {
+        env.push(EnvVar {
+            name: name.to_owned(),
+            value: Some(value.to_owned()),
+            ..EnvVar::default()
+        });
+    }
+}
+
+/// Enables client certificates, for incoming requests and for requests to other sidecars.
+fn require_client_certificates(tls: &Tls, container: &mut Container) {
     for (name, file) in [
         (CLIENT_CA, format!("ca/{}", tls.ca.key)),
         ("SIDECAR_CERT", "client/tls.crt".to_owned()),
         ("SIDECAR_KEY", "client/tls.key".to_owned()),
     ] {
-        if env.iter().all(|it| it.name != name) {
-            env.push(EnvVar {
-                name: name.to_owned(),
-                value: Some(format!("/var/etcdbr/ssl/{file}")),
-                ..EnvVar::default()
-            });
-        }
+        add_default_variable(container, name, &format!("/var/etcdbr/ssl/{file}"));
     }
     let mounts = container.volume_mounts.get_or_insert_default();
     for (volume, path) in [

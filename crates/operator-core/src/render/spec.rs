@@ -275,6 +275,8 @@ pub struct Sidecar {
     pub delta_snapshot_period: Option<GoDuration>,
     pub delta_snapshot_retention_period: Option<GoDuration>,
     pub restore_window: Option<GoDuration>,
+    /// Whether the spec has any setting that decides which snapshots are kept.
+    pub has_explicit_retention: bool,
     /// The size in bytes that triggers an early delta snapshot.
     pub delta_snapshot_memory_limit: i64,
     pub garbage_collection: GarbageCollection,

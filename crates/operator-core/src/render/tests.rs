@@ -544,6 +544,49 @@ fn url_invalid_for_etcd_is_rejected() {
 }
 
 #[test]
+fn a_store_without_retention_settings_gets_a_restore_window() {
+    let store = json!({ "provider": "Local", "container": "bucket", "prefix": "p" });
+    let default_window = |backup: Value| {
+        let set = render(
+            &spec(&[("/spec/backup", backup)]),
+            &HostPaths::default(),
+            stateful_set,
+        )
+        .unwrap();
+        let sidecar = set
+            .spec
+            .unwrap()
+            .template
+            .spec
+            .unwrap()
+            .containers
+            .remove(1);
+        let mut variables = sidecar.env.unwrap().into_iter();
+        variables
+            .find(|variable| variable.name == RESTORE_WINDOW)?
+            .value
+    };
+
+    assert_eq!(
+        default_window(json!({ "store": store })).as_deref(),
+        Some("24h")
+    );
+    assert_eq!(default_window(json!({})), None);
+    for (field, value) in [
+        ("restoreWindow", json!("0s")),
+        ("deltaSnapshotRetentionPeriod", json!("1h")),
+        ("garbageCollectionPolicy", json!("Exponential")),
+        ("maxBackupsLimitBasedGC", json!(7)),
+    ] {
+        assert_eq!(
+            default_window(json!({ "store": store, field: value })),
+            None,
+            "{field}"
+        );
+    }
+}
+
+#[test]
 fn user_additions_are_appended() {
     let mount = |path: &str| json!([{ "name": "more", "mountPath": path }]);
     let given = [
@@ -560,6 +603,7 @@ fn user_additions_are_appended() {
             "/spec/backup/store",
             json!({ "prefix": "p", "provider": "Local", "container": "c" }),
         ),
+        ("/spec/backup/restoreWindow", json!("1h")),
     ];
     let none = HostPaths::default();
     let pod = |changes: &[(&str, Value)]| {
