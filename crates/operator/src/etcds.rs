@@ -26,7 +26,7 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use druid_operator_core::config::EtcdController;
-use druid_operator_core::etcds::local_store::SeenNodes;
+use druid_operator_core::etcds::risks::SeenNodes;
 use druid_operator_core::etcds::{Releases, UpgradeProgress, UpgradeSlots};
 use druid_operator_core::gates::Gates;
 use druid_operator_core::images::ImageVector;

@@ -677,7 +677,7 @@ fn bad_versions_are_reported() {
         report.cluster.consistent_list_from_cache,
         Answered::Known(false)
     );
-    assert_eq!(codes(&of("3.4.34")), Vec::<&str>::new());
+    assert_eq!(codes(&of("3.4.34")), ["VersionEndOfLife"]);
     let report = with(|it| it.version = "3.4.34".parse().unwrap(), &[]);
     assert_eq!(codes(&report), ["VersionsDiffer"]);
 }
@@ -1155,6 +1155,29 @@ fn a_check_that_cannot_run_is_never_healthy() {
         ..healthy()
     };
     assert_eq!(diagnose(&seen, now()).verdict, OverallHealth::Healthy);
+}
+
+#[test]
+fn unsafe_settings_are_notes_that_change_the_headline_but_not_the_verdict() {
+    let (mut etcd, mut pods) = (etcd(), [pod(0), pod(1), pod(2)]);
+    etcd["spec"]["backup"]["store"]["provider"] = json!("");
+    for (pod, node) in pods.iter_mut().zip(["a", "a", "b"]) {
+        pod["spec"]["nodeName"] = json!(node);
+    }
+    let seen = DoctorInputs {
+        etcd: etcd.into(),
+        pods: found(json!(pods)),
+        ..healthy()
+    };
+
+    let report = diagnose(&seen, now());
+    assert_eq!(
+        codes(&report),
+        ["NoStore", "StoreWithoutProvider", "QuorumOnOneNode"]
+    );
+    assert_eq!(report.verdict, OverallHealth::Healthy);
+    let text = report.text(now(), Colours::Off);
+    assert!(text.contains("is healthy, but at risk"), "{text}");
 }
 
 #[test]

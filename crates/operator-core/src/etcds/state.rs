@@ -4,7 +4,7 @@
 //! time. The ConfigMap is therefore the source of truth, and the status is a mirror of it. The operator writes the
 //! ConfigMap first, so after a crash the mirror can be one write behind.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use druid_api::names::{MAINTENANCE, VERIFICATION_SCHEDULE};
 use druid_api::own_fields::keep_applied;
@@ -69,9 +69,9 @@ pub struct State {
     /// Whether that decision ends with the user's annotation.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_data_policy_overridden: bool,
-    /// Whether the Event about a Local store on several nodes was published.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub is_local_store_reported: bool,
+    /// The codes of the [`super::risks`] whose Events were published.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub reported_risks: BTreeSet<String>,
     /// The etcd version that was the target when a version was last approved.
     pub approved_version: Option<Version>,
     /// The etcd version that the members ran when the Etcd was last taken over from etcd-druid.
@@ -259,7 +259,7 @@ impl State {
             is_detached: Role::recorded(status).is_shared(),
             data_policy: self.data_policy,
             is_data_policy_overridden: self.is_data_policy_overridden,
-            is_local_store_reported: self.is_local_store_reported,
+            reported_risks: self.reported_risks.clone(),
             approved_version: self.approved_version,
             taken_over_version: self.taken_over_version,
             pod_specs: self.pod_specs.clone(),

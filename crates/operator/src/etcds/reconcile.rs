@@ -41,8 +41,8 @@ use super::plan::version::{
     current_template, has_bootstrap_failed, read_inherited_version, target_version,
 };
 use super::report::failures;
-use super::report::local_store::warn_about_local_store;
 use super::report::requeue::requeue;
+use super::report::risks::warn_about_risks;
 use super::report::status::{acknowledge_request, report_status, write_status};
 use super::report::unreadable::report_unreadable;
 use super::state::StateStore;
@@ -267,7 +267,7 @@ async fn act_and_report(
     (view.state.current.verification, progress.verification) =
         Box::pin(test_restores(view, &leases, step, errors)).await;
 
-    view.state.current.is_local_store_reported = Box::pin(warn_about_local_store(view)).await;
+    view.state.current.reported_risks = Box::pin(warn_about_risks(view)).await;
     let reported = report_status(view, leases, &progress).await?;
     acknowledge_request(view, &progress).await?;
     if Box::pin(current_revision::start(view, &progress)).await? {

@@ -3,9 +3,9 @@
 mod convergence;
 pub(super) mod failures;
 pub(super) mod inputs;
-pub(super) mod local_store;
 pub(super) mod metrics;
 pub(super) mod outcome;
 pub(super) mod requeue;
+pub(super) mod risks;
 pub(super) mod status;
 pub(super) mod unreadable;

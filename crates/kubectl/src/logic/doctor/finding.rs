@@ -2,7 +2,7 @@
 
 use druid_api::conditions::Kind;
 use druid_api::{Condition, Time};
-use druid_operator_core::etcds::local_store;
+use druid_operator_core::etcds::risks::Risk;
 use druid_operator_core::ops_task::Maintenance;
 use druid_operator_core::render::SpecError;
 use druid_sidecar_core::data_loss::LossReport;
@@ -187,8 +187,17 @@ pub enum Finding {
         blocker: String,
     },
     /// The backup store is a directory on each node, and the Kubernetes cluster has several nodes.
-    #[error("{}", local_store::PROBLEM)]
-    LocalStoreOnSeveralNodes,
+    #[error("{0}")]
+    LocalStoreOnSeveralNodes(Risk),
+    /// The members run a minor version of etcd that gets no more fixes.
+    #[error("{0}")]
+    VersionEndOfLife(Risk),
+    /// A majority of the members runs on one node.
+    #[error("{0}")]
+    QuorumOnOneNode(Risk),
+    /// The backup store has no provider, so no backups are taken.
+    #[error("{0}")]
+    StoreWithoutProvider(Risk),
     /// The upgrade has halted and needs manual intervention.
     #[error("the upgrade is halted ({reason}): {message}")]
     UpgradeHalted { reason: String, message: String },
@@ -395,7 +404,10 @@ impl Finding {
             Self::MemberDown { .. } => "MemberDown",
             Self::MemberNotStarted(_) => "MemberNotStarted",
             Self::JoinBlocked { .. } => "JoinBlocked",
-            Self::LocalStoreOnSeveralNodes => "LocalStoreOnSeveralNodes",
+            Self::LocalStoreOnSeveralNodes(_) => "LocalStoreOnSeveralNodes",
+            Self::VersionEndOfLife(_) => "VersionEndOfLife",
+            Self::QuorumOnOneNode(_) => "QuorumOnOneNode",
+            Self::StoreWithoutProvider(_) => "StoreWithoutProvider",
             Self::UpgradeHalted { .. } => "UpgradeHalted",
             Self::UpgradeRefused { .. } => "UpgradeRefused",
             Self::OperatorFailed(_) => "OperatorFailed",
@@ -432,6 +444,18 @@ impl Finding {
             Self::StorePublic(_) => "StorePublic",
             Self::StoreCredentialsWide => "StoreCredentialsWide",
         }
+    }
+
+    /// Returns whether the finding is a setting that works today, but endangers the data or the availability.
+    pub(super) fn is_risk(&self) -> bool {
+        matches!(
+            self,
+            Self::VersionEndOfLife(_)
+                | Self::QuorumOnOneNode(_)
+                | Self::StoreWithoutProvider(_)
+                | Self::NoStore
+                | Self::NoTls { .. }
+        )
     }
 
     /// Returns whether the finding explains why an upgrade is not progressing.
@@ -481,7 +505,7 @@ impl Finding {
             | Self::MemberNotStarted(_)
             | Self::JoinBlocked { .. }
             | Self::RestoreTestInconclusive(_)
-            | Self::LocalStoreOnSeveralNodes
+            | Self::LocalStoreOnSeveralNodes(_)
             | Self::BackupHistoryConflict(_)
             | Self::SecondaryBackupFailing(_)
             | Self::VolumeTooSmall(_)
@@ -524,9 +548,23 @@ impl Finding {
             | Self::DataLost {
                 is_recent: false, ..
             }
+            | Self::VersionEndOfLife(_)
+            | Self::QuorumOnOneNode(_)
+            | Self::StoreWithoutProvider(_)
             | Self::NoStore
             | Self::StoreCredentialsWide
             | Self::NoTls { .. } => Severity::Note,
+        }
+    }
+}
+
+impl From<Risk> for Finding {
+    fn from(risk: Risk) -> Self {
+        match risk {
+            Risk::EndOfLife(_) => Self::VersionEndOfLife(risk),
+            Risk::QuorumOnOneNode { .. } => Self::QuorumOnOneNode(risk),
+            Risk::StoreWithoutProvider => Self::StoreWithoutProvider(risk),
+            Risk::LocalStoreOnSeveralNodes => Self::LocalStoreOnSeveralNodes(risk),
         }
     }
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use druid_api::conditions::{self, Kind};
 use druid_api::{Etcd, EtcdSpec, EtcdStatus, Time, names};
-use druid_operator_core::etcds::local_store::{SeenNodes, has_local_store};
+use druid_operator_core::etcds::risks::{Risk, RiskInputs, SeenNodes};
 use druid_operator_core::maintenance::diverged_pods;
 use druid_operator_core::render::Spec;
 use druid_operator_core::status::{Lookup, not_started};
@@ -12,6 +12,8 @@ use druid_upgrade::etcd::cluster::{AlarmKind, Answer, Answered};
 use druid_upgrade::etcd::version::{Version, known_bad, known_issues, lists_from_cache};
 use druid_upgrade::problem::Severity;
 use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Pod;
+use kube_core::ResourceExt as _;
 
 use super::backups::backups;
 use super::cluster::cluster;
@@ -146,7 +148,7 @@ impl Judge {
             Answered::Unknown(why) => self.gap("tasks", why),
         }
         self.check_versions(report);
-        self.check_local_store(observed, etcd);
+        self.check_risks(observed, etcd, report);
         self.record_unreadable_inputs(observed, report);
         self.check_requests(etcd);
         self.check_tls(etcd, report);
@@ -372,22 +374,48 @@ impl Judge {
         }
     }
 
-    fn check_local_store(&mut self, observed: &DoctorInputs, etcd: &Etcd) {
-        if !Spec::parse(etcd).is_ok_and(|spec| has_local_store(&spec)) {
+    fn check_risks(&mut self, observed: &DoctorInputs, etcd: &Etcd, report: &Report) {
+        let Ok(spec) = Spec::parse(etcd) else {
             return;
-        }
+        };
+        let is_member = |pod: &&Pod| {
+            report
+                .members
+                .iter()
+                .any(|member| member.pod == pod.name_any())
+        };
+        let pods: Vec<_> = match &observed.pods {
+            Lookup::Found(pods) => pods.iter().filter(is_member).collect(),
+            Lookup::Missing | Lookup::Unknown(_) => Vec::new(),
+        };
 
         let mut nodes = SeenNodes::default();
-        if let Lookup::Found(pods) = &observed.pods {
-            nodes.note(pods);
-        }
-        if nodes == SeenNodes::Several || observed.has_several_nodes == Lookup::Found(true) {
-            self.add(
-                Finding::LocalStoreOnSeveralNodes,
-                EvidenceSource::Field("spec.backup.store"),
-            );
-        } else if let Lookup::Unknown(why) = &observed.has_several_nodes {
-            self.gap("whether the Local store spans several nodes", why);
+        nodes.note(pods.iter().copied());
+        let has_several_nodes = match nodes {
+            SeenNodes::Several => &Lookup::Found(true),
+            SeenNodes::None | SeenNodes::One(_) => &observed.has_several_nodes,
+        };
+
+        let inputs = RiskInputs {
+            spec: &spec,
+            version: versions(&report.members).map(|version| version.minor).max(),
+            pods: &pods,
+            has_several_nodes: *has_several_nodes != Lookup::Found(false),
+        };
+        for risk in inputs.risks() {
+            let evidence = match (&risk, has_several_nodes) {
+                // This warning changes the exit code, so it requires proof.
+                (Risk::LocalStoreOnSeveralNodes, Lookup::Unknown(why)) => {
+                    self.gap("whether the Local store spans several nodes", why);
+                    continue;
+                }
+                (Risk::StoreWithoutProvider | Risk::LocalStoreOnSeveralNodes, _) => {
+                    EvidenceSource::Field("spec.backup.store")
+                }
+                (Risk::EndOfLife(_), _) => EvidenceSource::Images,
+                (Risk::QuorumOnOneNode { .. }, _) => EvidenceSource::Field("the pods"),
+            };
+            self.add(risk.into(), evidence);
         }
     }
 

@@ -52,6 +52,9 @@ impl Report {
             all.filter(|it| it.severity == severity).count()
         };
         let mut message = match self.verdict {
+            OverallHealth::Healthy if self.findings.iter().any(|it| it.finding.is_risk()) => {
+                format!("{namespace}/{name} is healthy, but at risk: see the notes")
+            }
             OverallHealth::Healthy => format!("{namespace}/{name} is healthy: no action needed"),
             OverallHealth::Unknown => {
                 format!("{namespace}/{name}: no problems found, but some checks could not run")

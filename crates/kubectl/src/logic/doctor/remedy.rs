@@ -2,7 +2,6 @@
 
 use druid_api::names;
 use druid_api::own_fields::INSTALL_CRDS;
-use druid_operator_core::etcds::local_store;
 use druid_operator_core::ops_task::{CompactionTarget, Maintenance};
 use druid_sidecar_core::recovery::{INSTRUCTION, Order, REPORT};
 use druid_upgrade::etcd::cluster::AlarmKind;
@@ -375,7 +374,9 @@ impl Finding {
             Self::VolumeTooSmall(_) => vec![run("expand the volumes", of.edit("spec.storageCapacity", "edit"))],
             Self::MemberDown { pod, is_replaceable, .. } => of.member_down(pod, *is_replaceable),
             Self::JoinBlocked { blocker, .. } => vec![of.replace("start that pod, or replace its member", blocker)],
-            Self::LocalStoreOnSeveralNodes => vec![run(local_store::REMEDY, of.edit("spec.backup.store", "edit"))],
+            Self::LocalStoreOnSeveralNodes(risk) | Self::StoreWithoutProvider(risk) => vec![run(&risk.remedy(), of.edit("spec.backup.store", "edit"))],
+            Self::VersionEndOfLife(risk) => vec![run(&risk.remedy(), of.edit("spec.upgrade.version", "edit"))],
+            Self::QuorumOnOneNode(risk) => vec![run(&risk.remedy(), of.edit("spec.schedulingConstraints", "edit"))],
             Self::PodNotReady { pod, .. } => vec![run("find the cause", of.describe(pod))],
             Self::Stalled(_) => vec![run(
                 "remove the cause, or revert the last change of the spec; the operator then continues",

@@ -55,6 +55,18 @@ fn a_member_on_a_second_node_causes_one_warning_for_each_local_store() {
 }
 
 #[test]
+fn a_version_past_its_end_of_life_causes_one_warning_for_each_etcd() {
+    case(true, async |it| {
+        it.restart();
+        it.perform(Action::Edit(0));
+        it.wait(20).await;
+
+        let events = it.cluster().server.events.concat();
+        assert_eq!(events.matches("end of life").count(), 2, "{events}");
+    });
+}
+
+#[test]
 fn a_slow_member_is_reverted_unless_its_start_timeout_is_raised() {
     for (timeout, expected) in [(None, BASE), (Some("10m"), NEXT)] {
         case(true, async |it| {
