@@ -362,6 +362,22 @@ fn lint_finds_nothing() {
 }
 
 #[test]
+fn the_operator_gets_pod_labels_a_priority_and_service_account_annotations() {
+    let objects = rendered(&json!({
+        "podLabels": { "team": "storage" },
+        "priorityClassName": "high",
+        "serviceAccount": { "annotations": { "note": "2" } },
+    }));
+
+    let template = pod(&objects);
+    let labels = json!({ "app.kubernetes.io/name": "druid", "team": "storage" });
+    assert_eq!(template["metadata"]["labels"], labels);
+    assert_eq!(template["spec"]["priorityClassName"], "high");
+    let account = of(&objects, "ServiceAccount", "druid");
+    assert_eq!(account["metadata"]["annotations"]["note"], "2");
+}
+
+#[test]
 fn each_value_arrives_where_it_belongs() {
     let affinity = json!({ "nodeAffinity": {} });
     let tolerations = json!([{ "key": "a", "operator": "Exists" }]);
@@ -379,9 +395,7 @@ fn each_value_arrives_where_it_belongs() {
         "tolerations": tolerations,
         "topologySpreadConstraints": spread,
         "podAnnotations": { "note": "1" },
-        "podLabels": { "team": "storage" },
-        "priorityClassName": "high",
-        "serviceAccount": { "name": "somebody", "annotations": { "note": "2" } },
+        "serviceAccount": { "name": "somebody" },
         "featureGates": { "UpgradeEtcdVersion": true },
         "imageVectorOverwrite": images,
         "operatorConfig": {
@@ -392,10 +406,7 @@ fn each_value_arrives_where_it_belongs() {
     assert_eq!(of(&objects, "Deployment", "druid")["spec"]["replicas"], 3);
     let template = pod(&objects);
     assert_eq!(template["metadata"]["annotations"]["note"], "1");
-    let labels = json!({ "app.kubernetes.io/name": "druid", "team": "storage" });
-    assert_eq!(template["metadata"]["labels"], labels);
     let spec = &template["spec"];
-    assert_eq!(spec["priorityClassName"], "high");
     assert_eq!(spec["nodeSelector"], json!({ "disk": "fast" }));
     assert_eq!(spec["affinity"], affinity);
     assert_eq!(spec["tolerations"], tolerations);
@@ -413,8 +424,7 @@ fn each_value_arrives_where_it_belongs() {
     assert_eq!(container["ports"][0]["containerPort"], 9999);
     let service = of(&objects, "Service", "druid-metrics");
     assert_eq!(service["spec"]["ports"][0]["port"], 9999);
-    let account = of(&objects, "ServiceAccount", "somebody");
-    assert_eq!(account["metadata"]["annotations"]["note"], "2");
+    of(&objects, "ServiceAccount", "somebody");
     let binding = of(&objects, "ClusterRoleBinding", "druid-operator");
     assert_eq!(binding["subjects"][0]["name"], "somebody");
 

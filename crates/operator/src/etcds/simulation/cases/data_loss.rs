@@ -63,7 +63,7 @@ fn protected_data_is_disposable_only_while_the_annotation_is_set() {
         ] {
             simulation.restart();
             edit(simulation, |etcd| {
-                etcd["metadata"]["annotations"] = annotations
+                etcd["metadata"]["annotations"] = annotations;
             })
             .await;
             assert_eq!(policy(simulation), expected);
