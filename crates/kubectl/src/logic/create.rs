@@ -25,8 +25,8 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use serde_json::json;
 use thiserror::Error;
 
-pub use images::{ImageSource, ImagesUnknown, image_source, read_releases, select_version};
-pub use refusal::Refusal;
+pub use images::{ImageSource, image_source, read_releases, select_version};
+pub use refusal::{ImagesUnknown, Refusal};
 pub use store_url::{StoreUrl, StoreUrlError};
 
 const NODE_LABEL: &str = "kubernetes.io/hostname";

@@ -4,15 +4,14 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use druid_operator_core::etcds::Releases;
-use druid_operator_core::images::{ImageVector, ImageVectorError};
+use druid_operator_core::images::ImageVector;
 use druid_operator_core::render::Release;
 use druid_upgrade::etcd::version::{MINORS, Minor};
 use k8s_openapi::api::apps::v1::Deployment;
 use k8s_openapi::api::core::v1::{Container, PodSpec};
 use serde_json::Value;
-use thiserror::Error;
 
-use super::refusal::Refusal;
+use super::refusal::{ImagesUnknown, Refusal};
 
 /// The operator's environment variable with the path of its image vector.
 const IMAGE_VECTOR_VARIABLE: &str = "IMAGEVECTOR_OVERWRITE";
@@ -22,21 +21,6 @@ const IMAGE_VECTOR_VARIABLE: &str = "IMAGEVECTOR_OVERWRITE";
 pub enum ImageSource {
     BuiltIn,
     ConfigMap { name: String, key: String },
-}
-
-/// Why the operator's images cannot be determined.
-#[derive(Clone, Debug, PartialEq, Eq, Error)]
-pub enum ImagesUnknown {
-    #[error("{0}")]
-    Request(String),
-    #[error("Deployment {0} does not exist")]
-    NoDeployment(String),
-    #[error("the operator's image vector is not in a ConfigMap")]
-    NotInConfigMap,
-    #[error("the operator's image vector is not valid YAML: {0}")]
-    InvalidYaml(String),
-    #[error(transparent)]
-    InvalidVector(#[from] ImageVectorError),
 }
 
 /// Follows the operator's mounts, because kustomize appends a hash to the name of the ConfigMap.

@@ -1,11 +1,10 @@
 //! The reasons for which `kubectl druid create` creates nothing. Each message starts with a stable code.
 
+use druid_operator_core::images::ImageVectorError;
 use druid_operator_core::render::SpecErrors;
 use druid_store::flags::Provider;
 use druid_upgrade::etcd::version::Minor;
 use thiserror::Error;
-
-use super::images::ImagesUnknown;
 
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum Refusal {
@@ -60,6 +59,21 @@ pub enum Refusal {
         "BeingDeleted: Etcd {namespace}/{name} is being deleted; wait until it is gone, or choose another name"
     )]
     BeingDeleted { namespace: String, name: String },
+}
+
+/// Why the operator's images cannot be determined.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+pub enum ImagesUnknown {
+    #[error("{0}")]
+    Request(String),
+    #[error("Deployment {0} does not exist")]
+    NoDeployment(String),
+    #[error("the operator's image vector is not in a ConfigMap")]
+    NotInConfigMap,
+    #[error("the operator's image vector is not valid YAML: {0}")]
+    InvalidYaml(String),
+    #[error(transparent)]
+    InvalidVector(#[from] ImageVectorError),
 }
 
 fn secret_keys(provider: Provider) -> &'static str {
