@@ -145,7 +145,8 @@ async fn start(args: &Args) -> Result<u8, StartError> {
     // A broken disk must not prevent the initialization, which reports it to a recovery.
     let mode = marker::mode(files.marker().unwrap_or_default().as_deref());
     let sidecar = Sidecar::new(args)?;
-    let version = binary_version(&args.etcd_binary)?;
+    // The start of etcd reports a binary that cannot run.
+    let version = binary_version(&args.etcd_binary).ok().flatten();
     let prepared = tokio::select! {
         config = sidecar.prepare(mode, version) => config,
         Some(ask) = asked.recv() => {
