@@ -380,8 +380,13 @@ fn disabled_controllers_do_nothing() {
     );
     assert_eq!(count_requests(&cluster, "watch", "off", "jobs"), 0);
     let of = ["--namespace", "off", "get", COPIES, "copy"];
-    let path = ["-o", "jsonpath={.metadata.finalizers}{.status}"];
-    assert_eq!(cluster.kubectl(&[&of[..], &path].concat()), "");
+    let fields =
+        "jsonpath={.metadata.finalizers}{.status.observedGeneration}{.status.conditions[*].reason}";
+    let path = ["-o", fields];
+    assert_eq!(
+        cluster.kubectl(&[&of[..], &path].concat()),
+        "AwaitingOperator"
+    );
 }
 
 fn until_rejected(cluster: &Cluster, namespace: &str, name: &str) {
