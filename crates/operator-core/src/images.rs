@@ -8,6 +8,9 @@ use thiserror::Error;
 
 use crate::render::{Images, Release};
 
+/// The operator's environment variable with the path of an image vector file.
+pub const IMAGE_VECTOR_VARIABLE: &str = "IMAGEVECTOR_OVERWRITE";
+
 /// The etcd version in `etcd-wrapper`, as in etcd-druid v0.37.1, unless the image vector declares another.
 pub const BASE: Version = Version::new(3, 4, 34);
 /// The etcd version in `etcd-wrapper-next`, unless the image vector declares another.

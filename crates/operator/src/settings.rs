@@ -5,16 +5,13 @@ use std::path::{Path, PathBuf};
 use druid_common::clock;
 use druid_common::schedule::CronSchedule;
 use druid_operator_core::etcds::Releases;
-use druid_operator_core::images::{ImageVector, ImageVectorError};
+use druid_operator_core::images::{IMAGE_VECTOR_VARIABLE, ImageVector, ImageVectorError};
 use druid_operator_core::verification::NEVER;
 use druid_operator_core::{Config, ConfigErrors, LoadedConfig};
 use serde_json::Value;
 use thiserror::Error;
 
 use super::args::Args;
-
-/// The environment variable with the path of an image vector file.
-const IMAGES: &str = "IMAGEVECTOR_OVERWRITE";
 
 #[derive(Debug)]
 pub(super) struct LoadedSettings {
@@ -45,7 +42,7 @@ pub(super) enum SettingsError {
          interval such as @every 12h"
     )]
     VerificationSchedule { text: String, why: String },
-    #[error("{IMAGES} {}: {source}", path.display())]
+    #[error("{IMAGE_VECTOR_VARIABLE} {}: {source}", path.display())]
     Images {
         path: PathBuf,
         source: ImageVectorError,
@@ -62,7 +59,7 @@ fn remedy(source: &std::io::Error) -> &'static str {
 
 /// Loads all settings, and returns all errors at once.
 pub(super) fn read(args: &Args) -> Result<LoadedSettings, Vec<SettingsError>> {
-    let overridden = std::env::var_os(IMAGES).filter(|it| !it.is_empty());
+    let overridden = std::env::var_os(IMAGE_VECTOR_VARIABLE).filter(|it| !it.is_empty());
     match (config(args), images(overridden.map(PathBuf::from))) {
         (Ok(LoadedConfig { config, warnings }), Ok((images, more))) => Ok(LoadedSettings {
             config,
@@ -101,7 +98,7 @@ fn images(overridden: Option<PathBuf>) -> Result<(ImageVector, Vec<String>), Set
     let Some(path) = overridden else {
         return Ok((ImageVector::default(), Vec::new()));
     };
-    let file = yaml(IMAGES, &path)?;
+    let file = yaml(IMAGE_VECTOR_VARIABLE, &path)?;
     let wrong = |source| SettingsError::Images {
         path: path.clone(),
         source,

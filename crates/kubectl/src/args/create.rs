@@ -12,7 +12,9 @@ use thiserror::Error;
 
 use super::{Format, Operator};
 use crate::logic::Name;
-use crate::logic::create::{CreateOptions, Requests, Spread, StoreCredentials, StoreUrl};
+use crate::logic::create::{
+    CreateOptions, Requests, Spread, StoreCredentials, StoreUrl, version_list,
+};
 
 /// A smaller size has almost certainly lost its unit.
 const MIN_SIZE: i64 = 1 << 20;
@@ -182,7 +184,7 @@ enum FlagError {
     Quantity(#[from] QuantityError),
     #[error("the request must be positive; use a value such as 500m or 2")]
     NotPositive,
-    #[error("use a supported minor version: {}", supported_versions())]
+    #[error("use a supported minor version: {}", version_list(MINORS))]
     Version,
     #[error("expected the name of a Secret in the namespace of the Etcd")]
     SecretName,
@@ -211,11 +213,6 @@ fn cpu(text: &str) -> Result<Quantity, FlagError> {
 fn minor_version(text: &str) -> Result<Minor, FlagError> {
     let found = MINORS.iter().find(|minor| minor.to_string() == text);
     found.copied().ok_or(FlagError::Version)
-}
-
-fn supported_versions() -> String {
-    let versions: Vec<_> = MINORS.iter().map(Minor::to_string).collect();
-    versions.join(", ")
 }
 
 fn secret_name(text: &str) -> Result<String, FlagError> {

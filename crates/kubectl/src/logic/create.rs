@@ -13,6 +13,7 @@ use druid_api::{
     Backup, Encryption, Etcd, EtcdConfig, EtcdSpec, Int32, ManagedSecret, ManagedTls,
     SchedulingConstraints, SecretReference, Store, Upgrade,
 };
+use druid_backup_core::encryption::KEY_FILE;
 use druid_operator_core::render::{Notice, Spec, SpecErrors};
 use druid_sidecar_core::maintenance::VolumeReport;
 use druid_sidecar_core::recovery::test_restore::Capacity;
@@ -26,6 +27,7 @@ use serde_json::json;
 use thiserror::Error;
 
 pub use images::{ImageSource, image_source, read_releases, select_version};
+pub(crate) use refusal::version_list;
 pub use refusal::{ImagesUnknown, Refusal};
 pub use store_url::{StoreUrl, StoreUrlError};
 
@@ -33,8 +35,6 @@ const NODE_LABEL: &str = "kubernetes.io/hostname";
 const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
 /// The usual size of a member's WAL.
 const WAL_BYTES: u64 = 400_000_000;
-/// The data key of the age identity that encrypts snapshots.
-const ENCRYPTION_KEY: &str = "key.txt";
 
 /// The user's choices for a new Etcd, except for the version, which may depend on the operator.
 #[derive(Clone, Debug)]
@@ -338,7 +338,7 @@ impl CreateOptions {
 
 fn has_encryption_key(secret: &Secret) -> bool {
     let data = secret.data.as_ref();
-    data.is_some_and(|data| data.contains_key(ENCRYPTION_KEY))
+    data.is_some_and(|data| data.contains_key(KEY_FILE))
 }
 
 /// Returns the minor version in the spec of an existing Etcd.

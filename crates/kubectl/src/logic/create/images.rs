@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use druid_operator_core::etcds::Releases;
-use druid_operator_core::images::ImageVector;
+use druid_operator_core::images::{IMAGE_VECTOR_VARIABLE, ImageVector};
 use druid_operator_core::render::Release;
 use druid_upgrade::etcd::version::{MINORS, Minor};
 use k8s_openapi::api::apps::v1::Deployment;
@@ -12,9 +12,6 @@ use k8s_openapi::api::core::v1::{Container, PodSpec};
 use serde_json::Value;
 
 use super::refusal::{ImagesUnknown, Refusal};
-
-/// The operator's environment variable with the path of its image vector.
-const IMAGE_VECTOR_VARIABLE: &str = "IMAGEVECTOR_OVERWRITE";
 
 /// Where the operator reads its image vector.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -34,7 +34,7 @@ pub enum Refusal {
     #[error(
         "NoImage: the operator has no supported image of etcd {version}; set --etcd-version to one of {}, or add the \
          image to the operator's image vector (see docs/guides/images.md)",
-        list(available)
+        version_list(available)
     )]
     NoImage {
         version: Minor,
@@ -96,7 +96,7 @@ fn workload_identity_hint(provider: Provider) -> &'static str {
     }
 }
 
-fn list(versions: &[Minor]) -> String {
+pub(crate) fn version_list(versions: &[Minor]) -> String {
     let versions: Vec<_> = versions.iter().map(Minor::to_string).collect();
     versions.join(", ")
 }
